@@ -29,13 +29,18 @@ impl Fill {
         (next_epoch < FILL_EPOCHS_MAX).then_some(FillIdentity { producer_id, producer_epoch: next_epoch })
     }
 
-    /// Of the marker behind which the brokers refuse what any owner still sends. `raised`: the producer epoch that this try's
+    /// Of the markers behind which the brokers refuse what any owner still sends. `raised`: the producer epoch that this try's
     /// fence has, of a mirror that was set up with `first`. The marker of a try before may still arrive, too: each has a
     /// higher one, whoever makes it.
-    pub fn fence(&self, raised: Option<i32>, first: i16) -> FillIdentity {
+    ///
+    /// The id before this one has one as well: it may have been given up a moment ago, with markers in doubt.
+    pub fn fences(&self, raised: Option<i32>, first: i16) -> impl Iterator<Item = FillIdentity> + use<> {
         let tries = raised.map_or(0, |epoch| epoch - i32::from(first)).max(0);
-        let epoch = i16::try_from(i32::from(self.next_epoch) + tries).unwrap_or(i16::MAX);
-        FillIdentity { producer_id: self.producer_id, producer_epoch: epoch }
+        let before = self.earlier.last().map(|producer_id| (*producer_id, FILL_EPOCHS_MAX));
+        before.into_iter().chain([(self.producer_id, self.next_epoch)]).map(move |(producer_id, unused)| {
+            let producer_epoch = i16::try_from(i32::from(unused) + tries).unwrap_or(i16::MAX);
+            FillIdentity { producer_id, producer_epoch }
+        })
     }
 
     /// Whether a control batch of that producer id is one of the mirror's.
@@ -70,8 +75,15 @@ mod tests {
     #[test]
     fn each_fence_outdoes_the_one_before_and_every_owner() {
         let fill = Fill { producer_id: 7, next_epoch: 3, earlier: Vec::new() };
-        let epochs =
-            [None, Some(5), Some(6), Some(40_000)].map(|raised| fill.fence(raised, 4).producer_epoch);
+        let fences = [None, Some(5), Some(6), Some(40_000)].map(|raised| fill.fences(raised, 4));
+        let epochs: Vec<_> = fences.into_iter().flatten().map(|fence| fence.producer_epoch).collect();
         assert_eq!(epochs, [3, 4, 5, i16::MAX]);
+    }
+
+    #[test]
+    fn the_id_that_was_used_up_last_is_fenced_too() {
+        let fill = Fill { producer_id: 7, next_epoch: 1, earlier: vec![5, 6] };
+        let fences: Vec<_> = fill.fences(Some(5), 4).map(|f| (f.producer_id, f.producer_epoch)).collect();
+        assert_eq!(fences, [(6, FILL_EPOCHS_MAX + 1), (7, 2)]);
     }
 }

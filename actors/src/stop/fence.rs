@@ -218,15 +218,18 @@ impl Try<'_> {
         raised: Option<i32>,
         remarks: &mut Vec<String>,
     ) -> Result<(), String> {
-        let marked = self.targets.iter().filter_map(|target| {
-            let fill = mirror.partitions.get(target.partition as usize)?.fill.as_ref()?;
-            let FillIdentity { producer_id, producer_epoch } =
-                fill.fence(raised, self.producer.producer_epoch);
-            Some(async move {
-                self.mark(target.leader, (producer_id, producer_epoch), &[target.partition as i32]).await
-            })
-        });
-        if many::each(AT_ONCE, marked.collect()).await?.contains(&false) {
+        let mut marked = Vec::new();
+        for (target, partition) in self.targets.iter().zip(&mirror.partitions) {
+            let Some(fill) = &partition.fill else { continue };
+            for FillIdentity { producer_id, producer_epoch } in
+                fill.fences(raised, self.producer.producer_epoch)
+            {
+                marked.push(async move {
+                    self.mark(target.leader, (producer_id, producer_epoch), &[target.partition as i32]).await
+                });
+            }
+        }
+        if many::each(AT_ONCE, marked).await?.contains(&false) {
             wait_out("gaps of the mirror were filled with markers", remarks).await;
         }
         Ok(())
