@@ -47,7 +47,8 @@ pub enum AclState {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AclRecord {
     pub acls: BTreeMap<AclBinding, AclState>,
-    /// Topics that had stopped being mirrors when these were deleted, and how: they are the destination's.
+    /// Topics that had stopped being mirrors when these were deleted, and how: they are the destination's. One whose source
+    /// has become its mirror counts as promoted.
     pub stopped: BTreeMap<Arc<str>, StopKind>,
     /// Deleted mirrors that had stopped and are too many to be remembered by name.
     pub stopped_unnamed: u64,

@@ -6,7 +6,10 @@ use super::Applied;
 use crate::command::{Outcome, Refusal};
 use crate::fail_back::{FailBack, FormerSource, Way};
 use crate::model::{Catalog, MirrorKey, MirrorStatus, MirrorTopic};
-use crate::stop::Stop;
+use crate::stop::{Stop, StopKind};
+
+/// Builds before it remember a failover also when its topic has come back.
+const SETTLED_FROM_LEVEL: u32 = 15;
 
 impl MirrorTopic {
     /// How it stopped.
@@ -74,7 +77,11 @@ impl Catalog {
         let Some(stopped) = self.mirror(of).filter(|mirror| mirror.status == MirrorStatus::Stopped) else {
             return Ok(());
         };
-        let kind = stopped.stopped()?.kind;
+        // Both ends agree again, as after a promotion: nothing is left of a failover that should keep ACLs from being deleted.
+        let kind = match self.level() >= SETTLED_FROM_LEVEL {
+            true => StopKind::Promote,
+            false => stopped.stopped()?.kind,
+        };
         self.link_mut(&of.link)?.mirrors.remove(&of.topic);
         self.remember_stopped(of, kind);
         Ok(())

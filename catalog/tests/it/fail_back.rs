@@ -2,7 +2,7 @@
 
 use catalog::command::{Move, NewLink, NewMirror, NodeDescription};
 use catalog::fail_back::{FailBack, Way};
-use catalog::stop::StoppedPartition;
+use catalog::stop::{StopKind, StoppedPartition};
 use catalog::*;
 
 const NODE: NodeId = NodeId(7);
@@ -142,6 +142,15 @@ fn a_source_that_went_on_is_not_reversed_but_restored() {
         "nothing is left of before"
     );
     assert!(catalog.mirror(&key("east-west")).is_none());
+}
+
+/// After a restore its link never deleted an ACL again.
+#[test]
+fn a_failover_is_over_when_its_topic_has_come_back() {
+    let mut catalog = failed_over();
+    does(&mut catalog, Action::FailBack(fail_back("east-west", 5, "west-east", Way::Restore, [13, 22])));
+    does(&mut catalog, ready("west-east", 6));
+    assert_eq!(catalog.acls[&key("east-west").link].stopped["orders"], StopKind::Promote);
 }
 
 #[test]
