@@ -18,7 +18,7 @@ const fn path(name: &'static str, line: &'static [&'static str]) -> Path {
 
 /// Transactions at the source, and what mirrors keep their offsets with. What the product says stands last: its
 /// lines may be put otherwise.
-const GAP_PATHS: [Path; 19] = [
+const GAP_PATHS: [Path; 20] = [
     path("transaction committed", &["sim: transaction of ", ": commit of ", "(told)"]),
     path("transaction aborted", &["sim: transaction of ", ": abort of ", "(told)"]),
     path("transaction's end unknown", &["sim: transaction of ", "(unknown)"]),
@@ -29,6 +29,7 @@ const GAP_PATHS: [Path; 19] = [
     path("marker in a gap", &["walked: ", " has a marker in a gap"]),
     path("several markers in a gap", &["walked: ", " has several markers in a gap"]),
     path("gap filled under two identities", &["walked: ", " has a gap that two identities filled"]),
+    path("producer id for markers changed", &["walked: gaps are filled under another producer id"]),
     path("record in a gap", &["walked: ", " has a record in a gap"]),
     path("fault during the fill of a gap", &["ambush of a gap: "]),
     path(

@@ -122,7 +122,7 @@ impl Kind {
         }
     }
 
-    fn draw_unclean(chance: &mut Chance, side: Side) -> Self {
+    pub fn draw_unclean(chance: &mut Chance, side: Side) -> Self {
         Self::LeadUnclean { side, which: chance.next(), lost: chance.between(1..=200) }
     }
 
@@ -242,7 +242,9 @@ impl Kind {
 
     /// Which partition it strikes, where it strikes one of several.
     pub fn aim_at_partition(&mut self, at: u64) {
-        if let Self::Lead { which, .. } | Self::Followers { which, .. } = self {
+        if let Self::Lead { which, .. } | Self::LeadUnclean { which, .. } | Self::Followers { which, .. } =
+            self
+        {
             *which = at;
         }
     }

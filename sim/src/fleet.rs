@@ -14,6 +14,7 @@ use crate::chance::{Chance, SharedChance};
 use crate::clusters::DESTINATION;
 use crate::disk::{Crash, Disk};
 use crate::facts::Facts;
+use crate::fill_ids;
 use crate::fleet_faults::{From, OfFleet};
 use crate::hand_overs;
 use crate::judge::{Judge, Seen};
@@ -51,6 +52,8 @@ pub struct News {
     /// A partition between the clusters with data is to change hands.
     pub has_hand_over: bool,
     pub has_way_back: bool,
+    /// Source topics of mirrors whose promotion begins to catch up.
+    pub promoted: Vec<String>,
     /// Mirrors that are to stop for good, and who sees to it.
     pub to_stop: Vec<(String, Option<NodeId>)>,
 }
@@ -321,7 +324,8 @@ impl Fleet {
                 news.has_prefix |= field.mirrors.learn(&applied, &DESTINATION);
                 news.has_way_back |= field.way_back.learn(&applied);
                 news.has_hand_over |= hand_overs::look(self.applied.as_deref(), &applied);
-                news.to_stop.extend(field.stopped.learn(&applied));
+                fill_ids::look(self.applied.as_deref(), &applied);
+                field.stopped.learn(&applied, &mut news);
                 self.applied = Some(applied);
             }
         }

@@ -41,6 +41,7 @@ mod crowd;
 mod disk;
 mod facts;
 mod faults;
+mod fill_ids;
 mod fleet;
 mod fleet_faults;
 mod hand_overs;

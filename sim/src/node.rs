@@ -20,6 +20,7 @@ use tokio::sync::watch;
 use crate::api::{self, ApiListen};
 use crate::chance::SharedChance;
 use crate::disk::{Disk, Life};
+use crate::fill_ids;
 use crate::judge::{Judge, Witness};
 use crate::network::SimDial;
 use crate::operator::Operator;
@@ -43,6 +44,7 @@ pub struct Seat {
     pub operator: Operator,
     pub credit: CreditLimits,
     log: (u64, u64),
+    uses_up_fill_ids: bool,
     /// Its store was founded: from then on it must open whatever happens.
     founded: AtomicBool,
     /// It is to join a fleet that there is, also the one that once founded it.
@@ -67,11 +69,12 @@ pub struct Common {
     pub credit: CreditLimits,
     /// Entries between snapshots, and kept behind one.
     pub log: (u64, u64),
+    pub uses_up_fill_ids: bool,
 }
 
 impl Seat {
     pub fn new(place: usize, disk: Disk, clock: Clock, chance: SharedChance, common: Common) -> Arc<Self> {
-        let Common { hosts, judge, operator, credit, log } = common;
+        let Common { hosts, judge, operator, credit, log, uses_up_fill_ids } = common;
         Arc::new(Self {
             place,
             name: hosts[place],
@@ -83,6 +86,7 @@ impl Seat {
             operator,
             credit,
             log,
+            uses_up_fill_ids,
             founded: AtomicBool::new(false),
             joins: AtomicBool::new(place > 0),
             let_in: Arc::default(),
@@ -242,6 +246,9 @@ impl Seat {
         let started = Engine::start(consensus.clone(), self.clocks(), dial, peers, self.credit).await;
         let engine = started?;
         wiring.runs(&engine);
+        if self.uses_up_fill_ids {
+            tokio::spawn(fill_ids::use_up(consensus.clone()));
+        }
         Ok((transport, engine))
     }
 

@@ -6,7 +6,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use catalog::{MirrorStatus, NodeId};
+use catalog::MirrorStatus;
 use consensus::Applied;
 use kafka_protocol::messages::ApiKey;
 
@@ -14,6 +14,7 @@ use crate::chance::Chance;
 use crate::clusters::{DESTINATION, Side};
 use crate::disk::Crash;
 use crate::faults::{Ambush, Kind};
+use crate::fleet::News;
 use crate::history::Key;
 use crate::mischief::Trick;
 use crate::oracle::Oracle;
@@ -28,6 +29,8 @@ const WISHES_PERCENT: [u64; 3] = [20, 40, 60];
 const ENDS_EARLY_PERCENT: u64 = 75;
 /// So many of a hundred seeds have clients that write to what has stopped.
 const CLIENTS_PERCENT: u64 = 70;
+/// In so many of a hundred seeds with stops the source of the first promotion loses records.
+const LOSS_PERCENT: u64 = 35;
 const AMBUSHES_MAX: u64 = 5;
 /// A stop lasts some round trips.
 const AMBUSH_AFTER_MS: std::ops::RangeInclusive<u64> = 0..=400;
@@ -59,6 +62,8 @@ pub struct Stops {
     pub markers: Option<Markers>,
     /// Each waits for a mirror that is to stop.
     pub ambushes: Vec<Ambush>,
+    /// Waits for a promotion, whose source loses records while it catches up.
+    pub loss: Option<Ambush>,
 }
 
 impl Stops {
@@ -79,7 +84,12 @@ impl Stops {
         let count = chance.between(1..=AMBUSHES_MAX);
         let ambushes = (0..count).map(|_| ambush(&mut chance, Side::Destination, &APIS)).collect();
         let markers = Some(Markers::draw(&mut Chance::of(seed, "stops' markers")));
-        Self { wishes_percent, quiet_from, has_clients, markers, ambushes }
+        let mut chance = Chance::of(seed, "losses during promotions");
+        let loss = chance.percent(LOSS_PERCENT).then(|| Ambush {
+            after: milliseconds(&mut chance, AMBUSH_AFTER_MS),
+            kind: Kind::draw_unclean(&mut chance, Side::Source),
+        });
+        Self { wishes_percent, quiet_from, has_clients, markers, ambushes, loss }
     }
 }
 
@@ -140,6 +150,9 @@ impl fmt::Display for Stops {
         if let Some(Markers { delay_ms, copies }) = self.markers {
             writeln!(f, "    a fence is {copies} markers, {delay_ms} ms after the answer")?;
         }
+        if let Some(Ambush { after, kind }) = &self.loss {
+            writeln!(f, "  {after:?} after a mirror is promoted {kind}")?;
+        }
         self.ambushes.iter().try_for_each(|Ambush { after, kind }| {
             writeln!(f, "  {after:?} after a mirror is to stop {kind}")
         })
@@ -170,11 +183,10 @@ struct State {
 }
 
 impl Stopped {
-    /// Returns the owners of those that are newly to stop, as far as they have one.
-    pub fn learn(&self, applied: &Applied) -> Vec<(String, Option<NodeId>)> {
+    /// Tells of those that are newly promoted, or to stop.
+    pub fn learn(&self, applied: &Applied, news: &mut News) {
         let mut state = self.state();
         let links = applied.catalog.links.values().filter(|link| *link.destination == *DESTINATION.name);
-        let mut fenced = Vec::new();
         for mirror in links.flat_map(|link| link.mirrors.values()) {
             let name = mirror.name.to_string();
             let was_promoting = match mirror.stop {
@@ -185,16 +197,18 @@ impl Stopped {
                 tracing::info!("walked: {name} is FAILED, and was being promoted");
             }
             if !mirror.is_fenced() {
+                if mirror.stop.is_some() && !was_promoting {
+                    news.promoted.push(mirror.source_topic.to_string());
+                }
                 continue;
             }
             if mirror.status == MirrorStatus::Stopped {
                 state.topics.insert(name.clone(), mirror.partitions.len() as i32);
             }
             if state.told.insert(name.clone()) {
-                fenced.push((name, mirror.first_assignment().map(|assignment| assignment.node)));
+                news.to_stop.push((name, mirror.first_assignment().map(|assignment| assignment.node)));
             }
         }
-        fenced
     }
 
     /// Those that no client has come to yet, with the number of their partitions; each has a client now.

@@ -36,6 +36,9 @@ const MARKER_COPIES: [u32; 6] = [1, 1, 1, 1, 2, 6];
 const GAP_FILL: &str = "gap.fill";
 const WAYS_TO_FILL: [Option<&str>; 5] = [None, None, Some("control"), Some("control"), Some("record")];
 
+/// Of a hundred seeds with transactions.
+const USES_UP_FILL_IDS_PERCENT: u64 = 30;
+
 const SOURCE_FAULTS_MAX: u64 = 4;
 const DESTINATION_FAULTS_MAX: u64 = 3;
 const AMBUSHES_MAX: u64 = 6;
@@ -104,6 +107,8 @@ pub struct Transactions {
     pub markers: Option<Markers>,
     /// For the link, if it is to be set.
     pub gap_fill: Option<&'static str>,
+    /// See [`crate::fill_ids`].
+    pub uses_up_fill_ids: bool,
     pub faults: Vec<Fault>,
     /// Each waits for a gap that is being filled.
     pub ambushes: Vec<Ambush>,
@@ -147,6 +152,7 @@ impl Transactions {
             producers,
             markers: Some(Markers::draw(&mut chance)),
             gap_fill: *chance.pick(&WAYS_TO_FILL),
+            uses_up_fill_ids: Chance::of(seed, "fill ids").percent(USES_UP_FILL_IDS_PERCENT),
             faults: draw_faults(&mut faults, busy),
             ambushes: draw_ambushes(&mut faults, &mut Chance::of(seed, "markers that lurk")),
         }
@@ -296,6 +302,9 @@ impl fmt::Display for Transactions {
             "  transactions in {:?}; {copies} markers each, {delay_ms} ms after the answer; gaps are filled by {:?}",
             self.topics, self.gap_fill
         )?;
+        if self.uses_up_fill_ids {
+            writeln!(f, "    producer ids for markers are used up")?;
+        }
         for Transactional { topics, timeout_ms, pause } in &self.producers {
             writeln!(
                 f,

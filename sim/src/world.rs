@@ -139,6 +139,7 @@ impl World<'_> {
             operator: operator.clone(),
             credit: options.memory.credit,
             log: options.log,
+            uses_up_fill_ids: options.transactions.uses_up_fill_ids,
         };
         let fleet = Fleet::new(options.seed, &common, &time, &options.rates);
         for place in &fleet.places {
@@ -283,6 +284,9 @@ impl World<'_> {
         }
         if news.has_way_back {
             self.lay_ambushes_of_the_way_back();
+        }
+        for source_topic in news.promoted {
+            self.lay_ambush_of_promotion(source_topic);
         }
         for (topic, owner) in news.to_stop {
             self.lay_ambush_of_stop(&topic, owner);

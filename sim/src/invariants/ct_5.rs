@@ -13,6 +13,8 @@ use crate::positions::{MARK, TakenBack};
 
 /// What a member's session was too short for: a commit that was decided on before it, and is late.
 const LATE_MS: i64 = 30_000;
+/// The source's leader epochs mean nothing at the destination: a consumer would take its log for truncated (KIP-320).
+const NO_LEADER_EPOCH: i32 = -1;
 
 #[derive(Clone, Copy, Debug)]
 struct Own {
@@ -59,6 +61,9 @@ impl Clamped {
                     continue;
                 }
                 tracing::info!("groups: {group} was put to {} of {topic}[{partition}]", committed.offset);
+                if committed.leader_epoch != NO_LEADER_EPOCH {
+                    return Err(format!("{group} was given a leader epoch in {topic}[{partition}]"));
+                }
                 let end = log_end(logs.destination, key).unwrap_or(i64::MAX);
                 if committed.offset > end && !logs.struck.is_unclean_mirror(topic, *partition) {
                     let offset = committed.offset;

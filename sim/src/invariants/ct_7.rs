@@ -1,16 +1,19 @@
 //! CT-7: what a source's list lacks by mistake is never deleted at the destination. An ACL that the source has had
 //! ever since stays there, but for one that would open a mirror topic: until that stops, none of those is written.
+//! A topic goes only when the operator has asked for it, and a group's position only with its topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use broker::Acl;
+use broker::{Acl, State};
 use catalog::MirrorStatus;
 use consensus::Applied;
 
 use super::Invariant;
 use crate::acls::{is_of_a_group, lets_write_to};
+use crate::asked::Asked;
 use crate::clusters::DESTINATION;
+use crate::history::Key;
 use crate::judge::{Logs, Seen};
 
 /// What was on its way when a topic became a mirror has arrived by then.
@@ -90,6 +93,67 @@ impl KeepsRights {
             }
         }
         Ok(())
+    }
+}
+
+#[derive(Default)]
+pub struct KeepsTopics {
+    topics: BTreeSet<String>,
+    positions: BTreeMap<String, BTreeSet<Key>>,
+    /// Mirrors whose deletion was asked for, whatever the answer.
+    deleted: BTreeSet<String>,
+}
+
+impl Invariant for KeepsTopics {
+    fn id(&self) -> &'static str {
+        "CT-7"
+    }
+
+    fn see(&mut self, seen: Seen<'_>) -> Result<(), String> {
+        match seen {
+            Seen::Submitting(Asked::DeleteMirror(mirror)) => drop(self.deleted.insert(mirror.topic.clone())),
+            Seen::Logs(logs) => {
+                self.check(logs.destination)?;
+                self.learn(logs.destination);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+impl KeepsTopics {
+    fn check(&self, destination: &State) -> Result<(), String> {
+        let mut kept = self.topics.difference(&self.deleted);
+        if let Some(topic) = kept.find(|topic| destination.topic(topic).is_none()) {
+            return Err(format!("{topic} was deleted, and nobody had asked for it"));
+        }
+        for (group, keys) in &self.positions {
+            let offsets = destination.groups.get(group).map(|found| &found.offsets);
+            let is_gone = |(topic, partition): &&Key| {
+                offsets.and_then(|all| all.get(topic, *partition)).is_none() && !self.deleted.contains(topic)
+            };
+            if let Some((topic, partition)) = keys.iter().find(is_gone) {
+                return Err(format!("{group} has lost its position in {topic}[{partition}]"));
+            }
+        }
+        Ok(())
+    }
+
+    fn learn(&mut self, destination: &State) {
+        for (topic, _) in destination.topics() {
+            if !self.topics.contains(topic) {
+                self.topics.insert(topic.to_owned());
+            }
+        }
+        for (group, found) in destination.groups.iter() {
+            let known = self.positions.entry(group.to_owned()).or_default();
+            for (key, _) in found.offsets.iter() {
+                if !known.contains(key) {
+                    known.insert(key.clone());
+                }
+            }
+        }
     }
 }
 

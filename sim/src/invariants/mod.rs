@@ -53,6 +53,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<ct_5::Clamped>::default(),
         Box::<ct_6::Durable>::default(),
         Box::<ct_7::KeepsRights>::default(),
+        Box::<ct_7::KeepsTopics>::default(),
         Box::<mirror_states::AsWritten>::default(),
         Box::<OfEach<dp_1::InOrderImage>>::default(),
         Box::<dp_1::NothingCut>::default(),

@@ -13,7 +13,8 @@ use broker::{Cluster, Endpoint, Settings, State, TopicConfigs};
 use consensus::Applied;
 
 use super::walk::OfEach;
-use super::{Invariant, dp_1, dp_2, dp_3, dp_4, dp_5};
+use super::{Invariant, ct_7, dp_1, dp_2, dp_3, dp_4, dp_5};
+use crate::asked::{Asked, LinkName, MirrorName};
 use crate::batches::{self, Identity, Record};
 use crate::history::History;
 use crate::judge::{Logs, Row, Seen, Shown};
@@ -24,10 +25,14 @@ use crate::struck::Struck;
 
 const TOPIC: &str = "orders";
 
+fn without_topics() -> Cluster {
+    let endpoints = vec![Endpoint { id: 1, host: "broker".to_owned(), port: 9092 }];
+    Cluster::new(Settings::new("id", endpoints, 1), Arc::new(|| 1_000))
+}
+
 /// A cluster whose one partition holds these batches.
 fn cluster(batches: &[&[&str]]) -> Cluster {
-    let endpoints = vec![Endpoint { id: 1, host: "broker".to_owned(), port: 9092 }];
-    let cluster = Cluster::new(Settings::new("id", endpoints, 1), Arc::new(|| 1_000));
+    let cluster = without_topics();
     cluster.with(|state| {
         state.create_topic(TOPIC, 1, 1, TopicConfigs::default());
         batches.iter().for_each(|values| put(state, values));
@@ -269,4 +274,17 @@ fn bytes_in_flight_beyond_the_credit_are_seen_whatever_is_counted() {
     };
     assert_eq!(at(2, CreditLimits { link_bytes_max: 200, ..CREDIT }), Ok(()));
     assert!(at(2, CreditLimits { link_bytes_max: 100, ..CREDIT }).is_err());
+}
+
+#[test]
+fn a_topic_goes_only_when_that_was_asked_for() {
+    let (source, mirror, mut history) = (cluster(&[&["a"]]), cluster(&[&["a"]]), History::default());
+    let mut keeps: [Box<dyn Invariant>; 1] = [Box::<ct_7::KeepsTopics>::default()];
+    assert!(shown_logs(&mut keeps, &mut history, &source, &mirror).is_empty());
+    let mirror = without_topics();
+    assert_eq!(shown_logs(&mut keeps, &mut history, &source, &mirror), ["CT-7"]);
+    let link = LinkName { destination: "south".into(), name: "link".into() };
+    let asked = Asked::DeleteMirror(MirrorName { link, topic: TOPIC.into() });
+    assert_eq!(keeps[0].see(Seen::Submitting(&asked)), Ok(()));
+    assert!(shown_logs(&mut keeps, &mut history, &source, &mirror).is_empty());
 }

@@ -18,6 +18,7 @@ const EVERY: Duration = Duration::from_millis(500);
 pub struct Ambushes {
     fills: Vec<Ambush>,
     fills_from: Duration,
+    promotion: Option<Ambush>,
     stops: Vec<Ambush>,
     gaps: Vec<Ambush>,
     gaps_from: Duration,
@@ -30,6 +31,7 @@ impl Ambushes {
         Self {
             fills: options.ambushes.clone(),
             fills_from: Duration::ZERO,
+            promotion: options.stops.loss.clone(),
             stops: options.stops.ambushes.clone(),
             gaps: options.transactions.ambushes.clone(),
             gaps_from: Duration::ZERO,
@@ -63,6 +65,16 @@ impl World<'_> {
         let Some(ambush) = hand_overs.pop().filter(|of| now + of.after < last) else { return };
         *from = now + EVERY;
         tracing::info!("ambush of a hand-over: {:?} later {}", ambush.after, ambush.kind);
+        self.insert(Fault { at: now + ambush.after, kind: ambush.kind });
+    }
+
+    /// A mirror of this topic begins to catch up for its promotion.
+    pub(super) fn lay_ambush_of_promotion(&mut self, source_topic: String) {
+        let (now, last) = (self.sim.elapsed(), self.options.busy);
+        let Some(place) = self.field.place_of(Side::Source, &(source_topic, 0)) else { return };
+        let Some(mut ambush) = self.ambushes.promotion.take_if(|of| now + of.after < last) else { return };
+        ambush.kind.aim_at_partition(place);
+        tracing::info!("ambush of a promotion: {:?} later {}", ambush.after, ambush.kind);
         self.insert(Fault { at: now + ambush.after, kind: ambush.kind });
     }
 
