@@ -205,6 +205,13 @@ mod tests {
     }
 
     #[test]
+    fn a_name_that_leads_nowhere_is_told_from_a_refused_connection() {
+        let mut availability = Availability::new(3);
+        availability.heard(Some(Error::Resolve { address: "a:1".into(), reason: "unknown".into() }), None);
+        assert_eq!(shown(&availability), ("UNAVAILABLE", "UNRESOLVABLE_BOOTSTRAP_ERROR", false));
+    }
+
+    #[test]
     fn what_never_answered_is_unavailable_at_once() {
         let mut availability = Availability::new(3);
         availability.heard(refused(), None);

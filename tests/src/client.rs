@@ -20,6 +20,8 @@ const ADMIN_LIMIT: Duration = Duration::from_secs(30);
 /// A million tiny records and a busy broker.
 const PRODUCE_LIMIT: Duration = Duration::from_secs(60);
 const PRODUCE_POLL: Duration = Duration::from_millis(10);
+/// The most that librdkafka allows: what a topic takes is for its brokers to say.
+const ANY_SIZE_BYTES: &str = "1000000000";
 
 /// How records fall into batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -121,8 +123,11 @@ pub fn write_values(
     values: &[&[u8]],
     timestamp_ms: i64,
 ) -> Result<()> {
-    let producer: BaseProducer =
-        ClientConfig::new().set("bootstrap.servers", bootstrap).create().context("create a producer")?;
+    let producer: BaseProducer = ClientConfig::new()
+        .set("bootstrap.servers", bootstrap)
+        .set("message.max.bytes", ANY_SIZE_BYTES)
+        .create()
+        .context("create a producer")?;
     send_values(&producer, topic, partition, values, timestamp_ms)?;
     producer.flush(PRODUCE_LIMIT).context("wait for the acknowledgements")
 }

@@ -13,7 +13,7 @@ use rand::{Rng, SeedableRng};
 
 use crate::compare::Side;
 use crate::image::{Image, check_same_record};
-use crate::load::{LoadReport, Profile, Record, Sender, all_acknowledged, every_profile};
+use crate::load::{LoadReport, PROFILES, Profile, Record, Sender, all_acknowledged, every_profile};
 use crate::poll_until;
 use crate::transactions::Transactor;
 use crate::wire::Marker;
@@ -171,6 +171,21 @@ impl Worker {
         record.timestamp_ms = None;
         record
     }
+}
+
+/// As consumer groups commit to `__consumer_offsets`: so many tiny records of a few keys, of which compaction leaves one each.
+pub fn write_commits(bootstrap: &str, topic: &str, partition: i32, count: u32) -> Result<()> {
+    let report: Arc<Mutex<LoadReport>> = Arc::default();
+    let sender = Sender::new(bootstrap, topic, PROFILES[4], report.clone())?;
+    for commit in 0..count {
+        let key = Some(format!("group-{}", commit % KEYS).into_bytes());
+        sender.send(
+            partition,
+            &Record { key, value: Some(commit.to_be_bytes().to_vec()), ..Record::default() },
+        )?;
+    }
+    sender.flush()?;
+    all_acknowledged(&report).map(drop)
 }
 
 /// So many of a row, evenly, one of the first few among them: where one in ten was drawn, some topics had none.

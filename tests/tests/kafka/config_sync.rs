@@ -92,6 +92,7 @@ fn follow(version: &str, parent: &Path) -> Result<()> {
     ])?;
     ensure!(!refused.status.success() && refused.stderr.contains("never follows the source"), "{refused:?}");
 
+    only_what_the_link_names_follows(&node, &east, &west)?;
     another_topic_of_the_name_is_left_alone(&mut node, &east, &west)?;
 
     node.cli(&["mirror", "failover", TOPIC, "--link", LINK, "--yes", "--wait"])?;
@@ -101,6 +102,19 @@ fn follow(version: &str, parent: &Path) -> Result<()> {
     expect(&west, &[("retention.ms", "3600000"), ("compression.type", "zstd")])
         .context("an ordinary topic")?;
     node.sigterm()
+}
+
+fn only_what_the_link_names_follows(node: &Node, east: &KafkaCluster, west: &KafkaCluster) -> Result<()> {
+    const INCLUDE: &str = "topic.config.sync.include";
+    let set = |key, value| set_topic_config(&east.bootstrap(), TOPIC, key, value);
+    set("flush.ms", "60000")?;
+    node.cli(&["link", "update", LINK, "--config", &format!("{INCLUDE}=flush.ms")])?;
+    expect(west, &[("flush.ms", "60000")])?;
+    set("retention.ms", "5400000")?;
+    set("flush.ms", "70000")?;
+    expect(west, &[("flush.ms", "70000"), ("retention.ms", "3600000")])?;
+    set("retention.ms", "3600000")?;
+    node.cli(&["link", "update", LINK, "--delete-config", INCLUDE]).map(drop)
 }
 
 /// A source that was made anew with a short retention must not cost the mirror its records.

@@ -16,22 +16,37 @@ const AWAKE: Duration = Duration::from_secs(15);
 const RECORDS_PER_SECOND: u32 = 300;
 const BROKERS: u16 = 3;
 
+#[derive(Clone, Copy, Debug)]
+enum Hangs {
+    RaftFollower,
+    RaftLeader,
+}
+
+const CELLS: [(Age, Hangs); 4] = [
+    (FRESH, Hangs::RaftFollower),
+    (OLD, Hangs::RaftFollower),
+    (FRESH, Hangs::RaftLeader),
+    (OLD, Hangs::RaftLeader),
+];
+
 #[test]
 fn an_owner_that_hung_writes_nothing_after_stopped() {
-    let drawn = if scenario::seed().expect("a seed").is_multiple_of(2) { FRESH } else { OLD };
-    let ages = if scenario::all_cells() { vec![FRESH, OLD] } else { vec![drawn] };
-    for age in ages {
-        Scenario::share(&format!("fleet-stops-{}", age.name), |scenario| fail_over(scenario, age));
+    let drawn = scenario::seed().expect("a seed") as usize % CELLS.len();
+    let cells = if scenario::all_cells() { &CELLS[..] } else { &CELLS[drawn..=drawn] };
+    for &(age, hangs) in cells {
+        Scenario::share(&format!("fleet-stops-{}-{hangs:?}", age.name), |scenario| {
+            fail_over(scenario, age, hangs)
+        });
     }
 }
 
-fn fail_over(scenario: &Scenario, age: Age) -> Result<()> {
+fn fail_over(scenario: &Scenario, age: Age, hangs: Hangs) -> Result<()> {
     let mut stage = Stage::start(scenario, Setup { age, destination_brokers: BROKERS, ..THREE })?;
-    let (zombie, other) = {
-        let busiest = stage.fleet.busiest()?;
-        let other = stage.fleet.other_than(&busiest)?;
-        (busiest, other)
+    let zombie = match hangs {
+        Hangs::RaftFollower => stage.fleet.busiest_follower()?,
+        Hangs::RaftLeader => stage.fleet.raft_leader()?,
     };
+    let other = stage.fleet.other_than(&zombie)?;
     stage.fleet.pause(&zombie)?;
     let lost = scenario.rng().random_range(1..=BROKERS);
     stage.west.kill(lost)?;

@@ -12,7 +12,7 @@ use tests::scenario::{self, Scenario};
 /// The error of every figure, together with the watch's pace.
 const TICK: Duration = Duration::from_millis(20);
 const GUARDED_RUNS: u32 = 10;
-const UNGUARDED_RUNS: u32 = 3;
+const UNGUARDED_RUNS: u32 = 10;
 const STOPS: u32 = 10;
 
 #[test]

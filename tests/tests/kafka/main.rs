@@ -12,6 +12,7 @@ mod demo;
 mod differential;
 mod embedded_broker;
 mod every_topic;
+mod extremes;
 mod fail_back;
 mod fleet_acls;
 mod fleet_changes;
