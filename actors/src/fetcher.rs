@@ -54,6 +54,11 @@ pub fn lanes(round_trip: Option<Duration>, destination_brokers: usize) -> u32 {
 /// While a partition waits for credit the broker isn't asked to wait for the others' data; it is asked again so much later.
 const CREDIT_WAIT: Duration = Duration::from_millis(5);
 
+/// A partition that comes while the broker waits for the others' data stands still until that wait is over, and no request can end
+/// it. Partitions come in crowds, as from a node that stops: for so long after one, the broker waits only briefly.
+const CROWD_LASTS: Duration = Duration::from_secs(1);
+const CROWD_WAIT_MAX_MS: i32 = 100;
+
 /// A partition to fetch, with where its data goes.
 pub struct Assign {
     pub source: TopicPartition,
@@ -169,6 +174,7 @@ impl Fetcher {
             clock,
             session: Session::default(),
             entries: BTreeMap::new(),
+            assigned_at: Instant::now(),
         };
         tokio::spawn(task.run(inbox));
         Self { orders }
@@ -198,6 +204,8 @@ struct Task {
     clock: WallClock,
     session: Session,
     entries: BTreeMap<EntryKey, Assign>,
+    /// When the last of them came.
+    assigned_at: Instant,
 }
 
 impl Task {
@@ -234,6 +242,7 @@ impl Task {
                 self.enlisted.get_or_insert_with(|| self.credit.enlist());
                 let key = (assign.source.clone(), assign.lane.clone());
                 self.entries.insert(key, *assign);
+                self.assigned_at = Instant::now();
             }
             FetchOrder::Remove { source, lane, run } => {
                 let key = (source, lane);
@@ -244,6 +253,13 @@ impl Task {
                     entry.owner.told = true;
                 }
             }
+        }
+    }
+
+    fn wait_max_ms(&self) -> i32 {
+        match self.assigned_at.elapsed() < CROWD_LASTS {
+            true => self.settings.wait_max_ms.min(CROWD_WAIT_MAX_MS),
+            false => self.settings.wait_max_ms,
         }
     }
 
@@ -275,7 +291,7 @@ impl Task {
         let response_bytes_max = self.credit.response_bytes_max(self.settings.response_bytes_max);
         let reserved = self.credit.reserve(response_bytes_max).await;
         let limits = FetchLimits {
-            wait_max_ms: self.settings.wait_max_ms,
+            wait_max_ms: self.wait_max_ms(),
             // Then it isn't to wait for data, but for what it reads from remote storage (KIP-405).
             min_bytes: if waiting { 0 } else { self.settings.min_bytes },
             isolation: Isolation::ReadCommitted,
