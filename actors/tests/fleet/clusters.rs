@@ -151,11 +151,13 @@ impl Clusters {
     /// Ten records to each partition of the source.
     #[allow(dead_code, reason = "each test binary uses its share")]
     pub fn write_once(&self) {
+        (0..self.partitions).for_each(|partition| self.write_once_to(partition));
+    }
+
+    pub fn write_once_to(&self, partition: u32) {
         let now_ms = START_MS + self.began.elapsed().as_millis() as i64;
-        for partition in 0..self.partitions {
-            let values: Vec<String> = (0..10).map(|i| format!("{partition}-{i}")).collect();
-            append(&self.east, partition, &batches::write(now_ms, &values), now_ms);
-        }
+        let values: Vec<String> = (0..10).map(|i| format!("{partition}-{i}")).collect();
+        append(&self.east, partition, &batches::write(now_ms, &values), now_ms);
     }
 
     /// A transaction's end, without records, in a partition of the source.

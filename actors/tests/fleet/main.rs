@@ -57,6 +57,23 @@ async fn hundreds_of_partitions_at_rest_change_hands_within_a_moment() {
     world.until("all run again", SECOND, || running(2) == 2 * EACH).await;
 }
 
+/// Found by the same bench: each waited until its new owner's broker had given up waiting for records of the others.
+#[tokio::test(start_paused = true)]
+async fn partitions_that_come_one_after_another_do_not_wait_out_a_fetch_of_those_at_rest() {
+    const PARTITIONS: u32 = 16;
+    let world = World::start(2, PARTITIONS).await;
+    world.write_once();
+    world.is_exact(10 * SECOND).await;
+    tokio::time::sleep(5 * SECOND).await;
+    for partition in (0..PARTITIONS).step_by(2) {
+        world.hand_over(partition, 2);
+        world.until("handed over", SECOND, || world.owner(partition) == node(2)).await;
+        world.write_once_to(partition);
+        let within = if partition == 0 { SECOND } else { SECOND / 5 };
+        world.until("mirrored", within, || world.is_whole()).await;
+    }
+}
+
 /// Its former owner hears of nothing and goes on sending the same bytes, until it meets those of the next.
 #[tokio::test(start_paused = true)]
 async fn an_owner_that_was_cut_off_does_a_guarded_mirror_no_harm() {
