@@ -2,6 +2,7 @@
 //! so that a response holds only what is new.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::fetch_request::FetchRequest;
@@ -16,11 +17,11 @@ const FIRST_EPOCH: i32 = 0;
 const FINAL_EPOCH: i32 = -1;
 
 /// A partition, by name up to Fetch 12, by topic id from 13 on.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Key {
-    pub topic: String,
-    pub topic_id: Uuid,
     pub partition: i32,
+    pub topic_id: Uuid,
+    pub topic: String,
 }
 
 /// What is asked of one partition.
@@ -38,6 +39,8 @@ pub struct Wanted {
 #[derive(Debug)]
 struct Cached {
     wanted: Wanted,
+    /// Partitions are read in this order.
+    turn: u64,
     told_high_watermark: i64,
     told_log_start: i64,
 }
@@ -46,7 +49,9 @@ struct Cached {
 struct Session {
     next_epoch: i32,
     by_id: bool,
-    partitions: Vec<Cached>,
+    partitions: BTreeMap<Key, Cached>,
+    /// Behind those of all partitions.
+    next_turn: u64,
 }
 
 /// The sessions of one broker.
@@ -95,7 +100,9 @@ impl Sessions {
             self.open.remove(&id);
             return Ok(Asked { partitions: wanted(request), answer: Answer::Sessionless });
         }
-        let partitions = session.partitions.iter().map(|cached| cached.wanted.clone()).collect();
+        let mut in_turn: Vec<&Cached> = session.partitions.values().collect();
+        in_turn.sort_unstable_by_key(|cached| cached.turn);
+        let partitions = in_turn.into_iter().map(|cached| cached.wanted.clone()).collect();
         Ok(Asked { partitions, answer: Answer::Incremental(id) })
     }
 
@@ -113,11 +120,7 @@ impl Sessions {
                 (NO_SESSION, answers)
             }
             Answer::Opens => {
-                // In the order of the answers.
-                let asked = |key: &Key| asked.partitions.iter().find(|wanted| wanted.key == *key);
-                let told = answers.iter().filter_map(|(key, data)| Some(Cached::told(asked(key)?, data)));
-                let partitions = told.collect();
-                self.open.insert(new_id, Session { next_epoch: following(FIRST_EPOCH), by_id, partitions });
+                self.open.insert(new_id, Session::open(asked, by_id, &answers));
                 (new_id, answers)
             }
             Answer::Incremental(id) => {
@@ -131,29 +134,54 @@ impl Sessions {
 }
 
 impl Session {
+    /// In the order of the answers.
+    fn open(asked: &Asked, by_id: bool, answers: &[(Key, PartitionData)]) -> Self {
+        let asked: BTreeMap<&Key, &Wanted> =
+            asked.partitions.iter().map(|wanted| (&wanted.key, wanted)).collect();
+        let told = (0..)
+            .zip(answers)
+            .filter_map(|(turn, (key, data))| Some((key.clone(), Cached::told(asked.get(key)?, turn, data))));
+        Self {
+            next_epoch: following(FIRST_EPOCH),
+            by_id,
+            partitions: told.collect(),
+            next_turn: answers.len() as u64,
+        }
+    }
+
     fn update(&mut self, request: &FetchRequest) {
         for wanted in wanted(request) {
-            match self.partitions.iter_mut().find(|cached| cached.wanted.key == wanted.key) {
-                Some(cached) => cached.wanted = Wanted { known: cached.wanted.known, ..wanted },
-                None => self.partitions.push(Cached { wanted, told_high_watermark: -1, told_log_start: -1 }),
+            match self.partitions.entry(wanted.key.clone()) {
+                Entry::Occupied(cached) => {
+                    let cached = cached.into_mut();
+                    cached.wanted = Wanted { known: cached.wanted.known, ..wanted };
+                }
+                Entry::Vacant(place) => {
+                    place.insert(Cached {
+                        wanted,
+                        turn: self.next_turn,
+                        told_high_watermark: -1,
+                        told_log_start: -1,
+                    });
+                    self.next_turn += 1;
+                }
             }
         }
-        for topic in &request.forgotten_topics_data {
-            self.partitions.retain(|cached| {
-                let key = &cached.wanted.key;
-                let same = key.topic == topic.topic.as_str() && key.topic_id == topic.topic_id;
-                !(same && topic.partitions.contains(&key.partition))
-            });
+        for forgotten in &request.forgotten_topics_data {
+            for &partition in &forgotten.partitions {
+                self.partitions.remove(&Key {
+                    partition,
+                    topic_id: forgotten.topic_id,
+                    topic: forgotten.topic.to_string(),
+                });
+            }
         }
     }
 
     /// Whether an answer says anything new. A partition with records goes to the end, so that each gets its
     /// turn at a full response.
     fn is_news(&mut self, key: &Key, data: &PartitionData) -> bool {
-        let Some(at) = self.partitions.iter().position(|cached| cached.wanted.key == *key) else {
-            return true;
-        };
-        let cached = &mut self.partitions[at];
+        let Some(cached) = self.partitions.get_mut(key) else { return true };
         let with_records = data.records.as_ref().is_some_and(|records| !records.is_empty());
         let failed = data.error_code != 0;
         let diverged = data.diverging_epoch.epoch >= 0;
@@ -163,18 +191,18 @@ impl Session {
         cached.told_log_start = data.log_start_offset;
         cached.wanted.known |= is_known(data);
         if with_records {
-            let cached = self.partitions.remove(at);
-            self.partitions.push(cached);
+            cached.turn = self.next_turn;
+            self.next_turn += 1;
         }
         with_records || failed || diverged || moved
     }
 }
 
 impl Cached {
-    fn told(wanted: &Wanted, data: &PartitionData) -> Self {
+    fn told(wanted: &Wanted, turn: u64, data: &PartitionData) -> Self {
         let told_high_watermark = if data.error_code == 0 { data.high_watermark } else { -1 };
         let wanted = Wanted { known: is_known(data), ..wanted.clone() };
-        Self { wanted, told_high_watermark, told_log_start: data.log_start_offset }
+        Self { wanted, turn, told_high_watermark, told_log_start: data.log_start_offset }
     }
 }
 

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::io::BufReader;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -74,7 +75,7 @@ async fn accept(cluster: Cluster, broker: i32, listener: TcpListener) {
         }
         let cluster = cluster.clone();
         connections.spawn(async move {
-            cluster.serve(broker, stream).await;
+            cluster.serve(broker, BufReader::new(stream)).await;
             drop(permit);
         });
         while connections.try_join_next().is_some() {}
