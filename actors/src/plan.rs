@@ -68,21 +68,20 @@ fn hand_overs<'a>(
 
 /// Compares what the catalog wants of `node` with what runs.
 pub fn plan(link: &Link, node: NodeId, running: &Running, leaving: &Leaving) -> Plan {
-    let mut desired = desired(link, node);
-    desired.retain(|key, _| !leaving.contains(key));
-    let differs =
-        |key: &PartitionKey, epoch: u64| desired.get(key).is_none_or(|(wanted, _)| *wanted != epoch);
-    let stops =
-        running.iter().filter(|(key, epoch)| differs(key, **epoch)).map(|(key, _)| key.clone()).collect();
-    let starts = desired
-        .iter()
-        .filter(|(key, _)| !running.contains_key(*key))
-        .map(|(key, (assignment_epoch, unclean))| Start {
-            key: key.clone(),
-            assignment_epoch: *assignment_epoch,
-            unclean: *unclean,
-        })
-        .collect();
+    let (mut stops, mut starts) = (Vec::new(), Vec::new());
+    // Both are in the order of their keys. With thousands of partitions changing hands, this is done many times a second.
+    let mut runs = running.iter().peekable();
+    for wanted in desired(link, node).filter(|wanted| !leaving.contains(&wanted.key)) {
+        while let Some((key, _)) = runs.next_if(|(key, _)| **key < wanted.key) {
+            stops.push(key.clone());
+        }
+        match runs.next_if(|(key, _)| **key == wanted.key) {
+            Some((_, epoch)) if *epoch == wanted.assignment_epoch => {}
+            Some(_) => stops.push(wanted.key),
+            None => starts.push(wanted),
+        }
+    }
+    stops.extend(runs.map(|(key, _)| key.clone()));
     let releases = leaving.iter().filter(|key| !running.contains_key(*key));
     let releases = releases.filter_map(|key| owned(link, node, key)).collect();
     let mut jobs = jobs(link, node);
@@ -97,16 +96,17 @@ fn owned(link: &Link, node: NodeId, key: &PartitionKey) -> Option<Start> {
     Some(Start { key: key.clone(), assignment_epoch: assignment.epoch, unclean: assignment.unclean })
 }
 
-fn desired(link: &Link, node: NodeId) -> BTreeMap<PartitionKey, (u64, bool)> {
+fn desired(link: &Link, node: NodeId) -> impl Iterator<Item = Start> {
     let mirrors = link.mirrors.values().filter(|m| link.mirrors_now(m));
     let partitions = mirrors.flat_map(|m| (0u32..).zip(&m.partitions).map(move |(index, p)| (m, index, p)));
-    partitions
-        .filter(|(_, _, p)| p.failure.is_none())
-        .filter_map(|(m, index, p)| {
-            let assignment = p.assignment.as_ref().filter(|a| a.node == node)?;
-            Some(((m.name.clone(), index), (assignment.epoch, assignment.unclean)))
+    partitions.filter(|(_, _, p)| p.failure.is_none()).filter_map(move |(m, index, p)| {
+        let assignment = p.assignment.as_ref().filter(|a| a.node == node)?;
+        Some(Start {
+            key: (m.name.clone(), index),
+            assignment_epoch: assignment.epoch,
+            unclean: assignment.unclean,
         })
-        .collect()
+    })
 }
 
 /// The owner of partition 0 sees to the topic.
