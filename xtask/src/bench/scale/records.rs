@@ -1,7 +1,7 @@
 //! Embedded clusters as processes, and what the bench does to them: many topics, one record for every
 //! partition of all of them, and everything read back.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, SystemTime};
@@ -99,12 +99,14 @@ impl Cluster {
         Ok(true)
     }
 
-    /// A record of this age for every partition, by one request to each broker.
-    pub fn append_everywhere(&mut self, round: u32, age: Duration) -> Result<()> {
+    /// A record of this age for every partition, by one request to each broker. Returns where they all end now.
+    pub fn append_everywhere(&mut self, round: u32, age: Duration) -> Result<i64> {
+        let mut end = 0;
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).context("read the clock")?;
         let then_ms = i64::try_from(now.saturating_sub(age).as_millis()).context("beyond all time")?;
         self.ask_all(
             PRODUCE,
+            |_| true,
             |body| {
                 put_string(body, None); // transactional_id
                 body.extend((-1i16).to_be_bytes()); // acks: all
@@ -118,19 +120,42 @@ impl Cluster {
             |answer, _| {
                 each_partition(&mut Cursor::new(answer), |cursor, topic, partition| {
                     let code = cursor.i16()?;
-                    cursor.take(3 * size_of::<i64>())?; // base offset, append time, log start
+                    end = end.max(cursor.i64()? + 1);
+                    cursor.take(2 * size_of::<i64>())?; // append time, log start
                     ensure!(code == 0, "{topic}-{partition}: Produce answers error {code}");
                     Ok(())
                 })
             },
-        )
+        )?;
+        Ok(end)
     }
 
     /// Log ends of all partitions.
     pub fn ends(&mut self) -> Result<BTreeMap<Key, i64>> {
-        let mut ends = BTreeMap::new();
+        let mut ends = Vec::new();
+        self.each_end(|_| true, |topic, partition, end| ends.push(((topic.to_owned(), partition), end)))?;
+        Ok(ends.into_iter().collect())
+    }
+
+    /// Of the topics that are meant, those with a partition that ends below `end`.
+    pub fn behind(&mut self, end: i64, is_meant: impl Fn(&str) -> bool) -> Result<BTreeSet<String>> {
+        let mut behind = BTreeSet::new();
+        self.each_end(is_meant, |topic, _, found| {
+            if found < end && !behind.contains(topic) {
+                behind.insert(topic.to_owned());
+            }
+        })?;
+        Ok(behind)
+    }
+
+    fn each_end(
+        &mut self,
+        is_meant: impl Fn(&str) -> bool,
+        mut each: impl FnMut(&str, i32, i64),
+    ) -> Result<()> {
         self.ask_all(
             LIST_OFFSETS,
+            is_meant,
             |body| {
                 body.extend((-1i32).to_be_bytes()); // replica_id: a client
                 body.push(0); // read uncommitted
@@ -144,12 +169,11 @@ impl Cluster {
                     cursor.i64()?; // timestamp
                     let end = cursor.i64()?;
                     ensure!(code == 0, "{topic}-{partition}: ListOffsets answers error {code}");
-                    ends.insert((topic.to_owned(), partition), end);
+                    each(topic, partition, end);
                     Ok(())
                 })
             },
-        )?;
-        Ok(ends)
+        )
     }
 
     /// Of every partition all batches without what a mirror writes anew, and so each record.
@@ -157,6 +181,7 @@ impl Cluster {
         let mut contents = BTreeMap::new();
         self.ask_all(
             FETCH,
+            |_| true,
             |body| {
                 body.extend((-1i32).to_be_bytes()); // replica_id: a client
                 body.extend(0i32.to_be_bytes()); // max_wait_ms
@@ -185,10 +210,11 @@ impl Cluster {
         Ok(contents)
     }
 
-    /// One request to each broker about all that it leads.
+    /// One request to each broker about all that it leads of the topics that are meant.
     fn ask_all(
         &mut self,
         api: Api,
+        is_meant: impl Fn(&str) -> bool,
         head: impl Fn(&mut Vec<u8>),
         part: impl Fn(&mut Vec<u8>, &str, i32),
         mut take: impl FnMut(&[u8], i32) -> Result<()>,
@@ -198,6 +224,7 @@ impl Cluster {
                 self.brokers.get_mut(broker).with_context(|| format!("{broker} leads and isn't there"))?;
             let mut body = Vec::new();
             head(&mut body);
+            let topics: Vec<_> = topics.iter().filter(|(topic, _)| is_meant(topic)).collect();
             body.extend((topics.len() as i32).to_be_bytes());
             for (topic, partitions) in topics {
                 put_string(&mut body, Some(topic));

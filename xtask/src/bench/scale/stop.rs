@@ -14,8 +14,6 @@ const SHARE_POLL: Duration = Duration::from_secs(1);
 const ROUND_LIMIT: Duration = Duration::from_secs(60);
 /// A look at 20,000 log ends costs the embedded brokers some milliseconds.
 const ROUND_POLL: Duration = Duration::from_millis(50);
-/// Then it is told which partitions are waited for.
-const LATE: Duration = Duration::from_secs(2);
 /// More would measure how fast records come, which all processes here share two cores for.
 const ROUND_EVERY: Duration = Duration::from_secs(1);
 const ROUNDS_BEFORE: usize = 5;
@@ -71,6 +69,7 @@ pub fn stop(stage: &mut Stage, name: &str, age: Duration) -> Result<Stopped> {
         let ended = ending.join().ok().context("the thread that stops a node panicked")??;
         anyhow::Ok((ended, during))
     })?;
+    eprintln!("rounds before {before:.2?}, during {during:.2?}");
     let longest = |rounds: &[Duration]| rounds.iter().max().map_or(0.0, Duration::as_secs_f64);
     let stopped = Stopped {
         what,
@@ -85,17 +84,15 @@ pub fn stop(stage: &mut Stage, name: &str, age: Duration) -> Result<Stopped> {
 /// A record for every partition, until each is mirrored.
 fn round(source: &mut Cluster, destination: &mut Cluster, age: Duration) -> Result<Duration> {
     let begun = Instant::now();
-    source.append_everywhere(4, age)?;
-    let (wanted, mut is_told) = (source.ends()?, false);
-    loop {
-        let ends = destination.ends()?;
-        let mut lacks = ends.iter().filter(|(key, end)| wanted.get(*key).is_none_or(|wanted| *end < wanted));
-        let Some(first) = lacks.next() else { break };
-        ensure!(begun.elapsed() < ROUND_LIMIT, "records weren't mirrored within {ROUND_LIMIT:?}");
-        if begun.elapsed() > LATE && !std::mem::replace(&mut is_told, true) {
-            eprintln!("after {LATE:?} {first:?} and {} more have no record of this round yet", lacks.count());
-        }
+    let end = source.append_everywhere(4, age)?;
+    let mut behind = destination.behind(end, |_| true)?;
+    while !behind.is_empty() {
+        ensure!(
+            begun.elapsed() < ROUND_LIMIT,
+            "records of {behind:?} weren't mirrored within {ROUND_LIMIT:?}"
+        );
         thread::sleep(ROUND_POLL);
+        behind = destination.behind(end, |topic| behind.contains(topic))?;
     }
     let took = begun.elapsed();
     thread::sleep(ROUND_EVERY.saturating_sub(took));
