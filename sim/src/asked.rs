@@ -43,7 +43,10 @@ pub enum Asked {
     },
     PauseMirror(MirrorName),
     ResumeMirror(MirrorName),
-    DeleteMirror(MirrorName),
+    DeleteMirror {
+        mirror: MirrorName,
+        with_topic: bool,
+    },
     PromoteMirror(MirrorName),
     CancelPromotion(MirrorName),
     FailOverMirror(MirrorName),
@@ -145,7 +148,7 @@ impl Asked {
         match self {
             Self::PauseMirror(mirror)
             | Self::ResumeMirror(mirror)
-            | Self::DeleteMirror(mirror)
+            | Self::DeleteMirror { mirror, .. }
             | Self::PromoteMirror(mirror)
             | Self::CancelPromotion(mirror)
             | Self::FailOverMirror(mirror)
@@ -196,7 +199,7 @@ impl Asked {
             }),
             Self::PauseMirror(mirror) => Action::PauseMirror { mirror: key(mirror) },
             Self::ResumeMirror(mirror) => Action::ResumeMirror { mirror: key(mirror) },
-            Self::DeleteMirror(mirror) => Action::DeleteMirror { mirror: key(mirror) },
+            Self::DeleteMirror { mirror, .. } => Action::DeleteMirror { mirror: key(mirror) },
             Self::PromoteMirror(mirror) => Action::PromoteMirror { mirror: key(mirror) },
             Self::CancelPromotion(mirror) => Action::CancelPromotion { mirror: key(mirror) },
             Self::FailOverMirror(mirror) => Action::FailOverMirror { mirror: key(mirror) },

@@ -167,7 +167,7 @@ pub mod tests {
         assert_eq!(way_of(&model), Some(Way::Ends));
         let failed_over = after(&[promote.clone(), Asked::FailOverMirror(name())]);
         assert_eq!(way_of(&failed_over), Some(Way::Ends));
-        let gone = after(&[promote, Asked::DeleteMirror(name())]);
+        let gone = after(&[promote, Asked::DeleteMirror { mirror: name(), with_topic: false }]);
         assert_eq!(way_of(&gone), None, "it may have stopped before it was deleted");
     }
 
@@ -182,7 +182,7 @@ pub mod tests {
             let asked = Asked::AlterLink { link: name().link, key: key.into(), value: value.into() };
             assert!(asked.apply(&mut model, &over));
         }
-        let delete = Asked::DeleteMirror(own.clone());
+        let delete = Asked::DeleteMirror { mirror: own.clone(), with_topic: false };
         assert!(delete.apply(&mut model, &[]), "it may have been made meanwhile");
         make(&mut model, &own);
         assert!(own.find(&model).is_none() && !delete.apply(&mut model, &[]), "and isn't made again");

@@ -177,7 +177,7 @@ impl Request {
     pub fn delete_mirror(link: &Link, mirror: &str, with_topic: bool) -> Self {
         let target = format!("{}/mirrors/{mirror}?delete_topic={with_topic}", path(link));
         Self {
-            asked: vec![Asked::DeleteMirror(named(link, mirror))],
+            asked: vec![Asked::DeleteMirror { mirror: named(link, mirror), with_topic }],
             has_other_reasons: with_topic,
             ..Self::new("DELETE", target)
         }

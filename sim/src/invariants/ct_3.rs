@@ -37,7 +37,8 @@ struct Fenced {
     producer_id: i64,
     /// Index is the partition.
     fills: Vec<Option<Fill>>,
-    /// As STOPPED has them, and which partitions had failed.
+    /// As STOPPED has them, and which partitions had failed, or were resumed and not yet found mended: their records may end
+    /// below batches of ours.
     ends: Option<Vec<(StoppedPartition, bool)>>,
     /// STOPPED was seen.
     since: Option<Duration>,
@@ -120,7 +121,9 @@ impl NothingOfOurs {
 
 fn ends(mirror: &MirrorTopic) -> Option<Vec<(StoppedPartition, bool)>> {
     let ends = mirror.stop.as_ref()?.ends.iter().copied();
-    Some(ends.zip(mirror.partitions.iter().map(|partition| partition.failure.is_some())).collect())
+    let failed =
+        mirror.partitions.iter().map(|partition| partition.failure.is_some() || partition.parted.is_some());
+    Some(ends.zip(failed).collect())
 }
 
 impl Fenced {

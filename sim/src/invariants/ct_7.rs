@@ -100,7 +100,7 @@ impl KeepsRights {
 pub struct KeepsTopics {
     topics: BTreeSet<String>,
     positions: BTreeMap<String, BTreeSet<Key>>,
-    /// Mirrors whose deletion was asked for, whatever the answer.
+    /// Topics whose deletion was asked for, whatever the answer.
     deleted: BTreeSet<String>,
 }
 
@@ -111,7 +111,9 @@ impl Invariant for KeepsTopics {
 
     fn see(&mut self, seen: Seen<'_>) -> Result<(), String> {
         match seen {
-            Seen::Submitting(Asked::DeleteMirror(mirror)) => drop(self.deleted.insert(mirror.topic.clone())),
+            Seen::Submitting(Asked::DeleteMirror { mirror, with_topic: true }) => {
+                self.deleted.insert(mirror.topic.clone());
+            }
             Seen::Logs(logs) => {
                 self.check(logs.destination)?;
                 self.learn(logs.destination);

@@ -284,7 +284,10 @@ fn a_topic_goes_only_when_that_was_asked_for() {
     let mirror = without_topics();
     assert_eq!(shown_logs(&mut keeps, &mut history, &source, &mirror), ["CT-7"]);
     let link = LinkName { destination: "south".into(), name: "link".into() };
-    let asked = Asked::DeleteMirror(MirrorName { link, topic: TOPIC.into() });
-    assert_eq!(keeps[0].see(Seen::Submitting(&asked)), Ok(()));
-    assert!(shown_logs(&mut keeps, &mut history, &source, &mirror).is_empty());
+    let name = MirrorName { link, topic: TOPIC.into() };
+    for with_topic in [false, true] {
+        let asked = Asked::DeleteMirror { mirror: name.clone(), with_topic };
+        assert_eq!(keeps[0].see(Seen::Submitting(&asked)), Ok(()));
+        assert_eq!(shown_logs(&mut keeps, &mut history, &source, &mirror).is_empty(), with_topic);
+    }
 }
