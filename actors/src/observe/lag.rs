@@ -60,8 +60,8 @@ impl Lag {
         let (oldest, newest) = (steps.first()?, steps.last()?);
         let since_ms = known.iter().find(|step| step.end > mirror_end).map_or(now_ms, |step| step.at_ms);
         // What came after all that is known would seem to have come just now.
-        let after_ms =
-            known.last().filter(|last| last.end < newest.end).map_or(0, |last| now_ms - last.at_ms);
+        let last = known.last().filter(|last| mirror_end < last.end && last.end < newest.end);
+        let after_ms = last.map_or(0, |last| now_ms - last.at_ms);
         let wrong_ms = (since_ms - oldest.at_ms).abs().max(after_ms);
         (wrong_ms > (LONG.as_millis() as i64).max((now_ms - oldest.at_ms) / WRONG_PART)).then_some(steps)
     }
@@ -164,6 +164,13 @@ mod tests {
         assert_eq!(lag.to_tell(&steps, 9_970, 9_000_000), None);
         lag.note(9_990, 9_990, 9_000_000);
         assert_eq!(lag.to_tell(&steps, 9_990, 9_000_000), None);
+    }
+
+    #[test]
+    fn nothing_more_is_told_of_a_mirror_that_was_far_behind_once_and_follows_now() {
+        let (mut lag, known) = (Lag::default(), [Step { end: 100, at_ms: 1_000 }]);
+        lag.note(510, 500, 900_000);
+        assert_eq!(lag.to_tell(&known, 500, 900_005), None);
     }
 
     #[test]
