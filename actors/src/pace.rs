@@ -197,7 +197,7 @@ impl Pace {
 
     /// Into all gaps that are filled at once.
     pub fn markers_max(&self) -> i64 {
-        let bytes = self.link.governor().map_or(usize::MAX, Governor::window_bytes);
+        let bytes = self.link.governor().map_or(usize::MAX, Governor::marker_bytes_max);
         i64::try_from(bytes / MARKER_BYTES).unwrap_or(i64::MAX).max(1)
     }
 

@@ -149,10 +149,9 @@ impl Governor {
         self.shared.state().window().request_bytes
     }
 
-    /// Of all requests that may be under way on one connection.
-    pub fn window_bytes(&self) -> usize {
-        let Window { requests, request_bytes } = self.shared.state().window();
-        requests.saturating_mul(request_bytes)
+    /// What all markers that are under way on one connection may count as.
+    pub fn marker_bytes_max(&self) -> usize {
+        self.shared.state().marker_bytes_max()
     }
 
     /// Something goes now that makes a broker work as much as so many bytes of records. No log grows by them.
@@ -258,6 +257,14 @@ impl State {
         Window::of(self.control.budget(), self.brokers.len(), self.queue.distance())
     }
 
+    /// By their own answers, as no records may go for a long time. Each part of a gap takes two: the log end is read after it.
+    fn marker_bytes_max(&self) -> usize {
+        let distance = self.markers.distance().map(|distance| distance * 2);
+        let Window { requests, request_bytes } =
+            Window::of(self.control.budget(), self.brokers.len(), distance);
+        requests.saturating_mul(request_bytes)
+    }
+
     fn wait(&mut self, now: Duration, under_way: usize) -> Option<Duration> {
         if self.control.budget() == Budget::Free {
             return None;
@@ -330,6 +337,15 @@ mod tests {
             state.step(STEP * step);
         }
         assert_eq!((state.control.budget(), state.wait(ms(10_000), 5)), (Budget::Free, None));
+    }
+
+    #[test]
+    fn markers_alone_can_use_the_budget_of_a_cluster_that_is_far() {
+        let mut state = State::new();
+        state.markers.took(ms(0), state.marker_bytes_max(), ms(50));
+        let Budget::Limited { bytes_per_second } = state.control.budget() else { panic!("free") };
+        let ten_parts = 10 * state.marker_bytes_max() as u64;
+        assert!(ten_parts > bytes_per_second * 9 / 10, "{ten_parts} of {bytes_per_second} a second");
     }
 
     /// What four nodes may send together is what one may alone.

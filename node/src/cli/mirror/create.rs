@@ -85,8 +85,8 @@ fn show_plan(plan: &MirrorPlanBody) -> String {
     if plan.holes_seconds_max > 0 {
         let takes = humantime::format_duration(Duration::from_secs(plan.holes_seconds_max));
         let told = format!(
-            "of these aren't known yet; at most {takes} more, if every other one is: let delete.retention.ms at the source be longer \
-             than it takes, or deletions are missed; gap.fill=record is quicker"
+            "of these aren't known yet; at most {takes} more, if every other one is and no clients write to the destination: let \
+             delete.retention.ms at the source be longer than it takes, or deletions are missed; gap.fill=record is quicker"
         );
         fields.push(("Offsets without a record", told));
     }
