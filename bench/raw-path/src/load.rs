@@ -73,7 +73,7 @@ impl Shape {
         }
     }
 
-    fn value(self, rng: &mut StdRng) -> Vec<u8> {
+    pub fn value(self, rng: &mut StdRng) -> Vec<u8> {
         match self {
             Shape::Large | Shape::Small => {
                 let mut value = vec![0; VALUE_BYTES];

@@ -2,9 +2,11 @@
 //! that stands still is seen by every batch of that time. Latency counts from when a batch was due to its
 //! acknowledgement. Prints a line of JSON a second, and one of the whole time.
 
+mod library;
+
 use std::io::IoSlice;
 use std::net::TcpStream;
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
+use std::sync::mpsc::{Receiver, sync_channel};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
@@ -41,6 +43,15 @@ pub struct Arguments {
     seconds: u64,
     #[arg(long)]
     seed: u64,
+    /// Hand each batch's records to librdkafka, as an application does, in place of sending a request for it
+    #[arg(long)]
+    librdkafka: bool,
+}
+
+/// A batch that was acknowledged.
+struct Answer {
+    due: Instant,
+    latency: Duration,
 }
 
 /// Of some batches, in no order.
@@ -49,6 +60,9 @@ struct Latencies(Vec<Duration>);
 
 pub fn run(arguments: &Arguments) -> Result<()> {
     let mut rng = StdRng::seed_from_u64(arguments.seed);
+    if arguments.librdkafka {
+        return library::run(arguments, &mut rng);
+    }
     let batch = Shape::Small.template_of(arguments.batch_bytes, &mut rng, now_ms()?)?.batch;
     let mut connection = Connection::open(&arguments.broker)?;
     connection.log_ends(&arguments.topic, arguments.partitions)?;
@@ -56,11 +70,25 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     let in_flight_max = arguments.bytes_per_second.map_or(IN_FLIGHT_MAX, |_| IN_FLIGHT_MAX_PACED);
     // The thread that takes answers holds one more.
     let (under_way, due) = sync_channel(in_flight_max - 1);
+    let answers = answers_to(due, answers, arguments.topic.clone());
+    play(arguments, batch.len(), answers, move |number, due| {
+        under_way.send(due).context("nobody takes answers any more")?;
+        let partition = (number % arguments.partitions.unsigned_abs()).cast_signed();
+        send(&mut connection, &arguments.topic, partition, &batch)
+    })
+}
+
+/// Sends each batch when it is due, and tells of the answers, which must end some time after `send` is dropped.
+fn play(
+    arguments: &Arguments,
+    batch_bytes: usize,
+    answers: impl Iterator<Item = Result<Answer>> + Send + 'static,
+    send: impl FnMut(u32, Instant) -> Result<()>,
+) -> Result<()> {
     let start = Instant::now();
     let begin = start + Duration::from_secs(arguments.warm_up_seconds);
-    let (topic, batch_bytes) = (arguments.topic.clone(), batch.len());
-    let measuring = std::thread::spawn(move || measure(answers, &topic, &due, begin, batch_bytes));
-    let sent = send_all(arguments, connection, &batch, start, under_way);
+    let measuring = std::thread::spawn(move || measure(answers, begin, batch_bytes));
+    let sent = send_all(arguments, batch_bytes, start, send);
     // Why there are no answers any more tells more than that they are missed.
     measuring.join().map_err(|_| anyhow!("the measuring thread panicked"))??;
     sent
@@ -68,24 +96,21 @@ pub fn run(arguments: &Arguments) -> Result<()> {
 
 fn send_all(
     arguments: &Arguments,
-    mut connection: Connection,
-    batch: &[u8],
+    batch_bytes: usize,
     start: Instant,
-    under_way: SyncSender<Instant>,
+    mut send: impl FnMut(u32, Instant) -> Result<()>,
 ) -> Result<()> {
     let end = start + Duration::from_secs(arguments.warm_up_seconds + arguments.seconds);
     for number in 0.. {
         let due = match arguments.bytes_per_second {
-            Some(rate) => due(start, number, batch.len(), rate),
+            Some(rate) => due(start, number, batch_bytes, rate),
             None => Instant::now(),
         };
         if due >= end {
             break;
         }
         std::thread::sleep(due.saturating_duration_since(Instant::now()));
-        under_way.send(due).context("nobody takes answers any more")?;
-        let partition = (number % arguments.partitions.unsigned_abs()).cast_signed();
-        send(&mut connection, &arguments.topic, partition, batch)?;
+        send(number, due)?;
     }
     Ok(())
 }
@@ -102,27 +127,35 @@ fn send(connection: &mut Connection, topic: &str, partition: i32, batch: &[u8]) 
     write_all(&mut connection.stream, &mut slices).context("send a produce request")
 }
 
-/// Takes an answer for each batch that was due, and prints what came of each second.
-fn measure(
-    mut answers: TcpStream,
-    topic: &str,
-    due: &Receiver<Instant>,
-    begin: Instant,
-    batch_bytes: usize,
-) -> Result<()> {
-    let (mut whole, mut second) = (Latencies::default(), Latencies::default());
-    let (mut number, mut answer) = (None, Vec::new());
-    for due in due {
-        let length = read_frame(&mut answers, &mut answer).context("receive a produce answer")?;
+/// One for each batch that was due.
+fn answers_to(
+    due: Receiver<Instant>,
+    mut stream: TcpStream,
+    topic: String,
+) -> impl Iterator<Item = Result<Answer>> {
+    let mut answer = Vec::new();
+    due.into_iter().map(move |due| {
+        let length = read_frame(&mut stream, &mut answer).context("receive a produce answer")?;
         let latency = due.elapsed();
-        for appended in parse_produce(&answer[..length], topic) {
+        for appended in parse_produce(&answer[..length], &topic) {
             let (partition, code) = (appended.partition, appended.error);
             ensure!(code == 0, "{topic}-{partition}: Produce answers error {code}");
         }
+        Ok(Answer { due, latency })
+    })
+}
+
+/// Prints what came of each second. An answer that others have overtaken counts for their second.
+fn measure(answers: impl Iterator<Item = Result<Answer>>, begin: Instant, batch_bytes: usize) -> Result<()> {
+    let (mut whole, mut second) = (Latencies::default(), Latencies::default());
+    let mut number = None;
+    for answer in answers {
+        let Answer { due, latency } = answer?;
         let of = second_of(due, begin);
-        if let Some(before) = number.replace(of).filter(|before| *before != of) {
+        if let Some(before) = number.filter(|before| *before < of) {
             println!("{}", std::mem::take(&mut second).of_second(before));
         }
+        number = number.max(Some(of));
         second.0.push(latency);
         if of >= 0 {
             whole.0.push(latency);

@@ -6,6 +6,24 @@ use std::process::{Child, Command, Stdio};
 use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 
+/// How its records get to the broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Producer {
+    /// A request for every 16 KiB, at once: nothing hides what the broker takes
+    Bare,
+    /// Through librdkafka at its default settings, as an application's do
+    Librdkafka,
+}
+
+impl Producer {
+    pub fn label(self) -> &'static str {
+        match self {
+            Producer::Bare => "a request for each batch, at once",
+            Producer::Librdkafka => "librdkafka at its default settings, which gathers records for 5 ms",
+        }
+    }
+}
+
 /// What it tells of a second; the warm-up's have negative numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Deserialize)]
 pub struct Second {

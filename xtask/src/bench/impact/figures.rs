@@ -101,6 +101,13 @@ pub struct Run {
     pub outcome: Outcome,
 }
 
+impl Measured {
+    /// Of the median second: a machine that stands still once, for a hundredth of the time, decides the whole run's.
+    pub fn usual_p99_ms(&self) -> Option<f64> {
+        median(&self.p99_ms_by_second)
+    }
+}
+
 impl Run {
     pub fn measured(&self) -> Option<&Measured> {
         match &self.outcome {

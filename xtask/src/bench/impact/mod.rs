@@ -5,10 +5,12 @@
 //! - [`client`]: the paced producer.
 //! - [`cores`]: who runs where.
 //! - [`figures`], [`report`]: what follows.
+//! - [`floor`]: how little any writer can cost.
 
 mod client;
 mod cores;
 mod figures;
+mod floor;
 mod pauses;
 mod play;
 mod report;
@@ -22,8 +24,12 @@ use anyhow::{Context, Result, anyhow, ensure};
 use harness::artifacts::{Artifacts, MIRROR_MAKER_DEFAULT};
 use harness::workspace_root;
 
+use self::client::Producer;
 use self::figures::{KINDS, Kind, Run};
-use self::play::{BACKLOG, Bench, CLIENT_CORE, CLIENT_PARTITIONS, OTHERS_CORE, PARTITIONS, WARM_UP_SECONDS};
+use self::play::{
+    BACKLOG, Bench, CLIENT_CORE, CLIENT_PARTITIONS, OTHERS_CORE, PARTITIONS, WARM_UP_SECONDS,
+    WRITER_BATCH_BYTES,
+};
 use super::ground::Ground;
 use super::mirror::Programs;
 use super::plan::Shape;
@@ -61,6 +67,12 @@ pub struct Arguments {
     /// Measure this kind alone; may be repeated
     #[arg(long, value_enum, value_name = "KIND", value_delimiter = ',')]
     only: Vec<Kind>,
+    /// The client whose latency is measured
+    #[arg(long, value_enum, default_value = "bare")]
+    client: Producer,
+    /// In place of mirrors, plain writers with several rates and sizes of requests: how little any of them can cost
+    #[arg(long, conflicts_with = "only")]
+    floor: bool,
     /// Of the backlog: it has to last for a run of the fastest mirror
     #[arg(long, value_name = "N", default_value_t = 11_000, value_parser = clap::value_parser!(u64).range(50..=100_000))]
     megabytes: u64,
@@ -93,11 +105,14 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     eprintln!("the client alone: {:.1} MB/s; its pace: {:.1} MB/s", capacity / 1e6, bench.pace as f64 / 1e6);
     let kinds: Vec<Kind> =
         KINDS.into_iter().filter(|kind| arguments.only.is_empty() || arguments.only.contains(kind)).collect();
-    let runs = all_rounds(&mut bench, &kinds, arguments.runs)?;
+    let runs = match arguments.floor {
+        true => floor::all_rounds(&mut bench, arguments.runs)?,
+        false => all_rounds(&mut bench, &kinds, arguments.runs)?,
+    };
     let setting = format!(
         "Commit {}, `{}`, started {started}, {:.0} minutes, seed {}.\n\n{machine}, load average before {load}. Apache Kafka \
          {}, one broker a cluster, the destination's logs in `{}`. MirrorMaker 2 {MIRROR_MAKER_DEFAULT}.\n\nBacklog: {:.1} GB on \
-         {PARTITIONS} partitions, {}. Client: {CLIENT_PARTITIONS} partitions; it alone, without a pace, {:.1} MB/s; \
+         {PARTITIONS} partitions, {}. Client: {}; {CLIENT_PARTITIONS} partitions; it alone, without a pace, {:.1} MB/s; \
          its pace {:.1} MB/s; {WARM_UP_SECONDS} s of warm-up, {} s measured.\n",
         commit()?,
         arguments.ground.command_line(),
@@ -107,11 +122,15 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         arguments.destination.display(),
         bench.backlog.raw_bytes / 1e9,
         arguments.shape.label(),
+        arguments.client.label(),
         capacity / 1e6,
         bench.pace as f64 / 1e6,
         arguments.seconds,
     );
-    write_evidence("impact", &started, &report::markdown(&setting, &runs))?;
+    match arguments.floor {
+        true => write_evidence("impact-floor", &started, &floor::markdown(&setting, &runs))?,
+        false => write_evidence("impact", &started, &report::markdown(&setting, &runs))?,
+    }
     ensure!(runs.iter().any(|run| run.measured().is_some()), "no run gave a figure");
     Ok(())
 }
@@ -143,7 +162,20 @@ fn start(arguments: &Arguments, programs: Programs, directory: &Path, destinatio
     let source = stage.source.plain();
     let backlog = runner::load(&programs.raw_path, source, BACKLOG, PARTITIONS, shape, bytes, seed)?;
     let (directory, seconds) = (directory.to_path_buf(), arguments.seconds);
-    Ok(Bench { stage, programs, directory, shape, backlog, seed, seconds, pace: 0, writer_pace: 0, count: 0 })
+    Ok(Bench {
+        stage,
+        programs,
+        directory,
+        shape,
+        backlog,
+        seed,
+        seconds,
+        producer: arguments.client,
+        pace: 0,
+        writer_pace: 0,
+        writer_batch_bytes: WRITER_BATCH_BYTES,
+        count: 0,
+    })
 }
 
 /// Brokers have to do what they will be measured at. The capacity that the pace follows from.

@@ -12,7 +12,7 @@ use super::super::plan::{Kind as TaskKind, Road, Shape, System};
 use super::super::proc::{self, Cpu};
 use super::super::runner::{Loaded, told};
 use super::super::stage::Stage;
-use super::client::{self, Whole};
+use super::client::{self, Producer, Whole};
 use super::cores;
 use super::figures::{Kind, Measured, Outcome, Run, Sample, rate, rates};
 use super::pauses;
@@ -37,7 +37,7 @@ const MIRROR_MAKER_WARM_UP: Duration = Duration::from_secs(10);
 /// Deleted topics give their space back, and brokers come to rest.
 const REST: Duration = Duration::from_secs(2);
 /// As `actors::governor` has it where brokers are near.
-const WRITER_BATCH_BYTES: usize = 128 * 1024;
+pub const WRITER_BATCH_BYTES: usize = 128 * 1024;
 /// It is ended when it has been watched.
 const WRITER_SECONDS_MAX: u64 = 900;
 const UNGOVERNED: [&str; 1] = ["throttle.client.writes.first=false"];
@@ -51,10 +51,12 @@ pub struct Bench {
     pub backlog: Loaded,
     pub seed: u64,
     pub seconds: u64,
+    pub producer: Producer,
     /// The client's bytes a second.
     pub pace: u64,
     /// Of the other client: half of what the ungoverned mirror wrote last.
     pub writer_pace: u64,
+    pub writer_batch_bytes: usize,
     /// Runs begun so far.
     pub count: u32,
 }
@@ -95,8 +97,7 @@ impl Bench {
         Ok(Outcome::Measured(Box::new(self.figures(whole, p99s, &samples, Vec::new())?)))
     }
 
-    /// What any program costs the client that writes as much: requests of the size that Lockstep sends beside
-    /// clients, one by one at even times.
+    /// What any program costs the client that writes as much: requests one by one at even times.
     fn beside_a_writer(&self) -> Result<Outcome> {
         let topic = format!("writer-{}", self.count);
         let mut destination = self.stage.destination.client()?;
@@ -105,7 +106,7 @@ impl Bench {
         command
             .args(["pace", "--broker", self.stage.destination.plain(), "--topic", &topic])
             .args(["--partitions", &PARTITIONS.to_string(), "--seed", &self.seed.to_string()])
-            .args(["--batch-bytes", &WRITER_BATCH_BYTES.to_string()])
+            .args(["--batch-bytes", &self.writer_batch_bytes.to_string()])
             .args(["--bytes-per-second", &self.writer_pace.to_string()])
             .args(["--warm-up-seconds", "1", "--seconds", &WRITER_SECONDS_MAX.to_string()]);
         let mut writer =
@@ -216,6 +217,9 @@ impl Bench {
             .args(["--warm-up-seconds", &WARM_UP_SECONDS.to_string(), "--seconds", &seconds.to_string()]);
         if let Some(pace) = pace {
             command.args(["--bytes-per-second", &pace.to_string()]);
+        }
+        if self.producer == Producer::Librdkafka {
+            command.arg("--librdkafka");
         }
         let mut p99s = Vec::new();
         let whole = client::run(&mut command, &mut |second| {

@@ -30,9 +30,10 @@ pub fn line(run: &Run) -> String {
     let name = format!("#{} {:<22}", run.round, run.kind.label());
     match &run.outcome {
         Outcome::Measured(m) => format!(
-            "{name} p50 {:.2} p99 {:.2} max {:.1} ms, mirror {} MB/s, destination {:.2} cores",
+            "{name} p50 {:.2} p99 {:.2} (usually {}) max {:.1} ms, mirror {} MB/s, destination {:.2} cores",
             m.p50_ms,
             m.p99_ms,
+            number(m.usual_p99_ms(), 2),
             m.max_ms,
             number(m.mirror_rate, 0),
             m.destination_cpu
@@ -56,6 +57,8 @@ fn medians(runs: &[Run]) -> String {
         "destination CPU",
         "its Java stood still, ms a run",
         "mirror CPU",
+        "p99 of the median second, ms",
+        "to alone",
     ];
     let row = |kind: Kind| {
         let of = |value: fn(&Measured) -> Option<f64>| middle(runs, kind, value);
@@ -72,6 +75,8 @@ fn medians(runs: &[Run]) -> String {
             number(of(|m| Some(m.destination_cpu)), 2),
             number(of(|m| Some(m.pauses_ms.iter().sum())), 0),
             number(of(|m| Some(m.mirror_cpu)), 2),
+            number(of(Measured::usual_p99_ms), 2),
+            number(ratio(runs, kind, Kind::Alone, Measured::usual_p99_ms), 2),
         ]
     };
     table(&head, KINDS.map(row))
