@@ -381,11 +381,8 @@ impl Action {
 
 /// What a link does by its configs may need commands, and a memory, that older builds don't have.
 fn level_of(configs: &BTreeMap<String, String>) -> u32 {
-    match (is_on(configs, Link::AUTO_CREATE_KEY), is_on(configs, Link::ACL_SYNC_KEY)) {
-        (_, true) => 5,
-        (true, false) => 4,
-        (false, false) => 1,
-    }
+    let needs = [(Link::GROUP_PREFIX_KEY, 16), (Link::ACL_SYNC_KEY, 5), (Link::AUTO_CREATE_KEY, 4)];
+    needs.into_iter().find(|(key, _)| is_on(configs, key)).map_or(1, |(_, level)| level)
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -127,6 +127,14 @@ impl Link {
     pub const MODES: [&str; 2] = ["DESTINATION", "BIDIRECTIONAL"];
     /// The key of what stands before the names of its mirror topics.
     pub const PREFIX_KEY: &str = "cluster.link.prefix";
+    /// The key with which it stands before the names of groups, too.
+    pub const GROUP_PREFIX_KEY: &str = "consumer.group.prefix.enable";
+
+    /// What stands before the name of a group of the source at the destination, on a link with these configs.
+    pub fn group_prefix(configs: &BTreeMap<String, String>) -> &str {
+        let prefix = configs.get(Self::PREFIX_KEY).filter(|_| is_on(configs, Self::GROUP_PREFIX_KEY));
+        prefix.map_or("", |value| value.trim())
+    }
 
     pub fn makes_mirrors(&self) -> bool {
         is_on(&self.configs, Self::AUTO_CREATE_KEY)

@@ -70,6 +70,12 @@ pub fn check_link(entries: &[ConfigEntry]) -> ApiResult<(Checked, Option<String>
         let message = "name a registered cluster as the link's source, or give bootstrap.servers";
         return Err(ApiError::invalid(SOURCE_CLUSTER, message));
     }
+    let prefixes_groups =
+        checked.configs.get(Link::GROUP_PREFIX_KEY).is_some_and(|on| on.eq_ignore_ascii_case("true"));
+    if prefixes_groups && !checked.configs.contains_key(Link::PREFIX_KEY) {
+        let message = format!("there is nothing to put before their names; set {}", Link::PREFIX_KEY);
+        return Err(ApiError::invalid(Link::GROUP_PREFIX_KEY, message));
+    }
     if is_bidirectional(&checked.configs) {
         if source.is_none() {
             let message =
@@ -215,7 +221,11 @@ mod tests {
             ),
             (
                 vec![source, ("consumer.group.prefix.enable", "true")],
-                "consumer.group.prefix.enable: this version supports only 'false'; leave the key out",
+                "consumer.group.prefix.enable: there is nothing to put before their names; set cluster.link.prefix",
+            ),
+            (
+                vec![source, ("connection.mode", "INBOUND")],
+                "connection.mode: this version supports only 'OUTBOUND'; leave the key out",
             ),
             (
                 vec![source, ("cluster.link.prefix", "east/")],

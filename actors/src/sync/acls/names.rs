@@ -10,25 +10,30 @@ use kafka::acls::{Acl, PatternType, ResourceType};
 
 use super::mirrors::EVERY_NAME;
 
-/// What the names of a link's mirror topics begin with; empty: names are the same at both ends.
+/// What the names of a link's mirror topics and groups begin with; empty: names are the same at both ends.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Prefix(String);
+pub struct Prefix {
+    topics: String,
+    groups: String,
+}
 
 impl Prefix {
     pub fn of(configs: &BTreeMap<String, String>) -> Self {
-        Self(configs.get(Link::PREFIX_KEY).map(|value| value.trim().to_owned()).unwrap_or_default())
+        let topics = configs.get(Link::PREFIX_KEY).map(|value| value.trim().to_owned()).unwrap_or_default();
+        Self { topics, groups: Link::group_prefix(configs).to_owned() }
     }
 
     pub fn at_destination(&self, at_source: &BTreeSet<Acl>) -> BTreeSet<Acl> {
         at_source.iter().map(|acl| renamed(acl, self.name_at_destination(acl))).collect()
     }
 
-    /// None: it is about topics that aren't the link's.
+    /// None: it is about topics or groups that aren't the link's.
     pub fn at_source<'a>(&self, acl: &'a Acl) -> Option<Cow<'a, Acl>> {
-        if self.is_none_for(acl) {
+        let prefix = self.of_resource(acl);
+        if prefix.is_empty() {
             return Some(Cow::Borrowed(acl));
         }
-        let name = acl.resource_name.strip_prefix(&self.0)?;
+        let name = acl.resource_name.strip_prefix(prefix)?;
         let name = match (acl.pattern_type, name) {
             (PatternType::Prefixed, "") => (PatternType::Literal, EVERY_NAME.into()),
             (_, "") => return None,
@@ -37,15 +42,20 @@ impl Prefix {
         Some(Cow::Owned(renamed(acl, name)))
     }
 
-    fn is_none_for(&self, acl: &Acl) -> bool {
-        self.0.is_empty() || acl.resource_type != ResourceType::Topic
+    fn of_resource(&self, acl: &Acl) -> &str {
+        match acl.resource_type {
+            ResourceType::Topic => &self.topics,
+            ResourceType::Group => &self.groups,
+            _ => "",
+        }
     }
 
     fn name_at_destination(&self, acl: &Acl) -> (PatternType, Arc<str>) {
+        let prefix = self.of_resource(acl);
         match (acl.pattern_type, &*acl.resource_name) {
-            _ if self.is_none_for(acl) => (acl.pattern_type, acl.resource_name.clone()),
-            (PatternType::Literal, EVERY_NAME) => (PatternType::Prefixed, self.0.as_str().into()),
-            (pattern_type, name) => (pattern_type, format!("{}{name}", self.0).into()),
+            _ if prefix.is_empty() => (acl.pattern_type, acl.resource_name.clone()),
+            (PatternType::Literal, EVERY_NAME) => (PatternType::Prefixed, prefix.into()),
+            (pattern_type, name) => (pattern_type, format!("{prefix}{name}").into()),
         }
     }
 }
@@ -80,6 +90,17 @@ mod tests {
             assert_eq!(prefix("").at_destination(&acls(&[&there])), acls(&[&there]));
             assert_eq!(prefix("").at_source(&acl(&here)).as_deref(), Some(&acl(&here)));
         }
+    }
+
+    #[test]
+    fn rights_on_groups_go_with_their_names() {
+        let keys = [(Link::PREFIX_KEY, "east."), (Link::GROUP_PREFIX_KEY, "true")];
+        let east = Prefix::of(&keys.map(|(key, value)| (key.to_owned(), value.to_owned())).into());
+        let [there, here] =
+            ["app", "east.app"].map(|name| format!("ALLOW User:a READ GROUP LITERAL {name} *"));
+        assert_eq!(east.at_destination(&acls(&[&there])), acls(&[&here]));
+        assert_eq!(east.at_source(&acl(&here)).as_deref(), Some(&acl(&there)));
+        assert_eq!(east.at_source(&acl(&there)), None, "a group of the destination's own");
     }
 
     #[test]

@@ -54,10 +54,11 @@ pub async fn round(
     found.add(at_source.errors);
     let mut positions = at_source.positions;
     read::keep_mirrored(&mut positions, &mirrors);
+    let positions: BTreeMap<_, _> =
+        positions.into_iter().map(|(group, offsets)| (settings.at_destination(&group), offsets)).collect();
     // Of a group that may be there, and wasn't told of, nothing is forgotten.
-    let is_known = |group: &str| match at_source.is_whole {
-        true => at_source.listed.contains(group),
-        false => settings.filters.includes(group),
+    let is_known = |group: &str| {
+        settings.at_source(group).is_some_and(|group| !at_source.is_whole || at_source.listed.contains(group))
     };
     memory.retain(is_known);
     if at_source.is_whole {

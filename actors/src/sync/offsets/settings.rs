@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use catalog::Link;
+
 use super::plan::Policy;
 use crate::sync::filters::Filters;
 
@@ -21,6 +23,8 @@ pub struct OffsetSettings {
     pub every: Duration,
     pub filters: Filters,
     pub policy: Policy,
+    /// Before a group's name at the destination. Filters go by the source's names.
+    prefix: String,
 }
 
 impl OffsetSettings {
@@ -38,7 +42,18 @@ impl OffsetSettings {
                 true => Policy::Source,
                 false => Policy::NoRewind,
             },
+            prefix: Link::group_prefix(configs).to_owned(),
         })
+    }
+
+    /// What a group of the source is called at the destination.
+    pub fn at_destination(&self, group: &str) -> String {
+        format!("{}{group}", self.prefix)
+    }
+
+    /// Which group of the source this one of the destination follows, if it follows one.
+    pub fn at_source<'a>(&self, group: &'a str) -> Option<&'a str> {
+        group.strip_prefix(&self.prefix).filter(|group| self.filters.includes(group))
     }
 }
 
@@ -57,5 +72,22 @@ mod tests {
         assert_eq!(POLICIES.map(|policy| of(policy).policy), [Policy::NoRewind, Policy::Source]);
         assert_eq!(of("Source").policy, Policy::Source);
         assert_eq!(of("source").every, Duration::from_secs(1));
+    }
+
+    #[test]
+    fn groups_get_the_links_prefix_only_when_it_says_so() {
+        let filters = r#"{"groupFilters":[{"name":"app","patternType":"LITERAL","filterType":"INCLUDE"}]}"#;
+        let of = |enable| {
+            let keys = [
+                (ENABLE, "true"),
+                (FILTERS, filters),
+                (Link::PREFIX_KEY, "east."),
+                (Link::GROUP_PREFIX_KEY, enable),
+            ];
+            OffsetSettings::of(&keys.map(|(k, v)| (k.to_owned(), v.to_owned())).into()).expect("enabled")
+        };
+        assert_eq!(["false", "true"].map(|enable| of(enable).at_destination("app")), ["app", "east.app"]);
+        let followed = ["east.app", "app", "east.other"].map(|group| of("true").at_source(group));
+        assert_eq!(followed, [Some("app"), None, None]);
     }
 }

@@ -68,7 +68,9 @@ pub async fn look(dial: Arc<dyn Dial>, catalog: &Catalog, link: &Link) -> Result
     let mut positions = groups.positions;
     read::keep_mirrored(&mut positions, &mirrors);
     let by_source = by_source(&mirrors);
-    let wanted = positions.iter().map(|(group, offsets)| (group.clone(), as_at_source(offsets, &by_source)));
+    let wanted = positions
+        .iter()
+        .map(|(group, offsets)| (settings.at_destination(group), as_at_source(offsets, &by_source)));
     let (there, errors) = at_destination_of(&destination, wanted.collect()).await;
     found.add(errors);
     let mut standings = Standings { groups: positions.len(), ..Standings::default() };
@@ -108,8 +110,12 @@ pub async fn give_back(
     link: &Link,
     group: &str,
 ) -> Result<(), PreflightError> {
-    if !settings(link)?.filters.includes(group) {
-        let message = format!("the link doesn't sync group '{group}': {FILTERS} doesn't name it");
+    let settings = settings(link)?;
+    if settings.at_source(group).is_none() {
+        let message = match settings.filters.includes(group) {
+            true => format!("name the group as the destination does: '{}'", settings.at_destination(group)),
+            false => format!("the link doesn't sync group '{group}': {FILTERS} doesn't name it"),
+        };
         return Err(PreflightError::Invalid { field: "consumer_group_id".into(), message });
     }
     let (_, destination) = clients(dial, catalog, link)?;

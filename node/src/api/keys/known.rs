@@ -126,7 +126,7 @@ pub static LINK_KEYS: [Key; 36] = [
     works(Link::AUTO_CREATE_KEY, Some("false"), Rule::OneOf(&["true", "false"])),
     works(Link::PAUSED_KEY, Some("false"), Rule::OneOf(&["true", "false"])),
     only("connection.mode", "OUTBOUND"),
-    only("consumer.group.prefix.enable", "false"),
+    works(Link::GROUP_PREFIX_KEY, Some("false"), Rule::OneOf(&["true", "false"])),
     works(Link::MODE_KEY, Some(Link::MODES[0]), Rule::OneOf(&Link::MODES)),
     works(acls::FILTERS, None, Rule::AclFilters),
     works(
@@ -165,7 +165,8 @@ pub static LINK_KEYS: [Key; 36] = [
 ];
 
 /// What a link is made with and stays: another value is another link.
-pub const IMMUTABLE: [&str; 4] = [SOURCE_CLUSTER, Link::PREFIX_KEY, "connection.mode", Link::MODE_KEY];
+pub const IMMUTABLE: [&str; 5] =
+    [SOURCE_CLUSTER, Link::PREFIX_KEY, Link::GROUP_PREFIX_KEY, "connection.mode", Link::MODE_KEY];
 
 /// Kafka client keys that can't matter here.
 pub const WITHOUT_EFFECT: [&str; 43] = [
