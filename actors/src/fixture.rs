@@ -34,6 +34,7 @@ pub fn link(topics: &[(&str, Vec<MirrorPartition>)]) -> Link {
         partitions: partitions.clone(),
         history: Default::default(),
         former: None,
+        adopted: None,
         held_at_source: BTreeMap::new(),
     };
     Link {

@@ -121,6 +121,7 @@ mod tests {
             partitions: vec![partition; partitions],
             history: Default::default(),
             former: None,
+            adopted: None,
             held_at_source: Default::default(),
         };
         Link {

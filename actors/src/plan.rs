@@ -185,6 +185,7 @@ mod tests {
             partitions,
             history: Default::default(),
             former: None,
+            adopted: None,
             held_at_source: BTreeMap::new(),
         };
         Link {
@@ -252,6 +253,7 @@ mod tests {
             fenced_at_ms,
             ends: Vec::new(),
             remarks: Vec::new(),
+            reversal: None,
         }
     }
 

@@ -33,6 +33,8 @@ const REFRESH_MIN: Duration = Duration::from_millis(100);
 const LIMITS_EVERY: Duration = Duration::from_secs(60);
 /// Stops that sync a link's group offsets a last time.
 const LAST_SYNCS_AT_ONCE: usize = 8;
+/// Partitions of topics to be adopted that are held against their source: each holds a fetch of both logs.
+pub const PROOFS_AT_ONCE: usize = 4;
 
 /// One look at both clusters.
 #[derive(Clone, Debug, Default)]
@@ -90,6 +92,7 @@ pub struct LinkPlane {
     limits: Mutex<BrokerLimits>,
     sync_writes: tokio::sync::RwLock<()>,
     last_syncs: Semaphore,
+    proofs: Semaphore,
     /// For group offsets, at either end, and what else may be slow: it holds up nothing else.
     group_source: Client,
     group_destination: Client,
@@ -127,6 +130,7 @@ impl LinkPlane {
             limits: Mutex::default(),
             sync_writes: tokio::sync::RwLock::default(),
             last_syncs: Semaphore::new(LAST_SYNCS_AT_ONCE),
+            proofs: Semaphore::new(PROOFS_AT_ONCE),
         })
     }
 
@@ -173,6 +177,10 @@ impl LinkPlane {
     /// Each asks for every group at the source: of a thousand topics that stop together none would be done in time.
     pub fn last_syncs(&self) -> &Semaphore {
         &self.last_syncs
+    }
+
+    pub fn proofs(&self) -> &Semaphore {
+        &self.proofs
     }
 
     pub fn lease(&self) -> &Arc<LeaseKeeper> {

@@ -4,6 +4,7 @@
 
 pub mod divergent;
 mod error;
+mod existing;
 pub mod fail_back;
 pub mod forgotten;
 mod plan;
@@ -23,6 +24,7 @@ use crate::start::{self, Start, borrowed};
 use crate::sync::configs::ALWAYS;
 
 pub use error::PreflightError;
+pub use existing::{Adoption, Existing};
 pub use plan::MirrorPlan;
 use plan::draft;
 
@@ -32,6 +34,8 @@ pub struct MirrorRequest {
     pub mirror_topic: String,
     pub replication_factor: Option<i16>,
     pub configs: BTreeMap<String, String>,
+    /// A topic that is there with records is taken, if they prove to be the source's.
+    pub adopt: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -133,12 +137,9 @@ pub async fn plan_between(
         topic_configs,
         source_logs: logs.into_values().collect(),
         markers_max: borrowed::markers_max(&link.configs),
-        adopts_existing: false,
+        existing: None,
     };
-    let way_on = fail_back::instead_of(catalog, link, &plan)
-        .unwrap_or_else(|| "delete it or choose another name".to_owned());
-    let of = (&*destination_name, &*way_on);
-    let mut tried = try_destination(destination, of, &plan).await;
+    let mut tried = try_destination(destination, &destination_name, &plan).await;
     // A config of the source that this destination doesn't take is left out: the topic config sync tells of it.
     for dropped in droppable(&plan.topic_configs, &synced) {
         if !matches!(&tried, Err(PreflightError::Invalid { field, .. }) if field == "configs") {
@@ -146,12 +147,18 @@ pub async fn plan_between(
         }
         let mut without = plan.clone();
         without.topic_configs.retain(|key, _| !dropped.contains(key));
-        tried = try_destination(destination, of, &without).await;
+        tried = try_destination(destination, &destination_name, &without).await;
         if tried.is_ok() {
             plan = without;
         }
     }
-    plan.adopts_existing = tried?;
+    if tried? {
+        let way_on = fail_back::instead_of(catalog, link, &plan).unwrap_or_else(|| match request.adopt {
+            true => "delete it or choose another name".to_owned(),
+            false => "delete it or choose another name; 'mirror create --adopt' takes it if it holds the source's records".to_owned(),
+        });
+        plan.meet(existing::look(destination, (&destination_name, &way_on), request, &plan).await?);
+    }
     Ok(plan)
 }
 
@@ -242,18 +249,15 @@ fn topic_configs(
     Ok(configs)
 }
 
-/// Asks the destination whether it would create the topic; true when an empty topic of the same
-/// shape is there already. `way_on`: what to do about one that is in the way.
+/// Asks the destination whether it would create the topic; true when one of that name is there already.
 async fn try_destination(
     destination: &Client,
-    (name, way_on): (&str, &str),
+    name: &str,
     plan: &MirrorPlan,
 ) -> Result<bool, PreflightError> {
     match setup::create(destination, &draft(plan), true).await {
         Ok(()) => Ok(false),
-        Err(CreateError::Refused { code: ErrorCode::TOPIC_ALREADY_EXISTS, .. }) => {
-            check_existing(destination, (name, way_on), plan).await.map(|()| true)
-        }
+        Err(CreateError::Refused { code: ErrorCode::TOPIC_ALREADY_EXISTS, .. }) => Ok(true),
         Err(CreateError::Refused { code, message }) => Err(on_create_refused(code, &message, name)),
         Err(CreateError::Failed(error)) => {
             Err(PreflightError::Unreachable { cluster: name.to_owned(), message: error.to_string() })
@@ -270,38 +274,6 @@ fn on_create_refused(code: ErrorCode, message: &str, cluster: &str) -> Preflight
         _ => return unusable(cluster, Some(code), format!("{code}: {message}")),
     };
     PreflightError::Invalid { field: field.into(), message: format!("{cluster}: {code}: {message}") }
-}
-
-async fn check_existing(
-    destination: &Client,
-    (name, way_on): (&str, &str),
-    plan: &MirrorPlan,
-) -> Result<(), PreflightError> {
-    let topic = plan.mirror_topic.as_str();
-    let exists = |message: String| PreflightError::TopicExists {
-        topic: topic.to_owned(),
-        cluster: name.to_owned(),
-        message,
-    };
-    let metadata = destination.metadata(Some(&[topic])).await.map_err(|e| unreachable(name, &e))?;
-    let Some(Ok(found)) = metadata.topics.get(topic) else {
-        return Err(exists("and its metadata can't be read".into()));
-    };
-    if found.partitions.len() != plan.partitions as usize {
-        let (has, wants) = (found.partitions.len(), plan.partitions);
-        return Err(exists(format!("it has {has} partitions, the source {wants}; {way_on}")));
-    }
-    let logs = leaders::log_ends(destination, topic, &found.partitions).await;
-    let logs = logs.map_err(|e| unreachable(name, &e))?;
-    if let Some((index, log)) = logs.iter().find(|(_, log)| log.end_offset != 0) {
-        let end = log.end_offset;
-        return Err(exists(format!("it isn't empty (partition {index} ends at offset {end}); {way_on}")));
-    }
-    let unfit = setup::unfit_configs(destination, topic, &plan.topic_configs).await;
-    match unfit.map_err(|e| unreachable(name, &e))? {
-        Some(message) => Err(exists(format!("{message}; set that, delete it, or choose another name"))),
-        None => Ok(()),
-    }
 }
 
 #[cfg(test)]

@@ -1,20 +1,21 @@
 //! Makes a new mirror ready: its topic at the destination, and its producer identity.
 //!
 //! Every step can be repeated: a node that died in the middle leaves an empty topic, which the
-//! next try takes over. `former`: a topic that was a source before.
+//! next try takes over. `former`: a topic that is there with records. `proof`: whether those of an adopted one are its source's.
 
 mod former;
+pub(crate) mod proof;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::fail_back::Way;
 use catalog::{Action, Failure, MirrorError, MirrorKey, MirrorTopic, ProducerIdentity, TopicId};
 use kafka::offsets::LogEnds;
 use kafka::topics::{self, CreateError};
 use kafka::{Client, Error, ErrorCode, TopicMetadata, creations, producers};
 
+use self::proof::Proof;
 use crate::catalog_port::CatalogPort;
 use crate::leaders;
 use crate::observe::Observatory;
@@ -57,6 +58,7 @@ pub const HELD: [(&str, &str); 5] = [
 pub(crate) const BOUND_BEFORE_3_6: (&str, &str) = ("message.timestamp.difference.max.ms", WIDEST);
 
 /// What went wrong in one try.
+#[derive(Debug)]
 enum Trouble {
     /// Time may cure it.
     Passing(String),
@@ -90,9 +92,9 @@ pub(crate) fn with_grant(error: &Error) -> String {
 /// and takes no higher sequence than 0 from a new epoch of it: so each time it is another. No topic's name has a `~`.
 pub(crate) fn transactional_id(key: &MirrorKey, mirror: &MirrorTopic) -> String {
     let MirrorKey { link, topic } = key;
-    match &mirror.former {
-        Some(former) if former.way == Way::Reverse => format!("lockstep.{link}.{topic}~{}", former.round),
-        _ => format!("lockstep.{link}.{topic}"),
+    match mirror.kept() {
+        Some(kept) => format!("lockstep.{link}.{topic}~{}", kept.round),
+        None => format!("lockstep.{link}.{topic}"),
     }
 }
 
@@ -110,20 +112,30 @@ pub async fn run(
     mirror: Arc<MirrorTopic>,
 ) {
     let mut back_off = RETRY_FIRST;
+    let proof = Proof::new(&plane, &observatory, &key, &mirror);
     loop {
         let applied = catalog.applied();
+        // Deleted and asked for anew, with no moment between the two seen here.
+        if applied.catalog.mirror(&key).is_some_and(|now| now.adopted != mirror.adopted) {
+            break;
+        }
         let begins = match start::upstream::not_begun(&applied.catalog, &key, &mirror, plane.now_ms()) {
             Some(not_yet) => Err(not_yet),
             None => start::settle(plane.source(), &*catalog, &key, &mirror).await,
         };
         let prepared = match begins {
-            Ok(way) => prepare(&plane, &*catalog, &key, &mirror, way).await,
+            Ok(way) => prepare(&plane, &*catalog, (&key, &mirror), &proof, way).await,
             Err(not_yet) => Err(Trouble::Passing(format!("where it begins isn't known yet: {not_yet}"))),
         };
         let action = match prepared {
             Ok((destination_topic_id, producer)) => {
                 tracing::info!(topic = %key.topic, producer_id = producer.producer_id, "mirror topic is ready");
-                Action::MirrorReady { mirror: key.clone(), destination_topic_id, producer }
+                match &mirror.adopted {
+                    Some(found) => {
+                        Action::AdoptionProven { mirror: key.clone(), round: found.round, producer }
+                    }
+                    None => Action::MirrorReady { mirror: key.clone(), destination_topic_id, producer },
+                }
             }
             Err(Trouble::Lasting(error, message)) => {
                 tracing::error!(topic = %key.topic, error = error.name(), "{message}");
@@ -141,32 +153,32 @@ pub async fn run(
         if let Err(refusal) = catalog.submit_until_taken(action).await {
             tracing::info!(topic = %key.topic, %refusal, "the catalog didn't take the mirror's setup");
         }
-        observatory.set_waiting(&key, None);
-        return;
+        break;
     }
+    observatory.set_waiting(&key, None);
 }
 
 async fn prepare(
     plane: &LinkPlane,
     catalog: &dyn CatalogPort,
-    key: &MirrorKey,
-    mirror: &MirrorTopic,
+    (key, mirror): (&MirrorKey, &Arc<MirrorTopic>),
+    proof: &Proof<'_>,
     way: start::Way,
 ) -> Result<(TopicId, ProducerIdentity), Trouble> {
     let destination = plane.destination();
-    let topic = match &mirror.former {
-        None => make(destination, mirror, way).await?,
-        Some(former) => {
-            let gate = former::gate(plane, catalog, key, former);
-            match former.way {
-                Way::Reverse => former::take_over(plane, mirror, former, &gate).await?,
-                Way::Restore => {
-                    former::is_there(plane.source(), mirror).await?;
-                    former::remove(destination, mirror, former, &gate).await?;
-                    make(destination, mirror, way).await?
-                }
-            }
+    if let Some(adopted) = &mirror.adopted {
+        proof.go_on(adopted).await?;
+        tracing::info!(topic = %key.topic, "the topic to be adopted holds what its source does");
+    }
+    let gate = former::gate(plane, catalog, key, mirror);
+    let topic = match (mirror.kept(), &mirror.former) {
+        (Some(kept), _) => former::take_over(plane, mirror, kept, &gate).await?,
+        (None, Some(restored)) => {
+            former::is_there(plane.source(), mirror).await?;
+            former::remove(destination, mirror, &restored.topic, &gate).await?;
+            make(destination, mirror, way).await?
         }
+        (None, None) => make(destination, mirror, way).await?,
     };
     let (producer_id, producer_epoch) =
         producers::init_producer_id(destination, &transactional_id(key, mirror), None).await?;
@@ -190,7 +202,7 @@ async fn make(destination: &Client, mirror: &MirrorTopic, way: start::Way) -> Re
         Ok((topic, logs))
     })
     .await?;
-    if mirror.former.as_ref().is_some_and(|former| topic.topic_id.as_bytes() == &former.topic_id.0) {
+    if mirror.former.as_ref().is_some_and(|former| topic.topic_id.as_bytes() == &former.topic.topic_id.0) {
         return Err(Trouble::Passing(format!("topic '{}' to be deleted", mirror.name)));
     }
     check_empty(mirror, &logs)?;

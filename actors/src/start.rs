@@ -11,7 +11,6 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use catalog::fail_back;
 use catalog::{Action, MirrorKey, MirrorTopic, Prefix};
 use kafka::fetch::{self, Position, TopicPartition};
 use kafka::offsets::LogEnds;
@@ -149,8 +148,7 @@ pub async fn settle(
     mirror: &MirrorTopic,
 ) -> Result<Way, NotYet> {
     let start = Start::of(&mirror.configs);
-    // A topic that was a source before has records there already.
-    let is_empty = mirror.former.as_ref().is_none_or(|former| former.way == fail_back::Way::Restore);
+    let is_empty = mirror.kept().is_none();
     let may_begin_with_a_hole = is_empty && is_compacted(&mirror.configs);
     if start == Start::Earliest && !may_begin_with_a_hole {
         return Ok(Way::AsItIs);

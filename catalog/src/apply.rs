@@ -1,6 +1,7 @@
 //! `apply`: the only way the catalog changes. Total and deterministic; a refusal changes nothing.
 
 mod acls;
+mod adoption;
 mod events;
 mod fail_back;
 mod fleet;
@@ -38,9 +39,16 @@ impl Catalog {
         let at_ms = command.at_ms;
         let (through, action) = events::asked(command.action)?;
         let watched = self.watch(through, &action);
+        let stops = match &action {
+            Action::MirrorStopped { mirror, .. } => Some(mirror.clone()),
+            _ => None,
+        };
         let outcome = self.change(action, at_ms)?;
         if let Some(watched) = watched {
             self.record(watched, &outcome, at_ms);
+        }
+        if let Some(mirror) = stops {
+            self.go_on_with_reversal(&mirror, at_ms);
         }
         Ok(outcome)
     }
@@ -75,6 +83,9 @@ impl Catalog {
             }
             Action::DeleteLink { link } => self.delete_link(&link),
             Action::CreateMirror(mirror) => self.create_mirror(mirror, at_ms),
+            Action::MirrorReady { mirror, .. } if self.mirror(&mirror).is_some_and(|m| m.is_unproven()) => {
+                Err(Refusal::Stale(format!("mirror topic '{}'", mirror.topic)))
+            }
             Action::MirrorReady { mirror, destination_topic_id, producer } => {
                 self.mirror_ready(&mirror, destination_topic_id, producer, at_ms)
             }
@@ -141,6 +152,10 @@ impl Catalog {
             Action::RecordAcls { link, as_of_ms, changes } => self.record_acls(&link, as_of_ms, changes),
             Action::CreateMirrorByItself(mirror) => self.create_mirror_by_itself(mirror, at_ms),
             Action::FailBack(asked) => self.fail_back(asked, at_ms),
+            Action::AdoptTopic { mirror, topic_id, ends } => self.adopt(mirror, topic_id, ends, at_ms),
+            Action::AdoptionProven { mirror, round, producer } => {
+                self.adoption_proven(&mirror, round, producer, at_ms)
+            }
             // Taken off before.
             Action::Asked { .. } => Err(events::asked_twice()),
         }
@@ -290,6 +305,7 @@ impl Catalog {
             partitions: vec![MirrorPartition::default(); new.partitions as usize],
             history: Default::default(),
             former: None,
+            adopted: None,
             held_at_source: Default::default(),
         };
         self.link_mut(&new.mirror.link)?.mirrors.insert(topic, Arc::new(mirror));

@@ -18,13 +18,14 @@ use std::sync::Arc;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::adoption::FoundTopic;
 use crate::events::History;
-use crate::fail_back::FormerSource;
-use crate::model::{Catalog, Link, LinkId, MirrorKey, MirrorPartition, SourceStep};
+use crate::fail_back::FailBack;
+use crate::model::{Catalog, Link, LinkId, MirrorKey, MirrorPartition, MirrorTopic};
 
 use older::{
     CatalogV1, CatalogV2, CatalogV3, CatalogV4, CatalogV5, CatalogV6, CatalogV7, CatalogV8, CatalogV9,
-    CatalogV10, CatalogV11, CatalogV12, CatalogV13,
+    CatalogV10, CatalogV11, CatalogV12, CatalogV13, CatalogV14,
 };
 
 /// Version of every value but a whole catalog.
@@ -35,8 +36,9 @@ pub const VERSION: u8 = 1;
 /// links forget which mirrors were deleted. 5: it doesn't know who wrote which ACLs. 6: it doesn't know what
 /// has happened. 7: it fills no gaps. 8: no source becomes a mirror. 9: mirrors miss no deletions. 10: no source
 /// deletes what isn't mirrored yet. 11: no mirror is known to differ from its source. 12: it doesn't know what sources have for
-/// the configs that mirrors hold. 13: nor since when mirrors have been far behind.
-pub const CATALOG_VERSION: u8 = 14;
+/// the configs that mirrors hold. 13: nor since when mirrors have been far behind. 14: no topic is adopted, and no
+/// promotion goes on with a reversal.
+pub const CATALOG_VERSION: u8 = 15;
 
 /// Decoding stops beyond this: a bound on what a corrupt length can make us allocate.
 const DECODED_BYTES_MAX: usize = 256 * 1024 * 1024;
@@ -80,17 +82,25 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
 /// fleet is upgraded node by node.
 pub fn encode_catalog(catalog: &Catalog) -> Vec<u8> {
     let Catalog { nodes, clusters, links, fleet, forgotten, acls, events } = catalog;
-    let (fills, formers) = (of_partitions(links, |p| p.fill.as_ref()), formers(links));
+    let (fills, formers) =
+        (of_partitions(links, |p| p.fill.as_ref()), of_mirrors(links, |m| m.former.as_ref()));
     let missed = of_partitions(links, |p| p.missed.as_ref());
     let lost = of_partitions(links, |p| p.lost.as_ref());
     let to_histories = (nodes, clusters, links, fleet, forgotten, acls, events, histories(links));
     let parted = of_partitions(links, |p| p.parted.as_ref());
-    let held = held_at_sources(links);
+    let held = of_mirrors(links, |m| Some(&m.held_at_source).filter(|held| !held.is_empty()));
     let behind = of_partitions(links, |p| p.behind.as_ref());
+    let adopted = of_mirrors(links, |m| m.adopted.as_ref());
+    let reversals = of_mirrors(links, |m| m.stop.as_ref()?.reversal.as_ref());
+    let remarks = of_mirrors(links, |m| Some(&m.former.as_ref()?.remarks).filter(|all| !all.is_empty()));
     match (acls.is_empty(), forgotten.is_empty()) {
         // A tuple of tuples has the bytes of one.
+        _ if !adopted.is_empty() || !reversals.is_empty() || !remarks.is_empty() => {
+            let before = (to_histories, fills, formers, missed, lost, parted, held, behind);
+            encode_as(CATALOG_VERSION, &(before, adopted, reversals, remarks))
+        }
         _ if !behind.is_empty() => {
-            encode_as(CATALOG_VERSION, &(to_histories, fills, formers, missed, lost, parted, held, behind))
+            encode_as(14, &(to_histories, fills, formers, missed, lost, parted, held, behind))
         }
         _ if !held.is_empty() => encode_as(13, &(to_histories, fills, formers, missed, lost, parted, held)),
         _ if !parted.is_empty() => encode_as(12, &(to_histories, fills, formers, missed, lost, parted)),
@@ -109,7 +119,8 @@ pub fn encode_catalog(catalog: &Catalog) -> Vec<u8> {
 /// A newer version than [`CATALOG_VERSION`], or bytes that are none.
 pub fn decode_catalog(bytes: &[u8]) -> Result<Catalog, CodecError> {
     match version(bytes)? {
-        (CATALOG_VERSION, body) => decode_body::<CatalogV14>(body).map(Catalog::from),
+        (CATALOG_VERSION, body) => decode_body::<CatalogV15>(body).map(Catalog::from),
+        (14, body) => decode_body::<CatalogV14>(body).map(Catalog::from),
         (13, body) => decode_body::<CatalogV13>(body).map(Catalog::from),
         (12, body) => decode_body::<CatalogV12>(body).map(Catalog::from),
         (11, body) => decode_body::<CatalogV11>(body).map(Catalog::from),
@@ -161,30 +172,38 @@ fn decode_body<T: DeserializeOwned>(body: &[u8]) -> Result<T, CodecError> {
 }
 
 #[derive(Deserialize)]
-struct CatalogV14 {
-    before: CatalogV13,
-    behind: BTreeMap<MirrorKey, BTreeMap<u32, Arc<[SourceStep]>>>,
+struct CatalogV15 {
+    before: CatalogV14,
+    adopted: BTreeMap<MirrorKey, Arc<FoundTopic>>,
+    reversals: BTreeMap<MirrorKey, Arc<FailBack>>,
+    remarks: BTreeMap<MirrorKey, Vec<Arc<str>>>,
 }
 
-impl From<CatalogV14> for Catalog {
-    fn from(CatalogV14 { before, behind }: CatalogV14) -> Self {
+impl From<CatalogV15> for Catalog {
+    fn from(CatalogV15 { before, adopted, reversals, remarks }: CatalogV15) -> Self {
         let mut catalog = Self::from(before);
-        older::of_partitions(&mut catalog, behind, |partition, steps| partition.behind = Some(steps));
+        older::of_mirrors(&mut catalog, adopted, |mirror, found| mirror.adopted = Some(found));
+        older::of_mirrors(&mut catalog, reversals, |mirror, reversal| {
+            if let Some(stop) = &mut mirror.stop {
+                stop.reversal = Some(reversal);
+            }
+        });
+        older::of_mirrors(&mut catalog, remarks, |mirror, remarks| {
+            if let Some(former) = &mut mirror.former {
+                Arc::make_mut(former).remarks = remarks;
+            }
+        });
         catalog
     }
 }
 
-/// Of the mirror topics whose source has any.
-fn held_at_sources(links: &BTreeMap<LinkId, Arc<Link>>) -> BTreeMap<MirrorKey, &BTreeMap<String, String>> {
+/// Of the mirror topics that have one.
+fn of_mirrors<'a, T>(
+    links: &'a BTreeMap<LinkId, Arc<Link>>,
+    of: impl Fn(&'a MirrorTopic) -> Option<&'a T>,
+) -> BTreeMap<MirrorKey, &'a T> {
     let mirrors = links.values().flat_map(|link| link.mirrors.values().map(move |mirror| (link, mirror)));
-    let all = mirrors.map(|(link, mirror)| (link.key(&mirror.name), &mirror.held_at_source));
-    all.filter(|(_, held)| !held.is_empty()).collect()
-}
-
-/// Of the mirror topics that were a source.
-fn formers(links: &BTreeMap<LinkId, Arc<Link>>) -> BTreeMap<MirrorKey, &FormerSource> {
-    let mirrors = links.values().flat_map(|link| link.mirrors.values().map(move |mirror| (link, mirror)));
-    mirrors.filter_map(|(link, mirror)| Some((link.key(&mirror.name), &**mirror.former.as_ref()?))).collect()
+    mirrors.filter_map(|(link, mirror)| Some((link.key(&mirror.name), of(mirror)?))).collect()
 }
 
 /// Of the partitions that have one.

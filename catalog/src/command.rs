@@ -222,7 +222,7 @@ pub enum Action {
         identity: FillIdentity,
     },
     // Level 8 from here on.
-    /// A mirror that has stopped and its source change places.
+    /// A mirror and its source change places.
     FailBack(FailBack),
     // Level 9 from here on.
     /// The owner came to a gap so late that deletions may have stood there. The first such gap stays known.
@@ -273,6 +273,20 @@ pub enum Action {
     RecordLags {
         node: NodeId,
         lags: Vec<LongLag>,
+    },
+    // Level 16 from here on.
+    /// As [`Action::CreateMirror`], of a topic that is there with records.
+    AdoptTopic {
+        mirror: NewMirror,
+        topic_id: TopicId,
+        /// Where its log ends. Index is the partition.
+        ends: Vec<i64>,
+    },
+    /// In place of [`Action::MirrorReady`]: a proof may take hours, and holds only for the adoption that it was begun for.
+    AdoptionProven {
+        mirror: MirrorKey,
+        round: u64,
+        producer: ProducerIdentity,
     },
 }
 
@@ -366,6 +380,7 @@ impl Action {
             Self::MendPartition { .. } => 13,
             Self::RecordHeld { .. } => 14,
             Self::RecordLags { .. } => 15,
+            Self::AdoptTopic { .. } | Self::AdoptionProven { .. } => 16,
             Self::Asked { action, .. } => action.level().max(KEPT_FROM_LEVEL),
         }
     }

@@ -177,6 +177,9 @@ pub enum Cause {
     ReverseAsked,
     /// The same, from the first offset on.
     RestoreAsked,
+    // Level 16 from here on.
+    /// A topic that is there with records is to be the mirror.
+    AdoptAsked,
 }
 
 impl Cause {
@@ -196,6 +199,7 @@ impl Cause {
             Self::DeleteAsked => "DELETE_ASKED",
             Self::ReverseAsked => "REVERSE_ASKED",
             Self::RestoreAsked => "RESTORE_ASKED",
+            Self::AdoptAsked => "ADOPT_ASKED",
         }
     }
 }

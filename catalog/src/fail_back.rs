@@ -1,9 +1,12 @@
 //! The way back: the topic that was a mirror's source becomes the mirror of what that has become.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
+use crate::adoption::FoundTopic;
 use crate::command::NewMirror;
-use crate::model::{MirrorKey, MirrorTopic, ProducerIdentity, TopicId};
+use crate::model::{MirrorKey, ProducerIdentity, TopicId};
 use crate::stop::Stop;
 
 /// What becomes of the records that the topic has.
@@ -18,7 +21,7 @@ pub enum Way {
 /// Asks a topic back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailBack {
-    /// The mirror that the topic was the source of.
+    /// The mirror that the topic was the source of. To be reversed, one that hasn't stopped is promoted first.
     pub stopped: MirrorKey,
     /// Of the stopped mirror: another one of its name isn't meant.
     pub producer: Option<ProducerIdentity>,
@@ -38,11 +41,11 @@ pub struct FormerSource {
     pub way: Way,
     /// Of this mirror, which has stopped. It is forgotten when the topic is set up as a mirror.
     pub of: MirrorKey,
-    pub topic_id: TopicId,
-    /// Where its log ended. Index is the partition.
-    pub ends: Vec<i64>,
-    /// Higher each time that the topic comes back.
-    pub round: u64,
+    pub topic: FoundTopic,
+    /// [`Stop::remarks`] of a promotion that went on with this at once, so that nobody saw them there. In bytes they stand behind
+    /// the links ([`crate::codec`]).
+    #[serde(skip)]
+    pub remarks: Vec<Arc<str>>,
 }
 
 impl Stop {
@@ -66,13 +69,5 @@ impl Stop {
              are only there",
             mirrored.records_end
         ))
-    }
-}
-
-impl MirrorTopic {
-    /// Below this offset stands what the partition held before it became a mirror, whoever wrote it.
-    pub fn adopted_end(&self, partition: u32) -> i64 {
-        let kept = self.former.as_ref().filter(|former| former.way == Way::Reverse);
-        kept.and_then(|former| former.ends.get(partition as usize).copied()).unwrap_or_default()
     }
 }

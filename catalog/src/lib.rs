@@ -6,7 +6,7 @@
 //! - [`apply`](Catalog::apply): the only way it changes; total, deterministic, never panics.
 //! - [`placement`]: which node should run which mirror partition, as a plan.
 //! - [`events`]: what has happened, why, and who asked.
-//! - [`stop`]: how a mirror topic stops being one.
+//! - [`stop`]: how a mirror topic stops being one. [`fail_back`], [`adoption`]: how a topic with records becomes one.
 //! - [`voters`]: which members should vote in Raft, one change at a time.
 //! - [`codec`]: its bytes, versioned; the only place that names bincode.
 //!
@@ -17,6 +17,7 @@
 #![warn(clippy::disallowed_methods)]
 
 pub mod acls;
+pub mod adoption;
 pub mod apply;
 pub mod codec;
 pub mod command;

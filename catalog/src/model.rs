@@ -7,6 +7,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::acls::AclRecord;
+use crate::adoption::FoundTopic;
 use crate::events::{Events, History};
 use crate::fail_back::{FormerSource, Way};
 use crate::fill::Fill;
@@ -303,6 +304,9 @@ pub struct MirrorTopic {
     /// Set when the topic was the source of a mirror that has stopped. In bytes it stands behind the links, too.
     #[serde(skip)]
     pub former: Option<Arc<FormerSource>>,
+    /// Set when the topic was there with records, which are to be proven its source's first. In bytes it stands behind the links, too.
+    #[serde(skip)]
+    pub adopted: Option<Arc<FoundTopic>>,
     /// Configs that are held while mirroring, as the source topic itself had them last. In bytes they stand behind the links, too.
     #[serde(skip)]
     pub held_at_source: BTreeMap<String, String>,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::fail_back::FailBack;
 use crate::model::MirrorStatus;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +28,9 @@ pub struct Stop {
     pub ends: Vec<StoppedPartition>,
     /// What couldn't be put right on the way, in words.
     pub remarks: Vec<Arc<str>>,
+    /// What a promotion goes on with, in the very command that ends it. In bytes it stands behind the links ([`crate::codec`]).
+    #[serde(skip)]
+    pub reversal: Option<Arc<FailBack>>,
 }
 
 /// Where a partition ended as a mirror.

@@ -50,11 +50,12 @@ pub enum Asked {
     PromoteMirror(MirrorName),
     CancelPromotion(MirrorName),
     FailOverMirror(MirrorName),
-    /// The source of a mirror that has stopped becomes the mirror, on this link.
+    /// The source of a mirror becomes the mirror, on this link, once that has stopped.
     BringBack {
         stopped: MirrorName,
         back: LinkName,
         topic: String,
+        way: Way,
         is_paused: bool,
     },
     Several(Vec<Asked>),
@@ -84,7 +85,7 @@ impl LinkName {
 }
 
 impl MirrorName {
-    fn key(&self) -> MirrorKey {
+    pub fn key(&self) -> MirrorKey {
         MirrorKey { link: self.link.id(), topic: self.topic.as_str().into() }
     }
 
@@ -203,11 +204,11 @@ impl Asked {
             Self::PromoteMirror(mirror) => Action::PromoteMirror { mirror: key(mirror) },
             Self::CancelPromotion(mirror) => Action::CancelPromotion { mirror: key(mirror) },
             Self::FailOverMirror(mirror) => Action::FailOverMirror { mirror: key(mirror) },
-            // Where its logs ended is for brokers to say, and asked of a reversal only.
-            Self::BringBack { stopped, back, topic, is_paused } => Action::FailBack(FailBack {
+            // Where its logs ended is for brokers to say.
+            Self::BringBack { stopped, back, topic, way, is_paused } => Action::FailBack(FailBack {
                 stopped: key(stopped),
                 producer: catalog.mirror(&key(stopped))?.producer,
-                way: Way::Restore,
+                way: *way,
                 topic_id: TopicId::NONE,
                 ends: Vec::new(),
                 mirror: NewMirror {

@@ -44,9 +44,12 @@ const GAP_PATHS: [Path; 20] = [
     path("stopped: GAP_FILL_REFUSED", &["actors: ERROR ", "GAP_FILL_REFUSED"]),
 ];
 
-const PATHS: [Path; 99] = [
+const PATHS: [Path; 102] = [
     path("source reversed", &["operator: 200 to ", "mirrors:reverse-and-start-mirror"]),
     path("source restored", &["operator: 200 to ", "mirrors:truncate-and-restore"]),
+    path("mirror reversed while it ran", &["promotion: the mirror has caught up", "reverses=true"]),
+    path("topic adopted", &["the topic to be adopted holds what its source does"]),
+    path("topic not adopted", &["actors: ERROR ", "isn't adopted"]),
     path("fault on the way back", &["ambush of a way back: "]),
     path("several batches in one", &["walked: ", " has several batches in one"]),
     path("mirror made by itself", &["AutoCreateMirror: a new topic is mirrored"]),

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use catalog::{Catalog, MirrorKey, MirrorStatus, MirrorTopic};
+use catalog::{Action, Catalog, Command, MirrorKey, MirrorStatus, MirrorTopic};
 
 use crate::asked::{self, Asked, BY_HAND, LinkName, MirrorName};
 
@@ -79,7 +79,9 @@ pub fn make_found(model: &mut Catalog, found: &Catalog) {
 }
 
 /// If its link may have made it by itself: under its source's name, and never again once a person has ended it.
+/// Or a reversal, which was asked for before.
 pub fn make(model: &mut Catalog, name: &MirrorName) {
+    reverse(model, |new| *new == name.key());
     let Some(link) = model.link_on(&name.link.destination, &name.link.name) else { return };
     let topic = name.topic.as_str();
     let may_be_new = link.makes_mirrors() && !link.mirrors.contains_key(topic);
@@ -89,9 +91,21 @@ pub fn make(model: &mut Catalog, name: &MirrorName) {
     }
 }
 
-/// A source that is to be the mirror of its mirror, and isn't set up yet. When it is, the one that has stopped is gone.
+/// Ends the promotions that are to go on with one of these new mirrors, and goes on.
+pub fn reverse(model: &mut Catalog, is_meant: impl Fn(&MirrorKey) -> bool) {
+    let mirrors = model.links.values().flat_map(|link| link.mirrors.values());
+    let reversals = mirrors.filter_map(|mirror| mirror.stop.as_ref()?.reversal.as_deref().cloned());
+    for asked in reversals.filter(|asked| is_meant(&asked.mirror.mirror)).collect::<Vec<_>>() {
+        step(model, &asked.stopped, Own::HasStopped);
+        // Refused where it is there already.
+        let _ = model.apply(Command { at_ms: 0, action: Action::FailBack(asked) });
+    }
+}
+
+/// A source that is to be the mirror of its mirror, and isn't set up yet. When it is, the one that has stopped is gone,
+/// unless the topic was adopted.
 pub fn comes_back(mirror: &MirrorTopic) -> bool {
-    mirror.former.is_some() && mirror.producer.is_none()
+    (mirror.former.is_some() || mirror.adopted.is_some()) && mirror.producer.is_none()
 }
 
 /// Its set-up may have failed by now: then it is asked for again.
@@ -110,7 +124,7 @@ fn mirror_mut<'a>(catalog: &'a mut Catalog, key: &MirrorKey) -> Option<&'a mut M
 pub mod tests {
     use std::collections::BTreeMap;
 
-    use catalog::{Action, Command, Link};
+    use catalog::Link;
 
     use super::*;
 
@@ -210,7 +224,13 @@ pub mod tests {
         assert!(step(&mut catalog, &key, Own::HasStopped));
         let back = LinkName { destination: "a".into(), name: "back".into() };
         let link = Asked::CreateLink { link: back.clone(), source: "b".into(), configs: BTreeMap::new() };
-        let bring = Asked::BringBack { stopped: name(), back, topic: "o".into(), is_paused: false };
+        let bring = Asked::BringBack {
+            stopped: name(),
+            back,
+            topic: "o".into(),
+            way: catalog::fail_back::Way::Restore,
+            is_paused: false,
+        };
         assert!(!bring.apply(&mut catalog, &[]), "no link leads there");
         assert!(link.apply(&mut catalog, &[]) && bring.apply(&mut catalog, &[]));
         catalog

@@ -124,6 +124,11 @@ impl Request {
         }
     }
 
+    pub fn adopt(link: &Link, mirror: &str, source_topic: &str) -> Self {
+        let body = json!({"source_topic_name": source_topic, "mirror_topic_name": mirror, "adopt": true});
+        Self { body: Some(body), ..Self::create_mirror(link, mirror, source_topic, None) }
+    }
+
     pub fn pause(link: &Link, mirror: &str) -> Self {
         Self::act(link, &[mirror], "pause", Asked::PauseMirror)
     }
@@ -167,7 +172,7 @@ impl Request {
         let (stopped, topic) = (named(link, mirror), topic.to_owned());
         Self {
             body: Some(json!({"mirror_topic_names": [mirror]})),
-            asked: vec![Asked::BringBack { stopped, back: LinkName::of(back), topic, is_paused }],
+            asked: vec![Asked::BringBack { stopped, back: LinkName::of(back), topic, way, is_paused }],
             has_other_reasons: true,
             ..Self::new("POST", format!("{}/mirrors:{what}", path(link)))
         }

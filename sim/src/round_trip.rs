@@ -53,11 +53,22 @@ pub struct RoundTrip {
     fails_over: bool,
     /// What is asked for first, and where that is refused, a restore.
     way: Way,
+    asks: Asks,
     /// Of the link that leads back.
     configs: BTreeMap<String, String>,
     /// Each waits for the topic to be taken back.
     pub ambushes: Vec<Ambush>,
     producers: Arc<Mutex<Producers>>,
+}
+
+/// How the operator first asks for the topic to come back.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Asks {
+    OnceStopped,
+    /// For a reversal of the mirror that still runs.
+    WhileItRuns,
+    /// As if nothing were known of its past (ADR 17): it must fail where a failover has lost something.
+    ForAdoption,
 }
 
 #[derive(Debug, Default)]
@@ -86,7 +97,7 @@ impl RoundTrip {
         let mut within = || busy * chance.between(WITHIN_PERCENT) as u32 / 100;
         let (quiet_from, stops_from) = (within(), within());
         let fills = *chance.pick(&["control", "record"]);
-        Some(Self {
+        let trip = Self {
             topic: SourceTopic {
                 name: TOPIC.to_owned(),
                 lost: None,
@@ -103,6 +114,18 @@ impl RoundTrip {
                 .collect(),
             configs: BTreeMap::from([("gap.fill".to_owned(), fills.to_owned())]),
             producers: Arc::default(),
+            asks: Asks::OnceStopped,
+        };
+        let asks =
+            *chance.pick(&[Asks::OnceStopped, Asks::OnceStopped, Asks::WhileItRuns, Asks::ForAdoption]);
+        Some(match asks {
+            Asks::OnceStopped => trip,
+            Asks::WhileItRuns => Self { asks, fails_over: false, way: Way::Reverse, ..trip },
+            Asks::ForAdoption => {
+                let reads = [Side::Source, Side::Destination]
+                    .map(|side| stops::ambush(chance, side, &[ApiKey::Fetch]));
+                Self { asks, ambushes: [&trip.ambushes[..], &reads].concat(), ..trip }
+            }
         })
     }
 
@@ -132,13 +155,13 @@ impl RoundTrip {
 
 impl fmt::Display for RoundTrip {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { quiet_from, stops_from, way, configs, .. } = self;
+        let Self { quiet_from, stops_from, way, asks, configs, .. } = self;
         let paused = if self.comes_back_paused() && *way == Way::Reverse { ", paused at first" } else { "" };
         let stops = if self.fails_over { "failed over" } else { "promoted" };
         writeln!(
             f,
             "  {TOPIC} isn't written to from {quiet_from:?} on, is {stops} from {stops_from:?} on, and comes back \
-             ({way:?}{paused}); {configs:?}"
+             ({way:?}{paused}, asked {asks:?}); {configs:?}"
         )?;
         let mut ambushes = self.ambushes.iter();
         ambushes
@@ -183,6 +206,11 @@ impl Journey {
         let name = away();
         let (away, home) = (there.mirrors.get(&*name), back.mirrors.get(TOPIC));
         match (away, home.map(|home| home.status)) {
+            (_, Some(MirrorStatus::Failed))
+                if home.is_some_and(|home| home.adopted.is_some() && home.producer.is_none()) =>
+            {
+                Some(Request::delete_mirror(back, TOPIC, false))
+            }
             // Its topic may be deleted by now, and then there is none to ask back.
             (Some(_), Some(MirrorStatus::Failed)) if self.resumes => {
                 self.resumes = false;
@@ -203,6 +231,14 @@ impl Journey {
                 MirrorStatus::Failed => Some(self.fail_over(there)),
                 MirrorStatus::Active | MirrorStatus::Paused if now < self.trip.stops_from => None,
                 _ if self.trip.fails_over => Some(self.fail_over(there)),
+                _ if self.trip.asks == Asks::WhileItRuns => self.trip.is_left(now).then(|| {
+                    Request::bring_back(
+                        (there, &name),
+                        (back, TOPIC),
+                        Way::Reverse,
+                        self.trip.comes_back_paused(),
+                    )
+                }),
                 _ => Some(Request::promote(there, &[&name])),
             },
         }
@@ -215,6 +251,9 @@ impl Journey {
 
     fn bring_back(&mut self, there: &Link, back: &Link) -> Request {
         let is_again = std::mem::replace(&mut self.has_asked_back, true);
+        if self.trip.asks == Asks::ForAdoption && !is_again {
+            return Request::adopt(back, TOPIC, &away());
+        }
         let way = if is_again { Way::Restore } else { self.trip.way };
         Request::bring_back((there, &away()), (back, TOPIC), way, self.trip.comes_back_paused())
     }

@@ -16,6 +16,8 @@ pub enum PreflightError {
     TopicStays { topic: String, cluster: String, message: String },
     #[error("topic '{topic}' on {cluster} isn't fenced: {message}")]
     NotFenced { topic: String, cluster: String, message: String },
+    #[error("topic '{topic}' on {cluster} isn't quiet: {message}")]
+    NotQuiet { topic: String, cluster: String, message: String },
     #[error("group '{group}' has members on {cluster}: stop them first")]
     GroupInUse { group: String, cluster: String },
     #[error("{cluster} can't be used: {message}")]

@@ -1,7 +1,8 @@
-//! What a mirror that has stopped and its source are now, before they change places.
+//! What a mirror and its source are now, before they change places.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use catalog::command::NewMirror;
 use catalog::fail_back::{FailBack, Way};
@@ -18,7 +19,10 @@ use crate::leaders;
 use crate::settings;
 use crate::setup::held_keys;
 
-/// The mirror that has stopped, and the link that brings its source back.
+/// A source that grows within it is refused at once. For writers that are slower, the promotion waits its own quiet time.
+const QUIET_LOOK: Duration = Duration::from_secs(1);
+
+/// The mirror that has stopped, or is to, and the link that brings its source back.
 #[derive(Clone, Copy)]
 pub struct Sides<'a> {
     pub link: &'a Link,
@@ -110,6 +114,14 @@ pub async fn plan(
     let old = source_topic(destination, &destination_name, &stopped.source_topic).await?;
     check_id(&old, stopped.source_topic_id, &stopped.source_topic, &destination_name)?;
     let logs = logs(destination, &destination_name, &stopped.source_topic, &old).await?;
+    if stopped.status != MirrorStatus::Stopped {
+        tokio::time::sleep(QUIET_LOOK).await;
+        let later = self::logs(destination, &destination_name, &stopped.source_topic, &old).await?;
+        if let Some(message) = growth(&logs, &later) {
+            let topic = stopped.source_topic.to_string();
+            return Err(PreflightError::NotQuiet { topic, cluster: destination_name, message });
+        }
+    }
     let starts = match way {
         Way::Reverse => Vec::new(),
         Way::Restore => {
@@ -129,9 +141,14 @@ pub async fn plan(
         mirror_topic: stopped.source_topic.to_string(),
         replication_factor: old.partitions.values().next().map(|partition| partition.replicas.len() as i16),
         configs,
+        adopt: false,
     };
     let include = settings::synced_topic_configs(&back.configs);
-    let found = configs_of(source, &source_name, &stopped.name).await?;
+    // Until it has stopped, a mirror may have borrowed some; it ends with its source's.
+    let found = match stopped.status {
+        MirrorStatus::Stopped => configs_of(source, &source_name, &stopped.name).await?,
+        _ => configs_of(destination, &destination_name, &stopped.source_topic).await?,
+    };
     let mirror = NewMirror {
         mirror: back.key(&stopped.source_topic),
         source_topic: stopped.name.clone(),
@@ -154,6 +171,15 @@ pub async fn plan(
         is_paused: false,
     };
     Ok(Planned { asked, starts })
+}
+
+/// Between two looks, in words.
+fn growth(before: &[LogEnds], later: &[LogEnds]) -> Option<String> {
+    let grown = before.iter().zip(later).map(|(before, later)| later.end_offset - before.end_offset);
+    let (partition, offsets) = grown.enumerate().find(|(_, offsets)| *offsets != 0)?;
+    Some(format!(
+        "partition {partition} grew by {offsets} offsets in {QUIET_LOOK:?}; stop its producers first"
+    ))
 }
 
 /// Both topics are those that were mirrored.

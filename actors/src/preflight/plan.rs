@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use catalog::command::NewMirror;
-use catalog::{Link, MirrorStatus, MirrorTopic, TopicId};
+use catalog::{Action, Link, MirrorStatus, MirrorTopic, TopicId};
 
+use super::{Adoption, Existing};
 use crate::partition::CUT_SETTLES_AFTER;
 use crate::start::{self, SourceLog};
 
@@ -23,8 +24,8 @@ pub struct MirrorPlan {
     pub source_logs: Vec<SourceLog>,
     /// [`start::borrowed::MARKERS_MAX`] of the link.
     pub markers_max: i64,
-    /// An empty destination topic of the same shape is there already and would be used.
-    pub adopts_existing: bool,
+    /// The topic that is at the destination already, and would be used.
+    pub existing: Option<Existing>,
 }
 
 /// Offsets a second that brokers were seen to take: filler records and markers, of one partition and of a whole
@@ -35,15 +36,39 @@ const MARKERS_A_SECOND: [i64; 2] = [10_000, 30_000];
 const SINGLE_HOLES_A_SECOND: [i64; 2] = [1_000, 2_000];
 
 impl MirrorPlan {
+    /// An adopted topic goes on from where it ends, wherever the link's new mirrors begin.
+    pub(super) fn meet(&mut self, existing: Existing) {
+        if let Existing::Adopted(Adoption { ends, .. }) = &existing {
+            self.topic_configs.remove(start::KEY);
+            for (log, end) in self.source_logs.iter_mut().zip(ends.iter().chain(std::iter::repeat(&0))) {
+                log.first_offset = log.start_offset.max(*end);
+            }
+        }
+        self.existing = Some(existing);
+    }
+
+    pub fn adoption(&self) -> Option<&Adoption> {
+        match &self.existing {
+            Some(Existing::Adopted(adoption)) => Some(adoption),
+            Some(Existing::Empty) | None => None,
+        }
+    }
+
+    /// Of each partition: offsets between where its topic ends and the first that is mirrored.
+    pub fn to_fill(&self) -> impl Iterator<Item = i64> + Clone {
+        let ends =
+            self.adoption().map_or(&[][..], |adoption| &adoption.ends).iter().chain(std::iter::repeat(&0));
+        self.source_logs.iter().zip(ends).map(|(log, end)| log.first_offset - end)
+    }
+
     /// About how long it takes until the first record is mirrored.
     pub fn fill_takes(&self) -> Duration {
-        let first = |log: &SourceLog| log.first_offset;
         match start::is_cut(&self.topic_configs) {
-            true => self.takes(FILLERS_A_SECOND, first),
-            false if self.source_logs.iter().any(|log| first(log) > self.markers_max) => {
-                self.takes(FILLERS_A_SECOND, first) + CUT_SETTLES_AFTER
+            true => takes(FILLERS_A_SECOND, self.to_fill()),
+            false if self.to_fill().any(|offsets| offsets > self.markers_max) => {
+                takes(FILLERS_A_SECOND, self.to_fill()) + CUT_SETTLES_AFTER
             }
-            false => self.takes(MARKERS_A_SECOND, first),
+            false => takes(MARKERS_A_SECOND, self.to_fill()),
         }
     }
 
@@ -51,15 +76,24 @@ impl MirrorPlan {
     /// those are only reading all of it tells.
     pub fn holes_take(&self) -> Duration {
         match start::is_compacted(&self.topic_configs) {
-            true => self.takes(SINGLE_HOLES_A_SECOND, |log| (log.end_offset - log.first_offset) / 2),
+            true => takes(
+                SINGLE_HOLES_A_SECOND,
+                self.source_logs.iter().map(|log| (log.end_offset - log.first_offset) / 2),
+            ),
             false => Duration::ZERO,
         }
     }
 
-    fn takes(&self, [partition, all]: [i64; 2], offsets: impl Fn(&SourceLog) -> i64) -> Duration {
-        let offsets = || self.source_logs.iter().map(&offsets);
-        let seconds = (offsets().max().unwrap_or(0) / partition).max(offsets().sum::<i64>() / all);
-        Duration::from_secs(u64::try_from(seconds).unwrap_or(0))
+    /// What a person asks of the catalog by it.
+    pub fn into_action(mut self, link: &Link) -> Action {
+        match (self.existing.take(), self.into_new(link)) {
+            (Some(Existing::Adopted(Adoption { topic_id, ends, .. })), new) => Action::AdoptTopic {
+                mirror: NewMirror { partitions: ends.len() as u32, ..new },
+                topic_id,
+                ends,
+            },
+            (Some(Existing::Empty) | None, new) => Action::CreateMirror(new),
+        }
     }
 
     /// What is to be recorded.
@@ -73,6 +107,11 @@ impl MirrorPlan {
             configs: self.topic_configs,
         }
     }
+}
+
+fn takes([partition, all]: [i64; 2], offsets: impl Iterator<Item = i64> + Clone) -> Duration {
+    let seconds = (offsets.clone().max().unwrap_or(0) / partition).max(offsets.sum::<i64>() / all);
+    Duration::from_secs(u64::try_from(seconds).unwrap_or(0))
 }
 
 /// The mirror topic as it would be recorded.
@@ -91,6 +130,7 @@ pub(super) fn draft(plan: &MirrorPlan) -> MirrorTopic {
         partitions: vec![Default::default(); plan.partitions as usize],
         history: Default::default(),
         former: None,
+        adopted: None,
         held_at_source: BTreeMap::new(),
     }
 }
@@ -110,7 +150,7 @@ mod tests {
             topic_configs: [("cleanup.policy".to_owned(), policy.to_owned())].into(),
             source_logs: vec![SourceLog { start_offset: 0, end_offset: 3_000_000, first_offset }; 4],
             markers_max: 1_000_000,
-            adopts_existing: false,
+            existing: None,
         };
         assert_eq!(plan("delete", 0).holes_take(), Duration::ZERO);
         assert_eq!(plan("compact", 0).holes_take(), Duration::from_secs(3_000));

@@ -1,5 +1,5 @@
-//! A topic that was the source of a mirror, and is to become the mirror of what that has become: taken over with what
-//! it holds, or deleted to be mirrored anew.
+//! A topic that is there with records, and is to become a mirror: taken over with what it holds (reversed, adopted), or
+//! deleted to be mirrored anew (restored).
 //!
 //! Both only while it ends where it did when that was asked for. What is written to it later is found by the first look
 //! at its partitions, as any foreign write; and what comes to a topic between this look and its deletion is lost with it:
@@ -9,16 +9,16 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::fail_back::FormerSource;
+use catalog::adoption::FoundTopic;
 use catalog::{MirrorError, MirrorKey, MirrorStatus, MirrorTopic};
 use kafka::connection::Gate;
 use kafka::fetch::TopicPartition;
 use kafka::offsets::{self, LogEnds};
-use kafka::topics::{self, ConfigValue, CreateError};
+use kafka::topics::{self, CreateError};
 use kafka::{Client, ErrorCode, TopicMetadata};
 use uuid::Uuid;
 
-use super::{SYNCED, Trouble};
+use super::Trouble;
 use crate::catalog_port::CatalogPort;
 use crate::leaders;
 use crate::many;
@@ -30,19 +30,14 @@ use crate::verdict::Verdict;
 
 /// Open while this node holds its lease and the mirror is its to set up: what another node has taken over, or a person
 /// has deleted, is left alone.
-pub fn gate(
-    plane: &LinkPlane,
-    catalog: &dyn CatalogPort,
-    key: &MirrorKey,
-    former: &Arc<FormerSource>,
-) -> Gate {
+pub fn gate(plane: &LinkPlane, catalog: &dyn CatalogPort, key: &MirrorKey, asked: &Arc<MirrorTopic>) -> Gate {
     let lease = plane.lease().gate(plane.lease().pass(), Duration::ZERO);
-    let (applied, node, key, former) = (catalog.watch(), catalog.node(), key.clone(), former.clone());
+    let (applied, node, key, asked) = (catalog.watch(), catalog.node(), key.clone(), asked.clone());
     Arc::new(move || {
         let applied = applied.borrow();
         let is_ours = |mirror: &Arc<MirrorTopic>| {
             mirror.status == MirrorStatus::PendingMirror
-                && mirror.former.as_ref() == Some(&former)
+                && (&mirror.former, &mirror.adopted) == (&asked.former, &asked.adopted)
                 && mirror.is_seen_to_by(node)
         };
         lease() && applied.catalog.mirror(&key).is_some_and(is_ours)
@@ -59,9 +54,33 @@ const TAILS_AT_ONCE: usize = 16;
 pub(super) async fn take_over(
     plane: &LinkPlane,
     mirror: &MirrorTopic,
-    former: &FormerSource,
+    former: &FoundTopic,
     gate: &Gate,
 ) -> Result<TopicMetadata, Trouble> {
+    let destination = plane.destination();
+    let (topic, ends, source) = look(plane, mirror, former).await?;
+    let check = |(partition, ends)| check_image(plane, mirror, (&topic, &source), partition, ends);
+    many::each(TAILS_AT_ONCE, ends.into_iter().map(check).collect()).await?;
+    let ours = topics::topic_configs(destination, &mirror.name).await?;
+    let theirs = topics::topic_configs(plane.source(), &mirror.source_topic).await;
+    let theirs = theirs.map_err(|error| Trouble::Passing(format!("source: {error}")))?;
+    // What the first record needs. The rest is the config sync's, which goes on when one is refused.
+    let changes = configs::changes(configs::ALWAYS.into_iter(), &theirs, &ours);
+    if !changes.is_empty() {
+        let altered = topics::alter_topic_configs(destination, &mirror.name, &changes, Some(gate.clone()));
+        altered.await.map_err(|error| refused("be made a mirror", &error, "ALTER_CONFIGS"))?;
+        // What comes before would get other times, where it was LogAppendTime.
+        tokio::time::sleep(CONFIGS_TAKE_EFFECT).await;
+    }
+    Ok(topic)
+}
+
+/// The topic, which is as it was found, its logs, and its source.
+pub(super) async fn look(
+    plane: &LinkPlane,
+    mirror: &MirrorTopic,
+    former: &FoundTopic,
+) -> Result<(TopicMetadata, BTreeMap<i32, LogEnds>, TopicMetadata), Trouble> {
     let destination = plane.destination();
     let topic = leaders::topic(destination, &mirror.name).await?;
     if topic.topic_id.as_bytes() != &former.topic_id.0 {
@@ -70,22 +89,12 @@ pub(super) async fn take_over(
     }
     let source = leaders::topic(plane.source(), &mirror.source_topic).await;
     let source = source.map_err(|error| Trouble::Passing(format!("source: {error}")))?;
-    let ends = check_ends(destination, mirror, &topic, former).await?;
-    let check = |(partition, ends)| check_image(plane, mirror, (&topic, &source), partition, ends);
-    many::each(TAILS_AT_ONCE, ends.into_iter().map(check).collect()).await?;
-    let ours = topics::topic_configs(destination, &mirror.name).await?;
-    let wanted = mirror.configs.iter().map(|(key, value)| {
-        let value = ConfigValue { value: value.clone(), is_own: true };
-        (key.clone(), value)
-    });
-    let changes = configs::changes(SYNCED.into_iter(), &wanted.collect::<BTreeMap<_, _>>(), &ours);
-    if !changes.is_empty() {
-        let altered = topics::alter_topic_configs(destination, &mirror.name, &changes, Some(gate.clone()));
-        altered.await.map_err(|error| refused("be made a mirror", &error, "ALTER_CONFIGS"))?;
-        // What comes before would get other times, where it was LogAppendTime.
-        tokio::time::sleep(CONFIGS_TAKE_EFFECT).await;
+    if !mirror.source_topic_id.may_be(source.topic_id.as_bytes()) {
+        let message = format!("topic '{}' at the source is another one by now", mirror.source_topic);
+        return Err(Trouble::Lasting(MirrorError::SourceTopicIdChanged, message));
     }
-    Ok(topic)
+    let ends = check_ends(destination, mirror, &topic, former).await?;
+    Ok((topic, ends, source))
 }
 
 /// What is to be mirrored anew must be there before the topic goes: it may hold the only copy.
@@ -108,7 +117,7 @@ pub(super) async fn is_there(source: &Client, mirror: &MirrorTopic) -> Result<()
 pub(super) async fn remove(
     destination: &Client,
     mirror: &MirrorTopic,
-    former: &FormerSource,
+    former: &FoundTopic,
     gate: &Gate,
 ) -> Result<(), Trouble> {
     let metadata = destination.metadata(Some(&[&mirror.name])).await?;
@@ -146,11 +155,12 @@ async fn check_ends(
     destination: &Client,
     mirror: &MirrorTopic,
     topic: &TopicMetadata,
-    former: &FormerSource,
+    former: &FoundTopic,
 ) -> Result<BTreeMap<i32, LogEnds>, Trouble> {
     let changed = |message: String| {
+        let way_on = if mirror.adopted.is_some() { "stop its writers, delete the mirror and " } else { "" };
         let message = format!(
-            "topic '{}' has changed since it was asked back, and was left as it is: {message}; ask again",
+            "topic '{}' has changed since it was asked for, and was left as it is: {message}; {way_on}ask again",
             mirror.name
         );
         Trouble::Lasting(MirrorError::DestinationLogDiverged, message)

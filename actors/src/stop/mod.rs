@@ -106,7 +106,8 @@ impl Stopping {
             };
             match (progress, mirror.producer, &mirror.stop) {
                 (Progress::Done, Some(producer), Some(stop)) => {
-                    tracing::info!(topic = %self.key.topic, "promotion: the mirror has caught up with a quiet source");
+                    let reverses = stop.reversal.is_some();
+                    tracing::info!(topic = %self.key.topic, reverses, "promotion: the mirror has caught up with a quiet source");
                     let asked_at_ms = stop.asked_at_ms;
                     let action = Action::FenceMirror { mirror: self.key.clone(), producer, asked_at_ms };
                     // Once: what was seen is old by the next try.

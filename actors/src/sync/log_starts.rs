@@ -342,6 +342,7 @@ mod tests {
             partitions: vec![Default::default(); 3],
             history: Default::default(),
             former: None,
+            adopted: None,
             held_at_source: BTreeMap::new(),
         }
     }

@@ -25,6 +25,7 @@ async fn what_a_mirror_would_do_is_known_within_two_seconds() {
         mirror_topic: "copy".into(),
         replication_factor: None,
         configs: [("mirror.start.offset.spec".to_owned(), "latest".to_owned())].into(),
+        adopt: false,
     };
     let begun = Instant::now();
     let plan = preflight::plan_mirror(world.dial(), &catalog, link, &request).await.expect("possible");

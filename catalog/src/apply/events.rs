@@ -72,6 +72,8 @@ impl Catalog {
             Action::CreateMirror(new) | Action::CreateMirrorByItself(new) => {
                 (&new.mirror, Cause::CreateAsked)
             }
+            Action::AdoptTopic { mirror: new, .. } => (&new.mirror, Cause::AdoptAsked),
+            Action::FailBack(asked) if self.promotes_first(asked) => (&asked.stopped, Cause::PromoteAsked),
             Action::FailBack(asked) => {
                 let cause = match asked.way {
                     Way::Reverse => Cause::ReverseAsked,
@@ -79,7 +81,9 @@ impl Catalog {
                 };
                 (&asked.mirror.mirror, cause)
             }
-            Action::MirrorReady { mirror, .. } => (mirror, Cause::SetUp),
+            Action::MirrorReady { mirror, .. } | Action::AdoptionProven { mirror, .. } => {
+                (mirror, Cause::SetUp)
+            }
             Action::FailPartition { mirror, partition, failure, .. } => {
                 (mirror, failed(Some(*partition), failure))
             }
@@ -175,6 +179,7 @@ impl Catalog {
             Action::FailPartition { mirror, partition, .. } => owner(mirror, *partition),
             // The owner of partition 0 sees to the topic.
             Action::MirrorReady { mirror, .. }
+            | Action::AdoptionProven { mirror, .. }
             | Action::FailMirror { mirror, .. }
             | Action::FenceMirror { mirror, .. }
             | Action::MirrorStopped { mirror, .. } => owner(mirror, 0),

@@ -196,6 +196,7 @@ impl Catalog {
             (_, Some(Stop { fenced_at_ms: Some(_), .. })) => Ok(Outcome::Unchanged),
             (_, Some(stop)) => {
                 (stop.kind, stop.asked_at_ms, stop.fenced_at_ms) = (StopKind::FailOver, at_ms, Some(at_ms));
+                stop.reversal = None;
                 Ok(Outcome::Done)
             }
             _ if mirror.producer.is_none() => Err(mirror.illegal(NOT_SET_UP)),
@@ -300,6 +301,7 @@ impl MirrorTopic {
             fenced_at_ms,
             ends: Vec::new(),
             remarks: Vec::new(),
+            reversal: None,
         });
         self.set_status(MirrorStatus::PendingStopped, at_ms);
     }

@@ -12,7 +12,7 @@ use crate::fill::Fill;
 use crate::fleet::{Authority, Fleet, FleetId, JoinToken, Node, PartitionKey};
 use crate::model::{
     Catalog, Cluster, Link, LinkId, LostOffsets, MirrorKey, MirrorPartition, MirrorStatus, MirrorTopic,
-    MissedDeletions, NodeId, Parted, ProducerIdentity, TopicId,
+    MissedDeletions, NodeId, Parted, ProducerIdentity, SourceStep, TopicId,
 };
 
 #[derive(Serialize, Deserialize)]
@@ -195,25 +195,32 @@ impl From<CatalogV8> for Catalog {
     }
 }
 
-pub(super) fn mirror_mut<'a>(catalog: &'a mut Catalog, key: &MirrorKey) -> Option<&'a mut MirrorTopic> {
-    let link = catalog.links.get_mut(&key.link).map(Arc::make_mut)?;
-    link.mirrors.get_mut(&key.topic).map(Arc::make_mut)
+/// Puts what stands behind the links where it belongs.
+pub(super) fn of_mirrors<T>(
+    catalog: &mut Catalog,
+    all: BTreeMap<MirrorKey, T>,
+    set: impl Fn(&mut MirrorTopic, T),
+) {
+    for (key, of_mirror) in all {
+        let link = catalog.links.get_mut(&key.link).map(Arc::make_mut);
+        if let Some(mirror) = link.and_then(|link| link.mirrors.get_mut(&key.topic)) {
+            set(Arc::make_mut(mirror), of_mirror);
+        }
+    }
 }
 
-/// Puts what stands behind the links where it belongs.
-pub(super) fn of_partitions<T>(
+fn of_partitions<T>(
     catalog: &mut Catalog,
     all: BTreeMap<MirrorKey, BTreeMap<u32, T>>,
     set: impl Fn(&mut MirrorPartition, T),
 ) {
-    for (key, of_mirror) in all {
-        let Some(mirror) = mirror_mut(catalog, &key) else { continue };
+    of_mirrors(catalog, all, |mirror, of_mirror| {
         for (partition, of_partition) in of_mirror {
             if let Some(partition) = mirror.partitions.get_mut(partition as usize) {
                 set(partition, of_partition);
             }
         }
-    }
+    });
 }
 
 #[derive(Deserialize)]
@@ -225,11 +232,7 @@ pub(super) struct CatalogV9 {
 impl From<CatalogV9> for Catalog {
     fn from(CatalogV9 { before, formers }: CatalogV9) -> Self {
         let mut catalog = Self::from(before);
-        for (key, former) in formers {
-            if let Some(mirror) = mirror_mut(&mut catalog, &key) {
-                mirror.former = Some(former);
-            }
-        }
+        of_mirrors(&mut catalog, formers, |mirror, former| mirror.former = Some(former));
         catalog
     }
 }
@@ -285,11 +288,21 @@ pub(super) struct CatalogV13 {
 impl From<CatalogV13> for Catalog {
     fn from(CatalogV13 { before, held }: CatalogV13) -> Self {
         let mut catalog = Self::from(before);
-        for (key, at_source) in held {
-            if let Some(mirror) = mirror_mut(&mut catalog, &key) {
-                mirror.held_at_source = at_source;
-            }
-        }
+        of_mirrors(&mut catalog, held, |mirror, at_source| mirror.held_at_source = at_source);
+        catalog
+    }
+}
+
+#[derive(Deserialize)]
+pub(super) struct CatalogV14 {
+    before: CatalogV13,
+    behind: BTreeMap<MirrorKey, BTreeMap<u32, Arc<[SourceStep]>>>,
+}
+
+impl From<CatalogV14> for Catalog {
+    fn from(CatalogV14 { before, behind }: CatalogV14) -> Self {
+        let mut catalog = Self::from(before);
+        of_partitions(&mut catalog, behind, |partition, steps| partition.behind = Some(steps));
         catalog
     }
 }
@@ -323,6 +336,7 @@ fn mirror(old: MirrorTopicV3) -> MirrorTopic {
         partitions: old.partitions,
         history: History::new(),
         former: None,
+        adopted: None,
         held_at_source: BTreeMap::new(),
     }
 }

@@ -5,7 +5,7 @@ use crate::command::{Action, Command};
 use crate::events::{
     AskedBy, Cause, Event, Events, LinkChange, LinkName, NodeChange, Step, Transition, What,
 };
-use crate::fail_back::Way;
+use crate::fail_back::{FormerSource, Way};
 use crate::fill::Fill;
 use crate::fleet::{Fleet, FleetId, Node};
 use crate::model::{
@@ -133,8 +133,7 @@ fn a_catalog_with_a_former_source_is_written_as_the_ninth_version_and_read() {
     let name = [0, 0, 0, 0, 0, 0, 1, 1, b'l', 1, b't', 1, 1, b'k', 1, b's'];
     is_written_behind(9, &[&name[..], &[3; 16], &[2, 10, 12, 7]].concat(), |mirror| {
         let of = MirrorKey { link: LinkId("k".into()), topic: "s".into() };
-        let former =
-            FormerSource { way: Way::Restore, of, topic_id: TopicId([3; 16]), ends: vec![5, 6], round: 7 };
+        let former = FormerSource { way: Way::Restore, of, topic: found_topic(), remarks: vec![] };
         mirror.former = Some(Arc::new(former));
     });
 }
@@ -183,6 +182,17 @@ fn a_catalog_that_knows_since_when_a_mirror_is_behind_is_written_as_the_fourteen
     is_written_behind(14, &behind, |mirror| {
         mirror.partitions[0].behind = Some([SourceStep { end: 4, at_ms: 5 }].into());
     });
+}
+
+fn found_topic() -> FoundTopic {
+    FoundTopic { topic_id: TopicId([3; 16]), ends: vec![5, 6], round: 7 }
+}
+
+#[test]
+fn a_catalog_with_an_adopted_topic_is_written_as_the_fifteenth_version_and_read() {
+    // As the fourteenth, where nothing is behind; then the one mirror's topic as it was found, no reversal, no remarks.
+    let behind = [&[0; 12][..], &[1, 1, b'l', 1, b't'], &[3; 16], &[2, 10, 12, 7, 0, 0]].concat();
+    is_written_behind(15, &behind, |mirror| mirror.adopted = Some(Arc::new(found_topic())));
 }
 
 /// A build before this one, which stops at it: it would apply what is in it without keeping it.

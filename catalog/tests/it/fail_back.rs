@@ -50,15 +50,27 @@ fn link(name: &str, source: &str, destination: &str) -> Action {
 
 /// A mirror that isn't set up is set up, mirrored, and stopped with its partitions' records ending there.
 fn runs_until(catalog: &mut Catalog, link: &str, producer_id: i64, ends: [i64; 2]) {
-    let mirror = key(link);
+    runs(catalog, link, producer_id);
+    does(catalog, Action::FailOverMirror { mirror: key(link) });
+    stops(catalog, link, producer_id, ends, None);
+}
+
+fn runs(catalog: &mut Catalog, link: &str, producer_id: i64) {
+    assign(catalog, link);
+    does(catalog, ready(link, producer_id));
+}
+
+fn assign(catalog: &mut Catalog, link: &str) {
     let to = |partition| Move { mirror: key(link), partition, node: NODE, expected_epoch: None };
     does(catalog, Action::Assign { moves: vec![to(0), to(1)] });
-    does(catalog, ready(link, producer_id));
-    does(catalog, Action::FailOverMirror { mirror: mirror.clone() });
+}
+
+fn stops(catalog: &mut Catalog, link: &str, producer_id: i64, ends: [i64; 2], source_end: Option<i64>) {
+    let mirror = key(link);
     let assignment_epoch =
         catalog.mirror(&mirror).and_then(|m| m.first_assignment()).map(|a| a.epoch).expect("owned");
-    let end = |records_end| StoppedPartition { records_end, log_end: records_end + 1, source_end: None };
-    let (producer, ends, remarks) = (identity(producer_id), ends.map(end).to_vec(), vec![]);
+    let end = |records_end| StoppedPartition { records_end, log_end: records_end + 1, source_end };
+    let (producer, ends, remarks) = (identity(producer_id), ends.map(end).to_vec(), vec!["a remark".into()]);
     does(catalog, Action::MirrorStopped { mirror, producer, assignment_epoch, ends, remarks });
 }
 
@@ -82,9 +94,15 @@ fn fail_back(from: &str, producer_id: i64, to: &str, way: Way, ends: [i64; 2]) -
 
 /// Failed over with 10 and 20 offsets.
 fn failed_over() -> Catalog {
+    let mut catalog = with_mirror(fleet::LEVEL);
+    runs_until(&mut catalog, "east-west", 5, [10, 20]);
+    catalog
+}
+
+fn with_mirror(level: u32) -> Catalog {
     let mut catalog = Catalog::default();
     let (name, version) = ("n1".into(), "1".into());
-    let description = NodeDescription { name, address: None, level: fleet::LEVEL, version };
+    let description = NodeDescription { name, address: None, level, version };
     does(&mut catalog, Action::RecordStart { node: NODE, description });
     for name in ["east", "west", "south"] {
         let cluster_id = format!("id-{name}").into();
@@ -95,7 +113,6 @@ fn failed_over() -> Catalog {
     does(&mut catalog, link("west-east", "west", "east"));
     does(&mut catalog, link("south-east", "south", "east"));
     does(&mut catalog, Action::CreateMirror(new("east-west")));
-    runs_until(&mut catalog, "east-west", 5, [10, 20]);
     catalog
 }
 
@@ -114,7 +131,7 @@ fn a_mirror_and_its_source_change_places_and_back() {
     does(&mut catalog, ready("east-west", 7));
     let mirror = catalog.mirror(&key("east-west")).expect("a mirror again");
     let former = mirror.former.clone().expect("known");
-    assert!(former.round > first.round, "{first:?}, {former:?}");
+    assert!(former.topic.round > first.topic.round, "{first:?}, {former:?}");
     assert_eq!((mirror.status, mirror.adopted_end(0)), (MirrorStatus::Active, 30));
     assert!(catalog.mirror(&key("west-east")).is_none());
     let causes = mirror.history.iter().map(|transition| transition.step.cause.name());
@@ -179,4 +196,120 @@ fn a_try_whose_set_up_has_failed_makes_way_for_the_next() {
     assert_eq!((mirror.status, mirror.first_failure()), (MirrorStatus::Paused, None));
     does(&mut catalog, Action::ResumeMirror { mirror: key("west-east") });
     assert_eq!(catalog.mirror(&key("west-east")).expect("there").shown_status(), "PENDING_RESTORE");
+}
+
+fn reverse_what_runs() -> Action {
+    Action::FailBack(fail_back("east-west", 5, "west-east", Way::Reverse, [3, 3]))
+}
+
+fn being_reversed() -> Catalog {
+    let mut catalog = with_mirror(fleet::LEVEL);
+    runs(&mut catalog, "east-west", 5);
+    does(&mut catalog, reverse_what_runs());
+    assert!(catalog.mirror(&key("west-east")).is_none(), "not before the other has stopped");
+    catalog
+}
+
+fn caught_up() -> Action {
+    Action::FenceMirror { mirror: key("east-west"), producer: identity(5), asked_at_ms: 1 }
+}
+
+#[test]
+fn a_mirror_that_runs_is_promoted_and_reversed_from_where_it_ends_also_after_a_snapshot() {
+    let mut catalog = codec::decode_catalog(&codec::encode_catalog(&being_reversed())).expect("readable");
+    does(&mut catalog, caught_up());
+    stops(&mut catalog, "east-west", 5, [10, 20], None);
+    let mirror = catalog.mirror(&key("west-east")).expect("begun by the same command");
+    assert_eq!((mirror.shown_status(), mirror.adopted_end(1)), ("PENDING_SETUP_FOR_RESTORE", 20));
+    let causes: Vec<_> = mirror.history.iter().map(|transition| transition.step.cause.name()).collect();
+    assert!(causes.ends_with(&["PROMOTE_ASKED", "CAUGHT_UP", "PROMOTED", "REVERSE_ASKED"]), "{causes:?}");
+    assert_eq!(mirror.former.as_ref().expect("known").remarks, ["a remark".into()], "they outlive the other");
+    assert_eq!(codec::decode_catalog(&codec::encode_catalog(&catalog)).expect("readable"), catalog);
+}
+
+#[test]
+fn a_reversal_goes_with_its_promotion() {
+    let mirror = || key("east-west");
+    let promoted_anew = vec![
+        Action::CancelPromotion { mirror: mirror() },
+        Action::PromoteMirror { mirror: mirror() },
+        caught_up(),
+    ];
+    for instead in [promoted_anew, vec![Action::FailOverMirror { mirror: mirror() }]] {
+        let mut catalog = being_reversed();
+        instead.into_iter().for_each(|action| does(&mut catalog, action));
+        stops(&mut catalog, "east-west", 5, [10, 20], None);
+        assert!(catalog.mirror(&key("west-east")).is_none());
+    }
+}
+
+#[test]
+fn a_reversal_that_can_not_be_any_more_is_told_by_the_mirror_that_has_stopped() {
+    let link_gone = Action::DeleteLink { link: key("west-east").link };
+    for (meanwhile, source_end, why) in
+        [(None, 11, "2 offsets in all"), (Some(link_gone), 10, "lost the link")]
+    {
+        let mut catalog = being_reversed();
+        meanwhile.into_iter().chain([caught_up()]).for_each(|action| does(&mut catalog, action));
+        stops(&mut catalog, "east-west", 5, [10, 10], Some(source_end));
+        let remarks = &catalog.mirror(&key("east-west")).expect("there").stopped().expect("stopped").remarks;
+        assert!(
+            remarks.iter().any(|told| told.contains("not reversed") && told.contains(why)),
+            "{remarks:?}"
+        );
+        assert!(catalog.mirror(&key("west-east")).is_none());
+    }
+}
+
+#[test]
+fn nothing_is_promoted_for_a_reversal_that_is_known_to_fail_or_that_a_member_would_forget() {
+    let mut chain = with_mirror(fleet::LEVEL);
+    does(&mut chain, Action::CreateMirror(new("south-east")));
+    for (mut catalog, why) in [(chain, "exists already"), (with_mirror(15), "promote it first")] {
+        runs(&mut catalog, "east-west", 5);
+        assert!(refuses(&mut catalog, reverse_what_runs()).contains(why));
+    }
+}
+
+#[test]
+fn a_topic_is_adopted_with_its_ends_and_under_another_identity_each_time() {
+    let mut catalog = failed_over();
+    let rounds = [6, 7].map(|producer_id| {
+        does(&mut catalog, Action::DeleteMirror { mirror: key("east-west") });
+        assert!(refuses(&mut catalog, adopt("east-west", &[10])).contains("1 log ends for 2 partitions"));
+        does(&mut catalog, adopt("east-west", &[10, 20]));
+        assign(&mut catalog, "east-west");
+        let round = catalog.mirror(&key("east-west")).and_then(|mirror| mirror.kept()).expect("known").round;
+        let proven = |round| Action::AdoptionProven {
+            mirror: key("east-west"),
+            round,
+            producer: identity(producer_id),
+        };
+        for of_before in [ready("east-west", 5), proven(round - 1)] {
+            assert!(refuses(&mut catalog, of_before).contains("changed meanwhile"));
+        }
+        assert_eq!(catalog.acls.is_empty(), producer_id == 7, "its failover is known until it is proven");
+        does(&mut catalog, proven(round));
+        let mirror = catalog.mirror(&key("east-west")).expect("adopted");
+        assert_eq!((mirror.status, mirror.adopted_end(1)), (MirrorStatus::Active, 20));
+        round
+    });
+    assert!(rounds[0] < rounds[1], "{rounds:?}");
+}
+
+fn adopt(link: &str, ends: &[i64]) -> Action {
+    Action::AdoptTopic { mirror: new(link), topic_id: TopicId([2; 16]), ends: ends.to_vec() }
+}
+
+/// Found by reading: a mistaken link would have made the topic that clients write to a mirror of its own mirror.
+#[test]
+fn no_topic_is_adopted_as_the_mirror_of_what_mirrors_it() {
+    let mut catalog = with_mirror(fleet::LEVEL);
+    does(&mut catalog, link("west-south", "west", "south"));
+    does(&mut catalog, Action::CreateMirror(new("west-south")));
+    for back in ["west-east", "south-east"] {
+        assert!(refuses(&mut catalog, adopt(back, &[10, 20])).contains("by link 'east-west'"));
+    }
+    runs_until(&mut catalog, "east-west", 5, [10, 20]);
+    does(&mut catalog, adopt("west-east", &[10, 20]));
 }

@@ -93,9 +93,9 @@ fn event(name: &str) -> Action {
             Action::MirrorStopped { mirror, producer: PRODUCER, assignment_epoch: 1, ends, remarks: vec![] }
         }
         "delete" => Action::DeleteMirror { mirror },
-        "reverse" => Action::FailBack(FailBack {
+        "reverse" | "restore" => Action::FailBack(FailBack {
             producer: Some(PRODUCER),
-            way: Way::Reverse,
+            way: if name == "reverse" { Way::Reverse } else { Way::Restore },
             topic_id: TopicId([1; 16]),
             ends: vec![10; PARTITIONS as usize],
             mirror: NewMirror {
@@ -156,7 +156,7 @@ fn table() -> (Vec<&'static str>, Vec<Vec<&'static str>>) {
 #[test]
 fn every_status_takes_every_event_as_the_document_says() {
     let (head, rows) = table();
-    assert_eq!((head.len(), rows.len()), (13, 8), "the whole table");
+    assert_eq!((head.len(), rows.len()), (14, 8), "the whole table");
     for row in rows {
         for (event_name, expected) in head.iter().zip(&row).skip(1) {
             let mut catalog = with(row[0]);
@@ -164,7 +164,7 @@ fn every_status_takes_every_event_as_the_document_says() {
             let outcome = try_at(&mut catalog, 5, event(event_name));
             let place = format!("{} × {event_name}: {outcome:?}", row[0]);
             // What it does to a mirror that has stopped is to begin another.
-            let is_reversed = *event_name == "reverse" && outcome.is_ok();
+            let is_reversed = row[0] == "STOPPED" && ["reverse", "restore"].contains(event_name);
             let is_told = status_of(&catalog) != row[0] || is_reversed;
             assert_eq!(catalog.events.count - before.events.count, u64::from(is_told), "{place}: told");
             match *expected {

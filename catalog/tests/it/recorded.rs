@@ -173,6 +173,8 @@ fn one_of_each_kind() -> Vec<Action> {
                 steps: [SourceStep { end: 6, at_ms: 7 }].into(),
             }],
         },
+        Action::AdoptTopic { mirror: new_mirror(), topic_id: TopicId([8; 16]), ends: vec![3, 5] },
+Action::AdoptionProven { mirror: mirror(), round: 4, producer: ProducerIdentity { producer_id: 5, producer_epoch: 6 } },
     ]
 }
 

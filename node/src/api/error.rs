@@ -101,6 +101,7 @@ impl From<PreflightError> for ApiError {
             }
             PreflightError::TopicStays { .. }
             | PreflightError::NotFenced { .. }
+            | PreflightError::NotQuiet { .. }
             | PreflightError::GroupInUse { .. }
             | PreflightError::Unauthorized { .. } => Self::new(StatusCode::CONFLICT, message),
             PreflightError::TopicExists { .. } => {

@@ -206,6 +206,7 @@ fn in_words(cause: &Cause) -> Option<String> {
         Cause::RestoreAsked => {
             Some("it was the source of the mirror that has stopped; it is deleted, and mirrored anew".into())
         }
+        Cause::AdoptAsked => Some("its topic was there, and is compared with the source first".into()),
         Cause::CaughtUp => Some("it is being fenced: there is no way back".into()),
         _ => None,
     }

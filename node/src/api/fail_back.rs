@@ -1,5 +1,5 @@
-//! The way back: `mirrors:reverse-and-start-mirror` and `:reverse-and-pause-mirror`. The mirror that is asked has stopped;
-//! the topic that was its source becomes the mirror, on a link that leads back.
+//! The way back: `mirrors:reverse-and-start-mirror` and `:reverse-and-pause-mirror`. The mirror that is asked has stopped, or
+//! is promoted first; the topic that was its source becomes the mirror, on a link that leads back.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use utoipa::IntoParams;
 use super::error::{ApiError, ApiResult};
 use super::extract::{ApiJson, ApiPath, ApiQuery, LinkPath};
 use super::mirror_actions::{Answer, Rows, Target, topics};
+use super::rows::path_of;
 use super::types::{AlterMirrorRow, AlterMirrors, Page};
 use super::{Api, find_link};
 
@@ -28,8 +29,8 @@ pub struct FailBackQuery {
     pub back_link: Option<String>,
 }
 
-/// Makes the topics that were the sources of mirrors that have stopped the mirrors, from where they ended: nothing is
-/// copied again.
+/// Has mirrors and their sources change places: nothing is copied again. A mirror that hasn't stopped is promoted first, and is
+/// refused while its source is written to.
 #[utoipa::path(
     post,
     path = "/kafka/v3/clusters/{cluster}/links/{link}/mirrors:reverse-and-start-mirror",
@@ -83,8 +84,13 @@ async fn reverse(
     let topics = topics(link, body, false)?;
     let mut rows = Rows::new(api, (catalog, link), validate_only, topics.len());
     for (topic, asked) in look(api, catalog, link, topics, query.back_link.as_deref(), Way::Reverse).await {
+        let new_mirror =
+            asked.as_ref().ok().and_then(|planned| path_of(catalog, &planned.asked.mirror.mirror));
         let action = asked.map(|Planned { asked, .. }| Action::FailBack(FailBack { is_paused, ..asked }));
         rows.carry_out(topic, action).await?;
+        if let Some(row) = rows.data.last_mut().filter(|row| row.body.error_code.is_none()) {
+            row.body.reversed_mirror = new_mirror;
+        }
     }
     Ok(rows.into_page(uri))
 }
@@ -100,7 +106,7 @@ pub(super) async fn look(
 ) -> BTreeMap<String, ApiResult<Planned>> {
     let (mut found, mut meant, mut asked) = (BTreeMap::new(), Vec::new(), Vec::new());
     for topic in topics {
-        match sides(catalog, link, &topic, back_link) {
+        match sides(catalog, link, &topic, back_link, way) {
             Ok(sides) => {
                 meant.push(topic);
                 asked.push(sides);
@@ -115,15 +121,18 @@ pub(super) async fn look(
     found
 }
 
-/// The mirror topic, which must have stopped, and the link that leads back from it.
+/// The mirror topic, which must have stopped unless it is reversed, and the link that leads back from it.
 pub(super) fn sides<'a>(
     catalog: &'a Catalog,
     link: &'a Link,
     topic: &str,
     back_link: Option<&str>,
+    way: Way,
 ) -> ApiResult<Sides<'a>> {
     let stopped = link.mirrors.get(topic).ok_or_else(|| ApiError::no_mirror(topic, &link.name))?;
-    stopped.stopped()?;
+    if way == Way::Restore {
+        stopped.stopped()?;
+    }
     Ok(Sides { link, stopped, back: link_back(catalog, link, stopped, back_link)? })
 }
 

@@ -210,6 +210,7 @@ impl<'a> Rows<'a> {
             error_code: refusal.as_ref().map(|e| e.code),
             error_message: refusal.map(|e| e.message),
             source_partitions: None,
+            reversed_mirror: None,
         };
         self.data.push(rows::resource("KafkaAlterMirrorData", path, row));
         Ok(())

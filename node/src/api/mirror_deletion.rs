@@ -132,9 +132,12 @@ async fn keep_out(api: Api, applied: Arc<Applied>, key: MirrorKey) -> ApiResult<
     if !is_forgotten || runs_nowhere(&api, &key).await {
         return Ok(());
     }
-    // The next mirror of that name has its producer id.
+    // The next mirror of that name has its producer id, unless it adopts the topic.
     let (begun, of) = (Instant::now(), key.clone());
-    let gate = move || begun.elapsed() < FENCE_LIMIT && now.borrow().catalog.mirror(&of).is_none();
+    let gate = move || {
+        begun.elapsed() < FENCE_LIMIT
+            && now.borrow().catalog.mirror(&of).is_none_or(|next| next.adopted.is_some())
+    };
     let fenced = api.preflight.fence(&applied.catalog, link, mirror, Arc::new(gate)).await;
     // Whoever asked may have left.
     match &fenced {

@@ -15,7 +15,9 @@ use utoipa::IntoParams;
 use super::error::{ApiError, ApiResult};
 use super::extract::{ApiJson, ApiPath, ApiQuery, LinkPath, MirrorPath};
 use super::names::check_topic;
-use super::types::{CreateMirror, MirrorPlanBody, MirrorRow, Page, PlannedPartition, Resource};
+use super::types::{
+    CreateMirror, MirrorPlanBody, MirrorRow, Page, PlannedAdoption, PlannedPartition, Resource,
+};
 use super::{ALL, Api, events, find_link, keys, links_on, paging, rows};
 use crate::status::Seen;
 
@@ -66,12 +68,11 @@ pub async fn create(
     api.would_apply(&applied.catalog, Action::CreateMirror(draft(link, &request)))?;
     let plan = api.preflight.plan(&applied.catalog, link, &request).await?;
     if query.validate_only {
-        api.would_apply(&applied.catalog, Action::CreateMirror(plan.clone().into_new(link)))?;
+        api.would_apply(&applied.catalog, plan.clone().into_action(link))?;
         return Ok(Json(plan_body(link, plan)).into_response());
     }
-    let new = plan.into_new(link);
-    let key = new.mirror.clone();
-    api.submit(Action::CreateMirror(new), false).await?;
+    let key = link.key(&plan.mirror_topic.as_str().into());
+    api.submit(plan.into_action(link), false).await?;
     let applied = api.catalog();
     match applied.catalog.links.get(&key.link).zip(applied.catalog.mirror(&key)) {
         Some((link, mirror)) => {
@@ -105,6 +106,7 @@ fn read_request(link: &Link, body: CreateMirror) -> ApiResult<MirrorRequest> {
         mirror_topic,
         replication_factor: body.replication_factor,
         configs: keys::to_map(&body.configs)?,
+        adopt: body.adopt,
     })
 }
 
@@ -128,6 +130,12 @@ fn plan_body(link: &Link, plan: MirrorPlan) -> MirrorPlanBody {
         first_offset: log.first_offset,
     });
     let (fill_takes, holes_take) = (plan.fill_takes(), plan.holes_take());
+    let offsets_to_fill = plan.to_fill().sum();
+    let adoption = plan.adoption().map(|adoption| PlannedAdoption {
+        offsets_to_compare: adoption.to_compare,
+        offsets_unproven: adoption.unproven,
+        offsets_missing: adoption.missing,
+    });
     MirrorPlanBody {
         link_name: link.name.to_string(),
         destination_cluster: link.destination.to_string(),
@@ -137,11 +145,12 @@ fn plan_body(link: &Link, plan: MirrorPlan) -> MirrorPlanBody {
         replication_factor: plan.replication_factor,
         configs: rows::shown_configs(&plan.topic_configs),
         partitions: partitions.collect(),
-        offsets_to_fill: plan.source_logs.iter().map(|log| log.first_offset).sum(),
+        offsets_to_fill,
         fill_seconds: fill_takes.as_secs(),
         holes_seconds_max: holes_take.as_secs(),
         offsets_to_mirror: plan.source_logs.iter().map(|log| log.end_offset - log.first_offset).sum(),
-        adopts_existing: plan.adopts_existing,
+        adopts_existing: plan.existing.is_some(),
+        adoption,
     }
 }
 

@@ -109,7 +109,7 @@ pub async fn divergent_records(
 ) -> ApiResult<Json<DivergentRecords>> {
     let applied = api.catalog();
     let link = find_link(&applied.catalog, &cluster, &link)?;
-    let sides = sides(&applied.catalog, link, &topic, back_link.as_deref())?;
+    let sides = sides(&applied.catalog, link, &topic, back_link.as_deref(), Way::Restore)?;
     let found = api.preflight.divergent(&applied.catalog, sides, partition, offset).await?;
     let records = found.records.into_iter().map(|record| row(partition, record)).collect();
     Ok(Json(DivergentRecords { records, next_offset: found.next_offset }))

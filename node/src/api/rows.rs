@@ -208,6 +208,7 @@ pub fn mirror(catalog: &Catalog, link: &Link, mirror: &MirrorTopic, seen: &Seen)
     let failure = mirror.first_failure();
     let waits = matches!(mirror.status, MirrorStatus::PendingMirror | MirrorStatus::PendingStopped);
     let waiting_for = seen.waiting_for(&link.key(&mirror.name)).filter(|_| waits);
+    let reversal = mirror.stop.as_ref().and_then(|stop| stop.reversal.as_ref());
     let row = MirrorRow {
         link_name: link.name.to_string(),
         destination_cluster: link.destination.to_string(),
@@ -220,15 +221,25 @@ pub fn mirror(catalog: &Catalog, link: &Link, mirror: &MirrorTopic, seen: &Seen)
         missed_deletions: missed_deletions(mirror),
         lost_to_retention: lost_to_retention(mirror),
         waiting_for: waiting_for.map(|what| with_trouble(what, &lags)),
+        reversed_mirror: reversal.and_then(|reversal| path_of(catalog, &reversal.mirror.mirror)),
         mirror_lags: lags,
         mirror_status: status.to_owned(),
         mirror_topic_error: failure.map_or("NO_ERROR", |(_, f)| f.error.name()).to_owned(),
-        mirror_topic_error_message: failure
-            .map(|(index, f)| format!("partition {index} at offset {}: {}", f.offset, f.message)),
+        mirror_topic_error_message: failure.map(|(index, f)| match mirror.producer {
+            Some(_) => format!("partition {index} at offset {}: {}", f.offset, f.message),
+            // A set-up fails as a whole.
+            None => f.message.clone(),
+        }),
+        set_up_failed: failure.is_some() && mirror.producer.is_none(),
         state_time_ms: mirror.status_since_ms.max(link_since_ms.unwrap_or_default()),
         mirror_state_transition_errors: transition_errors(mirror),
     };
     resource("KafkaMirrorData", mirror_path(link, &mirror.name), row)
+}
+
+/// Of a mirror that needn't be there yet.
+pub fn path_of(catalog: &Catalog, key: &catalog::MirrorKey) -> Option<String> {
+    Some(mirror_path(catalog.links.get(&key.link)?, &key.topic))
 }
 
 /// What a mirror waits for, and what keeps one of its partitions from it.
@@ -301,6 +312,9 @@ fn partitions(mirror: &MirrorTopic, is_so: impl Fn(&MirrorPartition) -> bool) ->
 /// What couldn't be put right when it stopped.
 fn transition_errors(mirror: &MirrorTopic) -> Vec<TransitionErrorRow> {
     let remarks = mirror.stop.iter().flat_map(|stop| &stop.remarks);
+    // Those of the promotion that it began with, until it has a stop of its own.
+    let former = mirror.former.iter().filter(|_| mirror.stop.is_none());
+    let remarks = remarks.chain(former.flat_map(|former| &former.remarks));
     let row = |remark: &Arc<str>| TransitionErrorRow {
         error_code: "INTERNAL_ERROR".into(),
         error_message: remark.to_string(),

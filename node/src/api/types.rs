@@ -221,6 +221,10 @@ pub struct CreateMirror {
     /// Topic configs on top of the synced ones, and `mirror.start.offset.spec` in place of the link's.
     #[serde(default)]
     pub configs: Vec<ConfigEntry>,
+    /// Take a topic that is at the destination with records, once they are all found to be the source's. Until then the mirror is
+    /// PENDING_MIRROR; if they aren't it is FAILED, and the topic as it was.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub adopt: bool,
 }
 
 /// What creating a mirror would do.
@@ -243,8 +247,23 @@ pub struct MirrorPlanBody {
     pub holes_seconds_max: u64,
     /// Offsets from there to the source's log end, over all partitions.
     pub offsets_to_mirror: i64,
-    /// An empty destination topic of the same shape is there already and would be used.
+    /// A destination topic is there already and would be used.
     pub adopts_existing: bool,
+    /// Where that has records.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub adoption: Option<PlannedAdoption>,
+}
+
+/// Over all partitions.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, ToSchema)]
+pub struct PlannedAdoption {
+    /// That both ends have.
+    pub offsets_to_compare: i64,
+    /// That the topic has and the source has deleted: nothing tells what they are, and the source's retention, which the
+    /// topic gets, deletes them as well.
+    pub offsets_unproven: i64,
+    /// That the source has before the topic's log start: the mirror never gets them.
+    pub offsets_missing: i64,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
@@ -268,6 +287,9 @@ pub struct MirrorRow {
     pub mirror_status: String,
     pub mirror_topic_error: String,
     pub mirror_topic_error_message: Option<String>,
+    /// The error is its set-up's: nothing was mirrored, and there is nothing to fail over.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub set_up_failed: bool,
     /// When it entered this status, milliseconds since 1970.
     pub state_time_ms: i64,
     /// What couldn't be put right when it stopped; with `include_state_transition_errors` also each of its failures
@@ -275,6 +297,9 @@ pub struct MirrorRow {
     pub mirror_state_transition_errors: Vec<TransitionErrorRow>,
     /// What a mirror that isn't ready yet, or is to stop, waits for.
     pub waiting_for: Option<String>,
+    /// While it is promoted to be reversed: the path of the mirror that its source becomes then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reversed_mirror: Option<String>,
     /// How offsets without a record are kept: `control`, `record`, `fail`. Those before the mirror's first record are
     /// filled and cut off, whatever it is.
     #[serde(default)]
@@ -370,4 +395,7 @@ pub struct AlterMirrorRow {
     /// Of a topic that is to be restored: where its partitions end, and ended as far as they were mirrored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_partitions: Option<Vec<DivergentPartition>>,
+    /// Of a topic that is reversed: the path of the mirror that its source becomes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reversed_mirror: Option<String>,
 }

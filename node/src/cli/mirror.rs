@@ -41,6 +41,7 @@ enum Verb {
     /// Mirror a topic
     #[command(after_help = "Examples:\n  lockstep mirror create orders --link east-west --dry-run\n  \
                             lockstep mirror create orders --link east-west --config mirror.start.offset.spec=latest\n  \
+                            lockstep mirror create orders --link east-west --adopt\n  \
                             lockstep mirror create orders-copy --link east-west --source-topic orders")]
     Create(Create),
     /// List mirror topics
@@ -74,7 +75,7 @@ enum Verb {
     Promote {
         #[command(flatten)]
         stop: Stop,
-        /// Take a promotion back that still catches up
+        /// Take a promotion or a reversal back that still catches up
         #[arg(long, conflicts_with_all = ["wait", "yes"])]
         cancel: bool,
     },
@@ -82,11 +83,10 @@ enum Verb {
     #[command(after_help = "Examples:\n  lockstep mirror failover orders --link east-west --wait\n  \
                             lockstep mirror failover --pattern '.*' --link east-west --yes --wait=5m")]
     Failover(Stop),
-    /// Make the sources of mirror topics that have stopped the mirrors, from where they ended: the way back after a
-    /// switch that was planned
-    #[command(after_help = "Example, when orders in west was promoted and is to be mirrored to east:\n  \
+    /// Have mirror topics and their sources change places, without copying: a planned switch, once nobody writes to the source
+    #[command(after_help = "Example, when orders is to be written in west and mirrored to east:\n  \
                             lockstep link create west-east --source west --destination east\n  \
-                            lockstep mirror reverse-and-start orders --link east-west")]
+                            lockstep mirror reverse-and-start orders --link east-west --wait")]
     ReverseAndStart(Reverse),
     /// The same, but paused until they are resumed
     #[command(after_help = "Example:\n  lockstep mirror reverse-and-pause orders --link east-west")]
@@ -149,16 +149,16 @@ pub struct Several {
 #[derive(Debug, Args)]
 struct Reverse {
     #[command(flatten)]
-    several: Several,
+    stop: Stop,
     /// The link that leads back, when several do and none of them has this one's name
     #[arg(long, value_name = "LINK")]
     back_link: Option<String>,
 }
 
 impl Reverse {
-    fn run(self, remote: &Remote, client: &Client, action: &str) -> Result<(), Failure> {
+    fn run(self, remote: &Remote, client: &Client, kind: &stop::Kind) -> Result<(), Failure> {
         let back = self.back_link.map(|name| format!("&back_link={}", escaped(&name))).unwrap_or_default();
-        self.several.run(remote, client, (action, &back), ["Would reverse", "Reverses"])
+        self.stop.run(remote, client, kind, &back)
     }
 }
 
@@ -199,10 +199,10 @@ impl MirrorCommand {
                 let action = ("promote", "&cancel=true");
                 several.run(&remote, &client, action, did)
             }
-            Verb::Promote { stop, cancel: false } => stop.run(&remote, &client, &stop::PROMOTE),
-            Verb::Failover(stop) => stop.run(&remote, &client, &stop::FAIL_OVER),
-            Verb::ReverseAndStart(reverse) => reverse.run(&remote, &client, "reverse-and-start-mirror"),
-            Verb::ReverseAndPause(reverse) => reverse.run(&remote, &client, "reverse-and-pause-mirror"),
+            Verb::Promote { stop, cancel: false } => stop.run(&remote, &client, &stop::PROMOTE, ""),
+            Verb::Failover(stop) => stop.run(&remote, &client, &stop::FAIL_OVER, ""),
+            Verb::ReverseAndStart(reverse) => reverse.run(&remote, &client, &stop::REVERSE_AND_START),
+            Verb::ReverseAndPause(reverse) => reverse.run(&remote, &client, &stop::REVERSE_AND_PAUSE),
             Verb::TruncateAndRestore(restore) => restore.run(&remote, &client),
             Verb::StateTransitionError { verb } => verb.run(&remote, &client),
             Verb::Delete { topic, of, delete_topic, yes, dry_run } => {

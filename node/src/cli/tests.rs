@@ -165,6 +165,8 @@ fn a_mirror() -> MirrorRow {
         mirror_topic_error_message: None,
         state_time_ms: 0,
         mirror_state_transition_errors: vec![],
+        reversed_mirror: None,
+        set_up_failed: false,
         waiting_for: None,
         gap_fill: "control".into(),
         gap_offsets_filled: None,

@@ -2,6 +2,10 @@
 
 use catalog::MirrorError;
 
+/// Whatever the error, of a mirror that was never set up.
+pub const AFTER_SET_UP: &str =
+    "'mirror resume' tries its set-up again; 'mirror delete' forgets the mirror, and leaves the topic";
+
 /// By the name that the API gives.
 pub fn way_on(error: &str) -> Option<&'static str> {
     MirrorError::EVERY.into_iter().find(|known| known.name() == error).map(of)

@@ -67,12 +67,7 @@ impl Operator {
             }
             let link = CreateLink { source_cluster_id: None, configs: vec![entry("source.cluster", "east")] };
             client.post("/kafka/v3/clusters/west/links?link_name=east-west", &link)?;
-            let mirror = CreateMirror {
-                source_topic_name: TOPIC.into(),
-                mirror_topic_name: None,
-                replication_factor: None,
-                configs: Vec::new(),
-            };
+            let mirror = CreateMirror { source_topic_name: TOPIC.into(), ..CreateMirror::default() };
             client.post(&format!("{LINK}/mirrors"), &mirror)
         })
         .await

@@ -209,7 +209,12 @@ impl Invariant for Durable {
                 self.found(certain.as_ref(), &applied.catalog)?;
             }
             Seen::Listed(listed) => {
-                if !self.possible(None).any(|(catalog, _)| may_list(&catalog, listed)) {
+                let fits = |(catalog, _): (Catalog, _)| {
+                    let mut reversed = catalog.clone();
+                    life::reverse(&mut reversed, |_| true);
+                    may_list(&catalog, listed) || may_list(&reversed, listed)
+                };
+                if !self.possible(None).any(fits) {
                     let expected = mirrors(&self.model);
                     return Err(format!("acknowledged was {expected:?}; the API lists {listed:?}"));
                 }

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use catalog::fail_back::Way;
 use catalog::stop::{Stop, StopKind};
 use catalog::{Catalog, MirrorStatus, MirrorTopic};
 use consensus::Applied;
@@ -81,7 +82,8 @@ fn is_refused(asked: &Asked, mirror: &MirrorTopic) -> bool {
         Asked::PromoteMirror(_) => "promote",
         Asked::CancelPromotion(_) => "cancel",
         Asked::FailOverMirror(_) => "fail over",
-        Asked::BringBack { .. } => "reverse",
+        Asked::BringBack { way: Way::Reverse, .. } => "reverse",
+        Asked::BringBack { way: Way::Restore, .. } => "restore",
         _ => "delete",
     };
     let status = match mirror.status {

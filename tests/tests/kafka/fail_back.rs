@@ -11,6 +11,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use rand::Rng;
 use serde_json::Value;
+use tests::bridge::sides;
 use tests::client::{Batching, write_records};
 use tests::cluster::{KafkaCluster, KafkaConfig};
 use tests::compare::{self, Side};
@@ -133,7 +134,7 @@ fn there_and_back(scenario: &Scenario, version: &str, parent: &Path) -> Result<(
     let is_paused = scenario.rng().random();
     let order = if is_paused { "reverse-and-pause" } else { "reverse-and-start" };
     scenario.note(order);
-    stage.node.cli(&["mirror", order, TOPIC, "--link", BACK])?;
+    stage.node.cli(&["mirror", order, TOPIC, "--link", BACK, "--yes"])?;
     stage.node.kill9()?;
     stage.node.restart()?;
     if is_paused {
@@ -170,13 +171,35 @@ fn one_link_leads_both_ways(stage: &mut Stage<'_>) -> Result<()> {
     let at_west = |node: &Node, what: &[&str]| {
         node.cli(&[what, &["--link", BOTH, "--cluster", "west"]].concat()).map(drop)
     };
+    let seed = stage.scenario.seed();
     let Stage { east, west, node, .. } = stage;
     at_west(node, &["mirror", "create", OTHER])?;
     wait_caught_up(node, east, west, (BOTH, OTHER), LIMIT)?;
-    at_west(node, &["mirror", "promote", OTHER, "--yes", "--wait=90s"])?;
-    at_west(node, &["mirror", "reverse-and-start", OTHER])?;
+
+    let load = Load::start(&LoadConfig::fresh(&east.bootstrap(), OTHER, 1, RECORDS_PER_SECOND, seed))?;
+    load.wait_acknowledged(100, LIMIT)?;
+    let reverse = ["mirror", "reverse-and-start", OTHER, "--yes"];
+    let refused = at_west(node, &reverse).err().context("reversed while it is written to")?;
+    ensure!(format!("{refused:#}").contains("isn't quiet: partition 0 grew by"), "{refused:#}");
+    ensure!(node.mirror_json("west", BOTH, OTHER)?["mirror_status"] == "ACTIVE", "and nothing was begun");
+    let written = load.stop()?.total();
+
+    // Nobody has to be there for its second half.
+    at_west(node, &reverse)?;
+    node.kill9()?;
+    node.restart()?;
+    let is_mirror = || node.mirror_json("east", BOTH, OTHER).ok().filter(|m| m["mirror_status"] == "ACTIVE");
+    poll_until(LIMIT, POLL, is_mirror).with_context(|| format!("{:?}", node.cli(&["events"])))?;
     write_records(&west.bootstrap(), OTHER, 0, 100, Batching::Large)?;
-    wait_caught_up(node, west, east, (BOTH, OTHER), LIMIT)
+    wait_caught_up(node, west, east, (BOTH, OTHER), LIMIT)?;
+    let (source, mirror) = sides(west, east, OTHER);
+    let (source, mirror) = read_both(&source, &mirror)?.pop().context("a partition")?;
+    ensure!(
+        mirror.records.len() as u64 == written + 200,
+        "{} records of {written} and 200",
+        mirror.records.len()
+    );
+    check_same_log(&source, &mirror)
 }
 
 fn stands(cluster: &KafkaCluster, wanted: i64) -> Result<()> {

@@ -2,6 +2,7 @@
 //! own: they start brokers, and some want the machine for themselves (`Scenario::run`).
 
 mod acl_sync;
+mod adoption;
 mod another_cluster;
 mod auto_create;
 mod broker_faults;

@@ -110,7 +110,26 @@ impl World {
         ensure!(self.starts()? == begun, "the mirror was disturbed");
         self.a_paused_link_stands_still()?;
         self.promotion_syncs_once_more_and_is_the_last()?;
+        self.groups_get_a_links_prefix()?;
         self.node.sigterm()
+    }
+
+    fn groups_get_a_links_prefix(&self) -> Result<()> {
+        let keys =
+            "cluster.link.prefix=east.,consumer.group.prefix.enable=true,consumer.offset.sync.enable=true";
+        let filters = format!("consumer.offset.group.filters={ALL_BUT_APP}");
+        let create = ["link", "create", "prefixed", "--source", "east", "--destination", WEST];
+        self.node.cli(&[&create[..], &["--config", keys, "--config", &filters]].concat())?;
+        self.node.cli(&["mirror", "create", TOPIC, "--link", "prefixed"])?;
+        self.at_source("billing", &[(0, 33)])?;
+        let of = |group| positions(&self.west.bootstrap(), group, "east.orders", PARTITIONS);
+        poll_until(LIMIT, POLL, || {
+            of("east.billing").ok().filter(|found| *found == Positions::from([(0, 33)]))
+        })
+        .with_context(|| format!("east.billing stands at {:?}", of("east.billing")))?;
+        ensure!(of("billing")?.is_empty(), "under the source's name as well");
+        ensure!(of("east.app")?.is_empty(), "filters go by the source's names");
+        self.node.cli(&["link", "sync-offsets", "prefixed"]).map(drop)
     }
 
     fn follows_what_moves(&self) -> Result<()> {

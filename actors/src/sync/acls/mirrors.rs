@@ -37,7 +37,7 @@ impl Mirrors {
             all.stopped.extend(record.stopped.keys().cloned());
             all.stopped_unnamed += record.stopped_unnamed;
         }
-        for mirror in links().flat_map(|link| link.mirrors.values()) {
+        for mirror in links().flat_map(|link| link.mirrors.values()).filter(|mirror| !mirror.is_unproven()) {
             if mirror.status != MirrorStatus::Stopped {
                 all.mirrored.insert(mirror.name.clone());
             }
@@ -142,6 +142,23 @@ mod tests {
     fn mirrors(mirrored: &[&str], stopped: &[&str]) -> Mirrors {
         let set = |names: &[&str]| names.iter().map(|name| Arc::from(*name)).collect();
         Mirrors { mirrored: set(mirrored), stopped: set(stopped), ..Mirrors::default() }
+    }
+
+    #[test]
+    fn a_topic_keeps_its_writers_until_its_adoption_is_proven() {
+        let mut link = fixture::link(&[("adopted", vec![]), ("unproven", vec![])]);
+        for mirror in link.mirrors.values_mut().map(Arc::make_mut) {
+            let found = catalog::adoption::FoundTopic {
+                topic_id: mirror.destination_topic_id,
+                ends: vec![],
+                round: 0,
+            };
+            mirror.adopted = Some(Arc::new(found));
+            mirror.producer.take_if(|_| &*mirror.name == "unproven");
+        }
+        let catalog =
+            Catalog { links: [(link.id.clone(), Arc::new(link.clone()))].into(), ..Catalog::default() };
+        assert_eq!(Mirrors::of(&catalog, &link), mirrors(&["adopted"], &[]));
     }
 
     fn allow(what: &str) -> Acl {

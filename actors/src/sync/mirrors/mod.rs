@@ -208,6 +208,7 @@ impl Ends {
             mirror_topic,
             replication_factor: None,
             configs: BTreeMap::new(),
+            adopt: false,
         };
         let applied = catalog.applied();
         let of = (&applied.catalog, link);
@@ -250,6 +251,7 @@ fn on_preflight(error: &PreflightError) -> TaskError {
         PreflightError::TopicNotFound { .. }
         | PreflightError::TopicStays { .. }
         | PreflightError::NotFenced { .. }
+        | PreflightError::NotQuiet { .. }
         | PreflightError::GroupInUse { .. }
         | PreflightError::Unreachable { .. } => TaskError::internal(message),
     }

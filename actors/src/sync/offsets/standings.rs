@@ -174,7 +174,11 @@ fn clients(dial: Arc<dyn Dial>, catalog: &Catalog, link: &Link) -> Result<(Clien
 /// Also those that are paused, have failed or aren't set up: groups don't stand as at the source there, which is to be
 /// told.
 fn mirrors(link: &Link) -> Vec<Arc<MirrorTopic>> {
-    link.mirrors.values().filter(|mirror| mirror.status != MirrorStatus::Stopped).cloned().collect()
+    link.mirrors
+        .values()
+        .filter(|mirror| mirror.status != MirrorStatus::Stopped && !mirror.is_unproven())
+        .cloned()
+        .collect()
 }
 
 type BySource<'a> = BTreeMap<&'a Arc<str>, Vec<&'a Arc<MirrorTopic>>>;

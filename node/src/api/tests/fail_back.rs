@@ -75,7 +75,7 @@ async fn of_several_topics_each_is_told_by_itself_in_the_order_of_their_names() 
     let told = rows.map(|row| (row["mirror_topic_name"].as_str(), row["error_message"].as_str()));
     let expected = [
         ("more", Some("10 offsets in all are only there")),
-        ("orders", Some("promote it first")),
+        ("orders", Some("isn't set up yet")),
         ("payments", None),
         ("unknown", Some("no mirror topic 'unknown'")),
     ];
@@ -88,13 +88,17 @@ async fn of_several_topics_each_is_told_by_itself_in_the_order_of_their_names() 
 }
 
 #[tokio::test]
-async fn only_what_has_stopped_is_asked_back() {
+async fn a_mirror_that_runs_is_not_restored_and_is_promoted_to_be_reversed() {
     let node = Node::with_mirror().await;
+    node.add_running("payments").await;
     node.link_back("west-east").await;
-    for action in ["reverse-and-start-mirror", "truncate-and-restore"] {
-        let refused = node.asks_back(action, json!({}), "orders").await;
-        assert!(refused["error_message"].as_str().expect("why").contains("promote it first"), "{refused}");
-    }
+    let refused = node.asks_back("truncate-and-restore", json!({}), "payments").await;
+    assert!(refused["error_message"].as_str().expect("why").contains("promote it first"), "{refused}");
+    let row = node.asks_back("reverse-and-start-mirror", json!({}), "payments").await;
+    assert!(row["reversed_mirror"].as_str().expect("a path").ends_with("/links/west-east/mirrors/payments"));
+    let shown = node.get(&format!("{MIRRORS}/payments")).await.body;
+    assert_eq!(shown["mirror_status"], "PENDING_STOPPED");
+    assert_eq!(shown["reversed_mirror"], row["reversed_mirror"]);
 }
 
 #[tokio::test]

@@ -66,6 +66,7 @@ fn shown_beside(link: Option<SeenLink>, mut seen: Seen) -> MirrorRow {
         partitions: vec![owned.clone(), owned, failed],
         history: Default::default(),
         former: None,
+        adopted: None,
         held_at_source: BTreeMap::new(),
     };
     let parent = Link {

@@ -6,7 +6,7 @@ use crate::cli::Remote;
 use crate::cli::client::{Client, escaped, typed_all};
 use crate::cli::failure::Failure;
 use crate::cli::output::{self, known, or_dash};
-use crate::cli::way_on::way_on;
+use crate::cli::way_on::{AFTER_SET_UP, way_on};
 
 pub fn list(
     remote: &Remote,
@@ -67,9 +67,11 @@ pub fn describe(row: &MirrorRow) -> String {
     if row.mirror_topic_error != "NO_ERROR" {
         let message = row.mirror_topic_error_message.clone().unwrap_or_default();
         fields.push(("Error", format!("{}: {message}", row.mirror_topic_error)));
-        fields.extend(way_on(&row.mirror_topic_error).map(|way| ("Way on", way.to_owned())));
+        let way = if row.set_up_failed { Some(AFTER_SET_UP) } else { way_on(&row.mirror_topic_error) };
+        fields.extend(way.map(|way| ("Way on", way.to_owned())));
     }
     fields.extend(row.waiting_for.clone().map(|reason| ("Waits for", reason)));
+    fields.extend(row.reversed_mirror.as_ref().map(|_| ("Then", "its source becomes its mirror".to_owned())));
     fields.push(("Gaps", gaps(row)));
     fields.extend(row.timestamp_lookups.clone().map(|differ| ("Look-ups by time", differ)));
     fields.extend(row.lost_to_retention.clone().map(|lost| ("Lost", lost)));

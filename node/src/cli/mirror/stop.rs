@@ -1,4 +1,4 @@
-//! `lockstep mirror promote`, `lockstep mirror failover`: what can't be taken back, so it is shown and asked
+//! `lockstep mirror promote`, `failover`, `reverse-and-…`: what can't be taken back, so it is shown and asked
 //! first, and waited for when that is wanted. Deleting a link with its mirrors is made of the same.
 
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ const NAMED_MAX: usize = 20;
 pub struct Stop {
     #[command(flatten)]
     pub several: Several,
-    /// Wait until they have STOPPED, for so long at most
+    /// Wait until they have STOPPED, or changed places with their sources, for so long at most
     #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "60s", value_parser = humantime::parse_duration)]
     wait: Option<Duration>,
     /// Don't ask; required without a terminal
@@ -38,7 +38,7 @@ pub struct Stop {
     yes: bool,
 }
 
-/// The words of one of the two.
+/// The words of one of them.
 pub struct Kind {
     action: &'static str,
     question: &'static str,
@@ -46,6 +46,8 @@ pub struct Kind {
     begun: &'static str,
     /// What a lag means for it.
     lag: &'static str,
+    /// What whoever is asked must know.
+    warning: &'static str,
 }
 
 pub const PROMOTE: Kind = Kind {
@@ -54,6 +56,7 @@ pub const PROMOTE: Kind = Kind {
     would: "Would promote",
     begun: "Promotes",
     lag: "to catch up",
+    warning: "This is final.",
 };
 
 pub const FAIL_OVER: Kind = Kind {
@@ -62,15 +65,28 @@ pub const FAIL_OVER: Kind = Kind {
     would: "Would fail over",
     begun: "Fails over",
     lag: "to lose",
+    warning: "This is final.",
 };
 
+pub const REVERSE_AND_START: Kind = Kind {
+    action: "reverse-and-start-mirror",
+    question: "Reverse",
+    would: "Would reverse",
+    begun: "Reverses",
+    lag: "to catch up",
+    warning: "Nobody may write to their sources from then on.",
+};
+
+pub const REVERSE_AND_PAUSE: Kind = Kind { action: "reverse-and-pause-mirror", ..REVERSE_AND_START };
+
 impl Stop {
-    pub fn run(self, remote: &Remote, client: &Client, kind: &Kind) -> Result<(), Failure> {
+    /// `query`: what it has beside `validate_only`.
+    pub fn run(self, remote: &Remote, client: &Client, kind: &Kind, query: &str) -> Result<(), Failure> {
         let Self { several, wait, yes } = self;
         let path = several.of.path(client)?;
         let ask = |validate_only: bool, body: &AlterMirrors| -> Result<_, Failure> {
             let answer =
-                client.post(&format!("{path}:{}?validate_only={validate_only}", kind.action), body)?;
+                client.post(&format!("{path}:{}?validate_only={validate_only}{query}", kind.action), body)?;
             let rows: Vec<AlterMirrorRow> = typed(&answer["data"])?;
             Ok((answer, rows))
         };
@@ -93,16 +109,12 @@ impl Stop {
             let answer = in_parts(&topics, |body| ask(false, body).map(|(answer, _)| answer))?;
             let rows: Vec<AlterMirrorRow> = typed_all(&answer)?;
             refused += say_refused(&rows);
-            let begun: Vec<String> = rows
-                .into_iter()
-                .filter(|row| row.error_code.is_none())
-                .map(|row| row.mirror_topic_name)
-                .collect();
+            let begun = begun(rows);
             let shown = |topic| shown.get(topic).unwrap_or(topic);
-            begun.iter().for_each(|topic| say(&format!("{} {}.", kind.begun, shown(topic))));
+            begun.keys().for_each(|topic| say(&format!("{} {}.", kind.begun, shown(topic))));
             output::show(remote.output, &Value::Array(answer), String::new)?;
             if let Some(limit) = wait {
-                wait_for(client, &path, begun, limit)?;
+                wait_for(client, &path, &begun, limit)?;
             }
         }
         match refused {
@@ -140,9 +152,15 @@ pub fn fail_over(
     limit: Duration,
 ) -> Result<(), Failure> {
     let answer = in_parts(&topics, |body| client.post(&format!("{mirrors}:{}", FAIL_OVER.action), body))?;
-    let rows: Vec<AlterMirrorRow> = typed_all(&answer)?;
+    wait_for(client, mirrors, &begun(typed_all(&answer)?), limit)
+}
+
+/// Topics that weren't refused; with each that is reversed, the path of the mirror that its source becomes.
+type Begun = BTreeMap<String, Option<String>>;
+
+fn begun(rows: Vec<AlterMirrorRow>) -> Begun {
     let taken = rows.into_iter().filter(|row| row.error_code.is_none());
-    wait_for(client, mirrors, taken.map(|row| row.mirror_topic_name).collect(), limit)
+    taken.map(|row| (row.mirror_topic_name, row.reversed_mirror)).collect()
 }
 
 /// Asks for as many topics at a time as the API takes; the rows of all answers. Once something was done, what isn't answered is
@@ -195,7 +213,7 @@ fn look(client: &Client, mirrors: &str, topic: &str) -> Result<MirrorRow, Failur
 
 fn question(kind: &Kind, link: &str, shown: &BTreeMap<String, String>) -> String {
     let shown: Vec<String> = shown.values().cloned().collect();
-    format!("{} {} of link '{link}'? This is final.", kind.question, named(&shown))
+    format!("{} {} of link '{link}'? {}", kind.question, named(&shown), kind.warning)
 }
 
 /// The first of them by name, the others by number.
@@ -209,10 +227,10 @@ pub fn named(shown: &[String]) -> String {
 }
 
 /// Polls until all have STOPPED, telling what each waits for as that changes.
-fn wait_for(client: &Client, mirrors: &str, topics: Vec<String>, limit: Duration) -> Result<(), Failure> {
+fn wait_for(client: &Client, mirrors: &str, begun: &Begun, limit: Duration) -> Result<(), Failure> {
     let deadline = Instant::now() + limit;
     let mut waiting: BTreeMap<String, String> =
-        topics.into_iter().map(|topic| (topic, "not looked at yet".to_owned())).collect();
+        begun.keys().map(|topic| (topic.clone(), "not looked at yet".to_owned())).collect();
     let mut last_silence = None;
     let mut given_up = Vec::new();
     loop {
@@ -228,8 +246,15 @@ fn wait_for(client: &Client, mirrors: &str, topics: Vec<String>, limit: Duration
                 left.insert(topic, told);
                 continue;
             }
-            match look(client, mirrors, &topic).map(Stopping::of) {
-                Ok(Stopping::Done(fate)) => say(&format!("'{topic}' has STOPPED; {fate}.")),
+            let stopping = look(client, mirrors, &topic).map(Stopping::of);
+            let stopping = match &begun[&topic] {
+                Some(reversed) => {
+                    Stopping::reversed(&topic, stopping, client.get(reversed).and_then(|row| typed(&row)))
+                }
+                None => stopping,
+            };
+            match stopping {
+                Ok(Stopping::Done(fate)) => say(&format!("'{topic}' {fate}.")),
                 Ok(Stopping::WaitsFor(now)) => {
                     if now != told {
                         say(&format!("'{topic}' waits for {now}"));
@@ -275,7 +300,7 @@ enum Stopping {
 impl Stopping {
     fn of(row: MirrorRow) -> Self {
         match row.mirror_status.as_str() {
-            "STOPPED" => Self::Done(fate(&row)),
+            "STOPPED" => Self::Done(format!("has STOPPED; {}", fate(&row))),
             "PENDING_STOPPED" => {
                 let unknown = || "its owner, which hasn't told for what".to_owned();
                 Self::WaitsFor(row.waiting_for.unwrap_or_else(unknown))
@@ -288,6 +313,37 @@ impl Stopping {
                 ))
             }
         }
+    }
+
+    /// By the mirror that its source is to become, looked at later: that is there from the moment on that this one has stopped.
+    fn reversed(
+        topic: &str,
+        own: Result<Self, Failure>,
+        new: Result<MirrorRow, Failure>,
+    ) -> Result<Self, Failure> {
+        let new = match (new, own) {
+            (Ok(new), _) => new,
+            (Err(why), _) if why.passes => return Err(why),
+            (Err(_), Ok(Self::Done(fate))) => {
+                return Ok(Self::Never(format!("'{topic}' isn't reversed: it {fate}")));
+            }
+            (Err(_), own) => return own,
+        };
+        let name = format!("'{}' on {}", new.mirror_topic_name, new.destination_cluster);
+        Ok(match new.mirror_status.as_str() {
+            "ACTIVE" | "PAUSED" => Self::Done(with_remarks(
+                format!("is the source now, and {name} its mirror: {}", new.mirror_status),
+                &new,
+            )),
+            "FAILED" => {
+                let why = new.mirror_topic_error_message.unwrap_or_default();
+                Self::Never(format!("'{topic}' has STOPPED, but its mirror {name} is FAILED: {why}"))
+            }
+            _ => Self::WaitsFor(format!(
+                "{name} to be its mirror: {}",
+                new.waiting_for.unwrap_or(new.mirror_status)
+            )),
+        })
     }
 }
 
@@ -302,7 +358,11 @@ fn fate(row: &MirrorRow) -> String {
         Some(lost) => format!("{lost} offsets of the source are not in it"),
         None => "the source didn't answer: what it had beyond isn't known".to_owned(),
     };
-    let remarks: Vec<String> =
-        row.mirror_state_transition_errors.iter().map(|error| error.error_message.clone()).collect();
-    std::iter::once(lost).chain(remarks).collect::<Vec<_>>().join("; ")
+    with_remarks(lost, row)
+}
+
+fn with_remarks(told: String, row: &MirrorRow) -> String {
+    row.mirror_state_transition_errors
+        .iter()
+        .fold(told, |told, error| format!("{told}; {}", error.error_message))
 }

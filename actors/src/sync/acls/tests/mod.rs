@@ -117,7 +117,8 @@ impl World {
             mirror.status = MirrorStatus::PendingStopped;
             let (before, fenced_at_ms) = (MirrorStatus::Active, Some(NOW_MS));
             let (ends, remarks) = (Vec::new(), Vec::new());
-            mirror.stop = Some(Stop { kind, asked_at_ms: NOW_MS, before, fenced_at_ms, ends, remarks });
+            mirror.stop =
+                Some(Stop { kind, asked_at_ms: NOW_MS, before, fenced_at_ms, ends, remarks, reversal: None });
         });
     }
 
