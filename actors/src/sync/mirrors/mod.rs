@@ -38,6 +38,8 @@ pub const KEYS: [&str; 2] = [Link::AUTO_CREATE_KEY, FILTERS];
 
 /// How often it is looked whether a round is due: configs may have changed.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// Some 100 KB of metadata: a source that has more is listed less often.
+const LISTED_PARTITIONS_A_SECOND: f64 = 2_000.0;
 /// The partition leaders of a new topic may not know yet that they are.
 const AGAIN_AFTER_MIN: Duration = Duration::from_millis(500);
 /// What a person must mend isn't tried in each round.
@@ -82,7 +84,7 @@ impl Failed {
 impl AutoCreate {
     /// Until the task is aborted.
     pub async fn run(self) {
-        let every = self.plane.metadata_max_age() / 2;
+        let mut every = self.plane.metadata_max_age() / 2;
         let ends = Arc::new(Ends {
             source: self.plane.source().apart(REQUEST_MAX),
             destination: self.plane.destination().apart(REQUEST_MAX),
@@ -102,7 +104,7 @@ impl AutoCreate {
                 _ => held.clear(),
             }
             last = Some((Instant::now(), filters.clone()));
-            let task = self.round(&ends, &link, &filters, &mut held).await;
+            let task = self.round(&ends, &link, &filters, &mut held, &mut every).await;
             self.observatory.set_task(&self.link, task);
         }
     }
@@ -123,6 +125,7 @@ impl AutoCreate {
         link: &Arc<Link>,
         filters: &Filters,
         held: &mut Held,
+        every: &mut Duration,
     ) -> TaskView {
         let mut task = TaskView { name: TASK, errors: BTreeMap::new(), remarks: BTreeMap::new() };
         if filters.is_empty() {
@@ -137,6 +140,8 @@ impl AutoCreate {
                 return task;
             }
         };
+        let partitions = source.topics.values().flatten().map(|topic| topic.partitions.len()).sum();
+        *every = period(self.plane.metadata_max_age(), partitions);
         let applied = self.catalog.watch().borrow().clone();
         let Wanted { topics, remarks } = wanted(&applied.catalog, link, filters, &source);
         task.remarks = remarks;
@@ -167,6 +172,12 @@ impl AutoCreate {
             Found { errors: task.errors, remarks: task.remarks }.bounded(TOLD_MAX);
         TaskView { name: TASK, errors, remarks }
     }
+}
+
+/// Between two lists of a source with so many partitions. What is left of `metadata.max.age.ms` is for making the mirrors: a hundred
+/// take three seconds.
+fn period(max_age: Duration, partitions: usize) -> Duration {
+    Duration::from_secs_f64(partitions as f64 / LISTED_PARTITIONS_A_SECOND).clamp(max_age / 5, max_age / 2)
 }
 
 /// The topics of a round, and how many others are due: first those that weren't tried yet, then those that have
@@ -260,6 +271,13 @@ fn on_preflight(error: &PreflightError) -> TaskError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_source_is_listed_the_more_often_the_less_that_costs() {
+        let periods =
+            [0, 3_000, 1_000_000].map(|partitions| period(Duration::from_secs(5), partitions).as_millis());
+        assert_eq!(periods, [1_000, 1_500, 2_500]);
+    }
 
     #[test]
     fn topics_that_fail_keep_none_from_its_turn() {
