@@ -34,6 +34,7 @@ pub fn run(seed: u64) -> Result<()> {
     end_if_it_hangs(seed, trace.clone());
     let mut out = Printer { out: BufWriter::new(std::io::stdout().lock()), hash: Fnv::default(), lines: 0 };
     out.print(&options.to_string())?;
+    out.out.flush()?;
     let mut world = World::new(options, time);
     let outcome = loop {
         let steps = catch_unwind(AssertUnwindSafe(|| {
