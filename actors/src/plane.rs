@@ -93,6 +93,7 @@ pub struct LinkPlane {
     sync_writes: tokio::sync::RwLock<()>,
     last_syncs: Semaphore,
     proofs: Semaphore,
+    group_trouble: watch::Sender<Option<String>>,
     /// For group offsets, at either end, and what else may be slow: it holds up nothing else.
     group_source: Client,
     group_destination: Client,
@@ -131,6 +132,7 @@ impl LinkPlane {
             sync_writes: tokio::sync::RwLock::default(),
             last_syncs: Semaphore::new(LAST_SYNCS_AT_ONCE),
             proofs: Semaphore::new(PROOFS_AT_ONCE),
+            group_trouble: watch::Sender::default(),
         })
     }
 
@@ -177,6 +179,11 @@ impl LinkPlane {
     /// Each asks for every group at the source: of a thousand topics that stop together none would be done in time.
     pub fn last_syncs(&self) -> &Semaphore {
         &self.last_syncs
+    }
+
+    /// Why the last round of the group-offset sync left a group behind, if it did.
+    pub fn group_trouble(&self) -> &watch::Sender<Option<String>> {
+        &self.group_trouble
     }
 
     pub fn proofs(&self) -> &Semaphore {

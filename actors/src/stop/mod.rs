@@ -96,7 +96,7 @@ impl Stopping {
                         let writers = writers.of(&self.plane, &mirror, partition).await;
                         Progress::Waits { message: message + writers, partition }
                     }
-                    Progress::Done => Progress::Done,
+                    Progress::Done => self.groups(),
                 },
                 Err(waits_for) => {
                     // Nothing is known of what the source did meanwhile.
@@ -122,6 +122,16 @@ impl Stopping {
             tokio::time::sleep(LOOK_EVERY).await;
         }
         self.observatory.set_waiting(&self.key, None);
+    }
+
+    /// Behind the fence nothing can be waited for long, nor taken back: what the last sync would fail at is waited for before.
+    fn groups(&self) -> Progress {
+        let Some(why) = self.plane.group_trouble().borrow().clone() else { return Progress::Done };
+        let message = format!(
+            "consumer groups to be synced, or taken out of {}: {why}",
+            sync::offsets::settings::FILTERS
+        );
+        Progress::Waits { message, partition: 0 }
     }
 
     /// Log ends of every partition, the mirror's first, and when the source was asked for its own.

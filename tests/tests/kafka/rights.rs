@@ -14,6 +14,7 @@ use tests::bridge::{LINK, WEST, sides};
 use tests::client::{Batching, delete_records, write_records, write_values};
 use tests::cluster::{KafkaCluster, KafkaConfig};
 use tests::compare;
+use tests::groups;
 use tests::image::{check_exact, check_filled_with_records, compare_images};
 use tests::load::{PROFILES, create_topic, now_ms};
 use tests::mirror::{describe, wait_caught_up};
@@ -145,7 +146,25 @@ fn missing_rights(scenario: &Scenario, version: &str, parent: &Path) -> Result<(
         let seen = compare::records(&source, &mirror)?;
         eprintln!("{topic}: equal {raw:?}, {seen:?}");
     }
+    a_promotion_waits_for_its_groups(&node, &bootstrap, &west.cluster.bootstrap())?;
     node.sigterm()
+}
+
+/// It went through, and said afterwards that the group was left behind.
+fn a_promotion_waits_for_its_groups(node: &Node, east: &str, west: &str) -> Result<()> {
+    const READERS: &str = r#"consumer.offset.group.filters={"groupFilters":[{"name":"readers","patternType":"LITERAL","filterType":"INCLUDE"}]}"#;
+    groups::put(east, "readers", PLAIN, &[(0, 77)])?;
+    node.cli(&["link", "update", LINK, "--config", "consumer.offset.sync.enable=true", "--config", READERS])?;
+    node.cli(&["mirror", "promote", PLAIN, "--link", LINK, "--yes"])?;
+    wait_told(node, PLAIN, |mirror| {
+        let told = mirror["waiting_for"].as_str()?;
+        (told.contains("'readers'") && told.contains("grant")).then_some(())
+    })?;
+    acls::create(west, &["ALLOW User:alice READ GROUP LITERAL readers *"])?;
+    wait_told(node, PLAIN, |mirror| (mirror["mirror_status"] == "STOPPED").then_some(()))?;
+    let found = groups::positions(west, "readers", PLAIN, 1)?;
+    ensure!(found == groups::Positions::from([(0, 77)]), "it stands at {found:?}");
+    Ok(())
 }
 
 /// What the error proposes goes without the grant.

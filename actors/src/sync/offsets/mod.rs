@@ -2,8 +2,9 @@
 //! stand at the destination where they stand at the source, never beyond what is mirrored.
 //!
 //! Each node does it for the mirrors whose partition 0 it owns, as it would stop them: nothing is committed
-//! without its lease, nor for a mirror that isn't mirrored any more. A promotion syncs once more, behind its
-//! fence. Brokers refuse a commit for a group that has members: those are left alone, and told.
+//! without its lease, nor for a mirror that isn't mirrored any more. A promotion waits while groups can't be synced,
+//! and syncs once more behind its fence.
+//! Brokers refuse a commit for a group that has members: those are left alone, and told.
 //!
 //! It never joins a group, and remembers nothing that a restart would miss.
 //!
@@ -43,6 +44,9 @@ pub const TASK: &str = "ConsumerOffsetSync";
 /// How often it is looked whether a round is due: configs may have changed.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
+/// However seldom rounds are wanted: promotions wait for one that goes well.
+const AFTER_TROUBLE_MAX: Duration = Duration::from_secs(10);
+
 /// So many errors and remarks are kept, and a count of the others.
 const TOLD_MAX: usize = 50;
 
@@ -68,21 +72,24 @@ impl OffsetSync {
         let mut told = BTreeMap::new();
         let mut took = Duration::ZERO;
         loop {
-            let wait =
-                last.as_ref().map(|(at, settings)| pause(settings.every, took).saturating_sub(at.elapsed()));
+            let every_max =
+                self.plane.group_trouble().borrow().as_ref().map_or(Duration::MAX, |_| AFTER_TROUBLE_MAX);
+            let pause = move |every: Duration| pause(every.min(every_max), took);
+            let wait = last.as_ref().map(|(at, settings)| pause(settings.every).saturating_sub(at.elapsed()));
             tokio::time::sleep(wait.unwrap_or(LOOK_EVERY).min(LOOK_EVERY)).await;
             let link = self.catalog.watch().borrow().catalog.links.get(&self.link).cloned();
             let enabled =
                 link.and_then(|link| OffsetSettings::of(&link.configs).map(|settings| (link, settings)));
             let Some((link, settings)) = enabled else {
                 (memory, last) = (Memory::default(), None);
+                self.plane.group_trouble().send_replace(None);
                 self.observatory.clear_task(&self.link, TASK);
                 continue;
             };
             let is_changed = last.as_ref().is_none_or(|(_, known)| *known != settings);
             if is_changed {
                 memory.look_again();
-            } else if last.as_ref().is_some_and(|(at, _)| at.elapsed() < pause(settings.every, took)) {
+            } else if last.as_ref().is_some_and(|(at, _)| at.elapsed() < pause(settings.every)) {
                 continue;
             }
             last = Some((Instant::now(), settings.clone()));
@@ -93,6 +100,7 @@ impl OffsetSync {
             let begun = Instant::now();
             let found = round(&self.plane, &ours, &settings, &mut memory, &writer).await;
             took = begun.elapsed();
+            self.plane.group_trouble().send_replace(trouble(&found, &ours));
             let Found { errors, remarks } = found.bounded(TOLD_MAX);
             for (group, error) in errors.iter().filter(|(group, error)| told.get(*group) != Some(*error)) {
                 tracing::warn!(%group, "{TASK}: {}", error.message);
@@ -108,6 +116,15 @@ impl OffsetSync {
 /// however long they take.
 fn pause(every: Duration, took: Duration) -> Duration {
     every.saturating_sub(took + every / 4).max(every / 2)
+}
+
+/// What would leave a group behind in a promotion's last sync, in words. Not a group that has moved already, nor what is wrong with
+/// one of the topics: its own promotion sees that, and the others needn't wait.
+fn trouble(found: &Found, mirrors: &[Arc<MirrorTopic>]) -> Option<String> {
+    let mut errors =
+        found.errors.iter().filter(|(_, error)| !error.is_group_in_use() && !error.is_misconfiguration());
+    let (group, error) = errors.find(|(name, _)| mirrors.iter().all(|mirror| mirror.name != **name))?;
+    Some(in_words((group.clone(), error.clone())))
 }
 
 /// Once more, of a mirror that is being stopped, for a limited time. What is left, in words.
@@ -148,6 +165,18 @@ fn in_words((group, error): (Arc<str>, TaskError)) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_promotion_waits_only_for_groups_that_would_be_left_behind() {
+        let mirrors: Vec<_> = crate::fixture::link(&[("orders", vec![])]).mirrors.into_values().collect();
+        let mut found = Found::default();
+        found.errors.insert("".into(), TaskError::misconfiguration("no group is named".into()));
+        found.errors.insert("moved".into(), TaskError::group_in_use("has members".into()));
+        found.errors.insert("orders".into(), TaskError::internal("is another topic".into()));
+        assert_eq!(trouble(&found, &mirrors), None);
+        found.errors.insert("readers".into(), TaskError::authorization("grant READ".into()));
+        assert_eq!(trouble(&found, &mirrors).as_deref(), Some("'readers': grant READ"));
+    }
 
     #[test]
     fn rounds_begin_early_enough_to_end_in_time() {
