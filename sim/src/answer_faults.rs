@@ -14,6 +14,7 @@ use crate::mischief::{APIS, TASK_APIS, Trick};
 
 /// In so many seeds of a hundred.
 const PERCENT: u64 = 50;
+const ANOTHER_CLUSTER_PERCENT: u64 = 10;
 const FAULTS_MAX: u64 = 6;
 const LASTS_MS: std::ops::RangeInclusive<u64> = 50..=12_000;
 /// So many of a hundred refusals say what only a person can mend, of a few codes that would be too seldom
@@ -76,6 +77,13 @@ pub fn draw_of_tasks(chance: &mut Chance, busy: Duration) -> Vec<Fault> {
         Fault { at, kind }
     };
     (0..chance.between(1..=FAULTS_MAX)).map(|_| fault(chance)).collect()
+}
+
+pub fn draw_another_cluster(chance: &mut Chance, busy: Duration) -> Option<Fault> {
+    chance.percent(ANOTHER_CLUSTER_PERCENT).then(|| {
+        let (side, lasts) = (*chance.pick(&Side::BOTH), Duration::from_millis(chance.between(LASTS_MS)));
+        Fault { at: busy * chance.between(10..=90) as u32 / 100, kind: Kind::AnotherCluster { side, lasts } }
+    })
 }
 
 #[cfg(test)]

@@ -44,16 +44,17 @@ const GAP_PATHS: [Path; 20] = [
     path("stopped: GAP_FILL_REFUSED", &["actors: ERROR ", "GAP_FILL_REFUSED"]),
 ];
 
-const PATHS: [Path; 102] = [
+const PATHS: [Path; 103] = [
     path("source reversed", &["operator: 200 to ", "mirrors:reverse-and-start-mirror"]),
     path("source restored", &["operator: 200 to ", "mirrors:truncate-and-restore"]),
     path("mirror reversed while it ran", &["promotion: the mirror has caught up", "reverses=true"]),
     path("topic adopted", &["the topic to be adopted holds what its source does"]),
-    path("topic not adopted", &["actors: ERROR ", "isn't adopted"]),
     path("fault on the way back", &["ambush of a way back: "]),
     path("several batches in one", &["walked: ", " has several batches in one"]),
     path("mirror made by itself", &["AutoCreateMirror: a new topic is mirrored"]),
     path("part of a batch mirrored", &["walked: ", " has a part of a batch"]),
+    path("link unavailable", &["the link is UNAVAILABLE"]),
+    path("link failed", &["the link is FAILED"]),
     path("link paused", &["operator: asks ", "cluster.link.paused {\"value\":\"true\"}"]),
     path("time of the append mirrored", &["walked: ", " has records with the time of their append"]),
     path("written by idempotent producers", &["sim: an idempotent producer of "]),

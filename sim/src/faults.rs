@@ -62,6 +62,8 @@ pub enum Kind {
     DeleteRecords { which: u64, percent: u64, may_overtake: bool, is_undone: bool },
     /// A broker tells only a part of the ACLs that there are.
     AclsBehind { side: Side, broker: i32, lasts: Duration },
+    /// Brokers tell another cluster id, as when their addresses lead elsewhere: links there are FAILED.
+    AnotherCluster { side: Side, lasts: Duration },
     /// A source topic gets more partitions.
     Grow { which: u64 },
 }
@@ -229,6 +231,7 @@ impl Kind {
             Self::Network { .. } => "network to a broker",
             Self::DeleteRecords { .. } => "records deleted",
             Self::AclsBehind { .. } => "ACLs told in part",
+            Self::AnotherCluster { .. } => "another cluster",
             Self::Grow { .. } => "topic grows",
         }
     }
@@ -305,6 +308,9 @@ impl fmt::Display for Kind {
             }
             Self::AclsBehind { side, broker, lasts } => {
                 write!(f, "{} tells a part of the ACLs for {lasts:?}", side.host(*broker))
+            }
+            Self::AnotherCluster { side, lasts } => {
+                write!(f, "{side} says it is another cluster for {lasts:?}")
             }
             Self::Grow { .. } => f.write_str("a source topic gets another partition"),
         }

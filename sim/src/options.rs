@@ -294,6 +294,10 @@ impl Options {
             options.faults.extend(faults.iter().cloned());
         }
         options.draw_round_trip(&mut Chance::of(seed, "round trip"));
+        options.faults.extend(answer_faults::draw_another_cluster(
+            &mut Chance::of(seed, "another cluster"),
+            options.busy,
+        ));
         alone::stage(&mut options, &mut Chance::of(seed, "alone"));
         options.faults.sort_by_key(|fault| fault.at);
         crowd::stage(options, &mut Chance::of(seed, "a crowd"))

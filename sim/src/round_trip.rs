@@ -124,9 +124,7 @@ impl RoundTrip {
             Asks::ForAdoption => {
                 let reads = [Side::Source, Side::Destination]
                     .map(|side| stops::ambush(chance, side, &[ApiKey::Fetch]));
-                // A failover loses so little then that the mirror's own clients make it the longer log: only the proof tells.
-                let stops_from = quiet_from.saturating_sub(Duration::from_secs(1));
-                Self { asks, stops_from, ambushes: [&trip.ambushes[..], &reads].concat(), ..trip }
+                Self { asks, ambushes: [&trip.ambushes[..], &reads].concat(), ..trip }
             }
         })
     }

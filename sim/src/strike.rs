@@ -64,6 +64,9 @@ enum Ending {
     AclsWhole {
         side: Side,
     },
+    SameCluster {
+        side: Side,
+    },
     Cut {
         node: &'static str,
         other: &'static str,
@@ -144,6 +147,12 @@ impl Field {
                 self.side(side).mischief.set_acls_behind(Some(broker));
                 self.endings.push((until(lasts), Ending::AclsWhole { side }));
             }
+            // Before there is a mirror, the operator might register the other one.
+            Kind::AnotherCluster { .. } if self.mirrors.iter().next().is_none() => {}
+            Kind::AnotherCluster { side, lasts } => {
+                self.call(side, "another-cluster-id");
+                self.endings.push((until(lasts), Ending::SameCluster { side }));
+            }
             Kind::Grow { which } => self.grow(which),
         }
     }
@@ -198,6 +207,7 @@ impl Field {
                 }
                 Ending::Requests { side, number } => self.side(side).mischief.end(number),
                 Ending::AclsWhole { side } => self.side(side).mischief.set_acls_behind(None),
+                Ending::SameCluster { side } => self.call(side, side.registered().id),
                 Ending::Cut { node, other, way } => {
                     mend(sim, node, other, way);
                     self.sever_again(sim, [node, other]);
@@ -227,6 +237,10 @@ impl Field {
     pub fn place_of(&self, side: Side, key: &Key) -> Option<u64> {
         let place = self.side(side).cluster.with(|state| keys(state).position(|found| found == *key));
         place.and_then(|place| u64::try_from(place).ok())
+    }
+
+    fn call(&self, side: Side, cluster_id: &str) {
+        self.side(side).cluster.with(|state| cluster_id.clone_into(&mut state.settings.cluster_id));
     }
 
     fn on(&self, side: Side, key: &Key, act: impl FnOnce(&mut broker::Partition)) {
