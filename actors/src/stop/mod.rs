@@ -31,7 +31,7 @@ use crate::partition::topic_partition;
 use crate::plane::LinkPlane;
 use crate::start::upstream;
 use crate::sync::acls::at_stop::{self, AtStop};
-use crate::sync::offsets::settings::OffsetSettings;
+use crate::sync::offsets::settings::{ENABLE, FILTERS, OffsetSettings};
 use crate::{settings, sync};
 use catch_up::{CatchUp, Ends, Progress};
 use reports::Reports;
@@ -128,8 +128,7 @@ impl Stopping {
     fn groups(&self) -> Progress {
         let Some(why) = self.plane.group_trouble().borrow().clone() else { return Progress::Done };
         let message = format!(
-            "consumer groups to be synced, or taken out of {}: {why}",
-            sync::offsets::settings::FILTERS
+            "consumer groups to be synced: {why}; or go without: narrow {FILTERS}, or turn {ENABLE} off"
         );
         Progress::Waits { message, partition: 0 }
     }

@@ -150,19 +150,19 @@ fn missing_rights(scenario: &Scenario, version: &str, parent: &Path) -> Result<(
     node.sigterm()
 }
 
-/// It went through, and said afterwards that the group was left behind.
+/// It went through, and said afterwards that the group was left behind. The group is called as its topic is.
 fn a_promotion_waits_for_its_groups(node: &Node, east: &str, west: &str) -> Result<()> {
-    const READERS: &str = r#"consumer.offset.group.filters={"groupFilters":[{"name":"readers","patternType":"LITERAL","filterType":"INCLUDE"}]}"#;
-    groups::put(east, "readers", PLAIN, &[(0, 77)])?;
+    const READERS: &str = r#"consumer.offset.group.filters={"groupFilters":[{"name":"plain","patternType":"LITERAL","filterType":"INCLUDE"}]}"#;
+    groups::put(east, PLAIN, PLAIN, &[(0, 77)])?;
     node.cli(&["link", "update", LINK, "--config", "consumer.offset.sync.enable=true", "--config", READERS])?;
     node.cli(&["mirror", "promote", PLAIN, "--link", LINK, "--yes"])?;
     wait_told(node, PLAIN, |mirror| {
         let told = mirror["waiting_for"].as_str()?;
-        (told.contains("'readers'") && told.contains("grant")).then_some(())
+        (told.contains("'plain'") && told.contains("grant")).then_some(())
     })?;
-    acls::create(west, &["ALLOW User:alice READ GROUP LITERAL readers *"])?;
+    acls::create(west, &["ALLOW User:alice READ GROUP LITERAL plain *"])?;
     wait_told(node, PLAIN, |mirror| (mirror["mirror_status"] == "STOPPED").then_some(()))?;
-    let found = groups::positions(west, "readers", PLAIN, 1)?;
+    let found = groups::positions(west, PLAIN, PLAIN, 1)?;
     ensure!(found == groups::Positions::from([(0, 77)]), "it stands at {found:?}");
     Ok(())
 }

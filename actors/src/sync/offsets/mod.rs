@@ -25,12 +25,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{LinkId, MirrorTopic, NodeId};
+use catalog::{Link, LinkId, MirrorStatus, MirrorTopic, NodeId};
 use kafka::connection::Gate;
 use tokio::time::Instant;
 
 use self::memory::Memory;
-use self::round::round;
+use self::round::{Outcome, round};
 use self::settings::OffsetSettings;
 use crate::catalog_port::CatalogPort;
 use crate::observe::{Observatory, TaskError, TaskView};
@@ -44,8 +44,8 @@ pub const TASK: &str = "ConsumerOffsetSync";
 /// How often it is looked whether a round is due: configs may have changed.
 const LOOK_EVERY: Duration = Duration::from_millis(250);
 
-/// However seldom rounds are wanted: promotions wait for one that goes well.
-const AFTER_TROUBLE_MAX: Duration = Duration::from_secs(10);
+/// However seldom rounds are wanted: a promotion goes by the last one, and its quiet time is to see one.
+const WHILE_PROMOTING_MAX: Duration = Duration::from_secs(5);
 
 /// So many errors and remarks are kept, and a count of the others.
 const TOLD_MAX: usize = 50;
@@ -72,10 +72,8 @@ impl OffsetSync {
         let mut told = BTreeMap::new();
         let mut took = Duration::ZERO;
         loop {
-            let every_max =
-                self.plane.group_trouble().borrow().as_ref().map_or(Duration::MAX, |_| AFTER_TROUBLE_MAX);
-            let pause = move |every: Duration| pause(every.min(every_max), took);
-            let wait = last.as_ref().map(|(at, settings)| pause(settings.every).saturating_sub(at.elapsed()));
+            let wait =
+                last.as_ref().map(|(at, settings)| pause(settings.every, took).saturating_sub(at.elapsed()));
             tokio::time::sleep(wait.unwrap_or(LOOK_EVERY).min(LOOK_EVERY)).await;
             let link = self.catalog.watch().borrow().catalog.links.get(&self.link).cloned();
             let enabled =
@@ -89,7 +87,10 @@ impl OffsetSync {
             let is_changed = last.as_ref().is_none_or(|(_, known)| *known != settings);
             if is_changed {
                 memory.look_again();
-            } else if last.as_ref().is_some_and(|(at, _)| at.elapsed() < pause(settings.every)) {
+            } else if last
+                .as_ref()
+                .is_some_and(|(at, _)| at.elapsed() < pause(every(settings.every, &link), took))
+            {
                 continue;
             }
             last = Some((Instant::now(), settings.clone()));
@@ -98,9 +99,9 @@ impl OffsetSync {
             let (catalog, link, node) = (self.catalog.clone(), self.link.clone(), self.node);
             let writer = Writer::Sync { catalog, link, node };
             let begun = Instant::now();
-            let found = round(&self.plane, &ours, &settings, &mut memory, &writer).await;
+            let Outcome { found, trouble } = round(&self.plane, &ours, &settings, &mut memory, &writer).await;
             took = begun.elapsed();
-            self.plane.group_trouble().send_replace(trouble(&found, &ours));
+            self.plane.group_trouble().send_replace(trouble);
             let Found { errors, remarks } = found.bounded(TOLD_MAX);
             for (group, error) in errors.iter().filter(|(group, error)| told.get(*group) != Some(*error)) {
                 tracing::warn!(%group, "{TASK}: {}", error.message);
@@ -118,13 +119,9 @@ fn pause(every: Duration, took: Duration) -> Duration {
     every.saturating_sub(took + every / 4).max(every / 2)
 }
 
-/// What would leave a group behind in a promotion's last sync, in words. Not a group that has moved already, nor what is wrong with
-/// one of the topics: its own promotion sees that, and the others needn't wait.
-fn trouble(found: &Found, mirrors: &[Arc<MirrorTopic>]) -> Option<String> {
-    let mut errors =
-        found.errors.iter().filter(|(_, error)| !error.is_group_in_use() && !error.is_misconfiguration());
-    let (group, error) = errors.find(|(name, _)| mirrors.iter().all(|mirror| mirror.name != **name))?;
-    Some(in_words((group.clone(), error.clone())))
+fn every(wanted: Duration, link: &Link) -> Duration {
+    let is_promoting = || link.mirrors.values().any(|mirror| mirror.status == MirrorStatus::PendingStopped);
+    if wanted > WHILE_PROMOTING_MAX && is_promoting() { WHILE_PROMOTING_MAX } else { wanted }
 }
 
 /// Once more, of a mirror that is being stopped, for a limited time. What is left, in words.
@@ -139,7 +136,8 @@ pub async fn last_time(
     let (mut memory, mut left) = (Memory::default(), None);
     let tries = async {
         loop {
-            let found = round(plane, std::slice::from_ref(mirror), settings, &mut memory, &writer).await;
+            let Outcome { found, .. } =
+                round(plane, std::slice::from_ref(mirror), settings, &mut memory, &writer).await;
             let is_done = found.errors.values().all(TaskError::is_group_in_use);
             left = Some(found.bounded(TOLD_MAX).errors);
             if is_done {
@@ -167,15 +165,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_promotion_waits_only_for_groups_that_would_be_left_behind() {
-        let mirrors: Vec<_> = crate::fixture::link(&[("orders", vec![])]).mirrors.into_values().collect();
-        let mut found = Found::default();
-        found.errors.insert("".into(), TaskError::misconfiguration("no group is named".into()));
-        found.errors.insert("moved".into(), TaskError::group_in_use("has members".into()));
-        found.errors.insert("orders".into(), TaskError::internal("is another topic".into()));
-        assert_eq!(trouble(&found, &mirrors), None);
-        found.errors.insert("readers".into(), TaskError::authorization("grant READ".into()));
-        assert_eq!(trouble(&found, &mirrors).as_deref(), Some("'readers': grant READ"));
+    fn rounds_come_sooner_while_a_mirror_is_promoted() {
+        let (second, hour) = (Duration::from_secs(1), Duration::from_secs(3_600));
+        let mut link = crate::fixture::link(&[("orders", vec![])]);
+        assert_eq!(every(hour, &link), hour);
+        link.mirrors
+            .values_mut()
+            .for_each(|mirror| Arc::make_mut(mirror).status = MirrorStatus::PendingStopped);
+        assert_eq!([every(second, &link), every(hour, &link)], [second, WHILE_PROMOTING_MAX]);
     }
 
     #[test]

@@ -21,6 +21,13 @@ use crate::sync::{Producers, Writer, filters};
 /// So many partitions of a group are named.
 const NAMED_MAX: usize = 8;
 
+pub struct Outcome {
+    pub found: Found,
+    /// What has left a group behind, in words. Not what is wrong with one of the topics: its own promotion sees that, and the
+    /// others needn't wait.
+    pub trouble: Option<String>,
+}
+
 /// Brings every group that is meant in step.
 pub async fn round(
     plane: &Arc<LinkPlane>,
@@ -28,6 +35,28 @@ pub async fn round(
     settings: &OffsetSettings,
     memory: &mut Memory,
     writer: &Writer,
+) -> Outcome {
+    let mut of_topics = Found::default();
+    let mut found = all_groups(plane, mirrors, settings, memory, writer, &mut of_topics).await;
+    let trouble = trouble(&found);
+    found.add(of_topics.errors);
+    Outcome { found, trouble }
+}
+
+/// A group with members at the destination has moved already.
+fn trouble(found: &Found) -> Option<String> {
+    let (group, error) =
+        found.errors.iter().find(|(_, error)| !error.is_group_in_use() && !error.is_misconfiguration())?;
+    Some(super::in_words((group.clone(), error.clone())))
+}
+
+async fn all_groups(
+    plane: &Arc<LinkPlane>,
+    mirrors: &[Arc<MirrorTopic>],
+    settings: &OffsetSettings,
+    memory: &mut Memory,
+    writer: &Writer,
+    of_topics: &mut Found,
 ) -> Found {
     let mut found = Found::default();
     if settings.filters.is_empty() {
@@ -47,7 +76,7 @@ pub async fn round(
                 return found;
             }
         };
-    found.add(errors);
+    of_topics.add(errors);
     let at_source =
         read::groups(Side::Source, plane.group_source(), &source, |group| settings.filters.includes(group))
             .await;
@@ -70,7 +99,7 @@ pub async fn round(
     }
     let wanted = positions.values().flat_map(|offsets| offsets.keys()).collect();
     let (ends, errors) = read::log_ends(plane.group_destination(), &destination, &mirrors, &wanted).await;
-    found.add(errors);
+    of_topics.add(errors);
     let now = Instant::now();
     let mut groups = BTreeMap::new();
     for (group, offsets) in &positions {
@@ -181,6 +210,16 @@ fn in_words(ahead: &[(TopicPartition, i64)]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_group_that_is_left_behind_is_trouble() {
+        let mut found = Found::default();
+        found.errors.insert("".into(), TaskError::misconfiguration("no group is named".into()));
+        found.errors.insert("moved".into(), TaskError::group_in_use("has members".into()));
+        assert_eq!(trouble(&found), None);
+        found.errors.insert("readers".into(), TaskError::authorization("grant READ".into()));
+        assert_eq!(trouble(&found).as_deref(), Some("'readers': grant READ"));
+    }
 
     #[test]
     fn who_is_ahead_is_named_with_its_position() {
