@@ -45,6 +45,13 @@ impl Catalog {
         self.promote(&asked.stopped, at_ms)?;
         // What is known to be in the way is told now, before anything is final.
         self.check_leads_back(&asked)?;
+        if let Some(back) = self.links.get(&asked.mirror.mirror.link).filter(|back| back.is_paused()) {
+            let message = format!(
+                "link '{}' on '{}', which leads back, is paused: resume it first",
+                back.name, back.destination
+            );
+            return Err(Refusal::Illegal(message));
+        }
         self.clone().create_mirror(asked.mirror.clone(), at_ms)?;
         if let Some(stop) = &mut self.mirror_mut(&asked.stopped)?.stop {
             stop.reversal = Some(Arc::new(asked));

@@ -99,6 +99,12 @@ impl Catalog {
     pub(super) fn resume_mirror(&mut self, key: &MirrorKey, at_ms: i64) -> Applied {
         let keeps_parted = self.level() >= PARTED_FROM_LEVEL;
         let mirror = self.mirror_mut(key)?;
+        // What differed may be deleted at the source by now, and pass unseen.
+        if mirror.is_unproven() && mirror.first_failure().is_some() {
+            return Err(
+                mirror.illegal("wasn't adopted: delete the mirror, which leaves the topic, and ask anew")
+            );
+        }
         match mirror.status {
             MirrorStatus::Paused | MirrorStatus::Failed => {}
             MirrorStatus::PendingMirror | MirrorStatus::Active => return Ok(Outcome::Unchanged),

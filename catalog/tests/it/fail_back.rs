@@ -265,7 +265,15 @@ fn a_reversal_that_can_not_be_any_more_is_told_by_the_mirror_that_has_stopped() 
 fn nothing_is_promoted_for_a_reversal_that_is_known_to_fail_or_that_a_member_would_forget() {
     let mut chain = with_mirror(fleet::LEVEL);
     does(&mut chain, Action::CreateMirror(new("south-east")));
-    for (mut catalog, why) in [(chain, "exists already"), (with_mirror(15), "promote it first")] {
+    let mut paused = with_mirror(fleet::LEVEL);
+    let configs = [(Link::PAUSED_KEY.to_owned(), "true".to_owned())].into();
+    does(
+        &mut paused,
+        Action::AlterLinkConfigs { link: key("west-east").link, expected: Default::default(), configs },
+    );
+    for (mut catalog, why) in
+        [(chain, "exists already"), (paused, "is paused"), (with_mirror(15), "promote it first")]
+    {
         runs(&mut catalog, "east-west", 5);
         assert!(refuses(&mut catalog, reverse_what_runs()).contains(why));
     }
@@ -312,4 +320,18 @@ fn no_topic_is_adopted_as_the_mirror_of_what_mirrors_it() {
     }
     runs_until(&mut catalog, "east-west", 5, [10, 20]);
     does(&mut catalog, adopt("west-east", &[10, 20]));
+}
+
+#[test]
+fn an_adoption_that_was_refused_is_not_resumed() {
+    let mut catalog = failed_over();
+    does(&mut catalog, adopt("west-east", &[10, 20]));
+    let failure = Failure {
+        error: MirrorError::DestinationLogDiverged,
+        offset: 0,
+        message: "differs".into(),
+        at_ms: 1,
+    };
+    does(&mut catalog, Action::FailMirror { mirror: key("west-east"), failure });
+    assert!(refuses(&mut catalog, Action::ResumeMirror { mirror: key("west-east") }).contains("ask anew"));
 }

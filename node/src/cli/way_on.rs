@@ -3,8 +3,7 @@
 use catalog::MirrorError;
 
 /// Whatever the error, of a mirror that was never set up.
-pub const AFTER_SET_UP: &str =
-    "'mirror resume' tries its set-up again; 'mirror delete' forgets the mirror, and leaves the topic";
+pub const AFTER_SET_UP: &str = "'mirror delete' forgets the mirror, and leaves the topic; unless that was to be adopted, 'mirror resume' tries again";
 
 /// By the name that the API gives.
 pub fn way_on(error: &str) -> Option<&'static str> {

@@ -282,7 +282,8 @@ fn wait_for(client: &Client, mirrors: &str, begun: &Begun, limit: Duration) -> R
             };
         }
         if Instant::now() >= deadline {
-            return Err(not_stopped(&waiting, limit));
+            let goal = if begun.values().any(Option::is_some) { "reversed" } else { "STOPPED" };
+            return Err(not_yet(goal, &waiting, limit));
         }
         thread::sleep(POLL);
     }
@@ -347,9 +348,9 @@ impl Stopping {
     }
 }
 
-fn not_stopped(waiting: &BTreeMap<String, String>, limit: Duration) -> Failure {
+fn not_yet(goal: &str, waiting: &BTreeMap<String, String>, limit: Duration) -> Failure {
     let named: Vec<String> = waiting.iter().map(|(topic, what)| format!("'{topic}' ({what})")).collect();
-    Failure::new(format!("not STOPPED within {limit:?}; they go on by themselves: {}", named.join(", ")))
+    Failure::new(format!("not {goal} within {limit:?}; they go on by themselves: {}", named.join(", ")))
 }
 
 fn fate(row: &MirrorRow) -> String {
