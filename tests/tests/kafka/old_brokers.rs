@@ -123,7 +123,10 @@ fn mirrors_under_load(
     create_topic(&source, TOPIC, PARTITIONS, &[])?;
     let start =
         |partitions| LoadConfig::fresh(&source, TOPIC, partitions, RECORDS_PER_SECOND, scenario.seed());
-    let load = Load::start(&start(PARTITIONS))?;
+    // A producer without idempotence repeats what the broker took as it stopped: those begin afterwards.
+    let mut first = start(PARTITIONS);
+    first.profiles.retain(|profile| profile.idempotent);
+    let load = Load::start(&first)?;
     node.cli(&["mirror", "create", TOPIC, "--link", LINK])?;
     let mut reader = RawReader::new(&west.bootstrap())?;
     let begun = || mirrored(&mut reader, TOPIC).map(|count| (count > 0).then_some(())).transpose();
