@@ -61,7 +61,7 @@ fn shown_beside(link: Option<SeenLink>, mut seen: Seen) -> MirrorRow {
         configs: BTreeMap::new(),
         status: MirrorStatus::Active,
         status_since_ms: 5,
-        producer: None,
+        producer: Some(catalog::ProducerIdentity { producer_id: 1, producer_epoch: 0 }),
         stop: None,
         partitions: vec![owned.clone(), owned, failed],
         history: Default::default(),
