@@ -3,7 +3,7 @@
 //!
 //! - [`play`]: one run, and the client's capacity.
 //! - [`client`]: the paced producer.
-//! - [`cores`]: who runs where.
+//! - [`cores`]: who runs where. [`reserve`]: memory that is really there.
 //! - [`figures`], [`report`]: what follows.
 //! - [`floor`]: how little any writer can cost.
 
@@ -14,6 +14,7 @@ mod floor;
 mod pauses;
 mod play;
 mod report;
+mod reserve;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -147,6 +148,7 @@ fn programs(arguments: &Arguments) -> Result<Programs> {
 
 /// The brokers where they belong, and the backlog.
 fn start(arguments: &Arguments, programs: Programs, directory: &Path, destination: &Path) -> Result<Bench> {
+    let reserve = reserve::Reserve::new(destination.to_owned(), arguments.megabytes * 1_000_000);
     let pauses = pauses::option(directory);
     let java = [&COLLECTOR[..], &HEAP, &[pauses.as_str()]].concat();
     let version = &arguments.ground.kafka;
@@ -165,6 +167,7 @@ fn start(arguments: &Arguments, programs: Programs, directory: &Path, destinatio
     Ok(Bench {
         stage,
         programs,
+        reserve,
         directory,
         shape,
         backlog,

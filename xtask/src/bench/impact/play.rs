@@ -16,6 +16,7 @@ use super::client::{self, Producer, Whole};
 use super::cores;
 use super::figures::{Kind, Measured, Outcome, Run, Sample, rate, rates};
 use super::pauses;
+use super::reserve::Reserve;
 
 pub const CLIENT_CORE: usize = 0;
 pub const OTHERS_CORE: usize = 1;
@@ -46,6 +47,7 @@ const UNGOVERNED: [&str; 1] = ["throttle.client.writes.first=false"];
 pub struct Bench {
     pub stage: Stage,
     pub programs: Programs,
+    pub reserve: Reserve,
     pub directory: PathBuf,
     pub shape: Shape,
     pub backlog: Loaded,
@@ -65,7 +67,7 @@ impl Bench {
     /// What the destination takes from the client alone, in bytes a second.
     pub fn capacity(&mut self) -> Result<f64> {
         self.count += 1;
-        let (whole, _) = self.client(None, CAPACITY_SECONDS, &mut || Ok(()))?;
+        let (whole, _) = self.with_reserve(|bench| bench.client(None, CAPACITY_SECONDS, &mut || Ok(())))?;
         Ok(whole.bytes / CAPACITY_SECONDS as f64)
     }
 
@@ -76,11 +78,11 @@ impl Bench {
     /// A run that fails is an outcome; an error is a stage that can't go on.
     pub fn run(&mut self, kind: Kind, round: u32) -> Result<Run> {
         self.count += 1;
-        let outcome = match kind {
-            Kind::Alone => self.alone(),
-            Kind::Writer => self.beside_a_writer(),
-            _ => self.beside(kind),
-        };
+        let outcome = self.with_reserve(|bench| match kind {
+            Kind::Alone => bench.alone(),
+            Kind::Writer => bench.beside_a_writer(),
+            _ => bench.beside(kind),
+        });
         let outcome = outcome.unwrap_or_else(|error| Outcome::Failed { reason: told(&error) });
         if let (Kind::Ungoverned, Outcome::Measured(measured)) = (kind, &outcome) {
             self.writer_pace = (measured.mirror_rate.unwrap_or(0.0) * 1e6 / 2.0) as u64;
@@ -88,8 +90,15 @@ impl Bench {
         for side in [&self.stage.source, &self.stage.destination] {
             proc::cpu(side.pid()?).context("a broker is gone")?;
         }
-        std::thread::sleep(REST);
         Ok(Run { kind, round, outcome })
+    }
+
+    fn with_reserve<T>(&mut self, run: impl FnOnce(&Self) -> Result<T>) -> Result<T> {
+        let mut reserve = std::mem::take(&mut self.reserve);
+        let outcome = reserve.spend_during(|| run(self));
+        self.reserve = reserve;
+        std::thread::sleep(REST);
+        outcome
     }
 
     fn alone(&self) -> Result<Outcome> {
