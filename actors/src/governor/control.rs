@@ -59,11 +59,11 @@ pub struct Signs {
     pub sent_bytes: u64,
 }
 
-/// What may be sent.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// What may be sent; ordered by how much that is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Budget {
-    Free,
     Limited { bytes_per_second: u64 },
+    Free,
 }
 
 /// One node's budget for one cluster.
@@ -118,8 +118,9 @@ impl Control {
             Some(Clients::Quiet) => self.clients.is_quiet = true,
             None => {}
         }
+        let is_used = sent >= self.bytes_per_second * USED_MIN;
         if now >= self.clients.until && self.clients.is_quiet {
-            self.release();
+            self.release(is_used);
         } else if self.is_free {
             // What was sent until now may be all that the cluster can do.
             self.is_free = false;
@@ -128,7 +129,6 @@ impl Control {
             self.cut(now, sent);
         } else if let Some(queued) = signs.queued {
             let wanted = if queued > 0.0 { QUEUED / queued } else { RISE_MAX };
-            let is_used = sent >= self.bytes_per_second * USED_MIN;
             let rise_max = if is_used { RISE_MAX } else { 1.0 };
             self.bytes_per_second *= wanted.clamp(CUT_MAX, rise_max);
         }
@@ -137,8 +137,10 @@ impl Control {
         self.budget()
     }
 
-    fn release(&mut self) {
-        if self.clients.wrote_at.is_none()
+    /// A limit that isn't used any more only keeps requests short and few.
+    fn release(&mut self, is_used: bool) {
+        if !is_used
+            || self.clients.wrote_at.is_none()
             || self.bytes_per_second * RELEASE >= CEILING_BYTES_PER_SECOND as f64
         {
             self.is_free = true;

@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::clients::{Came, Growth, Sizes, Unit};
-use super::{Budget, Clients, Shared};
+use super::{Budget, Clients, Shared, capacity};
 
 /// Between two looks while nothing is held back, and while clients are there or may be.
 const EVERY: Duration = Duration::from_secs(1);
@@ -61,11 +61,15 @@ pub(super) async fn at_clients(shared: &Shared) {
                 (state.clients, state.news) = (clients, Some(clients));
             }
         }
-        let by_partitions = share(links(), shared.catalog.node());
+        let Shares { by_partitions, even } = shares(links(), shared.catalog.node());
         {
             let mut state = shared.state();
             let sent = std::mem::take(&mut state.sent_since_look);
-            state.share = by_partitions.max(part(sent, mirrored));
+            let share = by_partitions.max(part(sent, mirrored));
+            state.share = share.max(even);
+            let room =
+                capacity::room(capacity::of(&applied.catalog, &shared.cluster_id), state.clients, share);
+            state.set_room(shared.now(), room);
         }
         let is_free = shared.state().control.budget() == Budget::Free;
         let every = if is_free { EVERY } else { EVERY_LIMITED };
@@ -178,9 +182,15 @@ fn mirrors<'a>(links: impl Iterator<Item = &'a Link>) -> BTreeSet<Arc<str>> {
         .collect()
 }
 
-/// What the node may take of what the cluster has to spare: by how many of the partitions that are mirrored there it has, and
-/// no less than if all had as many. All of it while it has none, which harms nobody.
-fn share<'a>(links: impl Iterator<Item = &'a Link>, node: NodeId) -> f64 {
+/// What a node may take of what the cluster has to spare. All of it while it has no partition, which harms nobody.
+struct Shares {
+    /// By how many it has of those that are mirrored there.
+    by_partitions: f64,
+    /// If all had as many.
+    even: f64,
+}
+
+fn shares<'a>(links: impl Iterator<Item = &'a Link>, node: NodeId) -> Shares {
     let mut owned: BTreeMap<NodeId, usize> = BTreeMap::new();
     for link in links {
         let mirrors = link.mirrors.values().filter(|mirror| link.mirrors_now(mirror));
@@ -190,9 +200,9 @@ fn share<'a>(links: impl Iterator<Item = &'a Link>, node: NodeId) -> f64 {
             *owned.entry(assignment.node).or_default() += 1;
         }
     }
-    let Some(ours) = owned.get(&node) else { return 1.0 };
+    let Some(ours) = owned.get(&node) else { return Shares { by_partitions: 1.0, even: 1.0 } };
     let all: usize = owned.values().sum();
-    (*ours as f64 / all as f64).max(1.0 / owned.len() as f64)
+    Shares { by_partitions: *ours as f64 / all as f64, even: 1.0 / owned.len() as f64 }
 }
 
 /// What of the bytes that came to the fleet's mirrors this node has sent: others that have nothing to mirror now leave it their
@@ -207,14 +217,20 @@ mod tests {
     use crate::fixture::{self, HERE};
 
     #[test]
-    fn a_nodes_share_goes_by_its_partitions_and_none_has_next_to_nothing() {
+    fn a_nodes_share_goes_by_its_partitions() {
         let (other, third) = (NodeId(9), NodeId(8));
         let owned = |node| fixture::owned_by(node, false);
         let one = fixture::link(&[("orders", vec![owned(other), owned(other), owned(other)])]);
         let two = fixture::link(&[("prices", vec![owned(other), owned(HERE)])]);
-        let share = |links: &[&Link], node| share(links.iter().copied(), node);
-        assert_eq!([HERE, other, third].map(|node| share(&[&one, &two], node)), [0.5, 0.8, 1.0]);
-        assert_eq!(share(&[&one], other), 1.0);
+        let share = |links: &[&Link], node| {
+            let Shares { by_partitions, even } = shares(links.iter().copied(), node);
+            (by_partitions, even)
+        };
+        assert_eq!(
+            [HERE, other, third].map(|node| share(&[&one, &two], node)),
+            [(0.2, 0.5), (0.8, 0.5), (1.0, 1.0)]
+        );
+        assert_eq!(share(&[&one], other), (1.0, 1.0));
     }
 
     #[test]

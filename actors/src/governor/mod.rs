@@ -5,6 +5,7 @@
 //! what is under way, never a reason for a partition to stop.
 
 mod bucket;
+mod capacity;
 mod clients;
 mod control;
 mod look;
@@ -20,7 +21,8 @@ use tokio::task::AbortHandle;
 use tokio::time::{Instant, MissedTickBehavior};
 
 pub use bucket::Bucket;
-pub use control::{Budget, Clients};
+pub use capacity::CAPACITY;
+pub use control::{Budget, Clients, FLOOR_BYTES_PER_SECOND};
 
 use crate::catalog_port::CatalogPort;
 use control::{Control, STEP, Signs};
@@ -58,6 +60,8 @@ struct Shared {
 
 struct State {
     control: Control,
+    /// This node's of what clients leave of a configured capacity.
+    room: Budget,
     bucket: Bucket,
     queue: Queue,
     /// The same of markers, which take their own time.
@@ -130,7 +134,7 @@ impl Governor {
     }
 
     pub fn budget(&self) -> Budget {
-        self.shared.state().control.budget()
+        self.shared.state().budget()
     }
 
     pub fn clients(&self) -> Clients {
@@ -230,6 +234,7 @@ impl State {
         let mut state = Self {
             bucket: Bucket::new(1, Duration::ZERO),
             control,
+            room: Budget::Free,
             queue: Queue::default(),
             markers: Queue::default(),
             clients: Clients::Unknown,
@@ -252,6 +257,16 @@ impl State {
         self.next_seat
     }
 
+    fn budget(&self) -> Budget {
+        self.control.budget().min(self.room)
+    }
+
+    fn set_room(&mut self, now: Duration, room: Budget) {
+        if std::mem::replace(&mut self.room, room) != room {
+            self.fill_bucket(now);
+        }
+    }
+
     /// Of one appender.
     fn window(&self) -> Window {
         Window::of(self.control.budget(), self.brokers.len(), self.queue.distance())
@@ -266,7 +281,7 @@ impl State {
     }
 
     fn wait(&mut self, now: Duration, under_way: usize) -> Option<Duration> {
-        if self.control.budget() == Budget::Free {
+        if self.budget() == Budget::Free {
             return None;
         }
         if under_way >= self.window().requests {
@@ -298,7 +313,7 @@ impl State {
     }
 
     fn fill_bucket(&mut self, now: Duration) {
-        match self.control.budget() {
+        match self.budget() {
             // What was owed is forgotten with the limit.
             Budget::Free => self.bucket = Bucket::new(u64::MAX, now),
             Budget::Limited { bytes_per_second } => self.bucket.set(bytes_per_second, now),
@@ -337,6 +352,20 @@ mod tests {
             state.step(STEP * step);
         }
         assert_eq!((state.control.budget(), state.wait(ms(10_000), 5)), (Budget::Free, None));
+    }
+
+    #[test]
+    fn a_capacity_is_kept_without_clients_and_raises_no_budget() {
+        let mut state = State::new();
+        state.set_room(ms(0), Budget::Limited { bytes_per_second: 100_000_000 });
+        assert_eq!(state.budget(), state.control.budget());
+        state.news = Some(Clients::Quiet);
+        state.step(ms(2_000));
+        assert_eq!(state.wait(ms(2_100), 5), None, "as many at once as there may be");
+        state.bucket.pay(200_000 + 1_000_000, ms(2_100));
+        assert_eq!(state.wait(ms(2_100), 0), Some(ms(10)));
+        state.set_room(ms(2_100), Budget::Free);
+        assert_eq!(state.wait(ms(2_100), 0), None);
     }
 
     #[test]

@@ -35,6 +35,7 @@ fn a_mirror_that_is_held_back_says_why_and_loses_nothing() {
             let mut world = World::start(version, parent, seed)?;
             world.a_cap_is_kept_and_lifted_while_the_link_runs()?;
             world.clients_are_seen_and_minded()?;
+            world.clients_are_taken_off_a_capacity()?;
             world.a_quota_is_waited_out()?;
             world.compare()
         })
@@ -122,6 +123,22 @@ impl World {
         self.wait_metric(CLIENTS, "zero", |written| written == 0.0)
     }
 
+    fn clients_are_taken_off_a_capacity(&mut self) -> Result<()> {
+        const CAPACITY: f64 = 5e6;
+        let config = format!("throttle.capacity.bytes.per.second={CAPACITY}");
+        self.node.cli(&["cluster", "update", "west", "--config", &config])?;
+        self.wait_metric(BUDGET, "all of the capacity", |budget| budget == CAPACITY)?;
+        let load = Load::start(&LoadConfig::fresh(&self.west.bootstrap(), CLIENTS_TOPIC, 1, 500, self.seed))?;
+        self.wait_metric(BUDGET, "what clients leave", |budget| {
+            self.node
+                .metric(CLIENTS)
+                .is_ok_and(|taken| taken > 2.0 && (budget + taken - CAPACITY).abs() < 2.0)
+        })?;
+        self.write_and_wait()?;
+        load.stop()?;
+        self.wait_metric(BUDGET, "all of it again", |budget| budget == CAPACITY)
+    }
+
     /// A broker answers at once and then doesn't hear the connection: what is sent meanwhile would run into its
     /// deadline, and be in doubt.
     fn a_quota_is_waited_out(&mut self) -> Result<()> {
@@ -137,7 +154,7 @@ impl World {
             |name, cluster: &KafkaCluster| Side { name, bootstrap: cluster.bootstrap(), topic: TOPIC.into() };
         let (source, destination) = (side("source", &self.east), side("destination", &self.west));
         let compared = compare::records(&source, &destination)?;
-        ensure!(compared.records == 5 * u64::from(RECORDS), "{} records", compared.records);
+        ensure!(compared.records == 6 * u64::from(RECORDS), "{} records", compared.records);
         let log = self.node.log_text()?;
         ensure!(!log.contains("in doubt"), "a request ran into its deadline:\n{log}");
         Ok(())

@@ -232,3 +232,13 @@ fn clients_that_write_now_and_then_are_waited_for() {
     assert_eq!(was_free, 0);
     assert_eq!(steps(&mut control, now, now + seconds(60), &signs(Clients::Quiet)), u64::MAX);
 }
+
+#[test]
+fn without_clients_a_limit_doubles_until_it_holds_nothing_back() {
+    let mut world = World::new();
+    world.run(seconds(10), 120.0 * MB);
+    world.run(seconds(12), 0.0);
+    assert_ne!(world.control.budget(), Budget::Free);
+    world.run(seconds(12) + STEP * 2, 0.0);
+    assert_eq!(world.control.budget(), Budget::Free);
+}

@@ -1,6 +1,7 @@
 //! Which keys there are, and what a value of each must look like. A key that needs what this version doesn't have
 //! is known all the same: it is refused by its name.
 
+use actors::governor;
 use actors::pace;
 use actors::settings::{self, GapFill};
 use actors::start::{self, Start, borrowed};
@@ -99,8 +100,14 @@ pub static CLIENT_KEYS: [Key; 23] = [
 ];
 
 /// Of a registered cluster beside how it is reached.
-pub static CLUSTER_KEYS: [Key; 1] =
-    [works(Cluster::LINKS_MAX_KEY, Some("10"), Rule::Integer { min: 1, max: LINKS_MAX })];
+pub static CLUSTER_KEYS: [Key; 2] = [
+    works(Cluster::LINKS_MAX_KEY, Some("10"), Rule::Integer { min: 1, max: LINKS_MAX }),
+    works(
+        governor::CAPACITY,
+        None,
+        Rule::Integer { min: governor::FLOOR_BYTES_PER_SECOND as i64, max: i64::MAX },
+    ),
+];
 
 /// Each link has connections of its own to every broker.
 const LINKS_MAX: i64 = 1_000;
