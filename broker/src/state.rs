@@ -347,6 +347,18 @@ impl State {
         id
     }
 
+    /// By the brokers' clock, since the epoch.
+    pub fn now_ms(&self) -> i64 {
+        self.now_ms
+    }
+
+    /// Deletes a topic, and where groups stood in it. Returns what it was.
+    pub fn delete_topic(&mut self, name: &str) -> Option<Topic> {
+        self.groups.forget_topic(name);
+        self.changed();
+        self.topics.remove(name)
+    }
+
     /// # Errors
     /// No such topic, or what [`TopicConfigs::set`] says.
     pub fn configure_topic(&mut self, topic: &str, name: &str, value: &str) -> Result<(), String> {

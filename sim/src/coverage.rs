@@ -44,7 +44,9 @@ const GAP_PATHS: [Path; 20] = [
     path("stopped: GAP_FILL_REFUSED", &["actors: ERROR ", "GAP_FILL_REFUSED"]),
 ];
 
-const PATHS: [Path; 103] = [
+const PATHS: [Path; 105] = [
+    path("stopped: SOURCE_TOPIC_ID_CHANGED", &["actors: ERROR ", "SOURCE_TOPIC_ID_CHANGED"]),
+    path("stopped: SOURCE_TOPIC_MAY_BE_DELETED", &["actors: ERROR ", "SOURCE_TOPIC_MAY_BE_DELETED"]),
     path("source reversed", &["operator: 200 to ", "mirrors:reverse-and-start-mirror"]),
     path("source restored", &["operator: 200 to ", "mirrors:truncate-and-restore"]),
     path("mirror reversed while it ran", &["promotion: the mirror has caught up", "reverses=true"]),

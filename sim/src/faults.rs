@@ -64,6 +64,8 @@ pub enum Kind {
     AclsBehind { side: Side, broker: i32, lasts: Duration },
     /// Brokers tell another cluster id, as when their addresses lead elsewhere: links there are FAILED.
     AnotherCluster { side: Side, lasts: Duration },
+    /// A source topic is deleted; another may take its name at once.
+    DeleteTopic { which: u64, is_followed: bool },
     /// A source topic gets more partitions.
     Grow { which: u64 },
 }
@@ -232,6 +234,7 @@ impl Kind {
             Self::DeleteRecords { .. } => "records deleted",
             Self::AclsBehind { .. } => "ACLs told in part",
             Self::AnotherCluster { .. } => "another cluster",
+            Self::DeleteTopic { .. } => "topic deleted",
             Self::Grow { .. } => "topic grows",
         }
     }
@@ -312,6 +315,8 @@ impl fmt::Display for Kind {
             Self::AnotherCluster { side, lasts } => {
                 write!(f, "{side} says it is another cluster for {lasts:?}")
             }
+            Self::DeleteTopic { is_followed: true, .. } => f.write_str("a source topic is made anew"),
+            Self::DeleteTopic { .. } => f.write_str("a source topic is deleted"),
             Self::Grow { .. } => f.write_str("a source topic gets another partition"),
         }
     }

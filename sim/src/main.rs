@@ -72,6 +72,7 @@ mod sizes;
 mod stops;
 mod strike;
 mod struck;
+mod successor;
 mod time;
 mod trace;
 mod transactional;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use broker::State;
-use catalog::Prefix;
+use catalog::{Prefix, TopicId};
 use consensus::Applied;
 
 use crate::clusters::Registered;
@@ -21,9 +21,13 @@ pub enum Fills {
     Record,
 }
 
-/// By mirror topic. The operator gives no name twice.
 #[derive(Debug, Default)]
-pub struct Mirrors(BTreeMap<Arc<str>, Mirror>);
+pub struct Mirrors {
+    /// By mirror topic. The operator gives no name twice.
+    all: BTreeMap<Arc<str>, Mirror>,
+    /// The topic that has taken a deleted one's name. Histories go by names, so its own mirrors aren't judged.
+    pub successor: Option<TopicId>,
+}
 
 #[derive(Debug)]
 pub struct Mirror {
@@ -59,12 +63,12 @@ impl Mirrors {
     #[cfg(test)]
     pub fn that_fills(topic: &str, source_topic: &str, fills: Fills) -> Self {
         let mirror = Mirror::new(source_topic.into(), fills);
-        Self(BTreeMap::from([(topic.into(), mirror)]))
+        Self { all: BTreeMap::from([(topic.into(), mirror)]), successor: None }
     }
 
     #[cfg(test)]
     pub fn that_begins(mut self, topic: &str, offset: i64) -> Self {
-        let mirror = self.0.get_mut(topic).expect("there");
+        let mirror = self.all.get_mut(topic).expect("there");
         mirror.begins_later = true;
         mirror.fill_to.insert(0, offset);
         self
@@ -72,7 +76,7 @@ impl Mirrors {
 
     #[cfg(test)]
     pub fn that_follows_log_starts(mut self) -> Self {
-        self.0.values_mut().for_each(|mirror| mirror.follows_log_start = true);
+        self.all.values_mut().for_each(|mirror| mirror.follows_log_start = true);
         self
     }
 
@@ -81,14 +85,15 @@ impl Mirrors {
         let mut is_new = false;
         let links = applied.catalog.links.values().filter(|link| *link.destination == *at.name);
         let mirrors = links.flat_map(|link| link.mirrors.values().map(move |mirror| (link, mirror)));
+        let mirrors = mirrors.filter(|(_, mirror)| Some(mirror.source_topic_id) != self.successor);
         // What was a source holds its own records until it is set up.
         let mirrors: Vec<_> = mirrors.filter(|(_, mirror)| !life::comes_back(mirror)).collect();
         // The topic of one that was deleted may be fenced.
         let is_there = |name: &Arc<str>| mirrors.iter().any(|(_, mirror)| mirror.name == *name);
-        self.0.iter_mut().filter(|(name, _)| !is_there(name)).for_each(|(_, gone)| gone.is_fenced = true);
+        self.all.iter_mut().filter(|(name, _)| !is_there(name)).for_each(|(_, gone)| gone.is_fenced = true);
         for (link, mirror) in mirrors {
             let new = || Mirror::new(mirror.source_topic.clone(), Fills::of(&link.configs));
-            let known = self.0.entry(mirror.name.clone()).or_insert_with(new);
+            let known = self.all.entry(mirror.name.clone()).or_insert_with(new);
             known.producer_id = mirror.producer.map(|producer| producer.producer_id).or(known.producer_id);
             known.is_fenced |= mirror.is_fenced();
             known.begins_later |= mirror.configs.contains_key(START);
@@ -108,7 +113,7 @@ impl Mirrors {
     /// Where the fence's first marker stands in each log of a mirror that is fenced: those that fill gaps are of
     /// another producer.
     pub fn look_for_fences(&mut self, destination: &State) {
-        for (name, mirror) in self.0.iter_mut().filter(|(_, mirror)| mirror.is_fenced) {
+        for (name, mirror) in self.all.iter_mut().filter(|(_, mirror)| mirror.is_fenced) {
             let partitions = destination.topic(name).map(|topic| &topic.partitions).into_iter().flatten();
             for (index, partition) in (0..).zip(partitions) {
                 // What wasn't replicated is lost with a leader.
@@ -128,11 +133,11 @@ impl Mirrors {
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &Mirror)> {
-        self.0.iter()
+        self.all.iter()
     }
 
     pub fn get(&self, topic: &str) -> Option<&Mirror> {
-        self.0.get(topic)
+        self.all.get(topic)
     }
 }
 

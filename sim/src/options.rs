@@ -21,6 +21,7 @@ use crate::machine_faults::{self, OfMachine};
 use crate::mirrors::{FOLLOW_LOG_START, START};
 use crate::round_trip::{self, RoundTrip};
 use crate::stops::Stops;
+use crate::successor;
 use crate::time::Rate;
 use crate::transactions::Transactions;
 
@@ -299,6 +300,7 @@ impl Options {
             options.busy,
         ));
         alone::stage(&mut options, &mut Chance::of(seed, "alone"));
+        successor::stage(&mut options, &mut Chance::of(seed, "a successor"));
         options.faults.sort_by_key(|fault| fault.at);
         crowd::stage(options, &mut Chance::of(seed, "a crowd"))
     }

@@ -17,6 +17,7 @@ use crate::positions::Positions;
 use crate::round_trip;
 use crate::stops::Stopped;
 use crate::struck::Struck;
+use crate::successor;
 use crate::way_back::WayBack;
 
 /// Long enough for mirrors to see that records are gone before the crash which brings them back.
@@ -153,6 +154,7 @@ impl Field {
                 self.call(side, "another-cluster-id");
                 self.endings.push((until(lasts), Ending::SameCluster { side }));
             }
+            Kind::DeleteTopic { which, is_followed } => self.delete_topic(which, is_followed),
             Kind::Grow { which } => self.grow(which),
         }
     }
@@ -256,7 +258,8 @@ impl Field {
 
     /// For what loses records or adds partitions.
     fn pick_any_but_round_trips(&self, side: Side, which: u64) -> Option<Key> {
-        self.pick(side, which).filter(|(topic, _)| !round_trip::is_part(topic))
+        self.pick(side, which)
+            .filter(|(topic, _)| !round_trip::is_part(topic) && !self.struck.is_deleted(topic))
     }
 
     fn lead(&self, side: Side, which: u64) {
@@ -344,6 +347,17 @@ impl Field {
             let end = |name: &std::sync::Arc<str>| Some(state.partition(name, key.1)?.high_watermark());
             names.iter().filter_map(end).min()
         })
+    }
+
+    fn delete_topic(&mut self, which: u64, is_followed: bool) {
+        let Some((topic, _)) = self.pick(Side::Source, which) else { return };
+        let successor = self.source.cluster.with(|state| {
+            let deleted = state.delete_topic(&topic)?;
+            is_followed.then(|| successor::create(state, &topic, &deleted))
+        });
+        tracing::info!("cluster north: {topic} is deleted");
+        self.mirrors.successor = successor;
+        self.struck.deleted(topic, is_followed);
     }
 
     fn grow(&self, which: u64) {

@@ -16,6 +16,8 @@ pub struct Struck {
     sources: BTreeMap<Key, BTreeSet<&'static str>>,
     /// With which errors a mirror topic, or one partition of it, may stop after what its broker said.
     given_up: BTreeMap<(String, Option<i32>), BTreeSet<&'static str>>,
+    /// Source topics that were deleted, and with which error their mirrors stop.
+    deleted: BTreeMap<String, &'static str>,
 }
 
 /// What the product says of a mirror that lost what it had acknowledged.
@@ -42,6 +44,16 @@ impl Struck {
     /// A crash gave deleted records back: also where a mirror has filled their offsets.
     pub fn undeleted(&mut self, key: Key) {
         self.sources.entry(key).or_default().extend(LOST_AT_SOURCE);
+    }
+
+    /// `is_followed`: another topic has its name.
+    pub fn deleted(&mut self, topic: String, is_followed: bool) {
+        let error = if is_followed { "SOURCE_TOPIC_ID_CHANGED" } else { "SOURCE_TOPIC_MAY_BE_DELETED" };
+        self.deleted.insert(topic, error);
+    }
+
+    pub fn is_deleted(&self, source_topic: &str) -> bool {
+        self.deleted.contains_key(source_topic)
     }
 
     pub fn given_up(&mut self, (topic, partition, error): GivenUp) {
@@ -73,6 +85,7 @@ impl Struck {
     pub fn allows(&self, mirror: &Key, source: &Key, error: &str) -> bool {
         (self.unclean_mirrors.contains(mirror) && LOST_AT_DESTINATION.contains(&error))
             || self.sources.get(source).is_some_and(|errors| errors.contains(error))
+            || self.deleted.get(&source.0) == Some(&error)
             || self.was_told(&mirror.0, Some(mirror.1), error)
             || self.was_told(&mirror.0, None, error)
     }

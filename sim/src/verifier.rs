@@ -207,7 +207,7 @@ impl Verifier {
                 continue;
             };
             let in_words = |why| format!("{topic}[{partition}], which has stopped: {why}");
-            if !struck.is_unclean_source(&source.0, source.1) {
+            if !struck.is_unclean_source(&source.0, source.1) && !struck.is_deleted(&source.0) {
                 let (lost_to, gone) = (lost_to(source, key, history, struck), gone(source, history));
                 let source = sources.get(source).ok_or_else(|| format!("{source:?} can't be read"))?;
                 let from = source.start.max(mirror.start).max(*begins);

@@ -316,7 +316,7 @@ impl World<'_> {
             tracing::info!("cluster south: {given_up:?} is told to be for a person to see to");
             struck.given_up(given_up);
         }
-        let is_source = |topic: &str| !way_back.has(topic);
+        let is_source = |topic: &str| !way_back.has(topic) && !struck.is_deleted(topic);
         let (now, every) = (self.sim.elapsed(), self.options.compaction_every);
         // What nobody had seen before can't be judged; and what is read in the end stays.
         let compacts = now >= self.compacts_at && !self.verifier.is_asked();
@@ -364,7 +364,8 @@ impl World<'_> {
         }
         comes_back.map_err(|why| anyhow!(why))?;
         let Field { mirrors, oracle, history, struck, stopped, .. } = &self.field;
-        let running = running(&applied);
+        let mut running = running(&applied);
+        running.retain(|(topic, _)| mirrors.get(topic).is_some());
         tracing::info!("verifier: compares {} mirror partitions", running.len());
         let compared = self.verifier.compare(&running, mirrors, oracle, (history, struck));
         let compared = compared.map_err(|why| anyhow!("the verifier: {why}"))?;

@@ -40,11 +40,9 @@ impl Handler for DeleteTopics {
         }
         let doomed = choose(state, &names, &ids, &mut answers);
         for (id, name) in doomed {
-            state.topics.remove(&name);
-            state.groups.forget_topic(&name);
+            state.delete_topic(&name);
             answers.push(answer(Some(&name), id, Ok(())));
         }
-        state.changed();
         Step::Done(DeleteTopicsResponse::default().with_responses(answers))
     }
 }

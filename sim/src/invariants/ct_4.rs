@@ -90,7 +90,7 @@ impl HoldsAll {
 
     fn follow(&mut self, logs: &Logs<'_>) {
         self.at = logs.at;
-        for (name, topic) in logs.source.topics() {
+        for (name, topic) in logs.source.topics().filter(|(name, _)| !logs.struck.is_deleted(name)) {
             for (index, partition) in (0..).zip(&topic.partitions) {
                 let ends = self.ends.entry((name.to_owned(), index)).or_default();
                 let end = partition.log.end();

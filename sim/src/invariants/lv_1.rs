@@ -49,8 +49,14 @@ fn mirror_runs(link: &Link, mirror: &MirrorTopic, logs: &Logs<'_>, shown: &Shown
     if mirror.status == MirrorStatus::Stopped {
         return Ok(());
     }
-    let source = logs.source.topic(&mirror.source_topic).ok_or("no source topic")?;
-    let (has, wants) = (mirror.partitions.len(), source.partitions.len());
+    let is_of_successor = Some(mirror.source_topic_id) == logs.mirrors.successor;
+    if is_of_successor && mirror.status != MirrorStatus::PendingStopped {
+        return Ok(());
+    }
+    let source =
+        logs.source.topic(&mirror.source_topic).filter(|_| !logs.struck.is_deleted(&mirror.source_topic));
+    let has = mirror.partitions.len();
+    let wants = source.map_or(has, |source| source.partitions.len());
     // What was never set up doesn't grow.
     if has != wants && mirror.producer.is_some() {
         return Err(format!("{name} has {has} partitions, its source {wants}"));
@@ -67,6 +73,9 @@ fn mirror_runs(link: &Link, mirror: &MirrorTopic, logs: &Logs<'_>, shown: &Shown
                 return Err(format!("{name}[{index}] stopped with {error}: {message}"));
             }
             continue;
+        }
+        if source.is_none() {
+            return Err(format!("{name}[{index}] hasn't stopped, and its source is gone"));
         }
         let image = logs.destination.topic(name).map_or(0, |topic| topic.partitions.len());
         if image != has {

@@ -19,6 +19,7 @@ mod lv_1;
 mod lv_2;
 mod lv_3;
 mod mirror_states;
+mod never_mixed;
 mod ow_1;
 #[cfg(test)]
 mod tests;
@@ -62,6 +63,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<OfEach<dp_3::BytesUntouched>>::default(),
         Box::<dp_4::NeverBack>::default(),
         Box::<dp_5::WithinCredit>::default(),
+        Box::<never_mixed::NeverMixed>::default(),
         Box::<ow_1::Untouched>::default(),
         Box::<lv_2::Finishes>::default(),
         Box::<lv_1::ComesRight>::default(),

@@ -68,18 +68,22 @@ async fn all_groups(
         *memory = Memory::default();
         return found;
     }
-    let (source, destination, mirrors, errors) =
-        match read::look(plane.group_source(), plane.group_destination(), mirrors).await {
-            Ok(looked) => looked,
-            Err(error) => {
-                found.errors.insert("".into(), error);
-                return found;
-            }
-        };
+    let read = async {
+        let source = plane.group_source();
+        let brokers = source.metadata(Some(&[])).await.map_err(|error| read::told(Side::Source, &error))?;
+        let groups =
+            read::groups(Side::Source, source, &brokers, |group| settings.filters.includes(group)).await;
+        // The ids last: another topic that takes a name in between has told its own positions.
+        Ok((groups, read::look(source, plane.group_destination(), mirrors).await?))
+    };
+    let (at_source, (_, destination, mirrors, errors)) = match read.await {
+        Ok(read) => read,
+        Err(error) => {
+            found.errors.insert("".into(), error);
+            return found;
+        }
+    };
     of_topics.add(errors);
-    let at_source =
-        read::groups(Side::Source, plane.group_source(), &source, |group| settings.filters.includes(group))
-            .await;
     found.add(at_source.errors);
     let mut positions = at_source.positions;
     read::keep_mirrored(&mut positions, &mirrors);

@@ -1,0 +1,60 @@
+//! A scene: a source topic is deleted, and mostly another takes its name at once. That one has longer logs, another retention
+//! and a group of its own, so that whoever goes by the name finds something to take.
+
+use broker::{Committed, Committer, State, Topic};
+use catalog::TopicId;
+
+use crate::batches::{self, Identity, Record};
+use crate::chance::Chance;
+use crate::faults::{Fault, Kind};
+use crate::options::Options;
+
+/// Of the seeds with several topics, none of which comes back.
+const PERCENT: u64 = 12;
+const FOLLOWED_PERCENT: u64 = 75;
+/// Longer than any fault hides a topic, shorter than the quiet time.
+const RETRY_TIMEOUT_MS: &str = "60000";
+const BATCH_RECORDS: usize = 100;
+
+/// What only a successor has.
+pub const CONFIG: (&str, &str) = ("retention.ms", "31536000000");
+pub const GROUP: &str = "of-the-successor";
+
+pub fn stage(options: &mut Options, chance: &mut Chance) {
+    if options.topics.len() < 2 || options.round_trip.is_some() || !chance.percent(PERCENT) {
+        return;
+    }
+    let at = options.busy * chance.between(30..=95) as u32 / 100;
+    let kind = Kind::DeleteTopic { which: chance.next(), is_followed: chance.percent(FOLLOWED_PERCENT) };
+    options.faults.push(Fault { at, kind });
+    options.link_configs.insert("cluster.link.retry.timeout.ms".to_owned(), RETRY_TIMEOUT_MS.to_owned());
+}
+
+/// On the same brokers as the one that was deleted.
+pub fn create(state: &mut State, name: &str, deleted: &Topic) -> TopicId {
+    let mut configs = deleted.configs.clone();
+    configs.set(CONFIG.0, CONFIG.1).expect("a config that brokers know");
+    let (rules, now_ms) = (configs.rules(), state.now_ms());
+    let replicas = deleted.partitions.iter().map(|partition| partition.replicas.clone()).collect();
+    let id = state.create_assigned(name, replicas, configs);
+    let (key, value) = (Some(Vec::new()), Some(GROUP.into()));
+    let record = Record { timestamp_ms: now_ms, key, value, headers: Vec::new() };
+    let batch = batches::write(&vec![record; BATCH_RECORDS], Identity::NONE);
+    for (index, before) in (0..).zip(&deleted.partitions) {
+        let log = &mut state.partition_mut(name, index).expect("just made").log;
+        while log.end() <= before.log.end() {
+            log.append(&batch, &rules, 0, now_ms).expect("a small batch");
+        }
+        let position = Committed {
+            offset: log.end(),
+            leader_epoch: -1,
+            metadata: "".into(),
+            committed_ms: now_ms,
+            expires_ms: None,
+        };
+        let nobody = Committer { generation: -1, member_id: "", instance_id: None };
+        let group = state.groups.committing(GROUP, nobody, now_ms).expect("it has no members");
+        group.commit((name.to_owned(), index), position);
+    }
+    TopicId(*id.as_bytes())
+}
