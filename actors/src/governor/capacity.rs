@@ -26,6 +26,15 @@ pub fn room(capacity: Option<u64>, clients: Clients, share: f64) -> Budget {
     Budget::Limited { bytes_per_second: (left as u64).max(FLOOR_BYTES_PER_SECOND) }
 }
 
+/// What may go at once: a tenth of a second's. Shares go by what each node has sent between two looks, and where those see
+/// one request each, every node would take all in turn.
+pub fn bytes_at_once(room: Budget) -> usize {
+    match room {
+        Budget::Limited { bytes_per_second } => (bytes_per_second / 10) as usize,
+        Budget::Free => usize::MAX,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

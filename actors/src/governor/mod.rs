@@ -150,7 +150,7 @@ impl Governor {
 
     /// Of one request.
     pub fn request_bytes_max(&self) -> usize {
-        self.shared.state().window().request_bytes
+        self.shared.state().request_bytes_max()
     }
 
     /// What all markers that are under way on one connection may count as.
@@ -272,12 +272,16 @@ impl State {
         Window::of(self.control.budget(), self.brokers.len(), self.queue.distance())
     }
 
+    fn request_bytes_max(&self) -> usize {
+        self.window().request_bytes.min(capacity::bytes_at_once(self.room))
+    }
+
     /// By their own answers, as no records may go for a long time. Each part of a gap takes two: the log end is read after it.
     fn marker_bytes_max(&self) -> usize {
         let distance = self.markers.distance().map(|distance| distance * 2);
         let Window { requests, request_bytes } =
             Window::of(self.control.budget(), self.brokers.len(), distance);
-        requests.saturating_mul(request_bytes)
+        requests.saturating_mul(request_bytes).min(capacity::bytes_at_once(self.room))
     }
 
     fn wait(&mut self, now: Duration, under_way: usize) -> Option<Duration> {
@@ -362,6 +366,7 @@ mod tests {
         state.news = Some(Clients::Quiet);
         state.step(ms(2_000));
         assert_eq!(state.wait(ms(2_100), 5), None, "as many at once as there may be");
+        assert_eq!([state.request_bytes_max(), state.marker_bytes_max()], [10_000_000; 2]);
         state.bucket.pay(200_000 + 1_000_000, ms(2_100));
         assert_eq!(state.wait(ms(2_100), 0), Some(ms(10)));
         state.set_room(ms(2_100), Budget::Free);
