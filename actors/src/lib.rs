@@ -39,6 +39,7 @@ mod leaders;
 pub mod link;
 mod many;
 pub mod meters;
+mod namesake;
 pub mod observe;
 pub mod pace;
 pub mod partition;

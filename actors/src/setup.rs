@@ -14,16 +14,19 @@ use catalog::{Action, Failure, MirrorError, MirrorKey, MirrorTopic, ProducerIden
 use kafka::offsets::LogEnds;
 use kafka::topics::{self, CreateError};
 use kafka::{Client, Error, ErrorCode, TopicMetadata, creations, producers};
+use tokio::time::Instant;
 
 use self::proof::Proof;
 use crate::catalog_port::CatalogPort;
-use crate::leaders;
 use crate::observe::Observatory;
 use crate::plane::LinkPlane;
 use crate::start::{self, borrowed};
+use crate::{leaders, namesake};
 
 const RETRY_FIRST: Duration = Duration::from_millis(200);
 const RETRY_MAX: Duration = Duration::from_secs(10);
+/// Or it is away, which is no reason to tell later what a mirror waits for.
+const SOURCE_TELLS_WITHIN: Duration = Duration::from_secs(2);
 
 const INVALID_TOPIC: ErrorCode = ErrorCode(17);
 const INVALID_PARTITIONS: ErrorCode = ErrorCode(37);
@@ -111,7 +114,7 @@ pub async fn run(
     key: MirrorKey,
     mirror: Arc<MirrorTopic>,
 ) {
-    let mut back_off = RETRY_FIRST;
+    let (mut back_off, mut missing_since) = (RETRY_FIRST, None);
     let proof = Proof::new(&plane, &observatory, &key, &mirror);
     loop {
         let applied = catalog.applied();
@@ -126,6 +129,10 @@ pub async fn run(
         let prepared = match begins {
             Ok(way) => prepare(&plane, &*catalog, (&key, &mirror), &proof, way).await,
             Err(not_yet) => Err(Trouble::Passing(format!("where it begins isn't known yet: {not_yet}"))),
+        };
+        let prepared = match prepared {
+            Err(Trouble::Passing(_)) => has_source(&plane, &mirror, &mut missing_since).await.and(prepared),
+            prepared => prepared,
         };
         let action = match prepared {
             Ok((destination_topic_id, producer)) => {
@@ -156,6 +163,28 @@ pub async fn run(
         break;
     }
     observatory.set_waiting(&key, None);
+}
+
+/// A source topic that its cluster doesn't know is waited for as long as a running mirror's would be.
+async fn has_source(
+    plane: &LinkPlane,
+    mirror: &MirrorTopic,
+    missing_since: &mut Option<Instant>,
+) -> Result<(), Trouble> {
+    let name = &mirror.source_topic;
+    let found = tokio::time::timeout(
+        SOURCE_TELLS_WITHIN,
+        namesake::is_there(plane.source(), name, mirror.source_topic_id),
+    )
+    .await;
+    let is_missing =
+        matches!(found, Ok(Err(error)) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+    *missing_since = is_missing.then(|| missing_since.unwrap_or_else(Instant::now));
+    if missing_since.is_some_and(|since| since.elapsed() >= plane.topic_missing_max()) {
+        let message = format!("there is no topic '{name}' at the source; it may have been deleted");
+        return Err(Trouble::Lasting(MirrorError::SourceTopicMayBeDeleted, message));
+    }
+    Ok(())
 }
 
 async fn prepare(

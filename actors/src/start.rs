@@ -17,7 +17,7 @@ use kafka::offsets::LogEnds;
 use kafka::{Client, Connection, Error, PartitionMetadata, batch, offsets};
 
 use crate::catalog_port::CatalogPort;
-use crate::leaders;
+use crate::{leaders, namesake};
 
 /// Of a link, and among a mirror topic's configs what it was when the mirror was made.
 pub const KEY: &str = "mirror.start.offset.spec";
@@ -194,7 +194,7 @@ async fn begins(
     let topic = &*mirror.source_topic;
     let metadata = source.metadata(Some(&[topic])).await.map_err(|error| format!("source: {error}"))?;
     let found = match metadata.topics.get(topic) {
-        Some(Ok(found)) if is_meant(mirror, found.topic_id) => found,
+        Some(Ok(found)) if mirror.source_topic_id.may_be(found.topic_id.as_bytes()) => found,
         Some(Ok(_)) => return Ok(None),
         Some(Err(code)) => return Err(format!("topic '{topic}' at the source: {code}")),
         None => return Err(format!("the source doesn't tell of topic '{topic}'")),
@@ -207,6 +207,12 @@ async fn begins(
     let unknown = theirs().filter(|(index, _)| all[index].prefix.is_none());
     let logs = look(source, (topic, found.topic_id), unknown, &mirror.configs).await;
     let logs = logs.map_err(|error| format!("source: {error}"))?;
+    if namesake::is_there(source, topic, mirror.source_topic_id)
+        .await
+        .map_err(|error| format!("source: {error}"))?
+    {
+        return Ok(None);
+    }
     let (is_earliest, is_cut) = (Start::of(&mirror.configs) == Start::Earliest, is_cut(&mirror.configs));
     let first = |(index, known): (i32, Known)| {
         let first = match known.prefix {
@@ -308,10 +314,6 @@ pub fn is_cut(configs: &BTreeMap<String, String>) -> bool {
 
 pub fn is_compacted(configs: &BTreeMap<String, String>) -> bool {
     configs.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"))
-}
-
-fn is_meant(mirror: &MirrorTopic, found: uuid::Uuid) -> bool {
-    mirror.source_topic_id.is_none() || mirror.source_topic_id.0 == *found.as_bytes()
 }
 
 fn partitions(mirror: &MirrorTopic) -> i32 {

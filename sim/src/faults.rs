@@ -16,6 +16,7 @@ use crate::disk::Crash;
 pub use crate::fleet_faults::OfFleet;
 pub use crate::machine_faults::OfMachine;
 use crate::mischief::{APIS, LIES, REFUSALS, Trick};
+use crate::successor::Successor;
 
 const FAULTS_MAX: u64 = 16;
 /// From immediately up to longer than any timeout of consensus.
@@ -65,7 +66,7 @@ pub enum Kind {
     /// Brokers tell another cluster id, as when their addresses lead elsewhere: links there are FAILED.
     AnotherCluster { side: Side, lasts: Duration },
     /// A source topic is deleted; another may take its name at once.
-    DeleteTopic { which: u64, is_followed: bool },
+    DeleteTopic { which: u64, successor: Option<Successor> },
     /// A source topic gets more partitions.
     Grow { which: u64 },
 }
@@ -315,7 +316,9 @@ impl fmt::Display for Kind {
             Self::AnotherCluster { side, lasts } => {
                 write!(f, "{side} says it is another cluster for {lasts:?}")
             }
-            Self::DeleteTopic { is_followed: true, .. } => f.write_str("a source topic is made anew"),
+            Self::DeleteTopic { successor: Some(logs), .. } => {
+                write!(f, "a source topic is made anew: {logs:?}")
+            }
             Self::DeleteTopic { .. } => f.write_str("a source topic is deleted"),
             Self::Grow { .. } => f.write_str("a source topic gets another partition"),
         }

@@ -17,7 +17,7 @@ use crate::positions::Positions;
 use crate::round_trip;
 use crate::stops::Stopped;
 use crate::struck::Struck;
-use crate::successor;
+use crate::successor::{self, Successor};
 use crate::way_back::WayBack;
 
 /// Long enough for mirrors to see that records are gone before the crash which brings them back.
@@ -154,7 +154,7 @@ impl Field {
                 self.call(side, "another-cluster-id");
                 self.endings.push((until(lasts), Ending::SameCluster { side }));
             }
-            Kind::DeleteTopic { which, is_followed } => self.delete_topic(which, is_followed),
+            Kind::DeleteTopic { which, successor } => self.delete_topic(which, successor),
             Kind::Grow { which } => self.grow(which),
         }
     }
@@ -349,15 +349,15 @@ impl Field {
         })
     }
 
-    fn delete_topic(&mut self, which: u64, is_followed: bool) {
+    fn delete_topic(&mut self, which: u64, successor: Option<Successor>) {
         let Some((topic, _)) = self.pick(Side::Source, which) else { return };
         let successor = self.source.cluster.with(|state| {
             let deleted = state.delete_topic(&topic)?;
-            is_followed.then(|| successor::create(state, &topic, &deleted))
+            Some(successor::create(state, &topic, &deleted, successor?))
         });
         tracing::info!("cluster north: {topic} is deleted");
         self.mirrors.successor = successor;
-        self.struck.deleted(topic, is_followed);
+        self.struck.deleted(topic, successor.is_some());
     }
 
     fn grow(&self, which: u64) {

@@ -1,4 +1,4 @@
-//! A scene: a source topic is deleted, and mostly another takes its name at once. That one has longer logs, another retention
+//! A scene: a source topic is deleted, and mostly another takes its name at once. That one has other logs, other configs
 //! and a group of its own, so that whoever goes by the name finds something to take.
 
 use broker::{Committed, Committer, State, Topic};
@@ -16,8 +16,18 @@ const FOLLOWED_PERCENT: u64 = 75;
 const RETRY_TIMEOUT_MS: &str = "60000";
 const BATCH_RECORDS: usize = 100;
 
-/// What only a successor has.
-pub const CONFIG: (&str, &str) = ("retention.ms", "31536000000");
+/// A successor's logs beside those of the topic that was deleted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Successor {
+    Empty,
+    Longer,
+    /// They start where those never came to.
+    Beyond,
+}
+
+/// What only a successor has: a config that mirrors follow, and one that they get when they stop.
+pub const CONFIGS: [(&str, &str); 2] =
+    [("retention.ms", "31536000000"), ("message.timestamp.after.max.ms", "31536000000")];
 pub const GROUP: &str = "of-the-successor";
 
 pub fn stage(options: &mut Options, chance: &mut Chance) {
@@ -25,15 +35,19 @@ pub fn stage(options: &mut Options, chance: &mut Chance) {
         return;
     }
     let at = options.busy * chance.between(30..=95) as u32 / 100;
-    let kind = Kind::DeleteTopic { which: chance.next(), is_followed: chance.percent(FOLLOWED_PERCENT) };
+    let (which, all) = (chance.next(), [Successor::Empty, Successor::Longer, Successor::Beyond]);
+    let kind =
+        Kind::DeleteTopic { which, successor: chance.percent(FOLLOWED_PERCENT).then(|| *chance.pick(&all)) };
     options.faults.push(Fault { at, kind });
     options.link_configs.insert("cluster.link.retry.timeout.ms".to_owned(), RETRY_TIMEOUT_MS.to_owned());
 }
 
 /// On the same brokers as the one that was deleted.
-pub fn create(state: &mut State, name: &str, deleted: &Topic) -> TopicId {
+pub fn create(state: &mut State, name: &str, deleted: &Topic, successor: Successor) -> TopicId {
     let mut configs = deleted.configs.clone();
-    configs.set(CONFIG.0, CONFIG.1).expect("a config that brokers know");
+    for (key, value) in CONFIGS {
+        configs.set(key, value).expect("a config that brokers know");
+    }
     let (rules, now_ms) = (configs.rules(), state.now_ms());
     let replicas = deleted.partitions.iter().map(|partition| partition.replicas.clone()).collect();
     let id = state.create_assigned(name, replicas, configs);
@@ -42,8 +56,11 @@ pub fn create(state: &mut State, name: &str, deleted: &Topic) -> TopicId {
     let batch = batches::write(&vec![record; BATCH_RECORDS], Identity::NONE);
     for (index, before) in (0..).zip(&deleted.partitions) {
         let log = &mut state.partition_mut(name, index).expect("just made").log;
-        while log.end() <= before.log.end() {
+        while successor != Successor::Empty && log.end() <= before.log.end() {
             log.append(&batch, &rules, 0, now_ms).expect("a small batch");
+        }
+        if successor == Successor::Beyond {
+            log.raise_start(before.log.end() + 1);
         }
         let position = Committed {
             offset: log.end(),

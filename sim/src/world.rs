@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail, ensure};
-use catalog::{MirrorStatus, MirrorTopic};
+use catalog::{MirrorStatus, MirrorTopic, TopicId};
 use consensus::Applied;
 use turmoil::Sim;
 
@@ -364,8 +364,7 @@ impl World<'_> {
         }
         comes_back.map_err(|why| anyhow!(why))?;
         let Field { mirrors, oracle, history, struck, stopped, .. } = &self.field;
-        let mut running = running(&applied);
-        running.retain(|(topic, _)| mirrors.get(topic).is_some());
+        let running = running(&applied, mirrors.successor);
         tracing::info!("verifier: compares {} mirror partitions", running.len());
         let compared = self.verifier.compare(&running, mirrors, oracle, (history, struck));
         let compared = compared.map_err(|why| anyhow!("the verifier: {why}"))?;
@@ -421,12 +420,13 @@ fn with_logs(field: &Field, at: Duration, act: impl FnOnce(&Logs<'_>)) {
     });
 }
 
-/// Mirror partitions between the two clusters with data that didn't stop.
-fn running(applied: &Applied) -> Vec<Key> {
+/// Mirror partitions between the two clusters with data that didn't stop, and are judged.
+fn running(applied: &Applied, successor: Option<TopicId>) -> Vec<Key> {
     let links = applied.catalog.links.values().filter(|link| *link.destination == *DESTINATION.name);
     let runs =
         |mirror: &&Arc<MirrorTopic>| !matches!(mirror.status, MirrorStatus::Paused | MirrorStatus::Stopped);
     let mirrors = links.flat_map(|link| link.mirrors.values()).filter(runs);
+    let mirrors = mirrors.filter(|mirror| Some(mirror.source_topic_id) != successor);
     let partitions = mirrors.flat_map(|mirror| {
         let partitions = (0..).zip(&mirror.partitions).filter(|(_, partition)| partition.failure.is_none());
         partitions.map(|(index, _)| (mirror.name.to_string(), index))

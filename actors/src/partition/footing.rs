@@ -167,7 +167,13 @@ pub async fn look(
     let policy = if is_policy_asked { fit_policy(plane, question).await? } else { Policy::DELETE };
     let means = Means { gap_fill: plane.gap_fill(), policy };
     let logs = Logs { source: &source, destination: &destination, question, source_ends, mirror_ends };
-    let (feed, records) = compare(plane, &logs, (position, first_batch), means, tail.as_ref()).await?;
+    let compared = compare(plane, &logs, (position, first_batch), means, tail.as_ref()).await;
+    if first_batch.max(source_ends.start_offset) > position
+        || matches!(compared, Err(NotFooted::Verdict(Verdict::Fail { .. })))
+    {
+        leader::confirm_source(plane, question).await?;
+    }
+    let (feed, records) = compared?;
     let prefix = prefix::to_record(position, source_ends, question.prefix, means);
     if let Some(prefix) = prefix.filter(|p| Some(*p) != question.prefix) {
         record(prefix).await.map_err(retry)?;

@@ -8,6 +8,7 @@ use uuid::Uuid;
 use super::footing::{Footing, FootingError, fail, on_error, retry};
 use super::machine::NotFooted;
 use super::question::Question;
+use crate::namesake;
 use crate::plane::{LinkMetadata, LinkPlane};
 use crate::verdict::Verdict;
 
@@ -79,6 +80,20 @@ pub(super) async fn both(plane: &LinkPlane, question: &Question) -> Result<(Lead
     };
     let theirs = (&question.source, question.source_topic_id);
     Ok((leader(plane.source(), &known.source, theirs, side).await?, destination))
+}
+
+/// Before offsets are filled or a partition is stopped for what the source has told by name: the link's metadata may be old.
+pub(super) async fn confirm_source(plane: &LinkPlane, question: &Question) -> Result<(), FootingError> {
+    let topic = &question.source.topic;
+    match namesake::is_there(plane.source(), topic, question.source_topic_id).await {
+        Ok(false) => Ok(()),
+        Ok(true) => Err(fail(
+            MirrorError::SourceTopicIdChanged,
+            0,
+            format!("topic '{topic}' at the source was recreated"),
+        )),
+        Err(error) => Err(on_error(&error, "source")),
+    }
 }
 
 /// The partition leader on one side, and a control connection to it; the topic must be the one

@@ -64,6 +64,8 @@ pub(super) async fn take_over(
     let ours = topics::topic_configs(destination, &mirror.name).await?;
     let theirs = topics::topic_configs(plane.source(), &mirror.source_topic).await;
     let theirs = theirs.map_err(|error| Trouble::Passing(format!("source: {error}")))?;
+    // A namesake's cleanup.policy could take what may be the only copy.
+    is_there(plane.source(), mirror).await?;
     // What the first record needs. The rest is the config sync's, which goes on when one is refused.
     let changes = configs::changes(configs::ALWAYS.into_iter(), &theirs, &ours);
     if !changes.is_empty() {

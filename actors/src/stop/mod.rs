@@ -32,7 +32,7 @@ use crate::plane::LinkPlane;
 use crate::start::upstream;
 use crate::sync::acls::at_stop::{self, AtStop};
 use crate::sync::offsets::settings::{ENABLE, FILTERS, OffsetSettings};
-use crate::{settings, sync};
+use crate::{namesake, settings, sync};
 use catch_up::{CatchUp, Ends, Progress};
 use reports::Reports;
 use writers::Writers;
@@ -230,8 +230,8 @@ impl Stopping {
             Some(fenced) => fenced,
             None => {
                 let mut stands = fence::end(self.plane.destination(), &self.key, mirror, gate, tries).await?;
-                let ends =
-                    tokio::time::timeout(SOURCE_LIMIT, self.source_ends(mirror)).await.unwrap_or_default();
+                let ends = tokio::time::timeout(SOURCE_LIMIT, self.source_ends(mirror)).await;
+                let ends = ends.ok().flatten().unwrap_or_default();
                 for (partition, end) in (0..).zip(&mut stands.ends) {
                     end.source_end = ends.get(&partition).copied();
                 }
@@ -252,8 +252,8 @@ impl Stopping {
             let applied = self.catalog.applied();
             let link = applied.catalog.links.get(&self.key.link);
             let upstream = link.and_then(|link| upstream::held(&applied.catalog, link, &mirror.source_topic));
-            let source = configs::held_at(self.plane.source(), &mirror.source_topic);
-            let source = tokio::time::timeout(SOURCE_LIMIT, source).await.ok().and_then(Result::ok);
+            let source = configs::held_at(self.plane.source(), mirror);
+            let source = tokio::time::timeout(SOURCE_LIMIT, source).await.ok().flatten();
             let source = source.map(|source| upstream.unwrap_or(source));
             let _writes = self.plane.sync_writes().write().await;
             let Self { plane, catalog, key, .. } = self;
@@ -299,15 +299,11 @@ impl Stopping {
     }
 
     /// As far as the source answers.
-    async fn source_ends(&self, mirror: &MirrorTopic) -> BTreeMap<u32, i64> {
-        let name = &*mirror.source_topic;
-        let Ok(metadata) = self.plane.source().metadata(Some(&[name])).await else { return BTreeMap::new() };
-        let found = topic(&metadata, name, "source").ok();
-        let Some(found) = found.filter(|found| mirror.source_topic_id.may_be(found.topic_id.as_bytes()))
-        else {
-            return BTreeMap::new();
-        };
-        ends(self.plane.source(), found, &mirror.source_topic, Kind::LogEnd).await.unwrap_or_default()
+    async fn source_ends(&self, mirror: &MirrorTopic) -> Option<BTreeMap<u32, i64>> {
+        let (source, name) = (self.plane.source(), &mirror.source_topic);
+        let metadata = source.metadata(Some(&[name])).await.ok()?;
+        let ends = ends(source, topic(&metadata, name, "source").ok()?, name, Kind::LogEnd).await.ok()?;
+        namesake::unless_there(source, name, mirror.source_topic_id, ends).await
     }
 
     fn waits_for(&self, message: String) {

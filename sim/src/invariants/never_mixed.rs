@@ -3,7 +3,7 @@
 
 use super::Invariant;
 use crate::judge::Seen;
-use crate::successor::{CONFIG, GROUP};
+use crate::successor::{CONFIGS, GROUP};
 
 #[derive(Default)]
 pub struct NeverMixed;
@@ -17,8 +17,9 @@ impl Invariant for NeverMixed {
         let Seen::Logs(logs) = seen else { return Ok(()) };
         let orphans = logs.mirrors.iter().filter(|(_, mirror)| logs.struck.is_deleted(&mirror.source_topic));
         for (name, _) in orphans {
-            if logs.destination.topic(name).is_some_and(|topic| topic.configs.get(CONFIG.0) == CONFIG.1) {
-                return Err(format!("{name} has the {} of its source's successor", CONFIG.0));
+            let Some(topic) = logs.destination.topic(name) else { continue };
+            if let Some((key, _)) = CONFIGS.iter().find(|(key, value)| topic.configs.get(key) == *value) {
+                return Err(format!("{name} has the {key} of its source's successor"));
             }
             let mut positions =
                 logs.destination.groups.get(GROUP).into_iter().flat_map(|group| group.offsets.iter());
