@@ -173,7 +173,8 @@ impl Load {
     /// Waits until `count` records are acknowledged.
     pub fn wait_acknowledged(&self, count: u64, limit: Duration) -> Result<()> {
         poll_until(limit, STOP_POLL, || (self.acknowledged() >= count).then_some(())).with_context(|| {
-            format!("{} of {count} records acknowledged after {limit:?}", self.acknowledged())
+            let (report, ended) = (lock(&self.report), self.threads.iter().filter(|thread| thread.is_finished()).count());
+            format!("{} of {count} records acknowledged after {limit:?}; {ended} producers have ended, the first failure: {:?}", report.total(), report.failures.first())
         })
     }
 
