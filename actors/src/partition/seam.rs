@@ -227,7 +227,12 @@ pub async fn check(
                 Ok(Some(true)) => {
                     Mismatch::Differs { offset: last, what: "record, of which the mirror has none," }
                 }
-                Ok(None) => return Err(retry(format!("source: offset {last} isn't stable yet"))),
+                Ok(None) => {
+                    return Err(retry(format!(
+                        "source: offset {last} isn't stable yet; if that stays so, a transaction hangs there \
+                         (kafka-transactions.sh find-hanging, abort)"
+                    )));
+                }
                 Err(error) => return Err(retry(format!("source: {error}"))),
             }
         }

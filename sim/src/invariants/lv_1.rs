@@ -123,8 +123,13 @@ fn partition_runs(
     let (topic, index) = key;
     let source = logs.source.partition(&source_key.0, *index).ok_or("has no source")?;
     let mirror = logs.destination.partition(topic, *index).ok_or("isn't there")?;
-    let wanted = may_end(source, mirror, shown.struck.is_unclean_source(&source_key.0, *index));
-    if view.state != "RUNNING" || view.lag != Some(source.high_watermark() - wanted) {
+    let is_unclean = shown.struck.is_unclean_source(&source_key.0, *index);
+    let wanted = may_end(source, mirror, is_unclean);
+    // It ends with what was aborted, and the election took the marker: whether it is an image can't be known until a person ends that.
+    let awaits_a_person = is_unclean
+        && mirror.log.end() > source.last_stable_offset()
+        && view.error.as_ref().is_some_and(|(_, message)| message.contains("a transaction hangs"));
+    if (view.state != "RUNNING" && !awaits_a_person) || view.lag != Some(source.high_watermark() - wanted) {
         let (stable_to, end) = (source.last_stable_offset(), source.high_watermark());
         return Err(format!(
             "is {} with lag {:?} ({:?}), its source stable up to {stable_to} of {end}",
