@@ -8,7 +8,7 @@ use kafka::{Client, Error, ErrorCode};
 ///
 /// # Errors
 /// The request's, or the topic's: [`ErrorCode::UNKNOWN_TOPIC_OR_PARTITION`] where there is none of that name.
-pub async fn is_there(client: &Client, name: &str, id: TopicId) -> Result<bool, Error> {
+pub async fn took_over(client: &Client, name: &str, id: TopicId) -> Result<bool, Error> {
     let found = client.metadata(Some(&[name])).await?.topics.remove(name);
     let found = found.unwrap_or(Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
     let found = found.map_err(|code| Error::Broker { what: format!("Metadata of {name}"), code })?;
@@ -16,6 +16,6 @@ pub async fn is_there(client: &Client, name: &str, id: TopicId) -> Result<bool, 
 }
 
 /// What was just read of the topic of this id, unless it may be a namesake's.
-pub async fn unless_there<T>(client: &Client, name: &str, id: TopicId, read: T) -> Option<T> {
-    matches!(is_there(client, name, id).await, Ok(false)).then_some(read)
+pub async fn unless_taken_over<T>(client: &Client, name: &str, id: TopicId, read: T) -> Option<T> {
+    matches!(took_over(client, name, id).await, Ok(false)).then_some(read)
 }

@@ -174,7 +174,7 @@ async fn has_source(
     let name = &mirror.source_topic;
     let found = tokio::time::timeout(
         SOURCE_TELLS_WITHIN,
-        namesake::is_there(plane.source(), name, mirror.source_topic_id),
+        namesake::took_over(plane.source(), name, mirror.source_topic_id),
     )
     .await;
     let is_missing =

@@ -207,7 +207,7 @@ async fn begins(
     let unknown = theirs().filter(|(index, _)| all[index].prefix.is_none());
     let logs = look(source, (topic, found.topic_id), unknown, &mirror.configs).await;
     let logs = logs.map_err(|error| format!("source: {error}"))?;
-    if namesake::is_there(source, topic, mirror.source_topic_id)
+    if namesake::took_over(source, topic, mirror.source_topic_id)
         .await
         .map_err(|error| format!("source: {error}"))?
     {

@@ -85,7 +85,7 @@ pub(super) async fn both(plane: &LinkPlane, question: &Question) -> Result<(Lead
 /// Before offsets are filled or a partition is stopped for what the source has told by name: the link's metadata may be old.
 pub(super) async fn confirm_source(plane: &LinkPlane, question: &Question) -> Result<(), FootingError> {
     let topic = &question.source.topic;
-    match namesake::is_there(plane.source(), topic, question.source_topic_id).await {
+    match namesake::took_over(plane.source(), topic, question.source_topic_id).await {
         Ok(false) => Ok(()),
         Ok(true) => Err(fail(
             MirrorError::SourceTopicIdChanged,

@@ -15,7 +15,7 @@ use crate::start::borrowed;
 /// The held configs as the source has them: those set on the topic itself. None when it doesn't answer, or is gone.
 pub async fn held_at(source: &Client, mirror: &MirrorTopic) -> Option<BTreeMap<String, String>> {
     let found = topics::topic_configs(source, &mirror.source_topic).await.ok()?;
-    namesake::unless_there(source, &mirror.source_topic, mirror.source_topic_id, own(&found)).await
+    namesake::unless_taken_over(source, &mirror.source_topic, mirror.source_topic_id, own(&found)).await
 }
 
 /// Of a topic's configs those that are held at a mirror, and set on the topic itself.

@@ -303,7 +303,7 @@ impl Stopping {
         let (source, name) = (self.plane.source(), &mirror.source_topic);
         let metadata = source.metadata(Some(&[name])).await.ok()?;
         let ends = ends(source, topic(&metadata, name, "source").ok()?, name, Kind::LogEnd).await.ok()?;
-        namesake::unless_there(source, name, mirror.source_topic_id, ends).await
+        namesake::unless_taken_over(source, name, mirror.source_topic_id, ends).await
     }
 
     fn waits_for(&self, message: String) {
