@@ -123,20 +123,20 @@ fn mirrors_under_load(
     create_topic(&source, TOPIC, PARTITIONS, &[])?;
     let start =
         |partitions| LoadConfig::fresh(&source, TOPIC, partitions, RECORDS_PER_SECOND, scenario.seed());
-    // A producer without idempotence repeats what the broker took as it stopped: those begin afterwards.
-    let mut first = start(PARTITIONS);
-    first.profiles.retain(|profile| profile.idempotent);
-    let load = Load::start(&first)?;
+    let load = Load::start(&start(PARTITIONS))?;
     node.cli(&["mirror", "create", TOPIC, "--link", LINK])?;
     let mut reader = RawReader::new(&west.bootstrap())?;
     let begun = || mirrored(&mut reader, TOPIC).map(|count| (count > 0).then_some(())).transpose();
     poll_until(LIMIT, POLL, begun).unwrap_or_else(|| bail!("nothing mirrored"))?;
+    // The mirror lives through the restart, the producers don't. A lone broker that stops in order lists no broker for a moment,
+    // and librdkafka 2.12 that hears this forgets its bootstrap servers for good.
+    let before = load.stop()?.total();
     east.stop_broker(1)?;
     east.restart(1)?;
     add_partitions(&source, TOPIC, GROWN as usize)?;
     let more = Load::start(&start(GROWN))?;
     more.wait_acknowledged(u64::from(RECORDS_PER_SECOND), LIMIT)?;
-    let acknowledged = load.stop()?.total() + more.stop()?.total();
+    let acknowledged = before + more.stop()?.total();
     let grown = || {
         let there = RawReader::new(&west.bootstrap()).ok()?.partitions(TOPIC).ok()?;
         (there.len() == GROWN as usize).then_some(())
