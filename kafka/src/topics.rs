@@ -116,16 +116,22 @@ pub async fn delete_topic(client: &Client, topic_id: Uuid, gate: Option<Gate>) -
     accepted(answer.error_code, answer.error_message.as_ref())
 }
 
-/// One config value, and whether it was set on the topic itself.
+/// One config value, and where it was set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigValue {
     pub value: String,
-    /// Set on this resource, not inherited from the broker or the defaults.
-    pub is_own: bool,
+    pub source: ConfigSource,
 }
 
-/// Source 1: set on the topic itself (`DescribeConfigsResponse.ConfigSource`).
-const DYNAMIC_TOPIC_CONFIG: i8 = 1;
+/// Where a topic has a config from (`DescribeConfigsResponse.ConfigSource`, KIP-226).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ConfigSource {
+    Topic,
+    /// Set for one broker or for all, in their files or while they run.
+    Brokers,
+    /// Nobody has set it: as this version of Kafka has it.
+    Default,
+}
 
 /// A topic's effective configs. Sensitive values aren't among them.
 ///
@@ -242,6 +248,10 @@ async fn describe_configs(
 
 /// None for a sensitive one.
 fn config_value(found: DescribeConfigsResourceResult) -> Option<(String, ConfigValue)> {
-    let is_own = found.config_source == DYNAMIC_TOPIC_CONFIG;
-    Some((found.name.to_string(), ConfigValue { value: found.value?.to_string(), is_own }))
+    let source = match found.config_source {
+        1 => ConfigSource::Topic,
+        2..=4 => ConfigSource::Brokers,
+        _ => ConfigSource::Default,
+    };
+    Some((found.name.to_string(), ConfigValue { value: found.value?.to_string(), source }))
 }

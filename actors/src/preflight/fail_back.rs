@@ -9,8 +9,10 @@ use catalog::fail_back::{FailBack, Way};
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic, TopicId};
 use kafka::client::{Client, Dial};
 use kafka::offsets::LogEnds;
+use kafka::topics::ConfigSource;
 use kafka::{ConfigError, TopicMetadata};
 
+use super::parting::{Pair, Side};
 use super::{
     MirrorPlan, MirrorRequest, PreflightError, client_configs, configs_of, source_topic, topic_configs,
     unreachable,
@@ -229,6 +231,6 @@ async fn own_configs(
             && !held_keys().any(|held| held == key)
             && !key.ends_with(".replication.throttled.replicas")
     };
-    let kept = found.into_iter().filter(|(key, found)| found.is_own && is_kept(key));
+    let kept = found.into_iter().filter(|(key, found)| found.source == ConfigSource::Topic && is_kept(key));
     Ok(kept.map(|(key, found)| (key, found.value)).collect())
 }

@@ -93,7 +93,8 @@ mod tests {
     }
 
     fn shown(configs: &BTreeMap<String, String>) -> BTreeMap<String, ConfigValue> {
-        let value = |value: &String| ConfigValue { value: value.clone(), is_own: true };
+        let value =
+            |value: &String| ConfigValue { value: value.clone(), source: kafka::topics::ConfigSource::Topic };
         configs.iter().map(|(key, text)| (key.clone(), value(text))).collect()
     }
 

@@ -5,23 +5,31 @@ use std::collections::BTreeMap;
 
 use catalog::MirrorTopic;
 use kafka::connection::Gate;
-use kafka::topics::{self, ConfigValue, CreateError};
+use kafka::topics::{self, ConfigSource, ConfigValue, CreateError};
 use kafka::{Client, Error, ErrorCode};
 
 use crate::namesake;
 use crate::setup::held_keys;
 use crate::start::borrowed;
 
-/// The held configs as the source has them: those set on the topic itself. None when it doesn't answer, or is gone.
+/// The held configs as the source has them. None when it doesn't answer, or is gone.
 pub async fn held_at(source: &Client, mirror: &MirrorTopic) -> Option<BTreeMap<String, String>> {
     let found = topics::topic_configs(source, &mirror.source_topic).await.ok()?;
-    namesake::unless_taken_over(source, &mirror.source_topic, mirror.source_topic_id, own(&found)).await
+    namesake::unless_taken_over(source, &mirror.source_topic, mirror.source_topic_id, chosen(&found)).await
 }
 
-/// Of a topic's configs those that are held at a mirror, and set on the topic itself.
-pub fn own(found: &BTreeMap<String, ConfigValue>) -> BTreeMap<String, String> {
-    let held = held_keys().filter_map(|key| Some((key, found.get(key)?)));
-    held.filter(|(_, found)| found.is_own).map(|(key, found)| (key.to_owned(), found.value.clone())).collect()
+/// Of a source's configs those that are held at its mirror, and that somebody has set: for the topic, or for its brokers.
+pub fn chosen(found: &BTreeMap<String, ConfigValue>) -> BTreeMap<String, String> {
+    held(found, |source| source != ConfigSource::Default)
+}
+
+fn held(
+    found: &BTreeMap<String, ConfigValue>,
+    is_meant: fn(ConfigSource) -> bool,
+) -> BTreeMap<String, String> {
+    let held =
+        held_keys().filter_map(|key| Some((key, found.get(key).filter(|found| is_meant(found.source))?)));
+    held.map(|(key, found)| (key.to_owned(), found.value.clone())).collect()
 }
 
 /// What to change on a topic that has `ours`, so that it has the held configs as `source` has.
@@ -29,7 +37,7 @@ fn changes(
     ours: &BTreeMap<String, ConfigValue>,
     source: &BTreeMap<String, String>,
 ) -> BTreeMap<String, Option<String>> {
-    let own = own(ours);
+    let own = held(ours, |source| source == ConfigSource::Topic);
     let change = |key: &'static str| {
         (source.get(key) != own.get(key)).then(|| (key.to_owned(), source.get(key).cloned()))
     };
@@ -96,27 +104,28 @@ pub async fn set_free(
 
 #[cfg(test)]
 mod tests {
+    use super::ConfigSource::{Brokers, Default, Topic};
     use super::*;
 
-    fn configs(of: &[(&str, &str, bool)]) -> BTreeMap<String, ConfigValue> {
-        let value = |value: &str, is_own| ConfigValue { value: value.to_owned(), is_own };
-        of.iter().map(|(key, text, is_own)| ((*key).to_owned(), value(text, *is_own))).collect()
+    fn configs(of: &[(&str, &str, ConfigSource)]) -> BTreeMap<String, ConfigValue> {
+        let value = |value: &str, source| ConfigValue { value: value.to_owned(), source };
+        of.iter().map(|(key, text, source)| ((*key).to_owned(), value(text, *source))).collect()
     }
 
     #[test]
     fn what_was_held_becomes_what_the_source_has_and_nothing_else_changes() {
         let ours = configs(&[
-            ("compression.type", "producer", true),
-            ("message.timestamp.type", "CreateTime", true),
-            ("unclean.leader.election.enable", "false", true),
-            ("retention.ms", "1000", true),
-            ("max.message.bytes", "1048588", false),
+            ("compression.type", "producer", Topic),
+            ("message.timestamp.type", "CreateTime", Topic),
+            ("unclean.leader.election.enable", "false", Topic),
+            ("retention.ms", "1000", Topic),
+            ("max.message.bytes", "1048588", Default),
         ]);
-        let source = own(&configs(&[
-            ("compression.type", "zstd", true),
-            ("message.timestamp.type", "CreateTime", false),
-            ("unclean.leader.election.enable", "false", true),
-            ("retention.ms", "5", true),
+        let source = chosen(&configs(&[
+            ("compression.type", "zstd", Topic),
+            ("message.timestamp.type", "CreateTime", Default),
+            ("unclean.leader.election.enable", "false", Topic),
+            ("retention.ms", "5", Topic),
         ]));
         let changed = changes(&ours, &source);
         let expected = [("compression.type", Some("zstd")), ("message.timestamp.type", None)];
@@ -125,13 +134,22 @@ mod tests {
         assert_eq!(changed, expected);
     }
 
+    /// Found by reading: its records got their producers' times after a promotion, and nobody said so.
+    #[test]
+    fn what_the_source_has_from_its_brokers_is_set_on_the_topic() {
+        let ours = configs(&[("message.timestamp.type", "CreateTime", Topic)]);
+        let source = chosen(&configs(&[("message.timestamp.type", "LogAppendTime", Brokers)]));
+        let expected = [("message.timestamp.type".to_owned(), Some("LogAppendTime".to_owned()))];
+        assert_eq!(changes(&ours, &source), expected.into());
+    }
+
     /// Found by reading: one of them had the others stay as they were held.
     #[test]
     fn a_config_that_the_destination_does_not_know_is_left_out() {
-        let ours = configs(&[("compression.type", "producer", true)]);
-        let source = own(&configs(&[
-            ("compression.type", "zstd", true),
-            ("message.timestamp.difference.max.ms", "5", true),
+        let ours = configs(&[("compression.type", "producer", Topic)]);
+        let source = chosen(&configs(&[
+            ("compression.type", "zstd", Topic),
+            ("message.timestamp.difference.max.ms", "5", Topic),
         ]));
         let changed = changes(&ours, &source);
         assert_eq!(changed, BTreeMap::from([("compression.type".to_owned(), Some("zstd".to_owned()))]));
@@ -139,7 +157,7 @@ mod tests {
 
     #[test]
     fn what_the_source_has_no_own_value_for_falls_back_to_the_defaults() {
-        let ours = configs(&[("compression.type", "producer", true), ("retention.ms", "1000", true)]);
+        let ours = configs(&[("compression.type", "producer", Topic), ("retention.ms", "1000", Topic)]);
         let changed = changes(&ours, &BTreeMap::new());
         assert_eq!(changed, BTreeMap::from([("compression.type".to_owned(), None)]));
     }

@@ -103,7 +103,8 @@ mod tests {
     use super::*;
 
     fn configs(policy: &str) -> Configs {
-        let value = |value: &str| ConfigValue { value: value.to_owned(), is_own: true };
+        let value =
+            |value: &str| ConfigValue { value: value.to_owned(), source: kafka::topics::ConfigSource::Topic };
         KEYS.into_iter().map(str::to_owned).zip([value(policy), value("100")]).collect()
     }
 

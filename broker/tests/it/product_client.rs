@@ -81,8 +81,14 @@ async fn topics_are_created_described_widened_and_deleted() {
     assert_eq!(topic.partitions[&2].in_sync_replicas.len(), 2);
 
     let configs = topics::topic_configs(&client, TOPIC).await.unwrap();
-    assert!(configs["retention.ms"].is_own && configs["retention.ms"].value == "-1");
-    assert!(!configs["max.message.bytes"].is_own && configs["max.message.bytes"].value == "1048588");
+    assert!(
+        configs["retention.ms"].source == kafka::topics::ConfigSource::Topic
+            && configs["retention.ms"].value == "-1"
+    );
+    assert!(
+        configs["max.message.bytes"].source == kafka::topics::ConfigSource::Default
+            && configs["max.message.bytes"].value == "1048588"
+    );
     let keys = ["producer.id.expiration.ms", "socket.request.max.bytes"];
     let limits = topics::broker_configs(&client, 2, &keys).await.unwrap();
     let values: Vec<&str> = limits.values().map(|config| config.value.as_str()).collect();

@@ -59,8 +59,9 @@ fn a_config_that_the_destination_refuses_is_told_and_the_mirror_runs() {
 }
 
 fn follow(version: &str, parent: &Path) -> Result<()> {
-    let start = |name: &str| KafkaCluster::start(KafkaConfig::single(name, parent).version(version));
-    let (east, west) = (start("east")?, start(WEST)?);
+    let config = |name: &str| KafkaConfig::single(name, parent).version(version);
+    let east = KafkaCluster::start(config("east").property("log.message.timestamp.type", "LogAppendTime"))?;
+    let west = KafkaCluster::start(config(WEST))?;
     create_topic(&east.bootstrap(), TOPIC, 2, &[("retention.ms", "7200000")])?;
     let mut node = Node::bootstrap("node-1", parent)?;
     create_mirror(&node, &east, &west, LINK, TOPIC)?;
@@ -96,6 +97,8 @@ fn follow(version: &str, parent: &Path) -> Result<()> {
     another_topic_of_the_name_is_left_alone(&mut node, &east, &west)?;
 
     node.cli(&["mirror", "failover", TOPIC, "--link", LINK, "--yes", "--wait"])?;
+    expect(&west, &[("message.timestamp.type", "LogAppendTime")])
+        .context("as the source's brokers have it")?;
     set_topic_config(&east.bootstrap(), TOPIC, "retention.ms", "1800000")?;
     set_topic_config(&west.bootstrap(), TOPIC, "compression.type", "zstd")?;
     std::thread::sleep(STAYS);

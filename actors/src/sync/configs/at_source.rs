@@ -4,7 +4,7 @@ use catalog::{Action, MirrorKey, MirrorTopic};
 
 use super::{Configs, Round};
 use crate::start::upstream;
-use crate::stop::configs::own;
+use crate::stop::configs::chosen;
 use crate::sync::Writer;
 
 impl Round<'_> {
@@ -14,7 +14,7 @@ impl Round<'_> {
         let applied = catalog.applied();
         let Some(of) = applied.catalog.links.get(link) else { return };
         let upstream = upstream::held(&applied.catalog, of, &mirror.source_topic);
-        let at_source = upstream.unwrap_or_else(|| own(theirs));
+        let at_source = upstream.unwrap_or_else(|| chosen(theirs));
         let owner = mirror.partitions.first().and_then(|partition| partition.assignment.as_ref());
         let Some(assignment_epoch) =
             owner.map(|owner| owner.epoch).filter(|_| at_source != mirror.held_at_source)

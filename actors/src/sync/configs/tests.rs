@@ -4,7 +4,8 @@ use super::*;
 use crate::fixture;
 
 fn configs(of: &[(&str, &str)]) -> Configs {
-    let value = |value: &str| ConfigValue { value: value.to_owned(), is_own: true };
+    let value =
+        |value: &str| ConfigValue { value: value.to_owned(), source: kafka::topics::ConfigSource::Topic };
     of.iter().map(|(key, text)| ((*key).to_owned(), value(text))).collect()
 }
 
