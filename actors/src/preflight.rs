@@ -7,6 +7,7 @@ mod error;
 mod existing;
 pub mod fail_back;
 pub mod forgotten;
+mod parting;
 mod plan;
 
 use std::collections::{BTreeMap, BTreeSet};

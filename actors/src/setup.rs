@@ -62,7 +62,7 @@ pub(crate) const BOUND_BEFORE_3_6: (&str, &str) = ("message.timestamp.difference
 
 /// What went wrong in one try.
 #[derive(Debug)]
-enum Trouble {
+pub(crate) enum Trouble {
     /// Time may cure it.
     Passing(String),
     /// Only a person can.
@@ -165,7 +165,8 @@ pub async fn run(
     observatory.set_waiting(&key, None);
 }
 
-/// A source topic that its cluster doesn't know is waited for as long as a running mirror's would be.
+/// A source topic that its cluster doesn't know is waited for as long as a running mirror's would be; one that was made
+/// anew isn't.
 async fn has_source(
     plane: &LinkPlane,
     mirror: &MirrorTopic,
@@ -177,6 +178,9 @@ async fn has_source(
         namesake::took_over(plane.source(), name, mirror.source_topic_id),
     )
     .await;
+    if matches!(found, Ok(Ok(true))) {
+        return Err(another_source(mirror));
+    }
     let is_missing =
         matches!(found, Ok(Err(error)) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
     *missing_since = is_missing.then(|| missing_since.unwrap_or_else(Instant::now));
@@ -185,6 +189,11 @@ async fn has_source(
         return Err(Trouble::Lasting(MirrorError::SourceTopicMayBeDeleted, message));
     }
     Ok(())
+}
+
+fn another_source(mirror: &MirrorTopic) -> Trouble {
+    let message = format!("topic '{}' at the source is another one by now", mirror.source_topic);
+    Trouble::Lasting(MirrorError::SourceTopicIdChanged, message)
 }
 
 async fn prepare(

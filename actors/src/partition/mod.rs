@@ -3,6 +3,7 @@
 
 mod actor;
 mod cut;
+pub(crate) mod epochs;
 mod footing;
 mod gaps;
 mod halving;
@@ -22,6 +23,8 @@ mod unseen;
 pub use actor::{PartitionArguments, PartitionMessage, PartitionMirror, Runner};
 pub use cut::CUT_SETTLES_AFTER;
 pub use footing::{Footing, FootingError, topic_partition};
+#[cfg(test)]
+pub(crate) use image::tests::placed;
 pub use machine::{Event, Quiet};
 pub use question::{MESSAGE_BYTES_MAX_DEFAULT, Question};
 pub(crate) use seam::read_at;

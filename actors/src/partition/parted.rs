@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use catalog::{MirrorError, Parted};
 use kafka::batch::{self, RawBatch};
-use kafka::offsets::{self, EpochEnd, LogEnds};
+use kafka::offsets::LogEnds;
 use kafka::reencode::Mismatch;
 use tokio::time::Instant;
 
+use crate::partition::epochs::Epochs;
 use crate::partition::footing::{FootingError, fail, on_error, retry};
 use crate::partition::halving::Halving;
 use crate::partition::image::image;
@@ -21,9 +22,6 @@ use crate::verdict::Verdict;
 
 /// What is known by then is told: that they part is certain, and a look has its own limit.
 const SEARCH_LIMIT: Duration = Duration::from_secs(20);
-
-/// After an unclean election the preferred replica mostly leads again soon.
-const LEADERS_MAX: usize = 3;
 
 /// Of a mirror to find a batch with records in: some hundred markers.
 const MIRROR_BYTES: i32 = 8 * 1024;
@@ -53,7 +51,7 @@ impl Logs<'_> {
         if mirrored.leader_epoch >= source.epoch {
             return Ok(());
         }
-        match self.ended(mirrored.leader_epoch).await? {
+        match self.epochs().ended(mirrored.leader_epoch).await.map_err(|e| on_error(&e, "source"))? {
             Some(agreed) if agreed.end_offset < end.min(mirrored.end) => {
                 Err(truncated(agreed.end_offset, end))
             }
@@ -114,51 +112,23 @@ impl Logs<'_> {
     /// Who knows nothing of before compares what stands where the source's last partition leaders began: there the logs
     /// part after an unclean election.
     async fn agree_where_leaders_began(&self) -> Result<(), FootingError> {
-        let Self { source, question, source_ends, mirror_ends, .. } = self;
+        let Self { question, source_ends, mirror_ends, .. } = self;
         let begins = question.prefix.map_or(0, |prefix| prefix.log_start);
         // What stood there before the topic became a mirror was compared then, and is alike in other ways (ADR 15).
         let adopted = question.adopted_end;
         let start = begins.max(source_ends.start_offset).max(mirror_ends.start_offset).max(adopted);
         let end = mirror_ends.end_offset;
-        let mut leader_epoch = source.epoch;
-        for _ in 0..LEADERS_MAX {
-            if leader_epoch <= 0 {
-                break;
-            }
-            // Elections since the mirror's end say nothing of it.
-            let before = match self.ended(leader_epoch - 1).await? {
-                Some(since) if since.end_offset >= end => self.ended_below(end, since.leader_epoch).await?,
-                before => before,
-            };
-            let Some(before) = before else { break };
-            if before.end_offset <= start {
-                break;
-            }
-            if let Compared::Differs { first } = self.compare(before.end_offset).await? {
+        for offset in self.epochs().last_beginnings(start..end).await.map_err(|e| on_error(&e, "source"))? {
+            if let Compared::Differs { first } = self.compare(offset).await? {
                 return Err(truncated(first, end));
             }
-            leader_epoch = before.leader_epoch;
         }
         Ok(())
     }
 
-    /// The last leader epoch that ended below `end`, of those before `since`. There may be hundreds: halved, as ends only rise.
-    async fn ended_below(&self, end: i64, since: i32) -> Result<Option<EpochEnd>, FootingError> {
-        let (mut below, mut since, mut found) = (-1, since, None);
-        while since - below > 1 {
-            let middle = below + (since - below) / 2;
-            match self.ended(middle).await? {
-                Some(later) if later.end_offset >= end => since = middle.min(later.leader_epoch),
-                ended => (below, found) = (middle, ended.or(found)),
-            }
-        }
-        Ok(found)
-    }
-
-    async fn ended(&self, leader_epoch: i32) -> Result<Option<EpochEnd>, FootingError> {
+    fn epochs(&self) -> Epochs<'_> {
         let Self { source, question, .. } = self;
-        let end = offsets::agreed_end(&source.connection, &question.source, source.epoch, leader_epoch).await;
-        end.map_err(|e| on_error(&e, "source"))
+        Epochs { connection: &source.connection, of: &question.source, leader_epoch: source.epoch }
     }
 
     /// The same failure, from the first offset on at which they differ.

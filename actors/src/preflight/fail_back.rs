@@ -1,6 +1,7 @@
 //! What a mirror and its source are now, before they change places.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,12 +18,17 @@ use super::{
     MirrorPlan, MirrorRequest, PreflightError, client_configs, configs_of, source_topic, topic_configs,
     unreachable,
 };
-use crate::leaders;
-use crate::settings;
+use crate::partition::topic_partition;
 use crate::setup::held_keys;
+use crate::{leaders, many, settings, start};
 
 /// A source that grows within it is refused at once. For writers that are slower, the promotion waits its own quiet time.
 const QUIET_LOOK: Duration = Duration::from_secs(1);
+
+/// Partitions of one topic: each holds a batch of either end, and topics are looked at by the dozen.
+const COMPARED_AT_ONCE: usize = 16;
+/// Below what the API allows for all of a topic, so that the way round is told.
+const COMPARED_WITHIN: Duration = Duration::from_secs(15);
 
 /// The mirror that has stopped, or is to, and the link that brings its source back.
 #[derive(Clone, Copy)]
@@ -81,21 +87,28 @@ impl Clusters {
     }
 }
 
-/// What is to be asked of the catalog, and where both logs begin.
+/// What is asked for.
+#[derive(Clone, Copy, Debug)]
+pub struct Wish {
+    pub way: Way,
+    /// Of a restore: whether both logs are read to find where they part. Otherwise that is where mirroring ended.
+    pub compares: bool,
+}
+
+/// What is to be asked of the catalog, and what would be lost by it.
 #[derive(Clone, Debug)]
 pub struct Planned {
     pub asked: FailBack,
     /// Of a topic that is to be mirrored anew. Index is the partition.
-    pub starts: Vec<LogStarts>,
+    pub overlaps: Vec<Overlap>,
 }
 
-/// What the topic has below the start of the other isn't there.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LogStarts {
-    /// Of the topic that was the source.
-    pub former: i64,
-    /// Of what it is to be mirrored from.
-    pub new: i64,
+/// A partition of the topic that was the source, beside the one that it is to be mirrored from.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Overlap {
+    pub log_start: i64,
+    /// Its records below and above these offsets aren't in the other.
+    pub mirrored: Range<i64>,
 }
 
 /// Looks at both topics; what is asked of the catalog then holds only as long as the former source ends there.
@@ -103,10 +116,11 @@ pub struct LogStarts {
 /// # Errors
 /// [`PreflightError`]: what stands in the way.
 pub async fn plan(
-    Clusters { source, destination }: &Clusters,
+    clusters: &Clusters,
     sides: Sides<'_>,
-    way: Way,
+    Wish { way, compares }: Wish,
 ) -> Result<Planned, PreflightError> {
+    let Clusters { source, destination } = clusters;
     let Sides { link, stopped, back } = sides;
     let source_name = format!("cluster '{}'", link.destination);
     let destination_name = format!("cluster '{}'", back.destination);
@@ -124,15 +138,6 @@ pub async fn plan(
             return Err(PreflightError::NotQuiet { topic, cluster: destination_name, message });
         }
     }
-    let starts = match way {
-        Way::Reverse => Vec::new(),
-        Way::Restore => {
-            let new = self::logs(source, &source_name, &stopped.name, &new).await?;
-            let new = new.iter().enumerate().map(|(index, log)| log.start_offset.max(stopped.begins(index)));
-            let new = new.chain(std::iter::repeat(0));
-            logs.iter().zip(new).map(|(log, new)| LogStarts { former: log.start_offset, new }).collect()
-        }
-    };
     let ends = known_ends(&logs, &destination_name, &stopped.source_topic)?;
     let configs = match way {
         Way::Reverse => BTreeMap::new(),
@@ -163,6 +168,14 @@ pub async fn plan(
         replication_factor: request.replication_factor,
         configs: topic_configs(&found, &request, &include)?,
     };
+    let overlaps = match way {
+        Way::Reverse => Vec::new(),
+        Way::Restore => {
+            let new_logs = self::logs(source, &source_name, &stopped.name, &new).await?;
+            let found = [(&old, &logs[..]), (&new, &new_logs[..])];
+            overlaps(clusters, sides, found, start::is_compacted(&mirror.configs), compares).await?
+        }
+    };
     let asked = FailBack {
         stopped: link.key(&stopped.name),
         producer: stopped.producer,
@@ -172,7 +185,47 @@ pub async fn plan(
         mirror,
         is_paused: false,
     };
-    Ok(Planned { asked, starts })
+    Ok(Planned { asked, overlaps })
+}
+
+/// Of each partition of the former source, as it and the new one were found.
+async fn overlaps(
+    Clusters { source, destination }: &Clusters,
+    Sides { stopped, back, .. }: Sides<'_>,
+    [(old, old_logs), (new, new_logs)]: [(&TopicMetadata, &[LogEnds]); 2],
+    is_compacted: bool,
+    compares: bool,
+) -> Result<Vec<Overlap>, PreflightError> {
+    let overlap = |(index, log): (usize, &LogEnds)| {
+        let (log_start, log_end) = (log.start_offset, log.end_offset);
+        let ended = stopped.stop.as_ref().and_then(|stop| stop.ends.get(index));
+        let mirrored = ended.zip(new_logs.get(index)).map_or(0..0, |(ended, new)| {
+            new.start_offset.max(stopped.begins(index))..ended.records_end.min(new.high_watermark)
+        });
+        let side =
+            |name, client, topic, at| Side { name, client, topic, at: topic_partition(at, index as u32) };
+        let pair = Pair {
+            former: side("former source", destination, old, &stopped.source_topic),
+            mirror: side("new source", source, new, &stopped.name),
+            shared: mirrored.start.max(log_start)..mirrored.end.min(log_end),
+            is_compacted,
+        };
+        async move {
+            let end = if compares && !pair.shared.is_empty() { pair.parts_at().await? } else { mirrored.end };
+            Ok(Overlap { log_start, mirrored: mirrored.start..end })
+        }
+    };
+    let found = many::each(COMPARED_AT_ONCE, old_logs.iter().enumerate().map(overlap).collect());
+    let found = tokio::time::timeout(COMPARED_WITHIN, found).await;
+    let found =
+        found.unwrap_or_else(|_| Err(format!("the two logs weren't compared within {COMPARED_WITHIN:?}")));
+    found.map_err(|why| PreflightError::Unreachable {
+        cluster: format!("source or destination of link '{}'", back.name),
+        message: format!(
+            "{why}; if that stays so, --skip-comparison counts from where mirroring ended, and misses what the source took in \
+             place of records that it lost"
+        ),
+    })
 }
 
 /// Between two looks, in words.

@@ -92,8 +92,7 @@ pub(super) async fn look(
     let source = leaders::topic(plane.source(), &mirror.source_topic).await;
     let source = source.map_err(|error| Trouble::Passing(format!("source: {error}")))?;
     if !mirror.source_topic_id.may_be(source.topic_id.as_bytes()) {
-        let message = format!("topic '{}' at the source is another one by now", mirror.source_topic);
-        return Err(Trouble::Lasting(MirrorError::SourceTopicIdChanged, message));
+        return Err(super::another_source(mirror));
     }
     let ends = check_ends(destination, mirror, &topic, former).await?;
     Ok((topic, ends, source))

@@ -2,7 +2,7 @@
 //! committed records finds the same record in both, or none in either. All of it is read, as a last batch proves nothing of
 //! those before (ADR 17).
 
-mod log;
+pub(crate) mod log;
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicI64, Ordering};

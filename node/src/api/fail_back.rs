@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use actors::preflight::fail_back::{Planned, Sides, links_back};
+use actors::preflight::fail_back::{Planned, Sides, Wish, links_back};
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
 use catalog::fail_back::{FailBack, Way};
@@ -83,7 +83,8 @@ async fn reverse(
     let link = find_link(catalog, &cluster, &link)?;
     let topics = topics(link, body, false)?;
     let mut rows = Rows::new(api, (catalog, link), validate_only, topics.len());
-    for (topic, asked) in look(api, catalog, link, topics, query.back_link.as_deref(), Way::Reverse).await {
+    let wish = Wish { way: Way::Reverse, compares: false };
+    for (topic, asked) in look(api, catalog, link, topics, query.back_link.as_deref(), wish).await {
         let new_mirror =
             asked.as_ref().ok().and_then(|planned| path_of(catalog, &planned.asked.mirror.mirror));
         let action = asked.map(|Planned { asked, .. }| Action::FailBack(FailBack { is_paused, ..asked }));
@@ -102,11 +103,11 @@ pub(super) async fn look(
     link: &Link,
     topics: BTreeSet<String>,
     back_link: Option<&str>,
-    way: Way,
+    wish: Wish,
 ) -> BTreeMap<String, ApiResult<Planned>> {
     let (mut found, mut meant, mut asked) = (BTreeMap::new(), Vec::new(), Vec::new());
     for topic in topics {
-        match sides(catalog, link, &topic, back_link, way) {
+        match sides(catalog, link, &topic, back_link, wish.way) {
             Ok(sides) => {
                 meant.push(topic);
                 asked.push(sides);
@@ -116,7 +117,7 @@ pub(super) async fn look(
             }
         }
     }
-    let planned = api.preflight.fail_back(catalog, asked, way).await;
+    let planned = api.preflight.fail_back(catalog, asked, wish).await;
     found.extend(meant.into_iter().zip(planned.into_iter().map(|planned| planned.map_err(ApiError::from))));
     found
 }

@@ -7,12 +7,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actors::preflight::divergent::{self, KeptRecords};
-use actors::preflight::fail_back::{self, Planned, Sides};
+use actors::preflight::fail_back::{self, Planned, Sides, Wish};
 use actors::preflight::forgotten;
 use actors::preflight::{self, ClusterFacts, MirrorPlan, MirrorRequest, PreflightError};
 use actors::sync::acls::preview::preview;
 use actors::sync::offsets::standings::{self, Standings};
-use catalog::fail_back::Way;
 use catalog::{Catalog, Link, MirrorTopic, TopicId};
 use futures_util::{StreamExt, stream};
 use kafka::client::Dial;
@@ -50,7 +49,7 @@ pub trait Preflight: Send + Sync {
 
     /// What would be asked of the catalog, for mirrors that have stopped and their sources to change places; of each in
     /// its place.
-    fn fail_back<'a>(&'a self, catalog: &'a Catalog, mirrors: Vec<Sides<'a>>, way: Way) -> Plans<'a>;
+    fn fail_back<'a>(&'a self, catalog: &'a Catalog, mirrors: Vec<Sides<'a>>, wish: Wish) -> Plans<'a>;
 
     /// Records of a partition of the former source, from an offset on.
     fn divergent<'a>(
@@ -108,7 +107,7 @@ impl Preflight for LivePreflight {
         Box::pin(limited(clusters, preflight::plan_mirror(self.0.clone(), catalog, link, request)))
     }
 
-    fn fail_back<'a>(&'a self, catalog: &'a Catalog, mirrors: Vec<Sides<'a>>, way: Way) -> Plans<'a> {
+    fn fail_back<'a>(&'a self, catalog: &'a Catalog, mirrors: Vec<Sides<'a>>, wish: Wish) -> Plans<'a> {
         let mut links_back = BTreeMap::new();
         for Sides { back, .. } in &mirrors {
             let clusters = || Arc::new(fail_back::Clusters::new(self.0.clone(), catalog, back));
@@ -127,7 +126,7 @@ impl Preflight for LivePreflight {
                             "it took too long for the topics before this one: ask for fewer at once";
                         Err(PreflightError::Unreachable { cluster: names, message: message.into() })
                     }
-                    Ok(clusters) => within(limit, names, fail_back::plan(clusters, sides, way)).await,
+                    Ok(clusters) => within(limit, names, fail_back::plan(clusters, sides, wish)).await,
                 };
                 (place, planned)
             }

@@ -2,7 +2,7 @@
 //! deleted and mirrored anew. What only it has can be read before.
 
 use actors::preflight::divergent::KeptRecord;
-use actors::preflight::fail_back::Planned;
+use actors::preflight::fail_back::{Overlap, Planned, Wish};
 use axum::Json;
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
@@ -17,6 +17,7 @@ use super::error::{ApiError, ApiResult};
 use super::extract::{ApiJson, ApiPath, ApiQuery, LinkPath, MirrorPath};
 use super::fail_back::{FailBackQuery, look, sides};
 use super::mirror_actions::{Answer, Rows, Target, topics};
+use super::rows::path_of;
 use super::types::{
     AlterMirrorRow, AlterMirrors, DivergentPartition, DivergentRecords, Page, RecordHeader, RecordRow,
     RestoreMirrors,
@@ -40,14 +41,18 @@ pub async fn truncate_and_restore(
     ApiQuery(query): ApiQuery<FailBackQuery>,
     ApiJson(body): ApiJson<RestoreMirrors>,
 ) -> Answer {
-    let RestoreMirrors { mirror_topic_names, mirror_topic_name_pattern, source_log_ends } = body;
+    let RestoreMirrors { mirror_topic_names, mirror_topic_name_pattern, source_log_ends, skip_comparison } =
+        body;
     let applied = api.catalog();
     let (catalog, validate_only) = (&applied.catalog, query.validate_only);
     let link = find_link(catalog, &cluster, &link)?;
     let topics = topics(link, &AlterMirrors { mirror_topic_names, mirror_topic_name_pattern }, false)?;
     let mut rows = Rows::new(&api, (catalog, link), validate_only, topics.len());
-    for (topic, asked) in look(&api, catalog, link, topics, query.back_link.as_deref(), Way::Restore).await {
-        let shown = asked.as_ref().ok().map(|planned| partitions(link, &topic, planned));
+    let wish = Wish { way: Way::Restore, compares: !skip_comparison };
+    for (topic, asked) in look(&api, catalog, link, topics, query.back_link.as_deref(), wish).await {
+        let shown = asked.as_ref().ok().map(partitions);
+        let new_mirror =
+            asked.as_ref().ok().and_then(|planned| path_of(catalog, &planned.asked.mirror.mirror));
         let asked = asked.and_then(|Planned { asked, .. }| match source_log_ends.get(&topic) {
             Some(ends) if *ends != asked.ends => Err(ApiError::new(
                 StatusCode::CONFLICT,
@@ -58,27 +63,21 @@ pub async fn truncate_and_restore(
         rows.carry_out(topic, asked.map(Action::FailBack)).await?;
         if let Some(row) = rows.data.last_mut() {
             row.body.source_partitions = shown;
+            row.body.reversed_mirror = new_mirror.filter(|_| row.body.error_code.is_none());
         }
     }
     Ok(rows.into_page(&uri))
 }
 
-fn partitions(
-    link: &catalog::Link,
-    topic: &str,
-    Planned { asked, starts }: &Planned,
-) -> Vec<DivergentPartition> {
-    let stop = link.mirrors.get(topic).and_then(|mirror| mirror.stop.as_ref());
-    let mirrored =
-        |partition: usize| stop.and_then(|stop| stop.ends.get(partition)).map(|end| end.records_end);
-    let partition = |(index, end): (usize, &i64)| DivergentPartition {
-        partition: index as u32,
-        log_start_offset: starts.get(index).map_or(0, |starts| starts.former),
-        mirrored_start_offset: starts.get(index).map_or(0, |starts| starts.new),
-        mirrored_end_offset: mirrored(index).unwrap_or_default(),
+fn partitions(Planned { asked, overlaps }: &Planned) -> Vec<DivergentPartition> {
+    let partition = |(partition, (overlap, end)): (u32, (&Overlap, &i64))| DivergentPartition {
+        partition,
+        log_start_offset: overlap.log_start,
+        mirrored_start_offset: overlap.mirrored.start,
+        mirrored_end_offset: overlap.mirrored.end,
         log_end_offset: *end,
     };
-    asked.ends.iter().enumerate().map(partition).collect()
+    (0..).zip(overlaps.iter().zip(&asked.ends)).map(partition).collect()
 }
 
 #[derive(Debug, Default, Deserialize, IntoParams)]

@@ -395,7 +395,7 @@ pub struct AlterMirrorRow {
     /// Of a topic that is to be restored: where its partitions end, and ended as far as they were mirrored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_partitions: Option<Vec<DivergentPartition>>,
-    /// Of a topic that is reversed: the path of the mirror that its source becomes.
+    /// Of a topic that is reversed or restored: the path of the mirror that its source becomes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reversed_mirror: Option<String>,
 }

@@ -95,7 +95,7 @@ enum Verb {
     /// they have what their mirrors never got
     #[command(
         after_help = "Examples:\n  lockstep mirror truncate-and-restore orders --link east-west --dry-run\n  \
-                            lockstep mirror truncate-and-restore orders --link east-west --export lost.jsonl"
+                            lockstep mirror truncate-and-restore orders --link east-west --export lost.jsonl --wait"
     )]
     TruncateAndRestore(Restore),
     /// What went wrong with a mirror topic, and when

@@ -1,9 +1,12 @@
 //! An unclean leader election at the source takes records that the mirror has, and others take their offsets. The mirror
-//! stops where they part, though both ends look alike, and keeps what it has.
+//! stops where they part, though both ends look alike, and keeps what it has. Another mirror was failed over before, and
+//! knows nothing of it: when the source is restored from that, those others are counted and exported all the same.
 
+use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
 use tests::client::write_values;
 use tests::cluster::{KafkaCluster, KafkaConfig};
 use tests::load::{create_topic, now_ms};
@@ -15,6 +18,7 @@ use tests::scenario::Scenario;
 use tests::wire::RawReader;
 
 const TOPIC: &str = "orders";
+const FAILED_OVER: &str = "orders-copy";
 const LINK: &str = "east-west";
 const WEST: &str = "west";
 /// A killed broker's session, its restart and its catching up.
@@ -46,6 +50,7 @@ fn a_mirror_stops_where_its_source_has_lost_records_though_their_ends_look_alike
             write(&east, &["kept"])?;
             let mut node = Node::bootstrap("node-1", parent)?;
             create_mirror(&node, &east, &west, LINK, TOPIC)?;
+            node.cli(&["mirror", "create", FAILED_OVER, "--source-topic", TOPIC, "--link", LINK])?;
 
             let placement = operator::placement(&east.bootstrap(), TOPIC)?;
             let found = placement.get(&0).context("a partition")?;
@@ -57,9 +62,12 @@ fn a_mirror_stops_where_its_source_has_lost_records_though_their_ends_look_alike
                 found.in_sync == [leader]
             })?;
             write(&east, &["lost", "lost, too", "as ever"])?;
-            let mirror_end = || RawReader::new(&west.bootstrap())?.log_end(TOPIC, 0);
-            poll_until(LIMIT, POLL, || (mirror_end().ok()? == 4).then_some(()))
-                .with_context(|| format!("not mirrored: {}", describe(&node, LINK, TOPIC)))?;
+            let mirror_end = |topic| RawReader::new(&west.bootstrap())?.log_end(topic, 0);
+            for topic in [TOPIC, FAILED_OVER] {
+                poll_until(LIMIT, POLL, || (mirror_end(topic).ok()? == 4).then_some(()))
+                    .with_context(|| format!("not mirrored: {}", describe(&node, LINK, topic)))?;
+            }
+            node.cli(&["mirror", "failover", FAILED_OVER, "--link", LINK, "--yes", "--wait"])?;
 
             // It sees the source again when that has more than the mirror, and the same at the mirror's end.
             // One that hung remembers what it has mirrored; one that starts again compares.
@@ -94,10 +102,39 @@ fn a_mirror_stops_where_its_source_has_lost_records_though_their_ends_look_alike
             let failed = failed.with_context(|| format!("not FAILED: {last}"))?;
             ensure!(failed["mirror_topic_error"] == "UNEXPECTED_TRUNCATION", "{last}");
             ensure!(last.contains("from offset 1 on"), "the first offset that differs isn't named: {last}");
-            ensure!(mirror_end()? == 4, "something was written behind what differs");
+            ensure!(mirror_end(TOPIC)? == 4, "something was written behind what differs");
             let described = node.cli(&["mirror", "describe", TOPIC, "--link", LINK])?;
             ensure!(described.contains("Way on"), "{described}");
+            east.restart(u16::try_from(leader)?)?;
+            restore(&node, parent)?;
             node.sigterm()
         })
     });
+}
+
+/// The mirror ends at offset 4 and the source at 5, but they part at 1.
+fn restore(node: &Node, parent: &Path) -> Result<()> {
+    node.cli(&["link", "create", "back", "--source", WEST, "--destination", "east"])?;
+    let restore = ["mirror", "truncate-and-restore", FAILED_OVER, "--link", LINK];
+    let mut last = None;
+    // Refused while the broker that has come back catches up.
+    let counted = poll_until(IN_SYNC_LIMIT, POLL, || {
+        let said = last.insert(node.cli_said(&[&restore[..], &["--dry-run"]].concat()).ok()?);
+        said.status.success().then(|| said.stderr.clone())
+    });
+    let counted = counted.with_context(|| format!("{last:?}"))?;
+    ensure!(counted.contains("(4 offsets that only the source has)"), "{counted}");
+    let trusted = node.cli_said(&[&restore[..], &["--dry-run", "--skip-comparison"]].concat())?;
+    ensure!(trusted.stderr.contains("(1 offsets that only the source has)"), "{trusted:?}");
+    let file = parent.join("lost.jsonl");
+    node.cli(
+        &[&restore[..], &["--export", file.to_str().context("a path")?, "--yes", "--wait=90s"]].concat(),
+    )?;
+    let lines = std::fs::read_to_string(file)?;
+    let offsets = lines.lines().map(|line| Ok(serde_json::from_str::<Value>(line)?["offset"].clone()));
+    let offsets: Vec<Value> = offsets.collect::<Result<_>>()?;
+    ensure!(offsets == [1, 2, 3, 4], "exported are {offsets:?}");
+    let mirror = node.mirror_json("east", "back", TOPIC)?;
+    ensure!(mirror["mirror_status"] == "ACTIVE", "it wasn't waited for: {mirror:#}");
+    Ok(())
 }

@@ -15,9 +15,11 @@ use kafka::{Client, ErrorCode, TopicMetadata};
 
 use crate::setup::Trouble;
 
-/// Of one fetch; a larger batch comes whole all the same.
-const READ_BYTES: i32 = 1024 * 1024;
+/// Of one fetch, twice as many each time: some want a single record. A larger batch comes whole all the same.
+const READ_BYTES_FIRST: i32 = 8 * 1024;
+const READ_BYTES_MAX: i32 = 1024 * 1024;
 
+#[derive(PartialEq, Eq)]
 pub struct Record {
     pub offset: i64,
     pub timestamp_ms: i64,
@@ -33,6 +35,7 @@ pub struct Log<'a> {
     at: TopicPartition,
     /// What isn't among `records` yet, nor was.
     left: Range<i64>,
+    read_bytes: i32,
     pieces: VecDeque<Piece>,
     records: VecDeque<Record>,
 }
@@ -44,14 +47,16 @@ impl<'a> Log<'a> {
         at: TopicPartition,
         offsets: Range<i64>,
     ) -> Self {
-        Self { side, client, topic, at, left: offsets, pieces: VecDeque::new(), records: VecDeque::new() }
+        let (pieces, records) = Default::default();
+        Self { side, client, topic, at, left: offsets, read_bytes: READ_BYTES_FIRST, pieces, records }
     }
 
     /// What `gap.fill=record` has put where there was none doesn't count.
-    pub(super) async fn next_record(&mut self) -> Result<Option<Record>, Trouble> {
+    pub async fn next_record(&mut self) -> Result<Option<Record>, Trouble> {
         while self.records.is_empty() && !self.left.is_empty() {
             let Some(piece) = self.pieces.pop_front() else {
                 self.pieces = self.fetch().await?.into();
+                self.read_bytes = READ_BYTES_MAX.min(self.read_bytes * 2);
                 continue;
             };
             if let Piece::Batch(batch, _) = &piece
@@ -77,7 +82,7 @@ impl<'a> Log<'a> {
             leader_epoch,
             bytes_max: None,
         };
-        let share = fetch::fetch_committed_once(&connection, &self.at, position, READ_BYTES).await;
+        let share = fetch::fetch_committed_once(&connection, &self.at, position, self.read_bytes).await;
         let share = share.map_err(|error| passing(&error))?;
         match share.error {
             Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => return Err(passing(&"grant READ on the topic")),

@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex};
 
 use actors::clock::WallClock;
 use actors::preflight::divergent::{KeptRecord, KeptRecords};
-use actors::preflight::fail_back::{LogStarts, Planned, Sides};
+use actors::preflight::fail_back::{Overlap, Planned, Sides, Wish};
 use actors::preflight::{ClusterFacts, MirrorPlan, MirrorRequest, PreflightError};
 use actors::start::SourceLog;
 use actors::sync::offsets::standings::{OutOfStep, Standings};
@@ -95,7 +95,7 @@ impl Preflight for FakeClusters {
         })
     }
 
-    fn fail_back<'a>(&'a self, _: &'a Catalog, mirrors: Vec<Sides<'a>>, way: Way) -> Plans<'a> {
+    fn fail_back<'a>(&'a self, _: &'a Catalog, mirrors: Vec<Sides<'a>>, Wish { way, .. }: Wish) -> Plans<'a> {
         Box::pin(async move { mirrors.into_iter().map(|sides| Ok(changed_places(sides, way))).collect() })
     }
 
@@ -193,10 +193,10 @@ fn changed_places(Sides { link, stopped, back }: Sides<'_>, way: Way) -> Planned
         configs: BTreeMap::new(),
     };
     let (stopped, producer) = (link.key(&stopped.name), stopped.producer);
-    let starts = vec![LogStarts { former: 2, new: 5 }; ends.len()];
+    let overlaps = vec![Overlap { log_start: 2, mirrored: 5..7 }; ends.len()];
     let asked =
         FailBack { stopped, producer, way, topic_id: TopicId([7; 16]), ends, mirror, is_paused: false };
-    Planned { asked, starts }
+    Planned { asked, overlaps }
 }
 
 struct Node {

@@ -18,6 +18,9 @@ pub struct RestoreMirrors {
     /// elsewhere by now.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub source_log_ends: BTreeMap<String, Vec<i64>>,
+    /// Where the logs can't be read: take them for equal up to where mirroring ended.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub skip_comparison: bool,
 }
 
 /// What lies between the two starts isn't in the mirror, nor what lies between the two ends.
@@ -26,6 +29,7 @@ pub struct DivergentPartition {
     pub partition: u32,
     pub log_start_offset: i64,
     pub mirrored_start_offset: i64,
+    /// Where mirroring ended, or less: where the two logs were found to part.
     pub mirrored_end_offset: i64,
     pub log_end_offset: i64,
 }

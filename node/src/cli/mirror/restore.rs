@@ -4,11 +4,12 @@
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use clap::Args;
 use serde::Serialize;
 
-use super::stop::{named, say_refused};
+use super::stop::{begun, named, say_refused, wait_for};
 use super::{Client, Failure, Remote, Several, escaped, output, say, typed};
 use crate::api::types::{AlterMirrorRow, DivergentPartition, DivergentRecords, RecordRow, RestoreMirrors};
 
@@ -22,6 +23,12 @@ pub struct Restore {
     /// The link that leads back, when several do and none of them has this one's name
     #[arg(long, value_name = "LINK")]
     back_link: Option<String>,
+    /// Where the logs can't be compared: count from where mirroring ended, and miss what a source took in place of lost records
+    #[arg(long)]
+    skip_comparison: bool,
+    /// Wait until the sources are deleted and are mirrors, for so long at most; they catch up from then on
+    #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "60s", value_parser = humantime::parse_duration)]
+    wait: Option<Duration>,
     /// Don't ask; required without a terminal
     #[arg(long)]
     yes: bool,
@@ -37,7 +44,7 @@ struct Line<'a> {
 
 impl Restore {
     pub fn run(self, remote: &Remote, client: &Client) -> Result<(), Failure> {
-        let Self { several, export, back_link, yes } = self;
+        let Self { several, export, back_link, skip_comparison, wait, yes } = self;
         let mirrors = several.of.path(client)?;
         let back = back_link.map(|name| format!("&back_link={}", escaped(&name))).unwrap_or_default();
         let ask = |validate_only: bool, body: &RestoreMirrors| -> Result<_, Failure> {
@@ -52,6 +59,7 @@ impl Restore {
             &RestoreMirrors {
                 mirror_topic_names: body.mirror_topic_names,
                 mirror_topic_name_pattern: body.mirror_topic_name_pattern,
+                skip_comparison,
                 ..RestoreMirrors::default()
             },
         )?;
@@ -61,6 +69,11 @@ impl Restore {
         let topics: Vec<(String, Vec<DivergentPartition>)> =
             taken.map(|row| (row.mirror_topic_name, row.source_partitions.unwrap_or_default())).collect();
         let shown: Vec<String> = topics.iter().map(|(topic, partitions)| fate(topic, partitions)).collect();
+        if !several.dry_run && !topics.is_empty() {
+            let question =
+                format!("Delete and mirror anew the source of {}? What only it has is lost.", named(&shown));
+            output::confirm(&question, yes)?;
+        }
         if let Some(file) = export.filter(|_| !topics.is_empty()) {
             let records = write(client, &mirrors, &back, &topics, &file)?;
             say(&format!("Exported {records} records to {}.", file.display()));
@@ -71,9 +84,6 @@ impl Restore {
                 .for_each(|topic| say(&format!("Would delete and mirror anew the source of {topic}.")));
             output::show(remote.output, &answer["data"], String::new)?;
         } else if !topics.is_empty() {
-            let question =
-                format!("Delete and mirror anew the source of {}? What only it has is lost.", named(&shown));
-            output::confirm(&question, yes)?;
             let ends = |partitions: Vec<DivergentPartition>| {
                 partitions.into_iter().map(|partition| partition.log_end_offset).collect()
             };
@@ -81,6 +91,7 @@ impl Restore {
             let body = RestoreMirrors {
                 mirror_topic_names: Some(topics.iter().map(|(topic, _)| topic.clone()).collect()),
                 mirror_topic_name_pattern: None,
+                skip_comparison,
                 source_log_ends: topics
                     .into_iter()
                     .map(|(topic, partitions)| (topic, ends(partitions)))
@@ -88,9 +99,17 @@ impl Restore {
             };
             let (answer, rows) = ask(false, &body)?;
             refused += say_refused(&rows);
-            let begun = rows.iter().filter(|row| row.error_code.is_none());
-            begun.for_each(|row| say(&format!("Restores the source of '{}'.", row.mirror_topic_name)));
+            let begun = begun(rows);
+            begun.keys().for_each(|topic| say(&format!("Restores the source of '{topic}'.")));
             output::show(remote.output, &answer["data"], String::new)?;
+            if let Some(limit) = wait {
+                if begun.values().any(Option::is_none) {
+                    return Err(Failure::new(
+                        "this node is too old to be waited for: 'lockstep mirror list' shows how far it is",
+                    ));
+                }
+                wait_for(client, &mirrors, &begun, limit)?;
+            }
         }
         match refused {
             0 => Ok(()),

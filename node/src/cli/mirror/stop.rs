@@ -155,10 +155,10 @@ pub fn fail_over(
     wait_for(client, mirrors, &begun(typed_all(&answer)?), limit)
 }
 
-/// Topics that weren't refused; with each that is reversed, the path of the mirror that its source becomes.
-type Begun = BTreeMap<String, Option<String>>;
+/// Topics that weren't refused; with each that is reversed or restored, the path of the mirror that its source becomes.
+pub type Begun = BTreeMap<String, Option<String>>;
 
-fn begun(rows: Vec<AlterMirrorRow>) -> Begun {
+pub fn begun(rows: Vec<AlterMirrorRow>) -> Begun {
     let taken = rows.into_iter().filter(|row| row.error_code.is_none());
     taken.map(|row| (row.mirror_topic_name, row.reversed_mirror)).collect()
 }
@@ -227,7 +227,7 @@ pub fn named(shown: &[String]) -> String {
 }
 
 /// Polls until all have STOPPED, telling what each waits for as that changes.
-fn wait_for(client: &Client, mirrors: &str, begun: &Begun, limit: Duration) -> Result<(), Failure> {
+pub fn wait_for(client: &Client, mirrors: &str, begun: &Begun, limit: Duration) -> Result<(), Failure> {
     let deadline = Instant::now() + limit;
     let mut waiting: BTreeMap<String, String> =
         begun.keys().map(|topic| (topic.clone(), "not looked at yet".to_owned())).collect();
@@ -282,7 +282,7 @@ fn wait_for(client: &Client, mirrors: &str, begun: &Begun, limit: Duration) -> R
             };
         }
         if Instant::now() >= deadline {
-            let goal = if begun.values().any(Option::is_some) { "reversed" } else { "STOPPED" };
+            let goal = if begun.values().any(Option::is_some) { "mirrored the other way" } else { "STOPPED" };
             return Err(not_yet(goal, &waiting, limit));
         }
         thread::sleep(POLL);
