@@ -97,6 +97,7 @@ impl Catalog {
             Action::PauseMirror { mirror } => self.pause_mirror(&mirror, at_ms),
             Action::ResumeMirror { mirror } => self.resume_mirror(&mirror, at_ms),
             Action::DeleteMirror { mirror } => self.delete_mirror(&mirror),
+            Action::AbandonMirror { mirror } => self.abandon_mirror(&mirror),
             Action::AddPartitions { mirror, partitions } => self.add_partitions(&mirror, partitions),
             Action::SetPrefix { mirror, partition, assignment_epoch, log_start } => {
                 self.set_prefix(&mirror, partition, assignment_epoch, log_start)

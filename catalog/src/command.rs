@@ -288,6 +288,12 @@ pub enum Action {
         round: u64,
         producer: ProducerIdentity,
     },
+
+    // Level 17 from here on.
+    /// Forgets a mirror whose fence was asked for and will never stand: its destination is gone for good.
+    AbandonMirror {
+        mirror: MirrorKey,
+    },
 }
 
 /// Partitions in one command: some 100 bytes each.
@@ -381,6 +387,7 @@ impl Action {
             Self::RecordHeld { .. } => 14,
             Self::RecordLags { .. } => 15,
             Self::AdoptTopic { .. } | Self::AdoptionProven { .. } => 16,
+            Self::AbandonMirror { .. } => 17,
             Self::Asked { action, .. } => action.level().max(KEPT_FROM_LEVEL),
         }
     }

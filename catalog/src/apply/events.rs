@@ -90,7 +90,9 @@ impl Catalog {
             Action::FailMirror { mirror, failure } => (mirror, failed(None, failure)),
             Action::PauseMirror { mirror } => (mirror, Cause::PauseAsked),
             Action::ResumeMirror { mirror } => (mirror, Cause::ResumeAsked),
-            Action::DeleteMirror { mirror } => (mirror, Cause::DeleteAsked),
+            Action::DeleteMirror { mirror } | Action::AbandonMirror { mirror } => {
+                (mirror, Cause::DeleteAsked)
+            }
             Action::PromoteMirror { mirror } => (mirror, Cause::PromoteAsked),
             Action::CancelPromotion { mirror } => (mirror, Cause::CancelAsked),
             Action::FailOverMirror { mirror } => (mirror, Cause::FailOverAsked),

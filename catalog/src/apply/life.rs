@@ -135,10 +135,23 @@ impl Catalog {
     pub(super) fn delete_mirror(&mut self, key: &MirrorKey) -> Applied {
         let mirror = self.mirror_mut(key)?;
         if mirror.status == MirrorStatus::PendingStopped {
-            return Err(mirror.illegal(mirror.way_on()));
+            let last_resort = if mirror.is_fenced() { ABANDON } else { "" };
+            return Err(mirror.illegal(&format!("{}{last_resort}", mirror.way_on())));
         }
-        let stopped = mirror.stop.as_ref().filter(|_| mirror.status == MirrorStatus::Stopped);
-        let stopped = stopped.map(|stop| stop.kind);
+        self.remove_mirror(key)
+    }
+
+    pub(super) fn abandon_mirror(&mut self, key: &MirrorKey) -> Applied {
+        let mirror = self.mirror_mut(key)?;
+        if mirror.status != MirrorStatus::PendingStopped || !mirror.is_fenced() {
+            return Err(mirror.illegal("doesn't wait for its fence: there is no stop to abandon"));
+        }
+        self.remove_mirror(key)
+    }
+
+    fn remove_mirror(&mut self, key: &MirrorKey) -> Applied {
+        let mirror = self.mirror_mut(key)?;
+        let stopped = mirror.stop.as_ref().map(|stop| stop.kind);
         let source_topic = mirror.source_topic.clone();
         self.forget(&key.link, source_topic)?;
         self.take_away(key)?;
@@ -280,6 +293,8 @@ impl Catalog {
 }
 
 const FAILED_PARTITION: &str = "has a failed partition and can't catch up: resume it after mending the cause, or fail it over with what it has";
+
+const ABANDON: &str = "; where its destination is gone for good, delete it with --abandon";
 
 const NOT_SET_UP: &str = "isn't set up yet, so there is nothing to stop: delete it";
 

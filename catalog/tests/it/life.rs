@@ -93,6 +93,7 @@ fn event(name: &str) -> Action {
             Action::MirrorStopped { mirror, producer: PRODUCER, assignment_epoch: 1, ends, remarks: vec![] }
         }
         "delete" => Action::DeleteMirror { mirror },
+        "abandon" => Action::AbandonMirror { mirror },
         "reverse" | "restore" => Action::FailBack(FailBack {
             producer: Some(PRODUCER),
             way: if name == "reverse" { Way::Reverse } else { Way::Restore },
@@ -156,7 +157,7 @@ fn table() -> (Vec<&'static str>, Vec<Vec<&'static str>>) {
 #[test]
 fn every_status_takes_every_event_as_the_document_says() {
     let (head, rows) = table();
-    assert_eq!((head.len(), rows.len()), (14, 8), "the whole table");
+    assert_eq!((head.len(), rows.len()), (15, 8), "the whole table");
     for row in rows {
         for (event_name, expected) in head.iter().zip(&row).skip(1) {
             let mut catalog = with(row[0]);

@@ -174,7 +174,8 @@ fn one_of_each_kind() -> Vec<Action> {
             }],
         },
         Action::AdoptTopic { mirror: new_mirror(), topic_id: TopicId([8; 16]), ends: vec![3, 5] },
-Action::AdoptionProven { mirror: mirror(), round: 4, producer: ProducerIdentity { producer_id: 5, producer_epoch: 6 } },
+        Action::AdoptionProven { mirror: mirror(), round: 4, producer: ProducerIdentity { producer_id: 5, producer_epoch: 6 } },
+        Action::AbandonMirror { mirror: mirror() },
     ]
 }
 

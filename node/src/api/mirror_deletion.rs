@@ -13,7 +13,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::State;
 use axum::http::StatusCode;
-use catalog::{Action, Catalog, Link, MirrorKey, MirrorTopic};
+use catalog::{Action, Catalog, Link, MirrorKey, MirrorStatus, MirrorTopic};
 use consensus::Applied;
 use serde::Deserialize;
 use tokio::task::JoinHandle;
@@ -42,6 +42,8 @@ const STOP_POLL: Duration = Duration::from_millis(50);
 pub struct DeleteQuery {
     /// Delete the destination topic with all its records as well.
     delete_topic: bool,
+    /// Of a mirror that waits for its fence at a destination that is gone for good: forget it without.
+    abandon: bool,
     /// Only say whether it could be done; change nothing.
     validate_only: bool,
 }
@@ -66,7 +68,10 @@ pub async fn delete(
         let message = "the mirror has no topic of its own yet, so none is deleted; delete the mirror alone";
         return Err(ApiError::invalid("delete_topic", message));
     }
-    let delete = Action::DeleteMirror { mirror: link.key(&mirror.name) };
+    let delete = match query.abandon {
+        true => Action::AbandonMirror { mirror: link.key(&mirror.name) },
+        false => Action::DeleteMirror { mirror: link.key(&mirror.name) },
+    };
     // Goes on when whoever asked has left, and when it isn't known whether the mirror was forgotten.
     let kept_out = (!query.validate_only)
         .then(|| tokio::spawn(keep_out(api.clone(), applied.clone(), link.key(&mirror.name))));
@@ -123,7 +128,7 @@ async fn keep_out(api: Api, applied: Arc<Applied>, key: MirrorKey) -> ApiResult<
         return Ok(());
     };
     // Nothing of ours comes to a topic before its mirror is set up, nor behind its fence.
-    if mirror.producer.is_none() || mirror.stop.is_some() {
+    if mirror.producer.is_none() || mirror.status == MirrorStatus::Stopped {
         return Ok(());
     }
     let mut now = api.consensus.watch();

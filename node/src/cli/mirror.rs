@@ -114,6 +114,9 @@ enum Verb {
         /// Delete the destination topic with all its records as well
         #[arg(long)]
         delete_topic: bool,
+        /// Of one that stays PENDING_STOPPED because its destination is gone for good: give its stop up
+        #[arg(long, conflicts_with = "delete_topic")]
+        abandon: bool,
         /// Don't ask; required without a terminal
         #[arg(long)]
         yes: bool,
@@ -205,14 +208,19 @@ impl MirrorCommand {
             Verb::ReverseAndPause(reverse) => reverse.run(&remote, &client, &stop::REVERSE_AND_PAUSE),
             Verb::TruncateAndRestore(restore) => restore.run(&remote, &client),
             Verb::StateTransitionError { verb } => verb.run(&remote, &client),
-            Verb::Delete { topic, of, delete_topic, yes, dry_run } => {
+            Verb::Delete { topic, of, delete_topic, abandon, yes, dry_run } => {
                 let path = of.topic_path(&client, &topic)?;
                 if !dry_run {
                     let question = format!("Forget the mirror of topic '{topic}' on link '{}'", of.link);
-                    let more = if delete_topic { ", and delete the topic with all its records" } else { "" };
+                    let more = match (delete_topic, abandon) {
+                        (true, _) => ", and delete the topic with all its records",
+                        (_, true) => ", and leave the topic half stopped, with a mirror's configs and ACLs",
+                        _ => "",
+                    };
                     output::confirm(&format!("{question}{more}?"), yes)?;
                 }
-                let query = format!("validate_only={dry_run}&delete_topic={delete_topic}");
+                let abandon = if abandon { "&abandon=true" } else { "" };
+                let query = format!("validate_only={dry_run}&delete_topic={delete_topic}{abandon}");
                 let found = client.delete(&format!("{path}?{query}"))?;
                 let deleted: DeletedMirror = typed(&found)?;
                 let did = if dry_run { "Would forget" } else { "Forgot" };

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use tests::client::{Batching, add_partitions, delete_topic, write_records};
+use tests::client::{Batching, add_partitions, delete_topic, own_topic_configs, write_records};
 use tests::cluster::{KafkaCluster, KafkaConfig};
 use tests::load::create_topic;
 use tests::mirror::{create_link, wait_caught_up};
@@ -18,7 +18,7 @@ use tests::wire::RawReader;
 const LINK: &str = "east-west";
 const WEST: &str = "west";
 const RECORDS: u32 = 100;
-const TOPICS: [&str; 3] = ["orders", "clicks", "kept"];
+const TOPICS: [&str; 4] = ["orders", "clicks", "kept", "home"];
 /// `cluster.link.retry.timeout.ms` here.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(8);
 const LIMIT: Duration = Duration::from_secs(40);
@@ -57,8 +57,11 @@ impl World {
         self.the_source_is_deleted()?;
         self.the_source_is_another_topic()?;
         self.the_destination_is_deleted()?;
+        self.the_destination_is_another_topic()?;
+        self.a_restore_loses_what_it_was_to_be_made_of()?;
         self.all_others_go_on()?;
         self.a_mirror_topic_gets_partitions_of_its_own()?;
+        self.the_destination_is_gone_for_good()?;
         self.node.sigterm()
     }
 
@@ -95,6 +98,47 @@ impl World {
         let there = RawReader::new(&self.west.bootstrap())?.ends_if_exists("clicks")?;
         ensure!(there.is_none(), "it was made anew by itself: {there:?}");
         Ok(())
+    }
+
+    /// Neither a resume nor the fence of a failover touches it.
+    fn the_destination_is_another_topic(&self) -> Result<()> {
+        let west = self.west.bootstrap();
+        create_topic(&west, "clicks", 1, &[("compression.type", "lz4")])?;
+        self.node.cli(&["mirror", "resume", "clicks", "--link", LINK])?;
+        self.until("clicks", |row| row["error"] == "DESTINATION_TOPIC_CHANGED" && row["state"] == "FAILED")?;
+        self.node.cli(&["mirror", "failover", "clicks", "--link", LINK, "--yes", "--wait"])?;
+        let (end, configs) =
+            (RawReader::new(&west)?.log_end("clicks", 0)?, own_topic_configs(&west, "clicks")?);
+        ensure!(end == 0 && configs.values().eq(["lz4"]), "it ends at {end}, and has {configs:?}");
+        Ok(())
+    }
+
+    /// The topic that was to go holds the only copy then.
+    fn a_restore_loses_what_it_was_to_be_made_of(&self) -> Result<()> {
+        let (east, west) = (self.east.bootstrap(), self.west.bootstrap());
+        self.node.cli(&["mirror", "failover", "home", "--link", LINK, "--yes", "--wait"])?;
+        self.node.cli(&["link", "create", "back", "--source", WEST, "--destination", "east"])?;
+        self.node.cli(&["link", "pause", "back"])?;
+        self.node.cli(&["mirror", "truncate-and-restore", "home", "--link", LINK, "--yes"])?;
+        delete_topic(&west, "home")?;
+        create_topic(&west, "home", 1, &[])?;
+        self.node.cli(&["link", "resume", "back"])?;
+        let shown = || self.node.mirror_json("east", "back", "home");
+        let has_failed = || (shown().ok()?["mirror_topic_error"] == "SOURCE_TOPIC_ID_CHANGED").then_some(());
+        poll_until(LIMIT, POLL, has_failed).with_context(|| format!("{:?}", shown()))?;
+        ensure!(RawReader::new(&east)?.log_end("home", 0)? == i64::from(RECORDS), "it was deleted");
+        Ok(())
+    }
+
+    fn the_destination_is_gone_for_good(&mut self) -> Result<()> {
+        self.west.kill(1)?;
+        self.node.cli(&["mirror", "delete", "orders", "--link", LINK, "--yes"])?;
+        self.node.cli(&["mirror", "failover", "kept", "--link", LINK, "--yes"])?;
+        let delete = ["mirror", "delete", "kept", "--link", LINK, "--yes"];
+        let refused = self.node.cli_said(&delete)?;
+        ensure!(!refused.status.success() && refused.stderr.contains("--abandon"), "{refused:?}");
+        self.node.cli(&[&delete[..], &["--abandon"]].concat())?;
+        self.node.cli(&["link", "delete", LINK, "--yes"]).map(drop)
     }
 
     fn all_others_go_on(&mut self) -> Result<()> {

@@ -96,6 +96,20 @@ async fn what_has_not_stopped_in_time_keeps_the_link_and_is_named() {
     assert_eq!(reply.status, 200, "{reply:?}");
 }
 
+/// Found by reading: neither mirror nor link nor cluster could ever be deleted.
+#[tokio::test]
+async fn a_failover_to_a_destination_that_is_gone_for_good_is_abandoned() {
+    let node = Node::with_mirror().await;
+    node.add_running("orders").await;
+    let abandon = format!("{MIRRORS}/orders?abandon=true");
+    assert_eq!(node.delete(&abandon).await.status, 409, "it runs");
+    node.post(&format!("{MIRRORS}:failover"), json!({"mirror_topic_names": ["orders"]})).await;
+    let refused = node.delete(&format!("{MIRRORS}/orders")).await;
+    assert!(refused.error().2.contains("--abandon"), "{refused:?}");
+    assert_eq!(node.delete(&abandon).await.status, 200);
+    assert_eq!(node.delete(&format!("{LINKS}/east-west")).await.status, 200);
+}
+
 #[tokio::test]
 async fn a_mirror_that_isnt_set_up_is_forgotten_with_its_link() {
     let node = Node::with_mirror().await;
