@@ -98,10 +98,13 @@ fn is_ours(link: &Link, mirror: &MirrorTopic, node: NodeId) -> bool {
 /// The node that does what one node does for a whole link: whoever has its first partition that anybody has,
 /// otherwise the first node that runs mirrors, which looks after links that nobody owns anything of.
 pub(crate) fn keeper(catalog: &Catalog, link: &Link) -> Option<NodeId> {
-    let partitions = link.mirrors.values().flat_map(|mirror| &mirror.partitions);
-    let owner = partitions.filter_map(|partition| partition.assignment.as_ref()).next();
-    owner.map(|assignment| assignment.node).or_else(|| {
+    first_owner(link).or_else(|| {
         let runs = catalog.nodes.iter().find(|(_, node)| node.duty == Duty::Mirrors);
         runs.or_else(|| catalog.nodes.iter().next()).map(|(id, _)| *id)
     })
+}
+
+fn first_owner(link: &Link) -> Option<NodeId> {
+    let mut partitions = link.mirrors.values().flat_map(|mirror| &mirror.partitions);
+    partitions.find_map(|partition| Some(partition.assignment.as_ref()?.node))
 }

@@ -2,7 +2,7 @@
 //! topics is mirrored without anybody's asking. What a person has ended, stopped or deleted is never made
 //! again: the catalog knows, and refuses.
 //!
-//! One node does it for a link (`keeper`). Two that take each other's place ask the catalog for the same,
+//! One node does it for a link (`maker`). Two that take each other's place ask the catalog for the same,
 //! which takes it once. It only proposes: topics are created as for any other mirror.
 //!
 //! - [`plan`]: which topics, as a value.
@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Action, Link, LinkId, NodeId, Refusal};
+use catalog::{Action, Catalog, Duty, Link, LinkId, NodeId, Refusal};
 use consensus::SubmitError;
 use kafka::Client;
 use tokio::time::Instant;
@@ -21,7 +21,7 @@ use tokio::time::Instant;
 use self::plan::{Wanted, wanted};
 use super::filters::{EVERY_TOPIC, Filters};
 use super::found::Found;
-use super::keeper;
+use super::{first_owner, keeper};
 use crate::catalog_port::CatalogPort;
 use crate::many::all;
 use crate::observe::{Observatory, TaskError, TaskView};
@@ -55,6 +55,8 @@ const A_ROUND: usize = 400;
 const TOLD_MAX: usize = 200;
 /// Kafka's own limit.
 const TOPIC_CHARS_MAX: usize = 249;
+/// Builds before it leave a link's first mirrors to its keeper.
+const LEADER_MAKES_FROM_LEVEL: u32 = 17;
 
 pub struct AutoCreate {
     pub link: LinkId,
@@ -113,7 +115,7 @@ impl AutoCreate {
     fn wanted_now(&self) -> Option<(Arc<Link>, Filters)> {
         let applied = self.catalog.watch().borrow().clone();
         let link = applied.catalog.links.get(&self.link)?;
-        let is_ours = keeper(&applied.catalog, link) == Some(self.node);
+        let is_ours = maker(&applied.catalog, link, self.catalog.status().leader) == Some(self.node);
         let filters = || link.configs.get(FILTERS).and_then(|json| Filters::of_topics(json).ok());
         let makes = is_ours && link.makes_mirrors() && !link.is_paused();
         makes.then(|| (link.clone(), filters().unwrap_or_default()))
@@ -172,6 +174,18 @@ impl AutoCreate {
             Found { errors: task.errors, remarks: task.remarks }.bounded(TOLD_MAX);
         TaskView { name: TASK, errors, remarks }
     }
+}
+
+/// The link's keeper. But one that owns nothing of the link is never replaced when it is lost: the Raft leader is there whenever a
+/// mirror can be made at all.
+fn maker(catalog: &Catalog, link: &Link, raft_leader: Option<NodeId>) -> Option<NodeId> {
+    let makes = |node: &NodeId| {
+        catalog
+            .nodes
+            .get(node)
+            .is_some_and(|node| node.duty == Duty::Mirrors && node.level >= LEADER_MAKES_FROM_LEVEL)
+    };
+    first_owner(link).or(raft_leader.filter(makes)).or_else(|| keeper(catalog, link))
 }
 
 /// Between two lists of a source with so many partitions. What is left of `metadata.max.age.ms` is for making the mirrors: a hundred
@@ -271,6 +285,22 @@ fn on_preflight(error: &PreflightError) -> TaskError {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fixture;
+
+    /// Found by reading: while the first node was down, a new link made no mirrors.
+    #[test]
+    fn the_first_mirrors_of_a_link_are_made_by_a_node_that_is_there() {
+        let mut catalog = Catalog::default();
+        catalog.nodes.extend([1, 2, 3].map(|id| (NodeId(id), catalog::Node::of_level_1("n".into(), 1))));
+        let (new, raft_leader) = (fixture::link(&[]), Some(NodeId(3)));
+        assert_eq!(maker(&catalog, &new, raft_leader), Some(NodeId(1)), "an older build wouldn't");
+        catalog.nodes.get_mut(&NodeId(3)).expect("a member").level = catalog::fleet::LEVEL;
+        assert_eq!(maker(&catalog, &new, raft_leader), raft_leader);
+        let owned = fixture::link(&[("orders", vec![fixture::owned_by(NodeId(2), false)])]);
+        assert_eq!(maker(&catalog, &owned, raft_leader), Some(NodeId(2)));
+        catalog.nodes.get_mut(&NodeId(3)).expect("a member").duty = Duty::Drains;
+        assert_eq!(maker(&catalog, &new, raft_leader), Some(NodeId(1)), "a drained one runs no link");
+    }
 
     #[test]
     fn a_source_is_listed_the_more_often_the_less_that_costs() {
