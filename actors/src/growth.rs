@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use catalog::{Action, Link, MirrorKey, NodeId};
+use catalog::{Action, Link, MirrorKey, MirrorTopic, NodeId};
 use kafka::topics::{self, CreateError};
 use kafka::{ErrorCode, Metadata};
 
@@ -24,17 +24,15 @@ pub struct Growth {
 /// What has grown at the source. The owner of a mirror's partition 0 sees to it.
 pub fn wanted(link: &Link, node: NodeId, source: &Metadata) -> Vec<Growth> {
     let mirrors = link.mirrors.values().filter(|m| link.mirrors_now(m) && m.is_seen_to_by(node));
-    mirrors
-        .filter_map(|m| {
-            let Some(Ok(found)) = source.topics.get(&*m.source_topic) else { return None };
-            // Another topic of the same name is none of ours: the partitions say so themselves.
-            if !m.source_topic_id.is_none() && *found.topic_id.as_bytes() != m.source_topic_id.0 {
-                return None;
-            }
-            let partitions = found.partitions.len() as u32;
-            (partitions as usize > m.partitions.len()).then(|| Growth { topic: m.name.clone(), partitions })
-        })
-        .collect()
+    mirrors.filter_map(|m| Some(Growth { topic: m.name.clone(), partitions: of(m, source)? })).collect()
+}
+
+/// The partitions of its source, where they are more than its own.
+pub fn of(mirror: &MirrorTopic, source: &Metadata) -> Option<u32> {
+    let Some(Ok(found)) = source.topics.get(&*mirror.source_topic) else { return None };
+    // Another topic of the same name is none of ours: the partitions say so themselves.
+    let is_its = mirror.source_topic_id.is_none() || *found.topic_id.as_bytes() == mirror.source_topic_id.0;
+    (is_its && found.partitions.len() > mirror.partitions.len()).then_some(found.partitions.len() as u32)
 }
 
 /// Another try got that far. If it has more, mirror partitions beyond the source's count are never
@@ -98,7 +96,7 @@ pub async fn grow(
 mod tests {
     use super::*;
     use catalog::model::MirrorPartition;
-    use catalog::{Assignment, LinkId, MirrorStatus, MirrorTopic, ProducerIdentity, TopicId};
+    use catalog::{Assignment, LinkId, MirrorStatus, ProducerIdentity, TopicId};
     use kafka::{PartitionMetadata, TopicMetadata};
     use std::collections::BTreeMap;
 

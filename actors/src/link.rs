@@ -354,6 +354,7 @@ impl LinkState {
             return;
         }
         let source = self.plane.metadata().source;
+        self.tell_growth_at_rest(&source);
         let wanted = growth::wanted(&self.link, self.surroundings.node, &source);
         let is_wanted = |topic: &Arc<str>| wanted.iter().any(|growth| growth.topic == *topic);
         self.surroundings.observatory.retain_growths(&self.link.id, is_wanted);

@@ -1,10 +1,11 @@
 //! Mirrors at rest: paused, with their link or alone, or failed. Nothing runs there that would hear of the
-//! source, and yet people ask how far behind they are. It only looks, with a request a broker or a few.
+//! source, and yet people ask how far behind they are. So it is with one that runs and is held back, which may fetch
+//! nothing for minutes. It only looks, with a request a broker or a few.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use catalog::{Link, MirrorStatus, NodeId, TopicId};
+use catalog::{Link, MirrorStatus, MirrorTopic, NodeId, TopicId};
 use kafka::fetch::TopicPartition;
 use kafka::{Client, Metadata, TopicMetadata, offsets};
 
@@ -33,11 +34,15 @@ impl Resting {
     }
 }
 
+/// A partition that runs, and has had no room for a fetch for some time.
+pub struct HeldBack {
+    pub source: (TopicPartition, TopicId),
+    pub stats: Arc<PartitionStats>,
+}
+
 /// Partitions of this node that aren't mirrored now and may be again.
 pub fn at_rest(link: &Link, node: NodeId) -> Vec<PartitionKey> {
-    let may_go_on =
-        |status| matches!(status, MirrorStatus::Active | MirrorStatus::Paused | MirrorStatus::Failed);
-    let mirrors = link.mirrors.values().filter(|m| may_go_on(m.status) && m.producer.is_some());
+    let mirrors = link.mirrors.values().filter(|mirror| may_go_on(mirror));
     let partitions = mirrors.flat_map(|mirror| {
         let all = (0..).zip(&mirror.partitions);
         let rests = move |failed: bool| failed || !link.mirrors_now(mirror);
@@ -50,13 +55,25 @@ pub fn at_rest(link: &Link, node: NodeId) -> Vec<PartitionKey> {
     partitions.collect()
 }
 
+/// It is mirrored, or will be once it or its link is resumed.
+pub fn may_go_on(mirror: &MirrorTopic) -> bool {
+    mirror.is_mirrored() || (mirror.status == MirrorStatus::Paused && mirror.producer.is_some())
+}
+
 /// Where both ends are now. What isn't told stays as it was, and is unknown before long.
-pub async fn look(plane: Arc<LinkPlane>, resting: Vec<Resting>) {
-    let known = plane.metadata();
+pub async fn look(plane: Arc<LinkPlane>, resting: Vec<Resting>, held_back: Vec<HeldBack>) {
+    let (known, asked_ms) = (plane.metadata(), plane.now_ms());
+    let sources = resting.iter().map(|one| &one.source).chain(held_back.iter().map(|one| &one.source));
+    let sources: Vec<_> = sources.collect();
     let (source, mirror) = tokio::join!(
-        high_watermarks(plane.source(), &known.source, resting.iter().map(|one| &one.source)),
+        high_watermarks(plane.source(), &known.source, sources.into_iter()),
         high_watermarks(plane.destination(), &known.destination, resting.iter().map(|one| &one.mirror))
     );
+    for one in held_back {
+        if let Some(source) = source.get(&one.source.0) {
+            one.stats.source_end_heard(*source, asked_ms, plane.now_ms());
+        }
+    }
     for one in resting {
         if let (Some(mirror), Some(source)) = (mirror.get(&one.mirror.0), source.get(&one.source.0)) {
             one.found(*mirror, *source, plane.now_ms());
@@ -103,6 +120,7 @@ fn is_the_same(topic: &TopicMetadata, id: TopicId) -> bool {
 #[cfg(test)]
 mod tests {
     use catalog::model::MirrorPartition;
+    use catalog::stop::{Stop, StopKind};
     use catalog::{Failure, MirrorError};
 
     use super::*;
@@ -166,12 +184,48 @@ mod tests {
         assert_eq!(found(&link), [("orders".into(), 2)]);
         set_status(&mut link, MirrorStatus::Paused);
         assert_eq!(found(&link), [("orders".into(), 0), ("orders".into(), 2)]);
-        for status in [MirrorStatus::Stopped, MirrorStatus::PendingStopped] {
-            set_status(&mut link, status);
-            assert_eq!(found(&link), [], "{status:?}");
-        }
+        set_status(&mut link, MirrorStatus::Stopped);
+        assert_eq!(found(&link), []);
         set_status(&mut link, MirrorStatus::Active);
         link.configs.insert(Link::PAUSED_KEY.into(), "true".into());
         assert_eq!(found(&link), [("orders".into(), 0), ("orders".into(), 2)]);
+    }
+
+    #[test]
+    fn a_promotion_rests_with_its_link_until_it_is_fenced() {
+        let mut link = fixture::link(&[("orders", vec![owned_by(HERE, false)])]);
+        link.configs.insert(Link::PAUSED_KEY.into(), "true".into());
+        set_status(&mut link, MirrorStatus::PendingStopped);
+        for (fenced_at_ms, resting) in [(None, 1), (Some(2), 0)] {
+            let stop = Stop {
+                kind: StopKind::Promote,
+                asked_at_ms: 1,
+                before: MirrorStatus::Active,
+                fenced_at_ms,
+                ends: Vec::new(),
+                remarks: Vec::new(),
+                reversal: None,
+            };
+            Arc::make_mut(link.mirrors.get_mut("orders").expect("there")).stop = Some(stop);
+            assert_eq!(found(&link).len(), resting);
+        }
+    }
+
+    /// Found by reading: under a cap its lag was unknown most of the time.
+    #[test]
+    fn what_is_held_back_knows_its_lag_without_a_fetch() {
+        let stats = PartitionStats::default();
+        stats.set_state(PartitionState::Running, 0);
+        stats.looked(10, 50, 1_000);
+        let shown = |now_ms| {
+            let view = stats.view(0, now_ms);
+            (view.lag, view.source_last_stable_offset)
+        };
+        assert_eq!(shown(20_000), (None, None));
+        stats.source_end_heard(70, 19_000, 20_000);
+        assert_eq!(shown(20_000), (Some(60), None), "and no transaction seems to be open");
+        stats.source_heard(90, 85, 22_000);
+        stats.source_end_heard(80, 21_000, 23_000);
+        assert_eq!(shown(23_000), (Some(80), Some(85)), "a fetch since it was asked for knows better");
     }
 }

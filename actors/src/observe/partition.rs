@@ -97,6 +97,8 @@ pub struct PartitionStats {
     pub source_last_stable_offset: AtomicI64,
     /// When the source last answered for this partition, ms since 1970.
     pub source_heard_ms: AtomicI64,
+    /// When it told its high watermark alone, as nothing was fetched for long.
+    source_end_heard_ms: AtomicI64,
     lag: Mutex<Lag>,
     pub guarded: AtomicBool,
     /// It was told to stop long ago and hasn't.
@@ -138,6 +140,7 @@ impl Default for PartitionStats {
             source_high_watermark: unset(),
             source_last_stable_offset: unset(),
             source_heard_ms: unset(),
+            source_end_heard_ms: unset(),
             lag: Mutex::default(),
             guarded: AtomicBool::new(false),
             stops_late: AtomicBool::new(false),
@@ -196,6 +199,24 @@ impl PartitionStats {
         self.source_heard(source_high_watermark, source_high_watermark, now_ms);
     }
 
+    /// Whether it runs, and nothing has told of its source since then.
+    pub fn is_unheard_since(&self, since_ms: i64) -> bool {
+        self.runs() && self.heard_ms() < since_ms
+    }
+
+    /// The source's high watermark, asked for at `asked_ms` while nothing was fetched. A fetch since then knows better.
+    pub fn source_end_heard(&self, high_watermark: i64, asked_ms: i64, now_ms: i64) {
+        if self.is_unheard_since(asked_ms) {
+            self.source_high_watermark.store(high_watermark, Ordering::Relaxed);
+            self.source_end_heard_ms.store(now_ms, Ordering::Relaxed);
+            self.note_distance(now_ms);
+        }
+    }
+
+    fn heard_ms(&self) -> i64 {
+        self.source_heard_ms.load(Ordering::Relaxed).max(self.source_end_heard_ms.load(Ordering::Relaxed))
+    }
+
     pub fn appended_to(&self, end_offset: i64, now_ms: i64) {
         self.mirror_end.store(end_offset, Ordering::Relaxed);
         self.note_distance(now_ms);
@@ -240,7 +261,10 @@ impl PartitionStats {
     pub(crate) fn view(&self, partition: u32, now_ms: i64) -> PartitionView {
         let known = |value: &AtomicI64| Some(value.load(Ordering::Relaxed)).filter(|v| *v != UNSET);
         let (state, since_ms) = lock(&self.state).clone();
-        let heard = known(&self.source_heard_ms).filter(|at| now_ms - at <= HEARD_WITHIN_MS);
+        let last_known_ms = Some(self.heard_ms()).filter(|at| *at != UNSET);
+        let heard = last_known_ms.filter(|at| now_ms - at <= HEARD_WITHIN_MS);
+        // One of an earlier answer would look like an open transaction.
+        let is_stable_known = heard.is_some() && heard == known(&self.source_heard_ms);
         let source_end = known(&self.source_high_watermark).filter(|_| heard.is_some());
         let mirror_end = known(&self.mirror_end);
         let behind = |(source, mirror): (i64, i64)| (source - mirror).max(0);
@@ -267,9 +291,9 @@ impl PartitionStats {
             lag_ms: lag.and_then(|lag| if lag == 0 { Some(0) } else { behind_ms }),
             last_source_fetch_offset: known(&self.fetch_offset).map(|next| next - 1),
             last_known_lag: known(&self.source_high_watermark).zip(mirror_end).map(behind),
-            last_known_ms: known(&self.source_heard_ms),
+            last_known_ms,
             source_end_offset: source_end,
-            source_last_stable_offset: known(&self.source_last_stable_offset).filter(|_| heard.is_some()),
+            source_last_stable_offset: known(&self.source_last_stable_offset).filter(|_| is_stable_known),
             mirror_end_offset: mirror_end,
             guarded: mirror_end.map(|_| self.guarded.load(Ordering::Relaxed)),
             outstanding_bytes: self.outstanding_bytes.load(Ordering::Relaxed),

@@ -206,7 +206,8 @@ pub fn mirror(catalog: &Catalog, link: &Link, mirror: &MirrorTopic, seen: &Seen)
         _ => None,
     };
     let failure = mirror.first_failure();
-    let waits = matches!(mirror.status, MirrorStatus::PendingMirror | MirrorStatus::PendingStopped);
+    let waits = matches!(mirror.status, MirrorStatus::PendingMirror | MirrorStatus::PendingStopped)
+        || (actors::rest::may_go_on(mirror) && !link.mirrors_now(mirror));
     let waiting_for = seen.waiting_for(&link.key(&mirror.name)).filter(|_| waits);
     let reversal = mirror.stop.as_ref().and_then(|stop| stop.reversal.as_ref());
     let row = MirrorRow {

@@ -295,7 +295,7 @@ pub struct MirrorRow {
     /// What couldn't be put right when it stopped; with `include_state_transition_errors` also each of its failures
     /// that is remembered. Newest first.
     pub mirror_state_transition_errors: Vec<TransitionErrorRow>,
-    /// What a mirror that isn't ready yet, or is to stop, waits for.
+    /// What a mirror that isn't ready yet, or is to stop, waits for; of a paused one, that its source has grown.
     pub waiting_for: Option<String>,
     /// While it is promoted to be reversed: the path of the mirror that its source becomes then.
     #[serde(default, skip_serializing_if = "Option::is_none")]

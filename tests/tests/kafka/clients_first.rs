@@ -5,10 +5,10 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use tests::client::{Batching, write_records};
+use tests::client::{Batching, write_records, write_values};
 use tests::cluster::{KafkaCluster, KafkaConfig};
 use tests::compare::{self, Side};
-use tests::load::{Load, LoadConfig, create_topic};
+use tests::load::{Load, LoadConfig, create_topic, now_ms};
 use tests::mirror::{create_mirror, wait_caught_up};
 use tests::node::Node;
 use tests::operator::set_producer_quota;
@@ -34,6 +34,7 @@ fn a_mirror_that_is_held_back_says_why_and_loses_nothing() {
         scenario.each_version(|version, parent| {
             let mut world = World::start(version, parent, seed)?;
             world.a_cap_is_kept_and_lifted_while_the_link_runs()?;
+            world.lag_is_known_while_a_cap_leaves_no_room_to_fetch()?;
             world.clients_are_seen_and_minded()?;
             world.clients_are_taken_off_a_capacity()?;
             world.a_quota_is_waited_out()?;
@@ -105,6 +106,30 @@ impl World {
         self.write_and_wait()?;
         ensure!(self.held("cap")? - held < 0.5, "still held by the cap: {held}, {}", self.held("cap")?);
         Ok(())
+    }
+
+    fn lag_is_known_while_a_cap_leaves_no_room_to_fetch(&mut self) -> Result<()> {
+        const BACKLOG: &str = "backlog";
+        const LINK: &str = "capped";
+        let east = self.east.bootstrap();
+        create_topic(&east, BACKLOG, 1, &[])?;
+        // More than a partition's credit.
+        write_values(&east, BACKLOG, 0, &[&[7; 100_000][..]; 400], now_ms())?;
+        let create = ["link", "create", LINK, "--source", "east", "--destination", "west", "--config"];
+        self.node.cli(&[&create[..], &["throughput.max.bytes.per.second=4096"]].concat())?;
+        self.node.cli(&["mirror", "create", BACKLOG, "--link", LINK])?;
+        let row =
+            || self.node.mirror_json("west", LINK, BACKLOG).map(|mirror| mirror["mirror_lags"][0].clone());
+        // Only a fetch tells the last stable offset.
+        let is_told = |end: i64| {
+            let row = row().ok()?;
+            (row["source_end_offset"] == end && row["source_last_stable_offset"].is_null()).then_some(())
+        };
+        poll_until(LIMIT, POLL, || is_told(400)).with_context(|| format!("{:?}", row()))?;
+        write_values(&east, BACKLOG, 0, &[b"one more"], now_ms())?;
+        poll_until(LIMIT, POLL, || is_told(401)).with_context(|| format!("{:?}", row()))?;
+        self.node.cli(&["mirror", "delete", BACKLOG, "--link", LINK, "--yes", "--delete-topic"])?;
+        self.node.cli(&["link", "delete", LINK, "--yes"]).map(drop)
     }
 
     fn clients_are_seen_and_minded(&mut self) -> Result<()> {

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use rand::Rng;
 use tests::client::{Batching, add_partitions, write_records};
 use tests::cluster::{KafkaCluster, KafkaConfig};
@@ -88,8 +88,22 @@ fn partitions_added_at_the_source_are_mirrored_exactly_though_the_node_is_killed
         ensure!(records == acknowledged, "{records} at both ends, {acknowledged} acknowledged");
         wait_no_lag(&node, WEST, LINK, TOPIC)?;
         check_active(&node, WEST, LINK, TOPIC)?;
+        a_paused_mirror_tells_of_growth(&mut node, &east, &west)?;
         node.sigterm()
     });
+}
+
+fn a_paused_mirror_tells_of_growth(node: &mut Node, east: &KafkaCluster, west: &KafkaCluster) -> Result<()> {
+    let wanted = GROWN_AGAIN + 1;
+    node.cli(&["mirror", "pause", TOPIC, "--link", LINK])?;
+    add_partitions(&east.bootstrap(), TOPIC, wanted as usize)?;
+    let words = format!("its source has {wanted} partitions by now");
+    let told = poll_until(GROWTH_LIMIT, POLL, || describe(node, LINK, TOPIC).contains(&words).then_some(()));
+    told.with_context(|| describe(node, LINK, TOPIC))?;
+    node.cli(&["mirror", "resume", TOPIC, "--link", LINK])?;
+    wait_grown(node, west, wanted, Instant::now())?;
+    ensure!(!describe(node, LINK, TOPIC).contains(&words), "it is still told");
+    Ok(())
 }
 
 fn start_load(scenario: &Scenario, east: &KafkaCluster, partitions: i32) -> Result<Load> {
