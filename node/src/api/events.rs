@@ -225,9 +225,21 @@ fn of_node(change: &NodeChange) -> Option<String> {
 
 /// When the link was paused last, in milliseconds since 1970, as long as that is among the newest events.
 pub fn paused_at(catalog: &Catalog, link: &Link) -> Option<i64> {
+    last_change(catalog, link, |change| matches!(change, LinkChange::Paused))
+}
+
+/// When it was resumed last, or its clusters answered again; likewise.
+pub fn went_on_at(catalog: &Catalog, link: &Link) -> Option<i64> {
+    last_change(catalog, link, |change| match change {
+        LinkChange::Found(report) => report.state == LinkState::Active,
+        other => matches!(other, LinkChange::Resumed),
+    })
+}
+
+fn last_change(catalog: &Catalog, link: &Link, is_meant: fn(&LinkChange) -> bool) -> Option<i64> {
     let is_its = |of: &LinkName| of.name == link.name && of.destination == link.destination;
-    let pauses = |event: &&Arc<Event>| matches!(&event.what, What::Link { link, change: LinkChange::Paused } if is_its(link));
-    catalog.events.newest.iter().rev().find(pauses).map(|event| event.at_ms)
+    let is_it = |event: &&Arc<Event>| matches!(&event.what, What::Link { link, change } if is_meant(change) && is_its(link));
+    catalog.events.newest.iter().rev().find(is_it).map(|event| event.at_ms)
 }
 
 /// A mirror topic's failures that are remembered, newest first.

@@ -50,7 +50,7 @@ pub fn render(out: &mut String, catalog: &Catalog, status: &Status, observatory:
         gauges.add("lockstep_assignments", &[("node", &id.name)], 0.0);
     }
     for link in catalog.links.values() {
-        let state = seen.link(&link.id).map_or("UNKNOWN", |seen| seen.state.as_str());
+        let state = rows::link_state(link, seen.link(&link.id));
         gauges.add("lockstep_link_count", &[("state", state)], 1.0);
         // Two destinations may have links of one name.
         let labels = [("link", &*link.name), ("cluster", &*link.destination)];

@@ -122,15 +122,7 @@ pub fn link(link: &Link, seen: Option<&SeenLink>, include_tasks: bool) -> Resour
     for mirror in link.mirrors.values() {
         *counts.entry(status(link, seen, mirror)).or_default() += 1;
     }
-    let (state, error, message) = match seen {
-        Some(seen) => {
-            let is_paused = link.is_paused() && seen.state != "FAILED";
-            let state = if is_paused { "PAUSED" } else { seen.state.as_str() };
-            (state, seen.error.as_str(), seen.error_message.clone())
-        }
-        None if link.is_paused() => ("PAUSED", "NO_ERROR", None),
-        None => ("UNKNOWN", "NO_ERROR", None),
-    };
+    let (error, message) = seen.map_or(("NO_ERROR", None), |seen| (&seen.error, seen.error_message.clone()));
     let row = LinkRow {
         link_name: link.name.to_string(),
         cluster_link_id: link.id.to_string(),
@@ -139,7 +131,7 @@ pub fn link(link: &Link, seen: Option<&SeenLink>, include_tasks: bool) -> Resour
         destination_cluster: link.destination.to_string(),
         destination_cluster_id: link.destination_cluster_id.to_string(),
         topic_names: link.mirrors.keys().map(ToString::to_string).collect(),
-        link_state: state.to_owned(),
+        link_state: link_state(link, seen).to_owned(),
         link_error: error.to_owned(),
         link_error_message: message,
         tasks: if include_tasks {
@@ -154,6 +146,15 @@ pub fn link(link: &Link, seen: Option<&SeenLink>, include_tasks: bool) -> Resour
         warnings: Vec::new(),
     };
     resource("KafkaLinkData", link_path(link), row)
+}
+
+/// A link's state as users see it (`docs/link-states.md`).
+pub fn link_state<'a>(link: &Link, seen: Option<&'a SeenLink>) -> &'a str {
+    match seen.map(|seen| seen.state.as_str()) {
+        Some("FAILED") => "FAILED",
+        _ if link.is_paused() => "PAUSED",
+        state => state.unwrap_or("UNKNOWN"),
+    }
 }
 
 /// A mirror topic's status as users see it: that of the catalog, unless its link has failed or its
@@ -199,10 +200,11 @@ pub fn mirror(catalog: &Catalog, link: &Link, mirror: &MirrorTopic, seen: &Seen)
     let lags: Vec<LagRow> = lags.collect();
     let seen_link = seen.link(&link.id);
     let status = status(link, seen_link, mirror);
-    // What is shown in place of ACTIVE has lasted as long as it has been seen of the link.
+    // What is shown in place of ACTIVE has lasted as long as it has been seen of the link, and ACTIVE since that is over.
     let link_since_ms = match status {
         "LINK_FAILED" | "SOURCE_UNAVAILABLE" => seen_link.map(|link| link.since_ms),
         "LINK_PAUSED" => events::paused_at(catalog, link),
+        "ACTIVE" => events::went_on_at(catalog, link),
         _ => None,
     };
     let failure = mirror.first_failure();
@@ -221,6 +223,7 @@ pub fn mirror(catalog: &Catalog, link: &Link, mirror: &MirrorTopic, seen: &Seen)
         timestamp_lookups: timestamp_lookups(mirror),
         missed_deletions: missed_deletions(mirror),
         lost_to_retention: lost_to_retention(mirror),
+        source_without_topic_id: mirror.source_topic_id.is_none(),
         waiting_for: waiting_for.map(|what| with_trouble(what, &lags)),
         reversed_mirror: reversal.and_then(|reversal| path_of(catalog, &reversal.mirror.mirror)),
         mirror_lags: lags,

@@ -290,7 +290,7 @@ pub struct MirrorRow {
     /// The error is its set-up's: nothing was mirrored, and there is nothing to fail over.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub set_up_failed: bool,
-    /// When it entered this status, milliseconds since 1970.
+    /// When it entered this status, milliseconds since 1970; of an ACTIVE one no earlier than the end of its link's last pause or outage.
     pub state_time_ms: i64,
     /// What couldn't be put right when it stopped; with `include_state_transition_errors` also each of its failures
     /// that is remembered. Newest first.
@@ -316,6 +316,9 @@ pub struct MirrorRow {
     /// How many offsets of which partitions the source deleted before they were mirrored; null where none.
     #[serde(default)]
     pub lost_to_retention: Option<String>,
+    /// The source's brokers are older than topic ids (KIP-516): a topic that is made anew there is told by its log alone.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub source_without_topic_id: bool,
 }
 
 /// Offsets without a record that were filled since the nodes of their partitions started, by what fills them.

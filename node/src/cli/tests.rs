@@ -173,6 +173,7 @@ fn a_mirror() -> MirrorRow {
         timestamp_lookups: None,
         missed_deletions: None,
         lost_to_retention: None,
+        source_without_topic_id: false,
     }
 }
 

@@ -160,6 +160,8 @@ fn tells_a_topic_made_anew(east: &KafkaCluster, west: &KafkaCluster, node: &mut 
     write_records(&east.bootstrap(), REMADE, 0, RECORDS, Batching::Large)?;
     node.cli(&["mirror", "create", REMADE, "--link", LINK])?;
     wait_caught_up(node, east, west, (LINK, REMADE), LIMIT)?;
+    let described = node.cli(&["mirror", "describe", REMADE, "--link", LINK])?;
+    ensure!(described.contains("none at the source"), "its lack of an id isn't told: {described}");
     let before = RawReader::new(&west.bootstrap())?.ends(REMADE)?;
     delete_topic(&east.bootstrap(), REMADE)?;
     // Its name is taken until all of it is gone.

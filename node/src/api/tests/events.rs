@@ -78,6 +78,19 @@ async fn a_mirror_that_is_paused_with_its_link_says_since_when() {
         (&shown["mirror_status"], &shown["state_time_ms"]),
         (&json!("LINK_PAUSED"), &event["time_ms"])
     );
+    assert!(
+        node.get("/metrics")
+            .await
+            .body
+            .as_str()
+            .expect("text")
+            .contains("lockstep_link_count{state=\"PAUSED\"} 1")
+    );
+
+    node.put(&format!("{LINKS}/east-west/configs/cluster.link.paused"), json!({"value": "false"})).await;
+    let event = node.get(EVENTS).await.body["data"][0].clone();
+    let shown = node.get(&format!("{MIRRORS}/orders")).await.body;
+    assert_eq!((&shown["mirror_status"], &shown["state_time_ms"]), (&json!("ACTIVE"), &event["time_ms"]));
 }
 
 #[tokio::test]

@@ -76,6 +76,10 @@ pub fn describe(row: &MirrorRow) -> String {
     fields.extend(row.timestamp_lookups.clone().map(|differ| ("Look-ups by time", differ)));
     fields.extend(row.lost_to_retention.clone().map(|lost| ("Lost", lost)));
     fields.extend(row.missed_deletions.clone().map(|missed| ("Deletions", missed)));
+    if row.source_without_topic_id {
+        let told = "none at the source: a topic that is made anew there is told by its log end, leader epoch and last batch";
+        fields.push(("Topic id", told.to_owned()));
+    }
     let cells = row.mirror_lags.iter().map(|lag| {
         vec![
             lag.partition.to_string(),
