@@ -136,9 +136,10 @@ fn append(log: &Path, line: &str) -> Result<()> {
     writeln!(file, "{line}").context("write the log")
 }
 
-/// Each test against brokers says when it passes, and how long it took.
+/// Each test against brokers says when it passes, and how long it took; some, what they have counted.
 fn passed_in(output: &str) -> String {
-    let lines = output.lines().filter(|line| line.contains(": passed after "));
+    let lines =
+        output.lines().filter(|line| line.contains(": passed after ") || line.starts_with("counted: "));
     lines.map(|line| format!("    {line}")).collect::<Vec<_>>().join("\n")
 }
 
@@ -165,10 +166,10 @@ mod tests {
 
     #[test]
     fn the_log_has_times_of_what_passed_and_words_of_what_failed() {
-        let output = "test a ... ok\nsuccesses:\n\n---- a stdout ----\na: passed after 3.1 s\n\ntest result: ok.\n\
+        let output = "test a ... ok\nsuccesses:\n\n---- a stdout ----\ncounted: 2\na: passed after 3.1 s\n\ntest result: ok.\n\
                       test b ... FAILED\n\nfailures:\n\n---- b stdout ----\nb failed: why\n\nfailures:\n    b\n\n\
                       test result: FAILED. 0 passed\nlater\n";
-        assert_eq!(passed_in(output), "    a: passed after 3.1 s");
+        assert_eq!(passed_in(output), "    counted: 2\n    a: passed after 3.1 s");
         let long = format!(
             "\nfailures:\n\n---- c stdout ----\n{}panicked at x\nwhy\n{}",
             "log\n".repeat(500),

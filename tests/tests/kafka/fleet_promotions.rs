@@ -1,10 +1,12 @@
 //! Mirror topics are promoted and failed over one after the other, in both directions, under load, and each time a node
-//! dies in the middle. Every record that was acknowledged is at the mirror or told as lag; and when all have stopped,
+//! dies in the middle: mostly the one that does the stop, while a promotion catches up or while the fence is put up.
+//! Every record that was acknowledged is at the mirror or told as lag; and when all have stopped,
 //! nothing of ours changes them any more: neither their logs nor their configs, groups or ACLs.
 //!
 //! One of each and of each version in a normal run, twenty in a long one.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -40,8 +42,11 @@ const SYNCED_LIMIT: Duration = Duration::from_secs(30);
 /// Of a writer at the source, whatever else the machine does.
 const WRITES_ON: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(200);
-/// From the order until a node is killed: anywhere in what follows from it.
-const KILL_AFTER_MS: std::ops::RangeInclusive<u64> = 0..=2_000;
+/// From the order until a node is killed while a promotion catches up.
+const CATCHES_UP_MS: RangeInclusive<u64> = 0..=2_000;
+/// From when a fence is seen to be asked for until a node is killed in it, or in the last syncs.
+const FENCES_MS: RangeInclusive<u64> = 0..=60;
+const FENCE_POLL: Duration = Duration::from_millis(5);
 /// Above every pause that a node makes before it tries something again, and some rounds of each sync.
 const STAYS: Duration = Duration::from_secs(12);
 
@@ -59,7 +64,7 @@ enum Stop {
 #[test]
 fn whoever_dies_meanwhile_every_record_is_accounted_for_and_nothing_follows() {
     Scenario::share("fleet-promotions", |scenario| {
-        scenario.every_version(|version, parent| World::start(scenario, version, parent)?.run())
+        scenario.every_version(|version, parent| World::start(scenario, version, parent)?.run(version))
     });
 }
 
@@ -92,6 +97,8 @@ struct World {
     fleet: Fleet,
     rng: StdRng,
     seed: u64,
+    /// Kills of the node that put a fence up, which left its mirror PENDING_STOPPED.
+    in_a_fence: usize,
 }
 
 /// From the one cluster to the other.
@@ -128,10 +135,10 @@ impl World {
             }
             node.cli(&update)?;
         }
-        Ok(World { clusters, fleet, rng: scenario.rng(), seed: scenario.seed() })
+        Ok(World { clusters, fleet, rng: scenario.rng(), seed: scenario.seed(), in_a_fence: 0 })
     }
 
-    fn run(mut self) -> Result<()> {
+    fn run(mut self, version: &str) -> Result<()> {
         let of_each = if scenario::all_cells() { IN_A_LONG_RUN } else { 1 };
         let mut left = Vec::new();
         let mut ways = WAYS;
@@ -149,7 +156,12 @@ impl World {
             let now = self.left(*way, topic)?;
             ensure!(now == *before, "{topic} changed after it had STOPPED\nfrom {before:#?}\nto {now:#?}");
         }
-        eprintln!("{} stops, and nothing followed", left.len());
+        eprintln!(
+            "counted: Kafka {version}, {of_each} promotions and {of_each} failovers with a kill each, {} of them in the fence; \
+             nothing followed",
+            self.in_a_fence
+        );
+        ensure!(self.in_a_fence >= of_each / 2, "kills come too late to hit a fence: lower FENCES_MS");
         self.fleet.end()
     }
 
@@ -179,33 +191,15 @@ impl World {
         let known: BTreeMap<i32, i64> =
             RawReader::new(&source)?.ends(topic)?.into_iter().map(|(p, (_, end))| (p, end)).collect();
         let order = if stop == Stop::Promote { "promote" } else { "failover" };
-        self.fleet.any()?.cli(&["mirror", order, topic, "--link", way.link, "--yes"])?;
-        let wait = Duration::from_millis(self.rng.random_range(KILL_AFTER_MS));
+        let (killed, report) = self.order_and_kill((stop, order), way, topic, load)?;
         // A promotion takes the last positions with it.
         let mut positions = Positions::from([(0, 20)]);
-        if stop == Stop::Promote {
-            groups::put(&source, &group, topic, &[(1, 30)])?;
-            positions.insert(1, 30);
-        }
-        std::thread::sleep(wait);
-        let names = self.fleet.names();
-        let killed = names[self.rng.random_range(0..names.len())].clone();
-        self.fleet.kill(&killed)?;
-        // A promotion waits until its source is quiet; a failover doesn't ask, and the source goes on.
-        let report = match stop {
-            Stop::Promote => load.stop()?,
-            Stop::FailOver => {
-                self.wait_stopped(way, topic)?;
-                load.wait_acknowledged(load.acknowledged() + 1, WRITES_ON)
-                    .context("nobody writes to the source any more")?;
-                load.stop()?
-            }
-        };
+        positions.extend((stop == Stop::Promote).then_some((1, 30)));
         let mirror = self.wait_stopped(way, topic)?;
         self.fleet.restart(&killed)?;
         self.account(way, topic, &mirror, stop, &report)?;
         told_of(&mirror, &known)?;
-        eprintln!("{order} of {topic} ({}): {killed} killed {wait:?} after the order", way.link);
+        eprintln!("{order} of {topic} ({}): {killed} was killed", way.link);
 
         let synced = poll_until(SYNCED_LIMIT, POLL, || {
             let left = self.left(way, topic).ok()?;
@@ -221,16 +215,64 @@ impl World {
         Ok(left)
     }
 
+    /// Who was killed, and what the load had written in the end.
+    fn order_and_kill(
+        &mut self,
+        (stop, order): (Stop, &str),
+        way: Way,
+        topic: &str,
+        load: Load,
+    ) -> Result<(String, LoadReport)> {
+        let owner =
+            self.shown(way, topic)?["mirror_lags"][0]["node"].as_str().context("no owner")?.to_owned();
+        let victim =
+            if self.rng.random_ratio(3, 4) { owner.clone() } else { self.fleet.other_than(&owner)? };
+        self.fleet.any()?.cli(&["mirror", order, topic, "--link", way.link, "--yes"])?;
+        if stop == Stop::FailOver {
+            self.kill_in_the_fence(way, topic, &victim, &owner)?;
+            // It doesn't ask, and the source goes on.
+            self.wait_stopped(way, topic)?;
+            load.wait_acknowledged(load.acknowledged() + 1, WRITES_ON)
+                .context("nobody writes to the source any more")?;
+            return Ok((victim, load.stop()?));
+        }
+        groups::put(&self.clusters[way.from].bootstrap(), &format!("readers-of-{topic}"), topic, &[(1, 30)])?;
+        if self.rng.random() {
+            std::thread::sleep(Duration::from_millis(self.rng.random_range(CATCHES_UP_MS)));
+            self.fleet.kill(&victim)?;
+            return Ok((victim, load.stop()?));
+        }
+        // It waits until its source is quiet.
+        let report = load.stop()?;
+        let events = format!("/lockstep/v1/events?link={}&topic={topic}", way.link);
+        let has_caught_up =
+            || self.fleet.any().ok()?.get_text(&events).ok()?.contains("CAUGHT_UP").then_some(());
+        poll_until(STOP_LIMIT, FENCE_POLL, has_caught_up).context("it doesn't catch up")?;
+        self.kill_in_the_fence(way, topic, &victim, &owner)?;
+        Ok((victim, report))
+    }
+
+    fn kill_in_the_fence(&mut self, way: Way, topic: &str, victim: &str, owner: &str) -> Result<()> {
+        std::thread::sleep(Duration::from_millis(self.rng.random_range(FENCES_MS)));
+        self.fleet.kill(victim)?;
+        let is_left = victim == owner && self.shown(way, topic)?["mirror_status"] == "PENDING_STOPPED";
+        self.in_a_fence += usize::from(is_left);
+        Ok(())
+    }
+
+    fn shown(&self, way: Way, topic: &str) -> Result<Value> {
+        self.fleet.any()?.mirror_json(self.clusters[way.to].name(), way.link, topic)
+    }
+
     fn load(&self, bootstrap: &str, topic: &str) -> Result<Load> {
         Load::start(&LoadConfig::fresh(bootstrap, topic, PARTITIONS, RECORDS_PER_SECOND, self.seed))
     }
 
     fn wait_stopped(&self, way: Way, topic: &str) -> Result<Value> {
         let since = Instant::now();
-        let destination = self.clusters[way.to].name();
         let mut last = None;
         let stopped = poll_until(STOP_LIMIT, POLL, || {
-            last = Some(self.fleet.any().and_then(|node| node.mirror_json(destination, way.link, topic)));
+            last = Some(self.shown(way, topic));
             let mirror = last.as_ref()?.as_ref().ok()?;
             (mirror["mirror_status"] == "STOPPED").then(|| mirror.clone())
         });
