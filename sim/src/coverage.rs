@@ -44,10 +44,12 @@ const GAP_PATHS: [Path; 20] = [
     path("stopped: GAP_FILL_REFUSED", &["actors: ERROR ", "GAP_FILL_REFUSED"]),
 ];
 
-const PATHS: [Path; 105] = [
+const PATHS: [Path; 107] = [
     path("stopped: SOURCE_TOPIC_ID_CHANGED", &["actors: ERROR ", "SOURCE_TOPIC_ID_CHANGED"]),
     path("stopped: SOURCE_TOPIC_MAY_BE_DELETED", &["actors: ERROR ", "SOURCE_TOPIC_MAY_BE_DELETED"]),
     path("source reversed", &["operator: 200 to ", "mirrors:reverse-and-start-mirror"]),
+    path("source reversed, paused", &["operator: 200 to ", "mirrors:reverse-and-pause-mirror"]),
+    path("mirror resumed", &["operator: 200 to ", "mirrors:resume"]),
     path("source restored", &["operator: 200 to ", "mirrors:truncate-and-restore"]),
     path("mirror reversed while it ran", &["promotion: the mirror has caught up", "reverses=true"]),
     path("topic adopted", &["the topic to be adopted holds what its source does"]),
