@@ -184,7 +184,8 @@ impl KafkaCluster {
         self.take_process(broker)?.kill()
     }
 
-    /// SIGTERM: a controlled shutdown.
+    /// SIGTERM: a controlled shutdown. No client of librdkafka may live through that of a cluster's only broker: it lists no broker
+    /// for a moment, and a client (2.12) that hears this never bootstraps again.
     pub fn stop_broker(&mut self, broker: u16) -> Result<()> {
         let mut process = self.take_process(broker)?;
         process.terminate(STOP_LIMIT).map(drop)

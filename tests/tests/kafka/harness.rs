@@ -113,7 +113,8 @@ fn a_broker_comes_back_from_every_fault_with_its_data() {
         let mut cluster = KafkaCluster::start(KafkaConfig::single("east", scenario.directory()))?;
         let bootstrap = cluster.bootstrap();
         create_topic(&bootstrap, "orders", PARTITIONS, &[])?;
-        let load = Load::start(&load_config(&bootstrap, "orders", &PROFILES[1..2], scenario.seed()))?;
+        let start = || Load::start(&load_config(&bootstrap, "orders", &PROFILES[1..2], scenario.seed()));
+        let load = start()?;
         load.wait_acknowledged(RECORDS / 4, LOAD_LIMIT)?;
         cluster.kill(1)?;
         cluster.restart(1)?;
@@ -122,10 +123,14 @@ fn a_broker_comes_back_from_every_fault_with_its_data() {
         std::thread::sleep(Duration::from_secs(1));
         cluster.resume(1)?;
         load.wait_acknowledged(load.acknowledged() + RECORDS / 4, LOAD_LIMIT)?;
+        let mut report = load.stop()?;
         cluster.stop_broker(1)?;
         cluster.restart(1)?;
-        load.wait_acknowledged(load.acknowledged() + RECORDS / 4, LOAD_LIMIT)?;
-        let report = load.stop()?;
+        let load = start()?;
+        load.wait_acknowledged(RECORDS / 4, LOAD_LIMIT)?;
+        for (partition, records) in load.stop()?.acknowledged {
+            *report.acknowledged.entry(partition).or_default() += records;
+        }
         check_witnesses(&bootstrap, "orders", &report)?;
         Ok(())
     });

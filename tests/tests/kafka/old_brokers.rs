@@ -128,8 +128,7 @@ fn mirrors_under_load(
     let mut reader = RawReader::new(&west.bootstrap())?;
     let begun = || mirrored(&mut reader, TOPIC).map(|count| (count > 0).then_some(())).transpose();
     poll_until(LIMIT, POLL, begun).unwrap_or_else(|| bail!("nothing mirrored"))?;
-    // The mirror lives through the restart, the producers don't. A lone broker that stops in order lists no broker for a moment,
-    // and librdkafka 2.12 that hears this forgets its bootstrap servers for good.
+    // The mirror lives through the restart, the producers can't: `stop_broker` says why.
     let before = load.stop()?.total();
     east.stop_broker(1)?;
     east.restart(1)?;
