@@ -354,7 +354,17 @@ async fn read_all(side: Side) -> io::Result<Logs> {
 }
 
 async fn read(leader: &mut Wire, key: &Key) -> io::Result<Read> {
-    let start = offset(leader, key, EARLIEST).await?;
+    loop {
+        let start = offset(leader, key, EARLIEST).await?;
+        let read = read_from(leader, key, start).await;
+        // A mirror's log start may follow its source's at any time.
+        if read.is_ok() || offset(leader, key, EARLIEST).await? <= start {
+            return read;
+        }
+    }
+}
+
+async fn read_from(leader: &mut Wire, key: &Key, start: i64) -> io::Result<Read> {
     let end = offset(leader, key, LATEST).await?;
     let mut read = Read { start, end, records: BTreeMap::new() };
     let mut position = start;
