@@ -124,7 +124,7 @@ mod tests {
 
     use kafka::ClientConfig;
     use kafka::client::TcpDial;
-    use kafka::filler::filler_batch;
+    use kafka::filler::{filler_batch, gap_filler_batch};
 
     use super::*;
     use crate::leaders;
@@ -140,11 +140,17 @@ mod tests {
         LosesFrom(i64),
         /// One batch of a transaction that nothing ends.
         Hangs,
+        /// So many times ten offsets without a record, as compaction leaves them.
+        Lacks(i64),
     }
-    use Step::{Hangs, LosesFrom, Writes};
+    use Step::{Hangs, Lacks, LosesFrom, Writes};
 
     /// Offsets 0 to 100 were mirrored.
     async fn parts_at(former: &[Step], mirror: &[Step]) -> Result<i64, String> {
+        compared(former, mirror, false).await
+    }
+
+    async fn compared(former: &[Step], mirror: &[Step], is_compacted: bool) -> Result<i64, String> {
         let settings = |endpoints| broker::Settings::new("east", endpoints, 7);
         let ip = std::net::Ipv4Addr::LOCALHOST.into();
         let east =
@@ -156,18 +162,21 @@ mod tests {
                 let partition = state.partition_mut(topic, 0).expect("created");
                 let mut end = 0;
                 for step in steps {
-                    let (batches, has_keys, attributes, producer) = match *step {
+                    let batches = match *step {
                         LosesFrom(offset) => {
                             assert!(partition.lead_unclean(1, offset));
                             end = offset;
                             continue;
                         }
-                        Writes(batches, has_keys) => (batches, has_keys, 0, (-1, -1, -1)),
-                        Hangs => (1, false, TRANSACTIONAL, (9, 0, 0)),
+                        Writes(batches, _) | Lacks(batches) => batches,
+                        Hangs => 1,
                     };
                     for _ in 0..batches {
-                        let out =
-                            filler_batch(end, 10, has_keys).readdress(producer.0, producer.1, producer.2);
+                        let (out, attributes) = match *step {
+                            Writes(_, has_keys) => (filler_batch(end, 10, has_keys).readdress(-1, -1, -1), 0),
+                            Hangs => (filler_batch(end, 10, false).readdress(9, 0, 0), TRANSACTIONAL),
+                            _ => (gap_filler_batch(end, 10, 1, false).readdress(-1, -1, -1), 0),
+                        };
                         let own = i16::from_be_bytes([out.head[21], out.head[22]]);
                         let bytes = placed(&out, own | attributes, 0);
                         partition.log.append(&bytes, &rules, partition.leader_epoch, 1).expect("appended");
@@ -188,9 +197,7 @@ mod tests {
             at: topic_partition(&name.into(), 0),
         };
         let (former, mirror) = (side("former", &former), side("mirror", &mirror));
-        Pair { former, mirror, shared: 0..ends[0].min(ends[1]).min(100), is_compacted: false }
-            .parts_at()
-            .await
+        Pair { former, mirror, shared: 0..ends[0].min(ends[1]).min(100), is_compacted }.parts_at().await
     }
 
     const MIRRORED: Step = Writes(10, false);
@@ -219,6 +226,18 @@ mod tests {
     #[tokio::test]
     async fn what_stands_behind_a_transaction_that_hangs_counts_and_refuses_nothing() {
         assert_eq!(parts_at(&[Writes(6, false), Hangs, Writes(3, false)], &[MIRRORED]).await, Ok(60));
+    }
+
+    #[tokio::test]
+    async fn what_compaction_took_from_the_mirror_counts_only_next_to_a_difference() {
+        let thinned = [Writes(5, false), Lacks(2), Writes(1, false), Lacks(2)];
+        assert_eq!(compared(&[MIRRORED], &thinned, true).await, Ok(100));
+        assert_eq!(
+            parts_at(&[MIRRORED], &[Writes(8, false), Lacks(2)]).await,
+            Ok(80),
+            "nothing is compacted there"
+        );
+        assert_eq!(compared(&[MIRRORED, LosesFrom(60), Writes(4, true)], &thinned, true).await, Ok(50));
     }
 
     #[tokio::test]
