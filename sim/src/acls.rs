@@ -69,18 +69,25 @@ impl Acls {
         if !chance.percent(PERCENT) {
             return None;
         }
+        let (sync_ms, mode) = (*chance.pick(&SYNC_MS), *chance.pick(&MODES));
+        let synced = Self::synced(milliseconds(&mut chance, PAUSE_MS), chance.between(FIRST), sync_ms, mode);
+        Some(Self { faults: draw_faults(&mut chance, busy), ..synced })
+    }
+
+    /// All of them, with nothing in the way.
+    pub fn synced(pause: Duration, first: u64, sync_ms: u64, mode: &str) -> Self {
         let configs = [
             ("acl.sync.enable", "true".to_owned()),
             ("acl.filters", EVERY_ACL.to_owned()),
-            ("acl.sync.ms", chance.pick(&SYNC_MS).to_string()),
-            ("acl.sync.mode", (*chance.pick(&MODES)).to_owned()),
+            ("acl.sync.ms", sync_ms.to_string()),
+            ("acl.sync.mode", mode.to_owned()),
         ];
-        Some(Self {
-            pause: milliseconds(&mut chance, PAUSE_MS),
-            first: chance.between(FIRST),
+        Self {
+            pause,
+            first,
             configs: configs.map(|(key, value)| (key.to_owned(), value)).into(),
-            faults: draw_faults(&mut chance, busy),
-        })
+            faults: Vec::new(),
+        }
     }
 }
 

@@ -47,6 +47,7 @@ pub enum Asked {
         mirror: MirrorName,
         with_topic: bool,
     },
+    AbandonMirror(MirrorName),
     PromoteMirror(MirrorName),
     CancelPromotion(MirrorName),
     FailOverMirror(MirrorName),
@@ -120,28 +121,30 @@ impl Asked {
             life::give_up(catalog, &MirrorKey { link: back.id(), topic: topic.as_str().into() });
         }
         let Some(action) = self.action(catalog, over) else { return false };
-        let take = |catalog: &mut Catalog, action| catalog.apply(Command { at_ms: 0, action }).is_ok();
-        if take(catalog, action.clone()) {
-            if let Action::CreateMirror(new) = action {
-                // Nobody asks for its set-up.
-                set_up(catalog, new.mirror);
-            }
-            return true;
-        }
-        // What the product does by itself may have come first.
-        self.mirror().is_some_and(|name| {
+        // Nothing else first; then what the product does by itself.
+        let mut may_be = vec![catalog.clone()];
+        if let Some(name) = self.mirror() {
             let mut there = catalog.clone();
             life::make(&mut there, name);
-            [None, Some(life::Own::IsOff), Some(life::Own::HasStopped)].into_iter().any(|own| {
+            may_be.push(there.clone());
+            for own in [life::Own::IsOff, life::Own::IsFenced, life::Own::HasStopped] {
                 let mut after = there.clone();
-                let is_so = own.is_none_or(|own| life::step(&mut after, &name.key(), own));
-                let is_taken = is_so && take(&mut after, action.clone());
-                if is_taken {
-                    *catalog = after;
-                }
-                is_taken
-            })
-        })
+                may_be.extend(life::step(&mut after, &name.key(), own).then_some(after));
+            }
+        } else {
+            may_be.push(catalog.clone());
+            life::stop_fenced(&mut may_be[1]);
+        }
+        let take = |mut before: Catalog| {
+            before.apply(Command { at_ms: 0, action: action.clone() }).ok().map(|_| before)
+        };
+        let Some(after) = may_be.into_iter().find_map(take) else { return false };
+        *catalog = after;
+        if let Action::CreateMirror(new) = action {
+            // Nobody asks for its set-up.
+            set_up(catalog, new.mirror);
+        }
+        true
     }
 
     /// What becomes of a mirror, if it is that.
@@ -150,6 +153,7 @@ impl Asked {
             Self::PauseMirror(mirror)
             | Self::ResumeMirror(mirror)
             | Self::DeleteMirror { mirror, .. }
+            | Self::AbandonMirror(mirror)
             | Self::PromoteMirror(mirror)
             | Self::CancelPromotion(mirror)
             | Self::FailOverMirror(mirror)
@@ -201,6 +205,7 @@ impl Asked {
             Self::PauseMirror(mirror) => Action::PauseMirror { mirror: key(mirror) },
             Self::ResumeMirror(mirror) => Action::ResumeMirror { mirror: key(mirror) },
             Self::DeleteMirror { mirror, .. } => Action::DeleteMirror { mirror: key(mirror) },
+            Self::AbandonMirror(mirror) => Action::AbandonMirror { mirror: key(mirror) },
             Self::PromoteMirror(mirror) => Action::PromoteMirror { mirror: key(mirror) },
             Self::CancelPromotion(mirror) => Action::CancelPromotion { mirror: key(mirror) },
             Self::FailOverMirror(mirror) => Action::FailOverMirror { mirror: key(mirror) },

@@ -6,7 +6,6 @@ use std::fmt;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use actors::credit::CreditLimits;
 use broker::{Caller, Fault};
 use kafka_protocol::messages::ProduceRequest;
 
@@ -14,11 +13,10 @@ use crate::batches::{self, Identity};
 use crate::chance::Chance;
 use crate::clusters::{Embedded, Side};
 use crate::judge::{Judge, Seen};
-use crate::options::{Age, Memory, Options, SourceTopic, VALUE_BYTES_MAX};
+use crate::options::{Options, SourceTopic};
 use crate::producer::Producers;
 use crate::stops::Stops;
 use crate::time::Time;
-use crate::transactions::Transactions;
 
 pub const HOST: &str = "crowd";
 
@@ -37,7 +35,6 @@ const PAUSE: Duration = Duration::from_millis(50);
 const PARTITIONS: i32 = 20;
 const BATCHES_MAX: u64 = 32;
 const LARGE_VALUE_BYTES_MAX: u64 = 32_000;
-const BATCH_BYTES_MAX: u64 = 1_048_588;
 
 /// Longer than all that waits at a broker when nobody yields: what is slow here is no reason to give a request up.
 const REQUEST_TIMEOUT_MS: u64 = 30_000;
@@ -57,47 +54,19 @@ pub fn stage(options: Options, chance: &mut Chance) -> Options {
         partitions: PARTITIONS,
         preloaded_max: BATCHES_MAX,
         value_bytes_max: LARGE_VALUE_BYTES_MAX,
-        ..topic("topic-1")
+        ..SourceTopic::plain("topic-1", PAUSE)
     };
+    let partitions = Side::Destination.registered().hosts.len() as i32;
     Options {
         busy: Duration::from_secs(chance.between(LEAVE_S)),
-        commands: 0,
         stops: Stops {
             quiet_from: BTreeMap::from([(backlog.name.clone(), Duration::ZERO)]),
             ..Stops::default()
         },
         topics: vec![backlog],
         request_timeout_ms: REQUEST_TIMEOUT_MS,
-        memory: Memory { credit: CreditLimits::default(), response_bytes_max: 8 << 20 },
-        link_configs: BTreeMap::new(),
-        pauses_link: false,
-        groups: Vec::new(),
-        faults: Vec::new(),
-        ambushes: Vec::new(),
-        hand_overs: Vec::new(),
-        transactions: Transactions::default(),
-        acls: None,
-        round_trip: None,
-        crowd: Some(Crowd { topic: topic("clients") }),
-        ..options
-    }
-}
-
-fn topic(name: &str) -> SourceTopic {
-    SourceTopic {
-        name: name.to_owned(),
-        partitions: Side::Destination.registered().hosts.len() as i32,
-        replication: 1,
-        in_sync_min: 1,
-        age: Age::Fresh,
-        is_idempotent: false,
-        pause: PAUSE,
-        preloaded_max: 0,
-        batch_bytes_max: BATCH_BYTES_MAX,
-        value_bytes_max: VALUE_BYTES_MAX,
-        lost: None,
-        has_append_time: false,
-        compacted: None,
+        crowd: Some(Crowd { topic: SourceTopic { partitions, ..SourceTopic::plain("clients", PAUSE) } }),
+        ..options.bare()
     }
 }
 

@@ -110,6 +110,11 @@ impl Fleet {
         places.find(|(_, place)| place.seat.view().is_some_and(|view| view.node == node)).map(|(at, _)| at)
     }
 
+    pub fn place_of_leader(&self) -> Option<u64> {
+        let leads = |place: &Place| place.seat.view().is_some_and(|view| view.standing().leads);
+        self.places.iter().position(leads).map(|at| at as u64)
+    }
+
     pub fn is_any_down(&self) -> bool {
         self.places.iter().any(|place| place.back_at.is_some())
     }

@@ -11,6 +11,7 @@ use crate::asked::{self, Asked, BY_HAND, LinkName, MirrorName};
 pub enum Own {
     /// A partition failed while it caught up: it isn't to stop any more.
     IsOff,
+    IsFenced,
     HasStopped,
 }
 
@@ -37,14 +38,26 @@ pub fn step(catalog: &mut Catalog, key: &MirrorKey, own: Own) -> bool {
     let Some(mirror) = mirror_mut(catalog, key) else { return false };
     match (own, way(mirror)) {
         (Own::IsOff, Way::CatchesUp) => (mirror.status, mirror.stop) = (MirrorStatus::Active, None),
-        (Own::HasStopped, Way::CatchesUp | Way::Ends) => {
+        (Own::IsFenced, Way::CatchesUp) | (Own::HasStopped, Way::CatchesUp | Way::Ends) => {
             let fenced = mirror.stop.as_mut().map(|stop| &mut stop.fenced_at_ms);
             fenced.into_iter().for_each(|at_ms| *at_ms = Some(0));
-            mirror.status = MirrorStatus::Stopped;
+            if matches!(own, Own::HasStopped) {
+                mirror.status = MirrorStatus::Stopped;
+            }
         }
         _ => return false,
     }
     true
+}
+
+/// All that were fenced, as they may have any moment.
+pub fn stop_fenced(catalog: &mut Catalog) {
+    let links = catalog.links.values();
+    let fenced =
+        links.flat_map(|link| link.mirrors.values().filter(|m| m.is_fenced()).map(|m| link.key(&m.name)));
+    for key in fenced.collect::<Vec<_>>() {
+        step(catalog, &key, Own::HasStopped);
+    }
 }
 
 /// Does of each mirror what it must have done by itself, to be as it was found.
@@ -57,11 +70,12 @@ pub fn follow(model: &mut Catalog, found: &Catalog) {
                 asked::set_up(model, link.key(topic));
             }
         }
-        for (topic, mirror) in link.mirrors.iter().filter(|(_, mirror)| mirror.stop.is_some()) {
+        for (topic, _) in link.mirrors.iter().filter(|(_, mirror)| mirror.stop.is_some()) {
             let Some(found) = there.mirrors.get(topic) else { continue };
             let own = match way(found) {
                 Way::Runs if found.status == MirrorStatus::Failed => Own::IsOff,
-                Way::Ends if mirror.status != MirrorStatus::Stopped => Own::HasStopped,
+                Way::Ends if found.status == MirrorStatus::Stopped => Own::HasStopped,
+                Way::Ends => Own::IsFenced,
                 _ => continue,
             };
             step(model, &link.key(topic), own);

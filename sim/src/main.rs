@@ -11,6 +11,7 @@
 //! - [`faults`], [`fleet_faults`], [`machine_faults`], [`answer_faults`], [`strike`], [`mischief`], [`refusal`]: what goes wrong, and [`struck`]: what that excuses.
 //! - [`facts`]: what nodes show. [`judge`], [`invariants`]: what must hold all the same, by [`history`], [`mirrors`] and [`oracle`].
 //! - [`crowd`]: clients beside a backlog, at a destination that can do only so much.
+//! - [`transitions`]: each of the table in [`states`], with faults at every step.
 //! - [`sizes`]: what else changes of source topics.
 //! - [`round_trip`]: a topic that comes back as the mirror of its mirror, [`way_back`]: how that is judged.
 //! - [`trace`], [`shown`], [`walked`], [`run`]: what a run prints. [`processes`]: many runs, and the same
@@ -69,6 +70,7 @@ mod round_trip;
 mod run;
 mod shown;
 mod sizes;
+mod states;
 mod stops;
 mod strike;
 mod struck;
@@ -77,6 +79,7 @@ mod time;
 mod trace;
 mod transactional;
 mod transactions;
+mod transitions;
 mod verifier;
 mod view;
 mod walked;
@@ -90,7 +93,10 @@ use std::time::Duration;
 
 use clap::{Parser, Subcommand};
 
+use crate::options::Options;
 use crate::processes::Until;
+use crate::transitions::steps::{Aim, StepFault};
+use crate::transitions::{Scene, Transition, sweep};
 
 #[derive(Debug, Parser)]
 #[command(name = "sim", about = "Lockstep in a world that a seed decides")]
@@ -136,6 +142,28 @@ enum Command {
         #[arg(long)]
         at_once: Option<usize>,
     },
+    /// One transition of a mirror in this process; prints its trace, with its steps
+    Transition {
+        /// As status:event, such as paused:fail-over
+        transition: Transition,
+        #[arg(long, default_value_t = 1)]
+        seed: u64,
+        /// At which a fault strikes
+        #[arg(long, requires = "fault", value_parser = clap::value_parser!(u32).range(1..))]
+        step: Option<u32>,
+        #[arg(long, value_enum, requires = "step")]
+        fault: Option<StepFault>,
+    },
+    /// Transitions with each fault at each step, in processes of their own
+    Transitions {
+        /// All by default
+        transitions: Vec<Transition>,
+        #[arg(long)]
+        seed: u64,
+        /// Only so many of the faults, drawn from the seed
+        #[arg(long)]
+        sample: Option<usize>,
+    },
     /// Runs seeds again
     Replay {
         /// All that once failed by default
@@ -146,7 +174,15 @@ enum Command {
 fn main() -> ExitCode {
     let processors = || std::thread::available_parallelism().map_or(1, usize::from);
     let outcome = match Arguments::parse().command {
-        Command::One { seed } => run::run(seed),
+        Command::One { seed } => run::run(Options::of(seed)),
+        Command::Transition { transition, seed, step, fault } => {
+            let aim = step.zip(fault).map(|(step, fault)| Aim { step, fault });
+            run::run(Scene { transition, aim }.stage(seed))
+        }
+        Command::Transitions { transitions, seed, sample } => {
+            let chosen = if transitions.is_empty() { Transition::all().collect() } else { transitions };
+            sweep::run(seed, &chosen, sample, processors())
+        }
         Command::Seeds { seed, count, at_once } => {
             processes::seeds(seed, Until::Count(count), at_once.unwrap_or_else(processors))
         }

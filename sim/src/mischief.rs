@@ -116,7 +116,11 @@ struct State {
     lurking: Vec<(BTreeSet<Key>, oneshot::Sender<()>)>,
     /// The broker that tells only a part of the ACLs.
     acls_behind: Option<i32>,
+    first: Option<Aimed>,
 }
+
+/// Hears of every request, and says what becomes of some.
+type Aimed = Box<dyn Fn(&Caller) -> Option<Trick> + Send>;
 
 /// From a look to what is sent upon it some round trips go by, and a change of the catalog where markers are.
 const LURKS_MS: [std::ops::RangeInclusive<u64>; 2] = [0..=80, 0..=800];
@@ -127,16 +131,16 @@ impl Mischief {
     pub fn put_in_the_way_of(cluster: &Cluster, chance: SharedChance) -> Self {
         let mischief = Self(Arc::new(Mutex::new(State::new(chance))));
         let produce = mischief.clone();
-        cluster.interceptors().add(move |_: &Caller, request: &ProduceRequest| {
-            match produce.draw(ApiKey::Produce) {
+        cluster.interceptors().add(move |caller: &Caller, request: &ProduceRequest| {
+            match produce.draw(caller) {
                 Some(Trick::Lie(code)) => Fault::ApplyThenAnswer(Box::new(move |answer| lie(answer, code))),
                 trick => produce.play(trick, request),
             }
         });
         let markers = mischief.clone();
-        cluster.interceptors().add(move |_: &Caller, request: &WriteTxnMarkersRequest| {
+        cluster.interceptors().add(move |caller: &Caller, request: &WriteTxnMarkersRequest| {
             markers.state().marked.extend(refusal::marked(&request.markers));
-            match markers.draw(ApiKey::WriteTxnMarkers) {
+            match markers.draw(caller) {
                 Some(Trick::Lie(code)) => {
                     Fault::ApplyThenAnswer(Box::new(move |answer| lie_of_markers(answer, code)))
                 }
@@ -181,8 +185,8 @@ impl Mischief {
     }
 
     fn watch<Q: Refuse>(&self, cluster: &Cluster) {
-        let (own, api) = (self.clone(), ApiKey::try_from(Q::KEY).expect("a key of Kafka's"));
-        cluster.interceptors().add(move |_: &Caller, request: &Q| own.play(own.draw(api), request));
+        let own = self.clone();
+        cluster.interceptors().add(move |caller: &Caller, request: &Q| own.play(own.draw(caller), request));
     }
 
     fn play<Q: Refuse>(&self, trick: Option<Trick>, request: &Q) -> Fault<Q::Response> {
@@ -231,8 +235,17 @@ impl Mischief {
         self.state().acls_behind = broker;
     }
 
-    fn draw(&self, api: ApiKey) -> Option<Trick> {
-        let state = self.state();
+    /// Before anything is drawn.
+    pub fn ask_first(&self, aimed: impl Fn(&Caller) -> Option<Trick> + Send + 'static) {
+        self.state().first = Some(Box::new(aimed));
+    }
+
+    fn draw(&self, caller: &Caller) -> Option<Trick> {
+        let (state, api) = (self.state(), caller.api);
+        if let Some(trick) = state.first.as_ref().and_then(|aimed| aimed(caller)) {
+            tracing::info!("mischief: {api:?} requests {trick}: this one");
+            return Some(trick);
+        }
         let mut own = state.active.iter().filter(|(_, of, ..)| *of == api);
         let trick = own.find_map(|(_, _, trick, percent)| {
             state.chance.draw(|chance| chance.percent(*percent)).then_some(*trick)
@@ -265,6 +278,7 @@ impl State {
             marked: BTreeSet::new(),
             lurking: Vec::new(),
             acls_behind: None,
+            first: None,
         }
     }
 

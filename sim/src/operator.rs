@@ -18,6 +18,7 @@ use crate::node::Seat;
 use crate::options::Options;
 use crate::requests::{self, Request};
 use crate::time::Time;
+use crate::transitions::play::Play;
 use crate::view::View;
 use crate::wishes::Wishes;
 
@@ -74,8 +75,8 @@ enum Next {
 }
 
 impl Operator {
-    pub fn new(options: &Options, time: Time) -> Self {
-        let wishes = Wishes::new(options, time);
+    pub fn new(options: &Options, time: Time, play: Option<Play>) -> Self {
+        let wishes = Wishes::new(options, time, play);
         Self(Arc::new(Mutex::new(State { wishes, is_done: false, rests: false })))
     }
 

@@ -24,6 +24,7 @@ use crate::stops::Stops;
 use crate::successor;
 use crate::time::Rate;
 use crate::transactions::Transactions;
+use crate::transitions::Scene;
 
 /// Time for the operator, for producers and for faults; what follows is quiet.
 const BUSY: RangeInclusive<u64> = 15..=45;
@@ -150,6 +151,27 @@ pub struct SourceTopic {
     pub compacted: Option<Compacted>,
 }
 
+impl SourceTopic {
+    /// Of a scene: one partition, one replica, and nothing odd.
+    pub fn plain(name: &str, pause: Duration) -> Self {
+        Self {
+            name: name.to_owned(),
+            partitions: 1,
+            replication: 1,
+            in_sync_min: 1,
+            age: Age::Fresh,
+            is_idempotent: false,
+            pause,
+            preloaded_max: 0,
+            batch_bytes_max: BATCH_BYTES_MAX[2],
+            value_bytes_max: VALUE_BYTES_MAX,
+            lost: None,
+            has_append_time: false,
+            compacted: None,
+        }
+    }
+}
+
 /// Of a topic that is compacted at the source. At the destination nothing is.
 #[derive(Clone, Copy, Debug)]
 pub struct Compacted {
@@ -215,6 +237,7 @@ pub struct Options {
     pub acls: Option<Acls>,
     pub round_trip: Option<RoundTrip>,
     pub crowd: Option<Crowd>,
+    pub transition: Option<Scene>,
 }
 
 impl Options {
@@ -252,6 +275,7 @@ impl Options {
             acls: Acls::of(seed, busy),
             round_trip: None,
             crowd: None,
+            transition: None,
         };
         options.draw_groups(&mut Chance::of(seed, "groups"));
         options.draw_starts(&mut Chance::of(seed, "log starts"));
@@ -305,6 +329,33 @@ impl Options {
         crowd::stage(options, &mut Chance::of(seed, "a crowd"))
     }
 
+    /// For a scene: of all that was drawn only the fleet and its network. No topic, no wish, no fault.
+    pub fn bare(self) -> Self {
+        Self {
+            commands: 0,
+            topics: Vec::new(),
+            memory: Memory { credit: CreditLimits::default(), response_bytes_max: RESPONSE_BYTES_MAX[0] },
+            link_configs: BTreeMap::new(),
+            pauses_link: false,
+            groups: Vec::new(),
+            faults: Vec::new(),
+            ambushes: Vec::new(),
+            hand_overs: Vec::new(),
+            stops: Stops::default(),
+            transactions: Transactions::default(),
+            acls: None,
+            round_trip: None,
+            crowd: None,
+            ..self
+        }
+    }
+
+    /// Whatever producers were told of is in the topic that comes back.
+    pub fn comes_back_whole(&self) -> bool {
+        self.round_trip.as_ref().is_some_and(RoundTrip::was_promoted)
+            || self.transition.is_some_and(Scene::comes_back_whole)
+    }
+
     pub fn damages_a_disk(&self) -> bool {
         self.faults.iter().any(|fault| matches!(fault.kind, Kind::Machine(OfMachine::DamagedDisk { .. })))
     }
@@ -314,7 +365,12 @@ impl Options {
             return;
         }
         let names: Vec<String> = self.topics.iter().map(|topic| topic.name.clone()).collect();
-        self.groups = (0..chance.between(1..=GROUPS_MAX)).map(|_| chance.pick(&names).clone()).collect();
+        self.sync_groups((0..chance.between(1..=GROUPS_MAX)).map(|_| chance.pick(&names).clone()).collect());
+    }
+
+    /// One for each of these source topics.
+    pub fn sync_groups(&mut self, topics: Vec<String>) {
+        self.groups = topics;
         let synced = [
             ("consumer.offset.sync.enable", "true".to_owned()),
             ("consumer.offset.group.filters", EVERY_GROUP.to_owned()),
@@ -479,6 +535,7 @@ impl fmt::Display for Options {
         self.round_trip.iter().try_for_each(|trip| trip.fmt(f))?;
         self.acls.iter().try_for_each(|acls| acls.fmt(f))?;
         self.crowd.iter().try_for_each(|crowd| crowd.fmt(f))?;
+        self.transition.iter().try_for_each(|scene| writeln!(f, "  transition {scene}"))?;
         self.transactions.fmt(f)
     }
 }

@@ -40,11 +40,28 @@ const MUST_HAPPEN: [&str; 19] = [
 /// Seeds that once failed, and with what.
 const REGRESSIONS: &str = include_str!("../regressions.txt");
 
-fn one(seed: u64) -> Result<Output> {
+/// This program once more, to its end.
+///
+/// # Errors
+/// When it can't be started.
+pub fn own<'a>(arguments: impl IntoIterator<Item = &'a str>) -> Result<Output> {
     let own = std::env::current_exe().context("find this program")?;
-    let mut command = Command::new(own);
-    command.args(["one", "--seed", &seed.to_string()]);
-    command.output().context("start a process for a seed")
+    Command::new(own).args(arguments).output().context("start a process for a seed")
+}
+
+/// So many of a worker, until all have ended.
+///
+/// # Errors
+/// That of the first that has one.
+pub fn at_once(count: usize, worker: impl Fn() -> Result<()> + Sync) -> Result<()> {
+    std::thread::scope(|scope| {
+        let workers: Vec<_> = (0..count.max(1)).map(|_| scope.spawn(&worker)).collect();
+        workers.into_iter().try_for_each(|worker| worker.join().expect("a worker never panics"))
+    })
+}
+
+fn one(seed: u64) -> Result<Output> {
+    own(["one", "--seed", &seed.to_string()])
 }
 
 fn repeat(seed: u64) -> String {
@@ -118,10 +135,7 @@ pub fn seeds(first: u64, until: Until, at_once: usize) -> Result<()> {
             }
         }
     };
-    std::thread::scope(|scope| {
-        let workers: Vec<_> = (0..at_once.max(1)).map(|_| scope.spawn(worker)).collect();
-        workers.into_iter().try_for_each(|worker| worker.join().expect("a worker never panics"))
-    })?;
+    self::at_once(at_once, worker)?;
     let Total { count, simulated, failed, coverage, faults } =
         total.into_inner().expect("no panic while held");
     let wall = begun.elapsed().as_secs_f64();

@@ -188,6 +188,14 @@ impl Request {
         }
     }
 
+    /// A mirror that waits for its fence is forgotten without.
+    pub fn abandon(link: &Link, mirror: &str) -> Self {
+        Self {
+            asked: vec![Asked::AbandonMirror(named(link, mirror))],
+            ..Self::new("DELETE", format!("{}/mirrors/{mirror}?abandon=true", path(link)))
+        }
+    }
+
     pub fn drain(node: NodeId) -> Self {
         Self::new("POST", format!("{NODES}/{node}:drain"))
     }

@@ -259,7 +259,7 @@ impl Journey {
     }
 }
 
-fn link<'a>(catalog: &'a Catalog, from: &Registered, to: &Registered) -> Option<&'a Arc<Link>> {
+pub fn link<'a>(catalog: &'a Catalog, from: &Registered, to: &Registered) -> Option<&'a Arc<Link>> {
     let is_it =
         |link: &&Arc<Link>| *link.destination == *to.name && link.source.as_deref() == Some(from.name);
     catalog.links.values().find(is_it)

@@ -26,10 +26,9 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// # Errors
 /// When the seed fails.
-pub fn run(seed: u64) -> Result<()> {
-    let time = Time::default();
+pub fn run(options: Options) -> Result<()> {
+    let (seed, time) = (options.seed, Time::default());
     let trace = Trace::install(time.clone())?;
-    let options = Options::of(seed);
     let has_panicked = note_panics(options.damages_a_disk());
     end_if_it_hangs(seed, trace.clone());
     let mut out = Printer { out: BufWriter::new(std::io::stdout().lock()), hash: Fnv::default(), lines: 0 };

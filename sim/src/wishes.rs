@@ -14,11 +14,14 @@ use crate::options::Options;
 use crate::requests::{self, Request};
 use crate::round_trip::{self, Journey};
 use crate::time::Time;
+use crate::transitions::play::Play;
 
 /// Between two commands, at most, until there is a mirror.
 const FOUNDING_PAUSE_MS: u64 = 500;
 /// Between two looks whether a mirror was left paused, once the busy time is over.
 const TIDY_EVERY: Duration = Duration::from_secs(1);
+/// Between two looks whether a transition needs something.
+const PLAY_EVERY: Duration = Duration::from_millis(100);
 /// Of a hundred answers, after so many it also looks at something.
 const LOOK_PERCENT: u64 = 25;
 /// At once, at most.
@@ -52,12 +55,14 @@ pub struct Wishes {
     /// Nodes that are to be members no longer, and whether they are lost.
     to_remove: Vec<(NodeId, bool)>,
     journey: Option<Journey>,
+    /// Until it is over nothing else is wanted.
+    play: Option<Play>,
     /// When the link with data is to go, and which it was then.
     link_ends: Option<(Duration, Option<LinkId>)>,
 }
 
 impl Wishes {
-    pub fn new(options: &Options, time: Time) -> Self {
+    pub fn new(options: &Options, time: Time, play: Option<Play>) -> Self {
         Self {
             chance: Chance::of(options.seed, "operator"),
             looks: Chance::of(options.seed, "operator's looks"),
@@ -78,6 +83,7 @@ impl Wishes {
             mirrors: 0,
             to_remove: Vec::new(),
             journey: options.round_trip.clone().map(Journey::new),
+            play,
             link_ends: link_ends_at(options).map(|at| (at, None)),
         }
     }
@@ -88,11 +94,16 @@ impl Wishes {
 
     /// What it wanted once takes its time.
     pub fn waits(&self, catalog: &Catalog) -> bool {
-        !self.to_remove.is_empty() || self.journey.as_ref().is_some_and(|journey| !journey.is_over(catalog))
+        !self.to_remove.is_empty()
+            || self.play.is_some()
+            || self.journey.as_ref().is_some_and(|journey| !journey.is_over(catalog))
     }
 
     /// Before the next wish.
     pub fn pause_now(&mut self, catalog: &Catalog) -> Duration {
+        if self.play.is_some() {
+            return PLAY_EVERY;
+        }
         // There is much to do before anything is mirrored.
         if catalog.links.values().all(|link| link.mirrors.is_empty()) {
             return Duration::from_millis(self.chance.between(0..=FOUNDING_PAUSE_MS));
@@ -117,6 +128,10 @@ impl Wishes {
         }
         if let Some(request) = self.removal(catalog) {
             return Some(request);
+        }
+        self.play.take_if(|play| play.is_over());
+        if let Some(play) = &self.play {
+            return play.wish(catalog);
         }
         let now = self.time.elapsed();
         if let Some(request) = self.end_link(catalog, now) {

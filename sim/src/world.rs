@@ -1,6 +1,7 @@
 //! One seed's world: hosts on turmoil's network, faults in their time, a look after each step.
 
 mod ambushes;
+mod transition;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use consensus::Applied;
 use turmoil::Sim;
 
 use ambushes::Ambushes;
+use transition::Staged;
 
 use crate::acls::{self, Administrator};
 use crate::catching_up::{self, CatchingUp};
@@ -61,6 +63,7 @@ pub struct World<'a> {
     /// Not yet struck; the next one last.
     faults: Vec<Fault>,
     ambushes: Ambushes,
+    staged: Option<Staged>,
     sizes: Sizes,
     walked: Walked,
     catching_up: CatchingUp,
@@ -132,7 +135,9 @@ impl World<'_> {
             let judge = judge.clone();
             sim.host(crowd::HOST, move || crowd.clone().run(clients.clone(), judge.clone()));
         }
-        let operator = Operator::new(&options, time.clone());
+        let staged = options.transition.map(|scene| Staged::on(&field, scene));
+        let operator =
+            Operator::new(&options, time.clone(), staged.as_ref().map(|staged| staged.play.clone()));
         let common = Common {
             hosts,
             judge: judge.clone(),
@@ -163,6 +168,7 @@ impl World<'_> {
             verifier,
             faults,
             ambushes,
+            staged,
             sizes,
             walked: Walked::default(),
             catching_up: CatchingUp::default(),
@@ -194,6 +200,7 @@ impl World<'_> {
         let now = self.sim.elapsed();
         self.fleet.after_step(&mut self.sim, now);
         self.look();
+        self.look_at_transition()?;
         match self.judge.violation() {
             Some(violation) => bail!(violation),
             None => Ok(true),
@@ -380,8 +387,7 @@ impl World<'_> {
         }
         let back: Vec<_> = way_back::pairs(&applied).map(|(_, pair)| pair).collect();
         if !back.is_empty() {
-            let promoted = self.options.round_trip.as_ref().filter(|trip| trip.was_promoted());
-            let all = promoted.map(|_| oracle);
+            let all = self.options.comes_back_whole().then_some(oracle);
             let compared = self.verifier.compare_back(&back, stopped, all);
             let compared = compared.map_err(|why| anyhow!("the verifier, on the way back: {why}"))?;
             tracing::info!("verifier: {compared} records have come back");
@@ -396,7 +402,7 @@ impl World<'_> {
             compared > 0 || running.iter().all(has_nothing),
             "no record was mirrored: this run proves nothing"
         );
-        Ok(())
+        self.staged.iter().try_for_each(|staged| staged.end(&applied.catalog))
     }
 
     fn shown<'a>(&'a self, facts: &'a Facts, applied: &'a Applied) -> Shown<'a> {

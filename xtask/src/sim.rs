@@ -22,6 +22,8 @@ const META_SEEDS: u64 = 5;
 /// In the first of them everything happens that `meta` wants to have seen.
 const SUITE_FIRST: u64 = 9;
 const SUITE_SEEDS: u64 = 25;
+/// Beside each transition without a fault; all of them are nightly's.
+const SUITE_FAULTS_AT_STEPS: u64 = 30;
 
 /// What a known bug is hunted with by default.
 const MUTANT_SEEDS: u64 = 1_000;
@@ -69,6 +71,26 @@ enum What {
         #[arg(long)]
         evidence: bool,
     },
+    /// Takes a mirror through each transition of docs/mirror-states.md, with each fault at each step
+    Transitions {
+        /// Only these, as status:event, such as paused:fail-over
+        names: Vec<String>,
+        /// Drawn at random by default
+        #[arg(long)]
+        seed: Option<u64>,
+        /// Only so many of the faults, drawn from the seed
+        #[arg(long)]
+        sample: Option<u64>,
+        /// Writes the commit and the outcome to docs/evidence
+        #[arg(long)]
+        evidence: bool,
+    },
+    /// One transition with its whole trace: NAME [--seed N] [--step K --fault FAULT]
+    #[command(disable_help_flag = true)]
+    Transition {
+        #[arg(allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
     /// Runs seeds again, without their traces: those named, or all of sim/regressions.txt
     Replay { seeds: Vec<u64> },
     /// Builds a copy of the last commit with known bugs, and runs seeds with one at a time until an invariant
@@ -99,6 +121,12 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         Some(What::Swarm { minutes, seed, evidence }) => {
             simulate_or_prove(&from("swarm", *seed, "--minutes", *minutes), *evidence)
         }
+        Some(What::Transitions { names, seed, sample, evidence }) => {
+            simulate_or_prove(&[&transitions(*seed, *sample), &names[..]].concat(), *evidence)
+        }
+        Some(What::Transition { arguments }) => {
+            simulate(&Tested::build()?.simulation, &[&["transition".to_owned()], &arguments[..]].concat())
+        }
         Some(What::Replay { seeds }) => {
             let seeds = seeds.iter().map(u64::to_string);
             simulate(
@@ -115,12 +143,18 @@ pub fn run_some(binary: &Path, seed: u64) -> Result<()> {
     simulate(binary, &["replay".to_owned()])?;
     simulate(binary, &from("meta", Some(SUITE_FIRST), "--count", META_SEEDS))?;
     simulate(binary, &from("seeds", Some(SUITE_FIRST + META_SEEDS), "--count", SUITE_SEEDS))?;
-    simulate(binary, &from("seeds", Some(seed), "--count", 1))
+    simulate(binary, &from("seeds", Some(seed), "--count", 1))?;
+    simulate(binary, &transitions(Some(seed), Some(SUITE_FAULTS_AT_STEPS)))
 }
 
-/// Fresh seeds for so long, with a log in `docs/evidence`.
+/// Fresh seeds for so long, and all faults at all steps, with logs in `docs/evidence`.
 pub fn run_for(minutes: u64) -> Result<()> {
-    prove(&from("swarm", None, "--minutes", minutes))
+    prove(&from("swarm", None, "--minutes", minutes)).and(prove(&transitions(None, None)))
+}
+
+fn transitions(seed: Option<u64>, sample: Option<u64>) -> Vec<String> {
+    let all = ["transitions".to_owned(), format!("--seed={}", seed.unwrap_or_else(fresh_seed))];
+    all.into_iter().chain(sample.map(|sample| format!("--sample={sample}"))).collect()
 }
 
 /// What the simulation is told: how many of which seeds.
@@ -130,7 +164,7 @@ fn from(what: &str, seed: Option<u64>, how: &str, many: u64) -> Vec<String> {
 }
 
 fn simulate_or_prove(arguments: &[String], evidence: bool) -> Result<()> {
-    let is_long = arguments.first().is_some_and(|what| what == "swarm");
+    let is_long = arguments.first().is_some_and(|what| what == "swarm" || what == "transitions");
     match evidence {
         true => prove(arguments),
         false => simulate(

@@ -1,20 +1,18 @@
-//! A person's command at a mirror is refused or taken as `docs/mirror-states.md` has it, whose table is read here.
+//! A person's command at a mirror is refused or taken as `docs/mirror-states.md` has it.
 //! What the product does by itself meanwhile is seen in catalogs; where a status was passed through, either
 //! will do.
 
 use std::collections::BTreeSet;
 
 use catalog::fail_back::Way;
-use catalog::stop::{Stop, StopKind};
-use catalog::{Catalog, MirrorStatus, MirrorTopic};
+use catalog::{Catalog, MirrorTopic};
 use consensus::Applied;
 
 use super::Invariant;
 use crate::asked::Asked;
 use crate::judge::Seen;
+use crate::states::{self, REFUSED};
 
-const STATES: &str = include_str!("../../../docs/mirror-states.md");
-const REFUSED: &str = "refused";
 /// That there is no such mirror is the model's to know (CT-6).
 const NOT_FOUND: u64 = 40_403;
 
@@ -84,45 +82,21 @@ fn is_refused(asked: &Asked, mirror: &MirrorTopic) -> bool {
         Asked::FailOverMirror(_) => "fail over",
         Asked::BringBack { way: Way::Reverse, .. } => "reverse",
         Asked::BringBack { way: Way::Restore, .. } => "restore",
+        Asked::AbandonMirror(_) => "abandon",
         _ => "delete",
     };
-    let status = match mirror.status {
-        MirrorStatus::PendingStopped if mirror.is_fenced() => match &mirror.stop {
-            Some(Stop { kind: StopKind::FailOver, .. }) => "PENDING_STOPPED, failed over",
-            _ => "PENDING_STOPPED, fenced",
-        },
-        status => status.name(),
-    };
+    let status = states::row(mirror);
     let is_to_stop = matches!(asked, Asked::PromoteMirror(_) | Asked::FailOverMirror(_));
     let is_paused_with_a_failure = status == "PAUSED" && mirror.first_failure().is_some();
     (is_to_stop && mirror.producer.is_none())
         || (is_paused_with_a_failure && event == "promote")
-        || written(status, event) == Some(REFUSED)
-}
-
-/// What the table says.
-fn written(status: &str, event: &str) -> Option<&'static str> {
-    let mut rows = STATES.lines().filter(|line| line.starts_with('|')).map(cells);
-    let column = rows.next()?.iter().position(|cell| *cell == event)?;
-    rows.find(|row| row.first() == Some(&status))?.get(column).copied()
-}
-
-fn cells(row: &'static str) -> Vec<&'static str> {
-    row.trim_matches('|').split('|').map(str::trim).collect()
+        || states::written(status, event) == Some(REFUSED)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::life::tests::{after, fence, name};
-
-    #[test]
-    fn the_table_is_read() {
-        assert_eq!(written("ACTIVE", "cancel"), Some(REFUSED));
-        assert_eq!(written("PENDING_STOPPED", "cancel"), Some("ACTIVE"));
-        assert_eq!(written("PENDING_STOPPED, fenced", "cancel"), Some(REFUSED));
-        assert_eq!(written("STOPPED", "fail over"), Some("–"));
-    }
 
     /// Of a mirror that was in these states while it was asked for that.
     fn answered(states: &[Catalog], asked: &Asked, is_refused: bool) -> Result<(), String> {

@@ -1,0 +1,234 @@
+//! Every transition of `docs/mirror-states.md`, with faults at every step. A scene brings one mirror to a status and has the
+//! event happen; nothing else goes wrong. Run once, it tells its steps. Run again it is the same up to any of them, and a fault
+//! strikes there.
+//!
+//! - [`play`]: how the mirror gets there, and on. [`steps`]: what a step is, and what may strike at it.
+//! - [`sweep`]: all of them, each in a process of its own.
+
+pub mod play;
+pub mod steps;
+pub mod sweep;
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+use std::time::Duration;
+
+use self::steps::Aim;
+use crate::acls::Acls;
+use crate::options::{Options, SourceTopic};
+use crate::round_trip;
+use crate::states::{self, Cell};
+use crate::stops::Stops;
+
+const NODES: u64 = 3;
+const LATENCY_MAX: Duration = Duration::from_millis(10);
+/// Shorter than a fault lasts: a node gives a request up, and goes on before it has arrived.
+const REQUEST_TIMEOUT_MS: u64 = 5_000;
+/// Where a source has to be quiet, its producers end then.
+const QUIET_FROM: Duration = Duration::from_secs(8);
+/// Until the last step, and a fault at it, are over: without and with a promotion's quiet time.
+const BUSY: Duration = Duration::from_secs(20);
+const BUSY_WITH_QUIET: Duration = Duration::from_secs(36);
+
+/// Cells of the table that lead on, and have no scene.
+const LEFT_OUT: [(&str, &str); 3] = [
+    // No partition runs before its mirror is set up.
+    ("PENDING_MIRROR", "failed"),
+    // The status stays, and nothing is to be done.
+    ("PAUSED", "failed"),
+    ("FAILED", "failed"),
+];
+
+/// The table's columns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Event {
+    Ready,
+    Failed,
+    SetUpFailed,
+    Pause,
+    Resume,
+    Promote,
+    Cancel,
+    FailOver,
+    CaughtUp,
+    Fenced,
+    Delete,
+    Reverse,
+    Restore,
+    Abandon,
+}
+
+impl Event {
+    /// # Panics
+    /// The table has a new one, which needs a scene.
+    fn of(column: &str) -> Self {
+        match column {
+            "ready" => Self::Ready,
+            "failed" => Self::Failed,
+            "set-up failed" => Self::SetUpFailed,
+            "pause" => Self::Pause,
+            "resume" => Self::Resume,
+            "promote" => Self::Promote,
+            "cancel" => Self::Cancel,
+            "fail over" => Self::FailOver,
+            "caught up" => Self::CaughtUp,
+            "fenced" => Self::Fenced,
+            "delete" => Self::Delete,
+            "reverse" => Self::Reverse,
+            "restore" => Self::Restore,
+            "abandon" => Self::Abandon,
+            other => panic!("nothing here makes the event '{other}' happen"),
+        }
+    }
+
+    /// It happens without anybody's doing.
+    fn is_own(self) -> bool {
+        matches!(self, Self::Ready | Self::CaughtUp | Self::Fenced)
+    }
+
+    fn brings_back(self) -> bool {
+        matches!(self, Self::Reverse | Self::Restore)
+    }
+}
+
+/// A cell of the table. Its name is `status:event`, such as `paused:fail-over`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Transition(Cell);
+
+impl Transition {
+    pub fn all() -> impl Iterator<Item = Self> {
+        states::cells()
+            .filter(|cell| cell.leads_on() && !LEFT_OUT.contains(&(cell.status, cell.event)))
+            .map(Self)
+    }
+
+    fn event(self) -> Event {
+        Event::of(self.0.event)
+    }
+
+    /// What happens to a new mirror, up to this.
+    fn way(self) -> Vec<Event> {
+        use Event::{CaughtUp, FailOver, Failed, Fenced, Pause, Promote, Ready, Restore};
+        let before: &[Event] = match (self.0.status, self.event()) {
+            ("PENDING_MIRROR", _) => &[],
+            ("ACTIVE", _) => &[Ready],
+            ("PAUSED", _) => &[Ready, Pause],
+            ("FAILED", _) => &[Ready, Failed],
+            ("PENDING_STOPPED", _) => &[Ready, Promote],
+            (states::FENCED, _) => &[Ready, Promote, CaughtUp],
+            (states::FAILED_OVER, _) => &[Ready, FailOver],
+            // So that its source has a tail of its own.
+            ("STOPPED", Restore) => &[Ready, FailOver, Fenced],
+            ("STOPPED", _) => &[Ready, Promote, CaughtUp, Fenced],
+            (other, _) => panic!("nothing here brings a mirror to {other}"),
+        };
+        [before, &[self.event()]].concat()
+    }
+
+    fn needs_quiet(self) -> bool {
+        self.way().iter().any(|event| *event == Event::CaughtUp || event.brings_back())
+    }
+}
+
+impl fmt::Display for Transition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Cell { status, event, .. } = self.0;
+        let status = status.rsplit(", ").next().unwrap_or(status);
+        f.pad(&format!("{status}:{event}").to_lowercase().replace([' ', '_'], "-"))
+    }
+}
+
+impl FromStr for Transition {
+    type Err = String;
+
+    fn from_str(name: &str) -> Result<Self, String> {
+        Self::all().find(|transition| transition.to_string() == name).ok_or_else(|| {
+            let all: Vec<String> = Self::all().map(|transition| transition.to_string()).collect();
+            format!("no such transition; there are {}", all.join(", "))
+        })
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Scene {
+    pub transition: Transition,
+    /// None in the run that tells the steps.
+    pub aim: Option<Aim>,
+}
+
+impl Scene {
+    /// The seed decides the network's delays, the records, and what consumers and an administrator do.
+    pub fn stage(self, seed: u64) -> Options {
+        let topic = |name| SourceTopic {
+            partitions: NODES as i32,
+            replication: 3,
+            in_sync_min: 2,
+            is_idempotent: true,
+            preloaded_max: 3,
+            ..SourceTopic::plain(name, Duration::from_millis(800))
+        };
+        let needs_quiet = self.transition.needs_quiet();
+        let quiet_from = needs_quiet.then(|| (round_trip::TOPIC.to_owned(), QUIET_FROM));
+        // Mirrored once the play is over: the link must still work.
+        let other = SourceTopic { partitions: 1, ..topic("topic-1") };
+        let acls = Acls::synced(Duration::from_secs(3), 30, 5_000, "owned");
+        let mut options = Options {
+            nodes: NODES,
+            rates: Vec::new(),
+            busy: if needs_quiet { BUSY_WITH_QUIET } else { BUSY },
+            latency_max: LATENCY_MAX,
+            request_timeout_ms: REQUEST_TIMEOUT_MS,
+            topics: vec![topic(round_trip::TOPIC), other],
+            stops: Stops {
+                quiet_from: BTreeMap::from_iter(quiet_from),
+                has_clients: true,
+                ..Stops::default()
+            },
+            link_configs: acls.configs.clone(),
+            acls: Some(acls),
+            transition: Some(self),
+            ..Options::of(seed).bare()
+        };
+        // Groups on a topic that comes back aren't judged.
+        if !self.transition.event().brings_back() {
+            options.sync_groups(vec![round_trip::TOPIC.to_owned()]);
+        }
+        options
+    }
+
+    /// Whatever producers were told of is in the topic that comes back.
+    pub fn comes_back_whole(self) -> bool {
+        self.transition.event() == Event::Reverse
+    }
+}
+
+impl fmt::Display for Scene {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}", self.transition)?;
+        self.aim.iter().try_for_each(|Aim { step, fault }| write!(f, " --step {step} --fault {fault}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn the_way_to_each_transition_is_one_that_the_table_knows() {
+        let names: BTreeSet<String> = Transition::all().map(|transition| transition.to_string()).collect();
+        assert_eq!(names.len() + LEFT_OUT.len(), states::cells().filter(Cell::leads_on).count());
+        for transition in Transition::all() {
+            let mut way = transition.way();
+            way.pop();
+            let reached = way.into_iter().try_fold("PENDING_MIRROR", |status, event| {
+                let is_it = |cell: &Cell| cell.status == status && Event::of(cell.event) == event;
+                states::cells().find(is_it).map(|cell| cell.written)
+            });
+            assert_eq!(reached, Some(transition.0.status), "{transition}");
+            assert_eq!(transition.to_string().parse(), Ok(transition));
+        }
+    }
+}

@@ -1,0 +1,244 @@
+//! The steps of a transition, as they are seen from outside: its beginning, each entry of the catalog, each request of a node
+//! that a broker gets. What a node asks again and again is one step, until something has changed.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use broker::{Caller, Stop};
+use clap::ValueEnum;
+use kafka_protocol::messages::ApiKey;
+
+use super::NODES;
+use crate::clusters::Side;
+use crate::disk::Crash;
+use crate::faults::{Kind, OfFleet};
+use crate::fleet_faults::{From, Way};
+use crate::mischief::Trick;
+
+/// Long enough for another node to take over, and to finish what was begun.
+pub const LASTS: Duration = Duration::from_secs(8);
+/// Too short for that.
+const BRIEFLY: Duration = Duration::from_secs(1);
+
+/// In the trace: before a step, and behind it before the faults that may strike there.
+pub const STEP: &str = "sim: step ";
+pub const OPEN_TO: &str = "; open to ";
+
+/// The product's own, by default.
+const CLIENT_ID: &str = "lockstep";
+
+/// Whatever they change, they come whether or not a transition is under way.
+const ROUTINE: [ApiKey; 4] = [ApiKey::Produce, ApiKey::OffsetCommit, ApiKey::CreateAcls, ApiKey::DeleteAcls];
+const READS: [ApiKey; 10] = [
+    ApiKey::Fetch,
+    ApiKey::ListOffsets,
+    ApiKey::Metadata,
+    ApiKey::DescribeProducers,
+    ApiKey::DescribeConfigs,
+    ApiKey::DescribeAcls,
+    ApiKey::FindCoordinator,
+    ApiKey::ListGroups,
+    ApiKey::OffsetFetch,
+    ApiKey::OffsetForLeaderEpoch,
+];
+
+/// What strikes at a step. The owner is the node that sees to the mirror.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub enum StepFault {
+    OwnerKilled,
+    /// From its peers: it still reaches brokers
+    OwnerCutOff,
+    /// What it sends next arrives when another has taken over
+    OwnerPaused,
+    RaftLeaderKilled,
+    /// Of all nodes
+    PowerCut,
+    /// The request takes effect
+    AnswerLost,
+    /// Long after its connection has ended
+    RequestLate,
+    /// The one that has just got the request
+    BrokerCrash,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Aim {
+    /// From 1.
+    pub step: u32,
+    pub fault: StepFault,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Step {
+    Beginning,
+    Entry,
+    Request { side: Side, broker: i32, api: ApiKey },
+}
+
+/// Cheap to clone.
+#[derive(Clone, Default)]
+pub struct Steps(Arc<Mutex<State>>);
+
+#[derive(Default)]
+struct State {
+    aim: Option<Aim>,
+    is_counting: bool,
+    count: u32,
+    /// Since the last change.
+    asked: Vec<(Side, ApiKey)>,
+    /// The step that was aimed at, until the world has heard of it.
+    hit: Option<Step>,
+}
+
+impl Step {
+    fn is_change(self) -> bool {
+        !matches!(self, Self::Request { api, .. } if READS.contains(&api) || ROUTINE.contains(&api))
+    }
+
+    /// A node that ends behind a read leaves what it left behind the step before.
+    fn faults(self) -> &'static [StepFault] {
+        use StepFault::{AnswerLost, OwnerCutOff, OwnerKilled, OwnerPaused, PowerCut, RaftLeaderKilled};
+        match self {
+            Self::Beginning | Self::Entry => {
+                &[OwnerKilled, OwnerCutOff, OwnerPaused, RaftLeaderKilled, PowerCut]
+            }
+            Self::Request { api, .. } if READS.contains(&api) => &[OwnerPaused, AnswerLost],
+            Self::Request { .. } => StepFault::value_variants(),
+        }
+    }
+}
+
+impl StepFault {
+    /// With the places of the two nodes. None where it is the request's own fate.
+    pub fn kind(self, step: Step, owner: u64, leader: u64) -> Option<Kind> {
+        let killed = |which| Kind::Node { which, crash: Crash::Kill, changes: None, down_for: LASTS };
+        let cut = |from, way| Kind::Fleet(OfFleet::Cut { which: owner, from, way, lasts: LASTS });
+        Some(match (self, step) {
+            (Self::OwnerKilled, _) => killed(owner),
+            (Self::OwnerCutOff, _) => cut(From::Peers, Way::Both),
+            (Self::OwnerPaused, _) => cut(From::Everyone, Way::Held),
+            (Self::RaftLeaderKilled, _) => killed(leader),
+            (Self::PowerCut, _) => Kind::Fleet(OfFleet::Nodes {
+                which: 0,
+                count: NODES,
+                crash: Crash::PowerCut,
+                down_for: BRIEFLY,
+            }),
+            (Self::BrokerCrash, Step::Request { side, broker, .. }) => {
+                Kind::Broker { side, broker, stop: Stop::Crash, down_for: BRIEFLY }
+            }
+            (Self::AnswerLost | Self::RequestLate | Self::BrokerCrash, _) => return None,
+        })
+    }
+}
+
+impl Steps {
+    pub fn of(aim: Option<Aim>) -> Self {
+        Self(Arc::new(Mutex::new(State { aim, ..State::default() })))
+    }
+
+    /// From now on, or no longer.
+    pub fn count(&self, is_counting: bool) {
+        let mut state = self.state();
+        if !std::mem::replace(&mut state.is_counting, is_counting) {
+            state.take(Step::Beginning);
+        }
+    }
+
+    pub fn entry(&self) {
+        self.state().take(Step::Entry);
+    }
+
+    /// What becomes of it.
+    pub fn request(&self, side: Side, caller: &Caller) -> Option<Trick> {
+        if !caller.client_id.starts_with(CLIENT_ID) {
+            return None;
+        }
+        match self.state().take(Step::Request { side, broker: caller.broker, api: caller.api })? {
+            StepFault::AnswerLost => Some(Trick::LoseAnswer),
+            StepFault::RequestLate => Some(Trick::Overdue(LASTS)),
+            _ => None,
+        }
+    }
+
+    /// Once, when the step that was aimed at has come.
+    pub fn take_hit(&self) -> Option<(Step, StepFault)> {
+        let mut state = self.state();
+        state.hit.take().zip(state.aim.map(|aim| aim.fault))
+    }
+
+    pub fn has_struck(&self) -> bool {
+        let state = self.state();
+        state.aim.is_some_and(|aim| state.count >= aim.step && state.hit.is_none())
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    /// The fault that strikes at it, if it is a step and the one that is aimed at.
+    fn take(&mut self, step: Step) -> Option<StepFault> {
+        if !self.is_counting {
+            return None;
+        }
+        match step {
+            Step::Request { side, api, .. } if self.asked.contains(&(side, api)) => return None,
+            Step::Request { side, api, .. } if !step.is_change() => self.asked.push((side, api)),
+            _ => self.asked.clear(),
+        }
+        self.count += 1;
+        let faults: Vec<String> = step.faults().iter().map(StepFault::to_string).collect();
+        tracing::info!("step {}: {step}{OPEN_TO}{}", self.count, faults.join(" "));
+        let aim = self.aim.filter(|aim| aim.step == self.count)?;
+        self.hit = Some(step);
+        Some(aim.fault)
+    }
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Beginning => f.write_str("the beginning"),
+            Self::Entry => f.write_str("an entry of the catalog"),
+            Self::Request { side, broker, api } => write!(f, "{api:?} at {}", side.host(*broker)),
+        }
+    }
+}
+
+impl fmt::Display for StepFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.to_possible_value().map_or(Ok(()), |value| f.write_str(value.get_name()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn ask(steps: &Steps, client_id: &str, api: ApiKey) -> Option<Trick> {
+        let caller = Caller { broker: 1, connection: 0, client_id: client_id.to_owned(), api, version: 0 };
+        steps.request(Side::Destination, &caller)
+    }
+
+    #[test]
+    fn what_is_asked_again_is_a_step_only_after_a_change() {
+        let steps = Steps::of(Some(Aim { step: 4, fault: StepFault::AnswerLost }));
+        assert_eq!(ask(&steps, CLIENT_ID, ApiKey::EndTxn), None, "before the beginning");
+        steps.count(true);
+        for (client_id, api) in [
+            (CLIENT_ID, ApiKey::ListOffsets),
+            (CLIENT_ID, ApiKey::ListOffsets),
+            ("producer", ApiKey::Produce),
+            (CLIENT_ID, ApiKey::EndTxn),
+        ] {
+            assert_eq!(ask(&steps, client_id, api), None, "{api:?}");
+        }
+        assert_eq!(ask(&steps, CLIENT_ID, ApiKey::ListOffsets), Some(Trick::LoseAnswer));
+        assert!(steps.take_hit().is_some() && steps.has_struck());
+        steps.entry();
+        assert_eq!(steps.take_hit(), None);
+    }
+}
