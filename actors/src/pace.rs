@@ -58,6 +58,8 @@ pub struct Pace {
     _at_broker: Option<AtBroker>,
     /// The broker doesn't hear this connection until then.
     muted_until: Option<Instant>,
+    /// It has stood still, and is its clients' until then.
+    gives_way_until: Option<Instant>,
     waiting: Option<(Instant, Reason)>,
 }
 
@@ -160,7 +162,7 @@ impl Pace {
     /// Of an appender at this broker.
     pub fn new(link: Arc<LinkPace>, broker: i32) -> Self {
         let _at_broker = link.seat.as_ref().map(|seat| seat.governor().at_broker(broker));
-        Self { link, _at_broker, muted_until: None, waiting: None }
+        Self { link, _at_broker, muted_until: None, gives_way_until: None, waiting: None }
     }
 
     /// Until when nothing may be sent beside so many requests under way; to be asked again then, or once one of them
@@ -170,9 +172,10 @@ impl Pace {
             let held_us = now.saturating_duration_since(since).as_micros() as u64;
             self.link.held_us[reason as usize].fetch_add(held_us, Ordering::Relaxed);
         }
-        let muted = self.muted_until.map(|until| until.saturating_duration_since(now));
+        let left = |until: Option<Instant>| until.map(|until| until.saturating_duration_since(now));
         let waits = [
-            (muted, Reason::Quota),
+            (left(self.muted_until), Reason::Quota),
+            (left(self.gives_way_until), Reason::Clients),
             (self.link.cap.wait().map(|wait| wait.min(WAIT_MAX)), Reason::Cap),
             (self.link.governor().and_then(|governor| governor.wait(under_way)), Reason::Clients),
         ];
@@ -220,16 +223,25 @@ impl Pace {
         if !throttle.is_zero() {
             self.muted_until = Some(now + throttle.min(MUTED_MAX));
         }
-        if let Some(governor) = self.link.governor() {
-            governor.answered(bytes, after, throttle);
+        if let Some(time) =
+            self.link.governor().and_then(|governor| governor.answered(bytes, after, throttle))
+        {
+            self.gives_way_until = Some(now + time);
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use consensus::Applied;
+    use kafka::client::TcpDial;
+    use kafka::{Client, ClientConfig};
+    use tokio::sync::watch;
+
     use super::*;
-    use crate::fixture::{self, HERE};
+    use crate::catalog_port::CatalogPort;
+    use crate::fixture::{self, FakeCatalog, HERE};
+    use crate::governor::Governors;
 
     fn link_with(configs: &[(&str, &str)]) -> Link {
         let elsewhere = || fixture::owned_by(NodeId(9), false);
@@ -279,6 +291,24 @@ mod tests {
         assert_eq!(until - now, Duration::from_millis(700));
         assert_eq!(pace.wait_until(until, 0), None);
         assert_eq!(link.held(Reason::Quota), Duration::from_millis(700));
+    }
+
+    /// The governor's own task never runs here: clients may be there.
+    #[tokio::test(start_paused = true)]
+    async fn only_the_broker_that_stood_still_is_given_way() {
+        let configs = [("bootstrap.servers".to_owned(), "nowhere.invalid:9092".to_owned())].into();
+        let client = Client::new(ClientConfig::from_configs(&configs).expect("configs"), Arc::new(TcpDial));
+        let applied = Arc::new(Applied { index: 1, catalog: catalog::Catalog::default() });
+        let catalog: Arc<dyn CatalogPort> = Arc::new(FakeCatalog(watch::Sender::new(applied)));
+        let link = LinkPace::new(Some(Governors::default().seat(&"west".into(), &client, &catalog)));
+        let (mut stood_still, mut other) = (Pace::new(link.clone(), 1), Pace::new(link.clone(), 2));
+        let (now, ms) = (Instant::now(), Duration::from_millis);
+        for after in [1, 26] {
+            stood_still.answered(now, 100_000, ms(after), Duration::ZERO);
+        }
+        assert_eq!([stood_still.wait_until(now, 0), other.wait_until(now, 0)], [Some(now + ms(25)), None]);
+        assert_eq!(stood_still.wait_until(now + ms(25), 0), None);
+        assert_eq!(link.held(Reason::Clients), ms(25));
     }
 
     /// Found by reading: a broker's word could have stopped an appender for 24 days.

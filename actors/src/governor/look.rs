@@ -61,12 +61,12 @@ pub(super) async fn at_clients(shared: &Shared) {
                 (state.clients, state.news) = (clients, Some(clients));
             }
         }
-        let Shares { by_partitions, even } = shares(links(), shared.catalog.node());
+        let shares = shares(links(), shared.catalog.node());
         {
             let mut state = shared.state();
             let sent = std::mem::take(&mut state.sent_since_look);
-            let share = by_partitions.max(part(sent, mirrored));
-            state.share = share.max(even);
+            let share = shares.of_capacity(sent, mirrored);
+            state.share = share.max(shares.even);
             let room =
                 capacity::room(capacity::of(&applied.catalog, &shared.cluster_id), state.clients, share);
             state.set_room(shared.now(), room);
@@ -190,6 +190,13 @@ struct Shares {
     even: f64,
 }
 
+impl Shares {
+    /// Of a node that has sent so much while so much came to all mirrors. No even part: together they would exceed it.
+    fn of_capacity(&self, sent: u64, mirrored: Option<i64>) -> f64 {
+        self.by_partitions.max(part(sent, mirrored))
+    }
+}
+
 fn shares<'a>(links: impl Iterator<Item = &'a Link>, node: NodeId) -> Shares {
     let mut owned: BTreeMap<NodeId, usize> = BTreeMap::new();
     for link in links {
@@ -231,6 +238,23 @@ mod tests {
             [(0.2, 0.5), (0.8, 0.5), (1.0, 1.0)]
         );
         assert_eq!(share(&[&one], other), (1.0, 1.0));
+    }
+
+    #[test]
+    fn nodes_that_catch_up_side_by_side_have_one_capacity_and_one_alone_has_all_of_it() {
+        let other = NodeId(9);
+        let owned = [HERE, other, other, other].map(|node| fixture::owned_by(node, false));
+        let link = fixture::link(&[("orders", owned.into())]);
+        let rooms = |sent: [u64; 2]| {
+            [(HERE, sent[0]), (other, sent[1])].map(|(node, own)| {
+                let share =
+                    shares([&link].into_iter(), node).of_capacity(own, Some((sent[0] + sent[1]) as i64));
+                capacity::room(Some(100_000_000), Clients::Write(Some(20_000_000.0)), share)
+            })
+        };
+        let mb = |millions: u64| Budget::Limited { bytes_per_second: millions * 1_000_000 };
+        assert_eq!(rooms([1, 3]), [mb(20), mb(60)]);
+        assert_eq!(rooms([1, 0])[0], mb(80));
     }
 
     #[test]

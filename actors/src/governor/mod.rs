@@ -32,6 +32,9 @@ use window::Window;
 /// A limit may rise meanwhile.
 const WAIT_MAX: Duration = Duration::from_millis(50);
 
+/// After a broker has stood still.
+const GIVE_WAY_MAX: Duration = Duration::from_millis(50);
+
 /// What is asked of a cluster for the governor's sake is answered by then, or not at all.
 const REQUEST_MAX: Duration = Duration::from_secs(3);
 
@@ -184,14 +187,13 @@ impl Governor {
         state.sent_since_look += bytes as u64;
     }
 
-    /// One of so many bytes was answered after so long, with the throttle time of a quota, if there was one.
-    pub fn answered(&self, bytes: usize, after: Duration, throttle: Duration) {
+    /// One of so many bytes was answered after so long, with the throttle time of a quota, if there was one. For how long its
+    /// broker is to be left to its clients.
+    pub fn answered(&self, bytes: usize, after: Duration, throttle: Duration) -> Option<Duration> {
         let now = self.shared.now();
         let mut state = self.shared.state();
         state.throttled |= throttle > Duration::ZERO;
-        if state.control.budget() != Budget::Free {
-            state.queue.took(now, bytes, after);
-        }
+        state.answered(now, bytes, after)
     }
 
     pub fn at_broker(&self, broker: i32) -> AtBroker {
@@ -294,6 +296,14 @@ impl State {
         self.bucket.wait(now).map(|wait| wait.min(WAIT_MAX))
     }
 
+    /// What clients have sent while a broker stood still takes it about as long again: beside ours, longer.
+    fn answered(&mut self, now: Duration, bytes: usize, after: Duration) -> Option<Duration> {
+        if self.control.budget() == Budget::Free {
+            return None;
+        }
+        self.queue.took(now, bytes, after).map(|stood_still| stood_still.min(GIVE_WAY_MAX))
+    }
+
     fn step(&mut self, now: Duration) {
         let brokers = self.brokers.len().max(1) as f64;
         let lengths = [self.queue.length(now), self.markers.length(now)];
@@ -356,6 +366,16 @@ mod tests {
             state.step(STEP * step);
         }
         assert_eq!((state.control.budget(), state.wait(ms(10_000), 5)), (Budget::Free, None));
+    }
+
+    #[test]
+    fn a_broker_that_stood_still_is_left_to_its_clients_for_a_moment_if_it_has_any() {
+        let mut state = State::new();
+        let given = [1, 21, 900].map(|after| state.answered(ms(0), 100_000, ms(after)));
+        assert_eq!(given, [None, Some(ms(20)), Some(GIVE_WAY_MAX)]);
+        state.news = Some(Clients::Quiet);
+        state.step(ms(2_000));
+        assert_eq!(state.answered(ms(2_000), 100_000, ms(9_000)), None);
     }
 
     #[test]

@@ -13,6 +13,10 @@ const LATEST_MAX: usize = 256;
 /// Fewer say little, unless no more came.
 const LATEST_MIN: usize = 5;
 
+/// A broker has stood still when a request has waited so long, and has taken so many times what they usually do.
+const STALL_MIN: Duration = Duration::from_millis(5);
+const STALL_TIMES: u32 = 8;
+
 /// The quickest requests with their bytes, by the binary logarithm of those: a larger one isn't one that waits.
 type BySize = BTreeMap<u32, (Duration, usize)>;
 
@@ -22,10 +26,13 @@ pub struct Queue {
     quickest: VecDeque<(Duration, BySize)>,
     /// When it was answered, and how much of that it waited.
     latest: VecDeque<(Duration, Duration)>,
+    /// The median of those, when the length was asked for last.
+    usual_wait: Duration,
 }
 
 impl Queue {
-    pub fn took(&mut self, now: Duration, bytes: usize, after: Duration) {
+    /// For how long its broker seems to have stood still, if it has: mostly to collect garbage.
+    pub fn took(&mut self, now: Duration, bytes: usize, after: Duration) -> Option<Duration> {
         if self.quickest.back().is_none_or(|(since, _)| now >= *since + SPAN) {
             self.quickest.push_back((now, BySize::new()));
         }
@@ -42,6 +49,8 @@ impl Queue {
             self.latest.pop_front();
         }
         self.latest.push_back((now, waited));
+        let usual = after - waited + self.usual_wait;
+        (waited >= STALL_MIN && after > usual * STALL_TIMES).then_some(waited)
     }
 
     /// How many requests wait, on average over half a second. None while too little is known.
@@ -57,8 +66,8 @@ impl Queue {
         let seconds = now.saturating_sub(since).max(LATEST_FOR / 2).as_secs_f64();
         let mut waited: Vec<Duration> = self.latest.iter().map(|(_, waited)| *waited).collect();
         let middle = waited.len() / 2;
-        let median = *waited.select_nth_unstable(middle).1;
-        Some(self.latest.len() as f64 / seconds * median.as_secs_f64())
+        self.usual_wait = *waited.select_nth_unstable(middle).1;
+        Some(self.latest.len() as f64 / seconds * self.usual_wait.as_secs_f64())
     }
 
     /// What a request without records would take there and back: small ones and large ones tell it together, as long as
@@ -89,7 +98,9 @@ mod tests {
 
     /// A hundred requests a second.
     fn take(queue: &mut Queue, from: u64, until: u64, after: u64) -> f64 {
-        (from..until).step_by(10).for_each(|at| queue.took(ms(at), 100_000, ms(after)));
+        for at in (from..until).step_by(10) {
+            queue.took(ms(at), 100_000, ms(after));
+        }
         queue.length(ms(until)).expect("enough")
     }
 
@@ -132,6 +143,21 @@ mod tests {
     }
 
     #[test]
+    fn a_broker_has_stood_still_where_one_request_takes_far_longer_than_the_others() {
+        let mut near = Queue::default();
+        take(&mut near, 0, 1_000, 1);
+        assert_eq!(
+            [4, 8, 26].map(|after| near.took(ms(1_000), 100_000, ms(after))),
+            [None, None, Some(ms(25))]
+        );
+        take(&mut near, 1_000, 2_000, 26);
+        assert_eq!(near.took(ms(2_000), 100_000, ms(26)), None, "all do: that is a queue");
+        let mut far = Queue::default();
+        take(&mut far, 0, 1_000, 80);
+        assert_eq!(far.took(ms(1_000), 100_000, ms(105)), None, "it may be the way");
+    }
+
+    #[test]
     fn quiet_times_are_those_of_the_last_minute() {
         let mut queue = Queue::default();
         take(&mut queue, 0, 10_000, 3);
@@ -145,7 +171,9 @@ mod tests {
         take(&mut queue, 0, 1_000, 3);
         queue.took(ms(1_000), 100_000, ms(900));
         assert_eq!(queue.length(ms(1_000)), Some(0.0));
-        (1..=10).for_each(|n| queue.took(ms(n * 1_000_000), 100_000, ms(50)));
+        for n in 1..=10 {
+            queue.took(ms(n * 1_000_000), 100_000, ms(50));
+        }
         let length = queue.length(ms(10_000_000)).expect("known");
         assert!(length < 0.01, "{length}");
     }

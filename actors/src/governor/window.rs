@@ -7,6 +7,10 @@ use crate::lane::IN_FLIGHT_MAX;
 
 /// A client's request waits behind one of ours: about as long as behind ten of its own.
 const REQUEST_BYTES_MIN: usize = 128 * 1024;
+/// To a broker that takes so much beside its clients. It is through with one of twice the size within a millisecond, and works less
+/// for each byte: a quarter more was mirrored, and clients waited less (ADR 11).
+const FAST_BYTES_PER_SECOND: f64 = 64.0 * 1024.0 * 1024.0;
+const FAST_REQUEST_BYTES_MIN: usize = 2 * REQUEST_BYTES_MIN;
 /// To a broker that is far away, where shorter ones couldn't carry the budget.
 const REQUEST_BYTES_MAX: usize = 512 * 1024;
 
@@ -28,8 +32,10 @@ impl Window {
     pub fn of(budget: Budget, brokers: usize, distance: Option<Duration>) -> Self {
         let Budget::Limited { bytes_per_second } = budget else { return Self::FREE };
         let seconds = distance.unwrap_or_default().as_secs_f64();
-        let bytes = (bytes_per_second as f64 / brokers.max(1) as f64 * seconds) as usize;
-        let request_bytes = (bytes / IN_FLIGHT_MAX).clamp(REQUEST_BYTES_MIN, REQUEST_BYTES_MAX);
+        let to_each = bytes_per_second as f64 / brokers.max(1) as f64;
+        let least = if to_each < FAST_BYTES_PER_SECOND { REQUEST_BYTES_MIN } else { FAST_REQUEST_BYTES_MIN };
+        let bytes = (to_each * seconds) as usize;
+        let request_bytes = (bytes / IN_FLIGHT_MAX).clamp(least, REQUEST_BYTES_MAX);
         Self { requests: (bytes / request_bytes + 1).min(IN_FLIGHT_MAX), request_bytes }
     }
 }
@@ -46,10 +52,11 @@ mod tests {
 
     #[test]
     fn one_short_request_at_a_time_to_a_broker_that_is_near() {
-        assert_eq!(window(100, 1, 1), (1, 128));
-        assert_eq!(window(200, 2, 1), (1, 128), "shared by two brokers");
+        assert_eq!(window(50, 1, 1), (1, 128));
+        assert_eq!(window(100, 1, 1), (1, 256), "it is fast");
+        assert_eq!(window(100, 2, 1), (1, 128), "shared by two brokers");
         let unknown = Window::of(Budget::Limited { bytes_per_second: 1 << 30 }, 1, None);
-        assert_eq!(unknown, Window { requests: 1, request_bytes: REQUEST_BYTES_MIN });
+        assert_eq!(unknown, Window { requests: 1, request_bytes: FAST_REQUEST_BYTES_MIN });
     }
 
     /// A budget grows only while seven tenths of it are used.
