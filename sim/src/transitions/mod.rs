@@ -27,6 +27,10 @@ const LATENCY_MAX: Duration = Duration::from_millis(10);
 const REQUEST_TIMEOUT_MS: u64 = 5_000;
 /// Where a source has to be quiet, its producers end then.
 const QUIET_FROM: Duration = Duration::from_secs(8);
+/// Between a producer's bursts, on average.
+const PAUSE: Duration = Duration::from_millis(800);
+/// The last bursts follow their pauses, and are over then.
+const WRITTEN_BY: Duration = Duration::from_secs(11);
 /// Until the last step, and a fault at it, are over: without and with a promotion's quiet time.
 const BUSY: Duration = Duration::from_secs(20);
 const BUSY_WITH_QUIET: Duration = Duration::from_secs(36);
@@ -166,7 +170,7 @@ impl Scene {
             in_sync_min: 2,
             is_idempotent: true,
             preloaded_max: 3,
-            ..SourceTopic::plain(name, Duration::from_millis(800))
+            ..SourceTopic::plain(name, PAUSE)
         };
         let needs_quiet = self.transition.needs_quiet();
         let quiet_from = needs_quiet.then(|| (round_trip::TOPIC.to_owned(), QUIET_FROM));

@@ -9,7 +9,7 @@ use catalog::fail_back::Way;
 use catalog::{Catalog, MirrorStatus, MirrorTopic, NodeId};
 use kafka_protocol::messages::ApiKey;
 
-use super::{Event, NODES, QUIET_FROM, Transition};
+use super::{Event, NODES, Transition, WRITTEN_BY};
 use crate::clusters::{DESTINATION, SOURCE};
 use crate::requests::Request;
 use crate::round_trip::{self, TOPIC, link};
@@ -83,7 +83,7 @@ impl Play {
         state.due = match state.events.front() {
             None => now + SETTLES,
             Some(next) if next.is_own() || *next == Event::SetUpFailed => now,
-            Some(next) if next.brings_back() => now.max(QUIET_FROM) + STAYS,
+            Some(next) if next.brings_back() => WRITTEN_BY.max(now + STAYS),
             Some(_) => now + STAYS,
         };
         let (cell, after) = (state.transition.0, row.unwrap_or(states::GONE));
