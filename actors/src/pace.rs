@@ -60,6 +60,8 @@ pub struct Pace {
     muted_until: Option<Instant>,
     /// It has stood still, and is its clients' until then.
     gives_way_until: Option<Instant>,
+    /// With its last answer.
+    was_late: bool,
     waiting: Option<(Instant, Reason)>,
 }
 
@@ -162,7 +164,7 @@ impl Pace {
     /// Of an appender at this broker.
     pub fn new(link: Arc<LinkPace>, broker: i32) -> Self {
         let _at_broker = link.seat.as_ref().map(|seat| seat.governor().at_broker(broker));
-        Self { link, _at_broker, muted_until: None, gives_way_until: None, waiting: None }
+        Self { link, _at_broker, muted_until: None, gives_way_until: None, was_late: false, waiting: None }
     }
 
     /// Until when nothing may be sent beside so many requests under way; to be asked again then, or once one of them
@@ -223,10 +225,10 @@ impl Pace {
         if !throttle.is_zero() {
             self.muted_until = Some(now + throttle.min(MUTED_MAX));
         }
-        if let Some(time) =
-            self.link.governor().and_then(|governor| governor.answered(bytes, after, throttle))
-        {
-            self.gives_way_until = Some(now + time);
+        let late = self.link.governor().and_then(|governor| governor.answered(bytes, after, throttle));
+        // A broker that is late every time is slower than the others: that is for the budget.
+        if !std::mem::replace(&mut self.was_late, late.is_some()) {
+            self.gives_way_until = late.map(|time| now + time).max(self.gives_way_until);
         }
     }
 }
@@ -309,6 +311,8 @@ mod tests {
         assert_eq!([stood_still.wait_until(now, 0), other.wait_until(now, 0)], [Some(now + ms(25)), None]);
         assert_eq!(stood_still.wait_until(now + ms(25), 0), None);
         assert_eq!(link.held(Reason::Clients), ms(25));
+        stood_still.answered(now + ms(51), 100_000, ms(26), Duration::ZERO);
+        assert_eq!(stood_still.wait_until(now + ms(51), 0), None, "it is slow");
     }
 
     /// Found by reading: a broker's word could have stopped an appender for 24 days.

@@ -7,8 +7,9 @@ use crate::lane::IN_FLIGHT_MAX;
 
 /// A client's request waits behind one of ours: about as long as behind ten of its own.
 const REQUEST_BYTES_MIN: usize = 128 * 1024;
-/// To a broker that takes so much beside its clients. It is through with one of twice the size within a millisecond, and works less
-/// for each byte: a quarter more was mirrored, and clients waited less (ADR 11).
+/// To a broker that takes so much beside its clients: it works less for each byte of a request of twice the size (ADR 11). One that
+/// isn't near gets several at once, which mustn't become fewer.
+const NEAR: Duration = Duration::from_millis(1);
 const FAST_BYTES_PER_SECOND: f64 = 64.0 * 1024.0 * 1024.0;
 const FAST_REQUEST_BYTES_MIN: usize = 2 * REQUEST_BYTES_MIN;
 /// To a broker that is far away, where shorter ones couldn't carry the budget.
@@ -31,10 +32,11 @@ impl Window {
     /// clients behind it. `distance`: there and back; None while nothing was answered.
     pub fn of(budget: Budget, brokers: usize, distance: Option<Duration>) -> Self {
         let Budget::Limited { bytes_per_second } = budget else { return Self::FREE };
-        let seconds = distance.unwrap_or_default().as_secs_f64();
+        let distance = distance.unwrap_or_default();
         let to_each = bytes_per_second as f64 / brokers.max(1) as f64;
-        let least = if to_each < FAST_BYTES_PER_SECOND { REQUEST_BYTES_MIN } else { FAST_REQUEST_BYTES_MIN };
-        let bytes = (to_each * seconds) as usize;
+        let is_fast = to_each >= FAST_BYTES_PER_SECOND && distance <= NEAR;
+        let least = if is_fast { FAST_REQUEST_BYTES_MIN } else { REQUEST_BYTES_MIN };
+        let bytes = (to_each * distance.as_secs_f64()) as usize;
         let request_bytes = (bytes / IN_FLIGHT_MAX).clamp(least, REQUEST_BYTES_MAX);
         Self { requests: (bytes / request_bytes + 1).min(IN_FLIGHT_MAX), request_bytes }
     }
@@ -55,6 +57,7 @@ mod tests {
         assert_eq!(window(50, 1, 1), (1, 128));
         assert_eq!(window(100, 1, 1), (1, 256), "it is fast");
         assert_eq!(window(100, 2, 1), (1, 128), "shared by two brokers");
+        assert_eq!([window(63, 1, 3), window(65, 1, 3)], [(2, 128); 2], "never fewer for a higher budget");
         let unknown = Window::of(Budget::Limited { bytes_per_second: 1 << 30 }, 1, None);
         assert_eq!(unknown, Window { requests: 1, request_bytes: FAST_REQUEST_BYTES_MIN });
     }
