@@ -243,6 +243,8 @@ impl Mischief {
     fn draw(&self, caller: &Caller) -> Option<Trick> {
         let (state, api) = (self.state(), caller.api);
         if let Some(trick) = state.first.as_ref().and_then(|aimed| aimed(caller)) {
+            // What is to be refused has no effect, whatever becomes of the answer.
+            let trick = if state.active.iter().any(|(_, of, ..)| *of == api) { Trick::Drop } else { trick };
             tracing::info!("mischief: {api:?} requests {trick}: this one");
             return Some(trick);
         }

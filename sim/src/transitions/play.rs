@@ -9,6 +9,7 @@ use catalog::fail_back::Way;
 use catalog::{Catalog, MirrorStatus, MirrorTopic, NodeId};
 use kafka_protocol::messages::ApiKey;
 
+use super::steps::LASTS;
 use super::{Event, NODES, Transition, WRITTEN_BY};
 use crate::clusters::{DESTINATION, SOURCE};
 use crate::requests::Request;
@@ -103,9 +104,10 @@ impl Play {
         }
     }
 
+    /// And so is a fault at its last step: until then the mirror is left as the transition has left it.
     pub fn is_over(&self) -> bool {
         let state = self.state();
-        state.events.is_empty() && !state.is_away && state.now >= state.due
+        state.events.is_empty() && !state.is_away && state.now >= state.due + LASTS
     }
 
     /// At the destination, for now.

@@ -1,5 +1,6 @@
 //! The steps of a transition, as they are seen from outside: its beginning, each entry of the catalog, each request of a node
-//! that a broker gets. What a node asks again and again is one step, until something has changed.
+//! that a broker gets. What a node asks again and again is one step until something has changed, and
+//! its last look at log ends before an entry is one more: it has decided by that.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -64,7 +65,7 @@ pub enum StepFault {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Aim {
-    /// From 1.
+    /// Its number in the trace. What is asked again has numbers, too.
     pub step: u32,
     pub fault: StepFault,
 }
@@ -87,11 +88,19 @@ struct State {
     count: u32,
     /// Since the last change.
     asked: Vec<(Side, ApiKey)>,
+    /// With its number, unless it was told as a step.
+    last_look: Option<(u32, Step)>,
     /// The step that was aimed at, until the world has heard of it.
     hit: Option<Step>,
+    has_struck: bool,
 }
 
 impl Step {
+    fn tell(self, number: u32) {
+        let faults: Vec<String> = self.faults().iter().map(StepFault::to_string).collect();
+        tracing::info!("step {number}: {self}{OPEN_TO}{}", faults.join(" "));
+    }
+
     fn is_change(self) -> bool {
         !matches!(self, Self::Request { api, .. } if READS.contains(&api) || ROUTINE.contains(&api))
     }
@@ -165,12 +174,12 @@ impl Steps {
     /// Once, when the step that was aimed at has come.
     pub fn take_hit(&self) -> Option<(Step, StepFault)> {
         let mut state = self.state();
+        state.has_struck |= state.hit.is_some();
         state.hit.take().zip(state.aim.map(|aim| aim.fault))
     }
 
     pub fn has_struck(&self) -> bool {
-        let state = self.state();
-        state.aim.is_some_and(|aim| state.count >= aim.step && state.hit.is_none())
+        self.state().has_struck
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -179,20 +188,31 @@ impl Steps {
 }
 
 impl State {
-    /// The fault that strikes at it, if it is a step and the one that is aimed at.
+    /// The fault that strikes at it, if it is the one that is aimed at.
     fn take(&mut self, step: Step) -> Option<StepFault> {
         if !self.is_counting {
             return None;
         }
-        match step {
-            Step::Request { side, api, .. } if self.asked.contains(&(side, api)) => return None,
-            Step::Request { side, api, .. } if !step.is_change() => self.asked.push((side, api)),
-            _ => self.asked.clear(),
-        }
         self.count += 1;
-        let faults: Vec<String> = step.faults().iter().map(StepFault::to_string).collect();
-        tracing::info!("step {}: {step}{OPEN_TO}{}", self.count, faults.join(" "));
-        let aim = self.aim.filter(|aim| aim.step == self.count)?;
+        match step {
+            Step::Request { side, api, .. } if self.asked.contains(&(side, api)) => {
+                if api == ApiKey::ListOffsets {
+                    self.last_look = Some((self.count, step));
+                }
+            }
+            Step::Request { side, api, .. } if !step.is_change() => {
+                self.asked.push((side, api));
+                step.tell(self.count);
+            }
+            _ => {
+                self.asked.clear();
+                if let (Some((number, look)), Step::Entry) = (self.last_look.take(), step) {
+                    look.tell(number);
+                }
+                step.tell(self.count);
+            }
+        }
+        let aim = self.aim.filter(|aim| aim.step == self.count && step.faults().contains(&aim.fault))?;
         self.hit = Some(step);
         Some(aim.fault)
     }
@@ -224,8 +244,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_asked_again_is_a_step_only_after_a_change() {
-        let steps = Steps::of(Some(Aim { step: 4, fault: StepFault::AnswerLost }));
+    fn a_fault_strikes_once_and_only_requests_of_nodes_count() {
+        let steps = Steps::of(Some(Aim { step: 5, fault: StepFault::AnswerLost }));
         assert_eq!(ask(&steps, CLIENT_ID, ApiKey::EndTxn), None, "before the beginning");
         steps.count(true);
         for (client_id, api) in [

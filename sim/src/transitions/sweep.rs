@@ -17,8 +17,8 @@ pub const OUTCOME: &str = "transition: in the end ";
 
 /// What a run has told.
 struct Told {
-    /// The faults that each step is open to.
-    steps: Vec<Vec<StepFault>>,
+    /// Their numbers, and the faults that each is open to.
+    steps: Vec<(u32, Vec<StepFault>)>,
     outcome: String,
 }
 
@@ -33,7 +33,7 @@ pub fn run(seed: u64, transitions: &[Transition], sample: Option<usize>, at_once
     let told: Vec<Told> = told.into_iter().collect::<Option<_>>().context("failed without any fault")?;
     let mut struck = Vec::new();
     for (&transition, told) in transitions.iter().zip(&told) {
-        for (step, faults) in (1..).zip(&told.steps) {
+        for &(step, ref faults) in &told.steps {
             let scene = |&fault| Scene { transition, aim: Some(Aim { step, fault }) };
             struck.extend(faults.iter().map(scene).map(|scene| (scene, told.outcome.as_str())));
         }
@@ -78,12 +78,13 @@ fn one(seed: u64, scene: Scene, outcome: Option<&str>) -> Result<Option<Told>> {
 }
 
 fn read(trace: &str) -> Option<Told> {
-    let faults = |line: &str| {
-        let (_, names) = line.split_once(OPEN_TO)?;
-        names.split(' ').map(|name| StepFault::from_str(name, false).ok()).collect()
+    let step = |(_, told): (&str, &str)| {
+        let ((number, _), (_, names)) = (told.split_once(':')?, told.split_once(OPEN_TO)?);
+        let faults = names.split(' ').map(|name| StepFault::from_str(name, false).ok());
+        Some((number.parse().ok()?, faults.collect::<Option<_>>()?))
     };
     Some(Told {
-        steps: trace.lines().filter(|line| line.contains(STEP)).map(faults).collect::<Option<_>>()?,
+        steps: trace.lines().filter_map(|line| line.split_once(STEP)).map(step).collect::<Option<_>>()?,
         outcome: trace.lines().find_map(|line| line.split_once(OUTCOME))?.1.to_owned(),
     })
 }

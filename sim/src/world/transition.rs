@@ -40,7 +40,7 @@ impl Staged {
     pub fn end(&self, catalog: &Catalog) -> Result<()> {
         ensure!(
             self.scene.aim.is_some() == self.steps.has_struck(),
-            "{} has no such step",
+            "{} has no such step, or none that is open to that fault",
             self.scene.transition
         );
         tracing::info!("{OUTCOME}{}", play::outcome(catalog));
@@ -69,7 +69,7 @@ impl World<'_> {
         let Some((step, fault)) = steps.take_hit() else { return Ok(()) };
         ensure!(now + LASTS <= self.options.busy, "the scene is too short for a fault at {now:?}");
         let leader = self.fleet.place_of_leader().context("no Raft leader, and no fault yet")?;
-        // Until the mirror has an owner the Raft leader sees to it.
+        // Before there was any owner the Raft leader sees to the mirror.
         let owner = owner.and_then(|owner| self.fleet.place_of(owner)).unwrap_or(leader);
         if let Some(kind) = fault.kind(step, owner, leader) {
             self.insert(Fault { at: now, kind });
