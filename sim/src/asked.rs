@@ -121,24 +121,11 @@ impl Asked {
             life::give_up(catalog, &MirrorKey { link: back.id(), topic: topic.as_str().into() });
         }
         let Some(action) = self.action(catalog, over) else { return false };
-        // Nothing else first; then what the product does by itself.
-        let mut may_be = vec![catalog.clone()];
-        if let Some(name) = self.mirror() {
-            let mut there = catalog.clone();
-            life::make(&mut there, name);
-            may_be.push(there.clone());
-            for own in [life::Own::IsOff, life::Own::IsFenced, life::Own::HasStopped] {
-                let mut after = there.clone();
-                may_be.extend(life::step(&mut after, &name.key(), own).then_some(after));
-            }
-        } else {
-            may_be.push(catalog.clone());
-            life::stop_fenced(&mut may_be[1]);
-        }
         let take = |mut before: Catalog| {
             before.apply(Command { at_ms: 0, action: action.clone() }).ok().map(|_| before)
         };
-        let Some(after) = may_be.into_iter().find_map(take) else { return false };
+        let meanwhile = || life::meanwhile(catalog, self.mirror()).into_iter().find_map(take);
+        let Some(after) = take(catalog.clone()).or_else(meanwhile) else { return false };
         *catalog = after;
         if let Action::CreateMirror(new) = action {
             // Nobody asks for its set-up.

@@ -50,8 +50,23 @@ pub fn step(catalog: &mut Catalog, key: &MirrorKey, own: Own) -> bool {
     true
 }
 
-/// All that were fenced, as they may have any moment.
-pub fn stop_fenced(catalog: &mut Catalog) {
+/// What the product may have made of a catalog by itself, least first: of this mirror, or else of all that were fenced.
+pub fn meanwhile(catalog: &Catalog, mirror: Option<&MirrorName>) -> Vec<Catalog> {
+    let mut there = catalog.clone();
+    let Some(name) = mirror else {
+        stop_fenced(&mut there);
+        return vec![there];
+    };
+    make(&mut there, name);
+    let after = |own| {
+        let mut after = there.clone();
+        step(&mut after, &name.key(), own).then_some(after)
+    };
+    let further = [Own::IsOff, Own::IsFenced, Own::HasStopped].into_iter().filter_map(after);
+    [there.clone()].into_iter().chain(further).collect()
+}
+
+fn stop_fenced(catalog: &mut Catalog) {
     let links = catalog.links.values();
     let fenced =
         links.flat_map(|link| link.mirrors.values().filter(|m| m.is_fenced()).map(|m| link.key(&m.name)));

@@ -1,7 +1,9 @@
 //! What a seed draws before anything runs. Printed first, so that a failure says what world it was.
 
+mod bare;
+mod display;
+
 use std::collections::BTreeMap;
-use std::fmt;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -13,7 +15,7 @@ use crate::acls::Acls;
 use crate::alone;
 use crate::answer_faults;
 use crate::chance::Chance;
-use crate::clusters::{Mood, UNREACHABLE};
+use crate::clusters::Mood;
 use crate::crowd::{self, Crowd};
 use crate::faults::{self, Ambush, Fault, Kind, Unclean};
 use crate::fleet_faults;
@@ -149,27 +151,6 @@ pub struct SourceTopic {
     /// Its brokers give each batch the time of its append.
     pub has_append_time: bool,
     pub compacted: Option<Compacted>,
-}
-
-impl SourceTopic {
-    /// Of a scene: one partition, one replica, and nothing odd.
-    pub fn plain(name: &str, pause: Duration) -> Self {
-        Self {
-            name: name.to_owned(),
-            partitions: 1,
-            replication: 1,
-            in_sync_min: 1,
-            age: Age::Fresh,
-            is_idempotent: false,
-            pause,
-            preloaded_max: 0,
-            batch_bytes_max: BATCH_BYTES_MAX[2],
-            value_bytes_max: VALUE_BYTES_MAX,
-            lost: None,
-            has_append_time: false,
-            compacted: None,
-        }
-    }
 }
 
 /// Of a topic that is compacted at the source. At the destination nothing is.
@@ -329,27 +310,6 @@ impl Options {
         crowd::stage(options, &mut Chance::of(seed, "a crowd"))
     }
 
-    /// For a scene: of all that was drawn only the fleet and its network. No topic, no wish, no fault.
-    pub fn bare(self) -> Self {
-        Self {
-            commands: 0,
-            topics: Vec::new(),
-            memory: Memory { credit: CreditLimits::default(), response_bytes_max: RESPONSE_BYTES_MAX[0] },
-            link_configs: BTreeMap::new(),
-            pauses_link: false,
-            groups: Vec::new(),
-            faults: Vec::new(),
-            ambushes: Vec::new(),
-            hand_overs: Vec::new(),
-            stops: Stops::default(),
-            transactions: Transactions::default(),
-            acls: None,
-            round_trip: None,
-            crowd: None,
-            ..self
-        }
-    }
-
     /// Whatever producers were told of is in the topic that comes back.
     pub fn comes_back_whole(&self) -> bool {
         self.round_trip.as_ref().is_some_and(RoundTrip::was_promoted)
@@ -473,69 +433,4 @@ fn topic(number: u64, seed: u64, chance: &mut Chance) -> SourceTopic {
         topic.age = Age::Fresh;
     }
     topic
-}
-
-impl fmt::Display for Options {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "seed {}", self.seed)?;
-        writeln!(f, "  {} nodes, a snapshot every {} entries, {} kept", self.nodes, self.log.0, self.log.1)?;
-        for (number, rate) in (1..).zip(&self.rates).filter(|(_, rate)| **rate != Rate::default()) {
-            writeln!(f, "  the clock of node {number} {rate}")?;
-        }
-        writeln!(f, "  busy for {:?}, then quiet for up to {:?}", self.busy, self.quiet.end())?;
-        writeln!(f, "  latency up to {:?}, {} commands", self.latency_max, self.commands)?;
-        writeln!(f, "  requests of the product wait {} ms", self.request_timeout_ms)?;
-        writeln!(f, "  producers that may be forgotten are every {} ms", self.producer_check_ms)?;
-        for topic in &self.topics {
-            let SourceTopic { name, partitions, replication, in_sync_min, age, .. } = topic;
-            let idempotent = if topic.is_idempotent { "idempotent" } else { "plain" };
-            let (pause, preloaded) = (topic.pause, topic.preloaded_max);
-            writeln!(
-                f,
-                "  {name}: {partitions} partitions, {replication} replicas, {in_sync_min} in sync; {age:?} records, \
-                 {idempotent} producers that pause for {pause:?}, up to {preloaded} batches before, each of {} bytes \
-                 at most",
-                topic.batch_bytes_max
-            )?;
-            if let Some(Compacted { keys, deletes }) = topic.compacted {
-                let deletes = if deletes { ", and may be deleted" } else { "" };
-                writeln!(
-                    f,
-                    "    which are compacted every {:?}, of {keys} keys{deletes}",
-                    self.compaction_every
-                )?;
-            }
-            if topic.has_append_time {
-                writeln!(f, "    whose records have the time of their append")?;
-            }
-            if let Some(Lost { batches, percent }) = topic.lost {
-                writeln!(f, "    of which {percent} of 100 are gone, and {batches} large ones before them")?;
-            }
-        }
-        writeln!(f, "  cluster {} {}", UNREACHABLE.name, self.mood)?;
-        let Memory { credit, .. } = self.memory;
-        let (link, partition) = (credit.link_bytes_max, credit.partition_bytes_max);
-        writeln!(f, "  a link holds {link} bytes at most, a partition {partition}; {:?}", self.link_configs)?;
-        if self.pauses_link {
-            writeln!(f, "  the link is paused now and then")?;
-        }
-        if !self.groups.is_empty() {
-            writeln!(f, "  consumer groups of {:?}", self.groups)?;
-        }
-        for fault in &self.faults {
-            writeln!(f, "  {fault}")?;
-        }
-        for ambush in &self.ambushes {
-            writeln!(f, "  {ambush}")?;
-        }
-        for Ambush { after, kind } in &self.hand_overs {
-            writeln!(f, "  {after:?} after a partition is to change hands {kind}")?;
-        }
-        self.stops.fmt(f)?;
-        self.round_trip.iter().try_for_each(|trip| trip.fmt(f))?;
-        self.acls.iter().try_for_each(|acls| acls.fmt(f))?;
-        self.crowd.iter().try_for_each(|crowd| crowd.fmt(f))?;
-        self.transition.iter().try_for_each(|scene| writeln!(f, "  transition {scene}"))?;
-        self.transactions.fmt(f)
-    }
 }

@@ -7,11 +7,11 @@ use crate::lane::IN_FLIGHT_MAX;
 
 /// A client's request waits behind one of ours: about as long as behind ten of its own.
 const REQUEST_BYTES_MIN: usize = 128 * 1024;
-/// To a broker that takes so much beside its clients: it works less for each byte of a request of twice the size (ADR 11). One that
-/// isn't near gets several at once, which mustn't become fewer.
-const NEAR: Duration = Duration::from_millis(1);
+/// A broker that takes so much beside its clients gets longer requests: it works less for each byte of them (ADR 11).
 const FAST_BYTES_PER_SECOND: f64 = 64.0 * 1024.0 * 1024.0;
 const FAST_REQUEST_BYTES_MIN: usize = 2 * REQUEST_BYTES_MIN;
+/// One that is further away gets several at once, which mustn't become fewer by that.
+const FAST_DISTANCE_MAX: Duration = Duration::from_millis(1);
 /// To a broker that is far away, where shorter ones couldn't carry the budget.
 const REQUEST_BYTES_MAX: usize = 512 * 1024;
 
@@ -34,7 +34,7 @@ impl Window {
         let Budget::Limited { bytes_per_second } = budget else { return Self::FREE };
         let distance = distance.unwrap_or_default();
         let to_each = bytes_per_second as f64 / brokers.max(1) as f64;
-        let is_fast = to_each >= FAST_BYTES_PER_SECOND && distance <= NEAR;
+        let is_fast = to_each >= FAST_BYTES_PER_SECOND && distance <= FAST_DISTANCE_MAX;
         let least = if is_fast { FAST_REQUEST_BYTES_MIN } else { REQUEST_BYTES_MIN };
         let bytes = (to_each * distance.as_secs_f64()) as usize;
         let request_bytes = (bytes / IN_FLIGHT_MAX).clamp(least, REQUEST_BYTES_MAX);
