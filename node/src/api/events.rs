@@ -141,7 +141,7 @@ fn row(event: &Event) -> EventRow {
                 ..row
             }
         }
-        What::Mirror { link, topic, step: Step { from, to, cause } } => {
+        What::Mirror { link, topic, step: step @ Step { from, to, cause } } => {
             let (cluster, link) = of_link(link);
             let name = |status: MirrorStatus| status.name().to_owned();
             EventRow {
@@ -151,7 +151,7 @@ fn row(event: &Event) -> EventRow {
                 from: from.map(name),
                 to: to.map(name),
                 cause: Some(cause.name().to_owned()),
-                cause_message: in_words(cause),
+                cause_message: in_words(step),
                 ..row
             }
         }
@@ -187,8 +187,8 @@ fn kind(what: &What) -> &'static str {
     }
 }
 
-fn in_words(cause: &Cause) -> Option<String> {
-    match cause {
+fn in_words(step: &Step) -> Option<String> {
+    match &step.cause {
         Cause::Failed { partition, offset, message, .. } => {
             let place = partition.map(|index| format!("partition {index} at offset {offset}: "));
             Some(format!("{}{message}", place.unwrap_or_default()))
@@ -208,6 +208,11 @@ fn in_words(cause: &Cause) -> Option<String> {
         }
         Cause::AdoptAsked => Some("its topic was there, and is compared with the source first".into()),
         Cause::CaughtUp => Some("it is being fenced: there is no way back".into()),
+        // No other deletion is taken in that status.
+        Cause::DeleteAsked if step.from == Some(MirrorStatus::PendingStopped) => Some(
+            "its stop was abandoned: the topic may be unfenced, with a mirror's configs and without the withheld ACLs"
+                .into(),
+        ),
         _ => None,
     }
 }
@@ -247,7 +252,7 @@ pub fn failures(history: &History) -> Vec<TransitionErrorRow> {
     let failure = |transition: &Transition| match &transition.step.cause {
         cause @ Cause::Failed { .. } => Some(TransitionErrorRow {
             error_code: cause.name().to_owned(),
-            error_message: in_words(cause).unwrap_or_default(),
+            error_message: in_words(&transition.step).unwrap_or_default(),
             time_ms: transition.at_ms,
         }),
         _ => None,

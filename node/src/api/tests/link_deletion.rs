@@ -107,6 +107,8 @@ async fn a_failover_to_a_destination_that_is_gone_for_good_is_abandoned() {
     let refused = node.delete(&format!("{MIRRORS}/orders")).await;
     assert!(refused.error().2.contains("--abandon"), "{refused:?}");
     assert_eq!(node.delete(&abandon).await.status, 200);
+    let newest = &node.get("/lockstep/v1/events").await.body["data"][0];
+    assert!(newest["cause_message"].as_str().is_some_and(|told| told.contains("abandoned")), "{newest}");
     assert_eq!(node.delete(&format!("{LINKS}/east-west")).await.status, 200);
 }
 
