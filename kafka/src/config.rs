@@ -22,7 +22,8 @@ const REQUEST_TIMEOUT_DEFAULT_MS: u64 = 30_000;
 /// Shorter would fail healthy brokers under load.
 const REQUEST_TIMEOUT_MIN_MS: u64 = 1_000;
 const REQUEST_TIMEOUT_MAX_MS: u64 = 600_000;
-const CLIENT_ID_DEFAULT: &str = "lockstep";
+/// What brokers are told where `client.id` isn't set.
+pub const CLIENT_ID_DEFAULT: &str = "lockstep";
 
 /// How to reach one cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]

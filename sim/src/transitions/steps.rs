@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use broker::{Caller, Stop};
 use clap::ValueEnum;
+use kafka::config::CLIENT_ID_DEFAULT;
 use kafka_protocol::messages::ApiKey;
 
 use super::NODES;
@@ -25,9 +26,6 @@ const BRIEFLY: Duration = Duration::from_secs(1);
 /// In the trace: before a step, and behind it before the faults that may strike there.
 pub const STEP: &str = "sim: step ";
 pub const OPEN_TO: &str = "; open to ";
-
-/// The product's own, by default.
-const CLIENT_ID: &str = "lockstep";
 
 /// Whatever they change, they come whether or not a transition is under way.
 const ROUTINE: [ApiKey; 4] = [ApiKey::Produce, ApiKey::OffsetCommit, ApiKey::CreateAcls, ApiKey::DeleteAcls];
@@ -161,7 +159,7 @@ impl Steps {
 
     /// What becomes of it.
     pub fn request(&self, side: Side, caller: &Caller) -> Option<Trick> {
-        if !caller.client_id.starts_with(CLIENT_ID) {
+        if !caller.client_id.starts_with(CLIENT_ID_DEFAULT) {
             return None;
         }
         match self.state().take(Step::Request { side, broker: caller.broker, api: caller.api })? {
@@ -246,17 +244,17 @@ mod tests {
     #[test]
     fn a_fault_strikes_once_and_only_requests_of_nodes_count() {
         let steps = Steps::of(Some(Aim { step: 5, fault: StepFault::AnswerLost }));
-        assert_eq!(ask(&steps, CLIENT_ID, ApiKey::EndTxn), None, "before the beginning");
+        assert_eq!(ask(&steps, CLIENT_ID_DEFAULT, ApiKey::EndTxn), None, "before the beginning");
         steps.count(true);
         for (client_id, api) in [
-            (CLIENT_ID, ApiKey::ListOffsets),
-            (CLIENT_ID, ApiKey::ListOffsets),
+            (CLIENT_ID_DEFAULT, ApiKey::ListOffsets),
+            (CLIENT_ID_DEFAULT, ApiKey::ListOffsets),
             ("producer", ApiKey::Produce),
-            (CLIENT_ID, ApiKey::EndTxn),
+            (CLIENT_ID_DEFAULT, ApiKey::EndTxn),
         ] {
             assert_eq!(ask(&steps, client_id, api), None, "{api:?}");
         }
-        assert_eq!(ask(&steps, CLIENT_ID, ApiKey::ListOffsets), Some(Trick::LoseAnswer));
+        assert_eq!(ask(&steps, CLIENT_ID_DEFAULT, ApiKey::ListOffsets), Some(Trick::LoseAnswer));
         assert!(steps.take_hit().is_some() && steps.has_struck());
         steps.entry();
         assert_eq!(steps.take_hit(), None);
