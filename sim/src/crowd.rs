@@ -3,11 +3,12 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
 use std::time::Duration;
 
 use broker::{Caller, Fault};
-use kafka_protocol::messages::ProduceRequest;
+use kafka::config::CLIENT_ID_DEFAULT;
+use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
 
 use crate::batches::{self, Identity};
 use crate::chance::Chance;
@@ -30,6 +31,11 @@ pub const BYTES_PER_SECOND: u64 = 3 * 1024 * 1024;
 /// Clients are there from the beginning on. Mirrors run some five seconds later.
 const LEAVE_S: RangeInclusive<u64> = 20..=30;
 const PAUSE: Duration = Duration::from_millis(50);
+/// Of a hundred scenes. Delays alone hardly ever press the budget down to its floor; throttle times that go on do.
+const QUOTA_PERCENT: u64 = 50;
+/// Mirroring has found out by then what the brokers can do.
+const QUOTA_FROM: Duration = Duration::from_secs(8);
+const THROTTLE_TIME_MS: u16 = 20;
 
 /// What is mirrored: some 80 MB, in batches that a broker works on for a while.
 const PARTITIONS: i32 = 20;
@@ -43,6 +49,8 @@ const REQUEST_TIMEOUT_MS: u64 = 30_000;
 pub struct Crowd {
     /// Clients write there.
     topic: SourceTopic,
+    /// While mirroring is told a throttle time for each request, however little it sends.
+    quota: Option<Range<Duration>>,
 }
 
 /// In some seeds the scene takes the place of all that was drawn but the fleet and its network.
@@ -57,15 +65,17 @@ pub fn stage(options: Options, chance: &mut Chance) -> Options {
         ..SourceTopic::plain("topic-1", PAUSE)
     };
     let partitions = Side::Destination.registered().hosts.len() as i32;
+    let busy = Duration::from_secs(chance.between(LEAVE_S));
+    let topic = SourceTopic { partitions, ..SourceTopic::plain("clients", PAUSE) };
     Options {
-        busy: Duration::from_secs(chance.between(LEAVE_S)),
+        busy,
         stops: Stops {
             quiet_from: BTreeMap::from([(backlog.name.clone(), Duration::ZERO)]),
             ..Stops::default()
         },
         topics: vec![backlog],
         request_timeout_ms: REQUEST_TIMEOUT_MS,
-        crowd: Some(Crowd { topic: SourceTopic { partitions, ..SourceTopic::plain("clients", PAUSE) } }),
+        crowd: Some(Crowd { topic, quota: chance.percent(QUOTA_PERCENT).then_some(QUOTA_FROM..busy) }),
         ..options.bare()
     }
 }
@@ -74,7 +84,7 @@ impl Crowd {
     /// Each broker works on one Produce request after the other, whoever sent it.
     pub fn begin(&self, destination: &Embedded, time: &Time) {
         destination.create_topics(std::slice::from_ref(&self.topic));
-        let time = time.clone();
+        let (time, quota) = (time.clone(), self.quota.clone());
         let mut free_from: BTreeMap<i32, Duration> = BTreeMap::new();
         destination.cluster.interceptors().add(move |caller: &Caller, request: &ProduceRequest| {
             let parts = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
@@ -83,7 +93,11 @@ impl Crowd {
             let (now, free_from) = (time.elapsed(), free_from.entry(caller.broker).or_default());
             *free_from =
                 now.max(*free_from) + Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND as f64);
-            Fault::Delay(*free_from - now)
+            let is_ours = caller.client_id.starts_with(CLIENT_ID_DEFAULT);
+            match is_ours && quota.as_ref().is_some_and(|quota| quota.contains(&now)) {
+                true => throttled(),
+                false => Fault::Delay(*free_from - now),
+            }
         });
     }
 
@@ -94,6 +108,11 @@ impl Crowd {
         }
         std::future::pending().await
     }
+}
+
+fn throttled() -> Fault<ProduceResponse> {
+    let tell = |answer: ProduceResponse| answer.with_throttle_time_ms(THROTTLE_TIME_MS.into());
+    Fault::Throttle(Duration::from_millis(THROTTLE_TIME_MS.into()), Box::new(tell))
 }
 
 async fn write(all: Producers, topic: SourceTopic, partition: i32, judge: Judge) {
@@ -114,6 +133,7 @@ impl fmt::Display for Crowd {
         writeln!(
             f,
             "  clients write to the destination while mirrors catch up; its brokers do {BYTES_PER_SECOND} bytes a second each"
-        )
+        )?;
+        self.quota.iter().try_for_each(|quota| writeln!(f, "  mirroring is over a quota there: {quota:?}"))
     }
 }
