@@ -44,14 +44,16 @@ use crate::nightly::{commit, utc};
 /// As Kafka's own scripts start a broker. On one core a JVM would choose another collector.
 const COLLECTOR: [&str; 3] =
     ["-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:InitiatingHeapOccupancyPercent=35"];
-/// The destination's, as Kafka's documentation advises for production, with half its memory. A broker with 1 GiB stands
-/// still to collect garbage so often that nothing else shows in a client's p99.
-const HEAP: [&str; 4] = ["-Xms3g", "-Xmx3g", "-XX:G1HeapRegionSize=16M", "-XX:+AlwaysPreTouch"];
+/// The destination's, as Kafka's documentation has it for production ("Java Version", under operations). How often a
+/// broker stands still to collect garbage goes by the bytes it gets over this.
+const HEAP_GIB: u32 = 6;
+/// Regions from the same page. A broker that has run for days has touched all of its heap.
+const HEAP: [&str; 2] = ["-XX:G1HeapRegionSize=16M", "-XX:+AlwaysPreTouch"];
 /// Java's own. A broker that has run for days is compiled; here each change of load has it compile for
 /// 0.3 s now and then, and on the one core clients would wait for that.
 const COMPILERS: [&str; 2] = ["C1 Compiler", "C2 Compiler"];
-/// Beside what is mirrored: brokers, MirrorMaker 2, the client's records, what the machine needs itself.
-const ROOM_GB: f64 = 8.0;
+/// Beside the backlog at both ends and the destination's heap: the source's broker, the mirror, what the machine needs itself.
+const ROOM_GB: f64 = 2.5;
 /// Of the disk, for everybody else.
 const DISK_LEFT_GB: f64 = 10.0;
 /// Of a run before anything is measured.
@@ -63,7 +65,7 @@ pub struct Arguments {
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=100))]
     runs: u32,
     /// How long the client is measured in a run
-    #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u64).range(2..=600))]
+    #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u64).range(2..=600))]
     seconds: u64,
     /// Measure this kind alone; may be repeated
     #[arg(long, value_enum, value_name = "KIND", value_delimiter = ',')]
@@ -75,8 +77,11 @@ pub struct Arguments {
     #[arg(long, conflicts_with = "only")]
     floor: bool,
     /// Of the backlog: it has to last for a run of the fastest mirror
-    #[arg(long, value_name = "N", default_value_t = 11_000, value_parser = clap::value_parser!(u64).range(50..=100_000))]
+    #[arg(long, value_name = "N", default_value_t = 7_500, value_parser = clap::value_parser!(u64).range(50..=100_000))]
     megabytes: u64,
+    /// Of the destination's Java, in GiB
+    #[arg(long, value_name = "N", default_value_t = HEAP_GIB, value_parser = clap::value_parser!(u32).range(1..=64))]
+    heap: u32,
     /// Of the backlog's batches; small ones are most work for the destination
     #[arg(long, value_enum, default_value = "small")]
     shape: Shape,
@@ -93,7 +98,9 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     ensure!(cores > OTHERS_CORE, "{cores} core: client and mirror need one each");
     let backlog_gb = arguments.megabytes as f64 / 1e3;
     ensure_room(&workspace_root(), backlog_gb + DISK_LEFT_GB)?;
-    ensure_room(&arguments.destination, backlog_gb + ROOM_GB)?;
+    // A source that has to read from its disk takes the pages that were kept for the destination.
+    let heap_gb = (u64::from(arguments.heap) << 30) as f64 / 1e9;
+    ensure_room(&arguments.destination, 2.0 * backlog_gb + heap_gb + ROOM_GB)?;
     let programs = programs(arguments)?;
     let _machine = arguments.ground.machine()?;
     let (begun, started) = (Instant::now(), utc("%FT%TZ")?);
@@ -112,7 +119,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     };
     let setting = format!(
         "Commit {}, `{}`, started {started}, {:.0} minutes, seed {}.\n\n{machine}, load average before {load}. Apache Kafka \
-         {}, one broker a cluster, the destination's logs in `{}`. MirrorMaker 2 {MIRROR_MAKER_DEFAULT}.\n\nBacklog: {:.1} GB on \
+         {}, one broker a cluster, the destination with a heap of {} GiB and its logs in `{}`. MirrorMaker 2 {MIRROR_MAKER_DEFAULT}.\n\nBacklog: {:.1} GB on \
          {PARTITIONS} partitions, {}. Client: {}; {CLIENT_PARTITIONS} partitions; it alone, without a pace, {:.1} MB/s; \
          its pace {:.1} MB/s; {WARM_UP_SECONDS} s of warm-up, {} s measured.\n",
         commit()?,
@@ -120,6 +127,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         begun.elapsed().as_secs_f64() / 60.0,
         bench.seed,
         arguments.ground.kafka,
+        arguments.heap,
         arguments.destination.display(),
         bench.backlog.raw_bytes / 1e9,
         arguments.shape.label(),
@@ -150,7 +158,8 @@ fn programs(arguments: &Arguments) -> Result<Programs> {
 fn start(arguments: &Arguments, programs: Programs, directory: &Path, destination: &Path) -> Result<Bench> {
     let reserve = reserve::Reserve::new(destination.to_owned(), arguments.megabytes * 1_000_000);
     let pauses = pauses::option(directory);
-    let java = [&COLLECTOR[..], &HEAP, &[pauses.as_str()]].concat();
+    let [least, most] = ["-Xms", "-Xmx"].map(|option| format!("{option}{}g", arguments.heap));
+    let java = [&COLLECTOR[..], &HEAP, &[least.as_str(), most.as_str(), pauses.as_str()]].concat();
     let version = &arguments.ground.kafka;
     let stage = Stage::start_apart(version, [directory, destination], [&COLLECTOR, &java])?;
     let destination = stage.destination.pid()?;

@@ -6,7 +6,7 @@ use super::figures::{KINDS, Kind, Measured, Outcome, Run, goals, middle, ratio, 
 
 const EXPLANATION: &str = "\
 The destination's broker and the client share one core; the source's broker, the mirror and the bench \
-share another, and so do the compilers of the destination's Java, which has 3 GiB: a broker in production was compiled long \
+share another, and so do the compilers of the destination's Java: a broker in production was compiled long \
 ago. The client sends batches of 16 KiB at even times, whether or not answers have come; its latency counts \
 from when a batch was due to its acknowledgement by all replicas. A mirror catches up on the backlog before, \
 throughout and after the client's time. MB/s of a mirror are from the destination's log ends. CPU is cores in use. While \
