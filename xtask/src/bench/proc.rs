@@ -81,6 +81,19 @@ pub fn steal_seconds() -> Result<f64> {
     parse_steal(&text).context("/proc/stat has no steal time")
 }
 
+/// Pages that the kernel has taken from caches and processes so far, whoever asked for it.
+pub fn reclaimed_pages() -> Result<u64> {
+    let text = fs::read_to_string("/proc/vmstat").context("read /proc/vmstat")?;
+    Ok(parse_reclaimed(&text))
+}
+
+/// The other counters named `pgsteal` are the same pages by who took them.
+fn parse_reclaimed(vmstat: &str) -> u64 {
+    let counters = vmstat.lines().filter_map(|line| line.split_once(' '));
+    let reclaimed = counters.filter(|(name, _)| ["pgsteal_anon", "pgsteal_file"].contains(name));
+    reclaimed.filter_map(|(_, pages)| pages.parse::<u64>().ok()).sum()
+}
+
 /// Fields 14 and 15 of a `stat` file; a name may contain spaces and parentheses.
 fn parse_cpu(stat: &str) -> Option<Cpu> {
     let (_, rest) = stat.rsplit_once(") ")?;
@@ -114,6 +127,13 @@ fn parse_steal(stat: &str) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn reclaimed_pages_count_once_whoever_took_them() {
+        let vmstat =
+            "pgsteal_kswapd 2\npgsteal_proactive 30\npgsteal_anon 1\npgsteal_file 31\npgscan_file 40\n";
+        assert_eq!(parse_reclaimed(vmstat), 32);
+    }
 
     #[test]
     fn cpu_time_is_read_behind_a_name_with_parentheses() {

@@ -10,7 +10,7 @@ use super::super::proc::Cpu;
 use super::super::stats::median;
 
 /// The client's p99 beside a mirror, over the one alone.
-const P99_RATIO_MAX: f64 = 1.25;
+pub const P99_RATIO_MAX: f64 = 1.25;
 /// What we are after.
 const P99_RATIO_WISHED: f64 = 1.05;
 /// The governed mirror's rate beside the client, over the ungoverned one's.
@@ -60,6 +60,7 @@ pub struct Sample {
     pub destination: Cpu,
     pub mirror: Cpu,
     pub steal_seconds: f64,
+    pub reclaimed_pages: u64,
 }
 
 /// One run. Rates are MB/s, CPU time is seconds a second.
@@ -74,6 +75,8 @@ pub struct Measured {
     pub destination_cpu: f64,
     pub mirror_cpu: f64,
     pub steal_seconds: f64,
+    /// With any, memory was short: the run shows that, too.
+    pub reclaimed_pages: u64,
     /// Each time that the destination's Java stood still.
     pub pauses_ms: Vec<f64>,
     pub p99_ms_by_second: Vec<f64>,
@@ -145,10 +148,14 @@ fn pairs(runs: &[Run], own: Kind, other: Kind) -> impl Iterator<Item = (&Measure
     })
 }
 
-/// The median over the rounds of a value's ratio within a round.
+/// A value's ratio within each round.
+pub fn ratios(runs: &[Run], own: Kind, other: Kind, value: impl Fn(&Measured) -> Option<f64>) -> Vec<f64> {
+    pairs(runs, own, other).filter_map(|(own, other)| Some(value(own)? / value(other)?)).collect()
+}
+
+/// The median of [`ratios`].
 pub fn ratio(runs: &[Run], own: Kind, other: Kind, value: impl Fn(&Measured) -> Option<f64>) -> Option<f64> {
-    let ratios = pairs(runs, own, other).filter_map(|(own, other)| Some(value(own)? / value(other)?));
-    median(&ratios.collect::<Vec<_>>())
+    median(&ratios(runs, own, other, value))
 }
 
 /// What the ungoverned mirror takes without a client.
@@ -273,6 +280,7 @@ pub mod tests {
             destination: Cpu::default(),
             mirror: Cpu::default(),
             steal_seconds: 0.0,
+            reclaimed_pages: 0,
         };
         let samples = [sample(0, 5_000), sample(500, 6_000), sample(2_500, 6_000)];
         assert_eq!(rates(&samples, 1_000.0), [2.0, 0.0]);

@@ -52,8 +52,8 @@ const HEAP: [&str; 2] = ["-XX:G1HeapRegionSize=16M", "-XX:+AlwaysPreTouch"];
 /// Java's own. A broker that has run for days is compiled; here each change of load has it compile for
 /// 0.3 s now and then, and on the one core clients would wait for that.
 const COMPILERS: [&str; 2] = ["C1 Compiler", "C2 Compiler"];
-/// Beside the backlog at both ends and the destination's heap: the source's broker, the mirror, what the machine needs itself.
-const ROOM_GB: f64 = 2.5;
+/// Beside the backlog at both ends and the destination's heap: the source's broker, the mirror, and what a machine keeps free.
+const ROOM_GB: f64 = 5.0;
 /// Of the disk, for everybody else.
 const DISK_LEFT_GB: f64 = 10.0;
 /// Of a run before anything is measured.
@@ -73,11 +73,11 @@ pub struct Arguments {
     /// The client whose latency is measured
     #[arg(long, value_enum, default_value = "bare")]
     client: Producer,
-    /// In place of mirrors, plain writers with several rates and sizes of requests: how little any of them can cost
+    /// Lockstep beside plain writers with several rates and sizes of requests: how little any of them can cost
     #[arg(long, conflicts_with = "only")]
     floor: bool,
     /// Of the backlog: it has to last for a run of the fastest mirror
-    #[arg(long, value_name = "N", default_value_t = 7_500, value_parser = clap::value_parser!(u64).range(50..=100_000))]
+    #[arg(long, value_name = "N", default_value_t = 5_500, value_parser = clap::value_parser!(u64).range(50..=100_000))]
     megabytes: u64,
     /// Of the destination's Java, in GiB
     #[arg(long, value_name = "N", default_value_t = HEAP_GIB, value_parser = clap::value_parser!(u32).range(1..=64))]
@@ -146,7 +146,8 @@ pub fn run(arguments: &Arguments) -> Result<()> {
 
 fn programs(arguments: &Arguments) -> Result<Programs> {
     let lockstep = arguments.ground.lockstep()?;
-    let mirror_maker = if arguments.only.is_empty() || arguments.only.contains(&Kind::MirrorMaker) {
+    let is_wanted = arguments.only.is_empty() || arguments.only.contains(&Kind::MirrorMaker);
+    let mirror_maker = if is_wanted && !arguments.floor {
         Artifacts::ensure_mirror_maker(MIRROR_MAKER_DEFAULT)
     } else {
         Err(anyhow!("not to be measured"))

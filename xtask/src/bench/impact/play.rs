@@ -252,6 +252,7 @@ impl Bench {
             destination: proc::cpu(self.stage.destination.pid()?)?,
             mirror: watched.mirror.map_or(Ok(Cpu::default()), proc::cpu).context("the mirror")?,
             steal_seconds: proc::steal_seconds()?,
+            reclaimed_pages: proc::reclaimed_pages()?,
         })
     }
 
@@ -270,6 +271,7 @@ impl Bench {
             destination_cpu: last.destination.since(first.destination).seconds() / seconds,
             mirror_cpu: last.mirror.since(first.mirror).seconds() / seconds,
             steal_seconds: last.steal_seconds - first.steal_seconds,
+            reclaimed_pages: last.reclaimed_pages - first.reclaimed_pages,
             pauses_ms,
             p99_ms_by_second: p99s,
             mirror_rate_by_second: if has_mirror { by_second } else { Vec::new() },

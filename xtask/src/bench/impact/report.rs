@@ -16,13 +16,25 @@ Lockstep wrote last with the governor off: what it costs, any program would. A f
 
 pub fn markdown(setting: &str, runs: &[Run]) -> String {
     let mut text = format!("# What catching up costs a client\n\n{setting}\n{EXPLANATION}\n\n");
-    text += &format!("{}\n\n{}", medians(runs), ratio_of_medians(runs));
+    text += &format!("{}\n\n{}{}\n", medians(runs), ratio_of_medians(runs), short_of_memory(runs));
     text += &format!("\n## Goals\n\n{}\n", goals_table(&goals(runs)));
     text += &format!("\n## Round by round\n\n{}\n", rounds(runs));
     text += &format!("\n## After the client stopped, MB/s second by second\n\n{}\n", after(runs));
     text += "\n```json\n";
     runs.iter().for_each(|run| text += &format!("{}\n", json(run)));
     text + "```\n"
+}
+
+/// A machine may reclaim long before its memory is used up, and the destination's core pays for that.
+pub fn short_of_memory(runs: &[Run]) -> String {
+    let short = runs.iter().filter_map(Run::measured).filter(|m| m.reclaimed_pages > 0).count();
+    match short {
+        0 => "The kernel reclaimed no memory while the client was measured.".to_owned(),
+        _ => format!(
+            "**In {short} of {} runs the kernel reclaimed memory while the client was measured**: give `--megabytes` less.",
+            runs.len()
+        ),
+    }
 }
 
 /// What a run tells while others follow.
