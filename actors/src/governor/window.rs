@@ -9,7 +9,8 @@ use crate::lane::IN_FLIGHT_MAX;
 const REQUEST_BYTES_MIN: usize = 128 * 1024;
 /// A broker that takes so much beside its clients gets longer requests: it works less for each byte of them (ADR 11).
 const FAST_BYTES_PER_SECOND: f64 = 64.0 * 1024.0 * 1024.0;
-const FAST_REQUEST_BYTES_MIN: usize = 2 * REQUEST_BYTES_MIN;
+/// With 256 KiB a client's p99 is a fifth higher even in seconds without a pause; with 128 a quick broker takes too little.
+const FAST_REQUEST_BYTES_MIN: usize = 192 * 1024;
 /// One that is further away gets several at once, which mustn't become fewer by that.
 const FAST_DISTANCE_MAX: Duration = Duration::from_millis(1);
 /// To a broker that is far away, where shorter ones couldn't carry the budget.
@@ -55,7 +56,7 @@ mod tests {
     #[test]
     fn one_short_request_at_a_time_to_a_broker_that_is_near() {
         assert_eq!(window(50, 1, 1), (1, 128));
-        assert_eq!(window(100, 1, 1), (1, 256), "it is fast");
+        assert_eq!(window(100, 1, 1), (1, 192), "it is fast");
         assert_eq!(window(100, 2, 1), (1, 128), "shared by two brokers");
         assert_eq!([window(63, 1, 3), window(65, 1, 3)], [(2, 128); 2], "never fewer for a higher budget");
         let unknown = Window::of(Budget::Limited { bytes_per_second: 1 << 30 }, 1, None);
