@@ -23,7 +23,6 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use harness::artifacts::{Artifacts, MIRROR_MAKER_DEFAULT};
-use harness::workspace_root;
 
 use self::client::Producer;
 use self::figures::{KINDS, Kind, Run};
@@ -54,8 +53,6 @@ const HEAP: [&str; 2] = ["-XX:G1HeapRegionSize=16M", "-XX:+AlwaysPreTouch"];
 const COMPILERS: [&str; 2] = ["C1 Compiler", "C2 Compiler"];
 /// Beside the backlog at both ends and the destination's heap: the source's broker, the mirror, and what a machine keeps free.
 const ROOM_GB: f64 = 5.0;
-/// Of the disk, for everybody else.
-const DISK_LEFT_GB: f64 = 10.0;
 /// Of a run before anything is measured.
 const WARM_UP_ROUND: u32 = 0;
 
@@ -85,9 +82,9 @@ pub struct Arguments {
     /// Of the backlog's batches; small ones are most work for the destination
     #[arg(long, value_enum, default_value = "small")]
     shape: Shape,
-    /// Where the destination's logs are; in memory by default: its core is to be short, not its disk
+    /// Where both brokers' logs are; in memory by default: the destination's core is to be short, not a disk or its cache
     #[arg(long, value_name = "DIRECTORY", default_value = "/dev/shm")]
-    destination: PathBuf,
+    logs: PathBuf,
     #[command(flatten)]
     ground: Ground,
 }
@@ -97,18 +94,16 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     let cores = std::thread::available_parallelism().context("count the cores")?.get();
     ensure!(cores > OTHERS_CORE, "{cores} core: client and mirror need one each");
     let backlog_gb = arguments.megabytes as f64 / 1e3;
-    ensure_room(&workspace_root(), backlog_gb + DISK_LEFT_GB)?;
-    // A source that has to read from its disk takes the pages that were kept for the destination.
     let heap_gb = (u64::from(arguments.heap) << 30) as f64 / 1e9;
-    ensure_room(&arguments.destination, 2.0 * backlog_gb + heap_gb + ROOM_GB)?;
+    ensure_room(&arguments.logs, 2.0 * backlog_gb + heap_gb + ROOM_GB)?;
     let programs = programs(arguments)?;
     let _machine = arguments.ground.machine()?;
     let (begun, started) = (Instant::now(), utc("%FT%TZ")?);
     // All that we start is there as well, until it is moved.
     cores::pin(std::process::id(), OTHERS_CORE)?;
     let directory = Directory::make()?;
-    let destination = Directory::make_in(&arguments.destination.join("lockstep"))?;
-    let mut bench = start(arguments, programs, &directory.path, &destination.path)?;
+    let logs = Directory::make_in(&arguments.logs.join("lockstep"))?;
+    let mut bench = start(arguments, programs, &directory.path, &logs.path)?;
     let capacity = warm_up(&mut bench)?;
     eprintln!("the client alone: {:.1} MB/s; its pace: {:.1} MB/s", capacity / 1e6, bench.pace as f64 / 1e6);
     let kinds: Vec<Kind> =
@@ -119,7 +114,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     };
     let setting = format!(
         "Commit {}, `{}`, started {started}, {:.0} minutes, seed {}.\n\n{machine}, load average before {load}. Apache Kafka \
-         {}, one broker a cluster, the destination with a heap of {} GiB and its logs in `{}`. MirrorMaker 2 {MIRROR_MAKER_DEFAULT}.\n\nBacklog: {:.1} GB on \
+         {}, one broker a cluster, the destination with a heap of {} GiB, all logs in `{}`. MirrorMaker 2 {MIRROR_MAKER_DEFAULT}.\n\nBacklog: {:.1} GB on \
          {PARTITIONS} partitions, {}. Client: {}; {CLIENT_PARTITIONS} partitions; it alone, without a pace, {:.1} MB/s; \
          its pace {:.1} MB/s; {WARM_UP_SECONDS} s of warm-up, {} s measured.\n",
         commit()?,
@@ -128,7 +123,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         bench.seed,
         arguments.ground.kafka,
         arguments.heap,
-        arguments.destination.display(),
+        arguments.logs.display(),
         bench.backlog.raw_bytes / 1e9,
         arguments.shape.label(),
         arguments.client.label(),
@@ -156,13 +151,13 @@ fn programs(arguments: &Arguments) -> Result<Programs> {
 }
 
 /// The brokers where they belong, and the backlog.
-fn start(arguments: &Arguments, programs: Programs, directory: &Path, destination: &Path) -> Result<Bench> {
-    let reserve = reserve::Reserve::new(destination.to_owned(), arguments.megabytes * 1_000_000);
+fn start(arguments: &Arguments, programs: Programs, directory: &Path, logs: &Path) -> Result<Bench> {
+    let reserve = reserve::Reserve::new(logs.to_owned(), arguments.megabytes * 1_000_000);
     let pauses = pauses::option(directory);
     let [least, most] = ["-Xms", "-Xmx"].map(|option| format!("{option}{}g", arguments.heap));
     let java = [&COLLECTOR[..], &HEAP, &[least.as_str(), most.as_str(), pauses.as_str()]].concat();
     let version = &arguments.ground.kafka;
-    let stage = Stage::start_apart(version, [directory, destination], [&COLLECTOR, &java])?;
+    let stage = Stage::start_apart(version, [logs, logs], [&COLLECTOR, &java])?;
     let destination = stage.destination.pid()?;
     cores::pin(destination, CLIENT_CORE)?;
     for compiler in COMPILERS {
@@ -232,7 +227,7 @@ fn ensure_room(directory: &Path, needed_gb: f64) -> Result<()> {
     }
     ensure!(
         free / 1e9 >= needed_gb,
-        "{} has {:.1} GB free, {needed_gb:.1} are needed: give --megabytes less, or --destination another place",
+        "{} has {:.1} GB free, {needed_gb:.1} are needed: give --megabytes less, or --logs another place",
         directory.display(),
         free / 1e9
     );

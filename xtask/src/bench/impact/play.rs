@@ -38,7 +38,7 @@ const MIRROR_MAKER_WARM_UP: Duration = Duration::from_secs(10);
 /// Deleted topics give their space back, and brokers come to rest.
 const REST: Duration = Duration::from_secs(2);
 /// As `actors::governor` has it where brokers are near and fast.
-pub const WRITER_BATCH_BYTES: usize = 256 * 1024;
+pub const WRITER_BATCH_BYTES: usize = 192 * 1024;
 /// It is ended when it has been watched.
 const WRITER_SECONDS_MAX: u64 = 900;
 const UNGOVERNED: [&str; 1] = ["throttle.client.writes.first=false"];

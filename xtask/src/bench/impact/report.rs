@@ -11,7 +11,7 @@ ago. The client sends batches of 16 KiB at even times, whether or not answers ha
 from when a batch was due to its acknowledgement by all replicas. A mirror catches up on the backlog before, \
 throughout and after the client's time. MB/s of a mirror are from the destination's log ends. CPU is cores in use. While \
 the destination's Java stands still, mostly to collect garbage, it answers nobody: where that takes more than a hundredth of \
-the time, p99 is such a pause. The other client writes batches of 256 KiB, each when it is due, at half of the rate at which \
+the time, p99 is such a pause. The other client writes batches of 192 KiB, each when it is due, at half of the rate at which \
 Lockstep wrote last with the governor off: what it costs, any program would. A figure is the median of its rounds, a ratio the median of the ratios within a round.";
 
 pub fn markdown(setting: &str, runs: &[Run]) -> String {

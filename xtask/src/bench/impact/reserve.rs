@@ -8,34 +8,41 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 
-/// So large that the allocator gives each back to the kernel at once.
-const CHUNK_BYTES: usize = 64 << 20;
-/// Free beyond what the logs have taken: for the next moments, and for the mirror's process.
-const AHEAD_CHUNKS: usize = 12;
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// Free beyond what the logs have taken, for the mirror's process.
+const AHEAD_BYTES: usize = 256 << 20;
+/// Linux gives all large free blocks to the host every two seconds (mm/page_reporting.c), those that were set free ahead among
+/// them. What the logs take from then until the next look is slow to get.
+const LOOK_EVERY: Duration = Duration::from_millis(5);
+const PAGE: [u8; 4096] = [1; 4096];
 
 #[derive(Default)]
 pub struct Reserve {
     /// Of the destination's logs.
     directory: PathBuf,
-    chunks_max: usize,
-    chunks: Vec<Vec<u8>>,
+    bytes_max: usize,
+    /// So large that the allocator gives its end back to the kernel as soon as it shrinks.
+    touched: Vec<u8>,
 }
 
 impl Reserve {
     pub fn new(directory: PathBuf, bytes: u64) -> Self {
-        Self { directory, chunks_max: bytes as usize / CHUNK_BYTES, chunks: Vec::new() }
+        Self { directory, bytes_max: bytes as usize, touched: Vec::new() }
     }
 
     pub fn spend_during<T>(&mut self, run: impl FnOnce() -> Result<T>) -> Result<T> {
-        self.chunks.resize_with(self.chunks_max, || vec![1; CHUNK_BYTES]);
+        self.touched.reserve_exact(self.bytes_max - self.touched.len());
+        // `resize` goes byte by byte where it isn't fully optimised.
+        while self.touched.len() < self.bytes_max {
+            self.touched.extend_from_slice(&PAGE[..PAGE.len().min(self.bytes_max - self.touched.len())]);
+        }
         let room_before = self.room()?;
         let (runs, is_over) = channel::<()>();
         std::thread::scope(|scope| {
             let spent = scope.spawn(move || {
                 while is_over.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Timeout) {
-                    let taken = room_before.saturating_sub(self.room()?) as usize / CHUNK_BYTES;
-                    self.chunks.truncate(self.chunks_max.saturating_sub(taken + AHEAD_CHUNKS));
+                    let taken = room_before.saturating_sub(self.room()?) as usize;
+                    self.touched.truncate(self.bytes_max.saturating_sub(taken + AHEAD_BYTES));
+                    self.touched.shrink_to_fit();
                 }
                 Ok(())
             });
