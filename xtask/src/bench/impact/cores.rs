@@ -31,14 +31,25 @@ pub fn pin_threads(pid: u32, named: &str, core: usize) -> Result<()> {
     let mut moved = 0;
     for (thread, name) in threads(pid, "comm")? {
         if name.starts_with(named) {
-            let mut taskset = Command::new("taskset");
-            taskset.args(["-p", "-c", &core.to_string(), &thread]);
-            let (passed, text) = exec::capture(&mut taskset).context(MISSING)?;
-            ensure!(passed, "thread {thread} can't be moved to core {core}: {}", text.trim());
+            pin_thread(&thread, core)?;
             moved += 1;
         }
     }
     ensure!(moved > 0, "process {pid} has no threads named {named}…");
+    Ok(())
+}
+
+/// Moves the thread that calls it.
+pub fn go_to(core: usize) -> Result<()> {
+    let own = fs::read_link("/proc/thread-self").context("find this thread")?;
+    pin_thread(&own.file_name().context("this thread has no id")?.to_string_lossy(), core)
+}
+
+fn pin_thread(thread: &str, core: usize) -> Result<()> {
+    let mut taskset = Command::new("taskset");
+    taskset.args(["-p", "-c", &core.to_string(), thread]);
+    let (passed, text) = exec::capture(&mut taskset).context(MISSING)?;
+    ensure!(passed, "thread {thread} can't be moved to core {core}: {}", text.trim());
     Ok(())
 }
 

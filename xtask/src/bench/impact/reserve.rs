@@ -1,12 +1,18 @@
 //! Memory for the destination's logs that is really there. A virtual machine may give free pages back to its host, and getting one
 //! again takes longer than all that a broker does with it: in the middle of a run the destination would have a third of its
 //! capacity. So pages are touched before a run, and set free just ahead of the logs.
+//!
+//! They are set free on the destination's core. Linux keeps free pages for the core that freed them, up to an eighth of all memory
+//! over the cores (`high_max` in /proc/zoneinfo), and from another core the first gigabyte wouldn't reach the destination.
 
 use std::path::PathBuf;
 use std::sync::mpsc::{RecvTimeoutError, channel};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+
+use super::cores;
+use super::play::CLIENT_CORE;
 
 /// Free beyond what the logs have taken, for the mirror's process.
 const AHEAD_BYTES: usize = 256 << 20;
@@ -39,6 +45,7 @@ impl Reserve {
         let (runs, is_over) = channel::<()>();
         std::thread::scope(|scope| {
             let spent = scope.spawn(move || {
+                cores::go_to(CLIENT_CORE)?;
                 while is_over.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Timeout) {
                     let taken = room_before.saturating_sub(self.room()?) as usize;
                     self.touched.truncate(self.bytes_max.saturating_sub(taken + AHEAD_BYTES));
