@@ -52,7 +52,9 @@ const HEAP: [&str; 2] = ["-XX:G1HeapRegionSize=16M", "-XX:+AlwaysPreTouch"];
 /// 0.3 s now and then, and on the one core clients would wait for that.
 const COMPILERS: [&str; 2] = ["C1 Compiler", "C2 Compiler"];
 /// Beside the backlog at both ends and the destination's heap: the source's broker, the mirror, and what a machine keeps free.
-const ROOM_GB: f64 = 5.0;
+const ROOM_GB: f64 = 4.0;
+/// The destination's logs over the backlog: the client's records are there, too.
+const LOGS_PERCENT: u64 = 125;
 /// Of a run before anything is measured.
 const WARM_UP_ROUND: u32 = 0;
 
@@ -94,8 +96,9 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     let cores = std::thread::available_parallelism().context("count the cores")?.get();
     ensure!(cores > OTHERS_CORE, "{cores} core: client and mirror need one each");
     let backlog_gb = arguments.megabytes as f64 / 1e3;
+    let logs_gb = backlog_gb * LOGS_PERCENT as f64 / 100.0;
     let heap_gb = (u64::from(arguments.heap) << 30) as f64 / 1e9;
-    ensure_room(&arguments.logs, 2.0 * backlog_gb + heap_gb + ROOM_GB)?;
+    ensure_room(&arguments.logs, backlog_gb + logs_gb + heap_gb + ROOM_GB)?;
     let programs = programs(arguments)?;
     let _machine = arguments.ground.machine()?;
     let (begun, started) = (Instant::now(), utc("%FT%TZ")?);
@@ -152,7 +155,7 @@ fn programs(arguments: &Arguments) -> Result<Programs> {
 
 /// The brokers where they belong, and the backlog.
 fn start(arguments: &Arguments, programs: Programs, directory: &Path, logs: &Path) -> Result<Bench> {
-    let reserve = reserve::Reserve::new(logs.to_owned(), arguments.megabytes * 1_000_000);
+    let reserve = reserve::Reserve::new(logs.to_owned(), arguments.megabytes * LOGS_PERCENT * 10_000);
     let pauses = pauses::option(directory);
     let [least, most] = ["-Xms", "-Xmx"].map(|option| format!("{option}{}g", arguments.heap));
     let java = [&COLLECTOR[..], &HEAP, &[least.as_str(), most.as_str(), pauses.as_str()]].concat();

@@ -93,10 +93,14 @@ impl Bench {
         Ok(Run { kind, round, outcome })
     }
 
+    /// And with a topic for the client, which stays to the end: what its deletion sets free would go to the host, while
+    /// the reserve waits for the logs to be as large again.
     fn with_reserve<T>(&mut self, run: impl FnOnce(&Self) -> Result<T>) -> Result<T> {
+        self.stage.destination.client()?.create_topic(&self.clients_topic(), CLIENT_PARTITIONS)?;
         let mut reserve = std::mem::take(&mut self.reserve);
         let outcome = reserve.spend_during(|| run(self));
         self.reserve = reserve;
+        self.stage.destination.client()?.delete_topics(&[self.clients_topic()])?;
         std::thread::sleep(REST);
         outcome
     }
@@ -209,16 +213,14 @@ impl Bench {
         Ok((whole, p99s, samples))
     }
 
-    /// A client with a topic of its own. Told when the warm-up ends, and each second from then on.
+    /// Told when the warm-up ends, and each second from then on.
     fn client(
         &self,
         pace: Option<u64>,
         seconds: u64,
         ended: &mut impl FnMut() -> Result<()>,
     ) -> Result<(Whole, Vec<f64>)> {
-        let topic = format!("clients-{}", self.count);
-        let mut destination = self.stage.destination.client()?;
-        destination.create_topic(&topic, CLIENT_PARTITIONS)?;
+        let topic = self.clients_topic();
         let mut command = cores::command(CLIENT_CORE, Path::new(&self.programs.raw_path));
         command
             .args(["pace", "--broker", self.stage.destination.plain(), "--topic", &topic])
@@ -236,9 +238,12 @@ impl Bench {
                 p99s.push(second.p99_ms);
             }
             if second.second >= -1 { ended() } else { Ok(()) }
-        });
-        destination.delete_topics(&[topic])?;
-        Ok((whole?, p99s))
+        })?;
+        Ok((whole, p99s))
+    }
+
+    fn clients_topic(&self) -> String {
+        format!("clients-{}", self.count)
     }
 
     fn sample(&self, watched: Watched) -> Result<Sample> {
