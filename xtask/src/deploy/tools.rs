@@ -9,6 +9,8 @@ use harness::workspace_root;
 
 use crate::exec;
 
+/// The newest that conda-forge has built.
+const HELM_PACKAGE: &str = "kubernetes-helm=4.2.0";
 const HELM_MODULE: &str = "helm.sh/helm/v4/cmd/helm";
 const HELM_VERSION: &str = "v4.3.1";
 /// What Helm's module asks for; an older Go would fetch another toolchain.
@@ -32,8 +34,21 @@ fn home(tool: &str, version: &str) -> PathBuf {
     workspace_root().join("target").join("tools").join(format!("{tool}-{version}"))
 }
 
-/// Built by Go from its module, at first: minutes.
+/// As conda-forge has built it, where micromamba is there to bring it; or else built here.
 pub fn helm() -> Result<Found> {
+    let Ok(micromamba) = on_path("micromamba") else { return built_helm() };
+    let folder = home("conda", &HELM_PACKAGE.replace('=', "-"));
+    let helm = folder.join("bin").join("helm");
+    if !helm.is_file() {
+        let mut create = Command::new(micromamba);
+        create.args(["create", "--yes", "--quiet", "--channel", "conda-forge", HELM_PACKAGE, "--prefix"]);
+        exec::run(create.arg(&folder))?;
+    }
+    Ok(Ok(helm))
+}
+
+/// By Go from its module, at first: minutes.
+fn built_helm() -> Result<Found> {
     let folder = home("helm", HELM_VERSION);
     let helm = folder.join("helm");
     if helm.is_file() {
