@@ -18,6 +18,8 @@ pub const AUDIT: [&str; 2] = ["--features", "lockstep/audit"];
 /// The API's crate isn't optimised for the suite, as that takes longer than its seeds do. With it a seed takes little more than half
 /// the time.
 pub const FOR_LONG: [&str; 2] = ["--config", "profile.sim.package.lockstep.opt-level=1"];
+/// A profile can't tell a crate's tests from the crate.
+const UNOPTIMISED_TESTS: &str = "xtask/unoptimised-tests";
 const LOCKSTEP: &str = "lockstep";
 /// The tests against real Kafka.
 const ON_KAFKA: &str = "kafka";
@@ -96,6 +98,7 @@ pub fn unit_tests() -> Result<Vec<TestBinary>> {
 
 fn tests(how: &str, which: &[&str]) -> Result<Vec<TestBinary>> {
     let mut command = cargo(&[how, "--workspace", "--profile", PROFILE]);
+    command.env("RUSTC_WRAPPER", workspace_root().join(UNOPTIMISED_TESTS));
     command.args(AUDIT).args(which).arg("--message-format=json-render-diagnostics");
     let output = exec::output(command.stderr(Stdio::inherit()))?;
     Ok(output.lines().filter_map(TestBinary::told).collect())

@@ -17,8 +17,18 @@ const DEBIAN_PACKAGES: [&str; 7] =
 const JAVA_VERSION_MIN: u32 = 17;
 
 pub fn ensure_all() -> Result<()> {
+    ensure_programs()?;
+    ensure_kafka()
+}
+
+/// Java, Maven, and what the builds need.
+pub fn ensure_programs() -> Result<()> {
     ensure_java()?;
-    ensure_debian_packages()?;
+    ensure_debian_packages()
+}
+
+/// Mostly waits for downloads.
+pub fn ensure_kafka() -> Result<()> {
     for version in KAFKA_VERSIONS {
         Artifacts::ensure(version)?;
         if let Err(why) = archive_classes(version) {

@@ -23,8 +23,12 @@ pub fn run(seed: Option<u64>) -> Result<()> {
 
 fn run_steps(seed: u64, steps: &Steps) -> Result<()> {
     check::format()?;
-    prerequisites::ensure_all()?;
-    let built = Tested::build()?;
+    prerequisites::ensure_programs()?;
+    let built = thread::scope(|scope| {
+        let kafka = scope.spawn(prerequisites::ensure_kafka);
+        let built = Tested::build();
+        kafka.join().expect("it never panics").and(built)
+    })?;
     steps.over("builds");
     let on_kafka = OnKafka::new(built.on_kafka, built.lockstep.clone(), seed)?;
     let tests = Queue::new(&on_kafka);
