@@ -70,7 +70,7 @@ pub struct Arguments {
     #[arg(long, value_enum, value_name = "KIND", value_delimiter = ',')]
     only: Vec<Kind>,
     /// The client whose latency is measured
-    #[arg(long, value_enum, default_value = "bare")]
+    #[arg(long, value_enum, default_value = "librdkafka")]
     client: Producer,
     /// Lockstep beside plain writers with several rates and sizes of requests: how little any of them can cost
     #[arg(long, conflicts_with = "only")]
