@@ -1,5 +1,6 @@
 //! `cargo xtask test`: everything a change must pass, from nothing but a Rust toolchain, a JDK and Maven.
 
+use std::path::Path;
 use std::sync::Mutex;
 use std::thread;
 use std::time::Instant;
@@ -36,15 +37,7 @@ fn run_steps(seed: u64, steps: &Steps) -> Result<()> {
     // meanwhile, and when that is over there is room for a third.
     let outcome = thread::scope(|scope| {
         let others = scope.spawn(|| {
-            let checks = || {
-                all([
-                    check::lints(),
-                    sim::run_some(&built.simulation, seed),
-                    deploy::check(&built.lockstep),
-                    build::unit_tests().map(drop),
-                ])
-            };
-            let checked = exec::aside(checks);
+            let checked = exec::aside(|| checks(&built.simulation, &built.lockstep, seed));
             steps.over("checks beside the tests");
             all([checked, tests.work()])
         });
@@ -56,6 +49,15 @@ fn run_steps(seed: u64, steps: &Steps) -> Result<()> {
     let units = check::units();
     steps.over("unit tests");
     all([outcome, tests.outcome(), units])
+}
+
+/// Side by side, as much of each uses only one processor.
+fn checks(simulation: &Path, lockstep: &Path, seed: u64) -> Result<()> {
+    thread::scope(|scope| {
+        let simulated = scope.spawn(|| sim::run_some(simulation, seed));
+        let checked = all([check::lints(), build::unit_tests().map(drop), deploy::check(lockstep)]);
+        all([checked, simulated.join().expect("it never panics")])
+    })
 }
 
 /// How long after the beginning each was over.
