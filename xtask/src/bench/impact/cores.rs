@@ -88,6 +88,18 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_thread_goes_to_a_core_without_the_others() {
+        let own = || {
+            let status = fs::read_to_string("/proc/thread-self/status").unwrap();
+            status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:")).unwrap().trim().to_owned()
+        };
+        let before = own();
+        let core = before.split([',', '-']).next().unwrap().parse().unwrap();
+        let there = std::thread::spawn(move || go_to(core).map(|()| own())).join().unwrap().unwrap();
+        assert_eq!((there, own()), (core.to_string(), before));
+    }
+
+    #[test]
     fn a_pinned_process_stays_on_its_core() {
         let mut sleeper = Command::new("sleep").arg("60").spawn().unwrap();
         pin(sleeper.id(), 0).unwrap();
