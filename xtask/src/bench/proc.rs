@@ -84,14 +84,13 @@ pub fn steal_seconds() -> Result<f64> {
 /// Pages that the kernel has taken from caches and processes so far, whoever asked for it.
 pub fn reclaimed_pages() -> Result<u64> {
     let text = fs::read_to_string("/proc/vmstat").context("read /proc/vmstat")?;
-    Ok(parse_reclaimed(&text))
+    parse_reclaimed(&text).context("/proc/vmstat lacks pgsteal_anon or pgsteal_file")
 }
 
 /// The other counters named `pgsteal` are the same pages by who took them.
-fn parse_reclaimed(vmstat: &str) -> u64 {
-    let counters = vmstat.lines().filter_map(|line| line.split_once(' '));
-    let reclaimed = counters.filter(|(name, _)| ["pgsteal_anon", "pgsteal_file"].contains(name));
-    reclaimed.filter_map(|(_, pages)| pages.parse::<u64>().ok()).sum()
+fn parse_reclaimed(vmstat: &str) -> Option<u64> {
+    let pages = |name: &str| vmstat.lines().find_map(|line| line.strip_prefix(name))?.parse::<u64>().ok();
+    Some(pages("pgsteal_anon ")? + pages("pgsteal_file ")?)
 }
 
 /// Fields 14 and 15 of a `stat` file; a name may contain spaces and parentheses.
@@ -132,7 +131,8 @@ mod tests {
     fn reclaimed_pages_count_once_whoever_took_them() {
         let vmstat =
             "pgsteal_kswapd 2\npgsteal_proactive 30\npgsteal_anon 1\npgsteal_file 31\npgscan_file 40\n";
-        assert_eq!(parse_reclaimed(vmstat), 32);
+        assert_eq!(parse_reclaimed(vmstat), Some(32));
+        assert_eq!(parse_reclaimed("pgsteal_kswapd 2\n"), None, "not told is not none");
     }
 
     #[test]
