@@ -43,8 +43,7 @@ use crate::nightly::{commit, utc};
 /// As Kafka's own scripts start a broker. On one core a JVM would choose another collector.
 const COLLECTOR: [&str; 3] =
     ["-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:InitiatingHeapOccupancyPercent=35"];
-/// The destination's, as Kafka's documentation has it for production ("Java Version", under operations). How often a
-/// broker stands still to collect garbage goes by the bytes it gets over this.
+/// The destination's, as Kafka's documentation has it for production ("Java Version", under operations).
 const HEAP_GIB: u32 = 6;
 /// Regions from the same page. A broker that has run for days has touched all of its heap.
 const HEAP: [&str; 2] = ["-XX:G1HeapRegionSize=16M", "-XX:+AlwaysPreTouch"];
