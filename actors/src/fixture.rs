@@ -36,6 +36,7 @@ pub fn link(topics: &[(&str, Vec<MirrorPartition>)]) -> Link {
         former: None,
         adopted: None,
         held_at_source: BTreeMap::new(),
+        writers: Default::default(),
     };
     Link {
         id: LinkId("l".into()),

@@ -121,6 +121,7 @@ mod tests {
             former: None,
             adopted: None,
             held_at_source: Default::default(),
+            writers: Default::default(),
         };
         Link {
             id: LinkId("l".into()),

@@ -187,6 +187,7 @@ mod tests {
             former: None,
             adopted: None,
             held_at_source: BTreeMap::new(),
+            writers: Default::default(),
         };
         Link {
             id: LinkId("l".into()),

@@ -8,6 +8,7 @@ mod fleet;
 mod itself;
 mod life;
 mod ownership;
+mod writers;
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -15,8 +16,8 @@ use std::sync::Arc;
 use crate::command::{Action, Command, NewLink, NewMirror, Outcome, Refusal};
 use crate::fill::{Fill, FillIdentity};
 use crate::model::{
-    Catalog, Cluster, Link, LinkId, LostOffsets, MirrorKey, MirrorPartition, MirrorStatus, MirrorTopic,
-    Parted, Prefix, TopicId,
+    Catalog, Cluster, KeylessRecords, Link, LinkId, LostOffsets, MirrorKey, MirrorPartition, MirrorStatus,
+    MirrorTopic, Parted, Prefix, TopicId,
 };
 
 pub use fleet::{JOIN_TOKENS_MAX, REMOVED_MAX};
@@ -156,6 +157,13 @@ impl Catalog {
             Action::AdoptTopic { mirror, topic_id, ends } => self.adopt(mirror, topic_id, ends, at_ms),
             Action::AdoptionProven { mirror, round, producer } => {
                 self.adoption_proven(&mirror, round, producer, at_ms)
+            }
+            Action::AcknowledgeStops { node, stops } => Ok(self.acknowledge_stops(node, &stops)),
+            Action::DecideFence { mirror, producer } => self.decide_fence(&mirror, producer),
+            Action::RecordSourceEnds { ends } => Ok(self.record_source_ends(ends)),
+            Action::SkipKeylessRecords { mirror, partition, assignment_epoch, count, offsets } => {
+                let partition = self.owned_partition(&mirror, partition, assignment_epoch)?;
+                Ok(count_keyless(&mut partition.keyless, count, &offsets))
             }
             // Taken off before.
             Action::Asked { .. } => Err(events::asked_twice()),
@@ -308,6 +316,7 @@ impl Catalog {
             former: None,
             adopted: None,
             held_at_source: Default::default(),
+            writers: self.new_writers(),
         };
         self.link_mut(&new.mirror.link)?.mirrors.insert(topic, Arc::new(mirror));
         self.forget_stopped(&new.mirror);
@@ -398,6 +407,15 @@ fn lose(lost: &mut Option<LostOffsets>, offsets: &Range<i64>, at_ms: i64) -> Out
     let Ok(more @ 1..) = u64::try_from(offsets.end.saturating_sub(from)) else { return Outcome::Unchanged };
     let count = lost.map_or(0, |known| known.count).saturating_add(more);
     *lost = Some(LostOffsets { count, last: offsets.end - 1, at_ms });
+    Outcome::Done
+}
+
+fn count_keyless(keyless: &mut Option<KeylessRecords>, count: u64, offsets: &Range<i64>) -> Outcome {
+    if offsets.is_empty() || keyless.is_some_and(|known| offsets.start <= known.last) {
+        return Outcome::Unchanged;
+    }
+    let count = keyless.map_or(0, |known| known.count).saturating_add(count);
+    *keyless = Some(KeylessRecords { count, last: offsets.end - 1 });
     Outcome::Done
 }
 

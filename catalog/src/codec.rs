@@ -11,6 +11,7 @@
 mod older;
 #[cfg(test)]
 mod tests;
+mod v16;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,8 +38,8 @@ pub const VERSION: u8 = 1;
 /// has happened. 7: it fills no gaps. 8: no source becomes a mirror. 9: mirrors miss no deletions. 10: no source
 /// deletes what isn't mirrored yet. 11: no mirror is known to differ from its source. 12: it doesn't know what sources have for
 /// the configs that mirrors hold. 13: nor since when mirrors have been far behind. 14: no topic is adopted, and no
-/// promotion goes on with a reversal.
-pub const CATALOG_VERSION: u8 = 15;
+/// promotion goes on with a reversal. 15: it has none of the fields of command level 18.
+pub const CATALOG_VERSION: u8 = 16;
 
 /// Decoding stops beyond this: a bound on what a corrupt length can make us allocate.
 const DECODED_BYTES_MAX: usize = 256 * 1024 * 1024;
@@ -93,11 +94,16 @@ pub fn encode_catalog(catalog: &Catalog) -> Vec<u8> {
     let adopted = of_mirrors(links, |m| m.adopted.as_ref());
     let reversals = of_mirrors(links, |m| m.stop.as_ref()?.reversal.as_ref());
     let remarks = of_mirrors(links, |m| Some(&m.former.as_ref()?.remarks).filter(|all| !all.is_empty()));
+    let additions = v16::Additions::of(catalog);
     match (acls.is_empty(), forgotten.is_empty()) {
         // A tuple of tuples has the bytes of one.
-        _ if !adopted.is_empty() || !reversals.is_empty() || !remarks.is_empty() => {
-            let before = (to_histories, fills, formers, missed, lost, parted, held, behind);
-            encode_as(CATALOG_VERSION, &(before, adopted, reversals, remarks))
+        _ if additions.is_some() || !adopted.is_empty() || !reversals.is_empty() || !remarks.is_empty() => {
+            let v14 = (to_histories, fills, formers, missed, lost, parted, held, behind);
+            let v15 = (v14, adopted, reversals, remarks);
+            match additions {
+                Some(additions) => encode_as(CATALOG_VERSION, &(v15, additions)),
+                None => encode_as(15, &v15),
+            }
         }
         _ if !behind.is_empty() => {
             encode_as(14, &(to_histories, fills, formers, missed, lost, parted, held, behind))
@@ -119,7 +125,8 @@ pub fn encode_catalog(catalog: &Catalog) -> Vec<u8> {
 /// A newer version than [`CATALOG_VERSION`], or bytes that are none.
 pub fn decode_catalog(bytes: &[u8]) -> Result<Catalog, CodecError> {
     match version(bytes)? {
-        (CATALOG_VERSION, body) => decode_body::<CatalogV15>(body).map(Catalog::from),
+        (CATALOG_VERSION, body) => decode_body::<v16::CatalogV16>(body).map(Catalog::from),
+        (15, body) => decode_body::<CatalogV15>(body).map(Catalog::from),
         (14, body) => decode_body::<CatalogV14>(body).map(Catalog::from),
         (13, body) => decode_body::<CatalogV13>(body).map(Catalog::from),
         (12, body) => decode_body::<CatalogV12>(body).map(Catalog::from),

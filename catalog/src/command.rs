@@ -17,9 +17,11 @@ use crate::fail_back::FailBack;
 use crate::fill::FillIdentity;
 use crate::fleet::{Authority, Duty, FleetId, JoinToken, PartitionKey};
 use crate::model::{
-    Failure, Link, LinkId, MirrorKey, MissedDeletions, NodeId, ProducerIdentity, SourceStep, TopicId, is_on,
+    Failure, Link, LinkId, MirrorKey, MissedDeletions, NodeId, ProducerIdentity, SourceObservation,
+    SourceStep, TopicId, is_on,
 };
 use crate::stop::StoppedPartition;
+use crate::writers::StopAcknowledgement;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Command {
@@ -294,6 +296,39 @@ pub enum Action {
     AbandonMirror {
         mirror: MirrorKey,
     },
+
+    // Level 18 from here on.
+    /// The node runs no partition of these stopping mirrors. At most [`crate::writers::ACKNOWLEDGEMENTS_MAX`].
+    AcknowledgeStops {
+        node: NodeId,
+        stops: Vec<StopAcknowledgement>,
+    },
+    /// The node that stops the mirror waits no longer for acknowledgements. A missing one makes the fence necessary.
+    DecideFence {
+        mirror: MirrorKey,
+        producer: ProducerIdentity,
+    },
+    /// An owner records what it last knew about the sources of its partitions. At most [`LAGS_MAX`].
+    RecordSourceEnds {
+        ends: Vec<ObservedEnd>,
+    },
+    /// The owner left out `count` records without a key within `offsets`. A range that was counted before is ignored.
+    SkipKeylessRecords {
+        mirror: MirrorKey,
+        partition: u32,
+        assignment_epoch: u64,
+        count: u64,
+        offsets: Range<i64>,
+    },
+}
+
+/// One partition of [`Action::RecordSourceEnds`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ObservedEnd {
+    pub key: PartitionKey,
+    pub assignment_epoch: u64,
+    /// `None` withdraws the observation, because the source responds again.
+    pub seen: Option<SourceObservation>,
 }
 
 /// Partitions in one command: some 100 bytes each.
@@ -388,6 +423,10 @@ impl Action {
             Self::RecordLags { .. } => 15,
             Self::AdoptTopic { .. } | Self::AdoptionProven { .. } => 16,
             Self::AbandonMirror { .. } => 17,
+            Self::AcknowledgeStops { .. }
+            | Self::DecideFence { .. }
+            | Self::RecordSourceEnds { .. }
+            | Self::SkipKeylessRecords { .. } => 18,
             Self::Asked { action, .. } => action.level().max(KEPT_FROM_LEVEL),
         }
     }

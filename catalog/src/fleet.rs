@@ -22,8 +22,9 @@ use crate::model::{Catalog, MirrorKey, NodeId};
 /// and which mirrors were deleted for as long as a link has filters for new ones. 14: it is known what a source has for the
 /// configs that its mirror holds. 15: since when mirrors have been far behind; a failover is over when its topic has come back.
 /// 16: groups get a link's prefix, topics are adopted, and a mirror that runs is reversed. 17: a stop is abandoned, and the Raft
-/// leader makes a link's first mirrors.
-pub const LEVEL: u32 = 17;
+/// leader makes a link's first mirrors. 18: nodes acknowledge stops, and the catalog stores the last known end of a source and
+/// the count of skipped records without a key.
+pub const LEVEL: u32 = 18;
 
 /// A fleet's id: 22 characters of URL-safe base64, drawn by its founder.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

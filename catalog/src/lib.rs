@@ -7,6 +7,7 @@
 //! - [`placement`]: which node should run which mirror partition, as a plan.
 //! - [`events`]: what has happened, why, and who asked.
 //! - [`stop`]: how a mirror topic stops being one. [`fail_back`], [`adoption`]: how a topic with records becomes one.
+//! - [`writers`]: the nodes that may write to a mirror topic, and whether its stop needs a fence.
 //! - [`voters`]: which members should vote in Raft, one change at a time.
 //! - [`codec`]: its bytes, versioned; the only place that names bincode.
 //!
@@ -29,6 +30,7 @@ pub mod model;
 pub mod placement;
 pub mod stop;
 pub mod voters;
+pub mod writers;
 
 pub use command::{Action, Command, Outcome, Refusal};
 pub use fill::{Fill, FillIdentity};

@@ -13,6 +13,7 @@ use crate::fail_back::{FormerSource, Way};
 use crate::fill::Fill;
 use crate::fleet::{Fleet, Node};
 use crate::stop::Stop;
+use crate::writers::Writers;
 
 /// Raft id of a node, drawn at its first start. The name is only a label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -310,6 +311,9 @@ pub struct MirrorTopic {
     /// Configs that are held while mirroring, as the source topic itself had them last. In bytes they stand behind the links, too.
     #[serde(skip)]
     pub held_at_source: BTreeMap<String, String>,
+    /// The nodes that may write to the topic. [`crate::codec`] encodes the field after the links.
+    #[serde(skip)]
+    pub writers: Writers,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -334,6 +338,40 @@ pub struct MirrorPartition {
     /// Since when it has been behind, once that is long: its next owner knows it by this. In bytes it stands behind the links, too.
     #[serde(skip)]
     pub behind: Option<Arc<[SourceStep]>>,
+    /// Recorded when the source stops responding, and at a failover. [`crate::codec`] encodes the field after the links.
+    #[serde(skip)]
+    pub last_seen: Option<SourceObservation>,
+    /// Set once a record without a key was left out. [`crate::codec`] encodes the field after the links.
+    #[serde(skip)]
+    pub keyless: Option<KeylessRecords>,
+}
+
+/// The last thing that the owner of a mirror partition knew about the source partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SourceObservation {
+    pub high_watermark: i64,
+    /// The time of the source's last response, in milliseconds since 1970.
+    pub at_ms: i64,
+    /// The mirror's log end when the observation was recorded.
+    pub mirror_end: i64,
+    /// Whether `mirror_end` lies inside a committed source transaction. `None` when the owner did not know.
+    pub in_transaction: Option<bool>,
+}
+
+impl SourceObservation {
+    /// Returns whether this observation is newer than `other`. Offsets decide first, because the clocks of nodes differ.
+    pub fn supersedes(&self, other: &Self) -> bool {
+        let order = |seen: &Self| (seen.mirror_end, seen.high_watermark, seen.at_ms);
+        order(self) > order(other)
+    }
+}
+
+/// Records without a key that a compacted mirror topic could not take.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeylessRecords {
+    pub count: u64,
+    /// The last offset that the count covers.
+    pub last: i64,
 }
 
 /// How far a source partition had come by when.

@@ -132,6 +132,7 @@ pub(super) fn draft(plan: &MirrorPlan) -> MirrorTopic {
         former: None,
         adopted: None,
         held_at_source: BTreeMap::new(),
+        writers: Default::default(),
     }
 }
 

@@ -344,6 +344,7 @@ mod tests {
             former: None,
             adopted: None,
             held_at_source: BTreeMap::new(),
+            writers: Default::default(),
         }
     }
 

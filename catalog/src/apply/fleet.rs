@@ -144,6 +144,7 @@ impl Catalog {
             return Err(Refusal::InUse { what: "node".into(), name: name.to_string(), by });
         }
         self.nodes.remove(&id);
+        self.remove_writer(id, &name, lost);
         self.cancel_hand_overs(|_, to| to == id);
         self.fleet.removed.insert(id, at_ms);
         if self.fleet.removed.len() > REMOVED_MAX

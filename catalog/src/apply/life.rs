@@ -279,7 +279,7 @@ impl Catalog {
     }
 
     /// The mirror of that name, if it still is the one whose producer identity this is.
-    fn same_mirror(
+    pub(super) fn same_mirror(
         &mut self,
         key: &MirrorKey,
         producer: ProducerIdentity,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{Applied, replace};
-use crate::command::{LongLag, Move, Outcome, Refusal, Released};
+use crate::command::{LongLag, Move, ObservedEnd, Outcome, Refusal, Released};
 use crate::fleet::PartitionKey;
 use crate::model::{Assignment, Catalog, MirrorPartition, NodeId};
 
@@ -18,7 +18,8 @@ impl Catalog {
                 Some(before) => (before.epoch + 1, true),
                 None => (first, false),
             };
-            partition.assignment = Some(Assignment { node: m.node, epoch, unclean });
+            let before = partition.assignment.replace(Assignment { node: m.node, epoch, unclean });
+            self.add_writer(&m.mirror, m.node, before.map(|before| before.node));
             self.fleet.hand_overs.remove(&key(m));
         }
         Ok(if moves.is_empty() { Outcome::Unchanged } else { Outcome::Done })
@@ -65,6 +66,7 @@ impl Catalog {
             if is_member {
                 // A doubt of the owner before this one, if it hasn't waited it out, is among its own.
                 *assignment = Assignment { node: to, epoch: assignment.epoch + 1, unclean: *in_doubt };
+                self.add_writer(&key.mirror, to, in_doubt.then_some(node));
             }
             self.fleet.hand_overs.remove(key);
             if !is_member {
@@ -84,6 +86,27 @@ impl Catalog {
                 && partition.assignment.as_ref().is_some_and(is_ours)
                 && replace(&mut partition.behind, Some(steps)) == Outcome::Done
             {
+                outcome = Outcome::Done;
+            }
+        }
+        outcome
+    }
+
+    /// Takes the observations of current owners. An observation never replaces a newer one.
+    pub(super) fn record_source_ends(&mut self, ends: Vec<ObservedEnd>) -> Outcome {
+        let mut outcome = Outcome::Unchanged;
+        for ObservedEnd { key, assignment_epoch, seen } in ends {
+            let is_stopping = self.mirror(&key.mirror).is_some_and(|mirror| mirror.is_fenced());
+            let Ok(partition) = self.owned_partition(&key.mirror, key.partition, assignment_epoch) else {
+                continue;
+            };
+            let is_news = match (seen, partition.last_seen) {
+                (Some(seen), known) => known.is_none_or(|known| seen.supersedes(&known)),
+                // A stop keeps the observation as its result.
+                (None, known) => known.is_some() && !is_stopping,
+            };
+            if is_news {
+                partition.last_seen = seen;
                 outcome = Outcome::Done;
             }
         }

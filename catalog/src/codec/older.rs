@@ -209,7 +209,7 @@ pub(super) fn of_mirrors<T>(
     }
 }
 
-fn of_partitions<T>(
+pub(super) fn of_partitions<T>(
     catalog: &mut Catalog,
     all: BTreeMap<MirrorKey, BTreeMap<u32, T>>,
     set: impl Fn(&mut MirrorPartition, T),
@@ -338,5 +338,6 @@ fn mirror(old: MirrorTopicV3) -> MirrorTopic {
         former: None,
         adopted: None,
         held_at_source: BTreeMap::new(),
+        writers: Default::default(),
     }
 }

@@ -13,3 +13,4 @@ mod placement;
 mod recorded;
 mod support;
 mod voters;
+mod writers;

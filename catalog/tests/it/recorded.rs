@@ -176,6 +176,19 @@ fn one_of_each_kind() -> Vec<Action> {
         Action::AdoptTopic { mirror: new_mirror(), topic_id: TopicId([8; 16]), ends: vec![3, 5] },
         Action::AdoptionProven { mirror: mirror(), round: 4, producer: ProducerIdentity { producer_id: 5, producer_epoch: 6 } },
         Action::AbandonMirror { mirror: mirror() },
+        Action::AcknowledgeStops {
+            node,
+            stops: vec![writers::StopAcknowledgement { mirror: mirror(), producer, in_doubt: true }],
+        },
+        Action::DecideFence { mirror: mirror(), producer },
+        Action::RecordSourceEnds {
+            ends: vec![command::ObservedEnd {
+                key: PartitionKey { mirror: mirror(), partition },
+                assignment_epoch,
+                seen: Some(model::SourceObservation { high_watermark: 9, at_ms: 8, mirror_end: 7, in_transaction: Some(true) }),
+            }],
+        },
+        Action::SkipKeylessRecords { mirror: mirror(), partition, assignment_epoch, count: 2, offsets: 3..7 },
     ]
 }
 

@@ -68,6 +68,7 @@ fn shown_beside(link: Option<SeenLink>, mut seen: Seen) -> MirrorRow {
         former: None,
         adopted: None,
         held_at_source: BTreeMap::new(),
+        writers: Default::default(),
     };
     let parent = Link {
         id: LinkId("id".into()),

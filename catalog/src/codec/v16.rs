@@ -1,0 +1,59 @@
+//! Catalog format 16: format 15, followed by the fields that command level 18 introduced.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::{CatalogV15, of_mirrors, of_partitions, older};
+use crate::model::{Catalog, KeylessRecords, MirrorKey, SourceObservation};
+use crate::writers::Writers;
+
+type ByPartition<T> = BTreeMap<MirrorKey, BTreeMap<u32, T>>;
+
+/// The fields that format 16 adds. Only values that differ from their default are listed.
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Additions {
+    writers: BTreeMap<MirrorKey, Writers>,
+    last_seen: ByPartition<SourceObservation>,
+    keyless: ByPartition<KeylessRecords>,
+}
+
+impl Additions {
+    /// Returns `None` when an older format holds the whole catalog.
+    pub(super) fn of(catalog: &Catalog) -> Option<Self> {
+        let links = &catalog.links;
+        let writers =
+            of_mirrors(links, |m| Some(&m.writers).filter(|writers| **writers != Writers::default()));
+        let additions = Self {
+            writers: cloned(writers),
+            last_seen: cloned_by_partition(of_partitions(links, |p| p.last_seen.as_ref())),
+            keyless: cloned_by_partition(of_partitions(links, |p| p.keyless.as_ref())),
+        };
+        (additions != Self::default()).then_some(additions)
+    }
+}
+
+fn cloned<K: Ord, T: Clone>(values: BTreeMap<K, &T>) -> BTreeMap<K, T> {
+    values.into_iter().map(|(key, value)| (key, value.clone())).collect()
+}
+
+fn cloned_by_partition<T: Clone>(values: ByPartition<&T>) -> ByPartition<T> {
+    values.into_iter().map(|(key, of_mirror)| (key, cloned(of_mirror))).collect()
+}
+
+#[derive(Deserialize)]
+pub(super) struct CatalogV16 {
+    before: CatalogV15,
+    additions: Additions,
+}
+
+impl From<CatalogV16> for Catalog {
+    fn from(CatalogV16 { before, additions }: CatalogV16) -> Self {
+        let Additions { writers, last_seen, keyless } = additions;
+        let mut catalog = Self::from(before);
+        older::of_mirrors(&mut catalog, writers, |mirror, writers| mirror.writers = writers);
+        older::of_partitions(&mut catalog, last_seen, |partition, seen| partition.last_seen = Some(seen));
+        older::of_partitions(&mut catalog, keyless, |partition, keyless| partition.keyless = Some(keyless));
+        catalog
+    }
+}
