@@ -56,7 +56,7 @@ fn fail_over(catalog: &mut Catalog) {
 
 fn acknowledge(catalog: &mut Catalog, node: NodeId, in_doubt: bool) -> Outcome {
     let stops = vec![StopAcknowledgement { mirror: key("orders"), producer: PRODUCER, in_doubt }];
-    apply(catalog, Action::AcknowledgeStops { node, stops }).unwrap()
+    apply(catalog, Action::AcknowledgeStops { node, stops }).expect("an acknowledgement is never refused")
 }
 
 fn decide(catalog: &mut Catalog) -> Result<Outcome, Refusal> {
@@ -65,8 +65,11 @@ fn decide(catalog: &mut Catalog) -> Result<Outcome, Refusal> {
 
 /// Also checks that the catalog survives a snapshot.
 fn fence(catalog: &Catalog) -> FenceDecision {
-    assert_eq!(&codec::decode_catalog(&codec::encode_catalog(catalog)).unwrap(), catalog);
-    catalog.mirror(&key("orders")).unwrap().writers.fence.clone()
+    assert_eq!(
+        &codec::decode_catalog(&codec::encode_catalog(catalog)).expect("a readable snapshot"),
+        catalog
+    );
+    catalog.mirror(&key("orders")).expect("the mirror").writers.fence.clone()
 }
 
 fn not_acknowledged(node: &str) -> FenceDecision {
