@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use kafka::confirm::{self, Patience};
 use kafka::offsets::{self, LogEnds};
 use kafka::{Client, Connection, Error, ErrorCode, PartitionMetadata, TopicMetadata};
 use tokio::time::Instant;
@@ -99,6 +100,19 @@ pub async fn log_ends(
         offsets::log_ends(&connection, topic, index, leader_epoch).await
     })
     .await
+}
+
+/// Confirms the leaders of all partitions of a topic. The caller has read their log ends before.
+///
+/// # Errors
+/// A message that names the brokers and the next step.
+pub async fn confirm(client: &Client, name: &str, topic: &TopicMetadata) -> Result<(), String> {
+    confirm::leaders(client, name, topic, |_| true, Patience::FULL).await.map_err(|why| {
+        format!(
+            "the partition leaders of '{name}' are not confirmed, so its log ends may be out of date: {why}. Make sure \
+             that those brokers are reachable and connected to their controller"
+        )
+    })
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! The cluster that callers hold: the state behind a lock, its clock, and who waits for it to change.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -8,7 +9,8 @@ use tokio::sync::watch;
 
 use crate::clock::Clock;
 use crate::connection;
-use crate::fault::Interceptors;
+use crate::cut_off::CutOff;
+use crate::fault::{Caller, Interceptors};
 use crate::partition::Stop;
 use crate::state::{Settings, State};
 
@@ -27,13 +29,18 @@ struct Inner {
     connections: AtomicU64,
     clock: Clock,
     interceptors: Interceptors,
+    cut_off: Mutex<BTreeMap<i32, CutOff>>,
 }
 
 impl Cluster {
     pub fn new(settings: Settings, clock: Clock) -> Self {
-        let state = Mutex::new(State::new(settings, clock()));
+        Self::of(State::new(settings, clock()), clock)
+    }
+
+    fn of(state: State, clock: Clock) -> Self {
         let inner = Inner {
-            state,
+            state: Mutex::new(state),
+            cut_off: Mutex::default(),
             changes: watch::Sender::new(0),
             stops: watch::Sender::new(0),
             connections: AtomicU64::new(0),
@@ -47,7 +54,7 @@ impl Cluster {
     /// protocol.
     pub async fn serve(&self, broker: i32, stream: impl AsyncRead + AsyncWrite + Unpin + Send) {
         let mut stops = self.inner.stops.subscribe();
-        let up = || self.with(|state| state.is_up(broker));
+        let up = || self.with(|state| state.is_up(broker)) || self.cut_off().contains_key(&broker);
         if !up() {
             return;
         }
@@ -77,12 +84,38 @@ impl Cluster {
     }
 
     pub fn stop_broker(&self, broker: i32, stop: Stop) {
+        self.cut_off().remove(&broker);
         self.with(|state| state.stop_broker(broker, stop));
         self.inner.stops.send_modify(|stops| *stops += 1);
     }
 
+    /// Starts a stopped broker, or reconnects a cut-off broker to its controller.
     pub fn start_broker(&self, broker: i32) {
+        self.cut_off().remove(&broker);
         self.with(|state| state.start_broker(broker));
+    }
+
+    /// Cuts a running broker off from its controller. Its leaders and coordinators move as if it had stopped. Clients
+    /// whose id starts with `client_id_prefix` still reach it, and it answers their reads from its stale state.
+    pub fn cut_off_broker(&self, broker: i32, client_id_prefix: &str) {
+        let Some(frozen) = self.with(|state| state.is_up(broker).then(|| state.freeze(broker))) else {
+            return;
+        };
+        let frozen = Self::of(frozen, self.inner.clock.clone());
+        self.cut_off().insert(broker, CutOff { frozen, client_id_prefix: client_id_prefix.to_owned() });
+        self.with(|state| state.stop_broker(broker, Stop::Clean));
+    }
+
+    /// Returns the cluster as the caller's broker sees it, or `None` if that broker cannot serve the request.
+    pub(crate) fn as_seen_for(&self, caller: &Caller) -> Option<Self> {
+        match self.cut_off().get(&caller.broker) {
+            Some(cut_off) => cut_off.answers(caller).then(|| cut_off.frozen.clone()),
+            None => Some(self.clone()),
+        }
+    }
+
+    fn cut_off(&self) -> MutexGuard<'_, BTreeMap<i32, CutOff>> {
+        self.inner.cut_off.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Where faults are put in the way of requests.

@@ -16,6 +16,7 @@ mod cluster;
 mod configs;
 mod connection;
 mod coordinator;
+mod cut_off;
 mod decode;
 mod fault;
 mod fetch_session;

@@ -77,7 +77,7 @@ impl Settings {
 
 const DAY_MS: i64 = 86_400_000;
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct Topic {
     pub id: Uuid,
     pub configs: TopicConfigs,
@@ -388,6 +388,18 @@ impl State {
             partition.in_sync.retain(|replica| self.is_up(*replica));
         }
         partition
+    }
+
+    /// Returns a copy of what `broker` answers reads from. The copy takes over the broker's fetch sessions.
+    pub(crate) fn freeze(&mut self, broker: i32) -> Self {
+        Self {
+            topics: self.topics.clone(),
+            sessions: self.sessions.remove_entry(&broker).into_iter().collect(),
+            groups: self.groups.without_members(),
+            acls: self.acls.clone(),
+            down: self.down.clone(),
+            ..Self::new(self.settings.clone(), self.now_ms)
+        }
     }
 
     /// A broker goes: its leaders move to replicas in sync, or their partitions have none.

@@ -3,7 +3,10 @@
 //!
 //! Never retries: a caller that sees an error knows that brokers acted on one request at most.
 
-use std::collections::BTreeMap;
+mod panel;
+mod poll;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -20,8 +23,9 @@ use crate::creations::Creations;
 use crate::dial::Dialer;
 use crate::error::{Error, ErrorCode};
 use crate::frame::FramePool;
-use crate::metadata::Metadata;
+use crate::metadata::{HighestEpochs, Metadata};
 use crate::shape;
+use panel::Panel;
 
 pub use crate::dial::{Dial, DialFuture, TcpDial};
 
@@ -58,6 +62,9 @@ struct Inner {
     /// One control connection a broker, and one to whichever bootstrap address answered.
     slots: Mutex<BTreeMap<Option<i32>, Slot>>,
     brokers: Mutex<BTreeMap<i32, Arc<str>>>,
+    panel: Mutex<Panel>,
+    /// Shared with the clients that [`Client::apart`] returns.
+    epochs: Arc<Mutex<HighestEpochs>>,
     /// What the brokers must call their cluster, if that is known.
     cluster_id: Option<Arc<str>>,
     failed_dials: Mutex<BTreeMap<Arc<str>, (Instant, Error)>>,
@@ -68,13 +75,13 @@ struct Inner {
 impl Client {
     /// Of whatever cluster answers.
     pub fn new(config: ClientConfig, dial: Arc<dyn Dial>) -> Self {
-        Self::with(config, dial, None)
+        Self::with(config, dial, None, Arc::default())
     }
 
     /// Of one cluster: whatever of another answers, also where a broker of this one was before, is [`Error::WrongCluster`], and
     /// asked for nothing but its metadata.
     pub fn of_cluster(config: ClientConfig, dial: Arc<dyn Dial>, cluster_id: Arc<str>) -> Self {
-        Self::with(config, dial, Some(cluster_id))
+        Self::with(config, dial, Some(cluster_id), Arc::default())
     }
 
     /// Of the same cluster, with connections of its own, whose requests wait for so long at most: what is slow
@@ -83,10 +90,15 @@ impl Client {
         let config = &self.inner.config;
         let request_timeout = config.request_timeout.min(request_timeout_max);
         let config = ClientConfig { request_timeout, ..config.clone() };
-        Self::with(config, self.inner.dialer.way(), self.inner.cluster_id.clone())
+        Self::with(config, self.inner.dialer.way(), self.inner.cluster_id.clone(), self.inner.epochs.clone())
     }
 
-    fn with(config: ClientConfig, dial: Arc<dyn Dial>, cluster_id: Option<Arc<str>>) -> Self {
+    fn with(
+        config: ClientConfig,
+        dial: Arc<dyn Dial>,
+        cluster_id: Option<Arc<str>>,
+        epochs: Arc<Mutex<HighestEpochs>>,
+    ) -> Self {
         let options = ConnectionOptions {
             client_id: config.client_id.clone(),
             request_timeout: config.request_timeout,
@@ -98,6 +110,8 @@ impl Client {
             dialer,
             slots: Mutex::default(),
             brokers: Mutex::default(),
+            panel: Mutex::default(),
+            epochs,
             cluster_id,
             failed_dials: Mutex::default(),
             turns: Mutex::default(),
@@ -142,26 +156,25 @@ impl Client {
     /// Metadata of the named topics, or of all topics. Never creates a topic. Learns the
     /// brokers' addresses on the way.
     ///
+    /// A client [of one cluster](Self::of_cluster) asks up to three brokers and returns the newest response. Each
+    /// partition has the highest leader epoch that any broker has reported to this client.
+    ///
     /// # Errors
     /// When neither a known broker nor any bootstrap address answers: the last one's error.
     pub async fn metadata(&self, topics: Option<&[&str]>) -> Result<Metadata, Error> {
-        let topics = topics.map(|names| {
-            let topic = |name: &&str| MetadataRequestTopic::default().with_name(Some(topic_name(name)));
-            names.iter().map(topic).collect()
-        });
-        let request = MetadataRequest::default().with_topics(topics).with_allow_auto_topic_creation(false);
-        let connection = self.any_broker().await?;
-        let told = self.told(&connection, &request).await;
-        match &told {
-            Ok(metadata) => self.lock(&self.inner.brokers).clone_from(&metadata.brokers),
-            // Its address is another's by now. Names may have been mended meanwhile: all begins anew.
-            Err(Error::WrongCluster { .. }) => {
-                self.lock(&self.inner.slots).clear();
-                self.lock(&self.inner.brokers).clear();
-            }
-            Err(_) => {}
-        }
-        told
+        let mut metadata = self.poll_metadata(topics).await.inspect_err(|_| self.dissolve_panel())?;
+        self.lock(&self.inner.epochs).apply(&mut metadata);
+        Ok(metadata)
+    }
+
+    /// Returns one broker's own metadata of a topic, however stale.
+    pub(crate) async fn metadata_from(&self, broker: i32, topic: &str) -> Result<Metadata, Error> {
+        self.told(&self.control(broker).await?, &metadata_request(Some(&[topic]))).await
+    }
+
+    /// Returns the ids of the brokers in the last metadata.
+    pub(crate) fn listed_brokers(&self) -> BTreeSet<i32> {
+        self.lock(&self.inner.brokers).keys().copied().collect()
     }
 
     /// What this broker tells, if it is one of the cluster's: what an impostor calls its brokers must never be dialled.
@@ -173,7 +186,13 @@ impl Client {
             (Some(expected), Some(found)) if **expected != **found => {
                 Err(Error::WrongCluster { expected: expected.to_string(), found: found.clone() })
             }
-            _ => Ok(metadata),
+            _ => {
+                // A list of all topics would fill the memory with topics that nobody mirrors.
+                if self.inner.cluster_id.is_some() && request.topics.is_some() {
+                    self.lock(&self.inner.epochs).record(&metadata, Instant::now());
+                }
+                Ok(metadata)
+            }
         }
     }
 
@@ -209,12 +228,20 @@ impl Client {
     }
 
     /// A control connection to whichever broker answers: a connected one, or the first of the bootstrap list and of those
-    /// that are known.
+    /// that are known. Once brokers have been compared, the broker with the newest metadata comes first.
     ///
     /// # Errors
     /// The last one heard; the first that says that credentials or settings are wrong.
     pub async fn any_broker(&self) -> Result<Connection, Error> {
-        let slots: Vec<Slot> = self.lock(&self.inner.slots).values().cloned().collect();
+        let trusted = self.trusted_address();
+        // An open connection to another broker may lead to a stale one.
+        let is_usable = |broker: &Option<i32>| trusted.is_none() || broker.is_none();
+        let slots: Vec<Slot> = self
+            .lock(&self.inner.slots)
+            .iter()
+            .filter(|(broker, _)| is_usable(broker))
+            .map(|(_, slot)| slot.clone())
+            .collect();
         for slot in slots {
             // A slot that is locked is being dialled: not the one to wait for.
             if let Ok(slot) = slot.try_lock()
@@ -229,7 +256,9 @@ impl Client {
             return Ok(connection.clone());
         }
         let known: Vec<Arc<str>> = self.lock(&self.inner.brokers).values().cloned().collect();
-        let addresses = self.inner.config.bootstrap.iter().cloned().chain(known);
+        let others = self.inner.config.bootstrap.iter().cloned().chain(known);
+        let addresses =
+            trusted.clone().into_iter().chain(others.filter(|address| Some(address) != trusted.as_ref()));
         let connection = self.first_of(addresses).await?;
         *slot = Some(connection.clone());
         Ok(connection)
@@ -284,8 +313,7 @@ impl Client {
     async fn open_own(&self, address: Arc<str>) -> Result<Connection, Error> {
         let connection = self.open(address).await?;
         if self.inner.cluster_id.is_some() {
-            let no_topics = MetadataRequest::default().with_topics(Some(Vec::new()));
-            self.told(&connection, &no_topics.with_allow_auto_topic_creation(false)).await?;
+            self.told(&connection, &metadata_request(Some(&[]))).await?;
         }
         Ok(connection)
     }
@@ -316,6 +344,12 @@ impl Client {
     fn lock<'a, T>(&self, mutex: &'a Mutex<T>) -> std::sync::MutexGuard<'a, T> {
         mutex.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn metadata_request(topics: Option<&[&str]>) -> MetadataRequest {
+    let topic = |name: &&str| MetadataRequestTopic::default().with_name(Some(topic_name(name)));
+    let topics = topics.map(|names| names.iter().map(topic).collect());
+    MetadataRequest::default().with_topics(topics).with_allow_auto_topic_creation(false)
 }
 
 pub(crate) fn topic_name(name: &str) -> TopicName {

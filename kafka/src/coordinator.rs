@@ -29,13 +29,18 @@ pub type Found = BTreeMap<String, Result<i32, ErrorCode>>;
 /// # Errors
 /// Those of [`Connection::call`].
 pub async fn of_groups(client: &Client, groups: &[&str]) -> Result<Found, Error> {
-    find(client, groups, GROUP_KEY_TYPE).await
+    find(&client.any_broker().await?, groups, GROUP_KEY_TYPE).await
+}
+
+/// Returns the coordinators of these groups according to one broker.
+pub(crate) async fn of_groups_at(client: &Client, broker: i32, groups: &[&str]) -> Result<Found, Error> {
+    find(&client.control(broker).await?, groups, GROUP_KEY_TYPE).await
 }
 
 /// A control connection to the coordinator of a transactional id.
 pub(crate) async fn of_transactional_id(client: &Client, id: &str) -> Result<Connection, Error> {
     let what = format!("FindCoordinator of transactional id {id}");
-    let found = find(client, &[id], TRANSACTION_KEY_TYPE).await?.remove(id);
+    let found = find(&client.any_broker().await?, &[id], TRANSACTION_KEY_TYPE).await?.remove(id);
     // Not told of is as good as not there yet.
     match found.unwrap_or(Err(ErrorCode::COORDINATOR_NOT_AVAILABLE)) {
         Ok(broker) => client.control(broker).await,
@@ -43,8 +48,7 @@ pub(crate) async fn of_transactional_id(client: &Client, id: &str) -> Result<Con
     }
 }
 
-async fn find(client: &Client, keys: &[&str], key_type: i8) -> Result<Found, Error> {
-    let connection = client.any_broker().await?;
+async fn find(connection: &Connection, keys: &[&str], key_type: i8) -> Result<Found, Error> {
     let text = |key: &str| StrBytes::from_string(key.to_owned());
     let told = |node: i32, code: i16| ErrorCode::of(code).map_or(Ok(node), Err);
     let request = FindCoordinatorRequest::default().with_key_type(key_type);

@@ -3,7 +3,8 @@
 //! - [`connection`]: pipelined requests over any byte stream, a deadline on each.
 //! - [`frame`]: response frames in reused buffers, shared as [`bytes::Bytes`].
 //! - [`shape`]: the check that every count in a response fits its frame, before it is decoded.
-//! - [`client`]: one cluster: brokers, metadata, control requests.
+//! - [`client`]: one cluster: brokers, metadata, control requests. [`confirm`]: whether other brokers agree on a
+//!   leader or coordinator.
 //! - [`batch`]: record-batch headers: read and re-written; records aren't decoded. [`cut`]: what of them is to be
 //!   mirrored, and where nothing is.
 //! - [`fetch`], [`produce`]: the data plane's two requests.
@@ -28,6 +29,7 @@ pub mod batch;
 pub mod client;
 mod compression;
 pub mod config;
+pub mod confirm;
 pub mod connection;
 pub mod coordinator;
 pub mod creations;

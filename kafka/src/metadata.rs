@@ -1,5 +1,10 @@
 //! Who leads what, as one cluster answers it.
 
+mod epochs;
+#[cfg(test)]
+pub(crate) mod fixture;
+mod newest;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -7,6 +12,9 @@ use kafka_protocol::messages::MetadataResponse;
 use uuid::Uuid;
 
 use crate::error::ErrorCode;
+
+pub(crate) use epochs::HighestEpochs;
+pub(crate) use newest::newest;
 
 /// One Metadata response.
 #[derive(Clone, Debug, Default)]

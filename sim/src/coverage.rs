@@ -44,7 +44,7 @@ const GAP_PATHS: [Path; 20] = [
     path("stopped: GAP_FILL_REFUSED", &["actors: ERROR ", "GAP_FILL_REFUSED"]),
 ];
 
-const PATHS: [Path; 107] = [
+const PATHS: [Path; 108] = [
     path("stopped: SOURCE_TOPIC_ID_CHANGED", &["actors: ERROR ", "SOURCE_TOPIC_ID_CHANGED"]),
     path("stopped: SOURCE_TOPIC_MAY_BE_DELETED", &["actors: ERROR ", "SOURCE_TOPIC_MAY_BE_DELETED"]),
     path("source reversed", &["operator: 200 to ", "mirrors:reverse-and-start-mirror"]),
@@ -92,6 +92,7 @@ const PATHS: [Path; 107] = [
     path("node ends in a commit", &["disk: ends in the middle"]),
     path("power cut", &["disk: power is cut"]),
     path("network to a broker cut", &["fault: network to a broker"]),
+    path("broker without its controller", &["fault: broker loses its controller"]),
     path("broker crash", &["over: BrokerBack"]),
     path("link's credit used up", &["walked: link ", " has no room for another fetch"]),
     path("half of the credit in flight", &["walked: half of what link"]),

@@ -12,6 +12,7 @@ use kafka_protocol::messages::ApiKey;
 
 use crate::chance::Chance;
 use crate::clusters::Side;
+use crate::cut_off::CutOff;
 use crate::disk::Crash;
 pub use crate::fleet_faults::OfFleet;
 pub use crate::machine_faults::OfMachine;
@@ -47,6 +48,8 @@ pub enum Kind {
     Machine(OfMachine),
     /// A broker ends and comes back.
     Broker { side: Side, broker: i32, stop: Stop, down_for: Duration },
+    /// A broker loses its controller and goes on answering.
+    CutOff(CutOff),
     /// A partition's leadership goes to another replica that is in sync.
     Lead { side: Side, which: u64 },
     /// Leadership goes to a replica that wasn't in sync, and lacks up to so many of the last offsets.
@@ -227,6 +230,7 @@ impl Kind {
             Self::Fleet(fault) => fault.name(),
             Self::Machine(fault) => fault.name(),
             Self::Broker { .. } => "broker ends",
+            Self::CutOff(_) => "broker loses its controller",
             Self::Lead { .. } => "partition leader moves",
             Self::LeadUnclean { .. } => "unclean election",
             Self::Followers { .. } => "followers stand still",
@@ -249,6 +253,9 @@ impl Kind {
 
     /// Which partition it strikes, where it strikes one of several.
     pub fn aim_at_partition(&mut self, at: u64) {
+        if let Self::CutOff(cut) = self {
+            cut.leads = Some(at);
+        }
         if let Self::Lead { which, .. } | Self::LeadUnclean { which, .. } | Self::Followers { which, .. } =
             self
         {
@@ -274,6 +281,7 @@ impl fmt::Display for Kind {
         match self {
             Self::Fleet(fault) => fault.fmt(f),
             Self::Machine(fault) => fault.fmt(f),
+            Self::CutOff(fault) => fault.fmt(f),
             Self::Node { crash, changes, down_for, .. } => {
                 let crash = match crash {
                     Crash::Kill => "is killed",

@@ -39,6 +39,7 @@ mod clusters;
 mod consumers;
 mod coverage;
 mod crowd;
+mod cut_off;
 mod disk;
 mod facts;
 mod faults;

@@ -17,6 +17,7 @@ use crate::answer_faults;
 use crate::chance::Chance;
 use crate::clusters::Mood;
 use crate::crowd::{self, Crowd};
+use crate::cut_off;
 use crate::faults::{self, Ambush, Fault, Kind, Unclean};
 use crate::fleet_faults;
 use crate::machine_faults::{self, OfMachine};
@@ -306,6 +307,7 @@ impl Options {
         ));
         alone::stage(&mut options, &mut Chance::of(seed, "alone"));
         successor::stage(&mut options, &mut Chance::of(seed, "a successor"));
+        cut_off::stage(&mut options, &mut Chance::of(seed, "a broker without its controller"));
         options.faults.sort_by_key(|fault| fault.at);
         crowd::stage(options, &mut Chance::of(seed, "a crowd"))
     }

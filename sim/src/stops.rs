@@ -64,6 +64,8 @@ pub struct Stops {
     pub ambushes: Vec<Ambush>,
     /// Waits for a promotion, whose source loses records while it catches up.
     pub loss: Option<Ambush>,
+    /// Each waits for a promotion, and cuts a source broker off from its controller.
+    pub cut_offs: Vec<Ambush>,
 }
 
 impl Stops {
@@ -89,7 +91,7 @@ impl Stops {
             after: milliseconds(&mut chance, AMBUSH_AFTER_MS),
             kind: Kind::draw_unclean(&mut chance, Side::Source),
         });
-        Self { wishes_percent, quiet_from, has_clients, markers, ambushes, loss }
+        Self { wishes_percent, quiet_from, has_clients, markers, ambushes, loss, cut_offs: Vec::new() }
     }
 }
 
@@ -150,7 +152,7 @@ impl fmt::Display for Stops {
         if let Some(Markers { delay_ms, copies }) = self.markers {
             writeln!(f, "    a fence is {copies} markers, {delay_ms} ms after the answer")?;
         }
-        if let Some(Ambush { after, kind }) = &self.loss {
+        for Ambush { after, kind } in self.loss.iter().chain(&self.cut_offs) {
             writeln!(f, "  {after:?} after a mirror is promoted {kind}")?;
         }
         self.ambushes.iter().try_for_each(|Ambush { after, kind }| {

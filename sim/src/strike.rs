@@ -7,6 +7,7 @@ use broker::{State, Stop};
 use turmoil::Sim;
 
 use crate::clusters::{Embedded, Side};
+use crate::cut_off::CutOff;
 use crate::faults::Kind;
 use crate::fleet_faults::{From, Way};
 use crate::history::{History, Key};
@@ -119,6 +120,7 @@ impl Field {
                     self.endings.push((until(down_for), Ending::BrokerBack { side, broker }));
                 }
             }
+            Kind::CutOff(cut) => self.cut_off(sim, cut, until(cut.lasts)),
             Kind::Lead { side, which } => self.lead(side, which),
             Kind::LeadUnclean { side, which, lost } => self.lead_unclean(side, which, lost),
             Kind::Followers { side, which, further, held_for } => {
@@ -182,6 +184,24 @@ impl Field {
         for other in others {
             sever(sim, node, other, way);
             self.endings.push((until, Ending::Cut { node, other, way }));
+        }
+    }
+
+    fn cut_off(&mut self, sim: &Sim<'_>, cut: CutOff, until: Duration) {
+        let CutOff { side, broker, .. } = cut;
+        if !self.side(side).cluster.with(|state| state.is_up(broker)) {
+            return;
+        }
+        let topic = cut.leads.and_then(|which| self.pick(side, which)).map(|(topic, _)| topic);
+        cut.begin(&self.side(side).cluster, topic.as_deref());
+        self.endings.push((until, Ending::BrokerBack { side, broker }));
+        let others =
+            side.registered().hosts.iter().filter(|host| cut.with_nodes && **host != side.host(broker));
+        for &other in others {
+            for &node in self.nodes {
+                sever(sim, node, other, Way::Both);
+                self.endings.push((until, Ending::Cut { node, other, way: Way::Both }));
+            }
         }
     }
 

@@ -6,7 +6,9 @@ use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use rdkafka::admin::{AdminClient, AdminOptions, ConfigSource, NewPartitions, ResourceSpecifier};
+use rdkafka::admin::{
+    AdminClient, AdminOptions, ConfigSource, NewPartitions, NewTopic, ResourceSpecifier, TopicReplication,
+};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::config::ClientConfig;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
@@ -191,6 +193,20 @@ pub fn delete_records(bootstrap: &str, topic: &str, log_starts: &[(i32, i64)]) -
     for (partition, offset) in log_starts {
         let found = reader.log_start(topic, *partition)?;
         ensure!(found == *offset, "{topic}-{partition} starts at {found} after records below {offset} went");
+    }
+    Ok(())
+}
+
+/// Creates a topic with one partition on these brokers. The first of them leads.
+pub fn create_topic_on(bootstrap: &str, topic: &str, replicas: &[i32]) -> Result<()> {
+    let assignment = [replicas];
+    let request = NewTopic::new(topic, 1, TopicReplication::Variable(&assignment));
+    let results = block_on(admin(bootstrap)?.create_topics([&request], &options()))?
+        .with_context(|| format!("create topic {topic}"))?;
+    for result in results {
+        if let Err((name, code)) = result {
+            bail!("create topic {name}: {code}");
+        }
     }
     Ok(())
 }

@@ -173,6 +173,9 @@ pub async fn look(
     {
         leader::confirm_source(plane, question).await?;
     }
+    if matches!(compared, Err(NotFooted::Verdict(Verdict::Fail { .. }))) {
+        leader::confirm_both(plane, question, (&source, &destination)).await?;
+    }
     let (feed, records) = compared?;
     let prefix = prefix::to_record(position, source_ends, question.prefix, means);
     if let Some(prefix) = prefix.filter(|p| Some(*p) != question.prefix) {

@@ -1,8 +1,9 @@
 //! The partition leader on one side of a mirror: the topic must be there, and be the one that is meant.
 
 use catalog::{MirrorError, TopicId};
+use kafka::confirm::{self, Patience};
 use kafka::fetch::TopicPartition;
-use kafka::{Connection, Error, ErrorCode, Metadata};
+use kafka::{Connection, Error, ErrorCode, Metadata, TopicMetadata};
 use uuid::Uuid;
 
 use super::footing::{Footing, FootingError, fail, on_error, retry};
@@ -94,6 +95,31 @@ pub(super) async fn confirm_source(plane: &LinkPlane, question: &Question) -> Re
         )),
         Err(error) => Err(on_error(&error, "source")),
     }
+}
+
+/// Confirms both leaders before a partition fails for what they have reported. A former leader's log ends too early,
+/// which looks like a truncation.
+pub(super) async fn confirm_both(
+    plane: &LinkPlane,
+    question: &Question,
+    (source, destination): (&Leader, &Leader),
+) -> Result<(), FootingError> {
+    let known = plane.metadata();
+    let confirm = async |side: &str, client, metadata: &Metadata, at: &TopicPartition, leader: &Leader| {
+        let is_as_read = |topic: &&TopicMetadata| {
+            let found = topic.partitions.get(&at.partition);
+            found.is_some_and(|found| {
+                (found.leader, found.leader_epoch) == (Some(leader.broker), leader.epoch)
+            })
+        };
+        let topic = metadata.topics.get(&*at.topic).and_then(|topic| topic.as_ref().ok()).filter(is_as_read);
+        let topic = topic.ok_or_else(|| retry(format!("{side}: the partition leader has changed")))?;
+        let confirmed =
+            confirm::leaders(client, &at.topic, topic, |index| index == at.partition, Patience::FULL);
+        confirmed.await.map_err(|why| retry(format!("{side}: the partition leader is not confirmed: {why}")))
+    };
+    confirm("source", plane.source(), &known.source, &question.source, source).await?;
+    confirm("destination", plane.destination(), &known.destination, &question.mirror, destination).await
 }
 
 /// The partition leader on one side, and a control connection to it; the topic must be the one

@@ -257,7 +257,10 @@ async fn logs(
     metadata: &TopicMetadata,
 ) -> Result<Vec<LogEnds>, PreflightError> {
     let logs = leaders::log_ends(client, topic, &metadata.partitions).await;
-    Ok(logs.map_err(|error| unreachable(cluster, &error))?.into_values().collect())
+    let logs = logs.map_err(|error| unreachable(cluster, &error))?;
+    let confirmed = leaders::confirm(client, topic, metadata).await;
+    confirmed.map_err(|message| PreflightError::Unreachable { cluster: cluster.to_owned(), message })?;
+    Ok(logs.into_values().collect())
 }
 
 fn known_ends(logs: &[LogEnds], cluster: &str, topic: &str) -> Result<Vec<i64>, PreflightError> {

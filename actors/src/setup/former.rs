@@ -171,6 +171,7 @@ async fn check_ends(
         return Err(changed(format!("it has {has} partitions, and had {had}")));
     }
     let all = leaders::log_ends(destination, &mirror.name, &topic.partitions).await?;
+    leaders::confirm(destination, &mirror.name, topic).await.map_err(Trouble::Passing)?;
     match all.iter().zip(&former.ends).find(|((_, ends), then)| ends.end_offset != **then) {
         Some(((index, ends), then)) => {
             Err(changed(format!("partition {index} ends at offset {}, and ended at {then}", ends.end_offset)))

@@ -6,9 +6,11 @@
 //! - [`catch_up`]: when a promotion may go on, as a value. [`fence`]: what keeps late writes out.
 //! - [`reports`]: what was found is told to the catalog before anybody begins anew.
 //! - [`configs`]: what was held while mirroring is set free. `writers`: who still writes at the source.
+//! - `confirm`: other brokers must agree on the leaders and coordinators that were read.
 
 pub mod catch_up;
 pub mod configs;
+mod confirm;
 pub mod fence;
 pub mod reports;
 mod writers;
@@ -32,8 +34,9 @@ use crate::plane::LinkPlane;
 use crate::start::upstream;
 use crate::sync::acls::at_stop::{self, AtStop};
 use crate::sync::offsets::settings::{ENABLE, FILTERS, OffsetSettings};
-use crate::{namesake, settings, sync};
+use crate::{settings, sync};
 use catch_up::{CatchUp, Ends, Progress};
+use confirm::{NEXT_STEP, Reading};
 use reports::Reports;
 use writers::Writers;
 
@@ -91,12 +94,15 @@ impl Stopping {
         let (mut state, mut writers) = (CatchUp::default(), Writers::default());
         while let Some(mirror) = self.mirror(false) {
             let progress = match self.look(&mirror).await {
-                Ok((asked, ends)) => match state.looked(asked, Instant::now(), &ends) {
+                Ok(reading) => match state.looked(reading.asked, Instant::now(), &reading.ends) {
                     Progress::Waits { message, partition } => {
                         let writers = writers.of(&self.plane, &mirror, partition).await;
                         Progress::Waits { message: message + writers, partition }
                     }
-                    Progress::Done => self.groups(),
+                    Progress::Done => match self.confirm(&mirror, &reading, &mut state).await {
+                        Progress::Done => self.groups(),
+                        waits @ Progress::Waits { .. } => waits,
+                    },
                 },
                 Err(waits_for) => {
                     // Nothing is known of what the source did meanwhile.
@@ -134,7 +140,7 @@ impl Stopping {
     }
 
     /// Log ends of every partition, the mirror's first, and when the source was asked for its own.
-    async fn look(&self, mirror: &MirrorTopic) -> Result<(Instant, BTreeMap<u32, Option<Ends>>), String> {
+    async fn look(&self, mirror: &MirrorTopic) -> Result<Reading, String> {
         let unsettled = |p: &catalog::model::MirrorPartition| p.prefix.is_some_and(|prefix| !prefix.settled);
         if self.is_link_paused() {
             return Err("the link to be resumed".into());
@@ -160,17 +166,21 @@ impl Stopping {
         if !mirror.destination_topic_id.may_be(mirror_topic.topic_id.as_bytes()) {
             return Err(format!("topic '{}' at the destination is another one by now", mirror.name));
         }
+        if let Some(message) = confirm::leaderless(source_topic) {
+            return Err(message);
+        }
         // What followers may still lose isn't there yet; at the source it counts all the same.
         let ours = ends(destination, mirror_topic, &mirror.name, Kind::HighWatermark).await;
         let ours = ours.map_err(|e| format!("the destination: {e}"))?;
         let asked = Instant::now();
         let theirs = ends(source, source_topic, &mirror.source_topic, Kind::LogEnd).await;
-        let theirs = theirs.map_err(|e| format!("the source: {e}"))?;
+        let theirs = theirs.map_err(|e| format!("the source: {e}. {NEXT_STEP}"))?;
         let both = |partition: &u32| {
             let (mirror, source) = (*ours.get(partition)?, *theirs.get(partition)?);
             Some(Ends { mirror, source })
         };
-        Ok((asked, (0..count as u32).map(|partition| (partition, both(&partition))).collect()))
+        let ends = (0..count as u32).map(|partition| (partition, both(&partition))).collect();
+        Ok(Reading { asked, ends, source: source_topic.clone(), destination: mirror_topic.clone() })
     }
 
     /// Until the mirror has STOPPED, or isn't this node's to stop any more.
@@ -302,8 +312,13 @@ impl Stopping {
     async fn source_ends(&self, mirror: &MirrorTopic) -> Option<BTreeMap<u32, i64>> {
         let (source, name) = (self.plane.source(), &mirror.source_topic);
         let metadata = source.metadata(Some(&[name])).await.ok()?;
-        let ends = ends(source, topic(&metadata, name, "source").ok()?, name, Kind::LogEnd).await.ok()?;
-        namesake::unless_taken_over(source, name, mirror.source_topic_id, ends).await
+        let topic = topic(&metadata, name, "source").ok()?;
+        if !mirror.source_topic_id.may_be(topic.topic_id.as_bytes()) {
+            return None;
+        }
+        let ends = ends(source, topic, name, Kind::LogEnd).await.ok()?;
+        // The confirmation also checks that the name still belongs to this topic id.
+        Some(confirm::keep_confirmed(source, name, topic, ends).await)
     }
 
     fn waits_for(&self, message: String) {
@@ -337,13 +352,13 @@ enum Kind {
     HighWatermark,
 }
 
-/// By partition; one whose partition leader doesn't say is left out.
+/// By partition; one whose partition leader doesn't say is left out. An error names the leader that failed.
 async fn ends(
     client: &Client,
     topic: &TopicMetadata,
     name: &Arc<str>,
     kind: Kind,
-) -> Result<BTreeMap<u32, i64>, kafka::Error> {
+) -> Result<BTreeMap<u32, i64>, String> {
     let mut by_leader: BTreeMap<i32, Vec<(TopicPartition, i32)>> = BTreeMap::new();
     for (partition, found) in &topic.partitions {
         let Some(leader) = found.leader else { continue };
@@ -352,11 +367,14 @@ async fn ends(
     }
     let mut all = BTreeMap::new();
     for (leader, partitions) in by_leader {
-        let connection = client.control(leader).await?;
+        let failed =
+            |error| format!("broker {leader} leads partitions of '{name}' and did not answer: {error}");
+        let connection = client.control(leader).await.map_err(failed)?;
         let ends = match kind {
-            Kind::LogEnd => offsets::end_offsets(&connection, &partitions).await?,
-            Kind::HighWatermark => offsets::high_watermarks(&connection, &partitions).await?,
+            Kind::LogEnd => offsets::end_offsets(&connection, &partitions).await,
+            Kind::HighWatermark => offsets::high_watermarks(&connection, &partitions).await,
         };
+        let ends = ends.map_err(failed)?;
         all.extend(ends.into_iter().map(|(at, end)| (at.partition as u32, end)));
     }
     Ok(all)

@@ -238,7 +238,7 @@ where
             tokio::spawn(async move {
                 late.await;
                 // What lies in a queue of a broker's is gone with it.
-                if cluster.stops() == stops {
+                if let Some(cluster) = cluster.as_seen_for(&caller).filter(|_| cluster.stops() == stops) {
                     cluster.with(|state| drop(H::handle(state, &caller, request)));
                 }
             });
@@ -247,6 +247,7 @@ where
         Fault::ApplyThenAnswer(with) => change = Some(with),
         Fault::Throttle(by, with) => (change, mute) = (Some(with), Some(by)),
     }
+    let Some(cluster) = &cluster.as_seen_for(&caller) else { return Ok(Reply::Close) };
     let step = cluster.with(|state| H::handle(state, &caller, request));
     let response = match step {
         Step::Done(response) => response,

@@ -80,6 +80,15 @@ impl Groups {
         self.by_id.get(id)
     }
 
+    /// Returns a copy of the groups with their offsets only.
+    pub(crate) fn without_members(&self) -> Self {
+        let mut copy = Self { settings: self.settings.clone(), by_id: BTreeMap::new(), ..*self };
+        for (id, group) in &self.by_id {
+            copy.get_or_create(id).offsets = group.offsets.clone();
+        }
+        copy
+    }
+
     /// When something falls due next.
     pub fn next_due_ms(&self) -> i64 {
         let due = self.by_id.values().filter_map(Group::next_due_ms);

@@ -29,7 +29,7 @@ pub struct Committer<'a> {
     pub generation: i32,
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 pub struct GroupOffsets {
     /// With the number of the commit.
     committed: BTreeMap<Partition, (u64, Committed)>,

@@ -2,6 +2,7 @@
 
 mod acls;
 mod admin;
+mod cut_off;
 mod frames;
 mod markers;
 mod product_client;

@@ -14,11 +14,16 @@ use crate::options::Options;
 /// Between two of a kind: one fault's effects are over before the next, as often as not.
 const EVERY: Duration = Duration::from_millis(500);
 
+/// Longer than a cut lasts, so that two cuts do not overlap.
+const CUT_OFFS_EVERY: Duration = Duration::from_secs(25);
+
 /// Not yet laid; the next one last.
 pub struct Ambushes {
     fills: Vec<Ambush>,
     fills_from: Duration,
     promotion: Option<Ambush>,
+    cut_offs: Vec<Ambush>,
+    cut_offs_from: Duration,
     stops: Vec<Ambush>,
     gaps: Vec<Ambush>,
     gaps_from: Duration,
@@ -32,6 +37,8 @@ impl Ambushes {
             fills: options.ambushes.clone(),
             fills_from: Duration::ZERO,
             promotion: options.stops.loss.clone(),
+            cut_offs: options.stops.cut_offs.clone(),
+            cut_offs_from: Duration::ZERO,
             stops: options.stops.ambushes.clone(),
             gaps: options.transactions.ambushes.clone(),
             gaps_from: Duration::ZERO,
@@ -72,7 +79,19 @@ impl World<'_> {
     pub(super) fn lay_ambush_of_promotion(&mut self, source_topic: String) {
         let (now, last) = (self.sim.elapsed(), self.options.busy);
         let Some(place) = self.field.place_of(Side::Source, &(source_topic, 0)) else { return };
+        self.lay_cut_off(place);
         let Some(mut ambush) = self.ambushes.promotion.take_if(|of| now + of.after < last) else { return };
+        ambush.kind.aim_at_partition(place);
+        tracing::info!("ambush of a promotion: {:?} later {}", ambush.after, ambush.kind);
+        self.insert(Fault { at: now + ambush.after, kind: ambush.kind });
+    }
+
+    /// Cuts off the broker that leads the promoted mirror's source topic. `place` selects a partition of that topic.
+    fn lay_cut_off(&mut self, place: u64) {
+        let (now, last) = (self.sim.elapsed(), self.options.busy);
+        let Ambushes { cut_offs, cut_offs_from: from, .. } = &mut self.ambushes;
+        let Some(mut ambush) = cut_offs.pop_if(|of| now >= *from && now + of.after < last) else { return };
+        *from = now + CUT_OFFS_EVERY;
         ambush.kind.aim_at_partition(place);
         tracing::info!("ambush of a promotion: {:?} later {}", ambush.after, ambush.kind);
         self.insert(Fault { at: now + ambush.after, kind: ambush.kind });

@@ -41,9 +41,20 @@ impl KafkaCluster {
         let common = common.into_iter().map(|(key, value)| (key, value.to_owned()));
         common
             .chain(of_cluster)
-            .chain([("advertised.listeners", listener)])
+            .chain([("advertised.listeners", listener.clone())])
+            .chain(self.role_properties(broker, &listener))
             .map(|(key, value)| (key.to_owned(), value))
             .collect()
+    }
+
+    /// Returns what changes if a test sets `controller.quorum.voters`. Only those brokers are controllers then, and
+    /// they advertise the addresses given there, which may be proxies.
+    fn role_properties(&self, broker: &Broker, listener: &str) -> Vec<(&'static str, String)> {
+        let Some(voters) = self.config.properties.get("controller.quorum.voters") else { return Vec::new() };
+        match voters.split(',').find_map(|voter| voter.strip_prefix(&format!("{}@", broker.id))) {
+            Some(address) => vec![("advertised.listeners", format!("{listener},CONTROLLER://{address}"))],
+            None => vec![("process.roles", "broker".to_owned()), ("listeners", listener.to_owned())],
+        }
     }
 
     /// Of a broker that is a controller, too.

@@ -46,6 +46,7 @@ mod rights;
 mod security;
 mod small_batches;
 mod source_truncated;
+mod stale_broker;
 mod stops;
 mod streams;
 mod topic_matrix;

@@ -10,9 +10,11 @@
 //!
 //! - [`plan`]: where a group is to stand, as a value. [`settings`]: the keys.
 //! - `round`: all groups once. `step`: some groups of one coordinator. `read`: groups and log ends, in bulk.
+//! - `coordinators`: the broker to read each group from.
 //! - `memory`: what rounds before have seen.
 //! - [`standings`]: where groups stand, for whoever asks; and one that went ahead by itself given back to the sync.
 
+pub(crate) mod coordinators;
 mod memory;
 pub mod plan;
 pub(in crate::sync) mod read;

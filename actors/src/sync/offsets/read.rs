@@ -6,9 +6,10 @@ use std::sync::Arc;
 
 use catalog::{MirrorTopic, TopicId};
 use kafka::fetch::TopicPartition;
-use kafka::groups::{self, GroupOffsets, ListedGroup, Question};
+use kafka::groups::{self, GroupOffsets, Question};
 use kafka::{Client, Error, ErrorCode, Metadata, coordinator, offsets};
 
+use super::coordinators::{self, Listing};
 use super::plan::Mirrored;
 use crate::many::all;
 use crate::observe::TaskError;
@@ -17,13 +18,10 @@ use crate::sync::found::{Errors, tell};
 
 /// Groups in one request.
 pub const GROUPS_A_REQUEST: usize = 20;
-const COORDINATORS_A_REQUEST: usize = 200;
+pub const COORDINATORS_A_REQUEST: usize = 200;
 
 /// Requests under way at once.
 pub const REQUESTS_MAX: usize = 16;
-
-/// Share groups (KIP-932) have no positions that could be carried over.
-const SHARE_GROUP: &str = "share";
 
 pub const GROUP_ID_NOT_FOUND: ErrorCode = ErrorCode(69);
 
@@ -102,25 +100,22 @@ pub async fn groups(
     brokers: &Metadata,
     is_meant: impl Fn(&str) -> bool,
 ) -> Groups {
-    let brokers: Vec<i32> = brokers.brokers.keys().copied().collect();
-    let listed = brokers.into_iter().map(|broker| list(client.clone(), broker)).collect();
-    let mut found = Groups { is_whole: true, ..Groups::default() };
+    let Listing { confirmed, unconfirmed, failures } = coordinators::list(client, brokers, is_meant).await;
+    let mut found = Groups { is_whole: failures.is_empty(), ..Groups::default() };
+    for error in failures.values() {
+        tell(&mut found.errors, told(side, error));
+    }
+    for (group, why) in unconfirmed {
+        found
+            .errors
+            .insert(group.as_str().into(), TaskError::internal(format!("the {}: {why}", side.name())));
+        found.listed.insert(group);
+    }
     let mut asked = Vec::new();
-    for (broker, listed) in all(REQUESTS_MAX, listed).await {
-        match listed {
-            Ok(listed) => {
-                let has_positions = |g: &ListedGroup| g.protocol_type != SHARE_GROUP && is_meant(&g.id);
-                let meant: Vec<String> =
-                    listed.into_iter().filter(has_positions).map(|group| group.id).collect();
-                found.listed.extend(meant.iter().cloned());
-                let some = meant.chunks(GROUPS_A_REQUEST);
-                asked.extend(some.map(|some| positions(client.clone(), broker, some.to_vec())));
-            }
-            Err(error) => {
-                found.is_whole = false;
-                tell(&mut found.errors, told(side, &error));
-            }
-        }
+    for (broker, groups) in confirmed {
+        let some = groups.chunks(GROUPS_A_REQUEST);
+        asked.extend(some.map(|some| positions(client.clone(), broker, some.to_vec())));
+        found.listed.extend(groups);
     }
     for answer in all(REQUESTS_MAX, asked).await {
         match answer {
@@ -219,11 +214,6 @@ pub async fn log_ends(
         by_source.entry(source).or_default().push(Mirrored { mirror, begins, log_end });
     }
     (by_source, errors)
-}
-
-async fn list(client: Client, broker: i32) -> (i32, Result<Vec<ListedGroup>, Error>) {
-    let listed = async { groups::list(&client.control(broker).await?).await };
-    (broker, listed.await)
 }
 
 async fn positions(client: Client, broker: i32, groups: Vec<String>) -> Result<Positions, Error> {

@@ -83,6 +83,8 @@ async fn all_groups(
             return found;
         }
     };
+    // A fenced broker may still answer as the coordinator.
+    memory.coordinators.retain(|_, broker| destination.brokers.contains_key(broker));
     of_topics.add(errors);
     found.add(at_source.errors);
     let mut positions = at_source.positions;
