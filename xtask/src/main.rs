@@ -12,6 +12,7 @@ mod nightly;
 mod older;
 mod on_kafka;
 mod prerequisites;
+mod secured;
 mod sim;
 mod suite;
 

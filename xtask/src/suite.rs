@@ -11,7 +11,7 @@ use rand::Rng;
 use crate::build::{self, Tested};
 use crate::exec;
 use crate::on_kafka::{OnKafka, Queue};
-use crate::{check, deploy, prerequisites, sim};
+use crate::{check, deploy, prerequisites, secured, sim};
 
 pub fn run(seed: Option<u64>) -> Result<()> {
     let seed = seed.unwrap_or_else(fresh_seed);
@@ -46,9 +46,11 @@ fn run_steps(seed: u64, steps: &Steps) -> Result<()> {
         all([tested, second.join().expect("it never panics"), others.join().expect("they never panic")])
     });
     steps.over("tests on Kafka");
+    let secured = secured::run();
+    steps.over("the client on a secured broker");
     let units = check::units();
     steps.over("unit tests");
-    all([outcome, tests.outcome(), units])
+    all([outcome, tests.outcome(), secured, units])
 }
 
 /// Side by side, as much of each uses only one processor.

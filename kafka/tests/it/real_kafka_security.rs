@@ -53,11 +53,11 @@ fn login(mechanism: &str) -> [(&str, &str); 3] {
 }
 
 #[test]
-#[ignore = "starts a real broker: cargo test -p kafka real_kafka_security -- --ignored"]
+#[ignore = "starts a real broker; `cargo xtask test` runs it"]
 fn a_real_broker_is_reached_over_every_protocol_with_every_mechanism() {
-    // The lock of the tests that want the machine for themselves.
+    // Tests that measure time hold this lock alone.
     let machine = File::create(std::env::temp_dir().join("lockstep-tests.lock")).unwrap();
-    machine.lock().unwrap();
+    machine.lock_shared().unwrap();
     let directory = tempfile::tempdir().unwrap();
     let kafka = Kafka(SecuredKafka::start("secured", directory.path()).unwrap());
     let runtime = tokio::runtime::Runtime::new().unwrap();
