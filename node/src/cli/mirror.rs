@@ -139,7 +139,7 @@ pub struct OfLink {
 pub struct Several {
     #[arg(required_unless_present = "pattern", value_name = "TOPIC")]
     topics: Vec<String>,
-    /// Every mirror topic of the link whose whole name matches
+    /// Every mirror topic of the link whose whole name matches; the command fails if none does
     #[arg(long, value_name = "REGEX", conflicts_with = "topics")]
     pattern: Option<String>,
     #[command(flatten)]
@@ -285,7 +285,7 @@ impl Several {
         let rows: Vec<AlterMirrorRow> = typed_all(&answer)?;
         let [would, done] = did;
         let did = if several.dry_run { would } else { done };
-        several.say_no_match(&rows);
+        several.require_match(remote, &rows)?;
         let mut failed = 0;
         for row in &rows {
             match &row.error_message {
@@ -303,9 +303,15 @@ impl Several {
         Ok(())
     }
 
-    fn say_no_match(&self, rows: &[AlterMirrorRow]) {
-        if rows.is_empty() {
-            say(&format!("No mirror topic of link '{}' matches the pattern.", self.of.link));
-        }
+    /// Fails if the pattern matches no mirror topic. JSON output is still an empty list.
+    fn require_match(&self, remote: &Remote, rows: &[AlterMirrorRow]) -> Result<(), Failure> {
+        let Some(pattern) = self.pattern.as_ref().filter(|_| rows.is_empty()) else { return Ok(()) };
+        output::show(remote.output, &Value::Array(Vec::new()), String::new)?;
+        let link = &self.of.link;
+        let hint = format!(
+            "the pattern must match a whole name; 'lockstep mirror list --link {link}' shows the names"
+        );
+        Err(Failure::new(format!("no mirror topic of link '{link}' matches the pattern '{pattern}'"))
+            .hint(hint))
     }
 }

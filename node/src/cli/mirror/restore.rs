@@ -63,7 +63,7 @@ impl Restore {
                 ..RestoreMirrors::default()
             },
         )?;
-        several.say_no_match(&rows);
+        several.require_match(remote, &rows)?;
         let (total, mut refused) = (rows.len(), say_refused(&rows));
         let taken = rows.into_iter().filter(|row| row.error_code.is_none());
         let topics: Vec<(String, Vec<DivergentPartition>)> =

@@ -91,7 +91,7 @@ impl Stop {
             Ok((answer, rows))
         };
         let (answer, rows) = ask(true, &several.body())?;
-        several.say_no_match(&rows);
+        several.require_match(remote, &rows)?;
         let mut refused = say_refused(&rows);
         let total = rows.len();
         let topics: Vec<String> = rows
