@@ -273,8 +273,9 @@ const NAMED_MAX: usize = 8;
 fn timestamp_lookups(mirror: &MirrorTopic) -> Option<String> {
     let filled = partitions(mirror, |partition| partition.fill.is_some())?;
     Some(format!(
-        "differ from the source's near gaps in {filled}, as retention by time does: control batches carry the time at \
-         which they were written"
+        "unreliable in {filled}: a look-up can return the first marker that fills a gap, far from the record that was \
+         meant, because markers carry the time at which they were written. Look the time up at the source and use that \
+         offset here, or use the group's synced offsets"
     ))
 }
 

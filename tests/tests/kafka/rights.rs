@@ -133,9 +133,9 @@ fn missing_rights(scenario: &Scenario, version: &str, parent: &Path) -> Result<(
     let shown = node.mirror_json(WEST, LINK, LEDGER)?;
     ensure!(
         shown["gap_fill"] == "control"
-            && shown["timestamp_lookups"]
-                .as_str()
-                .is_some_and(|told| told.contains("near gaps in partitions 0")),
+            && shown["timestamp_lookups"].as_str().is_some_and(|told| told
+                .contains("unreliable in partitions 0")
+                && told.contains("first marker")),
         "{shown:#}"
     );
     for topic in [LEDGER, PLAIN, CUT, LARGE] {
