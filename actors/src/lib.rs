@@ -10,7 +10,7 @@
 //! - `leaders`: asks about a topic's partitions, `many` at once.
 //! - [`setup`]: makes a new mirror ready; [`start`]: where it begins; [`growth`]: follows added partitions;
 //!   [`stop`]: ends it as a mirror. [`preflight`]: what would happen, before it is asked for.
-//! - [`sync`]: what else follows the source.
+//! - [`sync`]: what else follows the source. [`defaults`]: the numeric defaults of link configs.
 //! - [`watch`]: idle mirrors that others write to. [`rest`]: how far behind those are that rest.
 //! - [`verdict`]: what to do next about every error. [`observe`]: what anyone may see.
 //!
@@ -25,6 +25,7 @@ pub mod availability;
 pub mod catalog_port;
 pub mod clock;
 pub mod credit;
+pub mod defaults;
 pub mod doubts;
 pub mod engine;
 pub mod fetcher;

@@ -15,6 +15,11 @@ pub const CAP: &str = "throughput.max.bytes.per.second";
 /// Link configs that are heard here at once.
 pub const KEYS: [&str; 2] = [CLIENTS_FIRST, CAP];
 
+/// Returns true unless the link's configs turn [`CLIENTS_FIRST`] off.
+pub fn minds_clients(configs: &std::collections::BTreeMap<String, String>) -> bool {
+    !configs.get(CLIENTS_FIRST).is_some_and(|value| value.trim().eq_ignore_ascii_case("false"))
+}
+
 /// A marker makes a broker work as much as so many bytes of records do: 9 µs of a core, for which it takes in some 4 KiB
 /// (`cargo xtask bench fills`, `cargo xtask bench`).
 const MARKER_BYTES: usize = 4 * 1024;
@@ -140,9 +145,7 @@ impl LinkPace {
 
     /// As the link's configs say, of which `node` runs a part.
     pub fn set(&self, link: &Link, node: NodeId) {
-        let is_off = |value: &String| value.trim().eq_ignore_ascii_case("false");
-        let minds_clients = !link.configs.get(CLIENTS_FIRST).is_some_and(is_off);
-        self.minds_clients.store(minds_clients, Ordering::Relaxed);
+        self.minds_clients.store(minds_clients(&link.configs), Ordering::Relaxed);
         let cap = link.configs.get(CAP).and_then(|value| value.trim().parse().ok());
         let (owned, assigned) = assigned(link, node);
         self.cap.set(share(cap, owned, assigned));

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::defaults;
+
 /// How much to fetch at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchSettings {
@@ -56,12 +58,12 @@ impl LinkSettings {
             value.filter(|v| (min..=max).contains(v)).unwrap_or(default)
         }
         let fetch = FetchSettings {
-            wait_max_ms: get(configs, "replica.fetch.wait.max.ms", 500, 0, 30_000),
-            min_bytes: get(configs, "replica.fetch.min.bytes", 1, 0, i32::MAX),
+            wait_max_ms: get(configs, "replica.fetch.wait.max.ms", defaults::FETCH_WAIT_MAX_MS, 0, 30_000),
+            min_bytes: get(configs, "replica.fetch.min.bytes", defaults::FETCH_MIN_BYTES, 0, i32::MAX),
             response_bytes_max: get(
                 configs,
                 "replica.fetch.response.max.bytes",
-                8 * MIB,
+                defaults::FETCH_RESPONSE_BYTES_MAX,
                 64 * 1024,
                 64 * MIB,
             ),
@@ -69,11 +71,14 @@ impl LinkSettings {
                 .contains_key("replica.fetch.max.bytes")
                 .then(|| get(configs, "replica.fetch.max.bytes", MIB, 1024, 64 * MIB)),
         };
-        let availability_check_ms = get(configs, "availability.check.ms", 5_000u64, 100, 3_600_000);
-        let topic_config_sync_ms = get(configs, TOPIC_CONFIG_SYNC_MS, 5_000u64, 1_000, 86_400_000);
+        let availability_check_ms =
+            get(configs, "availability.check.ms", defaults::AVAILABILITY_CHECK_MS, 100, 3_600_000);
+        let topic_config_sync_ms =
+            get(configs, TOPIC_CONFIG_SYNC_MS, defaults::TOPIC_CONFIG_SYNC_MS, 1_000, 86_400_000);
         let topic_missing_max_ms =
-            get(configs, "cluster.link.retry.timeout.ms", 300_000u64, 1_000, 86_400_000);
-        let metadata_max_age_ms = get(configs, "metadata.max.age.ms", 5_000u64, 100, 3_600_000);
+            get(configs, "cluster.link.retry.timeout.ms", defaults::TOPIC_MISSING_MAX_MS, 1_000, 86_400_000);
+        let metadata_max_age_ms =
+            get(configs, "metadata.max.age.ms", defaults::METADATA_MAX_AGE_MS, 100, 3_600_000);
         Self {
             fetch,
             metadata_max_age: Duration::from_millis(metadata_max_age_ms),
@@ -85,7 +90,7 @@ impl LinkSettings {
             availability_failures_max: get(
                 configs,
                 "availability.check.consecutive.failure.threshold",
-                3,
+                defaults::AVAILABILITY_FAILURES_MAX,
                 1,
                 1_000,
             ),

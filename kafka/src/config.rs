@@ -18,7 +18,7 @@ pub use jaas::parse as parse_jaas;
 pub use security::{Credentials, Identity, Mechanism, SaslSettings, Security, TlsSettings};
 
 /// What the Java client waits for a response.
-const REQUEST_TIMEOUT_DEFAULT_MS: u64 = 30_000;
+pub const REQUEST_TIMEOUT_DEFAULT_MS: u64 = 30_000;
 /// Shorter would fail healthy brokers under load.
 const REQUEST_TIMEOUT_MIN_MS: u64 = 1_000;
 const REQUEST_TIMEOUT_MAX_MS: u64 = 600_000;

@@ -13,8 +13,6 @@ use kafka::topics::ConfigValue;
 /// Of a link: offsets before the first record of a mirror that is only compacted, of one partition, that are taken up by
 /// markers. Where there are more, the mirror is cut.
 pub const MARKERS_MAX: &str = "gap.fill.markers.max";
-/// Markers take longer than it takes a cut to settle from here on.
-const MARKERS_MAX_DEFAULT: i64 = 1_000_000;
 
 /// Members of a build below it would go on with records before the topic has its policy back.
 const KNOWN_FROM_LEVEL: u32 = 12;
@@ -43,7 +41,10 @@ pub fn lend(mirror: &MirrorTopic) -> MirrorTopic {
 
 /// Of a link's configs. Values were checked when they were set.
 pub fn markers_max(configs: &BTreeMap<String, String>) -> i64 {
-    configs.get(MARKERS_MAX).and_then(|value| value.trim().parse().ok()).unwrap_or(MARKERS_MAX_DEFAULT)
+    configs
+        .get(MARKERS_MAX)
+        .and_then(|value| value.trim().parse().ok())
+        .unwrap_or(crate::defaults::PREFIX_MARKERS_MAX)
 }
 
 /// Fillers are to be cut off, or their cut may still be lost: for as long the topic needs `delete`. A partition that has

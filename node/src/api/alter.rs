@@ -19,8 +19,8 @@ pub fn link(link: &Link, changes: &[ConfigChange]) -> ApiResult<Checked> {
     let mut standing = link.configs.clone();
     standing.extend(link.source.as_ref().map(|source| (SOURCE_CLUSTER.to_owned(), source.to_string())));
     for change in changes.iter().filter(|change| keys::is_immutable(&change.name)) {
-        let default = keys::link_key(&change.name)?.and_then(|key| key.default);
-        let now = standing.get(&change.name).map(String::as_str).or(default);
+        let default = keys::link_key(&change.name)?.and_then(keys::Key::default);
+        let now = standing.get(&change.name).map(String::as_str).or(default.as_deref());
         let wanted = change.value.as_deref().map(str::trim);
         if change.operation == ConfigOperation::Delete
             || now.zip(wanted).is_none_or(|(a, b)| !a.eq_ignore_ascii_case(b))

@@ -4,6 +4,7 @@
 //! A key that would do nothing is refused, so that nobody relies on it; Kafka client keys that
 //! can't matter here are left out with a warning, so that a pasted properties file works.
 
+mod defaults;
 mod known;
 
 use std::collections::BTreeMap;
@@ -132,7 +133,9 @@ fn check(
         match key(&name)? {
             Some(key) => {
                 key.check(&value)?;
-                checked.configs.insert(name, value);
+                if !key.is_unset_by(&value) {
+                    checked.configs.insert(name, value);
+                }
             }
             None => checked.warnings.push(format!("{name}: has no effect here and was left out")),
         }
@@ -167,17 +170,6 @@ mod tests {
 
     fn link(pairs: &[(&str, &str)]) -> Result<(Checked, Option<String>), String> {
         check_link(&entries(pairs)).map_err(|e| e.message)
-    }
-
-    /// The data plane has the list, and this is how users read it.
-    #[test]
-    fn the_default_of_synced_topic_configs_is_what_is_synced_beside_those_that_always_are() {
-        let key = LINK_KEYS.iter().find(|key| key.name == "topic.config.sync.include").expect("a key");
-        let shown: Vec<&str> = key.default.expect("a default").split(',').collect();
-        let always = actors::sync::configs::ALWAYS;
-        let synced: Vec<&str> =
-            actors::setup::SYNCED.into_iter().filter(|key| !always.contains(key)).collect();
-        assert_eq!(shown, synced);
     }
 
     #[test]
@@ -329,8 +321,8 @@ mod tests {
         names.dedup();
         assert_eq!(names.len(), count);
         for key in LINK_KEYS.iter().chain(&CLIENT_KEYS).chain(&CLUSTER_KEYS) {
-            if let Some(default) = key.default {
-                assert!(key.check(default).is_ok(), "{}", key.name);
+            if let Some(default) = key.default() {
+                assert!(key.check(&default).is_ok(), "{}", key.name);
             }
         }
     }

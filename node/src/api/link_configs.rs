@@ -70,10 +70,10 @@ pub async fn show(
 }
 
 fn rows_of(link: &Link) -> Vec<Resource<LinkConfigRow>> {
+    let defaults: Vec<_> =
+        keys::LINK_KEYS.iter().filter_map(|key| Some((key.name, key.default()?))).collect();
     let mut values: BTreeMap<&str, (&str, bool)> = BTreeMap::new();
-    for key in &keys::LINK_KEYS {
-        values.extend(key.default.map(|default| (key.name, (default, false))));
-    }
+    values.extend(defaults.iter().map(|(name, default)| (*name, (default.as_str(), false))));
     values.extend(link.source.as_deref().map(|source| (keys::SOURCE_CLUSTER, (source, true))));
     values.extend(link.configs.iter().map(|(key, value)| (key.as_str(), (value.as_str(), true))));
     let row = |(name, (value, was_set)): (&str, (&str, bool))| {

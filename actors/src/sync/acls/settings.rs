@@ -22,8 +22,6 @@ pub const WRITES_ON_MIRRORS: [&str; 2] = ["at-stop", "copy"];
 /// Names in the key of own principals, at most.
 const OWN_PRINCIPALS_MAX: usize = 20;
 
-const EVERY_DEFAULT_MS: u64 = 5_000;
-
 /// More than half at once looks like a list that is wrong.
 pub const DELETE_MAX_PERCENT_DEFAULT: &str = "50";
 
@@ -78,7 +76,7 @@ impl AclSettings {
         };
         Some(Self {
             every: Duration::from_millis(
-                get(MS).and_then(|value| value.parse().ok()).unwrap_or(EVERY_DEFAULT_MS),
+                get(MS).and_then(|value| value.parse().ok()).unwrap_or(crate::defaults::ACL_SYNC_MS),
             ),
             filters: get(FILTERS).and_then(|json| AclFilters::parse(json).ok()).unwrap_or_default(),
             prefix: Prefix::of(configs),

@@ -34,7 +34,7 @@ impl OffsetSettings {
         if !get(ENABLE).is_some_and(|value| value.eq_ignore_ascii_case("true")) {
             return None;
         }
-        let every = get(MS).and_then(|value| value.parse().ok()).unwrap_or(1_000);
+        let every = get(MS).and_then(|value| value.parse().ok()).unwrap_or(crate::defaults::OFFSET_SYNC_MS);
         Some(Self {
             every: Duration::from_millis(every),
             filters: get(FILTERS).and_then(|json| Filters::of_groups(json).ok()).unwrap_or_default(),

@@ -1,6 +1,7 @@
 //! Which keys there are, and what a value of each must look like. A key that needs what this version doesn't have
 //! is known all the same: it is refused by its name.
 
+use actors::defaults;
 use actors::governor;
 use actors::pace;
 use actors::settings::{self, GapFill};
@@ -12,7 +13,9 @@ use actors::sync::log_starts;
 use actors::sync::mirrors;
 use actors::sync::offsets::settings as offsets;
 use catalog::{Cluster, Link};
+use kafka::config::{CLIENT_ID_DEFAULT, REQUEST_TIMEOUT_DEFAULT_MS};
 
+use super::defaults::{AUTO, DefaultValue};
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::names::check_prefix;
 
@@ -24,6 +27,11 @@ pub const SOURCE_CLUSTER: &str = "source.cluster";
 enum Rule {
     Text,
     Integer {
+        min: i64,
+        max: i64,
+    },
+    /// A whole number, or [`AUTO`].
+    IntegerOrAuto {
         min: i64,
         max: i64,
     },
@@ -53,16 +61,27 @@ enum Rule {
 
 pub struct Key {
     pub name: &'static str,
-    pub default: Option<&'static str>,
+    default: Option<DefaultValue>,
     rule: Rule,
 }
 
 const fn works(name: &'static str, default: Option<&'static str>, rule: Rule) -> Key {
-    Key { name, default, rule }
+    match default {
+        Some(text) => with_default(name, DefaultValue::Text(text), rule),
+        None => Key { name, default: None, rule },
+    }
+}
+
+const fn with_default(name: &'static str, default: DefaultValue, rule: Rule) -> Key {
+    Key { name, default: Some(default), rule }
+}
+
+const fn integer(name: &'static str, default: i64, min: i64, max: i64) -> Key {
+    with_default(name, DefaultValue::Number(default), Rule::Integer { min, max })
 }
 
 const fn only(name: &'static str, value: &'static str) -> Key {
-    Key { name, default: Some(value), rule: Rule::Only(value) }
+    works(name, Some(value), Rule::Only(value))
 }
 
 const fn not_yet(name: &'static str) -> Key {
@@ -75,8 +94,8 @@ const HOUR_MS: i64 = 3_600_000;
 /// Of a Kafka cluster, registered or in a link. Values are checked by the client itself.
 pub static CLIENT_KEYS: [Key; 23] = [
     works("bootstrap.servers", None, Rule::Text),
-    works("client.id", Some("lockstep"), Rule::Text),
-    works("request.timeout.ms", Some("30000"), Rule::Text),
+    works("client.id", Some(CLIENT_ID_DEFAULT), Rule::Text),
+    with_default("request.timeout.ms", DefaultValue::Number(REQUEST_TIMEOUT_DEFAULT_MS as i64), Rule::Text),
     works("security.protocol", Some("PLAINTEXT"), Rule::Text),
     works("sasl.mechanism", None, Rule::Text),
     works("sasl.jaas.config", None, Rule::Reference),
@@ -101,7 +120,7 @@ pub static CLIENT_KEYS: [Key; 23] = [
 
 /// Of a registered cluster beside how it is reached.
 pub static CLUSTER_KEYS: [Key; 2] = [
-    works(Cluster::LINKS_MAX_KEY, Some("10"), Rule::Integer { min: 1, max: LINKS_MAX }),
+    integer(Cluster::LINKS_MAX_KEY, Cluster::LINKS_MAX_DEFAULT as i64, 1, LINKS_MAX),
     works(
         governor::CAPACITY,
         None,
@@ -115,21 +134,24 @@ const LINKS_MAX: i64 = 1_000;
 /// Bounds are those within which the data plane takes a value.
 pub static LINK_KEYS: [Key; 36] = [
     works(SOURCE_CLUSTER, None, Rule::Text),
-    works(
+    integer(
         "availability.check.consecutive.failure.threshold",
-        Some("3"),
-        Rule::Integer { min: 1, max: 1_000 },
+        defaults::AVAILABILITY_FAILURES_MAX as i64,
+        1,
+        1_000,
     ),
-    works("availability.check.ms", Some("5000"), Rule::Integer { min: 100, max: HOUR_MS }),
-    works("metadata.max.age.ms", Some("5000"), Rule::Integer { min: 100, max: HOUR_MS }),
-    works("replica.fetch.max.bytes", Some("1048576"), Rule::Integer { min: 1024, max: 64 * MIB }),
-    works("replica.fetch.min.bytes", Some("1"), Rule::Integer { min: 1, max: i32::MAX as i64 }),
-    works(
+    integer("availability.check.ms", defaults::AVAILABILITY_CHECK_MS as i64, 100, HOUR_MS),
+    integer("metadata.max.age.ms", defaults::METADATA_MAX_AGE_MS as i64, 100, HOUR_MS),
+    // By default each partition gets an even share of a response, and at least 1 MiB.
+    works("replica.fetch.max.bytes", Some(AUTO), Rule::IntegerOrAuto { min: 1024, max: 64 * MIB }),
+    integer("replica.fetch.min.bytes", defaults::FETCH_MIN_BYTES as i64, 1, i32::MAX as i64),
+    integer(
         "replica.fetch.response.max.bytes",
-        Some("8388608"),
-        Rule::Integer { min: 64 * 1024, max: 64 * MIB },
+        defaults::FETCH_RESPONSE_BYTES_MAX as i64,
+        64 * 1024,
+        64 * MIB,
     ),
-    works("replica.fetch.wait.max.ms", Some("500"), Rule::Integer { min: 0, max: 30_000 }),
+    integer("replica.fetch.wait.max.ms", defaults::FETCH_WAIT_MAX_MS as i64, 0, 30_000),
     works(Link::AUTO_CREATE_KEY, Some("false"), Rule::OneOf(&["true", "false"])),
     works(Link::PAUSED_KEY, Some("false"), Rule::OneOf(&["true", "false"])),
     only("connection.mode", "OUTBOUND"),
@@ -143,32 +165,25 @@ pub static LINK_KEYS: [Key; 36] = [
     ),
     works(acls::ENABLE, Some("false"), Rule::OneOf(&["true", "false"])),
     works(acls::MODE, Some(acls::MODES[0]), Rule::OneOf(&acls::MODES)),
-    works(acls::MS, Some("5000"), Rule::Integer { min: 1_000, max: 24 * HOUR_MS }),
+    integer(acls::MS, defaults::ACL_SYNC_MS as i64, 1_000, 24 * HOUR_MS),
     works(acls::OWN_PRINCIPALS, None, Rule::Principals),
     works(acls::WRITE_ON_MIRRORS, Some(acls::WRITES_ON_MIRRORS[0]), Rule::OneOf(&acls::WRITES_ON_MIRRORS)),
     works(mirrors::FILTERS, None, Rule::TopicFilters),
     works(settings::COALESCE, Some(settings::COALESCES[0]), Rule::OneOf(&settings::COALESCES)),
     works(Link::PREFIX_KEY, None, Rule::TopicPrefix),
-    works("cluster.link.retry.timeout.ms", Some("300000"), Rule::Integer { min: 1_000, max: 24 * HOUR_MS }),
+    integer("cluster.link.retry.timeout.ms", defaults::TOPIC_MISSING_MAX_MS as i64, 1_000, 24 * HOUR_MS),
     works(offsets::FILTERS, None, Rule::GroupFilters),
     works(offsets::ENABLE, Some("false"), Rule::OneOf(&["true", "false"])),
-    works(offsets::MS, Some("1000"), Rule::Integer { min: 1_000, max: 24 * HOUR_MS }),
+    integer(offsets::MS, defaults::OFFSET_SYNC_MS as i64, 1_000, 24 * HOUR_MS),
     works(offsets::POLICY, Some(offsets::POLICIES[0]), Rule::OneOf(&offsets::POLICIES)),
     works(GapFill::KEY, Some(GapFill::VALUES[0]), Rule::OneOf(&GapFill::VALUES)),
-    works(borrowed::MARKERS_MAX, Some("1000000"), Rule::Integer { min: 0, max: i64::MAX }),
+    integer(borrowed::MARKERS_MAX, defaults::PREFIX_MARKERS_MAX, 0, i64::MAX),
     works(log_starts::ENABLE, Some("false"), Rule::OneOf(&["true", "false"])),
     works(start::KEY, Some("earliest"), Rule::Start),
     works(pace::CLIENTS_FIRST, Some("true"), Rule::OneOf(&["true", "false"])),
     works(pace::CAP, None, Rule::Integer { min: 1_024, max: i64::MAX }),
-    works(
-        "topic.config.sync.include",
-        Some(
-            "retention.ms,retention.bytes,delete.retention.ms,min.compaction.lag.ms,max.compaction.lag.ms,\
-             segment.bytes,segment.ms",
-        ),
-        Rule::TopicConfigs,
-    ),
-    works("topic.config.sync.ms", Some("5000"), Rule::Integer { min: 1_000, max: 24 * HOUR_MS }),
+    with_default("topic.config.sync.include", DefaultValue::SyncedTopicConfigs, Rule::TopicConfigs),
+    integer("topic.config.sync.ms", defaults::TOPIC_CONFIG_SYNC_MS as i64, 1_000, 24 * HOUR_MS),
 ];
 
 /// What a link is made with and stays: another value is another link.
@@ -228,6 +243,17 @@ fn never_follows(topic_config: &str) -> bool {
 }
 
 impl Key {
+    /// Returns the value that has the same effect as leaving the key unset.
+    pub fn default(&self) -> Option<String> {
+        self.default.map(DefaultValue::text)
+    }
+
+    /// Returns true if `value` stands for leaving the key unset. Such a value is not stored, so that nodes of earlier
+    /// versions never read it.
+    pub fn is_unset_by(&self, value: &str) -> bool {
+        matches!(self.rule, Rule::IntegerOrAuto { .. }) && value.eq_ignore_ascii_case(AUTO)
+    }
+
     pub fn check(&self, value: &str) -> ApiResult<()> {
         let problem = match self.rule {
             Rule::Text if value.is_empty() => "must not be empty".to_owned(),
@@ -266,6 +292,11 @@ impl Key {
             Rule::Integer { min, max } => match value.parse::<i64>() {
                 Ok(number) if (min..=max).contains(&number) => return Ok(()),
                 _ => format!("must be a whole number, {min} to {max}"),
+            },
+            Rule::IntegerOrAuto { .. } if self.is_unset_by(value) => return Ok(()),
+            Rule::IntegerOrAuto { min, max } => match value.parse::<i64>() {
+                Ok(number) if (min..=max).contains(&number) => return Ok(()),
+                _ => format!("must be a whole number, {min} to {max}, or {AUTO}"),
             },
             Rule::Only(only) if value.eq_ignore_ascii_case(only) => return Ok(()),
             Rule::Only(only) => format!("this version supports only '{only}'; leave the key out"),

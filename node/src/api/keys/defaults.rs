@@ -1,0 +1,126 @@
+//! The defaults that the API shows. The tests compare each default with what the engine does when its key is unset.
+
+use actors::setup::SYNCED;
+use actors::sync::configs::ALWAYS;
+
+/// The value of a key whose default is no fixed number. Setting the key to this value removes the key.
+pub const AUTO: &str = "auto";
+
+#[derive(Clone, Copy)]
+pub enum DefaultValue {
+    Text(&'static str),
+    Number(i64),
+    /// The engine's list of synced topic configs, without the configs that are always synced.
+    SyncedTopicConfigs,
+}
+
+impl DefaultValue {
+    pub fn text(self) -> String {
+        match self {
+            Self::Text(text) => text.to_owned(),
+            Self::Number(number) => number.to_string(),
+            Self::SyncedTopicConfigs => {
+                SYNCED.into_iter().filter(|key| !ALWAYS.contains(key)).collect::<Vec<_>>().join(",")
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use actors::settings::{self, LinkSettings};
+    use actors::start::{Start, borrowed};
+    use actors::sync::acls::settings::{self as acls, AclSettings};
+    use actors::sync::log_starts;
+    use actors::sync::offsets::settings::{self as offsets, OffsetSettings};
+    use catalog::{Cluster, Link, LinkId};
+    use kafka::ClientConfig;
+
+    use super::super::known::{CLIENT_KEYS, CLUSTER_KEYS, LINK_KEYS};
+    use super::super::{check, is_bidirectional, link_key};
+    use super::*;
+    use crate::api::types::ConfigEntry;
+
+    type Configs = BTreeMap<String, String>;
+
+    /// Returns everything that the engine reads from these configs.
+    fn effect(configs: &Configs) -> (String, ClientConfig) {
+        let link = Link {
+            id: LinkId("l".into()),
+            name: "l".into(),
+            destination: "west".into(),
+            source: None,
+            source_cluster_id: "a".into(),
+            destination_cluster_id: "b".into(),
+            configs: configs.clone(),
+            mirrors: BTreeMap::new(),
+        };
+        let cluster = Cluster { name: "west".into(), cluster_id: "b".into(), configs: configs.clone() };
+        let mut synced = settings::synced_topic_configs(configs);
+        synced.extend(ALWAYS.map(String::from));
+        let read = (
+            (
+                LinkSettings::from_configs(configs),
+                synced,
+                OffsetSettings::of(configs),
+                AclSettings::of(configs),
+            ),
+            (Start::of(configs), borrowed::markers_max(configs), log_starts::is_enabled(configs)),
+            (link.is_paused(), link.makes_mirrors(), Link::group_prefix(configs), is_bidirectional(configs)),
+            (actors::pace::minds_clients(configs), cluster.links_max()),
+        );
+        (format!("{read:?}"), ClientConfig::from_configs(configs).expect("valid client keys"))
+    }
+
+    /// Returns configs that switch every feature on, with `key` set as the API stores `value`, or unset.
+    fn configs(key: &str, value: Option<&str>) -> Configs {
+        let base = [
+            ("bootstrap.servers", "east:9092"),
+            ("security.protocol", "SSL"),
+            (Link::PREFIX_KEY, "east."),
+            (offsets::ENABLE, "true"),
+            (acls::ENABLE, "true"),
+        ];
+        let mut configs: Configs = base.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+        configs.remove(key);
+        let entry = value.map(|value| ConfigEntry { name: key.to_owned(), value: value.to_owned() });
+        let find = |name: &str| link_key(name).or_else(|_| super::super::cluster_key(name));
+        configs.extend(check(entry.as_slice(), find).expect("a valid value").configs);
+        configs
+    }
+
+    #[test]
+    fn setting_a_key_to_its_shown_default_changes_nothing() {
+        let other_values = [
+            "true",
+            "false",
+            "2",
+            "70000",
+            "BIDIRECTIONAL",
+            "mirror",
+            "copy",
+            "off",
+            "source",
+            "record",
+            "latest",
+        ];
+        for key in LINK_KEYS.iter().chain(&CLIENT_KEYS).chain(&CLUSTER_KEYS) {
+            let Some(default) = key.default() else { continue };
+            let (name, unset) = (key.name, effect(&configs(key.name, None)));
+            assert_eq!(effect(&configs(name, Some(&default))), unset, "{name}={default}");
+            let candidates: &[&str] = match name {
+                // It has one legal value.
+                "connection.mode" => continue,
+                "request.timeout.ms" => &["70000"],
+                "security.protocol" => &["SSL"],
+                "ssl.endpoint.identification.algorithm" => &["none"],
+                _ => &other_values,
+            };
+            let mut legal = candidates.iter().filter(|value| key.check(value).is_ok());
+            let is_read = legal.any(|value| effect(&configs(name, Some(value))) != unset);
+            assert!(is_read, "no value of {name} has an effect here: add the code that reads it to `effect`");
+        }
+    }
+}
