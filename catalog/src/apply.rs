@@ -165,6 +165,7 @@ impl Catalog {
                 let partition = self.owned_partition(&mirror, partition, assignment_epoch)?;
                 Ok(count_keyless(&mut partition.keyless, count, &offsets))
             }
+            Action::SavePositions { link, updates } => self.save_positions(&link, updates, at_ms),
             // Taken off before.
             Action::Asked { .. } => Err(events::asked_twice()),
         }

@@ -82,7 +82,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
 /// As a build before this one can read it, as long as there is nothing in it that the other wouldn't know: a
 /// fleet is upgraded node by node.
 pub fn encode_catalog(catalog: &Catalog) -> Vec<u8> {
-    let Catalog { nodes, clusters, links, fleet, forgotten, acls, events } = catalog;
+    let Catalog { nodes, clusters, links, fleet, forgotten, acls, events, positions: _ } = catalog;
     let (fills, formers) =
         (of_partitions(links, |p| p.fill.as_ref()), of_mirrors(links, |m| m.former.as_ref()));
     let missed = of_partitions(links, |p| p.missed.as_ref());

@@ -320,6 +320,11 @@ pub enum Action {
         count: u64,
         offsets: Range<i64>,
     },
+    /// These group positions count as Lockstep's own commits. At most [`crate::positions::UPDATES_MAX`].
+    SavePositions {
+        link: LinkId,
+        updates: Vec<crate::positions::PositionUpdate>,
+    },
 }
 
 /// One partition of [`Action::RecordSourceEnds`].
@@ -426,6 +431,7 @@ impl Action {
             Self::AcknowledgeStops { .. }
             | Self::DecideFence { .. }
             | Self::RecordSourceEnds { .. }
+            | Self::SavePositions { .. }
             | Self::SkipKeylessRecords { .. } => 18,
             Self::Asked { action, .. } => action.level().max(KEPT_FROM_LEVEL),
         }

@@ -23,7 +23,7 @@ use crate::model::{Catalog, MirrorKey, NodeId};
 /// configs that its mirror holds. 15: since when mirrors have been far behind; a failover is over when its topic has come back.
 /// 16: groups get a link's prefix, topics are adopted, and a mirror that runs is reversed. 17: a stop is abandoned, and the Raft
 /// leader makes a link's first mirrors. 18: nodes acknowledge stops, and the catalog stores the last known end of a source and
-/// the count of skipped records without a key.
+/// the count of skipped records without a key, and the group positions that Lockstep committed.
 pub const LEVEL: u32 = 18;
 
 /// A fleet's id: 22 characters of URL-safe base64, drawn by its founder.

@@ -8,6 +8,7 @@
 //! - [`events`]: what has happened, why, and who asked.
 //! - [`stop`]: how a mirror topic stops being one. [`fail_back`], [`adoption`]: how a topic with records becomes one.
 //! - [`writers`]: the nodes that may write to a mirror topic, and whether its stop needs a fence.
+//! - [`positions`]: the group positions that count as Lockstep's own commits.
 //! - [`voters`]: which members should vote in Raft, one change at a time.
 //! - [`codec`]: its bytes, versioned; the only place that names bincode.
 //!
@@ -28,6 +29,7 @@ pub mod fill;
 pub mod fleet;
 pub mod model;
 pub mod placement;
+pub mod positions;
 pub mod stop;
 pub mod voters;
 pub mod writers;

@@ -74,6 +74,7 @@ pub struct Catalog {
     /// Of links whose ACLs follow the source, or did.
     pub acls: BTreeMap<LinkId, Arc<AclRecord>>,
     pub events: Arc<Events>,
+    pub positions: Arc<crate::positions::SavedPositions>,
 }
 
 /// A registered Kafka cluster.

@@ -176,7 +176,7 @@ impl From<CatalogV7> for Catalog {
                 }
             }
         }
-        Self { nodes, clusters, links, fleet, forgotten, acls, events }
+        Self { nodes, clusters, links, fleet, forgotten, acls, events, ..Self::default() }
     }
 }
 

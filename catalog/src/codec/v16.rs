@@ -1,11 +1,13 @@
 //! Catalog format 16: format 15, followed by the fields that command level 18 introduced.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
 use super::{CatalogV15, of_mirrors, of_partitions, older};
 use crate::model::{Catalog, KeylessRecords, MirrorKey, SourceObservation};
+use crate::positions::SavedPositions;
 use crate::writers::Writers;
 
 type ByPartition<T> = BTreeMap<MirrorKey, BTreeMap<u32, T>>;
@@ -16,6 +18,7 @@ pub(super) struct Additions {
     writers: BTreeMap<MirrorKey, Writers>,
     last_seen: ByPartition<SourceObservation>,
     keyless: ByPartition<KeylessRecords>,
+    positions: Arc<SavedPositions>,
 }
 
 impl Additions {
@@ -28,6 +31,7 @@ impl Additions {
             writers: cloned(writers),
             last_seen: cloned_by_partition(of_partitions(links, |p| p.last_seen.as_ref())),
             keyless: cloned_by_partition(of_partitions(links, |p| p.keyless.as_ref())),
+            positions: catalog.positions.clone(),
         };
         (additions != Self::default()).then_some(additions)
     }
@@ -49,8 +53,8 @@ pub(super) struct CatalogV16 {
 
 impl From<CatalogV16> for Catalog {
     fn from(CatalogV16 { before, additions }: CatalogV16) -> Self {
-        let Additions { writers, last_seen, keyless } = additions;
-        let mut catalog = Self::from(before);
+        let Additions { writers, last_seen, keyless, positions } = additions;
+        let mut catalog = Self { positions, ..Self::from(before) };
         older::of_mirrors(&mut catalog, writers, |mirror, writers| mirror.writers = writers);
         older::of_partitions(&mut catalog, last_seen, |partition, seen| partition.last_seen = Some(seen));
         older::of_partitions(&mut catalog, keyless, |partition, keyless| partition.keyless = Some(keyless));

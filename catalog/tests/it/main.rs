@@ -10,6 +10,7 @@ mod itself;
 mod life;
 mod links;
 mod placement;
+mod positions;
 mod recorded;
 mod support;
 mod voters;

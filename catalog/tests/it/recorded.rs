@@ -189,6 +189,17 @@ fn one_of_each_kind() -> Vec<Action> {
             }],
         },
         Action::SkipKeylessRecords { mirror: mirror(), partition, assignment_epoch, count: 2, offsets: 3..7 },
+        Action::SavePositions {
+            link: LinkId("l".into()),
+            updates: vec![positions::PositionUpdate {
+                topic: "t".into(),
+                producer: ProducerIdentity { producer_id: 1, producer_epoch: 2 },
+                assignment_epoch: Some(3),
+                group: "g".into(),
+                partition: 4,
+                fingerprint: positions::Fingerprint::new(5, "a"),
+            }],
+        },
     ]
 }
 

@@ -1,0 +1,145 @@
+//! Consumer group positions at a destination that count as Lockstep's own commits.
+//!
+//! Kafka does not record who committed an offset. The offset sync rewinds only its own commits, so it saves the
+//! positions that have stopped moving here, and the next owner of the mirror recognises them. A missing record is
+//! safe, because a position of unknown origin is never rewound.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::command::{Outcome, Refusal};
+use crate::model::{Catalog, LinkId, MirrorKey, MirrorStatus, MirrorTopic, ProducerIdentity};
+
+/// The first command level at which positions can be saved, and at which no node writes the legacy commit mark.
+pub const SAVED_FROM_LEVEL: u32 = 18;
+/// The largest number of positions in one command.
+pub const UPDATES_MAX: usize = 1_000;
+/// The longest group id whose positions are saved.
+pub const GROUP_ID_BYTES_MAX: usize = 1_024;
+/// The largest number of positions in the catalog. Beyond it the oldest tenth is dropped.
+pub const POSITIONS_MAX: usize = 50_000;
+
+/// A committed offset and a hash of its metadata. The metadata itself can be several KiB long.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Fingerprint {
+    pub offset: i64,
+    metadata_hash: u64,
+}
+
+impl Fingerprint {
+    /// The hash is 64-bit FNV-1a. It is stored, so it must never change.
+    pub fn new(offset: i64, metadata: &str) -> Self {
+        let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
+        Self { offset, metadata_hash: metadata.bytes().fold(0xcbf2_9ce4_8422_2325, step) }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedPosition {
+    pub fingerprint: Fingerprint,
+    /// Tells two records with the same fingerprint apart, and decides which records are dropped first.
+    pub saved_at_ms: i64,
+}
+
+/// One position to save.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PositionUpdate {
+    pub topic: Arc<str>,
+    /// Identifies the mirror among all mirrors that have had this name.
+    pub producer: ProducerIdentity,
+    /// The assignment epoch of partition 0 under which the sync committed. `None` for an operator's reset.
+    pub assignment_epoch: Option<u64>,
+    /// The group's id at the destination.
+    pub group: Arc<str>,
+    pub partition: i32,
+    pub fingerprint: Fingerprint,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SavedPositions(BTreeMap<MirrorKey, Arc<MirrorPositions>>);
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct MirrorPositions {
+    producer: ProducerIdentity,
+    groups: BTreeMap<Arc<str>, BTreeMap<i32, SavedPosition>>,
+}
+
+impl SavedPositions {
+    fn iter(&self) -> impl Iterator<Item = &SavedPosition> {
+        self.0.values().flat_map(|mirror| mirror.groups.values()).flat_map(BTreeMap::values)
+    }
+
+    fn drop_oldest(&mut self) {
+        let mut times: Vec<i64> = self.iter().map(|position| position.saved_at_ms).collect();
+        if times.len() <= POSITIONS_MAX {
+            return;
+        }
+        let excess = times.len() - POSITIONS_MAX / 10 * 9;
+        let newest_dropped = *times.select_nth_unstable(excess - 1).1;
+        self.0.retain(|_, mirror| {
+            let groups = &mut Arc::make_mut(mirror).groups;
+            groups.retain(|_, partitions| {
+                partitions.retain(|_, position| position.saved_at_ms > newest_dropped);
+                !partitions.is_empty()
+            });
+            !groups.is_empty()
+        });
+    }
+}
+
+fn is_current(mirror: &MirrorTopic, producer: ProducerIdentity) -> bool {
+    mirror.producer == Some(producer) && mirror.status != MirrorStatus::Stopped
+}
+
+impl Catalog {
+    /// Returns the position of `group` in a mirror partition that was last saved as Lockstep's own.
+    pub fn saved_position(&self, key: &MirrorKey, group: &str, partition: i32) -> Option<SavedPosition> {
+        let saved = self.positions.0.get(key)?;
+        let position = saved.groups.get(group)?.get(&partition)?;
+        is_current(self.mirror(key)?, saved.producer).then_some(*position)
+    }
+
+    /// Skips updates for a mirror that has stopped, was deleted or has changed owner, and drops the records of
+    /// mirrors that have stopped or were deleted.
+    pub(crate) fn save_positions(
+        &mut self,
+        link: &LinkId,
+        mut updates: Vec<PositionUpdate>,
+        at_ms: i64,
+    ) -> Result<Outcome, Refusal> {
+        let invalid = |field: &str, message| Err(Refusal::Invalid { field: field.into(), message });
+        if updates.len() > UPDATES_MAX {
+            return invalid(
+                "positions",
+                format!("{} positions; at most {UPDATES_MAX} at once", updates.len()),
+            );
+        }
+        if updates.iter().any(|update| update.group.len() > GROUP_ID_BYTES_MAX) {
+            return invalid("consumer_group_id", format!("is longer than {GROUP_ID_BYTES_MAX} bytes"));
+        }
+        let key = |update: &PositionUpdate| MirrorKey { link: link.clone(), topic: update.topic.clone() };
+        updates.retain(|update| {
+            self.mirror(&key(update)).is_some_and(|mirror| {
+                let epoch = mirror.first_assignment().map(|assignment| assignment.epoch);
+                let is_owner = update.assignment_epoch.is_none() || update.assignment_epoch == epoch;
+                is_current(mirror, update.producer) && is_owner
+            })
+        });
+        if updates.is_empty() {
+            return Ok(Outcome::Unchanged);
+        }
+        let mut saved = SavedPositions::clone(&self.positions);
+        saved.0.retain(|key, of| self.mirror(key).is_some_and(|mirror| is_current(mirror, of.producer)));
+        for update in updates {
+            let new = || Arc::new(MirrorPositions { producer: update.producer, groups: BTreeMap::new() });
+            let mirror = Arc::make_mut(saved.0.entry(key(&update)).or_insert_with(new));
+            let position = SavedPosition { fingerprint: update.fingerprint, saved_at_ms: at_ms };
+            mirror.groups.entry(update.group).or_default().insert(update.partition, position);
+        }
+        saved.drop_oldest();
+        self.positions = Arc::new(saved);
+        Ok(Outcome::Done)
+    }
+}
