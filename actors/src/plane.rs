@@ -94,6 +94,7 @@ pub struct LinkPlane {
     last_syncs: Semaphore,
     proofs: Semaphore,
     group_trouble: watch::Sender<Option<String>>,
+    commit_ledger: Mutex<crate::sync::offsets::ledger::Ledger>,
     /// For group offsets, at either end, and what else may be slow: it holds up nothing else.
     group_source: Client,
     group_destination: Client,
@@ -133,6 +134,7 @@ impl LinkPlane {
             last_syncs: Semaphore::new(LAST_SYNCS_AT_ONCE),
             proofs: Semaphore::new(PROOFS_AT_ONCE),
             group_trouble: watch::Sender::default(),
+            commit_ledger: Mutex::default(),
         })
     }
 
@@ -184,6 +186,11 @@ impl LinkPlane {
     /// Why the last round of the group-offset sync left a group behind, if it did.
     pub fn group_trouble(&self) -> &watch::Sender<Option<String>> {
         &self.group_trouble
+    }
+
+    /// Returns the record of this node's group commits. The offset sync and the last sync of a promotion share it.
+    pub(crate) fn commit_ledger(&self) -> std::sync::MutexGuard<'_, crate::sync::offsets::ledger::Ledger> {
+        self.commit_ledger.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn proofs(&self) -> &Semaphore {

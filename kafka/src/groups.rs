@@ -45,6 +45,8 @@ const SEVERAL_GROUPS: i16 = 8;
 const STABLE: i16 = 7;
 /// A broker writes a commit as one batch, which has a limit.
 const PARTITIONS_A_COMMIT: usize = 1_000;
+/// The metadata in one commit stays well below a broker's default `message.max.bytes`.
+const METADATA_BYTES_A_COMMIT: usize = 256 * 1024;
 /// Positions of groups: some hundred thousand.
 const FRAME_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// A commit by whoever is no member.
@@ -82,6 +84,15 @@ pub async fn list(connection: &Connection) -> Result<Vec<ListedGroup>, Error> {
 pub struct GroupOffset {
     pub offset: i64,
     pub metadata: String,
+    /// The commit carried a leader epoch, as the commits of most consumers do. [`commit`] never sends one.
+    pub has_leader_epoch: bool,
+}
+
+impl GroupOffset {
+    /// Returns a position without a leader epoch.
+    pub fn new(offset: i64, metadata: &str) -> Self {
+        Self { offset, metadata: metadata.to_owned(), has_leader_epoch: false }
+    }
 }
 
 pub type GroupOffsets = BTreeMap<TopicPartition, GroupOffset>;
@@ -138,7 +149,13 @@ pub async fn offsets(
         let told = response.groups.into_iter().map(|group| {
             let partitions = group.topics.iter().flat_map(|topic| {
                 topic.partitions.iter().map(|p| {
-                    let row = (p.partition_index, p.committed_offset, p.metadata.as_deref(), p.error_code);
+                    let row = (
+                        p.partition_index,
+                        p.committed_offset,
+                        p.committed_leader_epoch,
+                        p.metadata.as_deref(),
+                        p.error_code,
+                    );
                     (topic.name.as_str(), row)
                 })
             });
@@ -160,7 +177,13 @@ pub async fn offsets(
         let response = bounded(connection, &OFFSET_FETCH, &request).await?;
         let partitions = response.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|p| {
-                let row = (p.partition_index, p.committed_offset, p.metadata.as_deref(), p.error_code);
+                let row = (
+                    p.partition_index,
+                    p.committed_offset,
+                    p.committed_leader_epoch,
+                    p.metadata.as_deref(),
+                    p.error_code,
+                );
                 (topic.name.as_str(), row)
             })
         });
@@ -172,21 +195,21 @@ pub async fn offsets(
 /// One group's rows. An error of one partition is the group's: half of it would look like a reset.
 fn read<'a>(
     error_code: i16,
-    partitions: impl Iterator<Item = (&'a str, (i32, i64, Option<&'a str>, i16))>,
+    partitions: impl Iterator<Item = (&'a str, (i32, i64, i32, Option<&'a str>, i16))>,
 ) -> Result<GroupOffsets, ErrorCode> {
     if let Some(code) = ErrorCode::of(error_code) {
         return Err(code);
     }
     let mut offsets = GroupOffsets::new();
-    for (topic, (partition, offset, metadata, code)) in partitions {
+    for (topic, (partition, offset, leader_epoch, metadata, code)) in partitions {
         if let Some(code) = ErrorCode::of(code) {
             return Err(code);
         }
         // Below zero: nothing is committed there.
         if offset >= 0 {
             let metadata = metadata.unwrap_or_default().to_owned();
-            offsets
-                .insert(TopicPartition { topic: topic.into(), partition }, GroupOffset { offset, metadata });
+            let position = GroupOffset { offset, metadata, has_leader_epoch: leader_epoch >= 0 };
+            offsets.insert(TopicPartition { topic: topic.into(), partition }, position);
         }
     }
     Ok(offsets)
@@ -212,21 +235,48 @@ pub async fn commit(
     offsets: &GroupOffsets,
     gate: Option<Gate>,
 ) -> Result<(), Error> {
-    let all: Vec<_> = offsets.iter().collect();
-    for some in all.chunks(PARTITIONS_A_COMMIT) {
-        commit_some(connection, group, some, gate.clone()).await?;
+    for batch in batches(offsets) {
+        if let Some((at, code)) =
+            commit_batch(connection, group, &batch, gate.clone()).await?.first_key_value()
+        {
+            return Err(refusal(group, at, *code));
+        }
     }
     Ok(())
 }
 
-async fn commit_some(
+/// Splits positions into batches that each fit into one commit.
+pub fn batches(offsets: &GroupOffsets) -> Vec<GroupOffsets> {
+    let (mut batches, mut batch, mut bytes) = (Vec::new(), GroupOffsets::new(), 0);
+    for (at, position) in offsets {
+        if batch.len() == PARTITIONS_A_COMMIT || bytes >= METADATA_BYTES_A_COMMIT {
+            batches.push(std::mem::take(&mut batch));
+            bytes = 0;
+        }
+        bytes += position.metadata.len();
+        batch.insert(at.clone(), position.clone());
+    }
+    batches.extend(Some(batch).filter(|batch| !batch.is_empty()));
+    batches
+}
+
+/// Returns the error for a partition whose commit was refused.
+pub fn refusal(group: &str, at: &TopicPartition, code: ErrorCode) -> Error {
+    Error::Broker { what: format!("OffsetCommit of group {group} in {}[{}]", at.topic, at.partition), code }
+}
+
+/// Commits one of [`batches`], and returns the partitions that were refused. All other partitions are committed.
+///
+/// # Errors
+/// Those of [`Connection::call_gated`].
+pub async fn commit_batch(
     connection: &Connection,
     group: &str,
-    offsets: &[(&TopicPartition, &GroupOffset)],
+    offsets: &GroupOffsets,
     gate: Option<Gate>,
-) -> Result<(), Error> {
+) -> Result<BTreeMap<TopicPartition, ErrorCode>, Error> {
     let mut topics: BTreeMap<&str, Vec<OffsetCommitRequestPartition>> = BTreeMap::new();
-    for (at, GroupOffset { offset, metadata }) in offsets.iter().copied() {
+    for (at, GroupOffset { offset, metadata, .. }) in offsets {
         let partition = OffsetCommitRequestPartition::default()
             .with_partition_index(at.partition)
             .with_committed_offset(*offset)
@@ -243,15 +293,34 @@ async fn commit_some(
         .with_retention_time_ms(KEPT_FOR_MS)
         .with_topics(topics.collect());
     let response = connection.call_gated(&OFFSET_COMMIT, &request, gate).await?;
+    let mut refusals = BTreeMap::new();
     for topic in &response.topics {
         for partition in &topic.partitions {
-            let what = format!(
-                "OffsetCommit of group {group} in {}[{}]",
-                topic.name.as_str(),
-                partition.partition_index
-            );
-            ErrorCode::check(partition.error_code, what)?;
+            if let Some(code) = ErrorCode::of(partition.error_code) {
+                let at = TopicPartition {
+                    topic: topic.name.as_str().into(),
+                    partition: partition.partition_index,
+                };
+                refusals.insert(at, code);
+            }
         }
     }
-    Ok(())
+    Ok(refusals)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_commit_is_bounded_by_partitions_and_by_metadata() {
+        let sizes = |partitions, bytes| {
+            let position = GroupOffset::new(1, &"m".repeat(bytes));
+            let at = |partition| (TopicPartition { topic: "orders".into(), partition }, position.clone());
+            batches(&(0..partitions).map(at).collect()).iter().map(BTreeMap::len).collect::<Vec<_>>()
+        };
+        assert!(sizes(0, 0).is_empty());
+        assert_eq!(sizes(1_001, 0), [1_000, 1]);
+        assert_eq!(sizes(130, 4_096), [64, 64, 2]);
+    }
 }

@@ -22,6 +22,7 @@ use crate::asked::BY_HAND;
 use crate::chance::Chance;
 use crate::clusters::{Embedded, Side};
 use crate::options::Options;
+use crate::positions::{DESTINATION_METADATA, LEGACY_MARK, source_metadata};
 use crate::time::Time;
 use crate::wire::{Wire, topic_name};
 
@@ -40,6 +41,9 @@ const ELSEWHERE_PERCENT: u64 = 25;
 const RESET_PERCENT: u64 = 20;
 /// Who isn't a member commits so.
 const NOBODY: i32 = -1;
+/// The first version of OffsetCommit with a leader epoch.
+const COMMIT_VERSION: i16 = 6;
+const NO_LEADER_EPOCH: i32 = -1;
 
 #[derive(Clone)]
 pub struct Consumers {
@@ -54,6 +58,8 @@ struct Group {
     /// Of the source.
     topic: String,
     chance: Chance,
+    /// Draws the metadata and the leader epochs of commits.
+    details: Chance,
     all: Consumers,
 }
 
@@ -70,7 +76,10 @@ impl Consumers {
         for (number, topic) in (1..).zip(&self.options.groups) {
             let name = format!("app-{number}");
             let chance = Chance::of(self.options.seed, &name);
-            tokio::task::spawn_local(Group { name, topic: topic.clone(), chance, all: self.clone() }.live());
+            let details = Chance::of(self.options.seed, &format!("{name} commit details"));
+            tokio::task::spawn_local(
+                Group { name, topic: topic.clone(), chance, details, all: self.clone() }.live(),
+            );
         }
         std::future::pending().await
     }
@@ -184,7 +193,7 @@ impl Group {
     async fn go_on(&mut self, side: Side, topic: &str, member: &mut Member) -> Option<()> {
         let may_go_back = side == Side::Destination && self.chance.percent(10);
         let request = self.commit(side, topic, member.generation, member.id.clone(), may_go_back)?;
-        let committed = member.wire.call(5, &request).await.ok()?;
+        let committed = member.wire.call(COMMIT_VERSION, &request).await.ok()?;
         let rows = committed.topics.iter().flat_map(|topic| &topic.partitions);
         let is_refused = rows.into_iter().any(|row| row.error_code != 0);
         let request = HeartbeatRequest::default()
@@ -201,7 +210,7 @@ impl Group {
         let Some(request) = self.commit(Side::Source, topic, NOBODY, StrBytes::default(), true) else {
             return;
         };
-        let done = wire.call(5, &request).await.is_ok();
+        let done = wire.call(COMMIT_VERSION, &request).await.is_ok();
         tracing::info!("{} is reset on {topic}{}", self.name, if done { "" } else { ", or not" });
     }
 
@@ -218,11 +227,13 @@ impl Group {
         let mut rows = Vec::new();
         for partition in 0..count as i32 {
             let Some(offset) = self.position(side, topic, partition, may_go_back) else { continue };
+            let (metadata, leader_epoch) = self.draw_details(side, offset);
             rows.push(
                 OffsetCommitRequestPartition::default()
                     .with_partition_index(partition)
                     .with_committed_offset(offset)
-                    .with_committed_metadata(Some(StrBytes::default())),
+                    .with_committed_leader_epoch(leader_epoch)
+                    .with_committed_metadata(Some(text(&metadata))),
             );
         }
         let topic = OffsetCommitRequestTopic::default().with_name(topic_name(topic)).with_partitions(rows);
@@ -232,6 +243,18 @@ impl Group {
             .with_member_id(member)
             .with_topics(vec![topic]);
         Some(request)
+    }
+
+    /// Returns the metadata and the leader epoch of a commit.
+    fn draw_details(&mut self, side: Side, offset: i64) -> (String, i32) {
+        let metadata = match (side, self.details.between(0..=9)) {
+            (_, 0..=3) => String::new(),
+            // The source was once the destination of an earlier version.
+            (Side::Source, 4) => LEGACY_MARK.to_owned(),
+            (Side::Source, version) => source_metadata(offset, version),
+            (Side::Destination, _) => format!("{DESTINATION_METADATA} {offset}"),
+        };
+        (metadata, if self.details.percent(50) { 0 } else { NO_LEADER_EPOCH })
     }
 
     async fn leave(&self, member: &mut Member) {

@@ -1,7 +1,7 @@
 //! The mirrors that the catalog has ever had between the two clusters with data: which topic at the
 //! destination is whose image, for as long as that topic is there.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use broker::State;
@@ -10,6 +10,7 @@ use consensus::Applied;
 
 use crate::clusters::Registered;
 use crate::life;
+use crate::positions::{Place, Position};
 
 /// `gap.fill` of a link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -27,6 +28,8 @@ pub struct Mirrors {
     all: BTreeMap<Arc<str>, Mirror>,
     /// The topic that has taken a deleted one's name. Histories go by names, so its own mirrors aren't judged.
     pub successor: Option<TopicId>,
+    /// See [`crate::positions::Positions::remembered`].
+    pub remembered_commits: BTreeSet<(Place, Position)>,
 }
 
 #[derive(Debug)]
@@ -63,7 +66,7 @@ impl Mirrors {
     #[cfg(test)]
     pub fn that_fills(topic: &str, source_topic: &str, fills: Fills) -> Self {
         let mirror = Mirror::new(source_topic.into(), fills);
-        Self { all: BTreeMap::from([(topic.into(), mirror)]), successor: None }
+        Self { all: BTreeMap::from([(topic.into(), mirror)]), ..Self::default() }
     }
 
     #[cfg(test)]

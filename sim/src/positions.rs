@@ -2,20 +2,42 @@
 //! position of the consumers' own and asks for a lower one takes it back knowingly, however late that arrives: so
 //! each connection is held against what it was told last.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use broker::{Caller, Cluster, Fault};
+use broker::{Caller, Cluster, Committed, Fault};
 use kafka_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use kafka_protocol::messages::{OffsetCommitRequest, OffsetFetchRequest, OffsetFetchResponse};
 
 use crate::history::Key;
 
-/// As the product marks what it commits (ADR 9).
-pub const MARK: &str = "lockstep";
+/// The metadata of every commit of earlier versions. The product must never commit it (ADR 9).
+pub const LEGACY_MARK: &str = "lockstep";
+/// The start of the metadata that consumers commit at the destination, if they commit any.
+pub const DESTINATION_METADATA: &str = "south";
+const DEFAULT_RETENTION: i64 = -1;
 
 /// Of a group, in a partition.
-type Place = (String, Key);
+pub type Place = (String, Key);
+
+/// Returns true if the product made this commit. Only the product asks for a retention time, which a broker does
+/// not show to any client.
+pub fn is_synced(committed: &Committed) -> bool {
+    committed.expires_ms.is_some()
+}
+
+/// Returns metadata for a commit at the source. It names the offset, so a copy at any other offset is noticed.
+pub fn source_metadata(offset: i64, version: u64) -> String {
+    format!("north {offset} é{version}")
+}
+
+/// Returns true if the product may commit `metadata` with `offset`.
+pub fn may_be_copied(offset: i64, metadata: &str) -> bool {
+    metadata.is_empty() || metadata.starts_with(&format!("north {offset} é"))
+}
+
+/// An offset and its metadata.
+pub type Position = (i64, String);
 
 /// Somebody asks to put a group back though it was told where that stands.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,6 +57,10 @@ struct State {
     /// Positions of the consumers' own, as each connection was told of them last.
     told: BTreeMap<u64, BTreeMap<Place, i64>>,
     taken_back: Vec<TakenBack>,
+    /// The last read of each position: its connection and its result.
+    read: BTreeMap<Place, (u64, Position)>,
+    /// The product's last commit that changed each position, and its connection.
+    written: BTreeMap<Place, (u64, Position)>,
 }
 
 impl Positions {
@@ -65,6 +91,17 @@ impl Positions {
         std::mem::take(&mut self.state().taken_back)
     }
 
+    /// Returns the positions that were last read over the connection that committed them. The product has not
+    /// restarted its link since, so it must know these commits as its own.
+    pub fn remembered(&self) -> BTreeSet<(Place, Position)> {
+        let state = self.state();
+        let is_same_connection = |(place, (connection, _)): &(&Place, &(u64, Position))| {
+            state.read.get(*place).is_some_and(|(reader, _)| reader == connection)
+        };
+        let remembered = state.written.iter().filter(is_same_connection);
+        remembered.map(|(place, (_, position))| (place.clone(), position.clone())).collect()
+    }
+
     fn state(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -79,7 +116,13 @@ impl State {
         for topic in &group.topics {
             for row in &topic.partitions {
                 let place = (group.group_id.to_string(), (topic.name.to_string(), row.partition_index));
-                let is_own = row.metadata.as_ref().is_some_and(|metadata| **metadata != *MARK);
+                let metadata = row.metadata.as_deref().unwrap_or_default();
+                // A commit with neither can equal one of the product's. `Clamped` judges those by the broker's state.
+                let is_own = metadata.starts_with(DESTINATION_METADATA) || row.committed_leader_epoch >= 0;
+                if row.error_code == 0 {
+                    self.read
+                        .insert(place.clone(), (connection, (row.committed_offset, metadata.to_owned())));
+                }
                 match row.committed_offset >= 0 && is_own {
                     true => told.insert(place, row.committed_offset),
                     false => told.remove(&place),
@@ -90,12 +133,21 @@ impl State {
 
     fn ask(&mut self, connection: u64, request: &OffsetCommitRequest) {
         let Some(told) = self.told.get(&connection) else { return };
+        if request.retention_time_ms == DEFAULT_RETENTION {
+            return;
+        }
         for topic in &request.topics {
-            let ours = topic.partitions.iter();
-            for row in ours.filter(|row| row.committed_metadata.as_ref().is_some_and(|of| **of == *MARK)) {
+            for row in &topic.partitions {
                 let (group, key) =
                     (request.group_id.to_string(), (topic.name.to_string(), row.partition_index));
-                let (to, from) = (row.committed_offset, told.get(&(group.clone(), key.clone())));
+                let place = (group.clone(), key.clone());
+                let (to, from) = (row.committed_offset, told.get(&place));
+                let metadata = row.committed_metadata.as_deref().unwrap_or_default();
+                let commit = (connection, (to, metadata.to_owned()));
+                // A renewal of the position that was just read does not make it the product's.
+                if self.read.get(&place).is_some_and(|read| read.0 == connection && read.1 != commit.1) {
+                    self.written.insert(place, commit);
+                }
                 if let Some(from) = from.copied().filter(|from| *from > to) {
                     self.taken_back.push(TakenBack { group, key, from, to });
                 }
@@ -118,12 +170,15 @@ mod tests {
     use super::*;
     use crate::wire::topic_name;
 
+    const MONTH_MS: i64 = 30 * 24 * 3_600_000;
+
     fn group() -> GroupId {
         GroupId(StrBytes::from_static_str("app"))
     }
 
     fn told(offset: i64, metadata: &'static str) -> OffsetFetchResponseGroup {
         let row = OffsetFetchResponsePartitions::default()
+            .with_committed_leader_epoch(-1)
             .with_committed_offset(offset)
             .with_metadata(Some(StrBytes::from_static_str(metadata)));
         let topic = OffsetFetchResponseTopics::default().with_name(topic_name("orders"));
@@ -132,12 +187,11 @@ mod tests {
             .with_topics(vec![topic.with_partitions(vec![row])])
     }
 
-    fn asks(offset: i64, metadata: &'static str) -> OffsetCommitRequest {
-        let row = OffsetCommitRequestPartition::default()
-            .with_committed_offset(offset)
-            .with_committed_metadata(Some(StrBytes::from_static_str(metadata)));
+    fn asks(offset: i64, retention_ms: i64) -> OffsetCommitRequest {
+        let row = OffsetCommitRequestPartition::default().with_committed_offset(offset);
         let topic = OffsetCommitRequestTopic::default().with_name(topic_name("orders"));
         OffsetCommitRequest::default()
+            .with_retention_time_ms(retention_ms)
             .with_group_id(group())
             .with_topics(vec![topic.with_partitions(vec![row])])
     }
@@ -145,16 +199,28 @@ mod tests {
     #[test]
     fn only_who_was_told_of_a_position_takes_it_back() {
         let mut state = State::default();
-        state.tell(1, &told(30, MARK));
-        state.tell(2, &told(50, ""));
-        state.ask(1, &asks(20, MARK));
-        state.ask(2, &asks(20, ""));
-        state.ask(2, &asks(50, MARK));
+        state.tell(1, &told(30, ""));
+        state.tell(2, &told(50, DESTINATION_METADATA));
+        state.ask(1, &asks(20, MONTH_MS));
+        state.ask(2, &asks(20, DEFAULT_RETENTION));
+        state.ask(2, &asks(50, MONTH_MS));
         assert_eq!(state.taken_back, [], "of ours, by consumers themselves, not back");
-        state.ask(2, &asks(49, MARK));
+        state.ask(2, &asks(49, MONTH_MS));
         assert_eq!(state.taken_back.len(), 1);
-        state.tell(2, &told(49, MARK));
-        state.ask(2, &asks(20, MARK));
+        state.tell(2, &told(49, ""));
+        state.ask(2, &asks(20, MONTH_MS));
         assert_eq!(state.taken_back.len(), 1, "it's ours by now");
+    }
+
+    #[test]
+    fn a_commit_is_remembered_until_another_connection_reads_it() {
+        let positions = Positions::default();
+        positions.state().tell(1, &told(30, ""));
+        positions.state().ask(1, &asks(30, MONTH_MS));
+        assert!(positions.remembered().is_empty(), "a renewal");
+        positions.state().ask(1, &asks(40, MONTH_MS));
+        assert_eq!(positions.remembered().len(), 1);
+        positions.state().tell(2, &told(40, ""));
+        assert!(positions.remembered().is_empty());
     }
 }

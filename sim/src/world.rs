@@ -318,6 +318,7 @@ impl World<'_> {
         for taken_back in positions.take() {
             self.judge.see(Seen::TakenBack(&taken_back));
         }
+        mirrors.remembered_commits = positions.remembered();
         destination.cluster.with(|state| mirrors.look_for_fences(state));
         for given_up in destination.mischief.take_given_up() {
             tracing::info!("cluster south: {given_up:?} is told to be for a person to see to");

@@ -299,7 +299,9 @@ impl Stopping {
             configs.into_iter().map(|why| format!("the last sync of topic configs: {why}")).collect();
         if let Some(settings) = OffsetSettings::of(&link.configs) {
             self.waits_for("the positions of its consumer groups to be synced a last time".into());
-            let offsets = sync::offsets::last_time(&self.plane, mirror, &settings, gate).await;
+            let offsets =
+                sync::offsets::last_time(&self.plane, &*self.catalog, &link.id, mirror, &settings, gate)
+                    .await;
             left.extend(offsets.into_iter().map(|why| format!("the last sync of group offsets: {why}")));
         }
         self.waits_for("the source's ACLs to be looked at a last time".into());

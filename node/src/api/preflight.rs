@@ -11,7 +11,9 @@ use actors::preflight::fail_back::{self, Planned, Sides, Wish};
 use actors::preflight::forgotten;
 use actors::preflight::{self, ClusterFacts, MirrorPlan, MirrorRequest, PreflightError};
 use actors::sync::acls::preview::preview;
+use actors::sync::offsets::reset;
 use actors::sync::offsets::standings::{self, Standings};
+use catalog::positions::PositionUpdate;
 use catalog::{Catalog, Link, MirrorTopic, TopicId};
 use futures_util::{StreamExt, stream};
 use kafka::client::Dial;
@@ -81,8 +83,13 @@ pub trait Preflight: Send + Sync {
     /// Where the groups that the link syncs stand at both ends.
     fn groups<'a>(&'a self, catalog: &'a Catalog, link: &'a Link) -> Answer<'a, Standings>;
 
-    /// Has a group follow the source again that is ahead by a position of its own.
-    fn give_back<'a>(&'a self, catalog: &'a Catalog, link: &'a Link, group: &'a str) -> Answer<'a, ()>;
+    /// Returns the positions to save in the catalog, so that a group that is ahead follows the source again.
+    fn give_back<'a>(
+        &'a self,
+        catalog: &'a Catalog,
+        link: &'a Link,
+        group: &'a str,
+    ) -> Answer<'a, Vec<PositionUpdate>>;
 
     /// What the ACL sync would do with these configs of a link, a line each; also why that isn't known.
     fn acls<'a>(&'a self, catalog: &'a Catalog, link: &'a Link) -> Lines<'a>;
@@ -176,9 +183,14 @@ impl Preflight for LivePreflight {
         Box::pin(limited(clusters, standings::look(self.0.clone(), catalog, link)))
     }
 
-    fn give_back<'a>(&'a self, catalog: &'a Catalog, link: &'a Link, group: &'a str) -> Answer<'a, ()> {
+    fn give_back<'a>(
+        &'a self,
+        catalog: &'a Catalog,
+        link: &'a Link,
+        group: &'a str,
+    ) -> Answer<'a, Vec<PositionUpdate>> {
         let cluster = format!("cluster '{}'", link.destination);
-        Box::pin(limited(cluster, standings::give_back(self.0.clone(), catalog, link, group)))
+        Box::pin(limited(cluster, reset::reset(self.0.clone(), catalog, link, group)))
     }
 
     fn acls<'a>(&'a self, catalog: &'a Catalog, link: &'a Link) -> Lines<'a> {

@@ -18,7 +18,7 @@ use crate::batches::Stored;
 use crate::clusters::DESTINATION;
 use crate::history::Key;
 use crate::judge::{Logs, Seen};
-use crate::positions::MARK;
+use crate::positions::is_synced;
 
 /// What a node or the network held back has arrived by then.
 const LATE: Duration = Duration::from_secs(25);
@@ -228,7 +228,7 @@ impl Fenced {
 
 fn positions(state: &State, topic: &str) -> BTreeMap<(String, i32), (i64, i64)> {
     let of_group = |(group, found): (&str, &broker::Group)| {
-        let ours = found.offsets.iter().filter(|((of, _), at)| of == topic && *at.metadata == *MARK);
+        let ours = found.offsets.iter().filter(|((of, _), at)| of == topic && is_synced(at));
         let ours =
             ours.map(|((_, partition), at)| ((group.to_owned(), *partition), (at.offset, at.committed_ms)));
         ours.collect::<Vec<_>>()
@@ -306,8 +306,8 @@ mod tests {
             cluster.with(|state| {
                 let committer = broker::Committer { member_id: "", instance_id: None, generation: -1 };
                 let offsets = state.groups.committing("app", committer, 1_000).expect("taken");
-                let (leader_epoch, expires_ms) = (-1, None);
-                let metadata = kafka_protocol::protocol::StrBytes::from_static_str(MARK);
+                let (leader_epoch, expires_ms) = (-1, Some(i64::MAX));
+                let metadata = kafka_protocol::protocol::StrBytes::default();
                 let committed =
                     broker::Committed { offset: 0, leader_epoch, metadata, committed_ms, expires_ms };
                 offsets.commit((TOPIC.to_owned(), 0), committed);

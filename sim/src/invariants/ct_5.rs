@@ -1,15 +1,20 @@
 //! CT-5: a position that was synced never passes the mirror's log end, and never takes back one that the
 //! destination's own consumers made: neither knowingly, nor half a minute later. In the end every group that
 //! nobody moved there stands where it stands at the source, or where the mirror begins.
+//!
+//! A synced position carries the source's metadata for that offset, or none. A position that the product may no
+//! longer know as its own can stay ahead of the source.
 
 use std::collections::BTreeMap;
 
-use broker::State;
+use broker::{Committed, State};
+use catalog::positions::Fingerprint;
+use catalog::{Catalog, MirrorKey};
 
 use super::Invariant;
 use crate::history::Key;
 use crate::judge::{Logs, Seen};
-use crate::positions::{MARK, TakenBack};
+use crate::positions::{LEGACY_MARK, TakenBack, is_synced, may_be_copied};
 
 /// What a member's session was too short for: a commit that was decided on before it, and is late.
 const LATE_MS: i64 = 30_000;
@@ -20,6 +25,8 @@ const NO_LEADER_EPOCH: i32 = -1;
 struct Own {
     offset: i64,
     at_ms: i64,
+    /// The commit has no metadata and no leader epoch, like a commit of the product at the same offset.
+    is_plain: bool,
 }
 
 #[derive(Default)]
@@ -28,6 +35,9 @@ pub struct Clamped {
     own: BTreeMap<(String, Key), Own>,
     /// What was synced last.
     synced: BTreeMap<(String, Key), i64>,
+    /// The highest offset of each group in each partition of its source topic. The product may have tried to commit
+    /// any offset up to it.
+    highest: BTreeMap<(String, i32), i64>,
 }
 
 impl Invariant for Clamped {
@@ -48,14 +58,30 @@ impl Invariant for Clamped {
 
 impl Clamped {
     fn look(&mut self, logs: &Logs<'_>) -> Result<(), String> {
+        for (group, found) in logs.source.groups.iter() {
+            for ((_, partition), committed) in found.offsets.iter() {
+                let highest = self.highest.entry((group.to_owned(), *partition)).or_default();
+                *highest = committed.offset.max(*highest);
+            }
+        }
         for (group, found) in logs.destination.groups.iter() {
             for (key, committed) in found.offsets.iter() {
                 let place = (group.to_owned(), key.clone());
                 let (topic, partition) = key;
-                if *committed.metadata != *MARK {
+                if !is_synced(committed) {
                     self.synced.remove(&place);
-                    self.own.insert(place, Own { offset: committed.offset, at_ms: committed.committed_ms });
+                    let is_plain = committed.metadata.is_empty() && committed.leader_epoch == NO_LEADER_EPOCH;
+                    self.own.insert(
+                        place,
+                        Own { offset: committed.offset, at_ms: committed.committed_ms, is_plain },
+                    );
                     continue;
+                }
+                if !may_be_copied(committed.offset, &committed.metadata) {
+                    let (offset, metadata) = (committed.offset, committed.metadata.as_str());
+                    return Err(format!(
+                        "{group} was given the metadata '{metadata}' at {offset} of {topic}[{partition}]"
+                    ));
                 }
                 if self.synced.insert(place.clone(), committed.offset) == Some(committed.offset) {
                     continue;
@@ -72,6 +98,10 @@ impl Clamped {
                     ));
                 }
                 let Some(own) = self.own.remove(&place) else { continue };
+                let highest = self.highest.get(&(group.to_owned(), *partition));
+                if own.is_plain && highest.is_some_and(|highest| own.offset <= *highest) {
+                    continue;
+                }
                 if committed.offset < own.offset && committed.committed_ms - own.at_ms > LATE_MS {
                     let (to, from) = (committed.offset, own.offset);
                     return Err(format!("{group} was put back from {from} to {to} of {topic}[{partition}]"));
@@ -88,7 +118,13 @@ fn log_end(state: &State, (topic, partition): &Key) -> Option<i64> {
 
 /// # Errors
 /// A group that isn't where it should be yet, of a mirror partition that goes on.
-pub fn stands(logs: &Logs<'_>, source: &Key, mirror: &Key) -> Result<(), String> {
+pub fn stands(
+    logs: &Logs<'_>,
+    catalog: &Catalog,
+    key: &MirrorKey,
+    source: &Key,
+    mirror: &Key,
+) -> Result<(), String> {
     for (group, found) in logs.source.groups.iter() {
         let Some(at_source) = found.offsets.get(&source.0, source.1) else { continue };
         let end = log_end(logs.destination, mirror).unwrap_or_default();
@@ -97,14 +133,27 @@ pub fn stands(logs: &Logs<'_>, source: &Key, mirror: &Key) -> Result<(), String>
         let wanted = at_source.offset.max(begins).min(end);
         let there =
             logs.destination.groups.get(group).and_then(|group| group.offsets.get(&mirror.0, mirror.1));
-        let is_right = there.is_some_and(|at| match *at.metadata == *MARK {
-            true => at.offset == wanted,
+        let is_copied = wanted == at_source.offset && *at_source.metadata != *LEGACY_MARK;
+        let metadata = if is_copied { at_source.metadata.as_str() } else { "" };
+        // The product must know its commit if the catalog has it, or if the mirror's first owner still runs its link.
+        let is_known = |at: &Committed| {
+            let saved = catalog.saved_position(key, group, mirror.1);
+            let assignment = catalog.mirror(key).and_then(|mirror| mirror.first_assignment());
+            let commit = ((group.to_owned(), mirror.clone()), (at.offset, at.metadata.to_string()));
+            saved.is_some_and(|saved| saved.fingerprint == Fingerprint::new(at.offset, &at.metadata))
+                || (assignment.is_some_and(|assignment| assignment.epoch == 1)
+                    && logs.mirrors.remembered_commits.contains(&commit))
+        };
+        let is_right = there.is_some_and(|at| match is_synced(at) && is_known(at) {
+            true => at.offset == wanted && *at.metadata == *metadata,
             false => at.offset >= wanted,
         });
         if !is_right {
             let (topic, partition) = mirror;
             let there = there.map(|at| (at.offset, at.metadata.to_string()));
-            return Err(format!("{group} is at {there:?} of {topic}[{partition}], and must be at {wanted}"));
+            return Err(format!(
+                "{group} is at {there:?} of {topic}[{partition}], and must be at {wanted} with '{metadata}'"
+            ));
         }
     }
     Ok(())

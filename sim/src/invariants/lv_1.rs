@@ -92,7 +92,7 @@ fn mirror_runs(link: &Link, mirror: &MirrorTopic, logs: &Logs<'_>, shown: &Shown
         }
         partition_runs(&key, &source_key, logs, shown).map_err(|why| format!("{name}[{index}] {why}"))?;
         if link.configs.get("consumer.offset.sync.enable").is_some_and(|value| value == "true") {
-            ct_5::stands(logs, &source_key, &key)?;
+            ct_5::stands(logs, &shown.applied.catalog, &link.key(name), &source_key, &key)?;
         }
     }
     Ok(())

@@ -21,6 +21,17 @@ pub fn commit(
     partitions: i32,
     offset: i64,
 ) -> Result<()> {
+    let rows: Vec<_> = (0..partitions).map(|partition| (partition, offset, None)).collect();
+    commit_with_metadata(connection, group, topic, &rows)
+}
+
+/// Commits `(partition, offset, metadata)` rows for a group without members.
+pub fn commit_with_metadata(
+    connection: &mut Connection,
+    group: &str,
+    topic: &str,
+    rows: &[(i32, i64, Option<&str>)],
+) -> Result<()> {
     let mut body = Vec::new();
     put_string(&mut body, Some(group));
     body.extend(NO_GENERATION.to_be_bytes());
@@ -28,11 +39,11 @@ pub fn commit(
     body.extend(DEFAULT_RETENTION.to_be_bytes());
     body.extend(1_i32.to_be_bytes());
     put_string(&mut body, Some(topic));
-    body.extend(partitions.to_be_bytes());
-    for partition in 0..partitions {
+    body.extend(i32::try_from(rows.len())?.to_be_bytes());
+    for (partition, offset, metadata) in rows {
         body.extend(partition.to_be_bytes());
         body.extend(offset.to_be_bytes());
-        put_string(&mut body, None); // metadata
+        put_string(&mut body, *metadata);
     }
     let answer = connection.call(OFFSET_COMMIT, &body)?;
     let answered = Cursor::new(&answer).list(|topic| {
@@ -52,6 +63,17 @@ pub fn positions(
     topic: &str,
     partitions: i32,
 ) -> Result<BTreeMap<i32, i64>> {
+    let found = positions_with_metadata(connection, group, topic, partitions)?;
+    Ok(found.into_iter().map(|(partition, (offset, _))| (partition, offset)).collect())
+}
+
+/// Returns the result of [`positions`] with the metadata of each commit.
+pub fn positions_with_metadata(
+    connection: &mut Connection,
+    group: &str,
+    topic: &str,
+    partitions: i32,
+) -> Result<BTreeMap<i32, (i64, String)>> {
     let mut body = Vec::new();
     put_string(&mut body, Some(group));
     body.extend(1_i32.to_be_bytes());
@@ -63,9 +85,9 @@ pub fn positions(
         topic.string()?;
         topic.list(|partition| {
             let (index, offset) = (partition.i32()?, partition.i64()?);
-            partition.string()?; // metadata
+            let metadata = partition.string()?.unwrap_or_default();
             ensure!(partition.i16()? == 0, "OffsetFetch of {group}");
-            Ok((index, offset))
+            Ok((index, (offset, metadata)))
         })
     })?;
     Ok(found.into_iter().flatten().collect())

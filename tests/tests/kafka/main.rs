@@ -35,6 +35,7 @@ mod matrix;
 mod mirror_survives_kills;
 mod missed_deletions;
 mod node_alone;
+mod offset_metadata;
 mod offset_sync;
 mod offsets_kept;
 mod old_brokers;

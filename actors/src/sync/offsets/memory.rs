@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::plan::Targets;
+use super::plan::{Kept, Targets};
 
 /// What is in step isn't looked at again at the destination for so long, unless the source moves.
 const LOOK_AGAIN: Duration = Duration::from_secs(10);
 
 /// What we commit is kept for thirty days: counted from when the source answered last, not from when the group moved.
-const COMMIT_AGAIN: Duration = Duration::from_secs(24 * 3_600);
+pub const COMMIT_AGAIN: Duration = Duration::from_secs(24 * 3_600);
 
 /// A group with members is tried again after so long.
 const IN_USE_WAIT: Duration = Duration::from_secs(5);
@@ -30,8 +30,8 @@ pub struct Group {
     pub committed_at: Option<Instant>,
     /// It had members then.
     pub in_use_at: Option<Instant>,
-    /// Partitions whose destination position is ahead, in words.
-    pub ahead: Option<String>,
+    /// The destination positions that differ from the source's and are not overwritten.
+    pub kept: Vec<Kept>,
 }
 
 impl Memory {
@@ -49,7 +49,7 @@ impl Group {
     pub fn is_to_be_looked_at(&mut self, targets: &Targets, now: Instant) -> bool {
         if targets.is_empty() {
             // Nothing of it is ours to sync any more.
-            (self.in_use_at, self.ahead) = (None, None);
+            (self.in_use_at, self.kept) = (None, Vec::new());
             return false;
         }
         if self.in_use_at.is_some_and(|at| now - at < IN_USE_WAIT) {
@@ -77,11 +77,13 @@ impl Group {
 #[cfg(test)]
 mod tests {
     use kafka::fetch::TopicPartition;
+    use kafka::groups::GroupOffset;
 
+    use super::super::plan::Author;
     use super::*;
 
     fn targets(offset: i64) -> Targets {
-        [(TopicPartition { topic: "orders".into(), partition: 0 }, offset)].into()
+        [(TopicPartition { topic: "orders".into(), partition: 0 }, GroupOffset::new(offset, ""))].into()
     }
 
     #[tokio::test(start_paused = true)]
@@ -111,8 +113,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn whoever_has_nothing_to_be_synced_any_more_is_no_trouble_any_more() {
         let now = Instant::now();
-        let mut group = Group { in_use_at: Some(now), ahead: Some("AHEAD".into()), ..Group::default() };
+        let partition = TopicPartition { topic: "orders".into(), partition: 0 };
+        let kept = vec![Kept { partition, offset: 7, author: Author::Other, is_metadata_only: false }];
+        let mut group = Group { in_use_at: Some(now), kept, ..Group::default() };
         assert!(!group.is_to_be_looked_at(&Targets::new(), now));
-        assert_eq!((group.in_use_at, group.ahead), (None, None));
+        assert_eq!((group.in_use_at, group.kept), (None, Vec::new()));
     }
 }

@@ -1,15 +1,15 @@
-//! Where a group is to stand at the destination, as a value (SPEC section 5, CT-5).
+//! Decides which positions to commit at the destination (ADR 9).
 //!
-//! What Lockstep commits carries its mark in the commit's metadata: whether a position at the destination is
-//! ours is read from there, so nothing is remembered elsewhere and a restart changes nothing.
+//! A commit carries the source's metadata, so the destination does not show who made it. The caller supplies the
+//! [`Author`] of each position, and only Lockstep's own positions are rewound under `no-rewind`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kafka::fetch::TopicPartition;
 use kafka::groups::{GroupOffset, GroupOffsets};
 
-/// Metadata of what we commit.
-pub const MARK: &str = "lockstep";
+/// The metadata that earlier versions put on each of their commits. This version reads it and never writes it.
+pub const LEGACY_MARK: &str = "lockstep";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Policy {
@@ -17,6 +17,15 @@ pub enum Policy {
     NoRewind,
     /// The source always wins.
     Source,
+}
+
+/// The client that committed a position at the destination.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Author {
+    Lockstep,
+    /// A consumer or a tool at the destination.
+    Other,
+    Unknown,
 }
 
 /// What a partition of the source is at the destination.
@@ -30,134 +39,110 @@ pub struct Mirrored {
 }
 
 /// By mirror partition.
-pub type Targets = BTreeMap<TopicPartition, i64>;
+pub type Targets = GroupOffsets;
+
+pub fn is_marked(position: &GroupOffset) -> bool {
+    position.metadata == LEGACY_MARK
+}
+
+/// Returns the position to commit for a source position, clamped to `begins..=log_end`.
+///
+/// Metadata describes one offset, so a clamped position has none. A source that was once the destination of an
+/// earlier version can hold the legacy mark, which is not copied either.
+pub fn target(source: &GroupOffset, begins: i64, log_end: i64) -> GroupOffset {
+    let offset = source.offset.max(begins).min(log_end);
+    let has_metadata = offset == source.offset && !is_marked(source);
+    GroupOffset::new(offset, if has_metadata { &source.metadata } else { "" })
+}
 
 /// Where a group that stands so at the source is to stand at the destination. `mirrors`: by source partition.
 /// Of a partition without a position at the source nothing is known: that is no reset.
 pub fn targets(at_source: &GroupOffsets, mirrors: &BTreeMap<TopicPartition, Vec<Mirrored>>) -> Targets {
-    let mirrored = at_source.iter().flat_map(|(at, source)| {
-        mirrors.get(at).into_iter().flatten().map(|mirrored| (source.offset, mirrored))
-    });
-    let target =
-        |(offset, of): (i64, &Mirrored)| Some((of.mirror.clone(), offset.max(of.begins).min(of.log_end?)));
-    mirrored.filter_map(target).collect()
+    let mirrored = at_source
+        .iter()
+        .flat_map(|(at, source)| mirrors.get(at).into_iter().flatten().map(move |of| (source, of)));
+    let clamped = |(source, of): (&GroupOffset, &Mirrored)| {
+        let log_end = of.log_end?;
+        Some((of.mirror.clone(), target(source, of.begins, log_end)))
+    };
+    mirrored.filter_map(clamped).collect()
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Rules {
+    pub policy: Policy,
+    /// Positions that are in step are committed again, so that they do not expire.
+    pub renews: bool,
+    /// A legacy mark stays while its offset is right, because a node of an earlier version may still need it.
+    pub keeps_marks: bool,
+}
+
+/// A destination position that differs from the source's and is not overwritten.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Kept {
+    pub partition: TopicPartition,
+    pub offset: i64,
+    pub author: Author,
+    /// The offset equals the source's, and only the metadata differs.
+    pub is_metadata_only: bool,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Plan {
     /// What to commit.
     pub commits: GroupOffsets,
-    /// Partitions whose destination position is ahead and stays, with that position.
-    pub ahead: Vec<(TopicPartition, i64)>,
+    /// The commits that only renew a position which is not known to be Lockstep's. Renewing does not change that.
+    pub unclaimed: BTreeSet<TopicPartition>,
+    pub kept: Vec<Kept>,
 }
 
-/// `is_due`: every position of ours is to be committed again, so that none expires.
-pub fn plan(targets: &Targets, at_destination: &GroupOffsets, policy: Policy, is_due: bool) -> Plan {
+/// Plans the commits of one group. `author` is called once for each target that has a position at the destination.
+pub fn plan(
+    targets: &Targets,
+    at_destination: &GroupOffsets,
+    rules: Rules,
+    mut author: impl FnMut(&TopicPartition, &GroupOffset) -> Author,
+) -> Plan {
     let mut plan = Plan::default();
     for (mirror, target) in targets {
-        let found = at_destination.get(mirror);
-        let is_ours = found.is_some_and(|found| found.metadata == MARK);
-        let commit = match found {
-            None => true,
-            Some(found) if found.offset == *target => is_ours && is_due,
-            Some(found) if found.offset > *target && !is_ours && policy == Policy::NoRewind => {
-                plan.ahead.push((mirror.clone(), found.offset));
-                false
-            }
-            Some(_) => true,
+        let Some(found) = at_destination.get(mirror) else {
+            plan.commits.insert(mirror.clone(), target.clone());
+            continue;
         };
-        if commit {
-            plan.commits.insert(mirror.clone(), GroupOffset { offset: *target, metadata: MARK.to_owned() });
+        let author = author(mirror, found);
+        let is_same_offset = found.offset == target.offset;
+        let commits = if is_same_offset && is_marked(found) {
+            !rules.keeps_marks
+        } else if is_same_offset && found.metadata == target.metadata {
+            // A position of unknown origin may be Lockstep's, and would expire without a renewal.
+            if rules.renews && author == Author::Unknown {
+                plan.unclaimed.insert(mirror.clone());
+            }
+            rules.renews && author != Author::Other
+        } else if found.offset < target.offset || author == Author::Lockstep || rules.policy == Policy::Source
+        {
+            true
+        } else {
+            // At the same offset, a source without metadata has nothing that the destination lacks.
+            if !is_same_offset || !target.metadata.is_empty() {
+                let (partition, offset) = (mirror.clone(), found.offset);
+                plan.kept.push(Kept { partition, offset, author, is_metadata_only: is_same_offset });
+            }
+            false
+        };
+        if commits {
+            plan.commits.insert(mirror.clone(), target.clone());
         }
     }
     plan
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn at(topic: &str, partition: i32) -> TopicPartition {
-        TopicPartition { topic: topic.into(), partition }
-    }
-
-    fn offsets(of: &[(&str, i32, i64, &str)]) -> GroupOffsets {
-        let row = |(topic, partition, offset, metadata): &(&str, i32, i64, &str)| {
-            (at(topic, *partition), GroupOffset { offset: *offset, metadata: (*metadata).to_owned() })
-        };
-        of.iter().map(row).collect()
-    }
-
-    /// `orders` is mirrored as `east.orders`: partition 0 up to 100, partition 1 to nobody knows where.
-    fn mirrors() -> BTreeMap<TopicPartition, Vec<Mirrored>> {
-        let mirror =
-            |partition, log_end| vec![Mirrored { mirror: at("east.orders", partition), begins: 20, log_end }];
-        [(at("orders", 0), mirror(0, Some(100))), (at("orders", 1), mirror(1, None))].into()
-    }
-
-    fn planned(source: i64, destination: Option<(i64, &str)>, policy: Policy, is_due: bool) -> Plan {
-        let at_source = offsets(&[("orders", 0, source, ""), ("orders", 1, 5, ""), ("other", 0, 7, "")]);
-        let at_destination = destination
-            .map_or_else(GroupOffsets::new, |(offset, of)| offsets(&[("east.orders", 0, offset, of)]));
-        plan(&targets(&at_source, &mirrors()), &at_destination, policy, is_due)
-    }
-
-    fn committed(plan: &Plan) -> Option<i64> {
-        assert!(plan.commits.len() <= 1, "only of what is mirrored, and known: {plan:?}");
-        plan.commits.get(&at("east.orders", 0)).map(|commit| commit.offset)
-    }
-
-    #[test]
-    fn a_group_is_put_where_it_stands_at_the_source() {
-        assert_eq!(committed(&planned(40, None, Policy::NoRewind, false)), Some(40));
-        assert_eq!(committed(&planned(40, Some((30, MARK)), Policy::NoRewind, false)), Some(40));
-        assert_eq!(committed(&planned(40, Some((30, "theirs")), Policy::NoRewind, false)), Some(40));
-        assert_eq!(committed(&planned(40, Some((40, "theirs")), Policy::NoRewind, true)), None);
-    }
-
-    #[test]
-    fn never_beyond_the_mirrors_log_end() {
-        assert_eq!(committed(&planned(140, None, Policy::NoRewind, false)), Some(100));
-        assert_eq!(committed(&planned(140, Some((100, MARK)), Policy::NoRewind, false)), None);
-    }
-
-    #[test]
-    fn nor_below_what_the_mirror_was_made_to_have() {
-        assert_eq!(committed(&planned(7, None, Policy::NoRewind, false)), Some(20));
-    }
-
-    #[test]
-    fn a_position_of_its_own_that_is_ahead_is_kept_unless_the_source_always_wins() {
-        let kept = planned(40, Some((60, "")), Policy::NoRewind, false);
-        assert_eq!((committed(&kept), kept.ahead.as_slice()), (None, &[(at("east.orders", 0), 60)][..]));
-        assert_eq!(committed(&planned(40, Some((60, "")), Policy::Source, false)), Some(40));
-        assert_eq!(committed(&planned(61, Some((60, "")), Policy::NoRewind, false)), Some(61), "passed by");
-    }
-
-    #[test]
-    fn a_reset_at_the_source_is_followed_where_the_destination_shows_what_we_wrote() {
-        assert_eq!(committed(&planned(25, Some((60, MARK)), Policy::NoRewind, false)), Some(25));
-    }
-
-    #[test]
-    fn what_is_ours_is_committed_again_before_it_expires() {
-        assert_eq!(committed(&planned(40, Some((40, MARK)), Policy::NoRewind, false)), None);
-        assert_eq!(committed(&planned(40, Some((40, MARK)), Policy::NoRewind, true)), Some(40));
-    }
-
-    #[test]
-    fn one_source_partition_may_have_several_mirrors() {
-        let mirror =
-            |topic: &str, log_end| Mirrored { mirror: at(topic, 0), begins: 0, log_end: Some(log_end) };
-        let mirrors = [(at("orders", 0), vec![mirror("a", 100), mirror("b", 30)])].into();
-        let targets = targets(&offsets(&[("orders", 0, 40, "")]), &mirrors);
-        assert_eq!(targets, [(at("a", 0), 40), (at("b", 0), 30)].into());
-    }
-
-    #[test]
-    fn a_group_without_positions_at_the_source_is_left_alone() {
-        let there = offsets(&[("east.orders", 0, 60, MARK)]);
-        let targets = targets(&GroupOffsets::new(), &mirrors());
-        assert_eq!(plan(&targets, &there, Policy::Source, true), Plan::default());
-    }
+/// Plans commits that replace each legacy mark by empty metadata and move no offset.
+pub fn replace_marks(at_destination: &GroupOffsets) -> Plan {
+    let marked = at_destination.iter().filter(|(_, found)| is_marked(found));
+    let commits = marked.map(|(at, found)| (at.clone(), GroupOffset::new(found.offset, ""))).collect();
+    Plan { commits, ..Plan::default() }
 }
+
+#[cfg(test)]
+mod tests;

@@ -70,7 +70,7 @@ pub async fn look<'a>(
 }
 
 /// Why the topic of that name isn't the one that is meant, if it isn't. Old sources have no ids.
-fn another(metadata: &Metadata, topic: &str, id: TopicId, side: Side) -> Option<TaskError> {
+pub fn another(metadata: &Metadata, topic: &str, id: TopicId, side: Side) -> Option<TaskError> {
     let side = side.name();
     let why = match metadata.topics.get(topic) {
         Some(Ok(found)) if id.is_none() || *found.topic_id.as_bytes() == id.0 => return None,

@@ -4,22 +4,17 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use catalog::MirrorTopic;
-use kafka::fetch::TopicPartition;
 use tokio::time::Instant;
 
 use super::memory::Memory;
-use super::plan::{self, Targets};
-use super::read::{self, GROUPS_A_REQUEST, REQUESTS_MAX, Side};
+use super::plan::{self, Rules, Targets};
+use super::read::{self, Side};
 use super::settings::{self, OffsetSettings};
-use super::step::{Step, Trouble, Wanted};
-use crate::many::all;
+use super::step::{self, MakeGate, Trouble, Wanted, Work};
+use super::{Context, kept};
 use crate::observe::TaskError;
-use crate::plane::LinkPlane;
 use crate::sync::found::Found;
-use crate::sync::{Producers, Writer, filters};
-
-/// So many partitions of a group are named.
-const NAMED_MAX: usize = 8;
+use crate::sync::{Writer, filters};
 
 pub struct Outcome {
     pub found: Found,
@@ -28,16 +23,17 @@ pub struct Outcome {
     pub trouble: Option<String>,
 }
 
-/// Brings every group that is meant in step.
+/// Brings every group that is meant in step. `keeps_marks`: see [`Rules::keeps_marks`].
 pub async fn round(
-    plane: &Arc<LinkPlane>,
+    context: &Context,
     mirrors: &[Arc<MirrorTopic>],
     settings: &OffsetSettings,
     memory: &mut Memory,
-    writer: &Writer,
+    keeps_marks: bool,
 ) -> Outcome {
     let mut of_topics = Found::default();
-    let mut found = all_groups(plane, mirrors, settings, memory, writer, &mut of_topics).await;
+    context.plane.commit_ledger().open(mirrors);
+    let mut found = all_groups(context, mirrors, settings, memory, keeps_marks, &mut of_topics).await;
     let trouble = trouble(&found);
     found.add(of_topics.errors);
     Outcome { found, trouble }
@@ -51,13 +47,14 @@ fn trouble(found: &Found) -> Option<String> {
 }
 
 async fn all_groups(
-    plane: &Arc<LinkPlane>,
+    context: &Context,
     mirrors: &[Arc<MirrorTopic>],
     settings: &OffsetSettings,
     memory: &mut Memory,
-    writer: &Writer,
+    keeps_marks: bool,
     of_topics: &mut Found,
 ) -> Found {
+    let plane = &context.plane;
     let mut found = Found::default();
     if settings.filters.is_empty() {
         let message = format!("no group is named: set {} to {}", settings::FILTERS, filters::EVERY_GROUP);
@@ -112,15 +109,15 @@ async fn all_groups(
         let targets = plan::targets(offsets, &ends);
         let known = memory.groups.entry(group.clone()).or_default();
         if known.is_to_be_looked_at(&targets, now) {
-            groups.insert(group.clone(), (targets, known.is_due(now)));
+            let rules = Rules { policy: settings.policy, renews: known.is_due(now), keeps_marks };
+            groups.insert(group.clone(), (targets, rules));
         }
     }
-    let producers = mirrors.iter().map(|mirror| (mirror.name.clone(), mirror.producer)).collect();
-    let round = Round { plane, settings, writer, producers: Arc::new(producers), now };
+    let round = Round { context, settings, now };
     round.bring_in_step(groups, memory, &mut found).await;
     for (group, known) in memory.groups.iter().filter(|(group, _)| positions.contains_key(*group)) {
-        if let Some(ahead) = &known.ahead {
-            found.remarks.insert(group.as_str().into(), ahead.clone());
+        if let Some(remark) = kept::remark(&known.kept) {
+            found.remarks.insert(group.as_str().into(), remark);
         }
         if known.in_use_at.is_some() {
             let message = "has members at the destination, which are left alone: stop them there, or exclude \
@@ -132,46 +129,35 @@ async fn all_groups(
 }
 
 struct Round<'a> {
-    plane: &'a Arc<LinkPlane>,
+    context: &'a Context,
     settings: &'a OffsetSettings,
-    writer: &'a Writer,
-    producers: Arc<Producers>,
     now: Instant,
 }
 
 impl Round<'_> {
     async fn bring_in_step(
         &self,
-        mut groups: BTreeMap<String, (Targets, bool)>,
+        mut groups: BTreeMap<String, (Targets, Rules)>,
         memory: &mut Memory,
         found: &mut Found,
     ) {
-        let names: Vec<&str> = groups.keys().map(String::as_str).collect();
-        let destination = self.plane.group_destination();
-        found.add(read::find_coordinators(destination, &names, &mut memory.coordinators).await);
-        let wanted = groups.clone();
-        let mut by_coordinator: BTreeMap<i32, Vec<Wanted>> = BTreeMap::new();
-        for (group, (targets, is_due)) in wanted {
-            if let Some(coordinator) = memory.coordinators.get(&group) {
-                by_coordinator.entry(*coordinator).or_default().push(Wanted { group, targets, is_due });
-            }
-        }
-        let mut steps = Vec::new();
-        for (coordinator, mut rest) in by_coordinator {
-            while !rest.is_empty() {
-                let groups = rest.split_off(rest.len().saturating_sub(GROUPS_A_REQUEST));
-                steps.push(self.step(coordinator, groups).take());
-            }
-        }
-        for stands in all(REQUESTS_MAX, steps).await.into_iter().flatten() {
+        let wanted = groups.iter().map(|(group, (targets, rules))| Wanted {
+            group: group.clone(),
+            work: Work::Follow(targets.clone(), *rules),
+        });
+        let wanted: Vec<Wanted> = wanted.collect();
+        let (results, errors) =
+            step::take_all(self.context, self.gate(), wanted, &mut memory.coordinators).await;
+        found.add(errors);
+        for stands in results {
             let Some((targets, _)) = groups.remove(&stands.group) else { continue };
             let known = memory.groups.entry(stands.group.clone()).or_default();
-            known.ahead = in_words(&stands.ahead);
+            known.kept = stands.kept;
             match stands.outcome {
                 Ok(()) => known.is_in_step(targets, self.now),
                 Err(Trouble::InUse) => known.in_use_at = Some(self.now),
                 Err(Trouble::NotSent) => {
-                    if let Writer::Stop(_) = self.writer {
+                    if let Writer::Stop(_) = self.context.writer {
                         let message = "wasn't sent: this node holds no lease for the moment";
                         found.errors.insert(stands.group.into(), TaskError::internal(message.into()));
                     }
@@ -184,33 +170,16 @@ impl Round<'_> {
         }
     }
 
-    fn step(&self, coordinator: i32, groups: Vec<Wanted>) -> Step {
-        Step {
-            plane: self.plane.clone(),
-            settings: self.settings.clone(),
-            writer: self.writer.clone(),
-            producers: self.producers.clone(),
-            coordinator,
-            groups,
-        }
+    /// Shut also when what is wanted has changed: a group that was just excluded is its consumers'.
+    fn gate(&self) -> MakeGate {
+        let (Context { plane, writer, .. }, settings) = (self.context.clone(), self.settings.clone());
+        Arc::new(move |mirrors| {
+            let settings = settings.clone();
+            let is_wanted =
+                move |link: &catalog::Link| OffsetSettings::of(&link.configs).as_ref() == Some(&settings);
+            writer.gate(&plane, mirrors, is_wanted)
+        })
     }
-}
-
-fn in_words(ahead: &[(TopicPartition, i64)]) -> Option<String> {
-    let shown = ahead
-        .iter()
-        .take(NAMED_MAX)
-        .map(|(at, offset)| format!("{}[{}] at {offset}", at.topic, at.partition));
-    let shown: Vec<String> = shown.collect();
-    let more = ahead.len().saturating_sub(NAMED_MAX);
-    let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-    (!shown.is_empty()).then(|| {
-        format!(
-            "AHEAD of the source, by a position that isn't Lockstep's, which stays: {}{more}; it is followed again once the \
-             source has passed it, or after 'lockstep link sync-offsets LINK --reset GROUP'",
-            shown.join(", ")
-        )
-    })
 }
 
 #[cfg(test)]
@@ -225,14 +194,6 @@ mod tests {
         assert_eq!(trouble(&found), None);
         found.errors.insert("readers".into(), TaskError::authorization("grant READ".into()));
         assert_eq!(trouble(&found).as_deref(), Some("'readers': grant READ"));
-    }
-
-    #[test]
-    fn who_is_ahead_is_named_with_its_position() {
-        assert_eq!(in_words(&[]), None);
-        let at = |partition| (TopicPartition { topic: "orders".into(), partition }, 7);
-        let told = in_words(&(0..10).map(at).collect::<Vec<_>>()).expect("told");
-        assert!(told.starts_with("AHEAD") && told.contains("orders[7] at 7 and 2 more"), "{told}");
     }
 
     #[test]

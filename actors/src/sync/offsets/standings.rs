@@ -1,22 +1,22 @@
 //! Where a link's groups stand at both ends, for whoever asks. Moves none of them: that is the sync's, whose rounds may
-//! have done it a moment later. One that is ahead by a position of its own can be given back to it.
+//! have done it a moment later.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use catalog::positions::SAVED_FROM_LEVEL;
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
 use kafka::client::{Client, Dial};
 use kafka::fetch::TopicPartition;
 use kafka::groups::{self, GroupOffset, GroupOffsets, Question};
-use kafka::{Error, ErrorCode, coordinator};
+use kafka::{Error, ErrorCode};
 
-use super::plan::{self, MARK, Policy, Targets};
+use super::ledger::recorded_author;
+use super::plan::{self, Author, Plan, Rules, Targets};
 use super::read::{self, GROUP_ID_NOT_FOUND, GROUPS_A_REQUEST, REQUESTS_MAX, Side, of_group, told};
-use super::settings::{ENABLE, FILTERS, OffsetSettings};
-use super::step::IN_USE;
+use super::settings::{ENABLE, OffsetSettings};
 use super::{TOLD_MAX, in_words};
 use crate::many::all;
-use crate::partition::topic_partition;
 use crate::preflight::{PreflightError, client_configs};
 use crate::sync::found::{Errors, Found};
 
@@ -46,6 +46,8 @@ pub struct OutOfStep {
     pub found: Option<i64>,
     /// By a position of its own, which stays.
     pub is_ahead: bool,
+    /// Only the mirror's owner can tell whether the position is ahead, because it may be a recent commit of that node.
+    pub needs_owner: bool,
 }
 
 /// Looks at every group that the link syncs.
@@ -74,8 +76,14 @@ pub async fn look(dial: Arc<dyn Dial>, catalog: &Catalog, link: &Link) -> Result
     let (there, errors) = at_destination_of(&destination, wanted.collect()).await;
     found.add(errors);
     let mut standings = Standings { groups: positions.len(), ..Standings::default() };
+    let rules =
+        Rules { policy: settings.policy, renews: false, keeps_marks: catalog.level() < SAVED_FROM_LEVEL };
+    let is_synced = |topic: &str| link.mirrors.get(topic).is_some_and(|mirror| link.mirrors_now(mirror));
     for (group, targets, there) in there {
-        standings.add(&group, &targets, &there, settings.policy);
+        let plan = plan::plan(&targets, &there, rules, |at, found| {
+            recorded_author(found, catalog.saved_position(&link.key(&at.topic), &group, at.partition))
+        });
+        standings.add(&group, &targets, &there, &plan, is_synced);
     }
     standings.out_of_step.sort_by(|a, b| (&a.group, &a.mirror).cmp(&(&b.group, &b.mirror)));
     standings.more = standings.out_of_step.len().saturating_sub(ROWS_MAX);
@@ -85,87 +93,42 @@ pub async fn look(dial: Arc<dyn Dial>, catalog: &Catalog, link: &Link) -> Result
 }
 
 impl Standings {
-    fn add(&mut self, group: &str, targets: &Targets, there: &GroupOffsets, policy: Policy) {
-        let plan = plan::plan(targets, there, policy, false);
+    fn add(
+        &mut self,
+        group: &str,
+        targets: &Targets,
+        there: &GroupOffsets,
+        plan: &Plan,
+        is_synced: impl Fn(&str) -> bool,
+    ) {
         let row = |mirror: &TopicPartition, is_ahead| OutOfStep {
             group: group.to_owned(),
             mirror: mirror.clone(),
-            wanted: targets[mirror],
+            wanted: targets[mirror].offset,
             found: there.get(mirror).map(|found| found.offset),
             is_ahead,
+            needs_owner: false,
         };
         self.out_of_step.extend(plan.commits.keys().map(|mirror| row(mirror, false)));
-        self.out_of_step.extend(plan.ahead.iter().map(|(mirror, _)| row(mirror, true)));
+        self.out_of_step.extend(plan.kept.iter().map(|kept| OutOfStep {
+            needs_owner: kept.author == Author::Unknown && is_synced(&kept.partition.topic),
+            ..row(&kept.partition, true)
+        }));
     }
 }
 
-/// Has the sync take the group's positions in the link's mirrors for its own: from then on it follows the source,
-/// also back. The positions stay what they are.
-///
-/// # Errors
-/// When it has members there, or isn't synced.
-pub async fn give_back(
-    dial: Arc<dyn Dial>,
-    catalog: &Catalog,
-    link: &Link,
-    group: &str,
-) -> Result<(), PreflightError> {
-    let settings = settings(link)?;
-    if settings.at_source(group).is_none() {
-        let message = match settings.filters.includes(group) {
-            true => format!("name the group as the destination does: '{}'", settings.at_destination(group)),
-            false => format!("the link doesn't sync group '{group}': {FILTERS} doesn't name it"),
-        };
-        return Err(PreflightError::Invalid { field: "consumer_group_id".into(), message });
-    }
-    let (_, destination) = clients(dial, catalog, link)?;
-    let mirrors = mirrors(link);
-    let partitions = |mirror: &Arc<MirrorTopic>| {
-        let name = mirror.name.clone();
-        (0..mirror.partitions.len() as u32).map(move |index| topic_partition(&name, index))
-    };
-    let partitions: Vec<TopicPartition> = mirrors.iter().flat_map(partitions).collect();
-    let cluster = format!("cluster '{}'", link.destination);
-    take_for_ours(&destination, group, &partitions).await.map_err(|error| {
-        let message = format!("group '{group}': {error}");
-        match error.code() {
-            Some(code) if IN_USE.contains(&code) => {
-                PreflightError::GroupInUse { group: group.to_owned(), cluster }
-            }
-            Some(ErrorCode::GROUP_AUTHORIZATION_FAILED | ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
-                let message = format!("{message}; grant READ on the group and on the mirror topics there");
-                PreflightError::Unauthorized { cluster, message }
-            }
-            _ => PreflightError::Unreachable { cluster, message },
-        }
-    })
-}
-
-async fn take_for_ours(client: &Client, group: &str, partitions: &[TopicPartition]) -> Result<(), Error> {
-    let refused = |what: &'static str| move |code| Error::Broker { what: what.to_owned(), code };
-    let found = coordinator::of_groups(client, &[group]).await?.remove(group);
-    let found = found.unwrap_or(Err(ErrorCode::COORDINATOR_NOT_AVAILABLE));
-    let connection = client.control(found.map_err(refused("FindCoordinator"))?).await?;
-    let question = Question { group, partitions: Some(partitions.iter().collect()) };
-    let there = match groups::offsets(&connection, &[question], true).await?.remove(group) {
-        None | Some(Err(GROUP_ID_NOT_FOUND)) => return Ok(()),
-        Some(there) => there.map_err(refused("OffsetFetch"))?,
-    };
-    let theirs = there.into_iter().filter(|(_, found)| found.metadata != MARK);
-    let ours =
-        theirs.map(|(at, GroupOffset { offset, .. })| (at, GroupOffset { offset, metadata: MARK.into() }));
-    let ours: GroupOffsets = ours.collect();
-    if ours.is_empty() { Ok(()) } else { groups::commit(&connection, group, &ours, None).await }
-}
-
-fn settings(link: &Link) -> Result<OffsetSettings, PreflightError> {
+pub(super) fn settings(link: &Link) -> Result<OffsetSettings, PreflightError> {
     OffsetSettings::of(&link.configs).ok_or_else(|| PreflightError::Invalid {
         field: ENABLE.into(),
         message: format!("link '{}' doesn't sync group offsets; set it to true", link.name),
     })
 }
 
-fn clients(dial: Arc<dyn Dial>, catalog: &Catalog, link: &Link) -> Result<(Client, Client), PreflightError> {
+pub(super) fn clients(
+    dial: Arc<dyn Dial>,
+    catalog: &Catalog,
+    link: &Link,
+) -> Result<(Client, Client), PreflightError> {
     let (source, destination) = client_configs(catalog, link)?;
     let source = Client::of_cluster(source, dial.clone(), link.source_cluster_id.clone());
     Ok((source, Client::of_cluster(destination, dial, link.destination_cluster_id.clone())))
@@ -173,7 +136,7 @@ fn clients(dial: Arc<dyn Dial>, catalog: &Catalog, link: &Link) -> Result<(Clien
 
 /// Also those that are paused, have failed or aren't set up: groups don't stand as at the source there, which is to be
 /// told.
-fn mirrors(link: &Link) -> Vec<Arc<MirrorTopic>> {
+pub(super) fn mirrors(link: &Link) -> Vec<Arc<MirrorTopic>> {
     link.mirrors
         .values()
         .filter(|mirror| mirror.status != MirrorStatus::Stopped && !mirror.is_unproven())
@@ -193,11 +156,11 @@ fn by_source<'a>(mirrors: &[&'a Arc<MirrorTopic>]) -> BySource<'a> {
 
 fn as_at_source(offsets: &GroupOffsets, mirrors: &BySource<'_>) -> Targets {
     let of = |(at, position): (&TopicPartition, &GroupOffset)| {
-        let (partition, offset) = (at.partition, position.offset);
+        let partition = at.partition;
         let row = move |mirror: &&Arc<MirrorTopic>| {
             (
                 TopicPartition { topic: mirror.name.clone(), partition },
-                offset.max(mirror.begins(partition as usize)),
+                plan::target(position, mirror.begins(partition as usize), i64::MAX),
             )
         };
         mirrors.get(&at.topic).into_iter().flatten().map(row).collect::<Vec<_>>()
@@ -264,6 +227,7 @@ mod tests {
     use catalog::Prefix;
     use catalog::model::MirrorPartition;
 
+    use super::super::plan::{LEGACY_MARK, Policy};
     use super::*;
     use crate::fixture;
 
@@ -271,23 +235,30 @@ mod tests {
     fn a_group_is_to_stand_in_each_mirror_where_it_stands_at_the_source_however_far_that_has_got() {
         let source: Arc<str> = "orders".into();
         let at = |topic: &str| TopicPartition { topic: topic.into(), partition: 1 };
-        let offsets = [(at(&source), GroupOffset { offset: 500, metadata: String::new() })].into();
+        let offsets = [(at(&source), GroupOffset::new(500, "m"))].into();
         let later = Some(Prefix { log_start: 700, settled: true });
         let partitions = |prefix| vec![MirrorPartition { prefix, ..MirrorPartition::default() }; 2];
         let link = fixture::link(&[("a", partitions(None)), ("b", partitions(later))]);
         let mirrors = BySource::from([(&source, link.mirrors.values().collect())]);
-        assert_eq!(as_at_source(&offsets, &mirrors), [(at("a"), 500), (at("b"), 700)].into());
+        assert_eq!(
+            as_at_source(&offsets, &mirrors),
+            [(at("a"), GroupOffset::new(500, "m")), (at("b"), GroupOffset::new(700, ""))].into()
+        );
     }
 
     #[test]
     fn who_does_not_stand_as_it_is_to_is_told_with_both_positions() {
         let at = |partition| TopicPartition { topic: "orders".into(), partition };
-        let offset = |offset, metadata: &str| GroupOffset { offset, metadata: metadata.to_owned() };
-        let targets = Targets::from([(at(0), 40), (at(1), 50), (at(2), 60), (at(3), 70)]);
-        let there = [(at(0), offset(40, "")), (at(1), offset(90, "")), (at(2), offset(61, MARK))].into();
+        let offset = GroupOffset::new;
+        let targets: Targets = (0..).zip([40, 50, 60, 70]).map(|(p, to)| (at(p), offset(to, ""))).collect();
+        let there =
+            [(at(0), offset(40, "")), (at(1), offset(90, "")), (at(2), offset(61, LEGACY_MARK))].into();
         let told = |policy| {
             let mut standings = Standings::default();
-            standings.add("app", &targets, &there, policy);
+            let rules = Rules { policy, renews: false, keeps_marks: false };
+            let plan = plan::plan(&targets, &there, rules, |_, found| recorded_author(found, None));
+            standings.add("app", &targets, &there, &plan, |_| true);
+            assert!(standings.out_of_step.iter().all(|row| row.needs_owner == row.is_ahead));
             let row = |row: &OutOfStep| (row.mirror.partition, row.wanted, row.found, row.is_ahead);
             standings.out_of_step.iter().map(row).collect::<Vec<_>>()
         };

@@ -150,16 +150,22 @@ impl Preflight for FakeClusters {
             wanted: 5,
             found,
             is_ahead,
+            needs_owner: false,
         };
         let errors = vec![format!("link {}", link.name)];
         let out_of_step = vec![row(0, Some(9), true), row(1, None, false)];
         Box::pin(async move { Ok(Standings { groups: 3, out_of_step, more: 0, errors }) })
     }
 
-    fn give_back<'a>(&'a self, _: &'a Catalog, _: &'a Link, group: &'a str) -> Answer<'a, ()> {
+    fn give_back<'a>(
+        &'a self,
+        _: &'a Catalog,
+        _: &'a Link,
+        group: &'a str,
+    ) -> Answer<'a, Vec<catalog::positions::PositionUpdate>> {
         let (group, cluster) = (group.to_owned(), "cluster 'west'".to_owned());
         Box::pin(async move {
-            if group == "live" { Err(PreflightError::GroupInUse { group, cluster }) } else { Ok(()) }
+            if group == "live" { Err(PreflightError::GroupInUse { group, cluster }) } else { Ok(Vec::new()) }
         })
     }
 

@@ -24,6 +24,7 @@ pub struct GroupOffsetRow {
     /// Null where it has no position yet.
     pub destination_offset: Option<i64>,
     /// `PENDING`: it is put there once the mirror has got so far and is synced. `AHEAD`: by a position of its own, which stays.
+    /// If both offsets are equal, the commit metadata differs.
     pub state: String,
 }
 

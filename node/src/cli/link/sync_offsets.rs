@@ -1,6 +1,6 @@
 //! `lockstep link sync-offsets`: waits until groups stand at the destination as at the source, and says which don't.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -36,9 +36,11 @@ impl SyncOffsets {
         }
         let deadline = Instant::now() + LIMIT;
         let mut goals = Goals::default();
+        let mut metadata = MetadataWaits::default();
         let told = loop {
             let mut told: GroupOffsets = typed(&client.get(&offsets)?)?;
-            told.out_of_step.retain(|row| !goals.is_reached(row));
+            metadata.update(&told.out_of_step);
+            told.out_of_step.retain(|row| !goals.is_reached(row) || metadata.contains(row));
             let is_settled = told.errors.is_empty() && told.out_of_step.iter().all(is_ahead);
             if is_settled || Instant::now() >= deadline {
                 break told;
@@ -53,14 +55,36 @@ impl SyncOffsets {
 /// Where groups stood at the source when it was first heard of each: while they read on there, the sync is always a
 /// moment behind.
 #[derive(Default)]
-struct Goals(BTreeMap<(String, String, i32), i64>);
+struct Goals(BTreeMap<Place, i64>);
 
 impl Goals {
     fn is_reached(&mut self, row: &GroupOffsetRow) -> bool {
-        let place = (row.consumer_group_id.clone(), row.mirror_topic_name.clone(), row.partition);
-        let goal = *self.0.entry(place).or_insert(row.source_offset);
+        let goal = *self.0.entry(place(row)).or_insert(row.source_offset);
         let between = goal.min(row.source_offset)..=goal.max(row.source_offset);
         !is_ahead(row) && row.destination_offset.is_some_and(|offset| between.contains(&offset))
+    }
+}
+
+/// A group, a mirror topic and a partition.
+type Place = (String, String, i32);
+
+fn place(row: &GroupOffsetRow) -> Place {
+    (row.consumer_group_id.clone(), row.mirror_topic_name.clone(), row.partition)
+}
+
+/// The positions that had the right offset but other metadata in every answer so far.
+#[derive(Default)]
+struct MetadataWaits(Option<BTreeSet<Place>>);
+
+impl MetadataWaits {
+    fn update(&mut self, rows: &[GroupOffsetRow]) {
+        let same_offset = rows.iter().filter(|row| row.destination_offset == Some(row.source_offset));
+        let still = same_offset.filter(|row| self.0.is_none() || self.contains(row)).map(place).collect();
+        self.0 = Some(still);
+    }
+
+    fn contains(&self, row: &GroupOffsetRow) -> bool {
+        self.0.as_ref().is_some_and(|waits| waits.contains(&place(row)))
     }
 }
 
@@ -135,6 +159,17 @@ mod tests {
         assert!(goals.is_reached(&row(70, Some(55), "PENDING")));
         assert!(!goals.is_reached(&row(70, Some(90), "PENDING")), "it is to go back");
         assert!(!goals.is_reached(&row(70, Some(60), "AHEAD")));
+    }
+
+    #[test]
+    fn a_change_of_metadata_is_waited_for_until_it_was_synced_once() {
+        let (mut waits, pending) = (MetadataWaits::default(), [row(50, Some(50), "PENDING")]);
+        waits.update(&pending);
+        waits.update(&pending);
+        assert!(waits.contains(&pending[0]));
+        waits.update(&[]);
+        waits.update(&pending);
+        assert!(!waits.contains(&pending[0]), "this change came after the command started");
     }
 
     #[test]
