@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use catalog::Link;
+use tokio::time::Instant;
 
+use crate::partition::machine::TAKEOVER_WAIT;
 use crate::plan::{PartitionKey, Start};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -15,6 +17,9 @@ pub struct Doubts {
     /// Assignment epochs under which partitions were last started here. What an assignment's former
     /// owner may have under way was waited out since, or is among the open ones.
     started: BTreeMap<PartitionKey, u64>,
+    /// By topic, the time at which the requests expire that this node left in doubt on partitions that it no longer owns.
+    /// A node that was cut off may have sent them long after the new owner stopped waiting.
+    moved: BTreeMap<Arc<str>, Instant>,
 }
 
 impl Doubts {
@@ -22,7 +27,7 @@ impl Doubts {
     pub fn of_all(link: &Link) -> Self {
         let partitions = |mirror: &catalog::MirrorTopic| 0..mirror.partitions.len() as u32;
         let keys = link.mirrors.values().flat_map(|m| partitions(m).map(|index| (m.name.clone(), index)));
-        Self { open: keys.collect(), started: BTreeMap::new() }
+        Self { open: keys.collect(), ..Self::default() }
     }
 
     pub fn add(&mut self, key: PartitionKey) {
@@ -45,8 +50,16 @@ impl Doubts {
     }
 
     /// What is another node's now has its doubts in the catalog.
-    pub fn forget_moved(&mut self, is_elsewhere: impl Fn(&Arc<str>, u32) -> bool) {
-        self.open.retain(|(topic, partition)| !is_elsewhere(topic, *partition));
+    pub fn forget_moved(&mut self, now: Instant, is_elsewhere: impl Fn(&Arc<str>, u32) -> bool) {
+        self.moved.retain(|_, expires_at| now < *expires_at);
+        for (topic, _) in self.open.extract_if(.., |(topic, partition)| is_elsewhere(topic, *partition)) {
+            self.moved.insert(topic, now + TAKEOVER_WAIT);
+        }
+    }
+
+    /// Returns whether a request may still arrive that this node sent to a partition which has since moved away.
+    pub fn remain_as_former_owner(&self, topic: &str, now: Instant) -> bool {
+        self.moved.get(topic).is_some_and(|expires_at| now < *expires_at)
     }
 
     /// Forgets under what partitions started that aren't the link's any more.
@@ -91,7 +104,7 @@ mod tests {
         assert!(!doubts.owes(&start("orders", 0, 2, true)), "its actor says when it stops");
         doubts.add(("orders".into(), 0));
         assert!(doubts.owes(&start("orders", 0, 2, true)));
-        doubts.forget_moved(|topic, partition| &**topic == "orders" && partition == 0);
+        doubts.forget_moved(Instant::now(), |topic, partition| &**topic == "orders" && partition == 0);
         assert!(!doubts.owes(&start("orders", 0, 4, false)), "its next owner was told");
     }
 

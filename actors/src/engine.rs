@@ -109,6 +109,7 @@ impl Engine {
             credit,
             governors: Arc::default(),
             reports: Default::default(),
+            started_at: Instant::now(),
         };
         let (reconciler, _) = Actor::spawn(None, Reconciler, surroundings).await?;
         tokio::spawn(releases.run(port.clone()));

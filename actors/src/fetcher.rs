@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use crate::appender::{Appender, LaneKey, Order};
 use crate::clock::WallClock;
 use crate::credit::{BrokerCredit, Enlisted, FrameCredit};
-use crate::observe::{LateGap, PartitionStats};
+use crate::observe::{FetchedRange, LateGap, PartitionStats};
 use crate::partition::Runner;
 use crate::plane::PlaneMeters;
 use crate::settings::FetchSettings;
@@ -393,6 +393,12 @@ async fn hand_on_to(
     if share.records.is_empty() && assign.next_offset < start && readable_end <= start {
         cut.skip(assign.next_offset, start, -1);
     }
+    stats.fetched(&FetchedRange {
+        offsets: assign.next_offset..cut.pieces.last().map_or(assign.next_offset, Piece::next_offset),
+        batches: &cut.transaction_batches,
+        log_start: share.log_start_offset,
+        high_watermark: share.high_watermark,
+    });
     let lost = give(assign, cut.pieces, credit, share.records.len()).await;
     lost.or(cut.obstacle.map(FetchStop::Obstacle))
 }

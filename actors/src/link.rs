@@ -1,6 +1,7 @@
 //! One link's supervisor: owns the link's plane and one actor a mirror partition, and keeps what
 //! runs equal to what the catalog assigns to this node.
 
+mod acknowledge;
 mod checks;
 mod jobs;
 mod partitions;
@@ -40,6 +41,7 @@ use crate::settings::LinkSettings;
 use crate::stop::reports::Reports;
 use crate::watch::Round;
 
+use acknowledge::Acknowledgements;
 use report::Reporter;
 
 pub use partitions::released;
@@ -69,6 +71,8 @@ pub struct Surroundings {
     pub credit: CreditLimits,
     pub governors: Arc<Governors>,
     pub reports: Reports,
+    /// The time at which this process started its engine.
+    pub started_at: Instant,
 }
 
 pub struct LinkArguments {
@@ -130,6 +134,7 @@ pub struct LinkState {
     doubts: Doubts,
     availability: Availability,
     reporter: Reporter,
+    acknowledgements: Acknowledgements,
     /// Actors started so far.
     instances: u32,
     is_reconcile_due: bool,
@@ -198,6 +203,7 @@ impl Actor for LinkSupervisor {
             doubts,
             availability: Availability::new(settings.availability_failures_max),
             reporter: Reporter::default(),
+            acknowledgements: Acknowledgements::default(),
             instances: 0,
             is_reconcile_due: false,
             reconcile_took: Duration::ZERO,
@@ -322,6 +328,7 @@ impl LinkState {
         let released = plan.releases.iter().map(|owned| released(&self.link, owned, &self.doubts));
         self.surroundings.releases.add(released);
         self.forget_what_is_gone();
+        self.acknowledge_stops();
         self.jobs.retain(|job, task| {
             let wanted = plan.jobs.contains(job);
             if !wanted {

@@ -4,6 +4,8 @@
 
 mod lag;
 mod partition;
+mod source_ends;
+mod transactions;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -20,6 +22,7 @@ use crate::pace::LinkPace;
 use crate::plane::LinkPlane;
 
 pub use partition::{Filled, Filler, LateGap, PartitionState, PartitionStats, PartitionView};
+pub use transactions::FetchedRange;
 
 /// What a link's tasks would write waits for so long before they say so: a new Raft leader is there sooner.
 const HELD_BACK_AFTER: Duration = Duration::from_secs(10);

@@ -248,6 +248,7 @@ fn runs_on(catalog: &Catalog, link: &Link, node: NodeId) -> bool {
         || owners().any(|a| a.node == node)
         || sync::keeper(catalog, link) == Some(node)
         || plan::receives(catalog, link, node)
+        || link.mirrors.values().any(|mirror| mirror.unacknowledged().contains(&node))
 }
 
 fn basis(catalog: &Catalog, link: &Link) -> Result<Basis, String> {

@@ -38,7 +38,7 @@ pub struct Stop {
 pub struct StoppedPartition {
     /// Behind the last mirrored record.
     pub records_end: i64,
-    /// Behind the fence, which takes one offset or more: where its first own record goes.
+    /// The offset of the first record that clients write. A fence takes one offset or more before it.
     pub log_end: i64,
     /// The source's log end as it was seen last; none when the source didn't answer.
     pub source_end: Option<i64>,

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::model::{MirrorKey, MirrorStatus, MirrorTopic, NodeId, ProducerIdentity};
+use crate::stop::StoppedPartition;
 
 /// The first command level at which the catalog tracks writers and nodes acknowledge stops.
 pub const WRITERS_FROM_LEVEL: u32 = 18;
@@ -48,6 +49,19 @@ pub enum FenceDecision {
 impl Default for FenceDecision {
     fn default() -> Self {
         Self::Needed(FenceReason::WritersUnknown)
+    }
+}
+
+impl FenceDecision {
+    /// Returns the sentence that reports a fence to the operator, or `None` if the stop added nothing to the topic.
+    pub fn notice(&self, ends: &[StoppedPartition]) -> Option<String> {
+        let Self::Needed(reason) = self else { return None };
+        ends.iter().any(|end| end.log_end > end.records_end).then(|| {
+            format!(
+                "it ends in a fence marker, because {reason}; a reader that waits for the record at the last offset \
+                 needs one more record in each partition"
+            )
+        })
     }
 }
 

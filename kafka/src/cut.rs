@@ -4,6 +4,8 @@
 //! Records of aborted transactions are told from others as consumers do it (KIP-98): by the list that comes with a
 //! fetch of committed records, and the markers in the log.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 
 use crate::batch::{self, BatchHeader, CRC_START, HEADER_BYTES, RawBatch};
@@ -40,7 +42,17 @@ pub struct Cut {
     pub newest_ms: Option<i64>,
     /// Of so many bytes the pieces were made, where there were too many gaps for more.
     pub enough_bytes: Option<usize>,
+    /// The markers and the batches of committed transactions, in the order of the log.
+    pub transaction_batches: Vec<TransactionBatch>,
     room: Room,
+}
+
+/// A transaction marker, or a batch of a committed transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TransactionBatch {
+    pub producer_id: i64,
+    pub offsets: Range<i64>,
+    pub is_marker: bool,
 }
 
 /// How much more may be cut.
@@ -111,6 +123,11 @@ pub fn cut(records: &Bytes, mut position: i64, aborted: Vec<Aborted>) -> Cut {
         let after_ms = cut.newest_ms.replace(header.max_timestamp);
         if header.last_offset() < position {
             continue;
+        }
+        if header.is_transactional() && !is_aborted && header.record_count > 0 {
+            let (producer_id, is_marker) = (header.producer_id, header.is_control());
+            let offsets = header.base_offset..header.next_offset();
+            cut.transaction_batches.push(TransactionBatch { producer_id, offsets, is_marker });
         }
         if header.base_offset > position || is_thinned(&header) {
             cut.gone.get_or_insert(Gone { from: position, after_ms });

@@ -44,7 +44,7 @@ const GAP_PATHS: [Path; 20] = [
     path("stopped: GAP_FILL_REFUSED", &["actors: ERROR ", "GAP_FILL_REFUSED"]),
 ];
 
-const PATHS: [Path; 108] = [
+const PATHS: [Path; 110] = [
     path("stopped: SOURCE_TOPIC_ID_CHANGED", &["actors: ERROR ", "SOURCE_TOPIC_ID_CHANGED"]),
     path("stopped: SOURCE_TOPIC_MAY_BE_DELETED", &["actors: ERROR ", "SOURCE_TOPIC_MAY_BE_DELETED"]),
     path("source reversed", &["operator: 200 to ", "mirrors:reverse-and-start-mirror"]),
@@ -102,8 +102,10 @@ const PATHS: [Path; 108] = [
     path("mirror paused", &["operator: 200 to ", "mirrors:pause"]),
     path("mirror deleted with its topic", &["operator: topic ", " is deleted"]),
     path("command refused", &["operator: refused"]),
-    path("mirror promoted", &["mirror topic promoted: the fence stands"]),
-    path("mirror failed over", &["mirror topic failed over: the fence stands"]),
+    path("mirror promoted", &["mirror topic promoted with"]),
+    path("mirror failed over", &["mirror topic failed over with"]),
+    path("stop with a fence", &["mirror topic ", " with a fence"]),
+    path("stop without a fence", &["mirror topic ", " without a fence"]),
     path("promotion cancelled", &["operator: 200 to ", "mirrors:promote?cancel=true"]),
     path("several promoted at once", &["operator: asks ", "mirrors:promote {", "\",\""]),
     path("several failed over at once", &["operator: asks ", "mirrors:failover {", "\",\""]),

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use broker::State;
+use catalog::writers::FenceDecision;
 use catalog::{Prefix, TopicId};
 use consensus::Applied;
 
@@ -43,6 +44,8 @@ pub struct Mirror {
     is_fenced: bool,
     /// Where that stands, by partition; it may be deleted since.
     fences: BTreeMap<i32, i64>,
+    /// The log ends that a stop without a fence recorded, by partition.
+    unfenced_ends: BTreeMap<i32, i64>,
     /// Below it there are no records, by partition: the source had none any more, or they were to be left out.
     fill_to: BTreeMap<i32, i64>,
     /// It was made to begin elsewhere than its source.
@@ -99,6 +102,11 @@ impl Mirrors {
             let known = self.all.entry(mirror.name.clone()).or_insert_with(new);
             known.producer_id = mirror.producer.map(|producer| producer.producer_id).or(known.producer_id);
             known.is_fenced |= mirror.is_fenced();
+            if let Some(stop) = &mirror.stop
+                && mirror.writers.fence == FenceDecision::NotNeeded
+            {
+                known.unfenced_ends.extend((0..).zip(stop.ends.iter().map(|end| end.log_end)));
+            }
             known.begins_later |= mirror.configs.contains_key(START);
             known.follows_log_start |=
                 link.configs.get(FOLLOW_LOG_START).is_some_and(|value| value == "true");
@@ -152,6 +160,7 @@ impl Mirror {
             producer_id: None,
             is_fenced: false,
             fences: BTreeMap::new(),
+            unfenced_ends: BTreeMap::new(),
             fill_to: BTreeMap::new(),
             begins_later: false,
             follows_log_start: false,
@@ -183,7 +192,7 @@ impl Mirror {
 
     /// From there on what stands in the log isn't the mirror's.
     pub fn fence(&self, partition: i32) -> Option<i64> {
-        self.fences.get(&partition).copied()
+        self.fences.get(&partition).or(self.unfenced_ends.get(&partition)).copied()
     }
 
     pub fn fill_to(&self, partition: i32) -> i64 {

@@ -26,9 +26,20 @@ pub fn ends(mirror: &Value) -> Result<BTreeMap<i32, i64>> {
     rows.iter().map(end).collect()
 }
 
-/// Lets `load`, whose producers write to the topic, go on for a while, and then finds everything that was
-/// acknowledged behind the mirror's end, once, and a fence in every partition: so many records. Nobody else may write.
-pub fn write_on(load: Load, bootstrap: &str, topic: &str, ends: &BTreeMap<i32, i64>) -> Result<u64> {
+/// Returns whether the product says that the stop needed a fence.
+pub fn is_fenced(mirror: &Value) -> bool {
+    mirror["stop_result"]["fence_reason"].is_string()
+}
+
+/// Lets `load` write to the topic for a while, and returns the number of its records. Each acknowledged record must be
+/// after the mirror's end exactly once. Every partition must have a fence marker if `is_fenced`, and none otherwise.
+/// No other client may write.
+pub fn write_on(
+    load: Load,
+    (bootstrap, topic): (&str, &str),
+    ends: &BTreeMap<i32, i64>,
+    is_fenced: bool,
+) -> Result<u64> {
     load.wait_acknowledged(load.acknowledged() + WRITTEN, WRITTEN_LIMIT)?;
     let report = load.stop()?;
     let mut reader = RawReader::new(bootstrap)?;
@@ -44,7 +55,7 @@ pub fn write_on(load: Load, bootstrap: &str, topic: &str, ends: &BTreeMap<i32, i
         }
         let acknowledged = report.acknowledged.get(partition).copied().unwrap_or_default();
         ensure!(own == acknowledged, "partition {partition}: {own} records of {acknowledged} acknowledged");
-        ensure!(fences >= 1, "partition {partition} has no fence behind offset {end}");
+        ensure!((fences >= 1) == is_fenced, "partition {partition} has {fences} markers after offset {end}");
     }
     eprintln!("{} own records behind the mirror's ends", report.total());
     Ok(report.total())

@@ -1,5 +1,7 @@
-//! Tells the catalog since when partitions of this node have been far behind: their next owner, or this node after a restart, goes on
-//! from there. At rest, and while mirrors follow, nothing is told.
+//! Records lags in the catalog, so that they survive a restart or a change of owner.
+//!
+//! A node records since when its partitions have been far behind, and the last known end of each source that is
+//! unavailable. It records nothing while mirrors follow their sources.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,24 +13,34 @@ use consensus::SubmitError;
 use crate::catalog_port::CatalogPort;
 use crate::observe::Observatory;
 
-const LOOK_EVERY: Duration = Duration::from_secs(30);
+/// An outage of a source is often followed by restarts of nodes, so its ends are recorded soon.
+const CHECK_EVERY: Duration = Duration::from_secs(5);
+/// Long lags change slowly. They are recorded in every sixth round.
+const ROUNDS_PER_LONG_LAGS: u64 = 6;
 
 /// Runs until consensus stops.
 pub async fn run(port: Arc<dyn CatalogPort>, observatory: Arc<Observatory>) {
     let (node, watch) = (port.node(), port.watch());
+    let mut round: u64 = 0;
     while watch.has_changed().is_ok() {
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(CHECK_EVERY).await;
+        round += 1;
         let applied = port.applied();
-        for lags in observatory.long_lags(&applied.catalog, node).chunks(LAGS_MAX) {
-            let action = Action::RecordLags { node, lags: lags.to_vec() };
-            if action.level() > applied.catalog.level() {
-                break;
-            }
+        let ends = observatory.source_ends_of_outages(&applied.catalog, node);
+        let mut actions: Vec<Action> =
+            ends.chunks(LAGS_MAX).map(|ends| Action::RecordSourceEnds { ends: ends.to_vec() }).collect();
+        if round.is_multiple_of(ROUNDS_PER_LONG_LAGS) {
+            let lags = observatory.long_lags(&applied.catalog, node);
+            actions
+                .extend(lags.chunks(LAGS_MAX).map(|lags| Action::RecordLags { node, lags: lags.to_vec() }));
+        }
+        actions.retain(|action| action.level() <= applied.catalog.level());
+        for action in actions {
             match port.submit(action).await {
                 Ok(_) => {}
                 Err(SubmitError::Stopped) => return,
                 Err(error) => {
-                    tracing::debug!(%error, "since when partitions are behind isn't recorded yet");
+                    tracing::debug!(%error, "the lags of this node's partitions are not recorded yet");
                     break;
                 }
             }

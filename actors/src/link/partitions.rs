@@ -130,7 +130,7 @@ impl LinkState {
         };
         surroundings.observatory.retain(&link.id, is_ours);
         doubts.forget_starts(is_ours);
-        doubts.forget_moved(|topic, partition| {
+        doubts.forget_moved(Instant::now(), |topic, partition| {
             let elsewhere = owner(topic, partition).flatten().is_some_and(|owner| owner != here);
             elsewhere && !runs(topic, partition)
         });

@@ -43,6 +43,7 @@ async fn supervised(link: Link, doubts: Doubts) -> Supervised {
         credit: CreditLimits::default(),
         governors: Arc::default(),
         reports: Default::default(),
+        started_at: Instant::now(),
     };
     let link = Arc::new(link);
     let arguments = LinkArguments {

@@ -3,10 +3,12 @@
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
+use catalog::model::SourceObservation;
 use catalog::{MirrorError, SourceStep};
 
 use super::lag::Lag;
 use super::lock;
+use super::transactions::{FetchedRange, SourceTransactions};
 
 /// An answer older than this says nothing about now: lag is unknown then.
 const HEARD_WITHIN_MS: i64 = 15_000;
@@ -112,6 +114,7 @@ pub struct PartitionStats {
     /// Offsets filled since then, by [`Filler`].
     filled: [AtomicU64; 3],
     late_gap: Mutex<Option<LateGap>>,
+    transactions: Mutex<SourceTransactions>,
 }
 
 /// The mirror came to offsets whose records are gone from the source.
@@ -149,6 +152,7 @@ impl Default for PartitionStats {
             appended_bytes: AtomicU64::new(0),
             filled: Default::default(),
             late_gap: Mutex::default(),
+            transactions: Mutex::default(),
         }
     }
 }
@@ -224,6 +228,19 @@ impl PartitionStats {
 
     pub fn filled(&self, filler: Filler, offsets: u64) {
         self.filled[filler as usize].fetch_add(offsets, Ordering::Relaxed);
+    }
+
+    /// Records the transaction boundaries of a fetch response.
+    pub fn fetched(&self, fetched: &FetchedRange<'_>) {
+        lock(&self.transactions).note(fetched, self.mirror_end.load(Ordering::Relaxed));
+    }
+
+    /// Returns `None` until this process has read both log ends.
+    pub(super) fn source_observation(&self) -> Option<SourceObservation> {
+        let known = |value: &AtomicI64| Some(value.load(Ordering::Relaxed)).filter(|value| *value != UNSET);
+        let (high_watermark, mirror_end) = (known(&self.source_high_watermark)?, known(&self.mirror_end)?);
+        let in_transaction = lock(&self.transactions).is_inside(mirror_end);
+        Some(SourceObservation { high_watermark, at_ms: self.heard_ms(), mirror_end, in_transaction })
     }
 
     /// The latest one stays until it is asked for.

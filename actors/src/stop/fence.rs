@@ -13,6 +13,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use catalog::stop::StoppedPartition;
+use catalog::writers::FenceDecision;
 use catalog::{FillIdentity, MirrorKey, MirrorTopic, ProducerIdentity};
 use kafka::connection::Gate;
 use kafka::producers::{self, ProducerState};
@@ -86,7 +87,8 @@ impl Standing<'_> {
     }
 }
 
-/// As [`put_up`], and then where each partition has ended as a mirror. Fillers that would show are cut off.
+/// Fences the topic unless the catalog has decided that no fence is needed, and returns where each partition ended as a
+/// mirror. Fillers that consumers would see are deleted.
 pub async fn end(
     destination: &Client,
     key: &MirrorKey,
@@ -94,8 +96,11 @@ pub async fn end(
     gate: &Gate,
     tries: &mut Tries,
 ) -> Result<Fenced, String> {
-    let Some(Standing { of, topic, mut remarks }) = put_up(destination, key, mirror, gate, tries).await?
-    else {
+    let standing = match mirror.writers.fence {
+        FenceDecision::NotNeeded => find(destination, key, mirror, gate, tries).await?,
+        _ => put_up(destination, key, mirror, gate, tries).await?,
+    };
+    let Some(Standing { of, topic, mut remarks }) = standing else {
         let remark = "its topic is gone from the destination, or is another one by now: nothing was fenced";
         let ends =
             vec![StoppedPartition { records_end: 0, log_end: 0, source_end: None }; mirror.partitions.len()];
@@ -116,6 +121,24 @@ pub async fn put_up<'a>(
     gate: &'a Gate,
     tries: &mut Tries,
 ) -> Result<Option<Standing<'a>>, String> {
+    let Some(mut standing) = find(destination, key, mirror, gate, tries).await? else { return Ok(None) };
+    let Standing { of, remarks, .. } = &mut standing;
+    let raised = of.raise(mirror, tries, remarks).await?;
+    if let Some(epoch) = raised {
+        of.shown(epoch).await?;
+    }
+    of.fence_fills(mirror, raised, remarks).await?;
+    Ok(Some(standing))
+}
+
+/// Finds the topic and its partition leaders without writing anything. Returns `None` when the topic is gone.
+async fn find<'a>(
+    destination: &'a Client,
+    key: &'a MirrorKey,
+    mirror: &MirrorTopic,
+    gate: &'a Gate,
+    tries: &mut Tries,
+) -> Result<Option<Standing<'a>>, String> {
     let Some(producer) = mirror.producer else { return Err("the mirror to be set up".into()) };
     let Some(topic) = look_up(destination, mirror).await? else {
         let since = *tries.gone_since.get_or_insert_with(Instant::now);
@@ -129,13 +152,7 @@ pub async fn put_up<'a>(
     };
     tries.gone_since = None;
     let of = Try { destination, key, producer, targets: targets(&topic, mirror)?, gate };
-    let mut remarks = Vec::new();
-    let raised = of.raise(mirror, tries, &mut remarks).await?;
-    if let Some(epoch) = raised {
-        of.shown(epoch).await?;
-    }
-    of.fence_fills(mirror, raised, &mut remarks).await?;
-    Ok(Some(Standing { of, topic, remarks }))
+    Ok(Some(Standing { of, topic, remarks: Vec::new() }))
 }
 
 /// The mirror's own topic; none when it is gone for good.

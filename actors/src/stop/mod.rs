@@ -4,6 +4,7 @@
 //! and both at once do no harm. After STOPPED nothing is written for the topic any more.
 //!
 //! - [`catch_up`]: when a promotion may go on, as a value. [`fence`]: what keeps late writes out.
+//! - `decision`: whether a fence is needed at all. `log_starts`: whether the topic lacks records at its start.
 //! - [`reports`]: what was found is told to the catalog before anybody begins anew.
 //! - [`configs`]: what was held while mirroring is set free. `writers`: who still writes at the source.
 //! - `confirm`: other brokers must agree on the leaders and coordinators that were read.
@@ -11,7 +12,9 @@
 pub mod catch_up;
 pub mod configs;
 mod confirm;
+mod decision;
 pub mod fence;
+mod log_starts;
 pub mod reports;
 mod writers;
 
@@ -19,7 +22,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::stop::{StopKind, StoppedPartition};
+use catalog::stop::{StopKind, StoppedPartition, lost_of_all};
+use catalog::writers::FenceDecision;
 use catalog::{Action, MirrorKey, MirrorStatus, MirrorTopic, NodeId, ProducerIdentity};
 use kafka::acls::Acl;
 use kafka::connection::Gate;
@@ -186,6 +190,7 @@ impl Stopping {
     /// Until the mirror has STOPPED, or isn't this node's to stop any more.
     pub async fn fence(self) {
         self.reports.end().await;
+        self.await_fence_decision().await;
         let mut back_off = RETRY_FIRST;
         let mut tries = fence::Tries::default();
         // Once it stands it isn't put up again: each time costs an offset in every partition.
@@ -207,8 +212,16 @@ impl Stopping {
                         StopKind::Promote => "promoted",
                         StopKind::FailOver => "failed over",
                     };
-                    tracing::info!(topic = %self.key.topic, "mirror topic {kind}: the fence stands in every partition");
-                    let remarks = remarks.into_iter().map(Into::into).collect();
+                    let (topic, fence) = (&self.key.topic, &mirror.writers.fence);
+                    match fence {
+                        FenceDecision::Needed(reason) => {
+                            tracing::info!(%topic, %reason, "mirror topic {kind} with a fence");
+                        }
+                        _ => tracing::info!(%topic, "mirror topic {kind} without a fence"),
+                    }
+                    // A reversal replaces the stopped mirror at once, and only its remarks stay visible.
+                    let notice = fence.notice(&ends).filter(|_| stop.reversal.is_some());
+                    let remarks = remarks.into_iter().chain(notice).map(Into::into).collect();
                     let mirror = self.key.clone();
                     let action = Action::MirrorStopped { mirror, producer, assignment_epoch, ends, remarks };
                     let catalog = self.catalog.clone();
@@ -246,6 +259,10 @@ impl Stopping {
                     end.source_end = ends.get(&partition).copied();
                 }
                 stands.remarks.extend(never_mirrored(mirror.partitions.len(), &ends));
+                // The topic ends like its source, so only its start can still make it incomplete.
+                if !stands.is_gone && lost_of_all(&stands.ends) == Some(0) {
+                    stands.remarks.extend(log_starts::missing_offsets(&self.plane, mirror).await);
+                }
                 let is_promotion = mirror.stop.as_ref().is_some_and(|stop| stop.kind == StopKind::Promote);
                 let mut acls = None;
                 if is_promotion && !stands.is_gone {

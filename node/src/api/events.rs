@@ -193,7 +193,7 @@ fn in_words(step: &Step) -> Option<String> {
             let place = partition.map(|index| format!("partition {index} at offset {offset}: "));
             Some(format!("{}{message}", place.unwrap_or_default()))
         }
-        Cause::Stopped { lost: Some(0), .. } => Some("it has all that the source had".into()),
+        Cause::Stopped { lost: Some(0), .. } => Some("it ends at the same offsets as the source".into()),
         Cause::Stopped { lost: Some(lost), .. } => {
             Some(format!("{lost} offsets of the source are not in it"))
         }
@@ -207,7 +207,7 @@ fn in_words(step: &Step) -> Option<String> {
             Some("it was the source of the mirror that has stopped; it is deleted, and mirrored anew".into())
         }
         Cause::AdoptAsked => Some("its topic was there, and is compared with the source first".into()),
-        Cause::CaughtUp => Some("it is being fenced: there is no way back".into()),
+        Cause::CaughtUp => Some("it has caught up and is stopping: there is no way back".into()),
         // No other deletion is taken in that status.
         Cause::DeleteAsked if step.from == Some(MirrorStatus::PendingStopped) => Some(
             "its stop was abandoned: the topic may be unfenced, with a mirror's configs and without the withheld ACLs"

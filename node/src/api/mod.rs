@@ -41,6 +41,7 @@ pub mod preflight;
 pub(crate) mod restore;
 pub(crate) mod rows;
 pub(crate) mod secrets;
+mod stop_result;
 #[cfg(test)]
 mod tests;
 pub(crate) mod types;

@@ -16,7 +16,7 @@ use super::types::{
     CategoryCount, ClusterRow, ConfigEntry, ErrorRow, FilledOffsets, LagRow, LinkRow, MirrorRow, Resource,
     ResourceMetadata, TaskRow, TransitionErrorRow,
 };
-use super::{events, secrets};
+use super::{events, secrets, stop_result};
 use crate::status::seen::{Seen, SeenLink};
 
 /// The last is none of Confluent's.
@@ -182,6 +182,11 @@ pub fn mirror(catalog: &Catalog, link: &Link, mirror: &MirrorTopic, seen: &Seen)
             (row.lag, row.source_end_offset, row.mirror_end_offset) =
                 (end.lost(), end.source_end, Some(end.records_end));
         }
+        if (end.is_some() || row.last_known_lag.is_none())
+            && let Some((lag, at_ms)) = stop_result::last_known_lag(partition, row.mirror_end_offset)
+        {
+            (row.last_known_lag, row.last_known_at) = (Some(lag), rfc3339(at_ms));
+        }
         let is_paused = mirror.status == MirrorStatus::Paused || (link.is_paused() && mirror.is_mirrored());
         if row.state == "STOPPED" && is_paused {
             row.state = "PAUSED".into();
@@ -237,6 +242,7 @@ pub fn mirror(catalog: &Catalog, link: &Link, mirror: &MirrorTopic, seen: &Seen)
         set_up_failed: failure.is_some() && mirror.producer.is_none(),
         state_time_ms: mirror.status_since_ms.max(link_since_ms.unwrap_or_default()),
         mirror_state_transition_errors: transition_errors(mirror),
+        stop_result: stop_result::of(mirror),
     };
     resource("KafkaMirrorData", mirror_path(link, &mirror.name), row)
 }
@@ -307,7 +313,12 @@ fn lost_to_retention(mirror: &MirrorTopic) -> Option<String> {
 /// `partitions 0, 3`, of those that are so; None without any.
 fn partitions(mirror: &MirrorTopic, is_so: impl Fn(&MirrorPartition) -> bool) -> Option<String> {
     let those = (0..).zip(&mirror.partitions).filter(|(_, partition)| is_so(partition));
-    let mut those: Vec<String> = those.map(|(index, _): (u32, _)| index.to_string()).collect();
+    named_partitions(&those.map(|(index, _)| index).collect::<Vec<u32>>())
+}
+
+/// Returns `partitions 0, 3`, or `None` for an empty list.
+pub(super) fn named_partitions(partitions: &[u32]) -> Option<String> {
+    let mut those: Vec<String> = partitions.iter().map(u32::to_string).collect();
     let more = those.len().saturating_sub(NAMED_MAX);
     those.truncate(NAMED_MAX);
     let more = if more > 0 { format!(" and {more} more") } else { String::new() };
@@ -395,7 +406,7 @@ fn unobserved(
 }
 
 /// None for a time that isn't known.
-fn rfc3339(ms: i64) -> Option<String> {
+pub(super) fn rfc3339(ms: i64) -> Option<String> {
     let since_1970 = Duration::from_millis(u64::try_from(ms).ok()?);
     Some(humantime::format_rfc3339_millis(UNIX_EPOCH.checked_add(since_1970)?).to_string())
 }

@@ -7,6 +7,7 @@ mod events;
 mod fail_back;
 mod fleet;
 mod group_offsets;
+mod stop;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -15,6 +16,7 @@ pub use events::{EventRow, TransitionErrorRow};
 pub use fail_back::{DivergentPartition, DivergentRecords, RecordHeader, RecordRow, RestoreMirrors};
 pub use fleet::{AssignmentRow, AuthorityRow, CreateJoinToken, FleetBody, JoinTokenBody, NodeRow};
 pub use group_offsets::{GroupOffsetRow, GroupOffsets, ResetGroup};
+pub use stop::StopResult;
 
 /// Every answer that isn't a success.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -295,6 +297,9 @@ pub struct MirrorRow {
     /// What couldn't be put right when it stopped; with `include_state_transition_errors` also each of its failures
     /// that is remembered. Newest first.
     pub mirror_state_transition_errors: Vec<TransitionErrorRow>,
+    /// The result of the promotion or failover, once the mirror is STOPPED.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stop_result: Option<StopResult>,
     /// What a mirror that isn't ready yet, or is to stop, waits for; of a paused one, that its source has grown.
     pub waiting_for: Option<String>,
     /// While it is promoted to be reversed: the path of the mirror that its source becomes then.

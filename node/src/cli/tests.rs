@@ -167,6 +167,7 @@ fn a_mirror() -> MirrorRow {
         mirror_state_transition_errors: vec![],
         reversed_mirror: None,
         set_up_failed: false,
+        stop_result: None,
         waiting_for: None,
         gap_fill: "control".into(),
         gap_offsets_filled: None,

@@ -2,7 +2,7 @@
 //! the mirror's producer, behind the end that came with STOPPED no marker of it either nor of its gaps' producers, and
 //! no record that no client of the topic's has sent. Of configs, ACLs and group positions: nothing changes them once what was on its
 //! way must have arrived (ADR 8). Of a mirror that was deleted without its topic: behind the fence's marker, if there is one, no
-//! batch of it.
+//! batch of it. A stop that skipped its fence is held to the same rules, from the log end that it recorded.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -120,7 +120,10 @@ impl NothingOfOurs {
 }
 
 fn ends(mirror: &MirrorTopic) -> Option<Vec<(StoppedPartition, bool)>> {
-    let ends = mirror.stop.as_ref()?.ends.iter().copied();
+    let stop = mirror.stop.as_ref()?;
+    // The product records no ends for a topic that it took to be gone.
+    let is_gone = stop.remarks.iter().any(|remark| remark.contains("is gone from the destination"));
+    let ends = stop.ends.iter().copied().filter(|_| !is_gone);
     let failed =
         mirror.partitions.iter().map(|partition| partition.failure.is_some() || partition.parted.is_some());
     Some(ends.zip(failed).collect())
@@ -200,7 +203,7 @@ impl Fenced {
                 return Err(format!("a batch of ours at offset {offset}, behind the fence"));
             } else if is_ours && offset >= if failed { end.log_end } else { end.records_end } {
                 return Err(format!("a batch of ours at offset {offset}, where {end:?} was the end"));
-            } else if walked.has_marker {
+            } else if walked.has_marker || offset >= end.log_end {
                 let unknown = |record: &u64| !logs.stopped.was_sent(key, *record);
                 if stored.records().is_none_or(|records| records.iter().any(unknown)) {
                     return Err(format!("what stands at offset {offset} was sent by no client"));
@@ -222,7 +225,7 @@ impl Fenced {
         let unknown = StoppedPartition { records_end: i64::MAX, log_end: i64::MAX, source_end: None };
         let place = usize::try_from(partition).unwrap_or_default();
         let found = self.ends.as_ref().and_then(|ends| ends.get(place).copied());
-        found.filter(|(end, _)| end.log_end > 0).unwrap_or((unknown, false))
+        found.unwrap_or((unknown, false))
     }
 }
 

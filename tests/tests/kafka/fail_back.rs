@@ -110,11 +110,13 @@ fn there_and_back(scenario: &Scenario, version: &str, parent: &Path) -> Result<(
 
     // The disaster: some clients go on in east although west has taken over.
     stage.node.cli(&["mirror", "failover", TOPIC, "--link", THERE, "--yes", "--wait=60s"])?;
-    let ends = stopped::ends(&stage.node.mirror_json("west", THERE, TOPIC)?)?;
+    let mirror = stage.node.mirror_json("west", THERE, TOPIC)?;
+    let (ends, is_fenced) = (stopped::ends(&mirror)?, stopped::is_fenced(&mirror));
     at_east.wait_acknowledged(at_east.acknowledged() + WRITTEN, LIMIT)?;
     let in_east = at_east.stop()?.total();
     let shared = compare::raw_up_to(&side(&stage.east, "east"), &side(&stage.west, "west"), &ends)?.records;
-    let own = stopped::write_on(stage.load(&stage.west)?, &stage.west.bootstrap(), TOPIC, &ends)?;
+    let own =
+        stopped::write_on(stage.load(&stage.west)?, (&stage.west.bootstrap(), TOPIC), &ends, is_fenced)?;
     scenario.note("failed over, and written to at both ends");
 
     let exported = restore(&stage, parent, &ends)?;

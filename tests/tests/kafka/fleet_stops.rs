@@ -73,7 +73,7 @@ fn fail_over(scenario: &Scenario, age: Age, hangs: Hangs) -> Result<()> {
     ))?;
     stage.fleet.resume(&zombie)?;
     std::thread::sleep(AWAKE);
-    stopped::write_on(load, &stage.west.bootstrap(), TOPIC, &ends)?;
+    stopped::write_on(load, (&stage.west.bootstrap(), TOPIC), &ends, true)?;
     let mirror = stage.fleet.node(&zombie)?.mirror_json(WEST, LINK, TOPIC)?;
     ensure!(mirror["mirror_status"] == "STOPPED", "{mirror:#}");
     ensure!(mirror["mirror_topic_error"] == "NO_ERROR", "{mirror:#}");

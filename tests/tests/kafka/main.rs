@@ -48,6 +48,7 @@ mod security;
 mod small_batches;
 mod source_truncated;
 mod stale_broker;
+mod stop_results;
 mod stops;
 mod streams;
 mod topic_matrix;

@@ -65,7 +65,7 @@ fn a_failover_without_its_source_and_through_a_kill_keeps_what_is_there() {
 /// the mirror's transactional id.
 #[test]
 fn a_mirror_with_gaps_stops_with_every_record() {
-    Scenario::share("promote-with-gaps", |scenario| {
+    Scenario::share("fence-with-gaps", |scenario| {
         scenario.each_version(|version, parent| {
             let forget_ms = FORGETS_AFTER.as_millis().to_string();
             let forgets = [
@@ -79,11 +79,16 @@ fn a_mirror_with_gaps_stops_with_every_record() {
             }
             bridge.mirror(&[TOPIC])?;
             bridge.settle(TOPIC, MIRRORED_LIMIT)?;
+            // A paused mirror never waits for the requests of a killed process to expire, so its stop needs the fence.
+            bridge.node.cli(&["mirror", "pause", TOPIC, "--link", LINK])?;
+            bridge.node.kill9()?;
+            bridge.node.restart()?;
             let is_forgotten = scenario.rng().random_bool(0.5);
             if is_forgotten {
                 std::thread::sleep(FORGETS_AFTER + Duration::from_secs(3));
             }
-            bridge.node.cli(&["mirror", "promote", TOPIC, "--link", LINK, "--yes", "--wait=90s"])?;
+            bridge.node.cli(&["mirror", "failover", TOPIC, "--link", LINK, "--yes", "--wait=90s"])?;
+            ensure!(stopped::is_fenced(&bridge.node.mirror_json(WEST, LINK, TOPIC)?), "no fence was needed");
             let by_markers = bridge.node.log_text()?.contains("fencing with markers");
             ensure!(by_markers || !is_forgotten, "the destination still knew the transactional id");
             let (source, mirror) = bridge.sides(TOPIC);
@@ -236,7 +241,8 @@ fn promote(scenario: &Scenario, version: &str, parent: &Path) -> Result<()> {
     eprintln!("equal up to its end: {compared:?}");
     ensure!(compared.records == report.total(), "{} of {} acknowledged", compared.records, report.total());
     check_configs(&stage.west)?;
-    stopped::write_on(start_load(scenario, &stage.west)?, &stage.west.bootstrap(), TOPIC, &ends)?;
+    let (load, west) = (start_load(scenario, &stage.west)?, stage.west.bootstrap());
+    stopped::write_on(load, (&west, TOPIC), &ends, stopped::is_fenced(&mirror))?;
     check_clients_had_ids_of_mirrored_producers(&stage, &ends)?;
     stopped::write_with_java(&stage.west.bootstrap(), TOPIC, PARTITIONS)?;
     let more = start_load(scenario, &stage.east)?;
@@ -300,7 +306,8 @@ fn fail_over(scenario: &Scenario, version: &str, parent: &Path) -> Result<()> {
     stage.node.cli(&all)?;
     let ends = stopped::ends(&mirror)?;
     check_configs(&stage.west)?;
-    stopped::write_on(start_load(scenario, &stage.west)?, &stage.west.bootstrap(), TOPIC, &ends)?;
+    let (load, west) = (start_load(scenario, &stage.west)?, stage.west.bootstrap());
+    stopped::write_on(load, (&west, TOPIC), &ends, stopped::is_fenced(&mirror))?;
 
     // What was mirrored is the source's, and nothing follows it although the source is back.
     stage.east.restart(1)?;
@@ -338,7 +345,7 @@ fn delete_link(scenario: &Scenario, stage: &mut Stage) -> Result<()> {
         ensure!(!own.contains_key("compression.type"), "{topic} keeps what was held: {own:?}");
         let ends = (0..PARTITIONS).map(|partition| (partition, RECORDS.into()));
         let load = LoadConfig::fresh(&west, topic, PARTITIONS, RECORDS_PER_SECOND, scenario.seed());
-        stopped::write_on(Load::start(&load)?, &west, topic, &ends.collect())?;
+        stopped::write_on(Load::start(&load)?, (&west, topic), &ends.collect(), false)?;
     }
     Ok(())
 }

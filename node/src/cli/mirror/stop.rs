@@ -353,11 +353,13 @@ fn not_yet(goal: &str, waiting: &BTreeMap<String, String>, limit: Duration) -> F
     Failure::new(format!("not {goal} within {limit:?}; they go on by themselves: {}", named.join(", ")))
 }
 
-fn fate(row: &MirrorRow) -> String {
-    let lost = match total_lag(&row.mirror_lags) {
-        Some(0) => "it has all that the source had".to_owned(),
-        Some(lost) => format!("{lost} offsets of the source are not in it"),
-        None => "the source didn't answer: what it had beyond isn't known".to_owned(),
+/// Returns what a STOPPED topic holds, with the problems that its stop met.
+pub(super) fn fate(row: &MirrorRow) -> String {
+    let lost = match (&row.stop_result, total_lag(&row.mirror_lags)) {
+        (Some(result), _) => result.summary.clone(),
+        // A node of an older version reports only the lag.
+        (None, Some(lost)) => format!("{lost} offsets at the end of the source are not in it"),
+        (None, None) => "the source didn't answer: what it had beyond isn't known".to_owned(),
     };
     with_remarks(lost, row)
 }
