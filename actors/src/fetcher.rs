@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use kafka::cut::{self, Gap, Obstacle, Piece};
 use kafka::fetch::{FetchLimits, Isolation, Position, Session, Share, TopicPartition};
+use kafka::filler_age::GapDating;
 use kafka::{Connection, Error, ErrorCode};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
@@ -72,6 +73,9 @@ pub struct Assign {
     pub left: Option<i64>,
     /// Newest timestamp of what was last handed on, in this run or before, milliseconds since 1970.
     pub newest_ms: Option<i64>,
+    /// Records without a key below this offset become gaps.
+    pub keyless_below: i64,
+    pub gap_dating: GapDating,
     pub lane: LaneKey,
     pub appender: Appender,
     pub stats: Arc<PartitionStats>,
@@ -376,7 +380,7 @@ async fn hand_on_to(
     let stats = &assign.stats;
     stats.source_heard(share.high_watermark, share.last_stable_offset, now_ms);
     let from = assign.next_offset.max(assign.shown_from);
-    let mut cut = cut::cut(&share.records, from, share.aborted.clone());
+    let mut cut = cut::cut_without_keyless(&share.records, from, share.aborted.clone(), assign.keyless_below);
     if let Some(gone) = cut.gone
         && let Some(after_ms) = gone.after_ms.or(assign.newest_ms)
     {
@@ -393,6 +397,7 @@ async fn hand_on_to(
     if share.records.is_empty() && assign.next_offset < start && readable_end <= start {
         cut.skip(assign.next_offset, start, -1);
     }
+    assign.gap_dating.apply(&mut cut.pieces);
     stats.fetched(&FetchedRange {
         offsets: assign.next_offset..cut.pieces.last().map_or(assign.next_offset, Piece::next_offset),
         batches: &cut.transaction_batches,

@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use kafka::cut::{Path, Piece};
-use kafka::filler::{filler_batch, records_max};
+use kafka::filler::{prefix_filler_batch, records_max};
 use tokio::task::AbortHandle;
 
 use crate::appender::{Appender, LaneKey, Order};
@@ -30,6 +30,8 @@ pub struct Fill {
     pub batch_bytes_max: usize,
     /// The mirror topic is: each filler needs a key.
     pub is_compacted: bool,
+    /// The timestamp of every filler ([`kafka::filler_age::prefix_timestamp`]).
+    pub timestamp_ms: i64,
     pub appender: Appender,
     pub credit: BrokerCredit,
     pub stats: Arc<PartitionStats>,
@@ -50,7 +52,7 @@ async fn run(mut fill: Fill) {
         }
         let count =
             (fill.to - next).min(i64::from(records_max(fill.batch_bytes_max, fill.is_compacted))) as i32;
-        let batch = filler_batch(next, count, fill.is_compacted);
+        let batch = prefix_filler_batch(next, count, fill.timestamp_ms, fill.is_compacted);
         let bytes = batch.size_bytes();
         let frame = fill.credit.reserve(bytes).await.fit(bytes);
         let credit = ShareCredit::new(&frame, &fill.stats.outstanding_bytes, bytes);

@@ -205,7 +205,7 @@ async fn prepare(
 ) -> Result<(TopicId, ProducerIdentity), Trouble> {
     let destination = plane.destination();
     if let Some(adopted) = &mirror.adopted {
-        proof.go_on(adopted).await?;
+        proof.go_on(catalog, adopted).await?;
         tracing::info!(topic = %key.topic, "the topic to be adopted holds what its source does");
     }
     let gate = former::gate(plane, catalog, key, mirror);

@@ -33,6 +33,7 @@ pub fn on_lane_end(end: &LaneEnd) -> Option<Verdict> {
         | LaneStop::HeldBack
         | LaneStop::Unproven
         | LaneStop::WantsMeans
+        | LaneStop::MayLackKeys { .. }
         | LaneStop::JoinedRefused { .. } => Verdict::Proceed,
         // The next look makes room for it.
         LaneStop::GapInDoubt { .. } | LaneStop::OverLimit { .. } => {
@@ -132,12 +133,12 @@ fn on_produce_error(code: ErrorCode, offset: i64, message: String) -> Verdict {
             offset,
             message: format!("{message}; this mirror was fenced: another owner or a promotion took over"),
         },
-        // A topic that became compacted holds such until its cleaner has passed them.
+        // Records without a key were ruled out after the first refusal (`partition/keyless.rs`).
         ErrorCode::INVALID_RECORD => Verdict::Park {
             error: MirrorError::UnsupportedMessageFormat,
             message: format!(
-                "{message}; a compacted topic takes no record without a key: the mirror goes on when the source has \
-                 compacted them away"
+                "{message}; check what the destination's brokers validate in this topic's records. Lockstep retries \
+                 automatically"
             ),
         },
         UNSUPPORTED_FOR_MESSAGE_FORMAT | UNSUPPORTED_COMPRESSION_TYPE => {

@@ -166,6 +166,18 @@ impl Catalog {
                 Ok(count_keyless(&mut partition.keyless, count, &offsets))
             }
             Action::SavePositions { link, updates } => self.save_positions(&link, updates, at_ms),
+            Action::RecordEarlyDeletions { mirror, producer, partitions } => {
+                let mirror = self.same_mirror(&mirror, producer)?;
+                let mut outcome = Outcome::Unchanged;
+                for (index, deleted) in partitions {
+                    if let Some(partition) = mirror.partitions.get_mut(index as usize)
+                        && replace(&mut partition.deleted_early, deleted) == Outcome::Done
+                    {
+                        outcome = Outcome::Done;
+                    }
+                }
+                Ok(outcome)
+            }
             // Taken off before.
             Action::Asked { .. } => Err(events::asked_twice()),
         }

@@ -17,8 +17,8 @@ use crate::fail_back::FailBack;
 use crate::fill::FillIdentity;
 use crate::fleet::{Authority, Duty, FleetId, JoinToken, PartitionKey};
 use crate::model::{
-    Failure, Link, LinkId, MirrorKey, MissedDeletions, NodeId, ProducerIdentity, SourceObservation,
-    SourceStep, TopicId, is_on,
+    EarlyDeletion, Failure, Link, LinkId, MirrorKey, MissedDeletions, NodeId, ProducerIdentity,
+    SourceObservation, SourceStep, TopicId, is_on,
 };
 use crate::stop::StoppedPartition;
 use crate::writers::StopAcknowledgement;
@@ -325,6 +325,12 @@ pub enum Action {
         link: LinkId,
         updates: Vec<crate::positions::PositionUpdate>,
     },
+    /// Sets or clears the early deletion of each listed partition.
+    RecordEarlyDeletions {
+        mirror: MirrorKey,
+        producer: ProducerIdentity,
+        partitions: Vec<(u32, Option<EarlyDeletion>)>,
+    },
 }
 
 /// One partition of [`Action::RecordSourceEnds`].
@@ -432,6 +438,7 @@ impl Action {
             | Self::DecideFence { .. }
             | Self::RecordSourceEnds { .. }
             | Self::SavePositions { .. }
+            | Self::RecordEarlyDeletions { .. }
             | Self::SkipKeylessRecords { .. } => 18,
             Self::Asked { action, .. } => action.level().max(KEPT_FROM_LEVEL),
         }

@@ -38,6 +38,7 @@ pub use command::{Action, Command, Outcome, Refusal};
 pub use fill::{Fill, FillIdentity};
 pub use fleet::{Duty, FleetId, Node, PartitionKey};
 pub use model::{
-    Assignment, Catalog, Cluster, Failure, Link, LinkId, LostOffsets, MirrorError, MirrorKey, MirrorStatus,
-    MirrorTopic, MissedDeletions, NodeId, Parted, Prefix, ProducerIdentity, SourceStep, TopicId,
+    Assignment, Catalog, Cluster, EarlyDeletion, Failure, KeylessRecords, Link, LinkId, LostOffsets,
+    MirrorError, MirrorKey, MirrorStatus, MirrorTopic, MissedDeletions, NodeId, Parted, Prefix,
+    ProducerIdentity, SourceStep, TopicId,
 };

@@ -345,6 +345,16 @@ pub struct MirrorPartition {
     /// Set once a record without a key was left out. [`crate::codec`] encodes the field after the links.
     #[serde(skip)]
     pub keyless: Option<KeylessRecords>,
+    /// Set while the source has records that the mirror deleted early. [`crate::codec`] encodes the field after the links.
+    #[serde(skip)]
+    pub deleted_early: Option<EarlyDeletion>,
+}
+
+/// Offsets `from..to` that the mirror has deleted and the source still has, although no retention limit was reached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EarlyDeletion {
+    pub from: i64,
+    pub to: i64,
 }
 
 /// The last thing that the owner of a mirror partition knew about the source partition.

@@ -52,6 +52,11 @@ impl BatchHeader {
         self.attributes & CONTROL_BIT != 0
     }
 
+    /// Returns whether the batch holds records of a producer: it is no control batch, and compaction has not emptied it.
+    pub fn has_data(&self) -> bool {
+        !self.is_control() && self.record_count > 0
+    }
+
     pub fn is_transactional(&self) -> bool {
         self.attributes & TRANSACTIONAL_BIT != 0
     }
@@ -219,6 +224,16 @@ pub fn at_or_after(records: &Bytes, offset: i64) -> Option<RawBatch> {
         at += total_bytes;
     }
     None
+}
+
+/// Returns the whole batches of a fetched byte range, up to the first one that is truncated or corrupt.
+pub fn all(records: &Bytes) -> impl Iterator<Item = RawBatch> + use<> {
+    let mut rest = records.clone();
+    std::iter::from_fn(move || {
+        let batch = at_or_after(&rest, i64::MIN)?;
+        rest = rest.slice(batch.size_bytes()..);
+        Some(batch)
+    })
 }
 
 /// Total bytes and magic of the batch at `at`; `None` when not even its magic is left.

@@ -9,8 +9,9 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use crate::batch::{self, BatchHeader, CRC_START, HEADER_BYTES, RawBatch};
+use crate::keyless;
 pub use crate::piece::{Gap, Path, Piece};
-use crate::reencode::{PIECES_MAX, reencode};
+use crate::reencode::{PIECES_MAX, reencode_without_keyless};
 
 /// Gaps in one share: each takes some answers of the destination, one after another, so that more of them would hold memory
 /// for seconds.
@@ -90,7 +91,18 @@ pub struct Aborted {
 /// batches that end before `position` are passed over (a fetch may begin inside a batch). So is what is left because
 /// there are many gaps before it, or because re-encoded pieces take twice the memory of `records` already: one by one,
 /// records that were compressed together take many times that.
-pub fn cut(records: &Bytes, mut position: i64, aborted: Vec<Aborted>) -> Cut {
+pub fn cut(records: &Bytes, position: i64, aborted: Vec<Aborted>) -> Cut {
+    cut_without_keyless(records, position, aborted, 0)
+}
+
+/// Works like [`cut`], and turns the records without a key below `keyless_below` into gaps. Batches that start at or
+/// above that offset are not decoded for this.
+pub fn cut_without_keyless(
+    records: &Bytes,
+    mut position: i64,
+    aborted: Vec<Aborted>,
+    keyless_below: i64,
+) -> Cut {
     let room = Room { gaps: GAPS_MAX, reencoded_bytes: REENCODED_BYTES_MIN.max(2 * records.len()) };
     let mut cut = Cut { room, ..Cut::default() };
     let mut transactions = Transactions::new(aborted);
@@ -133,14 +145,19 @@ pub fn cut(records: &Bytes, mut position: i64, aborted: Vec<Aborted>) -> Cut {
             cut.gone.get_or_insert(Gone { from: position, after_ms });
         }
         if header.base_offset > position {
-            cut.skip(position, header.base_offset, header.base_timestamp);
+            cut.skip(position, header.base_offset, first_timestamp(&header));
             position = header.base_offset;
         }
+        let batch = RawBatch { header, bytes };
+        let needs_no_skip = || {
+            header.base_offset >= keyless_below
+                || keyless::offsets(&batch).is_ok_and(|found| found.is_empty())
+        };
         if is_aborted || header.is_control() || header.record_count == 0 {
             cut.skip(position, header.next_offset(), header.max_timestamp);
-        } else if is_plain(&header, position) {
-            cut.pieces.push(Piece::Batch(RawBatch { header, bytes }, Path::Raw));
-        } else if let Err(reason) = cut.reencode(&RawBatch { header, bytes }, position) {
+        } else if is_plain(&header, position) && needs_no_skip() {
+            cut.pieces.push(Piece::Batch(batch, Path::Raw));
+        } else if let Err(reason) = cut.reencode(&batch, position, keyless_below) {
             cut.obstacle = Some(Obstacle::Unreadable { offset: position, reason });
             break;
         }
@@ -181,8 +198,8 @@ impl Cut {
         }
     }
 
-    fn reencode(&mut self, batch: &RawBatch, from: i64) -> Result<(), String> {
-        let pieces = reencode(batch, from)?;
+    fn reencode(&mut self, batch: &RawBatch, from: i64, keyless_below: i64) -> Result<(), String> {
+        let pieces = reencode_without_keyless(batch, from, keyless_below)?;
         // The others are more than there is room for.
         let is_whole = pieces.last().is_none_or(|last| last.next_offset() == batch.header.next_offset());
         for piece in pieces {
@@ -215,6 +232,13 @@ impl Cut {
             }
         }
     }
+}
+
+/// Returns a timestamp of the batch's records. The base timestamp is none when it holds a delete horizon, or when the
+/// broker's time replaces the producer's.
+fn first_timestamp(header: &BatchHeader) -> i64 {
+    let is_replaced = header.has_delete_horizon() || header.is_log_append_time();
+    if is_replaced { header.max_timestamp } else { header.base_timestamp }
 }
 
 /// Compaction took records of it.

@@ -10,6 +10,7 @@ use flate2::write::GzEncoder;
 
 use crate::batch::{BatchHeader, RawBatch};
 use crate::compression::{GZIP, NONE};
+use crate::filler_age::EPOCH_MS;
 use crate::records::{self, Record, Records, put_record, put_varint, seal};
 
 /// Records in a full filler batch. Compressed it takes about 0.4 MB: below the smallest
@@ -51,19 +52,20 @@ fn fitting(batch_bytes_max: usize, record_bytes_max: usize) -> i32 {
     (batch_bytes_max.saturating_sub(100) / record_bytes_max).clamp(1, RECORDS_MAX as usize) as i32
 }
 
-/// Fillers are older than any record: a look-up of an offset by time never lands on one, and a
-/// destination that retains by time drops their segments first.
-const TIMESTAMP_MS: i64 = 0;
+/// Returns [`prefix_filler_batch`] with the timestamp [`EPOCH_MS`].
+pub fn filler_batch(base_offset: i64, count: i32, is_compacted: bool) -> RawBatch {
+    prefix_filler_batch(base_offset, count, EPOCH_MS, is_compacted)
+}
 
 /// A batch of `count` fillers at `base_offset`, as a source would have sent it. A compacted topic takes no record
-/// without a key.
+/// without a key. [`crate::filler_age::prefix_timestamp`] chooses the timestamp.
 ///
 /// # Panics
 /// When `count` isn't in 1..=[`RECORDS_MAX`].
-pub fn filler_batch(base_offset: i64, count: i32, is_compacted: bool) -> RawBatch {
+pub fn prefix_filler_batch(base_offset: i64, count: i32, timestamp_ms: i64, is_compacted: bool) -> RawBatch {
     static FULL: [OnceLock<Vec<u8>>; 2] = [const { OnceLock::new() }; 2];
     let build = || compressed(&plain(count, &body(is_compacted, 0)));
-    let header = header(base_offset, count, TIMESTAMP_MS, GZIP);
+    let header = header(base_offset, count, timestamp_ms, GZIP);
     match count {
         RECORDS_MAX => seal(&header, FULL[usize::from(is_compacted)].get_or_init(build)),
         _ => seal(&header, &build()),

@@ -29,7 +29,36 @@ pub const PIECES_MAX: usize = 1_000;
 /// # Errors
 /// The batch can't be read, or is too large; the reason.
 pub fn reencode(batch: &RawBatch, from: i64) -> Result<Vec<Piece>, String> {
-    reencode_within(PIECES_BYTES_MAX, batch, from)
+    reencode_without_keyless(batch, from, 0)
+}
+
+/// Works like [`reencode`], and turns the records without a key below `keyless_below` into holes.
+///
+/// # Errors
+/// The reason why the batch cannot be read, or is too large.
+pub fn reencode_without_keyless(
+    batch: &RawBatch,
+    from: i64,
+    keyless_below: i64,
+) -> Result<Vec<Piece>, String> {
+    reencode_within(PIECES_BYTES_MAX, batch, Wanted { from, keyless_below })
+}
+
+/// Selects the records of a batch that go into the pieces.
+#[derive(Clone, Copy)]
+struct Wanted {
+    from: i64,
+    keyless_below: i64,
+}
+
+impl Wanted {
+    fn all_from(from: i64) -> Self {
+        Self { from, keyless_below: 0 }
+    }
+
+    fn includes(&self, record: &Record) -> bool {
+        record.offset >= self.from && (record.key.is_some() || record.offset >= self.keyless_below)
+    }
 }
 
 /// The records of a re-encoded batch in as many as it takes for each to have `bytes_max` at most, or one record:
@@ -51,7 +80,7 @@ pub fn split(batch: RawBatch, bytes_max: usize) -> Result<Vec<RawBatch>, String>
         cutter.add(&record?)?;
     }
     cutter.close()?;
-    check(&cutter.pieces, &batch.header, &plain, (base_offset, true))?;
+    check(&cutter.pieces, &batch.header, &plain, (Wanted::all_from(base_offset), true))?;
     let mut parts = Vec::new();
     for piece in cutter.pieces {
         if let Piece::Batch(half, _) = piece {
@@ -61,14 +90,14 @@ pub fn split(batch: RawBatch, bytes_max: usize) -> Result<Vec<RawBatch>, String>
     Ok(parts)
 }
 
-fn reencode_within(bytes_max: usize, batch: &RawBatch, from: i64) -> Result<Vec<Piece>, String> {
+fn reencode_within(bytes_max: usize, batch: &RawBatch, wanted: Wanted) -> Result<Vec<Piece>, String> {
     let plain = plain(batch)?;
-    let mut cutter = Cutter::new(bytes_max, &batch.header, from)?;
+    let mut cutter = Cutter::new(bytes_max, &batch.header, wanted.from)?;
     let mut records = Records::new(&batch.header, &plain)?;
     while cutter.pieces.len() < PIECES_MAX
         && let Some(record) = records.next().transpose()?
     {
-        if record.offset >= from {
+        if wanted.includes(&record) {
             cutter.add(&record)?;
         }
     }
@@ -77,7 +106,7 @@ fn reencode_within(bytes_max: usize, batch: &RawBatch, from: i64) -> Result<Vec<
         cutter.close()?;
         cutter.gap_until(batch.header.next_offset());
     }
-    check(&cutter.pieces, &batch.header, &plain, (from, is_whole))?;
+    check(&cutter.pieces, &batch.header, &plain, (wanted, is_whole))?;
     Ok(cutter.pieces)
 }
 
@@ -170,10 +199,10 @@ fn check(
     pieces: &[Piece],
     source: &BatchHeader,
     plain_source: &[u8],
-    (from, is_whole): (i64, bool),
+    (wanted, is_whole): (Wanted, bool),
 ) -> Result<(), String> {
     let mut expected =
-        Records::new(source, plain_source)?.filter(|r| r.as_ref().is_ok_and(|r| r.offset >= from));
+        Records::new(source, plain_source)?.filter(|r| r.as_ref().is_ok_and(|r| wanted.includes(r)));
     for piece in pieces {
         let Piece::Batch(batch, _) = piece else { continue };
         let plain = plain(batch)?;

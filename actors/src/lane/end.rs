@@ -18,6 +18,8 @@ pub enum LaneStop {
     /// The broker refused a batch of several of the source's for what is in it: which of them it means, smaller
     /// ones tell.
     JoinedRefused { offset: i64, bytes: usize, code: ErrorCode },
+    /// The broker refused a batch as invalid, and the source was not scanned for records without a key there yet.
+    MayLackKeys { offset: i64 },
     /// The mirror topic takes no batch of that size: its `max.message.bytes` is lower.
     OverLimit { offset: i64, bytes: usize },
     /// No request can carry the batch: it was not sent.
@@ -78,6 +80,12 @@ impl std::fmt::Display for LaneEnd {
                 f,
                 "the batch at offset {offset}, made of {bytes} bytes here, was refused: {code}; going on with smaller ones"
             )?,
+            LaneStop::MayLackKeys { offset } => {
+                write!(
+                    f,
+                    "the batch at offset {offset} was refused as invalid; checking it for records without a key"
+                )?;
+            }
             LaneStop::OverLimit { offset, bytes } => write!(
                 f,
                 "the batch at offset {offset} has {bytes} bytes, more than max.message.bytes of the mirror topic"

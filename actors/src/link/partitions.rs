@@ -58,6 +58,7 @@ impl LinkState {
                 joined_max: if self.plane.coalesces() { JOINED_BYTES_MAX } else { 0 },
             },
             over_limit: None,
+            keyless: Default::default(),
         };
         let stats = self.surroundings.observatory.enter(&mirror_key, &mirror, *partition);
         let unclean = self.doubts.take(&start);

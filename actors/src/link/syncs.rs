@@ -10,13 +10,14 @@ use crate::plane::LinkPlane;
 use crate::sync::acls::AclSync;
 use crate::sync::configs::ConfigSync;
 use crate::sync::deletions::DeletionWatch;
+use crate::sync::early_deletions::EarlyDeletionWatch;
 use crate::sync::identities::IdentityKeeper;
 use crate::sync::log_starts::LogStartSync;
 use crate::sync::mirrors::AutoCreate;
 use crate::sync::offsets::OffsetSync;
 
 /// Starts what is kept in step.
-pub(super) fn start(link: &Link, plane: &Arc<LinkPlane>, surroundings: &Surroundings) -> [AbortHandle; 7] {
+pub(super) fn start(link: &Link, plane: &Arc<LinkPlane>, surroundings: &Surroundings) -> [AbortHandle; 8] {
     let Surroundings { node, catalog, observatory, dial, .. } = surroundings;
     let configs = ConfigSync {
         link: link.id.clone(),
@@ -62,6 +63,12 @@ pub(super) fn start(link: &Link, plane: &Arc<LinkPlane>, surroundings: &Surround
     };
     let identities =
         IdentityKeeper { link: link.id.clone(), node: *node, plane: plane.clone(), catalog: catalog.clone() };
+    let early_deletions = EarlyDeletionWatch {
+        link: link.id.clone(),
+        node: *node,
+        plane: plane.clone(),
+        catalog: catalog.clone(),
+    };
     [
         tokio::spawn(configs.run()).abort_handle(),
         tokio::spawn(offsets.run()).abort_handle(),
@@ -70,5 +77,6 @@ pub(super) fn start(link: &Link, plane: &Arc<LinkPlane>, surroundings: &Surround
         tokio::spawn(log_starts.run()).abort_handle(),
         tokio::spawn(deletions.run()).abort_handle(),
         tokio::spawn(identities.run()).abort_handle(),
+        tokio::spawn(early_deletions.run()).abort_handle(),
     ]
 }

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use catalog::{Action, Failure, MirrorKey};
+use kafka::filler_age::GapDating;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
@@ -148,7 +149,7 @@ impl Actor for PartitionMirror {
         message: PartitionMessage,
         state: &mut Box<PartitionActorState>,
     ) -> Result<(), ActorProcessingErr> {
-        let event = match message {
+        let mut event = match message {
             PartitionMessage::Event(event) => event,
             PartitionMessage::Footed { run, footed, quiet_from } => {
                 let Footed { footing, source, appender, pass } = *footed;
@@ -174,7 +175,8 @@ impl Actor for PartitionMirror {
         if let Event::Footed { run, .. } | Event::NotFooted { run, .. } = &event {
             state.look.answered(*run);
         }
-        if let Event::LaneEnded { end, .. } = &event {
+        if let Event::LaneEnded { end, .. } = &mut event {
+            state.arguments.question.keyless.on_lane_stop(&mut end.stop);
             state.arguments.question.ended(end);
         }
         told::event(&state.arguments.mirror.topic, state.arguments.partition, &event);
@@ -312,6 +314,7 @@ impl PartitionActorState {
                     to,
                     batch_bytes_max: question.batch_bytes.max,
                     is_compacted: footing.is_compacted,
+                    timestamp_ms: footing.filler_timestamp_ms,
                     appender,
                     credit,
                     stats,
@@ -339,6 +342,8 @@ impl PartitionActorState {
             left: None,
             newest_ms: footing.newest_ms,
             shown_from: footing.shown_from(),
+            keyless_below: footing.keyless_below,
+            gap_dating: GapDating::after(footing.newest_ms),
             lane,
             appender,
             stats,

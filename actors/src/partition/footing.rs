@@ -9,6 +9,7 @@ use std::sync::Arc;
 use catalog::{MirrorError, Prefix};
 use kafka::batch::{self, RawBatch};
 use kafka::fetch::TopicPartition;
+use kafka::filler_age::{self, NO_TIMESTAMP};
 use kafka::producers::ProducerState;
 use kafka::{Error, ErrorCode, offsets};
 use tokio::time::Instant;
@@ -21,9 +22,12 @@ use crate::partition::machine::NotFooted;
 use crate::partition::parted::Logs;
 use crate::partition::prefix::Means;
 use crate::partition::question::Question;
-use crate::partition::{gaps, memory, prefix, seam, unseen};
+use crate::partition::{gaps, keyless, memory, prefix, seam, unseen};
 use crate::plane::LinkPlane;
 use crate::verdict::Verdict;
+
+/// The bytes of the source's first batches that decide the timestamp of prefix fillers.
+const FIRST_BATCHES_BYTES: i32 = 64 * 1024;
 
 /// Where a run's batches come from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,6 +54,10 @@ pub struct Footing {
     pub is_cut_there: bool,
     /// The mirror topic is, as far as that matters to this run.
     pub is_compacted: bool,
+    /// The timestamp of the fillers that this run writes below the first record.
+    pub filler_timestamp_ms: i64,
+    /// This run leaves out the records without a key below this offset.
+    pub keyless_below: i64,
     pub lane: LaneStart,
     pub source: TopicPartition,
     pub source_topic_id: Uuid,
@@ -197,6 +205,15 @@ pub async fn look(
     let has_mirrored = has_mirrored(mirror_ends, last_records.as_ref())
         || (source_ends.start_offset > position
             && begins_with_records(&destination, question, mirror_ends).await?);
+    let filler_timestamp_ms = match feed {
+        Feed::Filler { .. } if first_offset < source_ends.high_watermark => {
+            let (connection, at) = (&source.connection, &question.source);
+            let first =
+                seam::read_some(connection, at, source.topic_id, first_offset, FIRST_BATCHES_BYTES).await;
+            filler_age::prefix_timestamp(&first.map_err(|e| on_error(&e, "source"))?)
+        }
+        _ => NO_TIMESTAMP,
+    };
     Ok(Footing {
         feed,
         prefix,
@@ -204,6 +221,8 @@ pub async fn look(
         first_offset,
         is_cut_there: prefix::is_cut(prefix, policy) && prefix.is_some_and(|p| p.log_start >= first_offset),
         is_compacted: policy.is_compacted,
+        filler_timestamp_ms,
+        keyless_below: 0,
         lane,
         source: question.source.clone(),
         source_topic_id: source.topic_id,
@@ -261,6 +280,7 @@ async fn compare(
                 Err(why)
                     if seam::lacks_a_record(batch, &why)
                         && gaps::policy(plane, &question.mirror).await?.is_compacted => {}
+                Err(why) if is_keyless_gap(plane, logs, batch, &why).await? => {}
                 checked => checked?,
             }
         }
@@ -270,6 +290,25 @@ async fn compare(
         Err(why) if !is_bare => Err(logs.located(why).await),
         compared => compared.map(|feed| (feed, records)),
     }
+}
+
+/// Returns whether the tail check failed only because of a record without a key that was left out: by this mirror, or
+/// by the opposite mirror before a reversal.
+async fn is_keyless_gap(
+    plane: &LinkPlane,
+    Logs { source, question, .. }: &Logs<'_>,
+    tail: &RawBatch,
+    failure: &FootingError,
+) -> Result<bool, FootingError> {
+    let last = tail.header.last_offset();
+    let may_be_left_out = last < question.keyless.counted_to
+        || (last < question.adopted_end && gaps::policy(plane, &question.mirror).await?.is_compacted);
+    if !may_be_left_out {
+        return Ok(false);
+    }
+    let explained =
+        keyless::explains(failure, &source.connection, (&question.source, source.topic_id), tail).await;
+    explained.map_err(|e| on_error(&e, "source"))
 }
 
 async fn cut_off(

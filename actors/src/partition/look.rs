@@ -16,7 +16,7 @@ use crate::partition::footing::{self, Feed, Footing, Heard};
 use crate::partition::gaps::{self, Owned};
 use crate::partition::machine::{Event, NotFooted, Quiet};
 use crate::partition::question::Question;
-use crate::partition::room;
+use crate::partition::{keyless, room};
 use crate::plane::{FetchLane, LinkPlane};
 use crate::start::borrowed;
 use crate::verdict::Verdict;
@@ -79,6 +79,8 @@ pub(super) fn start(
     let has_lease = pass.is_some();
     let fill = arguments.catalog.fill(&arguments.mirror, arguments.partition);
     let mut question = Question { quiet, has_lease, looked_at, fill, ..arguments.question.clone() };
+    question.keyless.counted_to =
+        keyless::counted_to(&*arguments.catalog, &arguments.mirror, arguments.partition);
     if question.keeps_all {
         let applied = arguments.catalog.applied();
         question.awaits_cut =
@@ -114,6 +116,8 @@ pub(super) fn start(
             if let Some(bytes) = question.too_large(lane.position.max(*source_log_start)) {
                 room::make(&plane, &catalog, &question.mirror, &owned, bytes).await?;
             }
+            footed.footing.keyless_below =
+                keyless::skip_below(&plane, &*catalog, &question, &footed.footing, &owned).await?;
             footed.footing.lane.gaps = gaps::means(&plane, &*catalog, &question, leader, owned).await?;
             Ok(footed)
         };

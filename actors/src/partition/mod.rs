@@ -8,6 +8,7 @@ mod footing;
 mod gaps;
 mod halving;
 mod image;
+pub(crate) mod keyless;
 mod leader;
 mod look;
 pub mod machine;

@@ -8,6 +8,7 @@ use kafka::fetch::TopicPartition;
 
 use crate::lane::{BatchBytes, GapMeans, LaneEnd, LaneStop};
 use crate::partition::footing::Footing;
+use crate::partition::keyless::Keyless;
 use crate::partition::machine::Quiet;
 use crate::partition::seam::Author;
 
@@ -55,6 +56,7 @@ pub struct Question {
     pub over_limit: Option<(i64, usize)>,
     /// Where the log ended when its topic became a mirror.
     pub adopted_end: i64,
+    pub keyless: Keyless,
 }
 
 impl Question {
@@ -127,6 +129,7 @@ pub(super) mod tests {
             adopted_end: 0,
             batch_bytes: BatchBytes { max: 1_048_588, joined_max: 512 * 1024 },
             over_limit: None,
+            keyless: Keyless::default(),
         }
     }
 

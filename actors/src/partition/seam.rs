@@ -69,7 +69,7 @@ pub(super) async fn read_from(
 }
 
 /// At most so many bytes; the first batch comes whole, however little is asked for (KIP-74).
-pub(super) async fn read_some(
+pub(crate) async fn read_some(
     connection: &Connection,
     partition: &TopicPartition,
     topic_id: Uuid,

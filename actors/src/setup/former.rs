@@ -23,7 +23,7 @@ use crate::catalog_port::CatalogPort;
 use crate::leaders;
 use crate::many;
 use crate::partition::machine::NotFooted;
-use crate::partition::seam;
+use crate::partition::{keyless, seam};
 use crate::plane::LinkPlane;
 use crate::sync::configs;
 use crate::verdict::Verdict;
@@ -201,6 +201,12 @@ async fn check_image(
     let ends_there = offsets::log_ends(&connection, &at.topic, partition, there.leader_epoch).await?;
     let compared = (ends_there, ends_there.start_offset);
     let checked = seam::check(&connection, &at, source.topic_id, compared, tail.as_ref()).await;
+    if let (Err(failure), Some(tail)) = (&checked, &tail)
+        && crate::start::is_compacted(&mirror.configs)
+        && keyless::explains(failure, &connection, (&at, source.topic_id), tail).await?
+    {
+        return Ok(());
+    }
     checked.map_err(|found| match found {
         NotFooted::Verdict(Verdict::Fail { error, message, .. }) => Trouble::Lasting(error, message),
         NotFooted::Verdict(Verdict::Retry { message }) => Trouble::Passing(message),

@@ -4,17 +4,20 @@
 
 pub(crate) mod log;
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use catalog::adoption::FoundTopic;
-use catalog::{MirrorError, MirrorKey, MirrorTopic};
+use catalog::{Action, KeylessRecords, MirrorError, MirrorKey, MirrorTopic};
 
 use self::log::{Log, Record};
 use super::{Trouble, former};
+use crate::catalog_port::CatalogPort;
 use crate::observe::Observatory;
-use crate::partition::topic_partition;
+use crate::partition::{keyless, topic_partition};
 use crate::plane::{LinkPlane, PROOFS_AT_ONCE};
 use crate::{leaders, many, start};
 
@@ -46,6 +49,8 @@ pub(super) struct Proof<'a> {
     mirror: &'a MirrorTopic,
     /// Below it nothing is left to compare. Index is the partition.
     reached: Vec<AtomicI64>,
+    /// The source's records without a key that the topic lacks, by partition.
+    keyless: Mutex<BTreeMap<i32, Option<KeylessRecords>>>,
 }
 
 impl<'a> Proof<'a> {
@@ -57,11 +62,13 @@ impl<'a> Proof<'a> {
     ) -> Self {
         let reached =
             mirror.adopted.iter().flat_map(|adopted| &adopted.ends).map(|_| AtomicI64::new(0)).collect();
-        Self { plane, observatory, key, mirror, reached }
+        Self { plane, observatory, key, mirror, reached, keyless: Mutex::default() }
     }
 
-    pub async fn go_on(&self, adopted: &FoundTopic) -> Result<(), Trouble> {
+    pub async fn go_on(&self, catalog: &dyn CatalogPort, adopted: &FoundTopic) -> Result<(), Trouble> {
         let Self { plane, mirror, .. } = *self;
+        let may_lack_keyless = start::is_compacted(&mirror.configs)
+            && catalog.applied().catalog.level() >= keyless::COUNTED_FROM_LEVEL;
         let (topic, logs, source) = former::look(plane, mirror, adopted).await?;
         let source_logs = leaders::log_ends(plane.source(), &mirror.source_topic, &source.partitions).await;
         let source_logs = source_logs.map_err(|error| Trouble::Passing(format!("source: {error}")))?;
@@ -81,14 +88,35 @@ impl<'a> Proof<'a> {
             let ours =
                 Log::new(("destination", plane.group_destination()), &topic, at(&mirror.name), left.clone());
             let theirs = Log::new(("source", plane.group_source()), &source, at(&mirror.source_topic), left);
-            comparisons.push(self.compare(index, (ours, theirs), reached));
+            comparisons.push(self.compare(index, (ours, theirs), reached, may_lack_keyless));
             all.push(shared);
         }
         tokio::select! {
             biased;
-            compared = many::each(PROOFS_AT_ONCE, comparisons) => compared.map(drop),
+            compared = many::each(PROOFS_AT_ONCE, comparisons) => drop(compared?),
             never = self.tell_progress(&all) => match never {},
         }
+        self.record_keyless(catalog).await
+    }
+
+    /// Records in the catalog the records without a key that the topic lacks, as if this mirror had left them out.
+    async fn record_keyless(&self, catalog: &dyn CatalogPort) -> Result<(), Trouble> {
+        let counted = self.keyless.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        for (index, counted) in counted {
+            let Some(KeylessRecords { count, last }) = counted else { continue };
+            let applied = catalog.applied();
+            let partition = applied.catalog.mirror(self.key).and_then(|m| m.partitions.get(index as usize));
+            let assignment_epoch = partition.and_then(|p| p.assignment.as_ref()).map(|a| a.epoch);
+            let assignment_epoch = assignment_epoch
+                .ok_or_else(|| Trouble::Passing(format!("partition {index} has no owner yet")))?;
+            let (mirror, partition, offsets) = (self.key.clone(), index as u32, 0..last + 1);
+            let action = Action::SkipKeylessRecords { mirror, partition, assignment_epoch, count, offsets };
+            catalog
+                .submit_until_taken(action)
+                .await
+                .map_err(|refusal| Trouble::Passing(refusal.to_string()))?;
+        }
+        Ok(())
     }
 
     async fn compare(
@@ -96,10 +124,21 @@ impl<'a> Proof<'a> {
         index: i32,
         (mut ours, mut theirs): (Log<'_>, Log<'_>),
         reached: &AtomicI64,
+        may_lack_keyless: bool,
     ) -> Result<(), Trouble> {
         let _turn = self.plane.proofs().acquire().await;
         loop {
-            let (here, there) = (ours.next_record().await?, theirs.next_record().await?);
+            let (here, mut there) = (ours.next_record().await?, theirs.next_record().await?);
+            while let Some(offset) =
+                keyless_only_at_source(here.as_ref(), there.as_ref()).filter(|_| may_lack_keyless)
+            {
+                reached.store(offset + 1, Ordering::Relaxed);
+                keyless::count(
+                    self.keyless.lock().unwrap_or_else(PoisonError::into_inner).entry(index).or_default(),
+                    offset,
+                );
+                there = theirs.next_record().await?;
+            }
             if let Some(difference) = difference(here.as_ref(), there.as_ref()) {
                 return Err(self.refusal(index, &difference));
             }
@@ -137,6 +176,12 @@ impl<'a> Proof<'a> {
     }
 }
 
+/// Returns the offset of the source's next record if that record has no key and the topic has a gap there.
+fn keyless_only_at_source(ours: Option<&Record>, theirs: Option<&Record>) -> Option<i64> {
+    let theirs = theirs.filter(|theirs| kafka::keyless::has_null_key(&theirs.body))?;
+    ours.is_none_or(|ours| ours.offset > theirs.offset).then_some(theirs.offset)
+}
+
 /// Of the next record in each log, all before having been the same.
 fn difference(ours: Option<&Record>, theirs: Option<&Record>) -> Option<String> {
     let offset = ours.iter().chain(&theirs).map(|record| record.offset).min()?;
@@ -170,6 +215,16 @@ mod tests {
         ] {
             assert_eq!(shared(&ours, &source).ok(), expected, "{ours:?} of {source:?}");
         }
+    }
+
+    #[test]
+    fn only_a_missing_record_without_a_key_is_passed_over() {
+        let record = |offset, body: &'static str| Record { offset, timestamp_ms: 1, body: body.into() };
+        let (keyless, keyed) = (record(5, "\x01\x01\0"), record(5, "\x02k\x01\0"));
+        assert_eq!(keyless_only_at_source(Some(&record(6, "a")), Some(&keyless)), Some(5));
+        assert_eq!(keyless_only_at_source(None, Some(&keyless)), Some(5));
+        assert_eq!(keyless_only_at_source(Some(&keyed), Some(&keyless)), None, "another record stands there");
+        assert_eq!(keyless_only_at_source(None, Some(&keyed)), None);
     }
 
     #[test]

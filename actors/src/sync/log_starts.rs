@@ -281,13 +281,13 @@ fn lowest<'a>(
 }
 
 #[derive(Clone, Copy)]
-enum What {
+pub(super) enum What {
     Start,
     HighWatermark,
 }
 
 /// Asks each partition leader once.
-async fn asked(
+pub(super) async fn asked(
     client: &Client,
     metadata: &Metadata,
     wanted: &BTreeSet<&TopicPartition>,

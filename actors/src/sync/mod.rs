@@ -2,11 +2,13 @@
 //!
 //! - [`configs`]: topic configs. [`offsets`]: group offsets. [`acls`]: ACLs. [`mirrors`]: mirrors of new topics.
 //! - [`log_starts`]: what the source has deleted. [`deletions`]: which keys' deletions were missed.
+//! - [`early_deletions`]: records that a mirror deleted while its source keeps them.
 //! - [`identities`]: what a stop will need. [`filters`]: which groups, which topics.
 
 pub mod acls;
 pub mod configs;
 pub mod deletions;
+pub mod early_deletions;
 pub mod filters;
 mod found;
 pub mod identities;

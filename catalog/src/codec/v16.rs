@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{CatalogV15, of_mirrors, of_partitions, older};
-use crate::model::{Catalog, KeylessRecords, MirrorKey, SourceObservation};
+use crate::model::{Catalog, EarlyDeletion, KeylessRecords, MirrorKey, SourceObservation};
 use crate::positions::SavedPositions;
 use crate::writers::Writers;
 
@@ -19,6 +19,7 @@ pub(super) struct Additions {
     last_seen: ByPartition<SourceObservation>,
     keyless: ByPartition<KeylessRecords>,
     positions: Arc<SavedPositions>,
+    deleted_early: ByPartition<EarlyDeletion>,
 }
 
 impl Additions {
@@ -32,6 +33,7 @@ impl Additions {
             last_seen: cloned_by_partition(of_partitions(links, |p| p.last_seen.as_ref())),
             keyless: cloned_by_partition(of_partitions(links, |p| p.keyless.as_ref())),
             positions: catalog.positions.clone(),
+            deleted_early: cloned_by_partition(of_partitions(links, |p| p.deleted_early.as_ref())),
         };
         (additions != Self::default()).then_some(additions)
     }
@@ -53,11 +55,12 @@ pub(super) struct CatalogV16 {
 
 impl From<CatalogV16> for Catalog {
     fn from(CatalogV16 { before, additions }: CatalogV16) -> Self {
-        let Additions { writers, last_seen, keyless, positions } = additions;
+        let Additions { writers, last_seen, keyless, positions, deleted_early } = additions;
         let mut catalog = Self { positions, ..Self::from(before) };
         older::of_mirrors(&mut catalog, writers, |mirror, writers| mirror.writers = writers);
         older::of_partitions(&mut catalog, last_seen, |partition, seen| partition.last_seen = Some(seen));
         older::of_partitions(&mut catalog, keyless, |partition, keyless| partition.keyless = Some(keyless));
+        older::of_partitions(&mut catalog, deleted_early, |p, deleted| p.deleted_early = Some(deleted));
         catalog
     }
 }

@@ -104,6 +104,51 @@ fn the_first_gap_that_may_have_held_deletions_stays_known_whoever_owns_the_parti
 }
 
 #[test]
+fn records_without_a_key_are_counted_once() {
+    let mut catalog = with_owner();
+    let assignment_epoch = assignment_epoch(&catalog);
+    let skip = |count, offsets| Action::SkipKeylessRecords {
+        mirror: key("orders"),
+        partition: 0,
+        assignment_epoch,
+        count,
+        offsets,
+    };
+    assert_eq!(apply(&mut catalog, skip(2, 0..5)), Ok(Outcome::Done));
+    assert_eq!(
+        apply(&mut catalog, skip(3, 0..8)),
+        Ok(Outcome::Unchanged),
+        "a second scan of the same offsets"
+    );
+    assert_eq!(apply(&mut catalog, skip(1, 5..8)), Ok(Outcome::Done));
+    let counted = catalog.mirror(&key("orders")).expect("the mirror").partitions[0].keyless;
+    assert_eq!(counted, Some(KeylessRecords { count: 3, last: 7 }));
+}
+
+#[test]
+fn an_early_deletion_is_stored_for_the_same_mirror_until_it_is_cleared() {
+    let mut catalog = with_owner();
+    let producer = ProducerIdentity { producer_id: 7, producer_epoch: 0 };
+    let deleted = Some(EarlyDeletion { from: 3, to: 7 });
+    let record = |deleted| Action::RecordEarlyDeletions {
+        mirror: key("orders"),
+        producer,
+        partitions: vec![(0, deleted), (9, deleted)],
+    };
+    let stored =
+        |catalog: &Catalog| catalog.mirror(&key("orders")).expect("the mirror").partitions[0].deleted_early;
+    assert!(matches!(apply(&mut catalog, record(deleted)), Err(Refusal::Stale(_))));
+    let ready =
+        Action::MirrorReady { mirror: key("orders"), destination_topic_id: TopicId([2; 16]), producer };
+    assert_eq!(apply(&mut catalog, ready), Ok(Outcome::Done));
+    assert_eq!(apply(&mut catalog, record(deleted)), Ok(Outcome::Done));
+    assert_eq!(apply(&mut catalog, record(deleted)), Ok(Outcome::Unchanged));
+    assert_eq!(stored(&codec::decode_catalog(&codec::encode_catalog(&catalog)).expect("readable")), deleted);
+    assert_eq!(apply(&mut catalog, record(None)), Ok(Outcome::Done));
+    assert_eq!(stored(&catalog), None);
+}
+
+#[test]
 fn what_a_source_has_for_held_configs_is_known_as_its_owner_saw_it_last() {
     let mut catalog = with_owner();
     let epoch = assignment_epoch(&catalog);

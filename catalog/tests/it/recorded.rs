@@ -200,6 +200,7 @@ fn one_of_each_kind() -> Vec<Action> {
                 fingerprint: positions::Fingerprint::new(5, "a"),
             }],
         },
+        Action::RecordEarlyDeletions { mirror: mirror(), producer, partitions: vec![(partition, Some(EarlyDeletion { from: 3, to: 7 })), (0, None)] },
     ]
 }
 

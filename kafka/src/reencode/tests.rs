@@ -164,21 +164,23 @@ fn nothing_is_left_of_a_batch_that_ends_before() {
 fn what_would_take_too_much_is_refused() {
     let batch = source(AROUND, &told());
     let records = batch.payload().len();
-    assert!(reencode_within(records + 61 + PIECE_BYTES, &batch, 1000).is_ok());
+    assert!(reencode_within(records + 61 + PIECE_BYTES, &batch, Wanted::all_from(1000)).is_ok());
     let refused = "re-encoded it takes more than 400 bytes";
-    assert_eq!(reencode_within(400, &batch, 1000).expect_err("too much"), refused);
+    assert_eq!(reencode_within(400, &batch, Wanted::all_from(1000)).expect_err("too much"), refused);
     // Each run brings a header.
     let runs = [told()[0].clone(), told()[2].clone(), told()[4].clone()];
     let thinned = source(AROUND, &runs);
-    assert!(reencode_within(3 * (61 + PIECE_BYTES) + records, &thinned, 1000).is_ok());
-    assert!(reencode_within(3 * (61 + PIECE_BYTES), &thinned, 1000).is_err());
+    assert!(reencode_within(3 * (61 + PIECE_BYTES) + records, &thinned, Wanted::all_from(1000)).is_ok());
+    assert!(reencode_within(3 * (61 + PIECE_BYTES), &thinned, Wanted::all_from(1000)).is_err());
 }
 
 #[test]
 fn what_differs_from_the_source_does_not_leave() {
     let batch = source(AROUND, &told());
     let plain = plain(&batch).expect("plain");
-    let refused = |pieces: &[Piece]| check(pieces, &batch.header, &plain, (1000, true)).expect_err("differs");
+    let refused = |pieces: &[Piece]| {
+        check(pieces, &batch.header, &plain, (Wanted::all_from(1000), true)).expect_err("differs")
+    };
     assert_eq!(refused(&[]), "re-encoded, records are missing");
     let mut other = told();
     other[3].value = None;

@@ -3,7 +3,7 @@
 //! Written here and not kept in a registry: a series of what no longer exists, or isn't known,
 //! must vanish.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use actors::governor::{Budget, Clients};
@@ -143,10 +143,24 @@ fn mirror_topic(gauges: &mut Gauges, [link, cluster]: [(&str, &str); 2], row: &M
             gauges.add("lockstep_mirror_lag_records", &labels, lag as f64);
         }
     }
+    omissions(gauges, topic, row, &ours.iter().map(|lag| lag.partition).collect());
     // The slowest partition's; a topic with an unknown one has no series.
     let lags: Option<Vec<i64>> = ours.iter().map(|lag| lag.lag_ms).collect();
     if let Some(slowest) = lags.unwrap_or_default().into_iter().max() {
         gauges.add("lockstep_mirror_lag_seconds", &topic, slowest as f64 / 1_000.0);
+    }
+}
+
+/// Counts what the source has and these partitions of the mirror lack. A topic that lacks nothing has no series.
+fn omissions(gauges: &mut Gauges, topic: [(&str, &str); 3], row: &MirrorRow, partitions: &BTreeSet<u32>) {
+    for deleted in row.deleted_early.iter().filter(|deleted| partitions.contains(&deleted.partition)) {
+        let offsets = deleted.last_offset + 1 - deleted.first_offset;
+        gauges.add("lockstep_mirror_deleted_early_offsets", &topic, offsets as f64);
+    }
+    for skipped in
+        row.keyless_records_skipped.iter().filter(|skipped| partitions.contains(&skipped.partition))
+    {
+        gauges.add("lockstep_mirror_keyless_records_skipped", &topic, skipped.count as f64);
     }
 }
 

@@ -35,6 +35,7 @@ pub(crate) mod mirror_deletion;
 pub(crate) mod mirrors;
 pub(crate) mod names;
 pub(crate) mod nodes;
+pub(crate) mod omissions;
 pub(crate) mod openapi;
 pub(crate) mod paging;
 pub mod preflight;

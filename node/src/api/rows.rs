@@ -228,6 +228,8 @@ pub fn mirror(catalog: &Catalog, link: &Link, mirror: &MirrorTopic, seen: &Seen)
         timestamp_lookups: timestamp_lookups(mirror),
         missed_deletions: missed_deletions(mirror),
         lost_to_retention: lost_to_retention(mirror),
+        deleted_early: super::omissions::deleted_early(mirror),
+        keyless_records_skipped: super::omissions::keyless_records(mirror),
         source_without_topic_id: mirror.source_topic_id.is_none(),
         waiting_for: waiting_for.map(|what| with_trouble(what, &lags)),
         reversed_mirror: reversal.and_then(|reversal| path_of(catalog, &reversal.mirror.mirror)),

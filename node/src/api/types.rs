@@ -7,6 +7,7 @@ mod events;
 mod fail_back;
 mod fleet;
 mod group_offsets;
+mod omissions;
 mod stop;
 
 use serde::{Deserialize, Serialize};
@@ -16,6 +17,7 @@ pub use events::{EventRow, TransitionErrorRow};
 pub use fail_back::{DivergentPartition, DivergentRecords, RecordHeader, RecordRow, RestoreMirrors};
 pub use fleet::{AssignmentRow, AuthorityRow, CreateJoinToken, FleetBody, JoinTokenBody, NodeRow};
 pub use group_offsets::{GroupOffsetRow, GroupOffsets, ResetGroup};
+pub use omissions::{DeletedEarlyRow, KeylessRecordsRow};
 pub use stop::StopResult;
 
 /// Every answer that isn't a success.
@@ -321,6 +323,12 @@ pub struct MirrorRow {
     /// How many offsets of which partitions the source deleted before they were mirrored; null where none.
     #[serde(default)]
     pub lost_to_retention: Option<String>,
+    /// Offsets that the mirror has deleted early while the source still has them.
+    #[serde(default)]
+    pub deleted_early: Vec<DeletedEarlyRow>,
+    /// Records without a key that are left out because the topic is compacted.
+    #[serde(default)]
+    pub keyless_records_skipped: Vec<KeylessRecordsRow>,
     /// The source's brokers are older than topic ids (KIP-516): a topic that is made anew there is told by its log alone.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub source_without_topic_id: bool,

@@ -3,6 +3,7 @@
 
 mod create;
 pub mod errors;
+mod omissions;
 pub mod restore;
 mod shown;
 pub mod stop;

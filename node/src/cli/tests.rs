@@ -174,6 +174,8 @@ fn a_mirror() -> MirrorRow {
         timestamp_lookups: None,
         missed_deletions: None,
         lost_to_retention: None,
+        deleted_early: Vec::new(),
+        keyless_records_skipped: Vec::new(),
         source_without_topic_id: false,
     }
 }

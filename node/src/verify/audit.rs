@@ -2,7 +2,7 @@
 //!
 //! One partition at a time, one record an end: memory is librdkafka's two bounded queues.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use super::Side;
@@ -23,6 +23,8 @@ const PROGRESS_RECORDS: u64 = 256;
 pub struct MirrorTopic {
     pub source_name: String,
     pub mirror_name: String,
+    /// The offset of the last record without a key that the mirror left out, by partition.
+    pub last_keyless: BTreeMap<i32, i64>,
 }
 
 /// Where the audit is.
@@ -104,10 +106,14 @@ impl Audit<'_> {
         let extent = extent::extent(source, mirror, self.limit);
         row.notes = extent.notes.iter().map(ToString::to_string).collect();
         let mut comparison = Comparison::new(extent.range);
+        comparison.last_keyless = topic.last_keyless.get(&row.partition).copied();
         row.from_offset = Some(comparison.position());
         let found = self.compare(topic, row, &mut comparison);
         self.source.stop();
         self.mirror.stop();
+        if comparison.keyless_left_out > 0 {
+            row.notes.push(Note::KeylessLeftOut(comparison.keyless_left_out).to_string());
+        }
         row.to_offset = Some(comparison.position());
         (row.records, row.bytes) = (comparison.records, comparison.bytes);
         row.conclude(match found? {
@@ -157,27 +163,43 @@ impl Audit<'_> {
         let (at_source, at_mirror) = ((&*topic.source_name, partition), (&*topic.mirror_name, partition));
         self.source.start(at_source.0, partition, comparison.position())?;
         self.mirror.start(at_mirror.0, partition, comparison.position())?;
+        // The mirror's next message, if it was read while the source's record was left out.
+        let mut read_ahead = None;
         loop {
-            if comparison.records.is_multiple_of(PROGRESS_RECORDS) {
+            if (comparison.records + comparison.keyless_left_out).is_multiple_of(PROGRESS_RECORDS) {
                 let (position, to) = (comparison.position(), comparison.to());
                 (self.watch)(&Progress { topic: at_mirror.0, partition, position, to });
             }
             let (position, to) = (comparison.position(), comparison.to());
             let source = self.source.next(at_source, position, to)?;
-            let mut mirror = self.mirror.next(at_mirror, position, to)?;
+            let mut mirror = match read_ahead.take() {
+                Some(message) => message,
+                None => self.mirror.next(at_mirror, position, to)?,
+            };
             let source = source.as_ref().map(record).transpose()?;
-            let has_none = |offset| source.as_ref().is_none_or(|source| source.offset > offset);
+            let has_none = |offset| {
+                source.as_ref().is_none_or(|source| {
+                    source.offset > offset || (source.offset == offset && comparison.may_be_left_out(source))
+                })
+            };
             while let Some(message) = &mirror {
                 let found = record(message)?;
-                if !found.is_filler() || !has_none(found.offset) {
+                if !found.is_filler() || !has_none(found.offset) || source.as_ref() == Some(&found) {
                     break;
                 }
                 mirror = self.mirror.next(at_mirror, found.offset + 1, to)?;
             }
-            let mirror = mirror.as_ref().map(record).transpose()?;
-            match comparison.judge(source.as_ref(), mirror.as_ref()) {
-                Step::Next => {}
-                step => return Ok(step),
+            let found = mirror.as_ref().map(record).transpose()?;
+            if source.as_ref().is_some_and(|source| comparison.pass_keyless(source, found.as_ref())) {
+                if comparison.is_done() {
+                    return Ok(Step::Equal);
+                }
+                read_ahead = Some(mirror);
+            } else {
+                match comparison.judge(source.as_ref(), found.as_ref()) {
+                    Step::Next => {}
+                    step => return Ok(step),
+                }
             }
             let bytes = source.map_or(0, |record| record.bytes()) + RECORD_OVERHEAD_BYTES;
             if let Some(wait) = self.pace.book(bytes, Instant::now()) {

@@ -15,6 +15,10 @@ pub struct Comparison {
     pub records: u64,
     /// Of keys, values and headers, at one end.
     pub bytes: u64,
+    /// The offset of the last record without a key that the mirror reports as left out.
+    pub last_keyless: Option<i64>,
+    /// The number of such records that were passed over.
+    pub keyless_left_out: u64,
 }
 
 /// What to do next.
@@ -29,7 +33,25 @@ pub enum Step {
 
 impl Comparison {
     pub fn new(range: Range<i64>) -> Self {
-        Self { position: range.start, to: range.end.max(range.start), records: 0, bytes: 0 }
+        let (position, to) = (range.start, range.end.max(range.start));
+        Self { position, to, records: 0, bytes: 0, last_keyless: None, keyless_left_out: 0 }
+    }
+
+    /// Returns whether a record of the source has no key and lies within the offsets that the mirror reports.
+    pub fn may_be_left_out(&self, source: &Record<'_>) -> bool {
+        source.key.is_none() && self.last_keyless.is_some_and(|last| source.offset <= last)
+    }
+
+    /// Passes over the source's next record if the mirror left it out for having no key. Returns whether it did.
+    /// `mirror` is the mirror's next record that is not a filler.
+    pub fn pass_keyless(&mut self, source: &Record<'_>, mirror: Option<&Record<'_>>) -> bool {
+        let is_left_out =
+            self.may_be_left_out(source) && mirror.is_none_or(|mirror| mirror.offset > source.offset);
+        if is_left_out {
+            self.keyless_left_out += 1;
+            self.position = source.offset + 1;
+        }
+        is_left_out
     }
 
     /// The first offset of which nothing is known yet.
@@ -173,6 +195,18 @@ mod tests {
         let (comparison, end) = run(5..8, &source, &mirror);
         assert!(end.starts_with("offset 6: value: 5 bytes"), "{end}");
         assert_eq!((comparison.records, comparison.position()), (1, 6));
+    }
+
+    #[test]
+    fn only_reported_records_without_a_key_may_be_missing() {
+        let [five, six, seven] = [5, 6, 7].map(|offset| at(&[offset]).remove(0));
+        assert!(!Comparison::new(5..8).pass_keyless(&five, None), "the mirror reports none");
+        let mut comparison = Comparison { last_keyless: Some(6), ..Comparison::new(5..8) };
+        assert!(!comparison.pass_keyless(&Record { key: Some(b"key"), ..five.clone() }, None));
+        assert!(!comparison.pass_keyless(&five, Some(&five)), "the mirror has a record to compare");
+        assert!(comparison.pass_keyless(&five, Some(&seven)) && comparison.pass_keyless(&six, None));
+        assert!(!comparison.pass_keyless(&seven, None), "it lies above the reported offsets");
+        assert_eq!((comparison.keyless_left_out, comparison.position()), (2, 7));
     }
 
     #[test]

@@ -46,6 +46,8 @@ pub enum Note {
     Behind(i64),
     /// Retention was faster than we.
     DeletedMeanwhile(Range<i64>),
+    /// The mirror lacks this many records without a key, and reports that it left them out.
+    KeylessLeftOut(u64),
 }
 
 /// The end of the mirror must have been read before the source's: then a mirror that is further is
@@ -104,6 +106,9 @@ impl fmt::Display for Note {
             ),
             Self::Behind(offsets) => {
                 write!(f, "the mirror was {offsets} offsets behind; compared up to its log end")
+            }
+            Self::KeylessLeftOut(count) => {
+                write!(f, "{count} records without a key are left out of the compacted mirror")
             }
             Self::DeletedMeanwhile(range) => write!(
                 f,

@@ -76,6 +76,8 @@ pub fn describe(row: &MirrorRow) -> String {
     fields.push(("Gaps", gaps(row)));
     fields.extend(row.timestamp_lookups.clone().map(|differ| ("Look-ups by time", differ)));
     fields.extend(row.lost_to_retention.clone().map(|lost| ("Lost", lost)));
+    fields.extend(super::omissions::deleted_early(&row.deleted_early));
+    fields.extend(super::omissions::keyless_records(&row.keyless_records_skipped));
     fields.extend(row.missed_deletions.clone().map(|missed| ("Deletions", missed)));
     if row.source_without_topic_id {
         let told = "none at the source: a topic that is made anew there is told by its log end, leader epoch and last batch";

@@ -172,7 +172,13 @@ fn choose(link: &str, mirrors: &[MirrorRow], names: &[String]) -> Result<Vec<Mir
     let find = |name: &str| {
         let missing = || Failure::new(format!("link '{link}' has no mirror topic '{name}'")).hint(&*hint);
         let row = known.get(name).ok_or_else(missing)?;
-        Ok(MirrorTopic { source_name: row.source_topic_name.clone(), mirror_name: name.to_owned() })
+        let skipped = row.keyless_records_skipped.iter();
+        let last_keyless = skipped.map(|skipped| (skipped.partition as i32, skipped.last_offset)).collect();
+        Ok(MirrorTopic {
+            source_name: row.source_topic_name.clone(),
+            mirror_name: name.to_owned(),
+            last_keyless,
+        })
     };
     wanted.into_iter().map(find).collect()
 }

@@ -1,0 +1,263 @@
+//! Leaves out the records without a key that a compacted mirror topic refuses.
+//!
+//! Nothing is decoded until the destination refuses a batch with `INVALID_RECORD`. The partition then scans the next
+//! part of the source and records in the catalog how many records without a key it found, and the last one's offset.
+//! The fetcher turns records without a key into gaps only up to that offset. So no record is left out before it is
+//! counted, every owner leaves out the same records, and later batches take the plain path again.
+
+use std::time::Duration;
+
+use catalog::{Action, KeylessRecords, MirrorError};
+use kafka::batch::RawBatch;
+use kafka::cut::{self, Piece};
+use kafka::fetch::{self, Position, TopicPartition};
+use kafka::{Connection, Error, ErrorCode, keyless, topics};
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use crate::catalog_port::CatalogPort;
+use crate::lane::LaneStop;
+use crate::partition::footing::{Feed, Footing, FootingError, on_error, retry};
+use crate::partition::gaps::{self, Owned};
+use crate::partition::machine::NotFooted;
+use crate::partition::question::Question;
+use crate::partition::seam::{self, READ_BYTES};
+use crate::partition::unseen::has_records;
+use crate::plane::LinkPlane;
+use crate::settings::GapFill;
+use crate::verdict::Verdict;
+
+/// The command level from which the catalog counts records without a key.
+pub const COUNTED_FROM_LEVEL: u32 = 18;
+
+/// One scan ends after this many fetches or this much time. The next refused batch starts another scan.
+const SCAN_FETCHES_MAX: usize = 32;
+const SCAN_TIME_MAX: Duration = Duration::from_secs(5);
+
+/// What a partition knows about records without a key.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Keyless {
+    /// The catalog has counted all records without a key below this offset.
+    pub counted_to: i64,
+    /// The offset of the last batch that the destination refused with `INVALID_RECORD`.
+    refused_at: Option<i64>,
+}
+
+impl Keyless {
+    /// Notes a refusal. The first refusal at an offset becomes a request for a scan. A repeated refusal keeps its
+    /// own meaning, because the scan did not help.
+    pub fn on_lane_stop(&mut self, stop: &mut LaneStop) {
+        let (LaneStop::Refused { offset, code: ErrorCode::INVALID_RECORD, .. }
+        | LaneStop::JoinedRefused { offset, code: ErrorCode::INVALID_RECORD, .. }) = *stop
+        else {
+            return;
+        };
+        if self.refused_at.replace(offset) != Some(offset) {
+            *stop = LaneStop::MayLackKeys { offset };
+        }
+    }
+
+    fn wants_scan(&self, position: i64) -> bool {
+        self.refused_at == Some(position)
+    }
+}
+
+/// Returns the offset below which the catalog has counted the partition's records without a key.
+pub fn counted_to(catalog: &dyn CatalogPort, mirror: &catalog::MirrorKey, partition: u32) -> i64 {
+    let applied = catalog.applied();
+    let found = applied.catalog.mirror(mirror).and_then(|m| m.partitions.get(partition as usize)?.keyless);
+    found.map_or(0, |keyless| keyless.last + 1)
+}
+
+/// Adds the record at `offset` to a count.
+pub fn count(counted: &mut Option<KeylessRecords>, offset: i64) {
+    *counted = Some(KeylessRecords { count: counted.map_or(0, |known| known.count) + 1, last: offset });
+}
+
+/// Returns the offset below which the next run leaves out records without a key.
+///
+/// # Errors
+/// Parks the partition when its next batch holds such records and they must not be left out.
+pub(super) async fn skip_below(
+    plane: &LinkPlane,
+    catalog: &dyn CatalogPort,
+    question: &Question,
+    footing: &Footing,
+    owned: &Owned<'_>,
+) -> Result<i64, FootingError> {
+    let (position, known) = (footing.lane.position, question.keyless);
+    let is_counted = position < known.counted_to;
+    if footing.feed != Feed::Source
+        || !(is_counted || known.wants_scan(position))
+        || !gaps::policy(plane, &question.mirror).await?.is_compacted
+    {
+        return Ok(0);
+    }
+    let source = topics::topic_configs(plane.source(), &question.source.topic).await;
+    let source = source.map_err(|error| on_error(&error, "source"))?;
+    let source_is_compacted = source.get("cleanup.policy").is_some_and(|p| p.value.contains("compact"));
+    let obstacle = obstacle(source_is_compacted, plane.gap_fill(), catalog.applied().catalog.level());
+    if is_counted && obstacle.is_none() {
+        return Ok(known.counted_to);
+    }
+    let fetches_max = if obstacle.is_some() { 1 } else { SCAN_FETCHES_MAX };
+    let scan = scan(plane, footing, fetches_max).await.map_err(|error| on_error(&error, "source"))?;
+    let Some(KeylessRecords { count, last }) = scan.found else { return Ok(0) };
+    match obstacle {
+        Some(obstacle) if scan.in_first_batch => {
+            let message = format!(
+                "the batch at offset {position} holds records without a key, which the compacted mirror topic \
+                 refuses. {obstacle}"
+            );
+            return Err(NotFooted::Verdict(Verdict::Park {
+                error: MirrorError::UnsupportedMessageFormat,
+                message,
+            }));
+        }
+        Some(_) => return Ok(0),
+        None => {}
+    }
+    let Owned { mirror, partition, assignment_epoch } = *owned;
+    let offsets = position..last + 1;
+    let action =
+        Action::SkipKeylessRecords { mirror: mirror.clone(), partition, assignment_epoch, count, offsets };
+    let outcome = catalog.submit_until_taken(action).await.map_err(|refusal| retry(refusal.to_string()))?;
+    tracing::warn!(
+        topic = %mirror.topic,
+        partition,
+        count,
+        from = position,
+        last,
+        "leaving out records without a key, which a compacted topic refuses"
+    );
+    // An unchanged catalog holds the count of an earlier attempt, which may end at another offset.
+    Ok(if outcome == catalog::Outcome::Done { last + 1 } else { counted_to(catalog, mirror, partition) })
+}
+
+/// Returns why records without a key must not be left out, with the next step.
+fn obstacle(source_is_compacted: bool, gap_fill: GapFill, level: u32) -> Option<&'static str> {
+    if !source_is_compacted {
+        Some(
+            "The source topic is not compacted and keeps these records. Mirroring continues when the mirror topic has \
+             the source's cleanup.policy. If that does not happen, see 'lockstep link task list'.",
+        )
+    } else if gap_fill == GapFill::Fail {
+        Some("Leaving them out makes gaps, and the link has gap.fill=fail. Set gap.fill=auto to continue.")
+    } else if level < COUNTED_FROM_LEVEL {
+        Some("Lockstep leaves them out once all nodes are upgraded. Upgrade the remaining nodes to continue.")
+    } else {
+        None
+    }
+}
+
+#[derive(Debug, Default)]
+struct Scan {
+    found: Option<KeylessRecords>,
+    in_first_batch: bool,
+}
+
+/// Counts the committed records without a key that the next run would append first.
+async fn scan(plane: &LinkPlane, footing: &Footing, fetches_max: usize) -> Result<Scan, Error> {
+    let connection = plane.source().control(footing.source_leader).await?;
+    let (topic_id, leader_epoch) = (footing.source_topic_id, footing.source_leader_epoch);
+    let first = footing.lane.position.max(footing.shown_from());
+    let (mut scan, mut next, until) = (Scan::default(), first, Instant::now() + SCAN_TIME_MAX);
+    for _ in 0..fetches_max {
+        let offset = next.max(footing.first_offset);
+        let position = Position { topic_id, offset, leader_epoch, bytes_max: None };
+        let share = fetch::fetch_committed_once(&connection, &footing.source, position, READ_BYTES).await?;
+        let share = seam::intact(share, offset)?;
+        let mut cut = cut::cut(&share.records, next, share.aborted);
+        cut.bound(share.high_watermark, None);
+        for piece in &cut.pieces {
+            if let Piece::Batch(batch, _) = piece {
+                // The fetcher or the destination reports a batch that cannot be read.
+                let Ok(offsets) = keyless::offsets(batch) else { return Ok(scan) };
+                scan.in_first_batch |= next == first && !offsets.is_empty();
+                offsets.into_iter().for_each(|offset| count(&mut scan.found, offset));
+            }
+            next = piece.next_offset();
+        }
+        if cut.pieces.is_empty() || next >= share.last_stable_offset || Instant::now() >= until {
+            break;
+        }
+    }
+    Ok(scan)
+}
+
+/// Returns whether the tail check failed only because a record without a key was left out at the end of `tail`.
+///
+/// # Errors
+/// The source could not be read.
+pub(crate) async fn explains(
+    failure: &FootingError,
+    connection: &Connection,
+    (partition, topic_id): (&TopicPartition, Uuid),
+    tail: &RawBatch,
+) -> Result<bool, Error> {
+    if !matches!(
+        failure,
+        NotFooted::Verdict(Verdict::Fail { error: MirrorError::DestinationLogDiverged, .. })
+    ) {
+        return Ok(false);
+    }
+    let last = tail.header.last_offset();
+    let source = seam::read_at(connection, partition, topic_id, last).await?;
+    // After a reversal, the mirror has the record and its new source has the gap.
+    Ok(source.is_some_and(|source| is_left_out(&source, tail, last) || is_left_out(tail, &source, last)))
+}
+
+/// Returns whether `original` has a record without a key at `offset`, and `copy` is a marker or a filler.
+fn is_left_out(original: &RawBatch, copy: &RawBatch, offset: i64) -> bool {
+    !has_records(copy) && keyless::offsets(original).is_ok_and(|offsets| offsets.contains(&offset))
+}
+
+#[cfg(test)]
+mod tests {
+    use kafka::filler::{filler_batch, gap_filler_batch};
+
+    use super::*;
+    use crate::partition::image::tests::of;
+
+    #[test]
+    fn only_the_first_refusal_at_an_offset_asks_for_a_scan() {
+        let refused = |offset, code| LaneStop::Refused { offset, code, message: String::new() };
+        let joined = |offset| LaneStop::JoinedRefused { offset, bytes: 9, code: ErrorCode::INVALID_RECORD };
+        let mut keyless = Keyless::default();
+        let mut after = |mut stop| {
+            keyless.on_lane_stop(&mut stop);
+            stop
+        };
+        let (invalid, other) = (ErrorCode::INVALID_RECORD, ErrorCode::INVALID_TIMESTAMP);
+        assert_eq!(after(refused(5, other)), refused(5, other));
+        assert_eq!(after(joined(5)), LaneStop::MayLackKeys { offset: 5 });
+        assert_eq!(after(joined(5)), joined(5));
+        assert_eq!(after(refused(5, invalid)), refused(5, invalid));
+        assert_eq!(after(refused(8, invalid)), LaneStop::MayLackKeys { offset: 8 });
+        assert_eq!([5, 8, 9].map(|position| keyless.wants_scan(position)), [false, true, false]);
+    }
+
+    #[test]
+    fn records_are_left_out_only_if_the_source_will_drop_them_too_and_they_can_be_counted() {
+        assert_eq!(obstacle(true, GapFill::Control, 18), None);
+        assert_eq!(obstacle(true, GapFill::Record, 18), None);
+        for (found, next_step) in [
+            (obstacle(false, GapFill::Control, 18), "cleanup.policy"),
+            (obstacle(true, GapFill::Fail, 18), "gap.fill=auto"),
+            (obstacle(true, GapFill::Control, 17), "Upgrade"),
+        ] {
+            assert!(found.is_some_and(|message| message.contains(next_step)), "{found:?}");
+        }
+    }
+
+    #[test]
+    fn a_gap_may_replace_only_a_record_without_a_key() {
+        const CONTROL: i16 = 0x30;
+        let (keyless, keyed) = (filler_batch(20, 10, false), filler_batch(20, 10, true));
+        for gap in [of(CONTROL, 20, 70), gap_filler_batch(20, 10, 1, true)] {
+            assert!(is_left_out(&keyless, &gap, 29));
+            assert!(!is_left_out(&keyed, &gap, 29));
+        }
+        assert!(!is_left_out(&keyless, &keyed, 29), "another record is a divergence");
+    }
+}

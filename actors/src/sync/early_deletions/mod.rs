@@ -1,0 +1,240 @@
+//! Reports mirror partitions that have deleted records early: the source still has the records, and the mirror topic's
+//! retention does not explain the deletion (`docs/adr/0016-log-starts.md`).
+//!
+//! The owner of a mirror's partition 0 compares the log starts. The catalog keeps the missing range, so the report
+//! survives restarts, an outage of the source and a failover. This task writes to neither cluster.
+
+mod decision;
+mod evidence;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::{Action, EarlyDeletion, Link, LinkId, MirrorTopic, NodeId};
+use kafka::fetch::TopicPartition;
+use kafka::{Client, Error, topics};
+
+use self::decision::Retention;
+use self::evidence::Cluster;
+use crate::catalog_port::CatalogPort;
+use crate::partition::topic_partition;
+use crate::plane::{LinkMetadata, LinkPlane};
+use crate::sync::configs::TOPICS_A_REQUEST;
+use crate::sync::is_ours;
+use crate::sync::log_starts::{What, asked};
+use crate::sync::offsets::read;
+
+const EVERY: Duration = Duration::from_secs(15);
+
+/// One round reads records of at most this many partitions. The other partitions wait for a later round.
+const EXAMINED_MAX: usize = 500;
+
+/// The command level from which the catalog keeps early deletions.
+const RECORDED_FROM_LEVEL: u32 = 18;
+
+pub struct EarlyDeletionWatch {
+    pub link: LinkId,
+    pub node: NodeId,
+    pub plane: Arc<LinkPlane>,
+    pub catalog: Arc<dyn CatalogPort>,
+}
+
+/// A partition whose log starts above the source's, or for which a range is reported.
+struct Suspect {
+    topic: Arc<MirrorTopic>,
+    source: TopicPartition,
+    mirror: TopicPartition,
+    missing: Option<Range<i64>>,
+    reported: Option<Range<i64>>,
+}
+
+/// The last decision about a partition. It stays valid until the mirror's log start or retention changes.
+#[derive(Clone, Copy)]
+struct Decided {
+    mirror_start: i64,
+    retention: Retention,
+    is_early: bool,
+}
+
+type Decisions = BTreeMap<TopicPartition, Decided>;
+
+impl EarlyDeletionWatch {
+    /// Runs until the task is aborted.
+    pub async fn run(self) {
+        let mut decisions = Decisions::new();
+        loop {
+            tokio::time::sleep(EVERY).await;
+            let Some(link) = self.catalog.applied().catalog.links.get(&self.link).cloned() else { continue };
+            let metadata = self.plane.metadata();
+            let suspects = self.suspects(&link, &metadata).await;
+            let current: BTreeSet<&TopicPartition> = suspects.iter().map(|suspect| &suspect.mirror).collect();
+            decisions.retain(|mirror, _| current.contains(mirror));
+            self.round(&link, &metadata, &suspects, &mut decisions).await;
+        }
+    }
+
+    /// Compares log starts. A partition whose leader does not answer is left for the next round.
+    async fn suspects(&self, link: &Link, metadata: &LinkMetadata) -> Vec<Suspect> {
+        let mut watched = Vec::new();
+        for topic in link.mirrors.values().filter(|mirror| is_ours(link, mirror, self.node)) {
+            let healthy = (0..).zip(&topic.partitions).filter(|(_, partition)| partition.failure.is_none());
+            watched.extend(healthy.map(|(index, partition)| {
+                // The log of an adopted or reversed topic may have started anywhere below its end at that time.
+                let first_wanted = partition.prefix.map_or(0, |p| p.log_start).max(topic.adopted_end(index));
+                let suspect = Suspect {
+                    topic: topic.clone(),
+                    source: topic_partition(&topic.source_topic, index),
+                    mirror: topic_partition(&topic.name, index),
+                    missing: None,
+                    reported: partition.deleted_early.map(|deleted| deleted.from..deleted.to),
+                };
+                (suspect, first_wanted)
+            }));
+        }
+        // The mirrors are read first. A source that deletes between the two reads then never appears to be behind.
+        let mirrors = watched.iter().map(|(suspect, _)| &suspect.mirror).collect();
+        let (mirror_starts, _) =
+            asked(self.plane.destination(), &metadata.destination, &mirrors, What::Start).await;
+        watched.retain(|(suspect, first_wanted)| {
+            suspect.reported.is_some()
+                || mirror_starts.get(&suspect.mirror).is_some_and(|start| start > first_wanted)
+        });
+        let sources = watched.iter().map(|(suspect, _)| &suspect.source).collect();
+        let (source_starts, _) = asked(self.plane.source(), &metadata.source, &sources, What::Start).await;
+        let compare = |(suspect, first_wanted): (Suspect, i64)| {
+            let starts = (source_starts.get(&suspect.source)?, mirror_starts.get(&suspect.mirror)?);
+            let missing = decision::missing(*starts.0, *starts.1, first_wanted);
+            (missing.is_some() || suspect.reported.is_some()).then_some(Suspect { missing, ..suspect })
+        };
+        watched.into_iter().filter_map(compare).collect()
+    }
+
+    async fn round(
+        &self,
+        link: &Link,
+        metadata: &LinkMetadata,
+        suspects: &[Suspect],
+        decisions: &mut Decisions,
+    ) {
+        let (source, destination) = (self.plane.source(), self.plane.destination());
+        let at_source =
+            retentions(source, suspects.iter().map(|suspect| &*suspect.source.topic).collect()).await;
+        let at_mirror = retentions(destination, suspects.iter().map(|s| &*s.mirror.topic).collect()).await;
+        let mut clusters =
+            (Cluster::new(source, &metadata.source), Cluster::new(destination, &metadata.destination));
+        let mut examined = 0;
+        for of_topic in suspects.chunk_by(|one, other| one.mirror.topic == other.mirror.topic) {
+            let Suspect { topic, source, mirror, .. } = &of_topic[0];
+            let (Some(&theirs), Some(&retention)) =
+                (at_source.get(&*source.topic), at_mirror.get(&*mirror.topic))
+            else {
+                continue;
+            };
+            let (mut decided, mut changes) = (Vec::new(), Vec::new());
+            for suspect in of_topic {
+                let mut is_early = false;
+                if let Some(missing) = &suspect.missing {
+                    let known = decisions.get(&suspect.mirror);
+                    match known
+                        .filter(|known| (known.mirror_start, known.retention) == (missing.end, retention))
+                    {
+                        Some(known) => is_early = known.is_early,
+                        None if examined < EXAMINED_MAX => {
+                            examined += 1;
+                            match self.examine(&mut clusters, suspect, missing, (theirs, retention)).await {
+                                Ok(found) => is_early = found,
+                                Err(error) => {
+                                    let (topic, partition) =
+                                        (&suspect.mirror.topic, suspect.mirror.partition);
+                                    tracing::info!(link = %link.name, %topic, partition, %error, "cannot examine a mirror whose log starts above its source's");
+                                    continue;
+                                }
+                            }
+                            decided
+                                .push((suspect, Decided { mirror_start: missing.end, retention, is_early }));
+                        }
+                        None => continue,
+                    }
+                }
+                let offsets = decision::report(suspect.reported.clone(), suspect.missing.clone(), is_early);
+                if offsets != suspect.reported {
+                    changes.push((suspect.mirror.partition as u32, offsets));
+                }
+            }
+            if !changes.is_empty() && !self.has_same_topics(topic).await {
+                continue;
+            }
+            for (suspect, decided) in decided {
+                let before = decisions.insert(suspect.mirror.clone(), decided);
+                if decided.is_early
+                    && suspect.reported.is_none()
+                    && before.is_none_or(|before| !before.is_early)
+                {
+                    warn(link, suspect);
+                }
+            }
+            self.record(link, topic, changes).await;
+        }
+    }
+
+    async fn examine(
+        &self,
+        (source, destination): &mut (Cluster<'_>, Cluster<'_>),
+        suspect: &Suspect,
+        missing: &Range<i64>,
+        (at_source, retention): (Retention, Retention),
+    ) -> Result<bool, Error> {
+        let now_ms = self.plane.now_ms();
+        let mut evidence = source.ages((&suspect.topic, &suspect.source), missing, retention, now_ms).await?;
+        if retention.bytes.is_some() && !at_source.is_tiered {
+            evidence.source_bytes = source.log_bytes(&suspect.source).await?;
+        }
+        if retention.bytes.is_some() && !retention.is_tiered {
+            evidence.mirror_bytes = destination.log_bytes(&suspect.mirror).await?;
+        }
+        Ok(decision::is_early(retention, &evidence))
+    }
+
+    /// Returns whether both topics still have their ids. Log starts are read by name, so a recreated topic answers too.
+    async fn has_same_topics(&self, topic: &Arc<MirrorTopic>) -> bool {
+        let found =
+            read::look(self.plane.source(), self.plane.destination(), std::slice::from_ref(topic)).await;
+        found.is_ok_and(|(_, _, same, _)| !same.is_empty())
+    }
+
+    /// Submits the changed ranges once. The next round repeats what the catalog did not take.
+    async fn record(&self, link: &Link, topic: &MirrorTopic, changes: Vec<(u32, Option<Range<i64>>)>) {
+        let can_record = !changes.is_empty() && self.catalog.applied().catalog.level() >= RECORDED_FROM_LEVEL;
+        let Some(producer) = topic.producer.filter(|_| can_record) else { return };
+        let deletion = |offsets: Range<i64>| EarlyDeletion { from: offsets.start, to: offsets.end };
+        let partitions = changes.into_iter().map(|(index, offsets)| (index, offsets.map(deletion))).collect();
+        let action = Action::RecordEarlyDeletions { mirror: link.key(&topic.name), producer, partitions };
+        if let Err(error) = self.catalog.submit(action).await {
+            tracing::info!(link = %link.name, topic = %topic.name, %error, "cannot record an early deletion yet");
+        }
+    }
+}
+
+fn warn(link: &Link, suspect: &Suspect) {
+    let Some(missing) = &suspect.missing else { return };
+    tracing::warn!(
+        link = %link.name,
+        topic = %suspect.mirror.topic,
+        partition = suspect.mirror.partition,
+        first_offset = missing.start,
+        last_offset = missing.end - 1,
+        "the mirror has deleted records that its source still has, and its retention does not explain that"
+    );
+}
+
+/// Returns the retention of each topic whose configs can be read. The topic config sync reports the other topics.
+async fn retentions(client: &Client, names: BTreeSet<&str>) -> BTreeMap<String, Retention> {
+    let (names, mut found) = (Vec::from_iter(names), BTreeMap::new());
+    for some in names.chunks(TOPICS_A_REQUEST) {
+        let Ok(described) = topics::topics_configs(client, some, &decision::KEYS).await else { break };
+        found.extend(described.into_iter().filter_map(|(name, of)| Some((name, Retention::of(&of.ok()?)))));
+    }
+    found
+}
