@@ -11,6 +11,7 @@ use crate::catalog_port::CatalogPort;
 use crate::observe::{Observatory, TaskError};
 use crate::plane::LinkPlane;
 use crate::sync::Writer;
+use crate::sync::configs::ConfigSync;
 
 const INVALID_PARTITIONS: ErrorCode = ErrorCode(37);
 
@@ -74,6 +75,19 @@ pub async fn grow(
         return;
     }
     let (link, node) = (mirror.link.clone(), catalog.node());
+    let (sync_plane, sync_catalog) = (plane.clone(), catalog.clone());
+    let configs = ConfigSync {
+        link: link.clone(),
+        node,
+        plane: sync_plane,
+        catalog: sync_catalog,
+        observatory: observatory.clone(),
+    };
+    if let Err(error) = configs.before_growth(&mirror).await {
+        tracing::warn!(topic, partitions, error = error.message, "cannot add partitions yet");
+        observatory.set_growth(&mirror, error);
+        return;
+    }
     let writer = Writer::Sync { catalog: catalog.clone(), link, node };
     let gate = writer.gate(&plane, [(mirror.topic.clone(), known.producer)].into(), |_| true);
     let turn = writer.turn(&plane).await;

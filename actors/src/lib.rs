@@ -11,6 +11,7 @@
 //! - [`setup`]: makes a new mirror ready; [`start`]: where it begins; [`growth`]: follows added partitions;
 //!   [`stop`]: ends it as a mirror. [`preflight`]: what would happen, before it is asked for.
 //! - [`sync`]: what else follows the source. [`defaults`]: the numeric defaults of link configs.
+//! - [`topic_configs`]: configs that a destination refuses or ignores.
 //! - [`watch`]: idle mirrors that others write to. [`rest`]: how far behind those are that rest.
 //! - [`verdict`]: what to do next about every error. [`observe`]: what anyone may see.
 //!
@@ -54,5 +55,6 @@ pub mod setup;
 pub mod start;
 pub mod stop;
 pub mod sync;
+pub mod topic_configs;
 pub mod verdict;
 pub mod watch;

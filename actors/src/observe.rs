@@ -20,6 +20,7 @@ use crate::fleet::lease::LeaseKeeper;
 use crate::fleet::reach::Reached;
 use crate::pace::LinkPace;
 use crate::plane::LinkPlane;
+use crate::topic_configs::LeftOut;
 
 pub use partition::{Filled, Filler, LateGap, PartitionState, PartitionStats, PartitionView};
 pub use transactions::FetchedRange;
@@ -108,6 +109,7 @@ struct Inner {
     tasks: BTreeMap<LinkId, BTreeMap<&'static str, TaskView>>,
     /// Why a mirror topic doesn't get the partitions that its source has got.
     growths: BTreeMap<MirrorKey, TaskError>,
+    left_out: BTreeMap<MirrorKey, Vec<LeftOut>>,
 }
 
 impl Observatory {
@@ -248,6 +250,15 @@ impl Observatory {
         tasks
     }
 
+    /// Returns the configs that the mirror topic did not get, or `None` if this node has not checked the topic.
+    pub fn left_out(&self, mirror: &MirrorKey) -> Option<Vec<LeftOut>> {
+        lock(&self.inner).left_out.get(mirror).cloned()
+    }
+
+    pub(crate) fn set_left_out(&self, mirror: &MirrorKey, configs: Vec<LeftOut>) {
+        lock(&self.inner).left_out.insert(mirror.clone(), configs);
+    }
+
     pub(crate) fn set_growth(&self, mirror: &MirrorKey, error: TaskError) {
         lock(&self.inner).growths.insert(mirror.clone(), error);
     }
@@ -300,6 +311,7 @@ impl Observatory {
         let mut inner = lock(&self.inner);
         inner.waiting.retain(|mirror, _| mirror.link != *link || stays(&mirror.topic, 0));
         inner.growths.retain(|mirror, _| mirror.link != *link || stays(&mirror.topic, 0));
+        inner.left_out.retain(|mirror, _| mirror.link != *link || stays(&mirror.topic, 0));
         inner.mirrors.retain(|mirror, partitions| {
             if mirror.link == *link {
                 partitions.retain(|partition, _| stays(&mirror.topic, *partition));

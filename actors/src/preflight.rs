@@ -2,6 +2,7 @@
 //! why it can't. [`fail_back`]: what a mirror that has stopped and its source are now; [`divergent`]: what only the source
 //! has. And what is done to a cluster after the catalog has changed: [`forgotten`].
 
+mod configs;
 pub mod divergent;
 mod error;
 mod existing;
@@ -23,6 +24,7 @@ use crate::settings;
 use crate::setup;
 use crate::start::{self, Start, borrowed};
 use crate::sync::configs::ALWAYS;
+use crate::topic_configs::{LeftOut, overrides, retention};
 
 pub use error::PreflightError;
 pub use existing::{Adoption, Existing};
@@ -117,6 +119,7 @@ pub async fn plan_between(
     let mut found = configs_of(source, &source_name, &request.source_topic).await?;
     start::upstream::with_its_own(catalog, link, &request.source_topic, &mut found);
     let mut topic_configs = topic_configs(&found, request, &synced)?;
+    configs::check_level(&topic_configs, catalog.level())?;
     let start = start_of(link, request)?;
     if start != Start::Earliest {
         topic_configs.insert(start::KEY.to_owned(), start.to_string());
@@ -139,37 +142,23 @@ pub async fn plan_between(
         source_logs: logs.into_values().collect(),
         markers_max: borrowed::markers_max(&link.configs),
         existing: None,
+        left_out: Vec::new(),
     };
-    let mut tried = try_destination(destination, &destination_name, &plan).await;
-    // A config of the source that this destination doesn't take is left out: the topic config sync tells of it.
-    for dropped in droppable(&plan.topic_configs, &synced) {
-        if !matches!(&tried, Err(PreflightError::Invalid { field, .. }) if field == "configs") {
-            break;
-        }
-        let mut without = plan.clone();
-        without.topic_configs.retain(|key, _| !dropped.contains(key));
-        tried = try_destination(destination, &destination_name, &without).await;
-        if tried.is_ok() {
-            plan = without;
-        }
-    }
-    if tried? {
+    let left_out = if let Some(left_out) =
+        try_destination(destination, &destination_name, request, &plan, &synced).await?
+    {
+        left_out
+    } else {
         let way_on = fail_back::instead_of(catalog, link, &plan).unwrap_or_else(|| match request.adopt {
             true => "delete it or choose another name".to_owned(),
             false => "delete it or choose another name; 'mirror create --adopt' takes it if it holds the source's records".to_owned(),
         });
         plan.meet(existing::look(destination, (&destination_name, &way_on), request, &plan).await?);
-    }
-    Ok(plan)
-}
-
-/// What may be left out of a topic's configs, the least first: each that follows the source alone, then all of them.
-fn droppable(configs: &BTreeMap<String, String>, synced: &BTreeSet<String>) -> Vec<BTreeSet<String>> {
-    let follows = |key: &&String| {
-        key.as_str() != "cleanup.policy" && (ALWAYS.contains(&key.as_str()) || synced.contains(*key))
+        configs::of_existing_topic(destination, &destination_name, &plan.mirror_topic, &plan.topic_configs)
+            .await?
     };
-    let all: BTreeSet<String> = configs.keys().filter(follows).cloned().collect();
-    all.iter().map(|key| BTreeSet::from([key.clone()])).chain([all.clone()]).collect()
+    configs::accept(&mut plan, request, &destination_name, left_out)?;
+    Ok(plan)
 }
 
 fn unreachable(cluster: &str, error: &Error) -> PreflightError {
@@ -236,6 +225,13 @@ fn topic_configs(
             Some("exact bytes need lockstep's value")
         } else if ALWAYS.contains(&key.as_str()) {
             Some("it always follows the source")
+        } else if key == overrides::KEY {
+            Some("lockstep sets it itself")
+        } else if retention::LIMITS.contains(&key.as_str()) {
+            if include.contains(key) {
+                overrides::add(&mut configs, key);
+            }
+            None
         } else {
             let follows = "it follows the source; leave it out of the link's topic.config.sync.include first";
             include.contains(key).then_some(follows)
@@ -250,16 +246,23 @@ fn topic_configs(
     Ok(configs)
 }
 
-/// Asks the destination whether it would create the topic; true when one of that name is there already.
+/// Asks the destination whether it would create the topic. Returns the configs that the topic would not get, or `None` if a
+/// topic of that name exists.
 async fn try_destination(
     destination: &Client,
     name: &str,
+    request: &MirrorRequest,
     plan: &MirrorPlan,
-) -> Result<bool, PreflightError> {
-    match setup::create(destination, &draft(plan), true).await {
-        Ok(()) => Ok(false),
-        Err(CreateError::Refused { code: ErrorCode::TOPIC_ALREADY_EXISTS, .. }) => Ok(true),
-        Err(CreateError::Refused { code, message }) => Err(on_create_refused(code, &message, name)),
+    include: &BTreeSet<String>,
+) -> Result<Option<Vec<LeftOut>>, PreflightError> {
+    match setup::configs::create(destination, &draft(plan), include, true).await {
+        Ok((refused, effective)) => {
+            Ok(Some(configs::of_new_topic(&plan.topic_configs, include, refused, &effective)))
+        }
+        Err(CreateError::Refused { code: ErrorCode::TOPIC_ALREADY_EXISTS, .. }) => Ok(None),
+        Err(CreateError::Refused { code, message }) => {
+            Err(on_create_refused(code, &configs::with_next_step(code, message, request), name))
+        }
         Err(CreateError::Failed(error)) => {
             Err(PreflightError::Unreachable { cluster: name.to_owned(), message: error.to_string() })
         }

@@ -3,17 +3,18 @@
 //! Every step can be repeated: a node that died in the middle leaves an empty topic, which the
 //! next try takes over. `former`: a topic that is there with records. `proof`: whether those of an adopted one are its source's.
 
+pub(crate) mod configs;
 mod former;
 pub(crate) mod proof;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::{Action, Failure, MirrorError, MirrorKey, MirrorTopic, ProducerIdentity, TopicId};
 use kafka::offsets::LogEnds;
-use kafka::topics::{self, CreateError};
-use kafka::{Client, Error, ErrorCode, TopicMetadata, creations, producers};
+use kafka::topics::CreateError;
+use kafka::{Client, Error, ErrorCode, TopicMetadata, producers};
 use tokio::time::Instant;
 
 use self::proof::Proof;
@@ -30,8 +31,8 @@ const SOURCE_TELLS_WITHIN: Duration = Duration::from_secs(2);
 
 const INVALID_TOPIC: ErrorCode = ErrorCode(17);
 const INVALID_PARTITIONS: ErrorCode = ErrorCode(37);
-const INVALID_CONFIG: ErrorCode = ErrorCode(40);
-const INVALID_REQUEST: ErrorCode = ErrorCode(42);
+pub(crate) const INVALID_CONFIG: ErrorCode = ErrorCode(40);
+pub(crate) const INVALID_REQUEST: ErrorCode = ErrorCode(42);
 
 /// Configs that follow the source (SPEC section 5).
 pub const SYNCED: [&str; 9] = [
@@ -127,7 +128,7 @@ pub async fn run(
             None => start::settle(plane.source(), &*catalog, &key, &mirror).await,
         };
         let prepared = match begins {
-            Ok(way) => prepare(&plane, &*catalog, (&key, &mirror), &proof, way).await,
+            Ok(way) => prepare(&plane, &*catalog, &observatory, (&key, &mirror), &proof, way).await,
             Err(not_yet) => Err(Trouble::Passing(format!("where it begins isn't known yet: {not_yet}"))),
         };
         let prepared = match prepared {
@@ -199,6 +200,7 @@ fn another_source(mirror: &MirrorTopic) -> Trouble {
 async fn prepare(
     plane: &LinkPlane,
     catalog: &dyn CatalogPort,
+    observatory: &Observatory,
     (key, mirror): (&MirrorKey, &Arc<MirrorTopic>),
     proof: &Proof<'_>,
     way: start::Way,
@@ -209,28 +211,35 @@ async fn prepare(
         tracing::info!(topic = %key.topic, "the topic to be adopted holds what its source does");
     }
     let gate = former::gate(plane, catalog, key, mirror);
+    let include = configs::included(catalog, key);
     let topic = match (mirror.kept(), &mirror.former) {
-        (Some(kept), _) => former::take_over(plane, mirror, kept, &gate).await?,
+        (Some(kept), _) => former::take_over(plane, mirror, kept).await?,
         (None, Some(restored)) => {
             former::is_there(plane.source(), mirror).await?;
             former::remove(destination, mirror, &restored.topic, &gate).await?;
-            make(destination, mirror, way).await?
+            make(destination, mirror, &include, way).await?
         }
-        (None, None) => make(destination, mirror, way).await?,
+        (None, None) => make(destination, mirror, &include, way).await?,
     };
+    configs::Configure { plane, catalog, observatory, key, mirror }.run(way, &gate).await?;
     let (producer_id, producer_epoch) =
         producers::init_producer_id(destination, &transactional_id(key, mirror), None).await?;
     Ok((TopicId(*topic.topic_id.as_bytes()), ProducerIdentity { producer_id, producer_epoch }))
 }
 
 /// The mirror's topic, empty.
-async fn make(destination: &Client, mirror: &MirrorTopic, way: start::Way) -> Result<TopicMetadata, Trouble> {
+async fn make(
+    destination: &Client,
+    mirror: &MirrorTopic,
+    include: &BTreeSet<String>,
+    way: start::Way,
+) -> Result<TopicMetadata, Trouble> {
     let created = match way {
-        start::Way::AsItIs => create(destination, mirror, false).await,
-        start::Way::Borrowing => create(destination, &borrowed::lend(mirror), false).await,
+        start::Way::AsItIs => configs::create(destination, mirror, include, false).await,
+        start::Way::Borrowing => configs::create(destination, &borrowed::lend(mirror), include, false).await,
     };
     match created {
-        Ok(()) => {}
+        Ok(_) => {}
         Err(CreateError::Refused { code, message }) => on_create_refused(code, &message, &mirror.name)?,
         Err(CreateError::Failed(error)) => return Err(error.into()),
     }
@@ -244,16 +253,6 @@ async fn make(destination: &Client, mirror: &MirrorTopic, way: start::Way) -> Re
         return Err(Trouble::Passing(format!("topic '{}' to be deleted", mirror.name)));
     }
     check_empty(mirror, &logs)?;
-    let mut wanted = mirror.configs.clone();
-    if mirror.keeps_all() {
-        // It may have borrowed `delete`, and holds no record before it has its own policy.
-        wanted.remove("cleanup.policy");
-    }
-    if let Some(message) = unfit_configs(destination, &mirror.name, &wanted).await? {
-        let message =
-            format!("topic '{}' exists at the destination and can't be a mirror: {message}", mirror.name);
-        return Err(Trouble::Lasting(MirrorError::IllegalState, message));
-    }
     Ok(topic)
 }
 
@@ -274,55 +273,6 @@ fn on_create_refused(code: ErrorCode, message: &str, topic: &str) -> Result<(), 
         // No controller, too few brokers for the copies, a quota: brokers say so for a while.
         _ => Err(Trouble::Passing(message)),
     }
-}
-
-/// Creates the topic, or only asks whether it could be. Brokers before 3.6 know one timestamp
-/// bound instead of two.
-pub async fn create(
-    destination: &Client,
-    mirror: &MirrorTopic,
-    validate_only: bool,
-) -> Result<(), CreateError> {
-    let partitions = mirror.partitions.len() as i32;
-    let ask = async |configs: &BTreeMap<String, String>| {
-        let factor = mirror.replication_factor;
-        creations::create_topic(destination, &mirror.name, partitions, factor, configs, validate_only).await
-    };
-    // Ours, and no topic's.
-    let mut configs = mirror.configs.clone();
-    configs.remove(start::KEY);
-    match ask(&configs).await {
-        Err(CreateError::Refused { code: INVALID_CONFIG, message })
-            if message.contains("message.timestamp.") =>
-        {
-            configs.retain(|name, _| !name.ends_with(".before.max.ms") && !name.ends_with(".after.max.ms"));
-            configs.insert(BOUND_BEFORE_3_6.0.into(), WIDEST.into());
-            ask(&configs).await.map(|_| ())
-        }
-        other => other.map(|_| ()),
-    }
-}
-
-/// What an existing topic's configs have that exact bytes forbid, in words; `None` when it is fit.
-/// A config that its brokers don't know can't be wrong.
-///
-/// # Errors
-/// When the configs can't be read.
-pub async fn unfit_configs(
-    destination: &Client,
-    topic: &str,
-    wanted: &BTreeMap<String, String>,
-) -> Result<Option<String>, Error> {
-    let found = topics::topic_configs(destination, topic).await?;
-    let held = HELD.iter().map(|(key, _)| *key).filter(|key| !key.starts_with("unclean."));
-    let wrong: Vec<String> = held
-        .chain(["cleanup.policy"])
-        .filter_map(|key| {
-            let (wanted, found) = (wanted.get(key)?, &found.get(key)?.value);
-            (wanted != found).then(|| format!("{key} is {found} and must be {wanted}"))
-        })
-        .collect();
-    Ok((!wrong.is_empty()).then(|| wrong.join(", ")))
 }
 
 /// A topic that was there before must be empty from its first offset on, and of the same shape.

@@ -40,13 +40,21 @@ pub(crate) struct Creations {
 struct Wish {
     topic: CreatableTopic,
     validate_only: bool,
-    answer: oneshot::Sender<Result<Uuid, CreateError>>,
+    answer: oneshot::Sender<Result<Created, CreateError>>,
 }
 
 impl Wish {
     fn is_wanted(&self) -> bool {
         !self.answer.is_closed()
     }
+}
+
+/// A topic that was created, or that would be created.
+#[derive(Clone, Debug)]
+pub struct Created {
+    pub topic_id: Uuid,
+    /// The topic's effective configs as the controller computes them (KIP-525). Empty without the right DESCRIBE_CONFIGS.
+    pub configs: BTreeMap<String, String>,
 }
 
 /// Creates a topic, or with `validate_only` asks whether it could be created.
@@ -61,6 +69,22 @@ pub async fn create_topic(
     configs: &BTreeMap<String, String>,
     validate_only: bool,
 ) -> Result<Uuid, CreateError> {
+    let created = create(client, topic, partitions, replication_factor, configs, validate_only).await;
+    created.map(|created| created.topic_id)
+}
+
+/// Does the same as [`create_topic`] and also returns the topic's configs.
+///
+/// # Errors
+/// [`CreateError::Refused`] with the broker's reason.
+pub async fn create(
+    client: &Client,
+    topic: &str,
+    partitions: i32,
+    replication_factor: Option<i16>,
+    configs: &BTreeMap<String, String>,
+    validate_only: bool,
+) -> Result<Created, CreateError> {
     let text = |s: &str| StrBytes::from_string(s.to_owned());
     let configs = configs.iter().map(|(name, value)| {
         CreatableTopicConfig::default().with_name(text(name)).with_value(Some(text(value)))
@@ -112,7 +136,11 @@ async fn ask(client: Client) {
                 address: client.bootstrap(),
                 reason: format!("CreateTopics response without topic '{}'", topic.name.as_str()),
             })?;
-            accepted(told.error_code, told.error_message.as_ref()).map(|()| told.topic_id)
+            accepted(told.error_code, told.error_message.as_ref())?;
+            let configs = told.configs.iter().flatten();
+            let configs = configs
+                .filter_map(|config| Some((config.name.to_string(), config.value.as_ref()?.to_string())));
+            Ok(Created { topic_id: told.topic_id, configs: configs.collect() })
         });
         let _ = answer.send(told);
     }
@@ -147,7 +175,7 @@ impl Creations {
 mod tests {
     use super::*;
 
-    type Answered = oneshot::Receiver<Result<Uuid, CreateError>>;
+    type Answered = oneshot::Receiver<Result<Created, CreateError>>;
 
     fn wish(name: &str, partitions: i32, validate_only: bool) -> (Wish, Answered) {
         let (answer, answered) = oneshot::channel();

@@ -199,6 +199,28 @@ pub async fn alter_topic_configs(
     configs: &BTreeMap<String, Option<String>>,
     gate: Option<Gate>,
 ) -> Result<(), CreateError> {
+    alter(client, topic, configs, gate, false).await
+}
+
+/// Asks whether [`alter_topic_configs`] would succeed, and changes nothing.
+///
+/// # Errors
+/// [`CreateError::Refused`] with the broker's reason.
+pub async fn validate_topic_configs(
+    client: &Client,
+    topic: &str,
+    configs: &BTreeMap<String, Option<String>>,
+) -> Result<(), CreateError> {
+    alter(client, topic, configs, None, true).await
+}
+
+async fn alter(
+    client: &Client,
+    topic: &str,
+    configs: &BTreeMap<String, Option<String>>,
+    gate: Option<Gate>,
+    validate_only: bool,
+) -> Result<(), CreateError> {
     const SET: i8 = 0;
     const DELETE: i8 = 1;
     let text = |s: &str| StrBytes::from_string(s.to_owned());
@@ -212,7 +234,9 @@ pub async fn alter_topic_configs(
         .with_resource_type(TOPIC_RESOURCE)
         .with_resource_name(text(topic))
         .with_configs(configs.collect());
-    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+    let request = IncrementalAlterConfigsRequest::default()
+        .with_resources(vec![resource])
+        .with_validate_only(validate_only);
     let connection = client.any_broker().await?;
     let response = connection.call_gated(&INCREMENTAL_ALTER_CONFIGS, &request, gate).await?;
     let answer = response.responses.first().ok_or_else(|| Error::Protocol {

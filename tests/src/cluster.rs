@@ -51,6 +51,8 @@ pub struct KafkaConfig {
     pub directory: PathBuf,
     /// Broker n listens on this port plus 2(n−1), its controller one above. Free ones by default.
     pub first_port: Option<u16>,
+    /// A directory of classes that is added to the brokers' class path.
+    pub plugins: Option<PathBuf>,
 }
 
 impl KafkaConfig {
@@ -63,6 +65,7 @@ impl KafkaConfig {
             properties: BTreeMap::new(),
             directory: parent.join(name),
             first_port: None,
+            plugins: None,
         }
     }
 
@@ -291,6 +294,7 @@ impl KafkaCluster {
 
     fn java(&self) -> Command {
         let mut command = Command::new("java");
+        let plugins = self.config.plugins.as_ref().map(|classes| format!(":{}", classes.display()));
         let archive = self.artifacts.class_archive();
         if archive.exists() {
             command.arg(format!("-XX:SharedArchiveFile={}", archive.display()));
@@ -303,7 +307,7 @@ impl KafkaCluster {
             .args(
                 ["log.kafka.server.KafkaConfig=warn", "log.org.apache.kafka.common.config=warn"].map(logger),
             )
-            .args(["-cp", &self.artifacts.class_path()]);
+            .args(["-cp", &(self.artifacts.class_path() + &plugins.unwrap_or_default())]);
         command
     }
 

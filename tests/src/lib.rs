@@ -14,6 +14,7 @@ pub mod artifacts;
 pub mod cluster;
 pub mod keeper;
 pub mod machine;
+pub mod policy;
 pub mod ports;
 pub mod process;
 pub mod wire;

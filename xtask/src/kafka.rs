@@ -173,6 +173,7 @@ fn up(
         properties,
         directory: directory.clone(),
         first_port,
+        plugins: None,
     })?;
     write_state(&directory, version, &cluster)?;
     println!("{}", cluster.bootstrap());

@@ -8,12 +8,13 @@ use kafka::offsets::LogEnds;
 
 use super::{MirrorPlan, MirrorRequest, PreflightError, unreachable};
 use crate::leaders;
-use crate::setup::{self, proof};
+use crate::setup::proof;
 use crate::start::{self, SourceLog};
+use crate::topic_configs::retention;
 
 #[derive(Clone, Debug)]
 pub enum Existing {
-    /// It never had a record, is of the source's shape, and is used as it is.
+    /// It never had a record, is of the source's shape, and is given the mirror's configs.
     Empty,
     Adopted(Adoption),
 }
@@ -66,16 +67,13 @@ pub(super) async fn look(
             "it isn't empty (partition {index} ends at offset {end_offset}); {way_on}"
         )));
     }
-    let unfit = setup::unfit_configs(destination, topic, &plan.topic_configs).await;
-    match unfit.map_err(|e| unreachable(name, &e))? {
-        Some(message) => Err(exists(format!("{message}; set that, delete it, or choose another name"))),
-        None => Ok(Existing::Empty),
-    }
+    Ok(Existing::Empty)
 }
 
-/// Brokers check nothing of a topic that exists, so a wrong config would be found only behind the whole proof.
+/// An adopted topic keeps its replicas and its own configs. A request may only choose its retention.
 fn check_can_be_given(request: &MirrorRequest) -> Result<(), PreflightError> {
-    let (field, message) = match (request.replication_factor, request.configs.keys().next()) {
+    let other_key = request.configs.keys().find(|key| !retention::LIMITS.contains(&key.as_str()));
+    let (field, message) = match (request.replication_factor, other_key) {
         (Some(_), _) => {
             ("replication_factor", "an adopted topic keeps its replicas; leave it out".to_owned())
         }

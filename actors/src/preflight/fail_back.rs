@@ -168,6 +168,15 @@ pub async fn plan(
         replication_factor: request.replication_factor,
         configs: topic_configs(&found, &request, &include)?,
     };
+    if way == Way::Reverse {
+        super::configs::check_reversal(
+            destination,
+            &destination_name,
+            &stopped.source_topic,
+            &mirror.configs,
+        )
+        .await?;
+    }
     let overlaps = match way {
         Way::Reverse => Vec::new(),
         Way::Restore => {

@@ -9,6 +9,7 @@ use catalog::{Action, Link, MirrorStatus, MirrorTopic, TopicId};
 use super::{Adoption, Existing};
 use crate::partition::CUT_SETTLES_AFTER;
 use crate::start::{self, SourceLog};
+use crate::topic_configs::LeftOut;
 
 /// What creating a mirror would do: shown by a dry run, recorded otherwise.
 #[derive(Clone, Debug)]
@@ -26,6 +27,8 @@ pub struct MirrorPlan {
     pub markers_max: i64,
     /// The topic that is at the destination already, and would be used.
     pub existing: Option<Existing>,
+    /// The synced and held configs that the destination refuses or ignores.
+    pub left_out: Vec<LeftOut>,
 }
 
 /// Offsets a second that brokers were seen to take: filler records and markers, of one partition and of a whole
@@ -152,6 +155,7 @@ mod tests {
             source_logs: vec![SourceLog { start_offset: 0, end_offset: 3_000_000, first_offset }; 4],
             markers_max: 1_000_000,
             existing: None,
+            left_out: Vec::new(),
         };
         assert_eq!(plan("delete", 0).holes_take(), Duration::ZERO);
         assert_eq!(plan("compact", 0).holes_take(), Duration::from_secs(3_000));

@@ -25,7 +25,6 @@ use crate::many;
 use crate::partition::machine::NotFooted;
 use crate::partition::{keyless, seam};
 use crate::plane::LinkPlane;
-use crate::sync::configs;
 use crate::verdict::Verdict;
 
 /// Open while this node holds its lease and the mirror is its to set up: what another node has taken over, or a person
@@ -44,36 +43,18 @@ pub fn gate(plane: &LinkPlane, catalog: &dyn CatalogPort, key: &MirrorKey, asked
     })
 }
 
-/// Brokers hear of changed configs after the answer, mostly within milliseconds.
-const CONFIGS_TAKE_EFFECT: Duration = Duration::from_secs(1);
-
 /// Partitions whose last batches are read at once.
 const TAILS_AT_ONCE: usize = 16;
 
-/// Makes the topic fit to be the mirror, with what it holds.
+/// Checks that the topic can become the mirror with the records that it holds.
 pub(super) async fn take_over(
     plane: &LinkPlane,
     mirror: &MirrorTopic,
     former: &FoundTopic,
-    gate: &Gate,
 ) -> Result<TopicMetadata, Trouble> {
-    let destination = plane.destination();
     let (topic, ends, source) = look(plane, mirror, former).await?;
     let check = |(partition, ends)| check_image(plane, mirror, (&topic, &source), partition, ends);
     many::each(TAILS_AT_ONCE, ends.into_iter().map(check).collect()).await?;
-    let ours = topics::topic_configs(destination, &mirror.name).await?;
-    let theirs = topics::topic_configs(plane.source(), &mirror.source_topic).await;
-    let theirs = theirs.map_err(|error| Trouble::Passing(format!("source: {error}")))?;
-    // A namesake's cleanup.policy could take what may be the only copy.
-    is_there(plane.source(), mirror).await?;
-    // What the first record needs. The rest is the config sync's, which goes on when one is refused.
-    let changes = configs::changes(configs::ALWAYS.into_iter(), &theirs, &ours);
-    if !changes.is_empty() {
-        let altered = topics::alter_topic_configs(destination, &mirror.name, &changes, Some(gate.clone()));
-        altered.await.map_err(|error| refused("be made a mirror", &error, "ALTER_CONFIGS"))?;
-        // What comes before would get other times, where it was LogAppendTime.
-        tokio::time::sleep(CONFIGS_TAKE_EFFECT).await;
-    }
     Ok(topic)
 }
 

@@ -5,12 +5,14 @@ use std::collections::BTreeMap;
 
 use catalog::MirrorTopic;
 use kafka::connection::Gate;
-use kafka::topics::{self, ConfigSource, ConfigValue, CreateError};
+use kafka::topics::{self, ConfigSource, ConfigValue};
 use kafka::{Client, Error, ErrorCode};
 
 use crate::namesake;
-use crate::setup::held_keys;
+use crate::setup::{HELD, held_keys};
 use crate::start::borrowed;
+use crate::topic_configs::alter::{self, Altered};
+use crate::topic_configs::{self, Reason};
 
 /// The held configs as the source has them. None when it doesn't answer, or is gone.
 pub async fn held_at(source: &Client, mirror: &MirrorTopic) -> Option<BTreeMap<String, String>> {
@@ -87,19 +89,38 @@ pub async fn set_free(
     if changes.is_empty() {
         return Ok(remarks);
     }
-    match topics::alter_topic_configs(destination, topic, &changes, Some(gate.clone())).await {
-        Ok(()) => Ok(remarks),
-        Err(CreateError::Refused { code, message }) if FOR_GOOD.contains(&code.0) => {
-            let keys: Vec<&str> = changes.keys().map(String::as_str).collect();
-            let grant = match code {
-                ErrorCode::TOPIC_AUTHORIZATION_FAILED => "; grant ALTER_CONFIGS on it",
-                _ => "",
-            };
-            remarks.push(format!("{} stay as they were held: {code}: {message}{grant}", keys.join(", ")));
-            Ok(remarks)
-        }
-        Err(error) => Err(error.to_string()),
+    let altered = alter::apply(destination, topic, topic_configs::values(&ours), changes, Some(gate)).await;
+    let altered = altered.map_err(|error| error.to_string())?;
+    if let Some(reason) = altered.reasons.values().find(|reason| reason.is_retriable()) {
+        return Err(reason.to_string());
     }
+    remarks.extend(still_held(&altered));
+    Ok(remarks)
+}
+
+/// Returns a remark for each refusal that leaves the topic with other values than its source has.
+fn still_held(altered: &Altered) -> Vec<String> {
+    let is_right_anyway = |key: &str| {
+        // The source has Kafka's default for a key that is reset. That default is the held value, except for the bound on
+        // future timestamps, which Kafka 4 has lowered.
+        let default = HELD.iter().find(|(held, _)| *held == key && key != "message.timestamp.after.max.ms");
+        let wanted = altered.changes[key].as_deref().or(default.map(|(_, value)| *value));
+        wanted.zip(altered.before.get(key)).is_some_and(|(wanted, has)| topic_configs::same(key, wanted, has))
+    };
+    let mut keys_by_reason: Vec<(&Reason, Vec<&str>)> = Vec::new();
+    for (key, reason) in altered.reasons.iter().filter(|(key, _)| !is_right_anyway(key)) {
+        match keys_by_reason.iter_mut().find(|(known, _)| *known == reason) {
+            Some((_, keys)) => keys.push(key),
+            None => keys_by_reason.push((reason, vec![key])),
+        }
+    }
+    let remark = |(reason, keys): (&Reason, Vec<&str>)| {
+        format!(
+            "{} stay as they were held: {reason}. Set the source's values on the topic by hand.",
+            keys.join(", ")
+        )
+    };
+    keys_by_reason.into_iter().map(remark).collect()
 }
 
 #[cfg(test)]
@@ -153,6 +174,20 @@ mod tests {
         ]));
         let changed = changes(&ours, &source);
         assert_eq!(changed, BTreeMap::from([("compression.type".to_owned(), Some("zstd".to_owned()))]));
+    }
+
+    #[test]
+    fn a_refused_config_gets_a_remark_only_if_its_value_is_wrong() {
+        let keys = ["compression.type", "message.timestamp.type", "unclean.leader.election.enable"];
+        let refusal = Reason::Refused { code: ErrorCode::POLICY_VIOLATION, message: "no".into() };
+        let changes = [Some("zstd".to_owned()), None, Some("false".to_owned())];
+        let altered = Altered {
+            before: HELD.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
+            changes: keys.map(str::to_owned).into_iter().zip(changes).collect(),
+            reasons: keys.map(|key| (key.to_owned(), refusal.clone())).into(),
+        };
+        let remarks = still_held(&altered);
+        assert!(matches!(&remarks[..], [only] if only.starts_with("compression.type stay")), "{remarks:?}");
     }
 
     #[test]

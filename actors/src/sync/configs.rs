@@ -6,26 +6,30 @@
 //! couldn't be read changes nothing.
 
 mod at_source;
+mod outcome;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Link, LinkId, MirrorTopic, NodeId, TopicId};
+use catalog::{Link, LinkId, MirrorKey, MirrorTopic, NodeId, TopicId};
 use consensus::Applied;
 use kafka::connection::Gate;
-use kafka::topics::{self, ConfigValue, CreateError};
+use kafka::topics::{self, ConfigValue};
 use kafka::{Client, Error, ErrorCode, Metadata};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
+use self::outcome::Outcome;
 use crate::catalog_port::CatalogPort;
 use crate::observe::{Observatory, TaskError, TaskView};
 use crate::plane::LinkPlane;
 use crate::settings::{self, LinkSettings};
-use crate::setup::{self, HELD};
+use crate::setup;
 use crate::start::{borrowed, upstream};
 use crate::sync::{Writer, is_ours};
+use crate::topic_configs::alter::{self, Altered};
+use crate::topic_configs::{self, Changes, POLICY, overrides, same};
 
 /// Of this task.
 pub const KEYS: [&str; 2] = [settings::TOPIC_CONFIG_SYNC_MS, settings::TOPIC_CONFIG_SYNC_INCLUDE];
@@ -41,8 +45,6 @@ pub const TOPICS_A_REQUEST: usize = 200;
 
 /// Follow the source whatever the link's configs say.
 pub const ALWAYS: [&str; 2] = [POLICY, "max.message.bytes"];
-
-const POLICY: &str = "cleanup.policy";
 
 pub(super) type Configs = BTreeMap<String, ConfigValue>;
 
@@ -71,21 +73,57 @@ impl ConfigSync {
 
     /// What went wrong, by topic; by the empty name what has to do with none.
     async fn round(&self, link: &Link) -> BTreeMap<Arc<str>, TaskError> {
-        let ours = link.mirrors.values().filter(|mirror| is_ours(link, mirror, self.node));
-        // Without ids only a failure tells that the source's topic is another one, whose retention would delete what may
-        // be the only copy.
-        let ours: Vec<&Arc<MirrorTopic>> = ours
-            .filter(|mirror| !mirror.source_topic_id.is_none() || mirror.first_failure().is_none())
-            .collect();
-        let include = settings::synced_topic_configs(&link.configs);
-        let (catalog, link, node) = (self.catalog.clone(), self.link.clone(), self.node);
-        let writer = Writer::Sync { catalog, link, node };
-        let round = Round { plane: &self.plane, include: &include, writer: &writer };
+        let ours: Vec<&Arc<MirrorTopic>> =
+            link.mirrors.values().filter(|mirror| self.syncs(link, mirror)).collect();
         let mut errors = BTreeMap::new();
         for some in ours.chunks(TOPICS_A_REQUEST) {
-            errors.extend(round.of(some).await);
+            errors.extend(self.sync(link, some).await.errors);
         }
         errors
+    }
+
+    fn syncs(&self, link: &Link, mirror: &MirrorTopic) -> bool {
+        // Without ids only a failure tells that the source's topic is another one, whose retention would delete what may
+        // be the only copy.
+        is_ours(link, mirror, self.node)
+            && (!mirror.source_topic_id.is_none() || mirror.first_failure().is_none())
+    }
+
+    /// Syncs these mirrors and publishes the configs that each of them did not get.
+    async fn sync(&self, link: &Link, mirrors: &[&Arc<MirrorTopic>]) -> Outcome {
+        let include = settings::synced_topic_configs(&link.configs);
+        let writer = Writer::Sync { catalog: self.catalog.clone(), link: self.link.clone(), node: self.node };
+        let outcome = Round { plane: &self.plane, include: &include, writer: &writer }.of(mirrors).await;
+        for (topic, left_out) in &outcome.left_out {
+            self.observatory.set_left_out(&link.key(topic), left_out.clone());
+        }
+        outcome
+    }
+
+    /// Syncs one mirror now, so that partitions that are added to it start with the source's current retention.
+    ///
+    /// A config that the destination refuses does not hold the partitions back. The mirror shows that config, as it does for
+    /// the partitions that already run.
+    ///
+    /// # Errors
+    /// The reason why the configs could not be read or set for now.
+    pub(crate) async fn before_growth(&self, key: &MirrorKey) -> Result<(), TaskError> {
+        let applied = self.catalog.applied();
+        let found = applied.catalog.links.get(&key.link).zip(applied.catalog.mirror(key));
+        let Some((link, mirror)) = found.filter(|(link, mirror)| self.syncs(link, mirror)) else {
+            return Ok(());
+        };
+        let Outcome { errors, left_out } = self.sync(link, &[mirror]).await;
+        let waits =
+            |config: &topic_configs::LeftOut| config.blocks_first_record() && config.reason.is_retriable();
+        if left_out.get(&key.topic).is_some_and(|left_out| !left_out.iter().any(waits)) {
+            return Ok(());
+        }
+        let error = errors.into_values().next_back();
+        let mut error =
+            error.unwrap_or_else(|| TaskError::internal("the configs could not be set yet".into()));
+        error.message = format!("new partitions wait for the topic's configs: {}", error.message);
+        Err(error)
     }
 }
 
@@ -123,7 +161,7 @@ pub async fn last_time(
     gate: &Gate,
 ) -> Vec<String> {
     let round = Round { plane, include, writer: &Writer::Stop(gate.clone()) };
-    round.of(&[mirror]).await.into_values().map(|error| error.message).collect()
+    round.of(&[mirror]).await.errors.into_values().map(|error| error.message).collect()
 }
 
 /// A look at some mirrors, and what comes of it.
@@ -134,8 +172,10 @@ struct Round<'a> {
 }
 
 impl Round<'_> {
-    async fn of(&self, mirrors: &[&Arc<MirrorTopic>]) -> BTreeMap<Arc<str>, TaskError> {
-        let mut errors = BTreeMap::new();
+    async fn of(&self, mirrors: &[&Arc<MirrorTopic>]) -> Outcome {
+        let mut outcome = Outcome::default();
+        let errors = &mut outcome.errors;
+        let (mut altered, mut by_default) = (BTreeMap::new(), BTreeMap::new());
         match self.look(mirrors).await {
             Ok(found) => {
                 let one = found.iter().find_map(|(_, found)| found.as_ref().ok());
@@ -143,17 +183,22 @@ impl Round<'_> {
                 errors.extend(unknown.map(|error| ("".into(), error)));
                 for (mirror, found) in found {
                     let more = found.as_ref().ok().and_then(|found| more_partitions(found.partitions));
-                    if let Ok(Found { theirs, .. }) = &found {
+                    errors.extend(more.map(|error| (mirror.name.clone(), error)));
+                    if let Ok(Found { theirs, ours, .. }) = &found {
                         self.remember_held(mirror, theirs).await;
+                        by_default
+                            .insert(mirror.name.to_string(), self.left_to_defaults(mirror, theirs, ours));
                     }
-                    if let Some(error) = self.bring_in_step(mirror, found).await.err().or(more) {
-                        errors.insert(mirror.name.clone(), error);
+                    match self.bring_in_step(mirror, found).await {
+                        Ok(done) => altered.extend(done.map(|done| (mirror.name.to_string(), done))),
+                        Err(error) => drop(errors.insert(mirror.name.clone(), error)),
                     }
                 }
             }
             Err(message) => drop(errors.insert("".into(), TaskError::internal(message))),
         }
-        errors
+        self.read_back(&altered, by_default, &mut outcome).await;
+        outcome
     }
 
     /// Of each mirror what the source has and what the destination has, or why one of them doesn't tell.
@@ -208,55 +253,47 @@ impl Round<'_> {
         &self,
         mirror: &MirrorTopic,
         found: Result<Found, TaskError>,
-    ) -> Result<(), TaskError> {
-        let Found { theirs, ours, .. } = found?;
+    ) -> Result<Option<Altered>, TaskError> {
+        let Found { mut theirs, ours, .. } = found?;
+        overrides::apply(&mirror.configs, &mut theirs);
         let mut changes = changes(self.synced(), &theirs, &ours);
         let is_sync = matches!(self.writer, Writer::Sync { .. });
         if is_sync {
             changes.retain(|key, value| !lowers_limit(key, value.as_deref(), &ours));
         }
         borrow(mirror, &theirs, &ours, is_sync, &mut changes);
+        let before = topic_configs::values(&ours);
         if changes.is_empty() {
-            return Ok(());
+            return Ok(Some(Altered { before, ..Altered::default() }));
         }
-        match self.alter(mirror, &changes).await {
-            Err(CreateError::Refused { .. }) if changes.len() > 1 => {}
-            other => return other.map_err(|error| refused(changes.keys(), &error)),
-        }
-        // One of them is refused, and all with it.
-        let mut wrong: Option<TaskError> = None;
-        for change in apart(mirror, changes) {
-            if let Err(error) = self.alter(mirror, &change).await {
-                let error = refused(change.keys(), &error);
-                match &mut wrong {
-                    Some(first) => first.message.push_str(&format!("; {}", error.message)),
-                    None => wrong = Some(error),
-                }
-            }
-        }
-        wrong.map_or(Ok(()), Err)
+        self.alter(mirror, before, changes).await
     }
 
+    /// Returns `None` if this node may not write to the topic now.
     async fn alter(
         &self,
         mirror: &MirrorTopic,
-        changes: &BTreeMap<String, Option<String>>,
-    ) -> Result<(), CreateError> {
+        before: topic_configs::Values,
+        changes: Changes,
+    ) -> Result<Option<Altered>, TaskError> {
+        let keys = changes.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
         let _turn = self.writer.turn(self.plane).await;
         let gate = self.writer.gate(self.plane, [(mirror.name.clone(), mirror.producer)].into(), |_| true);
-        let done = topics::alter_topic_configs(self.plane.destination(), &mirror.name, changes, Some(gate));
-        match done.await {
+        match alter::apply(self.plane.destination(), &mirror.name, before, changes, Some(&gate)).await {
             // It isn't ours to write any more, or not for the moment.
-            Err(CreateError::Failed(Error::NotSent { .. })) => Ok(()),
-            Err(error) => Err(error),
-            Ok(()) => {
-                let shown: Vec<String> = changes
+            Err(Error::NotSent { .. }) => Ok(None),
+            Err(error) => Err(TaskError::internal(format!("{keys} can't be set: {error}"))),
+            Ok(altered) => {
+                let shown: Vec<String> = altered
+                    .accepted()
                     .iter()
                     .map(|(key, value)| format!("{key}={}", value.as_deref().unwrap_or("")))
                     .collect();
-                tracing::info!(topic = %mirror.name, "{TASK}: set {}", shown.join(", "));
-                metrics::counter!("lockstep_topic_config_updates_total").increment(changes.len() as u64);
-                Ok(())
+                if !shown.is_empty() {
+                    tracing::info!(topic = %mirror.name, "{TASK}: set {}", shown.join(", "));
+                    metrics::counter!("lockstep_topic_config_updates_total").increment(shown.len() as u64);
+                }
+                Ok(Some(altered))
             }
         }
     }
@@ -314,17 +351,6 @@ fn told(all: &Seen, topic: &str, id: TopicId, side: &str) -> Result<(Configs, us
     }
 }
 
-fn refused<'a>(keys: impl Iterator<Item = &'a String>, error: &CreateError) -> TaskError {
-    let keys: Vec<&str> = keys.map(String::as_str).collect();
-    let message = format!("{} can't be set: {error}", keys.join(", "));
-    match error {
-        CreateError::Refused { code: ErrorCode::TOPIC_AUTHORIZATION_FAILED, .. } => {
-            TaskError::authorization(format!("{message}; grant ALTER_CONFIGS on the mirror topic"))
-        }
-        _ => TaskError::internal(message),
-    }
-}
-
 /// Keys that are to follow, and that one of the clusters doesn't know: nothing comes of them.
 fn unknown(include: &BTreeSet<String>, theirs: &Configs, ours: &Configs) -> Option<TaskError> {
     let unknown = |(side, configs): (&str, &Configs)| {
@@ -344,19 +370,11 @@ pub fn changes<'a>(
     theirs: &Configs,
     ours: &Configs,
 ) -> BTreeMap<String, Option<String>> {
-    let is_held = |key: &str| setup::held_keys().any(|held| held == key);
-    let follows = synced.filter(|key| !is_held(key)).filter_map(|key| {
+    let follows = synced.filter(|key| !topic_configs::is_held(key)).filter_map(|key| {
         let (theirs, ours) = (theirs.get(key)?, ours.get(key)?);
         (!same(key, &theirs.value, &ours.value)).then(|| (key.to_owned(), Some(theirs.value.clone())))
     });
-    let held = HELD.iter().chain([&setup::BOUND_BEFORE_3_6]).filter_map(|(key, value)| {
-        // Newer brokers still show the one bound beside the two that replace it.
-        let is_replaced =
-            *key == setup::BOUND_BEFORE_3_6.0 && ours.contains_key("message.timestamp.after.max.ms");
-        let ours = ours.get(*key).filter(|_| !is_replaced)?;
-        (ours.value != *value).then(|| ((*key).to_owned(), Some((*value).to_owned())))
-    });
-    follows.chain(held).collect()
+    follows.chain(topic_configs::held_difference(&topic_configs::values(ours))).collect()
 }
 
 /// A mirror of a topic that is only compacted has another policy while it is cut, and no retention; then it gets its own
@@ -384,31 +402,11 @@ fn borrow(
     }
 }
 
-/// Each change for itself. Where a mirror is cut, policy and retention stay together: the one without the other may delete
-/// what is to be kept.
-fn apart(
-    mirror: &MirrorTopic,
-    mut changes: BTreeMap<String, Option<String>>,
-) -> Vec<BTreeMap<String, Option<String>>> {
-    let mut bound = BTreeMap::new();
-    if mirror.partitions.iter().any(|partition| partition.prefix.is_some()) {
-        bound.extend(borrowed::CONFIGS.iter().filter_map(|(key, _)| changes.remove_entry(*key)));
-    }
-    let alone = changes.into_iter().map(|change| BTreeMap::from([change]));
-    alone.chain(Some(bound).filter(|bound| !bound.is_empty())).collect()
-}
-
 /// The source may still hold what it took under a higher limit: the mirror's is lowered when it stops.
 fn lowers_limit(key: &str, to: Option<&str>, ours: &Configs) -> bool {
     let number = |value: &str| value.parse::<u64>().ok();
     let now = ours.get(key).and_then(|config| number(&config.value));
     key == "max.message.bytes" && to.and_then(number) < now
-}
-
-/// A list has no order.
-fn same(key: &str, one: &str, other: &str) -> bool {
-    let set = |list: &str| list.split(',').map(|item| item.trim().to_owned()).collect::<BTreeSet<_>>();
-    one == other || (key == POLICY && set(one) == set(other))
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ mod batches;
 mod clusters;
 mod distance;
 mod group;
+mod ignored_configs;
 mod sharing;
 mod world;
 

@@ -122,7 +122,8 @@ fn draft(link: &Link, request: &MirrorRequest) -> NewMirror {
     }
 }
 
-fn plan_body(link: &Link, plan: MirrorPlan) -> MirrorPlanBody {
+fn plan_body(link: &Link, mut plan: MirrorPlan) -> MirrorPlanBody {
+    plan.topic_configs.remove(actors::topic_configs::overrides::KEY);
     let partitions = (0..).zip(&plan.source_logs).map(|(partition, log)| PlannedPartition {
         partition,
         source_start_offset: log.start_offset,
@@ -144,6 +145,7 @@ fn plan_body(link: &Link, plan: MirrorPlan) -> MirrorPlanBody {
         num_partitions: plan.partitions,
         replication_factor: plan.replication_factor,
         configs: rows::shown_configs(&plan.topic_configs),
+        configs_left_out: plan.left_out.iter().map(Into::into).collect(),
         partitions: partitions.collect(),
         offsets_to_fill,
         fill_seconds: fill_takes.as_secs(),

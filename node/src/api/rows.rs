@@ -223,6 +223,8 @@ pub fn mirror(catalog: &Catalog, link: &Link, mirror: &MirrorTopic, seen: &Seen)
         mirror_topic_name: mirror.name.to_string(),
         source_topic_name: mirror.source_topic.to_string(),
         num_partitions: mirror.partitions.len() as u32,
+        configs_left_out: seen.configs_left_out(link, mirror),
+        config_overrides: shown_configs(&actors::topic_configs::overrides::values(&mirror.configs)),
         gap_fill: GapFill::of(&link.configs).name().to_owned(),
         gap_offsets_filled: filled(&lags),
         timestamp_lookups: timestamp_lookups(mirror),

@@ -9,6 +9,7 @@ mod fleet;
 mod group_offsets;
 mod omissions;
 mod stop;
+mod topic_configs;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
@@ -19,6 +20,7 @@ pub use fleet::{AssignmentRow, AuthorityRow, CreateJoinToken, FleetBody, JoinTok
 pub use group_offsets::{GroupOffsetRow, GroupOffsets, ResetGroup};
 pub use omissions::{DeletedEarlyRow, KeylessRecordsRow};
 pub use stop::StopResult;
+pub use topic_configs::LeftOutConfig;
 
 /// Every answer that isn't a success.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -222,7 +224,8 @@ pub struct CreateMirror {
     /// The destination's default when not given.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication_factor: Option<i16>,
-    /// Topic configs on top of the synced ones, and `mirror.start.offset.spec` in place of the link's.
+    /// Topic configs on top of the synced ones, and `mirror.start.offset.spec` in place of the link's. `retention.ms`,
+    /// `retention.bytes`, `delete.retention.ms` and `min.compaction.lag.ms` replace the source's values for this mirror.
     #[serde(default)]
     pub configs: Vec<ConfigEntry>,
     /// Take a topic that is at the destination with records, once they are all found to be the source's. Until then the mirror is
@@ -241,6 +244,9 @@ pub struct MirrorPlanBody {
     pub num_partitions: u32,
     pub replication_factor: Option<i16>,
     pub configs: Vec<ConfigEntry>,
+    /// The synced and held configs that the destination refuses or ignores.
+    #[serde(default)]
+    pub configs_left_out: Vec<LeftOutConfig>,
     pub partitions: Vec<PlannedPartition>,
     /// Offsets before the first one that is mirrored, over all partitions: kept as offsets without records.
     pub offsets_to_fill: i64,
@@ -307,6 +313,13 @@ pub struct MirrorRow {
     /// While it is promoted to be reversed: the path of the mirror that its source becomes then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reversed_mirror: Option<String>,
+    /// The synced and held configs that the mirror topic did not get, as of the last topic config sync. Null when that is
+    /// not known, and once the mirror has stopped.
+    #[serde(default)]
+    pub configs_left_out: Option<Vec<LeftOutConfig>>,
+    /// Retention limits that were set for this mirror and do not follow the source.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub config_overrides: Vec<ConfigEntry>,
     /// How offsets without a record are kept: `control`, `record`, `fail`. Those before the mirror's first record are
     /// filled and cut off, whatever it is.
     #[serde(default)]

@@ -177,6 +177,8 @@ fn a_mirror() -> MirrorRow {
         deleted_early: Vec::new(),
         keyless_records_skipped: Vec::new(),
         source_without_topic_id: false,
+        configs_left_out: None,
+        config_overrides: Vec::new(),
     }
 }
 

@@ -8,7 +8,7 @@ use peers::tls::Trust;
 use serde::{Deserialize, Serialize};
 
 use crate::api::rows;
-use crate::api::types::{ErrorRow, LagRow};
+use crate::api::types::{ErrorRow, LagRow, LeftOutConfig};
 
 /// What a member is asked about. Empty: only whether it answers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,6 +71,8 @@ pub struct SeenMirror {
     pub partitions: Vec<LagRow>,
     /// What a mirror that isn't ready yet waits for.
     pub waiting_for: Option<String>,
+    /// `None` if this node has not checked the topic's configs.
+    pub configs_left_out: Option<Vec<LeftOutConfig>>,
 }
 
 /// What was seen anywhere.
@@ -107,8 +109,9 @@ impl Answer {
             let partitions: Vec<LagRow> =
                 observatory.partitions(key).into_iter().map(rows::observed).collect();
             let waiting_for = observatory.waiting_for(key);
-            let sees = !partitions.is_empty() || waiting_for.is_some();
-            sees.then(|| (key.clone(), SeenMirror { partitions, waiting_for }))
+            let configs_left_out = observatory.left_out(key).map(|all| all.iter().map(Into::into).collect());
+            let sees = !partitions.is_empty() || waiting_for.is_some() || configs_left_out.is_some();
+            sees.then(|| (key.clone(), SeenMirror { partitions, waiting_for, configs_left_out }))
         };
         Self {
             links: question.links.iter().filter_map(link).collect(),
@@ -212,6 +215,12 @@ impl Seen {
         rows.filter(|(node, row)| owner(row.partition) == Some(*node))
             .map(|(_, row)| (row.partition, row.clone()))
             .collect()
+    }
+
+    /// Returns the configs that the mirror topic did not get, as the node that syncs them reports.
+    pub fn configs_left_out(&self, link: &Link, mirror: &MirrorTopic) -> Option<Vec<LeftOutConfig>> {
+        let owner = mirror.first_assignment().filter(|_| mirror.status != catalog::MirrorStatus::Stopped)?;
+        self.mirrors.get(&link.key(&mirror.name))?.get(&owner.node)?.configs_left_out.clone()
     }
 
     pub fn waiting_for(&self, key: &MirrorKey) -> Option<String> {

@@ -186,11 +186,12 @@ fn only_an_empty_topic_of_the_same_shape_is_taken_for_a_mirror() {
 
         check_refused(&node, "filled", &["'filled'", "isn't empty", "partition 2", "offset 1"])?;
         check_refused(&node, "narrow", &["'narrow'", "2 partitions", "the source 3"])?;
-        check_refused(&node, "squeezed", &["'squeezed'", "compression.type is gzip and must be producer"])?;
-        node.cli(&["mirror", "create", "ready", "--link", LINK])?;
-        wait_caught_up(&mut node, &east, &west, (LINK, "ready"), CATCH_UP_LIMIT)?;
-        for partition in 0..PARTITIONS {
-            check_equal(&east, &west, "ready", partition)?;
+        for topic in ["squeezed", "ready"] {
+            node.cli(&["mirror", "create", topic, "--link", LINK])?;
+            wait_caught_up(&mut node, &east, &west, (LINK, topic), CATCH_UP_LIMIT)?;
+            for partition in 0..PARTITIONS {
+                check_equal(&east, &west, topic, partition)?;
+            }
         }
         ensure!(ends_of(&west, "filled", 2)? == (0, 1), "a refused topic was written to");
         check_other_times(scenario, &mut node, (&east, &west), "ready")?;

@@ -54,6 +54,7 @@ mod stop_results;
 mod stops;
 mod streams;
 mod topic_matrix;
+mod topic_policies;
 mod topic_times;
 mod topics_gone;
 mod two_owners;

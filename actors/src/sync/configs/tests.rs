@@ -122,16 +122,3 @@ fn a_mirror_that_is_cut_where_it_begins_has_another_policy_until_then() {
     assert_eq!(change(false, &lent, false), back, "its stop");
     assert_eq!(change(true, &own, true), "");
 }
-
-#[test]
-fn policy_and_retention_of_a_mirror_that_is_cut_are_never_set_apart() {
-    let apart = |prefix| {
-        let partition = catalog::model::MirrorPartition { prefix, ..Default::default() };
-        let link = fixture::link(&[("state", vec![partition])]);
-        let changes = ["cleanup.policy", "retention.ms", "segment.ms"].map(|key| (key.to_owned(), None));
-        let apart = apart(&link.mirrors["state"], changes.into());
-        apart.iter().map(BTreeMap::len).collect::<Vec<_>>()
-    };
-    assert_eq!(apart(None), [1, 1, 1]);
-    assert_eq!(apart(Some(catalog::Prefix { log_start: 9, settled: true })), [1, 2]);
-}

@@ -90,6 +90,7 @@ impl Preflight for FakeClusters {
                     source_logs: [(0, 10, 0), (5, 25, 5)].map(log).into(),
                     markers_max: 1_000_000,
                     existing: None,
+                    left_out: Vec::new(),
                 }),
             }
         })

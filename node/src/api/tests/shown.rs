@@ -84,12 +84,13 @@ fn shown_beside(link: Option<SeenLink>, mut seen: Seen) -> MirrorRow {
     catalog.nodes.insert(NodeId(1), Node::of_level_1("node-1".into(), 1));
     let partitions = vec![rows::observed(running(0))];
     let waiting_for = Some("a topic".to_owned());
-    let mirrors = vec![(parent.key(&mirror.name), SeenMirror { partitions, waiting_for })];
+    let mirrors =
+        vec![(parent.key(&mirror.name), SeenMirror { partitions, waiting_for, ..SeenMirror::default() })];
     let links = link.map(|link| (parent.id.clone(), link)).into_iter().collect();
     seen.add(NodeId(1), None, Answer { links, mirrors, ..Answer::default() });
     // What a node remembers of a partition that isn't its own is past.
     let partitions = vec![rows::observed(running(1))];
-    let mirrors = vec![(parent.key(&mirror.name), SeenMirror { partitions, waiting_for: None })];
+    let mirrors = vec![(parent.key(&mirror.name), SeenMirror { partitions, ..SeenMirror::default() })];
     seen.add(NodeId(2), None, Answer { mirrors, ..Answer::default() });
     rows::mirror(&catalog, &parent, &mirror, &seen).body
 }

@@ -26,7 +26,7 @@ pub struct Create {
     /// Replicas at the destination; its default when left out
     #[arg(long, value_name = "N")]
     replication_factor: Option<i16>,
-    /// Topic keys on top of the synced ones, and mirror.start.offset.spec: k=v,… or a properties file; may be repeated
+    /// Topic keys on top of the synced ones, retention in place of the source's, and mirror.start.offset.spec: k=v,… or a properties file; may be repeated
     #[arg(long, value_name = "K=V,…|FILE")]
     config: Vec<String>,
     /// Take a topic that is at the destination with records, once they are all found to be the source's
@@ -60,6 +60,9 @@ impl Create {
             }
             if plan.offsets_to_fill > ASKS_ABOVE {
                 output::confirm(&format!("Offsets to fill first: {}. Mirror it?", to_fill(&plan)), self.yes)?;
+            }
+            for config in &plan.configs_left_out {
+                say(&format!("Config left out: {}", config.message));
             }
             adoption = plan.adoption;
         }
@@ -108,6 +111,7 @@ fn show_plan(plan: &MirrorPlanBody) -> String {
         fields.push(("Offsets without a record", told));
     }
     fields.extend(plan.configs.iter().map(|c| ("Config", format!("{}={}", c.name, c.value))));
+    fields.extend(plan.configs_left_out.iter().map(|config| config.line()));
     output::fields(&fields)
 }
 

@@ -73,6 +73,10 @@ pub fn describe(row: &MirrorRow) -> String {
     fields.extend(row.waiting_for.clone().map(|reason| ("Waits for", reason)));
     fields.extend(row.reversed_mirror.as_ref().map(|_| ("Then", "its source becomes its mirror".to_owned())));
     fields.extend(row.stop_result.as_ref().map(|_| ("Result", super::stop::fate(row))));
+    fields.extend(row.configs_left_out.iter().flatten().map(|config| config.line()));
+    let overrides = row.config_overrides.iter();
+    fields
+        .extend(overrides.map(|config| ("Set for this mirror", format!("{}={}", config.name, config.value))));
     fields.push(("Gaps", gaps(row)));
     fields.extend(row.timestamp_lookups.clone().map(|differ| ("Look-ups by time", differ)));
     fields.extend(row.lost_to_retention.clone().map(|lost| ("Lost", lost)));

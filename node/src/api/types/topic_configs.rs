@@ -1,0 +1,40 @@
+//! Topic configs that a mirror topic does not get.
+
+use actors::topic_configs::LeftOut;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+/// A synced or held config that the destination refuses or ignores.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LeftOutConfig {
+    pub name: String,
+    /// The value that the mirror topic should have. Null stands for the brokers' default.
+    pub wanted_value: Option<String>,
+    /// The value that the mirror topic has instead. Null if the destination does not report the key.
+    pub value: Option<String>,
+    /// `SAME_VALUE`, `OTHER_VALUE`, `DELETES_RECORDS` (the mirror topic deletes records that its source keeps) or
+    /// `NOT_EXACT` (an exact copy needs the wanted value).
+    pub effect: String,
+    /// The key, both values, the cause and the next step.
+    pub message: String,
+}
+
+impl From<&LeftOut> for LeftOutConfig {
+    fn from(config: &LeftOut) -> Self {
+        Self {
+            name: config.key.clone(),
+            wanted_value: config.wanted.clone(),
+            value: config.actual.clone(),
+            effect: config.effect.name().to_owned(),
+            message: actors::topic_configs::explain([config]),
+        }
+    }
+}
+
+impl LeftOutConfig {
+    /// Returns the label and the text of this config's line in the CLI.
+    pub fn line(&self) -> (&'static str, String) {
+        let deletes = self.effect == actors::topic_configs::Effect::DeletesRecords.name();
+        (if deletes { "Retention too short" } else { "Config left out" }, self.message.clone())
+    }
+}
