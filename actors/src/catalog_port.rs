@@ -10,6 +10,8 @@ use catalog::{Action, Fill, MirrorKey, NodeId, Outcome, Refusal};
 use consensus::{Applied, Consensus, MemberError, Status, SubmitError};
 use tokio::sync::watch;
 
+use crate::supervision::Label;
+
 /// Between two tries while nobody can take a command.
 const RETRY: Duration = Duration::from_millis(500);
 
@@ -109,7 +111,9 @@ impl dyn CatalogPort + '_ {
     /// what was proposed, this node doesn't hear of it, and ends. Whoever went on would do so by an old catalog.
     pub async fn submit_until_taken(&self, action: Action) -> Result<Outcome, Refusal> {
         loop {
-            match self.submit(action.clone()).await {
+            // A panic leaves the command in doubt, like a timeout. The caller must not go on without the outcome.
+            let submit = || async { self.submit(action.clone()).await };
+            match Label::of_node("CatalogCommand").retry_panics(submit).await {
                 Ok(outcome) => return Ok(outcome),
                 Err(SubmitError::Refused(refusal)) => return Err(refusal),
                 Err(SubmitError::Stopped) => {

@@ -12,6 +12,7 @@ use catalog::{Action, Catalog, Duty, NodeId, placement};
 use consensus::{Consensus, SubmitError};
 use kafka::client::Dial;
 use peers::Call;
+use peers::critical::CriticalTasks;
 use ractor::{Actor, ActorRef};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -19,12 +20,12 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::catalog_port::CatalogPort;
 use crate::clock::Clocks;
 use crate::credit::CreditLimits;
+use crate::fleet::Member;
 use crate::fleet::lease::LeaseKeeper;
-use crate::fleet::release::Releases;
-use crate::fleet::{Member, lags};
 use crate::link::Surroundings;
 use crate::observe::Observatory;
 use crate::reconciler::{Reconciler, ReconcilerMessage};
+use crate::supervision::Guardian;
 
 /// Between two tries to record a start.
 const RETRY_WAIT: Duration = Duration::from_millis(500);
@@ -62,6 +63,7 @@ pub struct Engine {
     member: Member,
     observatory: Arc<Observatory>,
     reconciler: ActorRef<ReconcilerMessage>,
+    critical: CriticalTasks,
 }
 
 impl Engine {
@@ -97,7 +99,6 @@ impl Engine {
         let lease = LeaseKeeper::new(uptime.clone());
         let observatory = Arc::new(Observatory::new(wall.clone(), lease.clone()));
         let member = Member::new(port.clone(), uptime, peers, lease.clone(), observatory.clone());
-        let releases = Arc::new(Releases::default());
         let surroundings = Surroundings {
             node: port.node(),
             catalog: port.clone(),
@@ -105,28 +106,22 @@ impl Engine {
             clock: wall,
             dial,
             lease,
-            releases: releases.clone(),
+            releases: Arc::default(),
             credit,
             governors: Arc::default(),
             reports: Default::default(),
             started_at: Instant::now(),
         };
-        let (reconciler, _) = Actor::spawn(None, Reconciler, surroundings).await?;
-        tokio::spawn(releases.run(port.clone()));
-        tokio::spawn(lags::run(port.clone(), observatory.clone()));
-        let mut applied = port.watch();
-        let inbox = reconciler.clone();
-        tokio::spawn(async move {
-            loop {
-                let current = applied.borrow_and_update().clone();
-                if inbox.cast(ReconcilerMessage::Applied(current)).is_err()
-                    || applied.changed().await.is_err()
-                {
-                    return;
-                }
-            }
-        });
-        Ok(Self { port, member, observatory, reconciler })
+        let critical = CriticalTasks::default();
+        let (guardian, _) = Actor::spawn(None, Guardian(critical.clone()), ()).await?;
+        let (reconciler, _) =
+            Actor::spawn_linked(None, Reconciler, surroundings, guardian.get_cell()).await?;
+        Ok(Self { port, member, observatory, reconciler, critical })
+    }
+
+    /// Returns the reason if the root actor has panicked. Nothing is mirrored from then on, and the node must exit.
+    pub fn failure(&self) -> Option<String> {
+        self.critical.failure()
     }
 
     /// This node among the others. Its [`Member::run`] belongs on a runtime that the data plane can't
@@ -149,6 +144,10 @@ impl Engine {
     /// after `within` is stopped where it is. True when nothing was left. [`Member::run`] goes on
     /// meanwhile.
     pub async fn leave(&self, within: Duration) -> bool {
+        if self.failure().is_some() {
+            // No actor is left that could release a partition. The fleet takes them over as after a crash.
+            return false;
+        }
         // The coordinator hands over in turn; what still waits when three quarters are over goes at once.
         let (hurry_at, deadline) = (Instant::now() + within * 3 / 4, Instant::now() + within);
         let node = self.port.node();

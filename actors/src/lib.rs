@@ -13,6 +13,7 @@
 //! - [`sync`]: what else follows the source. [`defaults`]: the numeric defaults of link configs.
 //! - [`topic_configs`]: configs that a destination refuses or ignores.
 //! - [`watch`]: idle mirrors that others write to. [`rest`]: how far behind those are that rest.
+//! - [`supervision`]: restarts tasks that panic.
 //! - [`verdict`]: what to do next about every error. [`observe`]: what anyone may see.
 //!
 //! Decisions are pure values (`machine`, `lane`, `plan`, `verdict`); actors and tasks perform
@@ -54,6 +55,7 @@ pub mod settings;
 pub mod setup;
 pub mod start;
 pub mod stop;
+pub mod supervision;
 pub mod sync;
 pub mod topic_configs;
 pub mod verdict;

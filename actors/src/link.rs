@@ -11,7 +11,7 @@ mod syncs;
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,7 +20,6 @@ use kafka::ClientConfig;
 use kafka::client::{Client, Dial};
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 use tokio::sync::oneshot;
-use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use crate::availability::Availability;
@@ -39,15 +38,13 @@ use crate::plan::{self, Job, Leaving, PartitionKey, Running, Start};
 use crate::plane::{Bounds, LinkPlane, PlaneMeters, Topics};
 use crate::settings::LinkSettings;
 use crate::stop::reports::Reports;
+use crate::supervision::{Backoff, Tasks, named};
 use crate::watch::Round;
 
 use acknowledge::Acknowledgements;
 use report::Reporter;
 
 pub use partitions::released;
-
-/// Before a partition whose actor failed is started again.
-const RESTART_WAIT: Duration = Duration::from_secs(1);
 
 /// While it isn't known whether a partition that may start again was released.
 const RELEASE_WAIT: Duration = Duration::from_millis(50);
@@ -99,14 +96,6 @@ pub enum LinkMessage {
         assignment_epoch: u64,
         in_doubt: bool,
     },
-    JobEnded {
-        topic: Arc<str>,
-        job: Job,
-        task: Option<tokio::task::Id>,
-    },
-    GrowthEnded {
-        topic: Arc<str>,
-    },
     Reconcile,
     /// Stop everything in an orderly way; answered when nothing runs any more, with what may still be
     /// under way.
@@ -128,9 +117,11 @@ pub struct LinkState {
     plane: Arc<LinkPlane>,
     partitions: BTreeMap<PartitionKey, RunningPartition>,
     leaving: Leaving,
-    jobs: BTreeMap<(Arc<str>, Job), AbortHandle>,
+    /// The partitions whose actors have failed recently.
+    backoffs: BTreeMap<PartitionKey, Backoff>,
+    jobs: Tasks<(Arc<str>, Job)>,
     /// Topics to which partitions are being added.
-    growths: BTreeSet<Arc<str>>,
+    growths: Tasks<Arc<str>>,
     doubts: Doubts,
     availability: Availability,
     reporter: Reporter,
@@ -142,7 +133,9 @@ pub struct LinkState {
     reconcile_took: Duration,
     watch: Option<Round>,
     rest: Option<Round>,
-    tasks: Vec<AbortHandle>,
+    /// These tasks, the jobs and the growths end with this state, also when the supervisor panics. A plane that went on
+    /// beside the next supervisor's plane would append for a second owner.
+    tasks: Tasks<&'static str>,
     stop: Option<oneshot::Sender<Doubts>>,
 }
 
@@ -163,12 +156,8 @@ impl Actor for LinkSupervisor {
         let settings = LinkSettings::from_configs(&link.configs);
         let (source_id, destination_id) = (&link.source_cluster_id, &link.destination_cluster_id);
         let every = settings.availability_check;
-        let checker = checks::start(
-            client(checks::config(&source, every), source_id),
-            client(checks::config(&destination, every), destination_id),
-            every,
-            myself.clone(),
-        );
+        let checked_source = client(checks::config(&source, every), source_id);
+        let checked_destination = client(checks::config(&destination, every), destination_id);
         let (source, destination) = (client(source, source_id), client(destination, destination_id));
         let meters = PlaneMeters::of_link(&link.name);
         let Surroundings { node, catalog, clock, lease, credit, .. } = surroundings.clone();
@@ -179,18 +168,26 @@ impl Actor for LinkSupervisor {
         surroundings.observatory.set_plane(&link.id, Some(&plane));
         // Before the first look: its answer is then enough to start with.
         plane.set_topics(topics(&link));
-        let keeper = tokio::spawn(plane.clone().keep_metadata());
-        let mut metadata = plane.watch_metadata();
-        let watcher_of = myself.clone();
-        let watcher = tokio::spawn(async move {
-            while metadata.changed().await.is_ok() {
-                if watcher_of.cast(LinkMessage::MetadataChanged).is_err() {
-                    return;
+        let context = syncs::Context::new(&link, &plane, &surroundings);
+        let (checked_for, watched_for, metadata) = (myself.clone(), myself.clone(), plane.watch_metadata());
+        let internal = [
+            context.internal("AvailabilityCheck", move |_| {
+                checks::run(checked_source.clone(), checked_destination.clone(), every, checked_for.clone())
+            }),
+            context.internal("MetadataRefresh", |context| context.plane.keep_metadata()),
+            context.internal("MetadataWatch", move |_| {
+                let (mut metadata, myself) = (metadata.clone(), watched_for.clone());
+                async move {
+                    while metadata.changed().await.is_ok()
+                        && myself.cast(LinkMessage::MetadataChanged).is_ok()
+                    {}
                 }
-            }
-        });
-        let mut tasks = vec![keeper.abort_handle(), watcher.abort_handle(), checker];
-        tasks.extend(syncs::start(&link, &plane, &surroundings));
+            }),
+        ];
+        let mut tasks = Tasks::new(myself.get_cell());
+        for spec in internal.into_iter().chain(context.syncs()) {
+            tasks.start(spec.name(), spec);
+        }
         myself.cast(LinkMessage::Reconcile)?;
         Ok(LinkState {
             link,
@@ -198,8 +195,9 @@ impl Actor for LinkSupervisor {
             plane,
             partitions: BTreeMap::new(),
             leaving,
-            jobs: BTreeMap::new(),
-            growths: BTreeSet::new(),
+            backoffs: BTreeMap::new(),
+            jobs: Tasks::new(myself.get_cell()),
+            growths: Tasks::new(myself.get_cell()),
             doubts,
             availability: Availability::new(settings.availability_failures_max),
             reporter: Reporter::default(),
@@ -228,7 +226,7 @@ impl Actor for LinkSupervisor {
             }
             LinkMessage::MetadataChanged => {
                 state.metadata_changed();
-                state.follow_growth(&myself);
+                state.follow_growth();
                 state.watch_idle();
                 state.look_at_rest();
                 return Ok(());
@@ -248,33 +246,16 @@ impl Actor for LinkSupervisor {
                     state.partitions.remove(&key);
                 }
             }
-            LinkMessage::JobEnded { topic, job, task } => {
-                // Told late, it may be followed by another already.
-                let ended = state.jobs.get(&(topic.clone(), job)).map(AbortHandle::id);
-                if ended == task {
-                    state.jobs.remove(&(topic, job));
-                }
-            }
-            LinkMessage::GrowthEnded { topic } => {
-                state.growths.remove(&topic);
-                return Ok(());
-            }
             LinkMessage::Reconcile => {
                 state.is_reconcile_due = false;
                 let begun = Instant::now();
-                state.reconcile(&myself).await;
+                named("LinkSupervisor", state.reconcile(&myself)).await;
                 state.reconcile_took = begun.elapsed();
                 return Ok(());
             }
             LinkMessage::Stop(answer) => state.stop = Some(answer),
         }
-        // Once for all that has happened by then: thousands of partitions may stop together.
-        if !std::mem::replace(&mut state.is_reconcile_due, true) {
-            match (state.reconcile_took * RECONCILE_PAUSE_FACTOR).min(RECONCILE_PAUSE_MAX) {
-                pause if pause < RECONCILE_PAUSE_MIN => myself.cast(LinkMessage::Reconcile)?,
-                pause => drop(myself.send_after(pause, || LinkMessage::Reconcile)),
-            }
-        }
+        state.schedule_reconcile(&myself);
         Ok(())
     }
 
@@ -284,23 +265,29 @@ impl Actor for LinkSupervisor {
         event: SupervisionEvent,
         state: &mut LinkState,
     ) -> Result<(), ActorProcessingErr> {
-        if let SupervisionEvent::ActorFailed(cell, error) = event {
-            state.partition_failed(&cell, &error);
-            myself.send_after(RESTART_WAIT, || LinkMessage::Reconcile);
+        if state.jobs.handle(&event) {
+            state.schedule_reconcile(&myself);
+        } else if !state.tasks.handle(&event)
+            && !state.growths.handle(&event)
+            && let SupervisionEvent::ActorFailed(cell, error) = event
+        {
+            state.partition_failed(&myself, &cell, &error);
         }
         Ok(())
     }
 }
 
-/// Also when the supervisor panics: a plane that goes on beside the next supervisor's would append for a
-/// second owner.
-impl Drop for LinkState {
-    fn drop(&mut self) {
-        self.tasks.iter().chain(self.jobs.values()).for_each(AbortHandle::abort);
-    }
-}
-
 impl LinkState {
+    /// Once for all that has happened by then: thousands of partitions may stop together.
+    fn schedule_reconcile(&mut self, myself: &ActorRef<LinkMessage>) {
+        if !std::mem::replace(&mut self.is_reconcile_due, true) {
+            match (self.reconcile_took * RECONCILE_PAUSE_FACTOR).min(RECONCILE_PAUSE_MAX) {
+                pause if pause < RECONCILE_PAUSE_MIN => drop(myself.cast(LinkMessage::Reconcile)),
+                pause => drop(myself.send_after(pause, || LinkMessage::Reconcile)),
+            }
+        }
+    }
+
     async fn reconcile(&mut self, myself: &ActorRef<LinkMessage>) {
         if self.stop.is_some() {
             self.stop_all(myself);
@@ -329,20 +316,14 @@ impl LinkState {
         self.surroundings.releases.add(released);
         self.forget_what_is_gone();
         self.acknowledge_stops();
-        self.jobs.retain(|job, task| {
-            let wanted = plan.jobs.contains(job);
-            if !wanted {
-                task.abort();
-            }
-            wanted
-        });
+        self.jobs.retain(|job| plan.jobs.contains(job));
         for (topic, job) in plan.jobs {
-            self.start_job(myself, topic, job);
+            self.start_job(topic, job);
         }
     }
 
     fn stop_all(&mut self, myself: &ActorRef<LinkMessage>) {
-        self.jobs.values().for_each(AbortHandle::abort);
+        self.jobs.cancel_all();
         let keys: Vec<PartitionKey> = self.partitions.keys().cloned().collect();
         for key in &keys {
             self.stop_partition(myself, key);
@@ -350,13 +331,15 @@ impl LinkState {
         if keys.is_empty()
             && let Some(answer) = self.stop.take()
         {
+            self.growths.cancel_all();
+            self.tasks.cancel_all();
             let _ = answer.send(std::mem::take(&mut self.doubts));
             myself.stop(None);
         }
     }
 
     /// One task a topic at a time.
-    fn follow_growth(&mut self, myself: &ActorRef<LinkMessage>) {
+    fn follow_growth(&mut self) {
         if self.stop.is_some() {
             return;
         }
@@ -365,18 +348,8 @@ impl LinkState {
         let wanted = growth::wanted(&self.link, self.surroundings.node, &source);
         let is_wanted = |topic: &Arc<str>| wanted.iter().any(|growth| growth.topic == *topic);
         self.surroundings.observatory.retain_growths(&self.link.id, is_wanted);
-        for Growth { topic, partitions } in wanted {
-            if !self.growths.insert(topic.clone()) {
-                continue;
-            }
-            let Surroundings { catalog, observatory, .. } = self.surroundings.clone();
-            let mirror = self.link.key(&topic);
-            let work = growth::grow(self.plane.clone(), catalog, observatory, mirror, partitions);
-            let myself = myself.clone();
-            tokio::spawn(async move {
-                work.await;
-                let _ = myself.cast(LinkMessage::GrowthEnded { topic });
-            });
+        for Growth { topic, .. } in wanted {
+            self.start_growth(topic);
         }
     }
 

@@ -2,23 +2,23 @@
 //! node is to run.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::sync::Arc;
-use std::time::Duration;
 
 use catalog::{Catalog, Duty, Link, LinkId, NodeId};
 use kafka::ClientConfig;
 use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SupervisionEvent};
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use crate::doubts::Doubts;
+use crate::fleet::lags;
 use crate::link::{LinkArguments, LinkMessage, LinkSupervisor, Surroundings, released};
 use crate::observe::LinkView;
 use crate::plan::{self, Leaving, Running};
 use crate::preflight;
+use crate::supervision::{Backoff, Label, TaskSpec, Tasks, describe_failure, named};
 use crate::sync;
-
-/// Before a link whose supervisor failed is started again.
-const RESTART_WAIT: Duration = Duration::from_secs(2);
 
 pub enum ReconcilerMessage {
     /// The applied catalog as of now.
@@ -52,6 +52,11 @@ pub struct ReconcilerState {
     links: BTreeMap<LinkId, RunningLink>,
     /// What the last supervisor of a link that runs no more has left to the next.
     doubts: BTreeMap<LinkId, Doubts>,
+    /// The links whose supervisors have failed recently.
+    backoffs: BTreeMap<LinkId, Backoff>,
+    tasks: Tasks<&'static str>,
+    /// The tasks of the governors, by cluster id.
+    governors: Tasks<Arc<str>>,
     stop: Option<oneshot::Sender<()>>,
 }
 
@@ -62,14 +67,21 @@ impl Actor for Reconciler {
 
     async fn pre_start(
         &self,
-        _: ActorRef<ReconcilerMessage>,
+        myself: ActorRef<ReconcilerMessage>,
         surroundings: Surroundings,
     ) -> Result<ReconcilerState, ActorProcessingErr> {
+        let mut tasks = Tasks::new(myself.get_cell());
+        for spec in node_tasks(&myself, &surroundings) {
+            tasks.start(spec.name(), spec);
+        }
         Ok(ReconcilerState {
             surroundings,
             applied: None,
             links: BTreeMap::new(),
             doubts: BTreeMap::new(),
+            backoffs: BTreeMap::new(),
+            tasks,
+            governors: Tasks::new(myself.get_cell()),
             stop: None,
         })
     }
@@ -86,7 +98,7 @@ impl Actor for Reconciler {
             ReconcilerMessage::Reconcile => {}
             ReconcilerMessage::Stop(answer) => state.stop = Some(answer),
         }
-        state.reconcile(&myself).await;
+        named("Reconciler", state.reconcile(&myself)).await;
         Ok(())
     }
 
@@ -96,16 +108,43 @@ impl Actor for Reconciler {
         event: SupervisionEvent,
         state: &mut ReconcilerState,
     ) -> Result<(), ActorProcessingErr> {
+        if state.tasks.handle(&event) || state.governors.handle(&event) {
+            return Ok(());
+        }
         if let SupervisionEvent::ActorFailed(cell, error) = event {
-            let failed = state.links.iter().find(|(_, l)| l.actor.get_id() == cell.get_id());
-            if let Some(id) = failed.map(|(id, _)| id.clone()) {
-                tracing::error!(link = %id, %error, "a link's supervisor failed; starting it again");
-                state.link_ended(&id, cell.get_id(), None);
-                myself.send_after(RESTART_WAIT, || ReconcilerMessage::Reconcile);
+            let failed = state.links.values().find(|running| running.actor.get_id() == cell.get_id());
+            if let Some(link) = failed.map(|running| running.link.clone()) {
+                state.link_ended(&link.id, cell.get_id(), None);
+                state.restart_later(&myself, &link, &error);
             }
         }
         Ok(())
     }
+}
+
+/// Returns the tasks that a node runs once, for all links.
+fn node_tasks(myself: &ActorRef<ReconcilerMessage>, surroundings: &Surroundings) -> [TaskSpec; 3] {
+    let Surroundings { catalog, observatory, releases, .. } = surroundings.clone();
+    let (for_releases, for_lags, myself) = (catalog.clone(), catalog.clone(), myself.clone());
+    [
+        TaskSpec::new(Label::of_node("PartitionRelease"), move || releases.clone().run(for_releases.clone())),
+        TaskSpec::new(Label::of_node("LagRecorder"), move || {
+            lags::run(for_lags.clone(), observatory.clone())
+        }),
+        TaskSpec::new(Label::of_node("CatalogWatch"), move || {
+            let (mut applied, myself) = (catalog.watch(), myself.clone());
+            async move {
+                loop {
+                    let current = applied.borrow_and_update().clone();
+                    if myself.cast(ReconcilerMessage::Applied(current)).is_err()
+                        || applied.changed().await.is_err()
+                    {
+                        return;
+                    }
+                }
+            }
+        }),
+    ]
 }
 
 impl ReconcilerState {
@@ -118,6 +157,13 @@ impl ReconcilerState {
             None => catalog.links.iter().filter(|(_, link)| runs_on(catalog, link, node)).collect(),
         };
         self.doubts.retain(|id, _| catalog.links.contains_key(id));
+        self.backoffs.retain(|id, _| {
+            let is_wanted = wanted.contains_key(id);
+            if !is_wanted && !self.links.contains_key(id) {
+                self.surroundings.observatory.set_link(id, None);
+            }
+            is_wanted
+        });
         let gone: Vec<LinkId> = self.links.keys().filter(|id| !wanted.contains_key(id)).cloned().collect();
         for id in gone {
             self.stop_link(myself, &id);
@@ -128,14 +174,7 @@ impl ReconcilerState {
                 Ok(basis) => basis,
                 Err(message) => {
                     tracing::error!(link = %link.name, "{message}");
-                    let view = LinkView {
-                        state: "FAILED",
-                        error: "UNKNOWN",
-                        error_message: Some(message),
-                        source_available: false,
-                        since_ms: 0,
-                    };
-                    self.surroundings.observatory.set_link(id, Some(view));
+                    self.show_failed(id, message);
                     self.stop_link(myself, id);
                     self.release(link, &leaving);
                     continue;
@@ -149,15 +188,42 @@ impl ReconcilerState {
                     let _ = running.actor.cast(LinkMessage::Update(link.clone(), leaving));
                 }
                 Some(_) => {}
+                None if self.backoffs.get(id).is_some_and(|backoff| backoff.is_waiting(Instant::now())) => {
+                    self.release(link, &leaving);
+                }
                 None => self.start_link(myself, link, leaving, basis).await,
             }
         }
         if self.links.is_empty()
             && let Some(answer) = self.stop.take()
         {
+            self.tasks.cancel_all();
+            self.governors.cancel_all();
             let _ = answer.send(());
             myself.stop(None);
         }
+    }
+
+    fn show_failed(&self, id: &LinkId, message: String) {
+        let view = LinkView {
+            state: "FAILED",
+            error: "UNKNOWN",
+            error_message: Some(message),
+            source_available: false,
+            since_ms: 0,
+        };
+        self.surroundings.observatory.set_link(id, Some(view));
+    }
+
+    /// Schedules the restart of a link's supervisor that has failed. The link is FAILED on this node until then.
+    fn restart_later(&mut self, myself: &ActorRef<ReconcilerMessage>, link: &Link, error: &dyn Display) {
+        let label = Label::of_link("LinkSupervisor", &link.name);
+        let backoff = self.backoffs.entry(link.id.clone()).or_default();
+        let wait = backoff.failed(Instant::now());
+        label.record_restart(error, Some(wait));
+        let message = describe_failure(label.task, backoff.failures(), error);
+        self.show_failed(&link.id, message);
+        myself.send_after(wait, || ReconcilerMessage::Reconcile);
     }
 
     /// What is to be handed over of a link that can't run.
@@ -195,10 +261,10 @@ impl ReconcilerState {
                 let id = link.id.clone();
                 self.links.insert(id, RunningLink { actor, link, leaving, basis, stopping: false });
             }
-            Err(error) => {
-                tracing::error!(link = %link.name, %error, "can't start the link's supervisor");
-                myself.send_after(RESTART_WAIT, || ReconcilerMessage::Reconcile);
-            }
+            Err(error) => self.restart_later(myself, &link, &error),
+        }
+        for (cluster_id, spec) in self.surroundings.governors.take_new_tasks() {
+            self.governors.start(cluster_id, spec);
         }
     }
 

@@ -37,7 +37,7 @@ pub fn book(
         }
     };
     let (book, known) = watch::channel(Arc::new(begin));
-    tokio::spawn(async move {
+    consensus.inner.critical.spawn("AddressBook", async move {
         while applied.changed().await.is_ok() {
             let Some(now) = of(&applied.borrow_and_update()) else { continue };
             keep_what_changed(&now);

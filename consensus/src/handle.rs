@@ -12,6 +12,7 @@ use bytes::Bytes;
 use catalog::{Action, NodeId, Outcome};
 use openraft::error::{InitializeError, RaftError};
 use openraft::{BasicNode, RaftMetrics, ServerState};
+use peers::critical::CriticalTasks;
 use redb::{Database, StorageBackend};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
@@ -54,6 +55,8 @@ pub(crate) struct Inner {
     /// Where the store is, for messages.
     pub(crate) path: PathBuf,
     pub(crate) failure: Failure,
+    /// Consensus counts as stopped when one of these tasks has panicked.
+    pub(crate) critical: CriticalTasks,
     pub(crate) clock: Clock,
     pub(crate) entropy: Entropy,
     pub(crate) submit_timeout: Duration,
@@ -170,7 +173,10 @@ impl Consensus {
         let (applied, membership) = (machine.watch(), machine.membership());
         let calls = Calls::new(options.peers.clone());
         let raft = Raft::new(identity.node_id, Arc::new(config), Ways(calls.clone()), store, machine);
-        let raft = drawing_from(options.entropy.clone(), raft).await.map_err(|e| start_failed(&path, e))?;
+        let critical = CriticalTasks::default();
+        let raft = drawing_from(options.entropy.clone(), critical.clone(), raft)
+            .await
+            .map_err(|e| start_failed(&path, e))?;
         let consensus = Self {
             inner: Arc::new(Inner {
                 raft,
@@ -180,6 +186,7 @@ impl Consensus {
                 closed,
                 path: path.clone(),
                 failure,
+                critical,
                 append_timeout: options.append_timeout(),
                 heartbeat: options.heartbeat,
                 lease: options.election_timeout_max,
@@ -201,7 +208,7 @@ impl Consensus {
             consensus.shutdown().await;
             return Err(e);
         }
-        tokio::spawn(campaign::run(Arc::downgrade(&consensus.inner)));
+        consensus.inner.critical.spawn("RaftElections", campaign::run(Arc::downgrade(&consensus.inner)));
         Ok(consensus)
     }
 

@@ -8,18 +8,24 @@ use std::future::Future;
 use std::time::Duration;
 
 use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
+use peers::critical::CriticalTasks;
 use rand_core::RngCore;
 use tokio::task_local;
 
 use crate::options::Entropy;
 
 task_local! {
-    static SOURCE: Entropy;
+    static SOURCE: (Entropy, CriticalTasks);
 }
 
-/// Runs `future` so that openraft's part in it draws from `source`.
-pub(crate) async fn drawing_from<F: Future>(source: Entropy, future: F) -> F::Output {
-    SOURCE.scope(source, future).await
+/// Runs `future` so that openraft's part in it draws from `source`. Every task that openraft starts becomes one of
+/// `critical`, because openraft does not notice a panic in its timer or in a replication task.
+pub(crate) async fn drawing_from<F: Future>(
+    source: Entropy,
+    critical: CriticalTasks,
+    future: F,
+) -> F::Output {
+    SOURCE.scope((source, critical), future).await
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -65,8 +71,10 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        match SOURCE.try_with(Entropy::clone) {
-            Ok(source) => TokioRuntime::spawn(SOURCE.scope(source, future)),
+        match SOURCE.try_with(Clone::clone) {
+            Ok((source, critical)) => {
+                critical.spawn("Raft", SOURCE.scope((source, critical.clone()), future))
+            }
             Err(_) => TokioRuntime::spawn(future),
         }
     }
@@ -98,7 +106,11 @@ impl AsyncRuntime for Runtime {
     }
 
     fn thread_rng() -> Chance {
-        Chance(SOURCE.try_with(Entropy::clone).unwrap_or_else(|_| crate::options::system_entropy()))
+        Chance(
+            SOURCE
+                .try_with(|(source, _)| source.clone())
+                .unwrap_or_else(|_| crate::options::system_entropy()),
+        )
     }
 
     fn oneshot<T>() -> (Self::OneshotSender<T>, Self::OneshotReceiver<T>)
@@ -121,8 +133,22 @@ mod tests {
         let nested =
             async move { Runtime::spawn(async move { Runtime::spawn(async move { drawn() }).await }).await };
         let source: Entropy = Arc::new(|| 7);
-        let found = drawing_from(source, nested).await.expect("not cancelled").expect("not cancelled");
+        let found = drawing_from(source, CriticalTasks::default(), nested)
+            .await
+            .expect("not cancelled")
+            .expect("not cancelled");
         assert_eq!(found, 7);
         assert_ne!(drawn(), drawn(), "outside of it chance is the system's");
+    }
+
+    #[tokio::test]
+    async fn a_panic_in_any_task_of_openraft_is_recorded() {
+        let critical = CriticalTasks::default();
+        let nested =
+            async { Runtime::spawn(async { Runtime::spawn(async { panic!("injected") }).await }).await };
+        let ended: Result<(), _> =
+            drawing_from(Arc::new(|| 7), critical.clone(), nested).await.expect("the outer task returns");
+        assert!(ended.is_err_and(|error| Runtime::is_panic(&error)));
+        assert!(critical.failure().is_some_and(|failure| failure.contains("Raft panicked: injected")));
     }
 }

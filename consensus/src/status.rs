@@ -75,6 +75,9 @@ impl Consensus {
 impl Inner {
     /// Why consensus no longer runs here.
     pub(crate) fn stopped(&self) -> Option<String> {
+        if let Some(panic) = self.critical.failure() {
+            return Some(self.failure.text().unwrap_or(panic));
+        }
         let metrics = self.raft.metrics();
         let why = match metrics.borrow().running_state.clone() {
             // openraft says nothing of a panic; it is only silent from then on.

@@ -7,6 +7,7 @@
 //!
 //! Never retries, never reconnects: that is the caller's decision.
 
+mod guard;
 mod stream;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -185,8 +186,8 @@ impl Connection {
             ended: tokio::sync::watch::Sender::new(false),
             versions: OnceLock::new(),
         });
-        let reader = tokio::spawn(run_reader(shared.clone(), read, options.frames.clone()));
-        let writer = tokio::spawn(run_writer(shared.clone(), writer, to_write));
+        let reader = guard::spawn(&shared, run_reader(shared.clone(), read, options.frames.clone()));
+        let writer = guard::spawn(&shared, run_writer(shared.clone(), writer, to_write));
         shared.end_with(reader.abort_handle());
         shared.end_with(writer.abort_handle());
         let connection = Self { _tasks: Arc::new(Tasks(shared.clone())), shared };

@@ -97,8 +97,14 @@ pub async fn create(
     let (answer, answered) = oneshot::channel();
     client.creations().wishes().push(Wish { topic, validate_only, answer });
     // Not by the caller, who may give up: others wait for the same request.
-    tokio::spawn(ask(client.clone()));
-    answered.await.unwrap_or_else(|_| {
+    let asking = tokio::spawn(ask(client.clone()));
+    let answer = tokio::select! {
+        biased;
+        answer = answered => answer.ok(),
+        // A task that panics may leave the wish in the queue, where nothing would answer it.
+        Err(_) = asking => None,
+    };
+    answer.unwrap_or_else(|| {
         let reason = "CreateTopics was given up".to_owned();
         Err(Error::Closed { address: client.bootstrap(), reason }.into())
     })

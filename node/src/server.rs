@@ -4,6 +4,9 @@
 //! Consensus and API have a runtime of their own, so that a saturated data plane never costs an
 //! election. Nothing here decides what runs; that is the catalog's.
 
+#[cfg(test)]
+mod tests;
+
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -51,6 +54,7 @@ const METRICS_UPKEEP: Duration = Duration::from_secs(5);
 pub fn run(settings: &Settings) -> anyhow::Result<()> {
     telemetry::start_log(settings.log_format, &settings.log)?;
     let metrics = telemetry::install_metrics()?;
+    actors::supervision::report_panics();
     let runtime = |name: &str| Builder::new_multi_thread().enable_all().thread_name(name).build();
     let control = Builder::new_multi_thread()
         .enable_all()
@@ -59,13 +63,18 @@ pub fn run(settings: &Settings) -> anyhow::Result<()> {
         .build()
         .context("start the control runtime")?;
     let data: Runtime = runtime("data").context("start the data plane's runtime")?;
-    let result = control.block_on(node(settings, metrics, data.handle().clone()));
+    let result = control.block_on(node(settings, metrics, data.handle().clone(), Clocks::system()));
     data.shutdown_timeout(RUNTIME_STOP_MAX);
     control.shutdown_timeout(RUNTIME_STOP_MAX);
     result
 }
 
-async fn node(settings: &Settings, metrics: PrometheusHandle, data: Handle) -> anyhow::Result<()> {
+async fn node(
+    settings: &Settings,
+    metrics: PrometheusHandle,
+    data: Handle,
+    clocks: Clocks,
+) -> anyhow::Result<()> {
     // Before anything is written: a taken port or a signal must not leave half a start behind.
     let listener = bind("--listen", settings.listen).await?;
     let peer_listener = bind("--peer-listen", settings.peer_listen).await?;
@@ -98,20 +107,24 @@ async fn node(settings: &Settings, metrics: PrometheusHandle, data: Handle) -> a
         clock: WallClock::system(),
         entropy: Entropy::system(),
     };
-    let mut servers = vec![tokio::spawn(api::serve(listener, api::router(api.clone()), stopping.clone()))];
-    servers.extend(
-        probes.map(|listener| tokio::spawn(api::serve(listener, api::probes(api), stopping.clone()))),
-    );
+    let wiring = Wiring::new(consensus, peers, fleet);
+    let serve =
+        |task, listener, router| wiring.critical.spawn(task, api::serve(listener, router, stopping.clone()));
+    let mut servers = vec![serve("ApiListener", listener, api::router(api.clone()))];
+    servers.extend(probes.map(|listener| serve("MetricsListener", listener, api::probes(api))));
     tracing::info!(address = %settings.listen, "API listens");
     if settings.insecure {
         tracing::warn!("insecure: whoever reaches this address can change everything");
     }
 
-    let upkeep = tokio::spawn(upkeep(metrics));
-    let wiring = Wiring::new(consensus, peers, fleet);
-    let start = Start { setup, wiring: wiring.clone(), data };
+    let upkeep = wiring.critical.spawn("MetricsUpkeep", upkeep(metrics));
+    let start = Start { setup, wiring: wiring.clone(), data, clocks };
     let running = tokio::select! {
         started = tokio::spawn(start.run(peer_listener)) => started.context("start the data plane")?,
+        why = wiring.task_failed() => {
+            tracing::error!("{why}");
+            Err(anyhow::anyhow!(why))
+        }
         () = signals.next() => {
             tracing::info!("told to stop before the data plane started");
             wiring.finish(&stop, servers).await;
@@ -125,7 +138,7 @@ async fn node(settings: &Settings, metrics: PrometheusHandle, data: Handle) -> a
             return Err(error);
         }
     };
-    let member = tokio::spawn(running.engine.member().clone().run());
+    let member = wiring.spawn_member(&running.engine);
     tracing::info!("data plane runs");
 
     let ended = tokio::select! {
@@ -167,6 +180,7 @@ struct Start {
     setup: Setup,
     wiring: Wiring,
     data: Handle,
+    clocks: Clocks,
 }
 
 struct Running {
@@ -177,7 +191,7 @@ struct Running {
 
 impl Start {
     async fn run(self, listener: TcpListener) -> anyhow::Result<Running> {
-        let Self { setup, wiring, data } = &self;
+        let Self { setup, wiring, data, clocks } = &self;
         let consensus = &wiring.consensus;
         let description = setup.description(&consensus.status().node_name);
         let (membership, recorded) = match Membership::held(setup, consensus)? {
@@ -200,14 +214,14 @@ impl Start {
         let (transport, tls) = self.connect(membership, &description, listener)?;
         let fleet = wiring.fleet.clone();
         let kept = trust::keep(tls, consensus.clone(), fleet, setup.data_dir.clone(), setup.own.clone());
-        let keeper = tokio::spawn(kept);
+        let keeper = wiring.critical.spawn("CertificateRenewal", kept);
         if !recorded {
             wiring.record_return(&transport, &description).await?;
         }
         let peers: Arc<dyn Call> = Arc::new(wiring.peers.clone());
         let started = Engine::start(
             consensus.clone(),
-            Clocks::system(),
+            clocks.clone(),
             Arc::new(TcpDial),
             peers,
             CreditLimits::default(),

@@ -7,6 +7,7 @@ use std::time::Duration;
 use actors::engine::{self, Engine};
 use catalog::command::NodeDescription;
 use consensus::Consensus;
+use peers::critical::CriticalTasks;
 use peers::dial::Listen;
 use peers::{LatePeers, Refusal, Transport, transport};
 use tokio::sync::watch;
@@ -35,18 +36,29 @@ pub struct Wiring {
     pub consensus: Consensus,
     pub peers: LatePeers,
     pub fleet: Fleet,
+    /// The node's own critical tasks, such as the API's listener. [`Wiring::stopped`] returns when one of them panics.
+    pub critical: CriticalTasks,
+    transport_tasks: Arc<OnceLock<CriticalTasks>>,
     engine: Arc<OnceLock<Engine>>,
 }
 
 impl Wiring {
     pub fn new(consensus: Consensus, peers: LatePeers, fleet: Fleet) -> Self {
-        Self { consensus, peers, fleet, engine: Arc::default() }
+        Self {
+            consensus,
+            peers,
+            fleet,
+            critical: CriticalTasks::default(),
+            transport_tasks: Arc::default(),
+            engine: Arc::default(),
+        }
     }
 
     /// From now on members reach this node, and it reaches them; others join at it.
     pub fn connect(&self, options: transport::Options, listener: Box<dyn Listen>, door: Door) -> Transport {
         let transport = Transport::new(options);
         self.peers.set(transport.clone());
+        let _ = self.transport_tasks.set(transport.critical_tasks());
         let Self { consensus, engine, fleet, .. } = self.clone();
         let services = Services { consensus, engine, fleet };
         transport.listen(listener, Arc::new(services), Some(Arc::new(door)));
@@ -120,15 +132,25 @@ impl Wiring {
         }
     }
 
-    /// Returns when consensus has stopped by itself, as its store failed: then nobody can tell this node
-    /// anything any more, and others take over what it would go on to append.
+    /// Spawns the task that reports to the fleet's coordinator and renews this node's lease.
+    pub fn spawn_member(&self, engine: &Engine) -> JoinHandle<()> {
+        self.critical.spawn("FleetMember", engine.member().clone().run())
+    }
+
+    /// Returns the reason when the node must exit: a critical task has panicked, or consensus has stopped. Without
+    /// consensus the node learns of no change, and other nodes take over the partitions that it would go on to append.
     pub async fn stopped(&self) -> String {
-        loop {
-            if let Some(why) = self.consensus.status().stopped {
-                return format!("this node stops: {why}");
-            }
-            tokio::time::sleep(STOPPED_LOOK_EVERY).await;
-        }
+        until_some(|| self.consensus.status().stopped.or_else(|| self.task_failure())).await
+    }
+
+    /// Returns the reason when a critical task outside consensus has panicked.
+    pub async fn task_failed(&self) -> String {
+        until_some(|| self.task_failure()).await
+    }
+
+    fn task_failure(&self) -> Option<String> {
+        let of_transport = || self.transport_tasks.get()?.failure();
+        self.critical.failure().or_else(of_transport).or_else(|| self.engine.get()?.failure())
     }
 
     /// Hands everything over and stops, data plane first; each within its limit, because whatever is left
@@ -152,5 +174,14 @@ impl Wiring {
         if tokio::time::timeout(CONSENSUS_STOP_MAX, self.consensus.shutdown()).await.is_err() {
             tracing::warn!("consensus did not stop within {CONSENSUS_STOP_MAX:?}; going on without it");
         }
+    }
+}
+
+async fn until_some(reason: impl Fn() -> Option<String>) -> String {
+    loop {
+        if let Some(why) = reason() {
+            return format!("this node stops: {why}");
+        }
+        tokio::time::sleep(STOPPED_LOOK_EVERY).await;
     }
 }

@@ -6,6 +6,7 @@
 //!   are ([`book`]), and knows when each was last heard of ([`heard`]).
 //! - [`join`]: how a node that isn't a member becomes one, with a [`token`]; [`authority`] signs its
 //!   certificate, [`identity`] keeps it.
+//! - [`critical`]: tasks that a node cannot run without, in this crate and in those above it.
 //!
 //! It never knows what it carries, and never retries: who calls knows whether that is safe.
 
@@ -16,6 +17,7 @@ pub mod authority;
 pub mod book;
 pub mod call;
 mod connection;
+pub mod critical;
 pub mod dial;
 mod frame;
 mod guest;

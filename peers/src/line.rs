@@ -13,6 +13,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::call::CallError;
 use crate::connection::{self, Connection};
+use crate::critical::catch_panic;
 use crate::frame::{Frame, Kind, Turns};
 use crate::hello::{Hello, VERSIONS, Welcome};
 use crate::lane::Lane;
@@ -164,7 +165,16 @@ impl Line {
         };
         if self.state.send_if_modified(starts) {
             let (line, shared) = (self.clone(), shared.clone());
-            tokio::spawn(async move { line.run(&shared, failures).await });
+            tokio::spawn(async move {
+                // Without this, the line would stay in its state, and no call would ever dial again.
+                if let Err(message) = catch_panic(line.run(&shared, failures)).await {
+                    let why = format!("the connection's task panicked: {message}");
+                    line.close(&why);
+                    let address =
+                        shared.address(line.node, failures).map(|a| a.to_string()).unwrap_or_default();
+                    line.failed(&shared, failures, Trouble { address, why: Failure::Broken(why) });
+                }
+            });
         }
     }
 

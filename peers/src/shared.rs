@@ -8,6 +8,7 @@ use tokio::sync::watch;
 
 use crate::book::{Book, Said};
 use crate::call::{CallError, Serve};
+use crate::critical::CriticalTasks;
 use crate::dial::Dial;
 use crate::guest::Guests;
 use crate::heard::Heard;
@@ -37,6 +38,7 @@ pub(crate) struct Shared {
     pub lines: Mutex<BTreeMap<(NodeId, Lane), Arc<Line>>>,
     pub turned_away: Mutex<BTreeSet<String>>,
     pub stop: watch::Sender<bool>,
+    pub critical: CriticalTasks,
 }
 
 impl Shared {

@@ -20,6 +20,7 @@ use tokio::time::Instant;
 
 use crate::book::{Book, Said};
 use crate::call::{Call, CallError, CallFuture, Serve, Service, WITHIN_MAX};
+use crate::critical::CriticalTasks;
 use crate::dial::{Dial, Listen};
 pub use crate::frame::CALL_BYTES_MAX;
 use crate::frame::{Frame, Kind};
@@ -83,8 +84,9 @@ impl Transport {
             lines: Mutex::default(),
             turned_away: Mutex::default(),
             stop: watch::Sender::new(false),
+            critical: CriticalTasks::default(),
         });
-        tokio::spawn(follow_book(shared.clone()));
+        shared.critical.spawn("PeerDirectory", follow_book(shared.clone()));
         Self(Arc::new(Owner(shared)))
     }
 
@@ -93,7 +95,14 @@ impl Transport {
     pub fn listen(&self, listener: Box<dyn Listen>, serve: Arc<dyn Serve>, gate: Option<Arc<dyn Gate>>) {
         let shared = &self.0.0;
         let _ = shared.serve.set(serve.clone());
-        tokio::spawn(Reception::new(shared.clone(), serve, Door::of(gate)).run(listener));
+        shared
+            .critical
+            .spawn("PeerListener", Reception::new(shared.clone(), serve, Door::of(gate)).run(listener));
+    }
+
+    /// Returns the tasks that this transport cannot work without. The node must exit if one of them fails.
+    pub fn critical_tasks(&self) -> CriticalTasks {
+        self.0.0.critical.clone()
     }
 
     pub fn heard(&self) -> Heard {

@@ -141,14 +141,16 @@ impl Seat {
         };
         let (stop, stops) = watch::channel(false);
         let api = api::of(&consensus, &fleet, dial.clone(), &self.clock, &self.chance);
-        let server = tokio::spawn(lockstep::api::serve(http, lockstep::api::router(api), stops));
         let wiring = Wiring::new(consensus, peers, fleet);
+        let server = wiring
+            .critical
+            .spawn("ApiListener", lockstep::api::serve(http, lockstep::api::router(api), stops));
         let started = async {
             let (transport, engine) = self.start(&wiring, dial, listener).await?;
             tracing::info!("node: data plane runs");
             let observatory = Some(engine.observatory().clone());
             self.set_view(Some(View { observatory, ..view }));
-            let member = tokio::spawn(engine.member().clone().run());
+            let member = wiring.spawn_member(&engine);
             Ok::<_, anyhow::Error>((transport, member))
         };
         let running = tokio::select! {

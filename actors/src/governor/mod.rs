@@ -17,7 +17,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use kafka::Client;
-use tokio::task::AbortHandle;
+use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
 
 pub use bucket::Bucket;
@@ -25,6 +25,7 @@ pub use capacity::CAPACITY;
 pub use control::{Budget, Clients, FLOOR_BYTES_PER_SECOND};
 
 use crate::catalog_port::CatalogPort;
+use crate::supervision::{Health, Label, TaskSpec};
 use control::{Control, STEP, Signs};
 use queue::Queue;
 use window::Window;
@@ -40,12 +41,17 @@ const REQUEST_MAX: Duration = Duration::from_secs(3);
 
 /// The governors of a node, by the id of the cluster.
 #[derive(Default)]
-pub struct Governors(Mutex<BTreeMap<Arc<str>, Weak<Governor>>>);
+pub struct Governors {
+    by_cluster: Mutex<BTreeMap<Arc<str>, Weak<Governor>>>,
+    /// The tasks of new governors, until the root actor starts them.
+    new_tasks: Mutex<BTreeMap<Arc<str>, TaskSpec>>,
+}
 
 /// One destination cluster's. Ends with its last link.
 pub struct Governor {
     shared: Arc<Shared>,
-    task: AbortHandle,
+    /// The governor's task ends when this sender is dropped.
+    alive: watch::Sender<()>,
 }
 
 /// A link's place at a governor.
@@ -95,15 +101,26 @@ impl Governors {
     /// The cluster's governor, which goes on as long as anybody has a seat. `client` is used for its questions,
     /// with connections of its own.
     pub fn seat(&self, cluster_id: &Arc<str>, client: &Client, catalog: &Arc<dyn CatalogPort>) -> Seat {
-        let mut governors = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut governors = self.by_cluster.lock().unwrap_or_else(PoisonError::into_inner);
         governors.retain(|_, governor| governor.strong_count() > 0);
         let governor = governors.get(cluster_id).and_then(Weak::upgrade).unwrap_or_else(|| {
-            let governor = Governor::start(cluster_id.clone(), catalog.clone());
+            let governor = Governor::new(cluster_id.clone(), catalog.clone());
+            self.new_tasks().insert(cluster_id.clone(), governor.task());
             governors.insert(cluster_id.clone(), Arc::downgrade(&governor));
             governor
         });
         let number = governor.shared.state().seat(client.apart(REQUEST_MAX));
         Seat { governor, number }
+    }
+
+    /// Returns the tasks of the governors that were created since the last call, by cluster id. A governor outlives the
+    /// link that created it, so the root actor supervises these tasks.
+    pub(crate) fn take_new_tasks(&self) -> BTreeMap<Arc<str>, TaskSpec> {
+        std::mem::take(&mut self.new_tasks())
+    }
+
+    fn new_tasks(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, TaskSpec>> {
+        self.new_tasks.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -119,21 +136,32 @@ impl Drop for Seat {
     }
 }
 
-impl Drop for Governor {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
-}
-
 impl Governor {
-    fn start(cluster_id: Arc<str>, catalog: Arc<dyn CatalogPort>) -> Arc<Self> {
+    fn new(cluster_id: Arc<str>, catalog: Arc<dyn CatalogPort>) -> Arc<Self> {
         let shared =
             Arc::new(Shared { cluster_id, catalog, began: Instant::now(), state: Mutex::new(State::new()) });
-        let of = shared.clone();
-        let task = tokio::spawn(async move {
-            tokio::join!(step(&of), look::at_clients(&of));
-        });
-        Arc::new(Self { shared, task: task.abort_handle() })
+        Arc::new(Self { shared, alive: watch::Sender::new(()) })
+    }
+
+    fn task(&self) -> TaskSpec {
+        let label = Label { cluster_id: Some(self.shared.cluster_id.clone()), ..Label::of_node("Governor") };
+        let (shared, alive) = (self.shared.clone(), self.alive.subscribe());
+        let start = move || {
+            let (shared, mut alive) = (shared.clone(), alive.clone());
+            async move {
+                tokio::select! {
+                    biased;
+                    _ = alive.changed() => {}
+                    _ = async { tokio::join!(step(&shared), look::at_clients(&shared)) } => {}
+                }
+            }
+        };
+        let shared = self.shared.clone();
+        TaskSpec::new(label, start).on_health(move |health| {
+            if let Health::Failed(_) = health {
+                shared.state().reset(shared.now());
+            }
+        })
     }
 
     pub fn budget(&self) -> Budget {
@@ -251,6 +279,15 @@ impl State {
         };
         state.fill_bucket(Duration::ZERO);
         state
+    }
+
+    /// Returns to the cautious budget of a new governor. A panic may have left the measurements half updated, and
+    /// nothing watches the cluster's clients until the task is restarted.
+    fn reset(&mut self, now: Duration) {
+        self.control = Control::new(now);
+        (self.queue, self.markers) = (Queue::default(), Queue::default());
+        (self.clients, self.news) = (Clients::Unknown, None);
+        self.fill_bucket(now);
     }
 
     fn seat(&mut self, client: Client) -> u64 {

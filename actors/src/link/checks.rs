@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use kafka::{Client, ClientConfig, Error};
 use ractor::ActorRef;
-use tokio::task::AbortHandle;
 use tokio::time::{MissedTickBehavior, timeout};
 
 use super::LinkMessage;
@@ -19,30 +18,20 @@ pub fn config(of: &ClientConfig, every: Duration) -> ClientConfig {
 }
 
 /// Asks both clusters until the supervisor is gone or the task is aborted.
-pub fn start(
-    source: Client,
-    destination: Client,
-    every: Duration,
-    supervisor: ActorRef<LinkMessage>,
-) -> AbortHandle {
+pub async fn run(source: Client, destination: Client, every: Duration, supervisor: ActorRef<LinkMessage>) {
     // A request's own deadline comes first: it closes the connection.
     let within = every.max(ANSWER_MIN) + Duration::from_secs(1);
-    let checks = async move {
-        let mut ticks = tokio::time::interval(every);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
-            ticks.tick().await;
-            let ask = async |client: &Client| match timeout(within, client.metadata(Some(&[]))).await {
-                Ok(answered) => answered.err(),
-                Err(_) => {
-                    Some(Error::Deadline { address: client.bootstrap(), what: "a check", after: within })
-                }
-            };
-            let (source, destination) = tokio::join!(ask(&source), ask(&destination));
-            if supervisor.cast(LinkMessage::Checked { source, destination }).is_err() {
-                return;
-            }
+    let mut ticks = tokio::time::interval(every);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        let ask = async |client: &Client| match timeout(within, client.metadata(Some(&[]))).await {
+            Ok(answered) => answered.err(),
+            Err(_) => Some(Error::Deadline { address: client.bootstrap(), what: "a check", after: within }),
+        };
+        let (source, destination) = tokio::join!(ask(&source), ask(&destination));
+        if supervisor.cast(LinkMessage::Checked { source, destination }).is_err() {
+            return;
         }
-    };
-    tokio::spawn(checks).abort_handle()
+    }
 }

@@ -1,31 +1,36 @@
 //! A link's partitions on this node: how one is started, stopped, and forgotten.
 
+use std::fmt::Display;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use catalog::command::Released;
 use catalog::placement::HAND_OVER_MAX;
-use catalog::{Catalog, Link};
+use catalog::{Catalog, Link, MirrorError};
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use super::{LinkMessage, LinkState, RESTART_WAIT, RunningPartition};
+use super::{LinkMessage, LinkState, RunningPartition};
 use crate::doubts::Doubts;
 use crate::lane::{BatchBytes, JOINED_BYTES_MAX};
 use crate::meters::MirrorMeters;
-use crate::observe::PartitionStats;
+use crate::observe::{PartitionState, PartitionStats};
 use crate::partition::machine::{AMBIGUITY_WAIT, TAKEOVER_WAIT};
 use crate::partition::{
     MESSAGE_BYTES_MAX_DEFAULT, PartitionArguments, PartitionMessage, PartitionMirror, Question, Quiet,
     topic_partition,
 };
 use crate::plan::{PartitionKey, Start};
+use crate::supervision::{Label, describe_failure};
 
 impl LinkState {
     pub(super) async fn start_partition(&mut self, myself: &ActorRef<LinkMessage>, start: Start) {
         let Start { key, assignment_epoch, .. } = start.clone();
+        if self.backoffs.get(&key).is_some_and(|backoff| backoff.is_waiting(Instant::now())) {
+            return;
+        }
         let (topic, partition) = &key;
         let Some(mirror) = self.link.mirrors.get(topic).cloned() else { return };
         let Some(producer) = mirror.producer else { return };
@@ -81,11 +86,10 @@ impl LinkState {
                 self.partitions.insert(key, running);
             }
             Err(error) => {
-                tracing::error!(%topic, partition, %error, "can't start the partition's actor");
+                self.restart_later(myself, &key, &stats, &error);
                 if unclean {
                     self.doubts.add(key);
                 }
-                myself.send_after(RESTART_WAIT, || LinkMessage::Reconcile);
             }
         }
     }
@@ -107,17 +111,45 @@ impl LinkState {
         });
     }
 
-    pub(super) fn partition_failed(&mut self, cell: &ActorCell, error: &ActorProcessingErr) {
+    pub(super) fn partition_failed(
+        &mut self,
+        myself: &ActorRef<LinkMessage>,
+        cell: &ActorCell,
+        error: &ActorProcessingErr,
+    ) {
         let failed = self.partitions.iter().find(|(_, p)| p.actor.get_id() == cell.get_id());
-        let Some(key) = failed.map(|(key, _)| key.clone()) else { return };
-        tracing::error!(topic = %key.0, partition = key.1, %error, "a partition's actor failed; starting it again");
+        let Some((key, stats)) = failed.map(|(key, p)| (key.clone(), p.stats.clone())) else { return };
         self.partitions.remove(&key);
+        self.restart_later(myself, &key, &stats, error);
         self.doubts.add(key);
+        // The partition may be due for a hand-over, which does not wait for the backoff.
+        self.schedule_reconcile(myself);
+    }
+
+    /// Schedules the restart of a partition whose actor has failed. The partition is parked until then.
+    fn restart_later(
+        &mut self,
+        myself: &ActorRef<LinkMessage>,
+        key: &PartitionKey,
+        stats: &PartitionStats,
+        error: &dyn Display,
+    ) {
+        let label =
+            Label { partition: Some(key.1), ..Label::of_topic("PartitionMirror", &self.link.name, &key.0) };
+        let backoff = self.backoffs.entry(key.clone()).or_default();
+        let wait = backoff.failed(Instant::now());
+        label.record_restart(error, Some(wait));
+        let message = describe_failure(label.task, backoff.failures(), error);
+        let now_ms = self.plane.now_ms();
+        let retry_at_ms = now_ms + wait.as_millis() as i64;
+        stats.set_state(PartitionState::Parked { error: MirrorError::Unknown, message, retry_at_ms }, now_ms);
+        myself.send_after(wait, || LinkMessage::Reconcile);
     }
 
     /// Deleted mirrors and what other nodes have, once nothing of it runs. What is paused, has failed or
     /// starts again keeps its rows.
     pub(super) fn forget_what_is_gone(&mut self) {
+        self.backoffs.retain(|_, backoff| !backoff.has_recovered(Instant::now()));
         let Self { link, partitions, doubts, surroundings, .. } = self;
         let here = surroundings.node;
         let owner = |topic: &Arc<str>, partition: u32| {

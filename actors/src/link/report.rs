@@ -6,6 +6,7 @@ use tokio::task::AbortHandle;
 
 use super::Surroundings;
 use crate::availability::Availability;
+use crate::supervision::Label;
 use crate::sync::keeper;
 
 /// One report is under way at a time; what a check finds meanwhile the next one tells.
@@ -28,7 +29,8 @@ impl Reporter {
                 tracing::debug!(%error, "the history doesn't tell of the link yet");
             }
         };
-        self.0 = Some(tokio::spawn(submit).abort_handle());
+        self.0 =
+            Some(tokio::spawn(Label::of_link("LinkReport", &link.name).run_round(submit)).abort_handle());
     }
 }
 

@@ -12,6 +12,7 @@ use crate::observe::PartitionState;
 use crate::partition::topic_partition;
 use crate::plan::PartitionKey;
 use crate::rest::{self, HeldBack, Resting};
+use crate::supervision::Label;
 use crate::watch::{self, Round, Watched};
 
 /// What was told of a mirror at rest is unknown again after 15 s.
@@ -31,7 +32,8 @@ impl LinkState {
             actor: p.actor.clone(),
         };
         let watched = self.partitions.iter().map(watched).collect();
-        self.watch = Some(Round::begin(watch::run(self.plane.clone(), watched)));
+        let label = Label::of_link("IdleCheck", &self.link.name);
+        self.watch = Some(Round::begin(label.run_round(watch::run(self.plane.clone(), watched))));
     }
 
     pub(super) fn look_at_rest(&mut self) {
@@ -53,8 +55,9 @@ impl LinkState {
         });
         let resting: Vec<Resting> = resting.collect();
         let held_back = self.held_back();
+        let label = Label::of_link("LagCheck", &self.link.name);
         self.rest = (!resting.is_empty() || !held_back.is_empty())
-            .then(|| Round::begin(rest::look(self.plane.clone(), resting, held_back)));
+            .then(|| Round::begin(label.run_round(rest::look(self.plane.clone(), resting, held_back))));
     }
 
     fn held_back(&self) -> Vec<HeldBack> {

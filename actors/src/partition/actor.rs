@@ -8,6 +8,7 @@ use std::time::Duration;
 use catalog::{Action, Failure, MirrorKey};
 use kafka::filler_age::GapDating;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
+use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
@@ -24,8 +25,9 @@ use crate::partition::footing::{Feed, Footing};
 use crate::partition::look::{self, Footed, Looking, Source};
 use crate::partition::machine::{Effect, Event, Machine, Shown};
 use crate::partition::question::Question;
-use crate::partition::{cut, leader, told};
+use crate::partition::{cut, leader, tasks, told};
 use crate::plane::LinkPlane;
+use crate::supervision::named;
 use crate::verdict;
 
 /// How lanes and fetches talk to the partition they run for.
@@ -55,6 +57,8 @@ pub enum PartitionMessage {
     },
     /// The supervisor has new metadata.
     MetadataChanged,
+    /// A helper task has panicked, with this message.
+    TaskPanicked(String),
     /// Stop in an orderly way; answered when nothing is awaited any more, with whether a request from
     /// before may still arrive.
     Stop(oneshot::Sender<bool>),
@@ -167,6 +171,7 @@ impl Actor for PartitionMirror {
             }
             PartitionMessage::MetadataChanged if state.leader_moved() => Event::LeaderMoved,
             PartitionMessage::MetadataChanged => return Ok(()),
+            PartitionMessage::TaskPanicked(message) => return Err(message.into()),
             PartitionMessage::Stop(answer) => {
                 state.waiting_for_stop.push(answer);
                 Event::Stop
@@ -183,8 +188,25 @@ impl Actor for PartitionMirror {
         let end = state.arguments.stats.mirror_end.load(Ordering::Relaxed);
         let progressed = std::mem::replace(&mut state.last_end, end) < end;
         let effects = state.machine.on(event, Instant::now(), progressed);
-        Box::pin(state.perform(&myself, effects)).await;
+        Box::pin(named("PartitionMirror", state.perform(&myself, effects))).await;
         Ok(())
+    }
+}
+
+/// An actor that fails leaves its run open. The fetcher and the appender are shared, and would go on with that run
+/// while the partition's next owner waits for the log to be quiet.
+impl Drop for PartitionActorState {
+    fn drop(&mut self) {
+        self.look.stop();
+        self.lease_wait.iter().for_each(AbortHandle::abort);
+        let (Some(current), Ok(runtime)) = (self.current.take(), Handle::try_current()) else { return };
+        let (lane, run) = (self.lane_key(), current.run);
+        runtime.spawn(async move {
+            current.appender.order(Order::Close { key: lane.clone(), run }).await;
+            if let Source::Fetcher(fetcher) = &current.source {
+                fetcher.order(FetchOrder::Remove { source: current.footing.source.clone(), lane, run }).await;
+            }
+        });
     }
 }
 
@@ -203,7 +225,7 @@ impl PartitionActorState {
                 Effect::Wake { at, token } => {
                     self.current = None;
                     let myself = myself.clone();
-                    tokio::spawn(async move {
+                    tasks::spawn("PartitionWake", myself.clone(), async move {
                         tokio::time::sleep_until(at).await;
                         let _ = myself.cast(PartitionMessage::Event(Event::Woken { token }));
                     });
@@ -267,11 +289,11 @@ impl PartitionActorState {
     fn await_lease(&mut self, myself: &ActorRef<PartitionMessage>, token: u64) {
         self.current = None;
         let (lease, myself) = (self.arguments.plane.lease().clone(), myself.clone());
-        let wait = tokio::spawn(async move {
+        let wait = tasks::spawn("PartitionLeaseWait", myself.clone(), async move {
             lease.held().await;
             let _ = myself.cast(PartitionMessage::Event(Event::Woken { token }));
         });
-        self.lease_wait = Some(wait.abort_handle());
+        self.lease_wait = Some(wait);
     }
 
     /// Opens the lane first: what is fetched must have where to go.
@@ -328,7 +350,8 @@ impl PartitionActorState {
             }
             _ => unreachable!("a footing comes with its feed"),
         };
-        *cut_keeper = cut::keep_cut(&self.arguments, footing).map(|task| tokio::spawn(task).abort_handle());
+        *cut_keeper = cut::keep_cut(&self.arguments, footing)
+            .map(|task| tasks::spawn("PrefixCut", myself.clone(), task));
         let assign = Assign {
             source: footing.source.clone(),
             position: kafka::fetch::Position {

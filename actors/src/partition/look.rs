@@ -16,7 +16,7 @@ use crate::partition::footing::{self, Feed, Footing, Heard};
 use crate::partition::gaps::{self, Owned};
 use crate::partition::machine::{Event, NotFooted, Quiet};
 use crate::partition::question::Question;
-use crate::partition::{keyless, room};
+use crate::partition::{keyless, room, tasks};
 use crate::plane::{FetchLane, LinkPlane};
 use crate::start::borrowed;
 use crate::verdict::Verdict;
@@ -100,7 +100,7 @@ pub(super) fn start(
         let (mirror, partition, assignment_epoch) = (mirror.clone(), *partition, *assignment_epoch);
         move |log_start| Action::SetPrefix { mirror, partition, assignment_epoch, log_start }
     };
-    let look = tokio::spawn(async move {
+    tasks::spawn("PartitionCheck", myself.clone(), async move {
         let mut heard = Heard::default();
         let footing = async {
             let (mirror, partition, assignment_epoch) = &assignment;
@@ -139,8 +139,7 @@ pub(super) fn start(
             }
         };
         let _ = myself.cast(message);
-    });
-    look.abort_handle()
+    })
 }
 
 async fn find_footing(

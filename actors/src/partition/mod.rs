@@ -18,6 +18,7 @@ mod prefix;
 mod question;
 mod room;
 pub(crate) mod seam;
+mod tasks;
 mod told;
 mod unseen;
 

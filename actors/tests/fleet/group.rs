@@ -15,11 +15,16 @@ use peers::{Call, CallError, CallFuture, Service};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use crate::panics::{Panics, Seam};
+
 /// What a commit takes.
 const COMMIT: Duration = Duration::from_millis(3);
 const WAY: Duration = Duration::from_micros(500);
 
-pub struct Group(Mutex<Inner>);
+pub struct Group {
+    inner: Mutex<Inner>,
+    pub panics: Panics,
+}
 
 struct Inner {
     applied: Applied,
@@ -54,11 +59,12 @@ impl Group {
         let leader = seats.keys().next().copied();
         let (cut, behind, mute) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
         let (applied, engines) = (Applied::default(), BTreeMap::new());
-        Arc::new(Self(Mutex::new(Inner { applied, leader, term: 1, cut, behind, mute, seats, engines })))
+        let inner = Mutex::new(Inner { applied, leader, term: 1, cut, behind, mute, seats, engines });
+        Arc::new(Self { inner, panics: Panics::default() })
     }
 
     fn lock(&self) -> MutexGuard<'_, Inner> {
-        self.0.lock().expect("no test panics in here")
+        self.inner.lock().expect("no test panics in here")
     }
 
     pub fn apply(&self, action: Action) -> Result<catalog::Outcome, catalog::Refusal> {
@@ -143,6 +149,7 @@ impl CatalogPort for Port {
     }
 
     fn submit(&self, action: Action) -> SubmitFuture<'_> {
+        self.group.panics.pass(Seam::Submit);
         Box::pin(async move {
             tokio::time::sleep(COMMIT).await;
             self.available()?;
@@ -154,6 +161,7 @@ impl CatalogPort for Port {
     }
 
     fn watch(&self) -> watch::Receiver<Arc<Applied>> {
+        self.group.panics.pass(Seam::WatchCatalog);
         self.group.lock().seats[&self.node].subscribe()
     }
 

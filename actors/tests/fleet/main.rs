@@ -6,7 +6,9 @@ mod clusters;
 mod distance;
 mod group;
 mod ignored_configs;
+mod panics;
 mod sharing;
+mod supervision;
 mod world;
 
 use std::time::Duration;

@@ -4,6 +4,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
+use actors::clock::{Clocks, WallClock};
 use actors::engine::Engine;
 use catalog::command::{Move, NodeDescription};
 use catalog::fleet::LEVEL;
@@ -11,6 +12,7 @@ use catalog::{Action, Assignment, NodeId};
 
 use crate::clusters::{Clusters, LOOK_EVERY, mirror};
 use crate::group::{Calls, Group, Port};
+use crate::panics::Seam;
 
 pub struct World {
     pub group: Arc<Group>,
@@ -74,9 +76,14 @@ impl World {
         let node = node(id);
         let port = Arc::new(Port { group: self.group.clone(), node });
         let calls = Arc::new(Calls { group: self.group.clone(), from: node });
+        let (Clocks { wall, uptime }, group) = (self.clocks(), self.group.clone());
+        let wall = WallClock::new(move || {
+            group.panics.pass(Seam::WallClock);
+            wall.now_ms()
+        });
         let engine = Engine::start_on(
             port,
-            self.clocks(),
+            Clocks { wall, uptime },
             self.dial(),
             calls,
             actors::credit::CreditLimits::default(),

@@ -2,6 +2,7 @@
 
 mod error_codes;
 mod gates;
+mod panics;
 mod parsers;
 mod real_kafka_security;
 mod request_order;

@@ -35,7 +35,7 @@ pub fn task(name: &str, link: &Link, seen: Option<&SeenLink>) -> TaskRow {
         ACL_SYNC => AclSettings::of(&link.configs).is_some(),
         AUTO_CREATE_MIRROR => link.makes_mirrors(),
         LOG_START_SYNC => log_starts::is_enabled(&link.configs),
-        _ => false,
+        _ => errors.is_some(),
     };
     let state = match (seen.map(|link| link.state.as_str()), errors) {
         _ if !is_configured => "NOT_CONFIGURED",
@@ -135,7 +135,10 @@ pub fn link(link: &Link, seen: Option<&SeenLink>, include_tasks: bool) -> Resour
         link_error: error.to_owned(),
         link_error_message: message,
         tasks: if include_tasks {
-            TASKS.iter().map(|name| task(name, link, seen)).collect()
+            // A node reports an internal task only after that task has panicked.
+            let reported = seen.into_iter().flat_map(|seen| seen.tasks.keys()).map(String::as_str);
+            let internal = reported.filter(|name| !TASKS.contains(name));
+            TASKS.into_iter().chain(internal).map(|name| task(name, link, seen)).collect()
         } else {
             Vec::new()
         },

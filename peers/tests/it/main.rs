@@ -2,5 +2,6 @@
 
 mod calls;
 mod join;
+mod panics;
 mod support;
 mod trust;

@@ -10,6 +10,7 @@ mod group_offsets;
 mod link_deletion;
 mod resources;
 mod shown;
+mod tasks;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};

@@ -1,0 +1,31 @@
+//! The task list of a link whose tasks have panicked.
+
+use std::collections::BTreeMap;
+
+use actors::observe::TaskError;
+use catalog::{Link, LinkId};
+
+use crate::api::rows;
+use crate::status::seen::SeenLink;
+
+#[test]
+fn a_task_that_has_panicked_is_in_error_even_if_it_has_no_regular_row() {
+    let link = Link {
+        id: LinkId("id".into()),
+        name: "east-west".into(),
+        destination: "west".into(),
+        source: None,
+        source_cluster_id: "e".into(),
+        destination_cluster_id: "w".into(),
+        configs: BTreeMap::new(),
+        mirrors: BTreeMap::new(),
+    };
+    let errors = || BTreeMap::from([(String::new(), TaskError::internal("panicked".into()).into())]);
+    let tasks = ["MetadataRefresh", "TopicConfigsSync"].map(|name| (name.to_owned(), errors())).into();
+    let seen = SeenLink { state: "ACTIVE".into(), tasks, ..SeenLink::default() };
+    let rows = rows::link(&link, Some(&seen), true).body.tasks;
+    assert_eq!(rows.len(), rows::TASKS.len() + 1);
+    let in_error = rows.iter().filter(|row| row.state == "IN_ERROR");
+    let in_error: Vec<_> = in_error.map(|row| (&*row.task_name, &*row.errors[0].error_code)).collect();
+    assert_eq!(in_error, [("TopicConfigsSync", "INTERNAL_ERROR"), ("MetadataRefresh", "INTERNAL_ERROR")]);
+}
