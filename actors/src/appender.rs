@@ -7,6 +7,8 @@
 
 mod fill;
 mod orders;
+mod pipeline;
+mod quota;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -28,6 +30,8 @@ use crate::plane::PlaneMeters;
 
 pub use fill::Broker;
 pub use orders::{LaneKey, LaneMeters, LaneOwner, OpenLane, Order};
+
+use pipeline::Pipeline;
 
 /// Produce requests under way on the connection. The broker works on one at a time: more than a
 /// few only add latency.
@@ -76,6 +80,8 @@ impl Appender {
             lease,
             pace,
             paced_until: None,
+            pipeline: Pipeline::new(Instant::now()),
+            long_mute_until_ms: 0,
             lanes: BTreeMap::new(),
             ready: VecDeque::new(),
             held: BTreeSet::new(),
@@ -151,6 +157,9 @@ struct Task {
     pace: Pace,
     /// Nothing may go before.
     paced_until: Option<Instant>,
+    pipeline: Pipeline,
+    /// The end of the latest long mute, in milliseconds since 1970.
+    long_mute_until_ms: i64,
     lanes: BTreeMap<LaneKey, Entry>,
     /// Lanes that may have a batch to give, each once.
     ready: VecDeque<LaneKey>,
@@ -194,9 +203,10 @@ impl Task {
         };
         // Closed before anyone is told: a share that comes now must not be taken.
         inbox.close();
-        let reason = error.to_string();
+        let (reason, unread_until) = (error.to_string(), self.connection.unread_until());
         for entry in self.lanes.values_mut() {
-            entry.lane.lost(reason.clone());
+            entry.stats.throttle.set_mute(self.broker.id, 0);
+            entry.lane.lost_while_muted(reason.clone(), unread_until);
         }
     }
 
@@ -204,6 +214,7 @@ impl Task {
         match order {
             Order::Open(open) => {
                 let OpenLane { key, lane, stats, owner, meters, pass, leader_epoch } = *open;
+                stats.throttle.set_mute(self.broker.id, self.long_mute_until_ms);
                 let entry = Entry { lane, stats, owner, meters, pass, leader_epoch, is_ready: false };
                 self.lanes.insert(key, entry);
             }
@@ -231,7 +242,8 @@ impl Task {
     /// Fills and sends requests while lanes have batches, places are free and the pace allows it.
     async fn send_what_may_go(&mut self) -> Result<(), Error> {
         self.paced_until = None;
-        while !self.ready.is_empty() && self.has_place() {
+        while !self.ready.is_empty() && self.has_place() && self.may_pipeline() {
+            self.pace.mute(self.connection.muted_until());
             self.paced_until = self.pace.wait_until(Instant::now(), self.under_way.len());
             if self.paced_until.is_some() {
                 break;
@@ -291,7 +303,10 @@ impl Task {
             let has_lease = pass.is_some() && entry.pass == pass;
             entry.lane.part_front(bytes_max, markers_max - markers);
             let is_full = bytes + entry.lane.front_bytes() > bytes_max;
-            if first_has_lease.is_some_and(|first| is_full || first != has_lease) {
+            // Any request in flight can make the broker mute the connection, and nothing bounds how late it would then
+            // read an unguarded batch. The lane keeps its place, so guarded lanes cannot starve it.
+            let must_wait = !self.under_way.is_empty() && entry.lane.offers_unguarded(now, now_ms);
+            if must_wait || first_has_lease.is_some_and(|first| is_full || first != has_lease) {
                 self.ready.push_front(key);
                 break;
             }
@@ -346,6 +361,7 @@ impl Task {
             answers.into_iter().map(|a| ((a.topic.clone(), a.partition), a)).collect();
         let (now, now_ms, pass) = (Instant::now(), self.clock.now_ms(), self.lease.pass());
         self.pace.answered(now, request.bytes, took, throttle);
+        self.record_throttle(now, request.bytes, throttle);
         let mut slowest_ms = None;
         for (key, run) in request.parts {
             let answer = answers.remove(&(key.topic.to_string(), key.partition));

@@ -30,6 +30,7 @@
 mod end;
 mod exchange;
 pub(crate) mod gap;
+mod mute;
 mod others;
 mod queue;
 
@@ -330,7 +331,10 @@ impl Lane {
     fn stop(&mut self, stop: LaneStop, in_doubt: bool) {
         self.queue.clear();
         match &mut self.stopped {
-            None => self.stopped = Some(LaneEnd { stop, in_doubt, others_until: self.others_until }),
+            None => {
+                self.stopped =
+                    Some(LaneEnd { stop, in_doubt, others_until: self.others_until, unread_until: None })
+            }
             Some(end) => end.in_doubt |= in_doubt,
         }
     }

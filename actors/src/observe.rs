@@ -5,6 +5,7 @@
 mod lag;
 mod partition;
 mod source_ends;
+mod throttle;
 mod transactions;
 
 use std::collections::BTreeMap;

@@ -24,9 +24,6 @@ pub fn minds_clients(configs: &std::collections::BTreeMap<String, String>) -> bo
 /// (`cargo xtask bench fills`, `cargo xtask bench`).
 const MARKER_BYTES: usize = 4 * 1024;
 
-/// What is believed of a throttle time: brokers mean seconds (`quota.window.num`, `quota.window.size.seconds`).
-const MUTED_MAX: Duration = Duration::from_secs(60);
-
 /// A cap may be raised meanwhile.
 const WAIT_MAX: Duration = Duration::from_millis(50);
 
@@ -190,6 +187,11 @@ impl Pace {
         Some(now + wait)
     }
 
+    /// Records a mute that the connection has seen before the appender has handled the response.
+    pub fn mute(&mut self, until: Option<Instant>) {
+        self.muted_until = self.muted_until.max(until);
+    }
+
     /// Of one request.
     pub fn request_bytes_max(&self) -> usize {
         self.link.governor().map_or(usize::MAX, Governor::request_bytes_max)
@@ -226,7 +228,7 @@ impl Pace {
     /// One of so many bytes was answered after so long, with so much throttle time.
     pub fn answered(&mut self, now: Instant, bytes: usize, after: Duration, throttle: Duration) {
         if !throttle.is_zero() {
-            self.muted_until = Some(now + throttle.min(MUTED_MAX));
+            self.muted_until = Some(now + throttle);
         }
         let late = self.link.governor().and_then(|governor| governor.answered(bytes, after, throttle));
         // A broker that is late every time is slower than the others: that is for the budget.
@@ -318,12 +320,12 @@ mod tests {
         assert_eq!(stood_still.wait_until(now + ms(51), 0), None, "it is slow");
     }
 
-    /// Found by reading: a broker's word could have stopped an appender for 24 days.
+    /// The throttle time of a byte quota has no upper bound (`QuotaUtils.throttleTime`).
     #[tokio::test(start_paused = true)]
-    async fn a_throttle_time_is_believed_for_a_minute() {
+    async fn a_throttle_time_is_believed_in_full() {
         let mut pace = Pace::new(LinkPace::new(None), 1);
         let now = Instant::now();
-        pace.answered(now, 1, Duration::from_millis(3), Duration::from_millis(i32::MAX as u64));
-        assert_eq!(pace.wait_until(now, 0), Some(now + MUTED_MAX));
+        pace.answered(now, 1, Duration::from_millis(3), Duration::from_secs(3_600));
+        assert_eq!(pace.wait_until(now, 0), Some(now + Duration::from_secs(3_600)));
     }
 }

@@ -298,7 +298,7 @@ impl LinkPlane {
         }
         let appender = Appender::start(
             self.destination.dial_broker(broker).await?,
-            appender::Broker { client: self.destination.clone(), id: broker },
+            appender::Broker::new(self.destination.clone(), broker),
             self.limits().request_bytes_max,
             self.meters.clone(),
             self.clock.clone(),

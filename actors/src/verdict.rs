@@ -52,7 +52,7 @@ pub fn on_lane_end(end: &LaneEnd) -> Option<Verdict> {
         // Something else wrote. Nothing more of ours is under way: the look that comes next tells
         // what is whose, and fails the partition.
         LaneStop::Displaced { expected, given } if given > expected => {
-            Verdict::Retry { message: format!("{end}: another producer wrote to the mirror") }
+            Verdict::Retry { message: format!("{end}: the mirror holds an unexpected write") }
         }
         LaneStop::Displaced { expected, given } => Verdict::Fail {
             error: MirrorError::DestinationLogDiverged,
@@ -208,7 +208,7 @@ mod tests {
         let authorization = [29, 31, 53];
         for code in ErrorCode::every() {
             let stop = LaneStop::Refused { offset: 42, code, message: String::new() };
-            let end = LaneEnd { stop, in_doubt: false, others_until: None };
+            let end = LaneEnd { stop, in_doubt: false, others_until: None, unread_until: None };
             match on_lane_end(&end).expect("a refusal has a verdict") {
                 Verdict::Proceed | Verdict::AwaitLease | Verdict::Missing { .. } => {
                     panic!("{code} is an error")
@@ -256,7 +256,8 @@ mod tests {
     fn a_foreign_write_is_told_from_a_lost_log_end() {
         let on = |expected, given| {
             let stop = LaneStop::Displaced { expected, given };
-            on_lane_end(&LaneEnd { stop, in_doubt: true, others_until: None }).expect("verdict")
+            on_lane_end(&LaneEnd { stop, in_doubt: true, others_until: None, unread_until: None })
+                .expect("verdict")
         };
         let Verdict::Retry { message } = on(100, 103) else { panic!("looked at") };
         assert!(message.contains("offset 100 was given place 103"), "{message}");

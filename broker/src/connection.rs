@@ -40,6 +40,13 @@ pub(crate) async fn serve(
         let (frame, mute) = match patiently(answer(cluster, (broker, connection), frame)).await.flatten() {
             Ok(Reply::Answer(frame)) => (frame, Duration::ZERO),
             Ok(Reply::AnswerThenMute(frame, mute)) => (frame, mute),
+            Ok(Reply::HangUpThenMute(frame, mute)) => {
+                // The socket keeps its unread requests, whether or not these writes succeed.
+                let _ = patiently(stream.write_all(&frame.unwrap_or_default())).await;
+                let _ = patiently(stream.shutdown()).await;
+                tokio::time::sleep(mute).await;
+                continue;
+            }
             Ok(Reply::Silence) => continue,
             Ok(Reply::Close) => return,
             Err(Refused(why)) => {

@@ -41,6 +41,9 @@ pub enum Fault<R> {
     /// It takes effect, and its answer is made into another, one that tells the time. For so long the broker
     /// then reads nothing from the connection: what it does with a client that is over its quota (KIP-219).
     Throttle(Duration, Change<R>),
+    /// Like `Throttle`, but the client sees the connection end after the response, or without one. The broker still
+    /// executes the next request in its socket when the mute ends.
+    ThrottleAndHangUp(Duration, Option<Change<R>>),
 }
 
 pub type Change<R> = Box<dyn FnOnce(R) -> R + Send>;

@@ -5,9 +5,13 @@
 //! correlation id or a frame that isn't one ends the connection: after that nothing on it could
 //! be trusted. Every request then under way is told, and may or may not have taken effect.
 //!
+//! Nothing is written while the broker has muted the connection because of a quota (`mute.rs`).
+//!
 //! Never retries, never reconnects: that is the caller's decision.
 
 mod guard;
+mod mute;
+mod reply;
 mod stream;
 
 use std::collections::{BTreeMap, VecDeque};
@@ -19,7 +23,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use kafka_protocol::messages::ApiVersionsRequest;
 use kafka_protocol::protocol::{Decodable, Request};
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
@@ -28,6 +32,9 @@ use crate::frame::FramePool;
 use crate::shape::{self, Field};
 use crate::tls;
 
+use mute::{Kind, Mute, Turn};
+use reply::Deadline;
+pub use reply::Reply;
 use stream::{Writer, run_reader, run_writer};
 
 /// Requests under way on one connection, at most; further callers wait for a place.
@@ -86,6 +93,8 @@ struct Shared {
     /// Requests that the writer task was given and hasn't begun: none may overtake them.
     queued: AtomicUsize,
     places: Arc<Semaphore>,
+    /// Wakes the writer task after each response.
+    responded: Notify,
     state: Mutex<State>,
     ended: tokio::sync::watch::Sender<bool>,
     /// Highest and lowest version the broker supports, by API key.
@@ -97,12 +106,23 @@ struct State {
     /// Answers that have come in.
     answers: u64,
     waiting: VecDeque<Waiting>,
+    mute: Mute,
+    /// The value of [`Connection::unread_until`] when the connection ended.
+    unread_until: Option<Instant>,
     closed: Option<Error>,
     aborts: Vec<AbortHandle>,
 }
 
+impl State {
+    fn unanswered(&self) -> impl Iterator<Item = Kind> {
+        self.waiting.iter().map(|waiting| waiting.kind)
+    }
+}
+
 struct Waiting {
     correlation_id: i32,
+    kind: Kind,
+    flexible: bool,
     since: Instant,
     frame_bytes_max: usize,
     reply: oneshot::Sender<Result<Bytes, Error>>,
@@ -135,32 +155,6 @@ impl Drop for Tasks {
     }
 }
 
-/// The answer to a request that was handed over: a response body, or why there is none.
-pub struct Reply {
-    receiver: oneshot::Receiver<Result<Bytes, Error>>,
-    deadline: Instant,
-    timeout: Duration,
-    what: &'static str,
-    shared: Arc<Shared>,
-}
-
-impl Reply {
-    /// Waits for the answer up to the request's deadline; past it the connection is closed.
-    /// Cancel safe.
-    pub async fn wait(&mut self) -> Result<Bytes, Error> {
-        match tokio::time::timeout_at(self.deadline, &mut self.receiver).await {
-            Ok(Ok(result)) => result,
-            Ok(Err(_)) => Err(self.shared.cause()),
-            Err(_) => {
-                let address = self.shared.address.to_string();
-                let error = Error::Deadline { address, what: self.what, after: self.timeout };
-                self.shared.close(error.clone());
-                Err(error)
-            }
-        }
-    }
-}
-
 impl Connection {
     /// Takes over a fresh byte stream and asks the broker for the versions it speaks.
     ///
@@ -182,6 +176,7 @@ impl Connection {
             round_trip_us: AtomicU64::new(u64::MAX),
             queued: AtomicUsize::new(0),
             places: Arc::new(Semaphore::new(IN_FLIGHT_MAX)),
+            responded: Notify::new(),
             state: Mutex::default(),
             ended: tokio::sync::watch::Sender::new(false),
             versions: OnceLock::new(),
@@ -211,6 +206,18 @@ impl Connection {
     pub fn round_trip(&self) -> Option<Duration> {
         let us = self.shared.round_trip_us.load(Ordering::Relaxed);
         (us != u64::MAX).then(|| Duration::from_micros(us))
+    }
+
+    /// Returns the end of the mute while the broker does not read this connection because of a quota.
+    pub fn muted_until(&self) -> Option<Instant> {
+        self.shared.state().mute.until(Instant::now())
+    }
+
+    /// Returns the time until which a quota may keep the broker from reading an unanswered write. The broker can execute
+    /// that write even after the connection has ended.
+    pub fn unread_until(&self) -> Option<Instant> {
+        let state = self.shared.state();
+        state.unread_until.or_else(|| state.mute.unread_until(Instant::now(), state.unanswered()))
     }
 
     /// Why the connection ended, if it has.
@@ -358,30 +365,17 @@ impl Connection {
         gate: Option<Gate>,
     ) -> Result<Reply, Error> {
         let (version, flexible, _) = self.version(api)?;
-        let deadline = Instant::now() + timeout;
+        let mut deadline = Deadline::new(api, timeout);
         let hand_over = async {
             let place = self.shared.places.clone().acquire_owned().await.map_err(|_| self.shared.cause())?;
             let (reply, receiver) = oneshot::channel();
             let request =
                 Outgoing { key: api.key, version, flexible, body, frame_bytes_max, gate, reply, place };
             self.shared.hand_over(request).await?;
-            Ok(receiver)
+            Ok::<_, Error>(receiver)
         };
-        match tokio::time::timeout_at(deadline, hand_over).await {
-            Ok(Ok(receiver)) => {
-                Ok(Reply { receiver, deadline, timeout, what: api.name, shared: self.shared.clone() })
-            }
-            Ok(Err(error)) => Err(error),
-            Err(_) => {
-                let error = Error::Deadline {
-                    address: self.shared.address.to_string(),
-                    what: api.name,
-                    after: timeout,
-                };
-                self.shared.close(error.clone());
-                Err(error)
-            }
-        }
+        let receiver = self.shared.within(&mut deadline, hand_over).await??;
+        Ok(Reply { receiver, deadline, shared: self.shared.clone() })
     }
 
     /// Checks a response body against its shape and decodes it. Byte fields share the frame.
@@ -426,7 +420,11 @@ impl Shared {
     async fn hand_over(&self, request: Outgoing) -> Result<(), Error> {
         let writer = self.writer.upgrade().ok_or_else(|| self.cause())?;
         match writer.try_lock() {
-            Ok(mut writer) if writer.is_idle() && self.queued.load(Ordering::Acquire) == 0 => {
+            Ok(mut writer)
+                if writer.is_idle()
+                    && self.queued.load(Ordering::Acquire) == 0
+                    && self.turn(&request) == Turn::Now =>
+            {
                 match writer.begin(self, request) {
                     Ok(true) => {}
                     // Where the queue is full, whoever comes next in it finishes this one first.
@@ -445,6 +443,11 @@ impl Shared {
         self.queued.fetch_add(1, Ordering::AcqRel);
         place.send(Order::Write(request));
         Ok(())
+    }
+
+    fn turn(&self, request: &Outgoing) -> Turn {
+        let state = self.state();
+        state.mute.turn(Instant::now(), Kind::of(request.key), state.unanswered())
     }
 
     fn cause(&self) -> Error {
@@ -471,6 +474,7 @@ impl Shared {
                 return;
             }
             state.closed = Some(cause.clone());
+            state.unread_until = state.mute.unread_until(Instant::now(), state.unanswered());
             (std::mem::take(&mut state.waiting), std::mem::take(&mut state.aborts))
         };
         self.places.close();

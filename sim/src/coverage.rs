@@ -44,9 +44,12 @@ const GAP_PATHS: [Path; 20] = [
     path("stopped: GAP_FILL_REFUSED", &["actors: ERROR ", "GAP_FILL_REFUSED"]),
 ];
 
-const PATHS: [Path; 110] = [
+const PATHS: [Path; 113] = [
     path("stopped: SOURCE_TOPIC_ID_CHANGED", &["actors: ERROR ", "SOURCE_TOPIC_ID_CHANGED"]),
     path("stopped: SOURCE_TOPIC_MAY_BE_DELETED", &["actors: ERROR ", "SOURCE_TOPIC_MAY_BE_DELETED"]),
+    path("long mute", &["late: a connection is muted"]),
+    path("late write lands twice", &["late: ", " has become wrong"]),
+    path("transactional id expired", &["late: a transactional id has expired"]),
     path("source reversed", &["operator: 200 to ", "mirrors:reverse-and-start-mirror"]),
     path("source reversed, paused", &["operator: 200 to ", "mirrors:reverse-and-pause-mirror"]),
     path("mirror resumed", &["operator: 200 to ", "mirrors:resume"]),

@@ -159,7 +159,13 @@ impl Image<'_> {
 impl<'a> Logs<'a> {
     /// All that must be images of their sources: topics that are there, and whose brokers lost nothing.
     pub fn images(&self) -> impl Iterator<Item = Image<'a>> {
-        let Self { destination, mirrors, history, struck, .. } = *self;
+        let struck = self.struck;
+        self.all_images().filter(move |image| !struck.is_unclean_mirror(&image.key.0, image.key.1))
+    }
+
+    /// Returns every mirror partition, including those that a fault may have made wrong.
+    pub fn all_images(&self) -> impl Iterator<Item = Image<'a>> + use<'a> {
+        let Self { destination, mirrors, history, .. } = *self;
         mirrors.iter().flat_map(move |(name, mirror)| {
             let partitions = destination.topic(name).map(|topic| &topic.partitions).into_iter().flatten();
             (0..).zip(partitions).filter_map(move |(index, partition)| {
@@ -180,7 +186,7 @@ impl<'a> Logs<'a> {
                     follows_log_start,
                     end,
                 };
-                (!struck.is_unclean_mirror(name, index)).then_some(image)
+                Some(image)
             })
         })
     }

@@ -51,6 +51,7 @@ mod history;
 mod http;
 mod invariants;
 mod judge;
+mod late;
 mod life;
 mod machine_faults;
 mod mirrors;

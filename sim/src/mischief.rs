@@ -55,6 +55,8 @@ pub enum Trick {
     /// The connection ends, and the broker hears of it when it does most harm: behind the next look at where it writes
     /// to, before what comes of that.
     Lurk,
+    /// The connection ends, and the request waits for this time before it lurks. It may outlast every wait.
+    TooLate(Duration),
     /// No effect, and the connection ends.
     Drop,
     /// Effect, and the connection ends without an answer.
@@ -91,6 +93,7 @@ impl fmt::Display for Trick {
                 write!(f, "lose their connection and come up to {up_to:?} after it")
             }
             Self::Lurk => f.write_str("lose their connection and come behind the next look at their log"),
+            Self::TooLate(by) => write!(f, "lose their connection and are executed more than {by:?} later"),
             Self::Drop => f.write_str("are dropped"),
             Self::LoseAnswer => f.write_str("take effect without an answer"),
             Self::Lie(code) => write!(f, "take effect and are answered with error {code}"),
@@ -112,6 +115,8 @@ struct State {
     given_up: Vec<GivenUp>,
     /// Partitions that somebody wants to write markers to.
     marked: BTreeSet<Key>,
+    /// Partitions for which a request is held for too long.
+    too_late: BTreeSet<Key>,
     /// Requests that wait for a look at one of these.
     lurking: Vec<(BTreeSet<Key>, oneshot::Sender<()>)>,
     /// The broker that tells only a part of the ACLs.
@@ -195,6 +200,15 @@ impl Mischief {
             Some(Trick::Delay(by)) => Fault::Delay(by),
             Some(Trick::Overdue(by)) => Fault::drop_then_apply(by),
             Some(Trick::Lurk) => Fault::DropThenApply(self.state().lurk(request.writes_to())),
+            Some(Trick::TooLate(by)) => {
+                let (mischief, keys) = (self.clone(), request.writes_to());
+                self.state().too_late.extend(keys.clone());
+                Fault::DropThenApply(Box::pin(async move {
+                    tokio::time::sleep(by).await;
+                    let lurks = mischief.state().lurk(keys);
+                    lurks.await;
+                }))
+            }
             Some(Trick::Drop) => Fault::Drop,
             Some(Trick::LoseAnswer | Trick::Lie(_)) => Fault::ApplyThenDrop,
             Some(Trick::Refuse(code)) => {
@@ -216,6 +230,11 @@ impl Mischief {
     /// Partitions that markers were asked for since the last call, whatever became of them.
     pub fn take_marked(&self) -> BTreeSet<Key> {
         std::mem::take(&mut self.state().marked)
+    }
+
+    /// Returns the partitions for which a request has been held for too long since the last call.
+    pub fn take_too_late(&self) -> BTreeSet<Key> {
+        std::mem::take(&mut self.state().too_late)
     }
 
     /// Begins; the number ends it.
@@ -278,6 +297,7 @@ impl State {
             begun: 0,
             given_up: Vec::new(),
             marked: BTreeSet::new(),
+            too_late: BTreeSet::new(),
             lurking: Vec::new(),
             acls_behind: None,
             first: None,

@@ -20,6 +20,7 @@ use crate::crowd::{self, Crowd};
 use crate::cut_off;
 use crate::faults::{self, Ambush, Fault, Kind, Unclean};
 use crate::fleet_faults;
+use crate::late;
 use crate::machine_faults::{self, OfMachine};
 use crate::mirrors::{FOLLOW_LOG_START, START};
 use crate::round_trip::{self, RoundTrip};
@@ -219,6 +220,7 @@ pub struct Options {
     pub acls: Option<Acls>,
     pub round_trip: Option<RoundTrip>,
     pub crowd: Option<Crowd>,
+    pub late: Option<late::Scene>,
     pub transition: Option<Scene>,
 }
 
@@ -257,6 +259,7 @@ impl Options {
             acls: Acls::of(seed, busy),
             round_trip: None,
             crowd: None,
+            late: None,
             transition: None,
         };
         options.draw_groups(&mut Chance::of(seed, "groups"));
@@ -309,7 +312,8 @@ impl Options {
         successor::stage(&mut options, &mut Chance::of(seed, "a successor"));
         cut_off::stage(&mut options, &mut Chance::of(seed, "a broker without its controller"));
         options.faults.sort_by_key(|fault| fault.at);
-        crowd::stage(options, &mut Chance::of(seed, "a crowd"))
+        let options = crowd::stage(options, &mut Chance::of(seed, "a crowd"));
+        late::stage(options, &mut Chance::of(seed, "time limits"))
     }
 
     /// Whatever producers were told of is in the topic that comes back.

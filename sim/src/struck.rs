@@ -10,6 +10,8 @@ use crate::refusal::GivenUp;
 pub struct Struck {
     /// Partitions of mirror topics whose broker lost acknowledged records.
     unclean_mirrors: BTreeSet<Key>,
+    /// Mirror partitions that may get a write after every wait has ended. DP-6 checks these.
+    late_writes: BTreeSet<Key>,
     /// Source partitions that lost acknowledged records.
     unclean_sources: BTreeSet<Key>,
     /// With which errors mirrors of a source partition may stop.
@@ -28,6 +30,19 @@ impl Struck {
     /// Acknowledged records of a mirror topic's partition are gone.
     pub fn unclean_mirror(&mut self, key: Key) {
         self.unclean_mirrors.insert(key);
+    }
+
+    pub fn late_writes(&mut self, keys: BTreeSet<Key>) {
+        self.unclean_mirrors.extend(keys.clone());
+        self.late_writes.extend(keys);
+    }
+
+    pub fn has_late_writes(&self) -> bool {
+        !self.late_writes.is_empty()
+    }
+
+    pub fn has_late_write(&self, key: &Key) -> bool {
+        self.late_writes.contains(key)
     }
 
     /// Acknowledged records of a source partition are gone, and others may come to stand there.

@@ -135,6 +135,7 @@ impl World<'_> {
             let judge = judge.clone();
             sim.host(crowd::HOST, move || crowd.clone().run(clients.clone(), judge.clone()));
         }
+        options.late.iter().for_each(|scene| scene.begin(&field.destination, &time));
         let staged = options.transition.map(|scene| Staged::on(&field, scene));
         let operator =
             Operator::new(&options, time.clone(), staged.as_ref().map(|staged| staged.play.clone()));
@@ -324,6 +325,7 @@ impl World<'_> {
             tracing::info!("cluster south: {given_up:?} is told to be for a person to see to");
             struck.given_up(given_up);
         }
+        struck.late_writes(destination.mischief.take_too_late());
         let is_source = |topic: &str| !way_back.has(topic) && !struck.is_deleted(topic);
         let (now, every) = (self.sim.elapsed(), self.options.compaction_every);
         // What nobody had seen before can't be judged; and what is read in the end stays.

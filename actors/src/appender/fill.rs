@@ -4,12 +4,14 @@
 //! until nothing of it can arrive, and reads the log end (DESIGN 2.6). The coordinator's own transactions are never
 //! used: it may write a marker more than once.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::FillIdentity;
 use kafka::connection::Gate;
 use kafka::cut::Gap;
 use kafka::{Client, Connection, Error, offsets, transactions};
+use tokio::sync::Mutex;
 use tokio::time::Instant;
 
 use super::{LaneKey, Task, make_ready};
@@ -21,11 +23,35 @@ use crate::observe::Filler;
 const ENDS_TRIES: u32 = 20;
 const ENDS_RETRY: Duration = Duration::from_millis(50);
 
+/// An idle connection for markers is replaced after this time, because a NAT gateway may have dropped it silently.
+const IDLE_MAX: Duration = Duration::from_secs(60);
+
 /// A broker of the destination: markers don't go over the connection for batches, to wait behind them.
 #[derive(Clone)]
 pub struct Broker {
-    pub client: Client,
-    pub id: i32,
+    client: Client,
+    pub(super) id: i32,
+    /// The connection for markers, and when it was last used.
+    markers: Arc<Mutex<Option<(Connection, Instant)>>>,
+}
+
+impl Broker {
+    pub fn new(client: Client, id: i32) -> Self {
+        Self { client, id, markers: Arc::default() }
+    }
+
+    /// Returns a connection that carries only markers. No quota counts markers, so the broker never mutes it.
+    async fn marker_connection(&self) -> Result<Connection, Error> {
+        let mut slot = self.markers.lock().await;
+        let usable =
+            slot.take().filter(|(open, used_at)| open.closed().is_none() && used_at.elapsed() < IDLE_MAX);
+        let connection = match usable {
+            Some((connection, _)) => connection,
+            None => self.client.dial_broker(self.id).await?,
+        };
+        *slot = Some((connection.clone(), Instant::now()));
+        Ok(connection)
+    }
 }
 
 /// Whose gap it was, of which run, and what became of it.
@@ -72,9 +98,10 @@ async fn fill(
 ) -> Result<(), FillStop> {
     let unreached = |error: Error| FillStop::Unreached { reason: error.to_string() };
     let connection = broker.client.control(broker.id).await.map_err(unreached)?;
+    let for_markers = broker.marker_connection().await.map_err(unreached)?;
     let (of, count) = ((identity.producer_id, identity.producer_epoch), gap.offsets() as usize);
     let (partitions, sent_at) = ([key.partition], Instant::now());
-    transactions::write_markers(&connection, of, &key.topic, &partitions, count, Some(gate))
+    transactions::write_markers(&for_markers, of, &key.topic, &partitions, count, Some(gate))
         .await
         .map_err(stop)?;
     *answered = Some((gap.offsets(), sent_at.elapsed()));

@@ -55,7 +55,7 @@ impl LaneOwner {
 impl Drop for LaneOwner {
     fn drop(&mut self) {
         let stop = LaneStop::Lost { reason: "the appender ended".into() };
-        self.tell(LaneEnd { stop, in_doubt: false, others_until: None });
+        self.tell(LaneEnd { stop, in_doubt: false, others_until: None, unread_until: None });
     }
 }
 

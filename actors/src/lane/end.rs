@@ -58,6 +58,8 @@ pub struct LaneEnd {
     /// Another owner wrote the same batches: until then it may send more of them, and counts on the broker
     /// to remember us.
     pub others_until: Option<Instant>,
+    /// A quota may keep the broker from reading the batches in doubt until this time.
+    pub unread_until: Option<Instant>,
 }
 
 /// A lane's end in words, for logs.

@@ -111,7 +111,10 @@ async fn old_data_behind_fresh_data_waits_until_nothing_from_before_can_arrive()
     assert_eq!(w.lane.quiet_from(), Some(w.now + Duration::from_secs(20)));
     w.now += Duration::from_secs(20);
     assert_eq!(w.send(), [0; 0], "what arrived meanwhile isn't known");
-    assert_eq!(w.lane.end(), Some(&LaneEnd { stop: LaneStop::Quieted, in_doubt: false, others_until: None }));
+    assert_eq!(
+        w.lane.end(),
+        Some(&LaneEnd { stop: LaneStop::Quieted, in_doubt: false, others_until: None, unread_until: None })
+    );
 }
 
 /// Found by simulation (seed 50000074): the governor had held back a new mirror's first fillers for as long, and nothing had been
@@ -122,7 +125,10 @@ async fn what_comes_once_nothing_from_before_can_arrive_waits_for_another_look_t
     w.now += Duration::from_secs(21);
     w.queue(&[NOW_MS - 3 * DAY_MS]).await;
     assert_eq!(w.send(), [0; 0], "what arrived meanwhile isn't known");
-    assert_eq!(w.lane.end(), Some(&LaneEnd { stop: LaneStop::Quieted, in_doubt: false, others_until: None }));
+    assert_eq!(
+        w.lane.end(),
+        Some(&LaneEnd { stop: LaneStop::Quieted, in_doubt: false, others_until: None, unread_until: None })
+    );
 }
 
 #[tokio::test]
@@ -132,7 +138,10 @@ async fn a_batch_that_does_not_follow_is_never_sent() {
     w.queue(&[NOW_MS]).await;
     assert_eq!(w.send(), [0; 0]);
     let stop = LaneStop::OutOfOrder { expected: 0, given: 50 };
-    assert_eq!(w.lane.end(), Some(&LaneEnd { stop, in_doubt: false, others_until: None }));
+    assert_eq!(
+        w.lane.end(),
+        Some(&LaneEnd { stop, in_doubt: false, others_until: None, unread_until: None })
+    );
 }
 
 #[tokio::test]
@@ -176,7 +185,10 @@ async fn an_answer_at_another_offset_stops_the_lane_and_says_where() {
     w.lane.answered(Ok(23), Duration::ZERO);
     w.lane.answered(Ok(33), Duration::ZERO);
     let stop = LaneStop::Displaced { expected: 10, given: 13 };
-    assert_eq!(w.lane.end(), Some(&LaneEnd { stop, in_doubt: false, others_until: None }));
+    assert_eq!(
+        w.lane.end(),
+        Some(&LaneEnd { stop, in_doubt: false, others_until: None, unread_until: None })
+    );
 }
 
 #[tokio::test]
@@ -221,7 +233,10 @@ async fn a_batch_that_no_request_can_carry_stops_its_lane_unsent() {
     w.lane.start.request_bytes_max = request_bytes_max;
     assert_eq!(w.send(), [0; 0]);
     let stop = LaneStop::TooLarge { offset: 10, bytes, request_bytes_max };
-    assert_eq!(w.lane.end(), Some(&LaneEnd { stop, in_doubt: false, others_until: None }));
+    assert_eq!(
+        w.lane.end(),
+        Some(&LaneEnd { stop, in_doubt: false, others_until: None, unread_until: None })
+    );
 }
 
 #[tokio::test]
@@ -234,7 +249,10 @@ async fn a_finishing_lane_sends_what_is_queued_and_ends() {
     assert_eq!(w.lane.end(), None);
     assert_eq!(w.send(), [10]);
     w.lane.answered(Ok(10), Duration::ZERO);
-    assert_eq!(w.lane.end(), Some(&LaneEnd { stop: LaneStop::Closed, in_doubt: false, others_until: None }));
+    assert_eq!(
+        w.lane.end(),
+        Some(&LaneEnd { stop: LaneStop::Closed, in_doubt: false, others_until: None, unread_until: None })
+    );
 }
 
 #[tokio::test]
@@ -246,7 +264,10 @@ async fn a_closed_lane_sends_nothing_more_and_ends_with_its_last_answer() {
     assert_eq!(w.send(), [0; 0]);
     assert_eq!(w.lane.end(), None);
     w.lane.answered(Ok(0), Duration::ZERO);
-    assert_eq!(w.lane.end(), Some(&LaneEnd { stop: LaneStop::Closed, in_doubt: false, others_until: None }));
+    assert_eq!(
+        w.lane.end(),
+        Some(&LaneEnd { stop: LaneStop::Closed, in_doubt: false, others_until: None, unread_until: None })
+    );
 }
 
 #[test]
@@ -265,7 +286,10 @@ async fn without_a_lease_only_what_is_guarded_goes() {
     w.lane.answered(Ok(100), Duration::ZERO);
     w.queue(&[NOW_MS - 2 * DAY_MS]).await;
     assert!(w.send().is_empty());
-    assert_eq!(w.lane.end(), Some(&LaneEnd { stop: LaneStop::NoLease, in_doubt: false, others_until: None }));
+    assert_eq!(
+        w.lane.end(),
+        Some(&LaneEnd { stop: LaneStop::NoLease, in_doubt: false, others_until: None, unread_until: None })
+    );
 }
 
 #[tokio::test]
@@ -289,7 +313,7 @@ async fn a_batch_that_was_held_back_ends_the_lane_without_doubt() {
     assert!(w.send().is_empty());
     assert_eq!(
         w.lane.end(),
-        Some(&LaneEnd { stop: LaneStop::HeldBack, in_doubt: false, others_until: None })
+        Some(&LaneEnd { stop: LaneStop::HeldBack, in_doubt: false, others_until: None, unread_until: None })
     );
 }
 
@@ -312,7 +336,7 @@ async fn without_a_lease_it_must_have_been_seen_lately_that_a_lane_is_guarded() 
     assert!(w.send().is_empty());
     assert_eq!(
         w.lane.end(),
-        Some(&LaneEnd { stop: LaneStop::Unproven, in_doubt: false, others_until: None })
+        Some(&LaneEnd { stop: LaneStop::Unproven, in_doubt: false, others_until: None, unread_until: None })
     );
 }
 
@@ -330,7 +354,10 @@ async fn without_a_lease_a_batch_that_another_owner_brought_stops_the_lane() {
     assert_eq!(w.lane.answered(Ok(110), Duration::ZERO), None);
     w.lane.answered(Ok(120), Duration::ZERO);
     let stop = LaneStop::AnotherOwner;
-    assert_eq!(w.lane.end(), Some(&LaneEnd { stop, in_doubt: false, others_until: None }));
+    assert_eq!(
+        w.lane.end(),
+        Some(&LaneEnd { stop, in_doubt: false, others_until: None, unread_until: None })
+    );
 }
 
 /// The other one trusts the broker's memory for as long as [`GUARD_PROOF`] after its last batch.
@@ -349,5 +376,8 @@ async fn under_a_lease_old_data_waits_for_an_owner_that_was_met_to_lose_its_proo
     w.now = others_until;
     assert_eq!(w.send(), [0; 0]);
     let stop = LaneStop::Quieted;
-    assert_eq!(w.lane.end(), Some(&LaneEnd { stop, in_doubt: false, others_until: Some(others_until) }));
+    assert_eq!(
+        w.lane.end(),
+        Some(&LaneEnd { stop, in_doubt: false, others_until: Some(others_until), unread_until: None })
+    );
 }

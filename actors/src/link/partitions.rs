@@ -64,6 +64,7 @@ impl LinkState {
             },
             over_limit: None,
             keyless: Default::default(),
+            displaced_at: None,
         };
         let stats = self.surroundings.observatory.enter(&mirror_key, &mirror, *partition);
         let unclean = self.doubts.take(&start);

@@ -8,6 +8,7 @@ use catalog::{MirrorError, SourceStep};
 
 use super::lag::Lag;
 use super::lock;
+use super::throttle::Throttle;
 use super::transactions::{FetchedRange, SourceTransactions};
 
 /// An answer older than this says nothing about now: lag is unknown then.
@@ -105,6 +106,7 @@ pub struct PartitionStats {
     pub guarded: AtomicBool,
     /// It was told to stop long ago and hasn't.
     pub stops_late: AtomicBool,
+    pub throttle: Throttle,
     /// Bytes between fetch and acknowledgement.
     pub outstanding_bytes: Arc<AtomicUsize>,
     /// Shares between fetch and acknowledgement that take long, for their gaps.
@@ -147,6 +149,7 @@ impl Default for PartitionStats {
             lag: Mutex::default(),
             guarded: AtomicBool::new(false),
             stops_late: AtomicBool::new(false),
+            throttle: Throttle::default(),
             outstanding_bytes: Arc::default(),
             slow_shares: Arc::default(),
             appended_bytes: AtomicU64::new(0),
@@ -299,7 +302,9 @@ impl PartitionStats {
             let message = "it was told to stop long ago and hasn't: if this lasts, restart its node";
             (MirrorError::Unknown.name(), message.to_owned())
         });
-        let error = stuck.or(error);
+        let waits =
+            stuck.is_some() || (error.is_none() && lag != Some(0) && state != PartitionState::Stopped);
+        let error = self.throttle.reason(now_ms).filter(|_| waits).or(stuck).or(error);
         let filled = |filler: Filler| self.filled[filler as usize].load(Ordering::Relaxed);
         PartitionView {
             partition,

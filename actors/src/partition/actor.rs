@@ -18,7 +18,7 @@ use crate::catalog_port::CatalogPort;
 use crate::fetcher::{Assign, FetchOrder, FetchOwner, FetchStop};
 use crate::filler::{self, Fill};
 use crate::fleet::lease::Pass;
-use crate::lane::{Lane, LaneEnd};
+use crate::lane::{Lane, LaneEnd, LaneStop};
 use crate::meters::MirrorMeters;
 use crate::observe::{PartitionState, PartitionStats};
 use crate::partition::footing::{Feed, Footing};
@@ -105,6 +105,9 @@ pub struct PartitionMirror;
 pub struct PartitionActorState {
     arguments: PartitionArguments,
     machine: Machine,
+    /// Batches below this offset were in a connection that was lost. A lost response may have announced a mute, so time
+    /// alone does not end the doubt about them. The mirror must also have passed them.
+    lost_in_flight_to: i64,
     look: Looking,
     /// Waits for a lease.
     lease_wait: Option<AbortHandle>,
@@ -135,6 +138,7 @@ impl Actor for PartitionMirror {
         let mut state = Box::new(PartitionActorState {
             arguments: *arguments,
             machine,
+            lost_in_flight_to: -1,
             look: Looking::default(),
             lease_wait: None,
             current: None,
@@ -183,6 +187,10 @@ impl Actor for PartitionMirror {
         if let Event::LaneEnded { end, .. } = &mut event {
             state.arguments.question.keyless.on_lane_stop(&mut end.stop);
             state.arguments.question.ended(end);
+            if end.in_doubt && matches!(end.stop, LaneStop::Lost { .. }) {
+                let sent_to = state.arguments.stats.fetch_offset.load(Ordering::Relaxed);
+                state.lost_in_flight_to = state.lost_in_flight_to.max(sent_to);
+            }
         }
         told::event(&state.arguments.mirror.topic, state.arguments.partition, &event);
         let end = state.arguments.stats.mirror_end.load(Ordering::Relaxed);
@@ -236,6 +244,7 @@ impl PartitionActorState {
                     self.current = None;
                     self.lease_wait.iter().for_each(AbortHandle::abort);
                     let in_doubt = self.machine.is_in_doubt(Instant::now());
+                    let in_doubt = in_doubt || self.last_end < self.lost_in_flight_to;
                     for waiting in self.waiting_for_stop.drain(..) {
                         let _ = waiting.send(in_doubt);
                     }
@@ -414,6 +423,8 @@ impl PartitionActorState {
     fn show(&self) {
         let now_ms = self.arguments.plane.now_ms();
         let at_ms = |at: Instant| now_ms + at.saturating_duration_since(Instant::now()).as_millis() as i64;
+        let unread_until = self.machine.unread_until().filter(|until| *until > Instant::now());
+        self.arguments.stats.throttle.set_unread(unread_until.map_or(0, at_ms));
         let state = match self.machine.shown() {
             Shown::Checking => PartitionState::Checking,
             Shown::Quieting { until } => PartitionState::Quieting { until_ms: at_ms(until) },

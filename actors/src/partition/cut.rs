@@ -54,7 +54,7 @@ async fn keep(
         }
         if ends.start_offset >= prefix.log_start {
             let since = *standing_since.get_or_insert_with(Instant::now);
-            if since.elapsed() >= CUT_SETTLES_AFTER {
+            if since.elapsed() >= CUT_SETTLES_AFTER + plane.limits().checkpoint_excess {
                 let _ = catalog.submit_until_taken(settle).await;
                 return;
             }

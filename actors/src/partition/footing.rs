@@ -22,7 +22,7 @@ use crate::partition::machine::NotFooted;
 use crate::partition::parted::Logs;
 use crate::partition::prefix::Means;
 use crate::partition::question::Question;
-use crate::partition::{gaps, keyless, memory, prefix, seam, unseen};
+use crate::partition::{gaps, keyless, late, memory, prefix, seam, unseen};
 use crate::plane::LinkPlane;
 use crate::verdict::Verdict;
 
@@ -184,7 +184,14 @@ pub async fn look(
     if matches!(compared, Err(NotFooted::Verdict(Verdict::Fail { .. }))) {
         leader::confirm_both(plane, question, (&source, &destination)).await?;
     }
-    let (feed, records) = compared?;
+    let (feed, records) = match compared {
+        Ok(compared) => compared,
+        Err(why) => {
+            return Err(
+                late::explain(&destination, question, mirror_ends.start_offset, tail.as_ref(), why).await
+            );
+        }
+    };
     let prefix = prefix::to_record(position, source_ends, question.prefix, means);
     if let Some(prefix) = prefix.filter(|p| Some(*p) != question.prefix) {
         record(prefix).await.map_err(retry)?;
@@ -284,6 +291,7 @@ async fn compare(
                 checked => checked?,
             }
         }
+        late::check_displaced_markers(logs, position, first_batch).await?;
         Ok(feed)
     };
     match compared.await {
@@ -339,6 +347,9 @@ async fn own_tail(
     let known = tail.as_ref().map_or(ends.end_offset, |tail| tail.header.base_offset);
     let among = (ends.start_offset, known);
     let first = seam::first_foreign(connection, &question.mirror, question.author(), topic_id, among).await;
+    if let Some(copy) = late::copy_at(destination, question, ends.start_offset, first).await {
+        return Err(copy);
+    }
     let ours = memory::our_state(question, memory).filter(|_| question.fill.is_none());
     Err(seam::foreign_write(&what, first, ends, ours))
 }

@@ -48,6 +48,10 @@ enum Phase {
         until: Instant,
     },
     WaitingForLease,
+    /// The partition was told to stop and waits for the end of a mute.
+    Stopping {
+        until: Instant,
+    },
     Failed,
     Stopped,
 }
@@ -75,6 +79,8 @@ pub struct Machine {
     quiet: Quiet,
     /// How long a request from before may still arrive, once the partition leader has answered.
     wait: Duration,
+    /// A quota may keep the broker from reading a request in doubt until this time.
+    unread_until: Option<Instant>,
     stopping: bool,
     token: u64,
     /// Since when a cluster has said in each look that it has no such topic.
@@ -104,6 +110,7 @@ impl Machine {
             footed_at: None,
             quiet,
             wait,
+            unread_until: None,
             stopping: false,
             token: 0,
             missing_since: None,
@@ -119,6 +126,11 @@ impl Machine {
             Quiet::From(at) => at > now,
             Quiet::OnceAnswered { .. } => true,
         }
+    }
+
+    /// Returns the time until which a quota may keep the broker from reading a request in doubt.
+    pub fn unread_until(&self) -> Option<Instant> {
+        self.unread_until
     }
 
     /// The current run, or the last one.
@@ -137,6 +149,7 @@ impl Machine {
                 Shown::Quieting { until: *until }
             }
             Phase::Waiting { .. } => Shown::Checking,
+            Phase::Stopping { until } => Shown::Quieting { until: *until },
             Phase::WaitingForLease => Shown::WaitingForLease,
             Phase::Failed => Shown::Failed,
             Phase::Stopped => Shown::Stopped,
@@ -167,7 +180,10 @@ impl Machine {
                 self.end_run("the mirror's log end moved without us")
             }
             Event::Woken { token } if token == self.token && self.waits() => self.look(),
-            Event::Stop => self.stop(),
+            Event::Woken { token } if token == self.token && matches!(self.phase, Phase::Stopping { .. }) => {
+                self.stopped(now)
+            }
+            Event::Stop => self.stop(now),
             _ => Vec::new(),
         }
     }
@@ -223,7 +239,10 @@ impl Machine {
             self.attempts = 0;
         }
         if end.in_doubt {
-            self.quiet = Quiet::OnceAnswered { wait: self.wait };
+            self.unread_until = self.unread_until.max(end.unread_until);
+            let muted =
+                self.unread_until.map_or(Duration::ZERO, |until| until.saturating_duration_since(now));
+            self.quiet = Quiet::OnceAnswered { wait: muted + self.wait };
         } else if let (Quiet::From(at), Some(until)) = (self.quiet, end.others_until) {
             self.quiet = Quiet::From(at.max(until));
         }
@@ -231,7 +250,7 @@ impl Machine {
         // What the destination says outweighs why the source side stopped.
         let verdict = verdict::on_lane_end(end).or(earlier);
         effects.extend(match verdict {
-            _ if self.stopping => self.stopped(),
+            _ if self.stopping => self.stopped(now),
             Some(verdict) => self.after(verdict, now),
             None => self.after(retry("the run ended"), now),
         });
@@ -288,24 +307,31 @@ impl Machine {
         vec![Effect::AwaitLease { token: self.token }]
     }
 
-    fn stop(&mut self) -> Vec<Effect> {
+    fn stop(&mut self, now: Instant) -> Vec<Effect> {
         if std::mem::replace(&mut self.stopping, true) {
             return Vec::new();
         }
         match &self.phase {
             // It may wait for a broker that doesn't answer, and can be repeated.
-            Phase::Looking => [vec![Effect::StopLook], self.stopped()].concat(),
+            Phase::Looking => [vec![Effect::StopLook], self.stopped(now)].concat(),
             Phase::Running => {
                 self.phase = Phase::Ending { verdict: None };
                 vec![Effect::StopFetch, Effect::CloseLane]
             }
             Phase::Ending { .. } => vec![Effect::CloseLane],
-            Phase::Waiting { .. } | Phase::WaitingForLease | Phase::Failed => self.stopped(),
-            Phase::Stopped => Vec::new(),
+            Phase::Waiting { .. } | Phase::WaitingForLease | Phase::Failed => self.stopped(now),
+            Phase::Stopping { .. } | Phase::Stopped => Vec::new(),
         }
     }
 
-    fn stopped(&mut self) -> Vec<Effect> {
+    /// The next owner learns only that a request is in doubt, and its wait does not cover a mute. This owner therefore
+    /// keeps the partition until the mute has ended.
+    fn stopped(&mut self, now: Instant) -> Vec<Effect> {
+        if let Some(until) = self.unread_until.filter(|until| *until > now) {
+            self.token += 1;
+            self.phase = Phase::Stopping { until };
+            return vec![Effect::Wake { at: until, token: self.token }];
+        }
         self.phase = Phase::Stopped;
         vec![Effect::Stopped]
     }

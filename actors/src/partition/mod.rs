@@ -9,6 +9,7 @@ mod gaps;
 mod halving;
 mod image;
 pub(crate) mod keyless;
+mod late;
 mod leader;
 mod look;
 pub mod machine;

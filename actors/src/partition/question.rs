@@ -54,6 +54,8 @@ pub struct Question {
     pub batch_bytes: BatchBytes,
     /// The mirror topic refused a batch at this offset, of so many bytes.
     pub over_limit: Option<(i64, usize)>,
+    /// The last run expected the mirror's log to end at this offset and found it longer.
+    pub displaced_at: Option<i64>,
     /// Where the log ended when its topic became a mirror.
     pub adopted_end: i64,
     pub keyless: Keyless,
@@ -64,6 +66,7 @@ impl Question {
     pub(super) fn footed(&mut self, footing: &Footing) {
         self.prefix = footing.prefix;
         self.over_limit = None;
+        self.displaced_at = None;
         let (leader_epoch, end) = (footing.source_leader_epoch, footing.lane.position);
         self.mirrored = Some(Mirrored { leader_epoch, end });
         if let GapMeans::Control(identity) = footing.lane.gaps {
@@ -81,6 +84,7 @@ impl Question {
         // What is in doubt may be markers under it: the next are written under a higher epoch.
         self.identity.take_if(|_| end.in_doubt);
         match end.stop {
+            LaneStop::Displaced { expected, given } if given > expected => self.displaced_at = Some(expected),
             LaneStop::WantsMeans => self.wants_means = true,
             LaneStop::OverLimit { offset, bytes } => self.over_limit = Some((offset, bytes)),
             LaneStop::JoinedRefused { bytes, code, .. } => {
@@ -130,6 +134,7 @@ pub(super) mod tests {
             batch_bytes: BatchBytes { max: 1_048_588, joined_max: 512 * 1024 },
             over_limit: None,
             keyless: Keyless::default(),
+            displaced_at: None,
         }
     }
 
@@ -139,7 +144,7 @@ pub(super) mod tests {
         let mut question = question();
         assert_eq!(question.too_large(0), None);
         let stop = LaneStop::OverLimit { offset: 10, bytes: 2_000 };
-        question.ended(&LaneEnd { stop, in_doubt: false, others_until: None });
+        question.ended(&LaneEnd { stop, in_doubt: false, others_until: None, unread_until: None });
         assert_eq!([8, 10, 11].map(|next| question.too_large(next)), [Some(2_000), Some(2_000), None]);
     }
 }

@@ -10,7 +10,10 @@ const PRODUCER_EXPIRATION_KEY: &str = "producer.id.expiration.ms";
 /// Says the same of producers without transactions where the other one isn't known: before Kafka 3.4 (`LogManager`).
 const OLD_PRODUCER_EXPIRATION_KEY: &str = "transactional.id.expiration.ms";
 const REQUEST_BYTES_KEY: &str = "socket.request.max.bytes";
-const KEYS: [&str; 3] = [PRODUCER_EXPIRATION_KEY, OLD_PRODUCER_EXPIRATION_KEY, REQUEST_BYTES_KEY];
+const CHECKPOINT_KEY: &str = "log.flush.start.offset.checkpoint.interval.ms";
+const KEYS: [&str; 4] =
+    [PRODUCER_EXPIRATION_KEY, OLD_PRODUCER_EXPIRATION_KEY, REQUEST_BYTES_KEY, CHECKPOINT_KEY];
+const CHECKPOINT_DEFAULT: Duration = Duration::from_secs(60);
 
 /// Metadata waits for them this long at most: a dead broker must not hold it up.
 const WAIT: Duration = Duration::from_secs(3);
@@ -25,6 +28,8 @@ pub struct BrokerLimits {
     pub producer_expiration_ms: i64,
     /// A larger request closes its connection without an answer.
     pub request_bytes_max: usize,
+    /// The longest interval at which a broker saves log starts, less Kafka's default interval.
+    pub checkpoint_excess: Duration,
 }
 
 impl Default for BrokerLimits {
@@ -33,6 +38,7 @@ impl Default for BrokerLimits {
         Self {
             producer_expiration_ms: kafka::producers::PRODUCER_ID_EXPIRATION_DEFAULT.as_millis() as i64,
             request_bytes_max: 100 * 1024 * 1024,
+            checkpoint_excess: Duration::ZERO,
         }
     }
 }
@@ -87,6 +93,11 @@ impl BrokerLimits {
             request_bytes_max: smallest(&[REQUEST_BYTES_KEY])
                 .and_then(|bytes| usize::try_from(bytes).ok())
                 .unwrap_or(default.request_bytes_max),
+            checkpoint_excess: told
+                .values()
+                .filter_map(|configs| configs.get(CHECKPOINT_KEY)?.parse().ok())
+                .max()
+                .map_or(Duration::ZERO, |ms| Duration::from_millis(ms).saturating_sub(CHECKPOINT_DEFAULT)),
         }
     }
 }
@@ -105,7 +116,22 @@ mod tests {
     fn the_most_forgetful_and_the_narrowest_broker_set_the_limits() {
         let limits =
             BrokerLimits::of(&[(1, told("86400000", "5000000")), (2, told("3600000", "104857600"))].into());
-        assert_eq!(limits, BrokerLimits { producer_expiration_ms: 3_600_000, request_bytes_max: 5_000_000 });
+        assert_eq!(
+            limits,
+            BrokerLimits {
+                producer_expiration_ms: 3_600_000,
+                request_bytes_max: 5_000_000,
+                ..BrokerLimits::default()
+            }
+        );
+    }
+
+    #[test]
+    fn the_broker_that_saves_log_starts_least_often_lengthens_the_wait_for_a_cut() {
+        let every = |ms: &str| BTreeMap::from([(CHECKPOINT_KEY.to_owned(), ms.to_owned())]);
+        let excess = |told: Told| BrokerLimits::of(&told).checkpoint_excess;
+        assert_eq!(excess([(1, every("1000"))].into()), Duration::ZERO);
+        assert_eq!(excess([(1, every("1000")), (2, every("300000"))].into()), Duration::from_secs(240));
     }
 
     /// Found by reading: a destination of Kafka 2.8 to 3.3 that forgets producers after an hour was believed to remember

@@ -124,6 +124,8 @@ pub(crate) enum Reply {
     Answer(Bytes),
     /// And then nothing is read for so long.
     AnswerThenMute(Bytes, Duration),
+    /// The broker sends the response, if there is one, and stops writing. It reads again after the mute.
+    HangUpThenMute(Option<Bytes>, Duration),
     Silence,
     Close,
 }
@@ -223,7 +225,7 @@ where
         tracing::warn!(?caller, bytes = body.len(), "there is more behind the end of a request");
     }
     let mut change: Option<Change<Response<H>>> = None;
-    let (mut answered, mut mute) = (true, None);
+    let (mut answered, mut mute, mut hangs_up) = (true, None, false);
     match cluster.interceptors().fault_for(&caller, &request) {
         Fault::Pass => {}
         Fault::Answer(response) => {
@@ -246,6 +248,9 @@ where
         }
         Fault::ApplyThenAnswer(with) => change = Some(with),
         Fault::Throttle(by, with) => (change, mute) = (Some(with), Some(by)),
+        Fault::ThrottleAndHangUp(by, with) => {
+            (answered, change, mute, hangs_up) = (with.is_some(), with, Some(by), true)
+        }
     }
     let Some(cluster) = &cluster.as_seen_for(&caller) else { return Ok(Reply::Close) };
     let step = cluster.with(|state| H::handle(state, &caller, request));
@@ -256,7 +261,7 @@ where
         Step::Wait(wait) => wait_for(cluster, wait).await,
     };
     if !answered {
-        return Ok(Reply::Close);
+        return Ok(mute.map_or(Reply::Close, |by| Reply::HangUpThenMute(None, by)));
     }
     let response = match change {
         Some(change) => change(response),
@@ -264,6 +269,7 @@ where
     };
     let frame = encode(&response, correlation_id, version).map_err(|error| refused("answer", &error))?;
     Ok(match mute {
+        Some(by) if hangs_up => Reply::HangUpThenMute(Some(frame), by),
         Some(by) => Reply::AnswerThenMute(frame, by),
         None => Reply::Answer(frame),
     })

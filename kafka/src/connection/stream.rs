@@ -12,7 +12,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, BufReader, ReadHalf, WriteH
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
-use super::{BoxedStream, Gate, Order, Outgoing, Shared, Waiting};
+use super::{BoxedStream, Gate, Kind, Order, Outgoing, Shared, Turn, Waiting};
 use crate::error::Error;
 use crate::frame::FramePool;
 use crate::tls;
@@ -75,7 +75,7 @@ impl Writer {
     fn enqueue(&mut self, shared: &Shared, request: Outgoing) {
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let head = request_head(&request, self.correlation_id, &self.client_id);
-        let Outgoing { body, frame_bytes_max, reply, place, gate, .. } = request;
+        let Outgoing { key, flexible, body, frame_bytes_max, reply, place, gate, .. } = request;
         {
             let mut state = shared.state();
             if let Some(cause) = &state.closed {
@@ -83,8 +83,16 @@ impl Writer {
                 return;
             }
             let correlation_id = self.correlation_id;
-            let since = Instant::now();
-            state.waiting.push_back(Waiting { correlation_id, since, frame_bytes_max, reply, _place: place });
+            let (since, kind) = (Instant::now(), Kind::of(key));
+            state.waiting.push_back(Waiting {
+                correlation_id,
+                kind,
+                flexible,
+                since,
+                frame_bytes_max,
+                reply,
+                _place: place,
+            });
         }
         let before = self.segments.len();
         self.segments.extend(std::iter::once(head).chain(body).filter(|segment| !segment.is_empty()));
@@ -177,7 +185,13 @@ pub(super) async fn run_writer(
         // Bytes of a request that was begun come first, whoever began it.
         let mut result = std::future::poll_fn(|cx| writer.poll_write_out(&shared, cx)).await;
         if let Order::Write(request) = order {
-            writer.enqueue(&shared, request);
+            if result.is_ok() {
+                wait_for_turn(&shared, &request).await;
+            }
+            // A caller that has given up no longer accounts for its request.
+            if !request.reply.is_closed() {
+                writer.enqueue(&shared, request);
+            }
             shared.queued.fetch_sub(1, Ordering::AcqRel);
             if result.is_ok() {
                 result = std::future::poll_fn(|cx| writer.poll_write_out(&shared, cx)).await;
@@ -185,6 +199,17 @@ pub(super) async fn run_writer(
         }
         if let Err(error) = result {
             return shared.close(shared.broken_by(error));
+        }
+    }
+}
+
+/// Waits until the quota rules let the request be written, or until its caller has given up.
+async fn wait_for_turn(shared: &Shared, request: &Outgoing) {
+    while !request.reply.is_closed() {
+        match shared.turn(request) {
+            Turn::Now => return,
+            Turn::At(until) => tokio::time::sleep_until(until).await,
+            Turn::AfterResponse => shared.responded.notified().await,
         }
     }
 }
@@ -238,8 +263,14 @@ async fn read_answer<S: AsyncRead + Unpin>(
     let waiting = {
         let mut state = shared.state();
         state.answers += 1;
-        state.waiting.pop_front()
+        let waiting = state.waiting.pop_front();
+        let expected = waiting.as_ref().filter(|w| w.correlation_id == correlation_id);
+        if let Some(throttle) = expected.and_then(|w| w.kind.throttle_time(&frame, w.flexible)) {
+            state.mute.record(Instant::now(), throttle);
+        }
+        waiting
     };
+    shared.responded.notify_one();
     let waiting = waiting.ok_or_else(|| shared.cause())?;
     if waiting.correlation_id != correlation_id {
         let error = protocol(format!("correlation id {correlation_id}, expected {}", waiting.correlation_id));

@@ -18,7 +18,7 @@ const STREAM_BYTES: usize = 400;
 /// ApiVersions v0: only Produce 8.
 const VERSIONS: [u8; 12] = [0, 0, 0, 0, 0, 1, 0, 0, 0, 8, 0, 8];
 
-async fn read_request(stream: &mut DuplexStream) -> std::io::Result<(i32, Vec<u8>)> {
+pub async fn read_request(stream: &mut DuplexStream) -> std::io::Result<(i32, Vec<u8>)> {
     let length = stream.read_i32().await?;
     let mut request = vec![0; length as usize];
     stream.read_exact(&mut request).await?;
@@ -27,7 +27,7 @@ async fn read_request(stream: &mut DuplexStream) -> std::io::Result<(i32, Vec<u8
     Ok((correlation_id, request.split_off(10 + client_id_bytes)))
 }
 
-async fn answer(stream: &mut DuplexStream, correlation_id: i32, body: &[u8]) {
+pub async fn answer(stream: &mut DuplexStream, correlation_id: i32, body: &[u8]) {
     let mut frame = (4 + body.len() as i32).to_be_bytes().to_vec();
     frame.extend_from_slice(&correlation_id.to_be_bytes());
     frame.extend_from_slice(body);

@@ -2,6 +2,7 @@
 
 mod error_codes;
 mod gates;
+mod mutes;
 mod panics;
 mod parsers;
 mod real_kafka_security;

@@ -8,7 +8,8 @@ use kafka::connection::{Api, Connection, ConnectionOptions};
 use kafka::frame::FramePool;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
-static PROBE: Api = Api { key: 0, name: "Probe", versions: &[(8, false, &[])] };
+/// No Kafka request has this key, so the responses are not searched for a throttle time.
+static PROBE: Api = Api { key: 255, name: "Probe", versions: &[(8, false, &[])] };
 const REQUESTS: u32 = 30_000;
 /// Less than most requests: they are written in several steps.
 const STREAM_BYTES: usize = 400;
@@ -31,8 +32,8 @@ async fn answer(stream: &mut DuplexStream, correlation_id: i32, body: &[u8]) {
     stream.write_all(&frame).await.expect("answer");
 }
 
-/// ApiVersions v0: only Produce 8.
-const VERSIONS: [u8; 12] = [0, 0, 0, 0, 0, 1, 0, 0, 0, 8, 0, 8];
+/// ApiVersions v0: only version 8 of the probe.
+const VERSIONS: [u8; 12] = [0, 0, 0, 0, 0, 1, 0, 255, 0, 8, 0, 8];
 
 /// Sizes from nothing to several times what the stream holds, in an irregular order.
 fn body(number: u32) -> Vec<Bytes> {

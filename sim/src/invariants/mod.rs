@@ -15,6 +15,7 @@ mod dp_2;
 mod dp_3;
 mod dp_4;
 mod dp_5;
+mod dp_6;
 mod lv_1;
 mod lv_2;
 mod lv_3;
@@ -63,6 +64,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<OfEach<dp_3::BytesUntouched>>::default(),
         Box::<dp_4::NeverBack>::default(),
         Box::<dp_5::WithinCredit>::default(),
+        Box::<dp_6::LateWritesAreNamed>::default(),
         Box::<never_mixed::NeverMixed>::default(),
         Box::<ow_1::Untouched>::default(),
         Box::<lv_2::Finishes>::default(),

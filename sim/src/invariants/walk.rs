@@ -30,8 +30,8 @@ pub struct New {
 pub struct OfEach<J>(BTreeMap<Key, Walked<J>>);
 
 #[derive(Default)]
-struct Walked<J> {
-    to: i64,
+pub struct Walked<J> {
+    pub to: i64,
     judging: J,
 }
 
@@ -59,7 +59,7 @@ impl<J: Judging> Invariant for OfEach<J> {
 }
 
 impl<J: Judging> Walked<J> {
-    fn walk(&mut self, image: &Image<'_>) -> Result<(), String> {
+    pub fn walk(&mut self, image: &Image<'_>) -> Result<(), String> {
         let log = &image.partition.log;
         if image.end < self.to {
             *self = Self::default();

@@ -48,6 +48,7 @@ impl Options {
             acls: None,
             round_trip: None,
             crowd: None,
+            late: None,
             ..self
         }
     }

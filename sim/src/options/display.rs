@@ -67,6 +67,7 @@ impl fmt::Display for Options {
         self.round_trip.iter().try_for_each(|trip| trip.fmt(f))?;
         self.acls.iter().try_for_each(|acls| acls.fmt(f))?;
         self.crowd.iter().try_for_each(|crowd| crowd.fmt(f))?;
+        self.late.iter().try_for_each(|scene| writeln!(f, "  time limits: {scene:?}"))?;
         self.transition.iter().try_for_each(|scene| writeln!(f, "  transition {scene}"))?;
         self.transactions.fmt(f)
     }

@@ -33,6 +33,7 @@ mod group_times;
 mod harness;
 mod keyless_records;
 mod log_starts;
+mod long_mute;
 mod matrix;
 mod mirror_survives_kills;
 mod missed_deletions;

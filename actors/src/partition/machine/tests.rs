@@ -6,7 +6,7 @@ use proptest::prelude::*;
 const MISSING_MAX: Duration = Duration::from_secs(60);
 
 fn end(stop: LaneStop, in_doubt: bool) -> LaneEnd {
-    LaneEnd { stop, in_doubt, others_until: None }
+    LaneEnd { stop, in_doubt, others_until: None, unread_until: None }
 }
 
 fn lost(in_doubt: bool) -> LaneEnd {
@@ -59,6 +59,28 @@ fn the_ambiguity_wait_begins_when_the_broker_answers_again() {
     assert_eq!(effects, [Effect::Look { run: 3, quiet: Quiet::OnceAnswered { wait: AMBIGUITY_WAIT } }]);
     assert_eq!(Quiet::OnceAnswered { wait: AMBIGUITY_WAIT }.answered(later), later + AMBIGUITY_WAIT);
     assert_eq!(Quiet::From(now).answered(later), now);
+}
+
+#[test]
+fn a_mute_lengthens_the_doubt_and_delays_a_stop() {
+    let now = Instant::now();
+    let mut machine = running(now);
+    let mute = Duration::from_secs(300);
+    let until = now + mute;
+    machine.on(
+        Event::LaneEnded { run: 1, end: LaneEnd { unread_until: Some(until), ..lost(true) } },
+        now,
+        false,
+    );
+    let quiet = Quiet::OnceAnswered { wait: mute + AMBIGUITY_WAIT };
+    assert_eq!(machine.on(Event::Woken { token: 1 }, now, false), [Effect::Look { run: 2, quiet }]);
+    machine.on(Event::Footed { run: 2, quiet_from: Some(quiet.answered(now)) }, now, false);
+    machine.on(Event::LaneEnded { run: 2, end: lost(true) }, now, false);
+    let effects = machine.on(Event::Woken { token: 2 }, now, false);
+    assert_eq!(effects, [Effect::Look { run: 3, quiet }], "a later doubt does not shorten the wait");
+    assert_eq!(machine.on(Event::Stop, now, false), [Effect::StopLook, Effect::Wake { at: until, token: 3 }]);
+    assert_eq!(machine.on(Event::Woken { token: 3 }, until, false), [Effect::Stopped]);
+    assert!(machine.is_in_doubt(until), "the next owner must still wait");
 }
 
 #[test]
