@@ -44,9 +44,6 @@ impl Stopping {
         reading: &Reading,
         state: &mut CatchUp,
     ) -> Progress {
-        if std::env::var("KNOWN_BUG").as_deref() == Ok("leaders-unconfirmed") {
-            return Progress::Done;
-        }
         let started = Instant::now();
         let waits = |message| Progress::Waits { message, partition: 0 };
         if let Err(message) = self.confirm_brokers(mirror, reading).await {
