@@ -16,6 +16,20 @@ pub struct Availability {
     destination: Side,
 }
 
+/// The reason why one cluster counts as unavailable.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Outage {
+    pub error: String,
+    pub is_another_cluster: bool,
+}
+
+/// The regular check and the metadata refresh each have their own connection.
+#[derive(Clone, Copy, Debug)]
+enum Origin {
+    Check,
+    Metadata,
+}
+
 /// What one cluster has answered so far.
 #[derive(Debug, Default)]
 struct Side {
@@ -26,6 +40,9 @@ struct Side {
     error: Option<Error>,
     /// From then on every error tells why.
     is_away: bool,
+    /// The login error of each [`Origin`]. Only a success of the same origin clears it, because a connection that was
+    /// opened before a secret went missing keeps working while no new connection does.
+    login_errors: [Option<Error>; 2],
 }
 
 impl Availability {
@@ -37,14 +54,14 @@ impl Availability {
 
     /// One of the regular checks of both clusters.
     pub fn checked(&mut self, source: Option<Error>, destination: Option<Error>) {
-        self.source.hear(source, 1, self.failures_max);
-        self.destination.hear(destination, 1, self.failures_max);
+        self.source.hear(source, Origin::Check, self.failures_max);
+        self.destination.hear(destination, Origin::Check, self.failures_max);
     }
 
     /// What other requests heard.
     pub fn heard(&mut self, source: Option<Error>, destination: Option<Error>) {
-        self.source.hear(source, 0, self.failures_max);
-        self.destination.hear(destination, 0, self.failures_max);
+        self.source.hear(source, Origin::Metadata, self.failures_max);
+        self.destination.hear(destination, Origin::Metadata, self.failures_max);
     }
 
     pub fn view(&self) -> LinkView {
@@ -55,8 +72,18 @@ impl Availability {
             error: trouble.map_or("NO_ERROR", |(_, error)| name(error)),
             error_message: trouble.map(|(side, error)| format!("{side}: {error}")),
             source_available,
+            destination_error: self.destination.trouble().map(ToString::to_string),
             since_ms: 0,
         }
+    }
+
+    /// Returns the outages of the source and of the destination.
+    pub fn outages(&self) -> [Option<Outage>; 2] {
+        let outage = |error: &Error| Outage {
+            error: error.to_string(),
+            is_another_cluster: is_another_cluster(error),
+        };
+        [&self.source, &self.destination].map(|side| side.trouble().map(outage))
     }
 
     /// For the fleet's history.
@@ -79,25 +106,31 @@ impl Availability {
 }
 
 impl Side {
-    /// `counts`: so many checks.
-    fn hear(&mut self, error: Option<Error>, counts: u32, failures_max: u32) {
+    fn hear(&mut self, error: Option<Error>, origin: Origin, failures_max: u32) {
+        self.login_errors[origin as usize] = error.clone().filter(is_login_error);
         let Some(error) = error else {
-            *self = Self { has_answered: true, ..Self::default() };
+            let login_errors = std::mem::take(&mut self.login_errors);
+            *self = Self { has_answered: true, login_errors, ..Self::default() };
             return;
         };
-        self.failures = self.failures.saturating_add(counts);
+        self.failures = self.failures.saturating_add(matches!(origin, Origin::Check).into());
         self.is_away |= !self.has_answered || self.failures >= failures_max || is_for_a_person(&error);
         self.error = Some(error);
     }
 
     /// Why the cluster is unavailable, if it is.
     fn trouble(&self) -> Option<&Error> {
-        self.error.as_ref().filter(|_| self.is_away)
+        self.error.as_ref().filter(|_| self.is_away).or_else(|| self.login_errors.iter().flatten().next())
     }
 }
 
 fn is_another_cluster(error: &Error) -> bool {
     matches!(error, Error::WrongCluster { .. })
+}
+
+/// Returns true for errors that only a new connection meets.
+fn is_login_error(error: &Error) -> bool {
+    matches!(error, Error::Authentication { .. } | Error::Config(_) | Error::Tls { .. })
 }
 
 /// Credentials, settings, another cluster: asking again changes nothing.
@@ -201,6 +234,17 @@ mod tests {
         availability.heard(None, None);
         assert_eq!(shown(&availability), ACTIVE);
         availability.checked(refused(), None);
+        assert_eq!(shown(&availability), ACTIVE);
+    }
+
+    #[test]
+    fn an_old_connection_that_still_works_does_not_hide_a_refused_login() {
+        let denied = || Some(Error::Authentication { address: "a:1".into(), reason: "denied".into() });
+        let mut availability = Availability::new(3);
+        availability.checked(denied(), None);
+        availability.heard(None, None);
+        assert_eq!(shown(&availability), ("UNAVAILABLE", "AUTHENTICATION_ERROR", false));
+        availability.checked(None, None);
         assert_eq!(shown(&availability), ACTIVE);
     }
 

@@ -9,7 +9,7 @@
 mod held;
 mod share_bytes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -321,10 +321,7 @@ impl Task {
         let now_ms = self.clock.now_ms();
         let shares = self.session.finish(&self.connection, body)?;
         let is_idle = waiting && shares.iter().all(|share| share.records.is_empty());
-        // A partition the response leaves out has no news: its ends are as they were.
-        for entry in self.entries.values().filter(|entry| entry.is_asking) {
-            entry.stats.source_heard_ms.store(now_ms, Ordering::Relaxed);
-        }
+        self.record_omitted(&shares, now_ms);
         for share in shares {
             self.hand_on(share, &frame, now_ms).await;
         }
@@ -334,6 +331,18 @@ impl Task {
             tokio::time::sleep(CREDIT_WAIT).await;
         }
         Ok(())
+    }
+
+    /// Records what the response means for the partitions that were requested and are not in it.
+    fn record_omitted(&self, shares: &[Share], now_ms: i64) {
+        let asking = self.entries.values().filter(|entry| entry.is_asking);
+        if let Some(throttle_ms) = self.session.throttled_ms() {
+            asking.for_each(|entry| entry.stats.source_throttled(throttle_ms.into(), now_ms));
+        } else if self.session.omitted_are_unchanged() {
+            let answered: BTreeSet<&TopicPartition> = shares.iter().map(|share| &share.partition).collect();
+            let omitted = asking.filter(|entry| !answered.contains(&entry.source));
+            omitted.for_each(|entry| entry.stats.source_unchanged(now_ms));
+        }
     }
 
     /// What a mirror is to leave out below its first record is a gap also where nothing has come since, of which a

@@ -233,6 +233,10 @@ impl Actor for LinkSupervisor {
             }
             LinkMessage::Checked { source, destination } => {
                 state.availability.checked(source, destination);
+                if state.plane.has_outage() {
+                    // Only a metadata refresh clears its own error, and the next regular one may be far off.
+                    state.plane.request_refresh();
+                }
                 state.show();
                 state.reporter.tell(&state.surroundings, &state.link, &state.availability);
                 state.look_at_rest();
@@ -363,12 +367,9 @@ impl LinkState {
     }
 
     fn show(&self) {
-        let (observatory, view) = (&self.surroundings.observatory, self.availability.view());
-        if observatory.link(&self.link.id).is_some_and(|before| before.state != view.state) {
-            let why = view.error_message.as_deref().unwrap_or("it answers");
-            tracing::info!(link = %self.link.name, "the link is {}: {why}", view.state);
-        }
-        observatory.set_link(&self.link.id, Some(view));
+        let observatory = &self.surroundings.observatory;
+        observatory.log_outages(&self.link, &self.availability.outages());
+        observatory.set_link(&self.link.id, Some(self.availability.view()));
     }
 }
 

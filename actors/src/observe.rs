@@ -3,7 +3,9 @@
 //! The data plane writes atomics as it goes; REST, metrics and tests read the same snapshot.
 
 mod lag;
+mod outages;
 mod partition;
+mod progress;
 mod source_ends;
 mod throttle;
 mod transactions;
@@ -16,6 +18,7 @@ use std::time::Duration;
 use catalog::command::LongLag;
 use catalog::{Catalog, LinkId, MirrorKey, MirrorTopic, NodeId, PartitionKey};
 
+use crate::availability::Outage;
 use crate::credit::LinkCredit;
 use crate::fleet::lease::LeaseKeeper;
 use crate::fleet::reach::Reached;
@@ -24,6 +27,8 @@ use crate::plane::LinkPlane;
 use crate::topic_configs::LeftOut;
 
 pub use partition::{Filled, Filler, LateGap, PartitionState, PartitionStats, PartitionView};
+pub use progress::ProgressView;
+pub use throttle::THROTTLED;
 pub use transactions::FetchedRange;
 
 /// What a link's tasks would write waits for so long before they say so: a new Raft leader is there sooner.
@@ -38,6 +43,8 @@ pub struct LinkView {
     pub error_message: Option<String>,
     /// The source answers.
     pub source_available: bool,
+    /// The reason why the destination is unavailable. `error_message` names only the source when both are down.
+    pub destination_error: Option<String>,
     /// Since when it is in that state, milliseconds since 1970: as [`Observatory`] has seen it.
     pub since_ms: i64,
 }
@@ -99,6 +106,7 @@ pub struct Observatory {
     now_ms: crate::clock::WallClock,
     lease: Arc<LeaseKeeper>,
     inner: Mutex<Inner>,
+    outages: Mutex<outages::OutageLog>,
 }
 
 #[derive(Default)]
@@ -115,7 +123,7 @@ struct Inner {
 
 impl Observatory {
     pub fn new(clock: crate::clock::WallClock, lease: Arc<LeaseKeeper>) -> Self {
-        Self { now_ms: clock, lease, inner: Mutex::default() }
+        Self { now_ms: clock, lease, inner: Mutex::default(), outages: Mutex::default() }
     }
 
     /// Rows of the partitions of one mirror topic that run here, by partition.
@@ -125,8 +133,11 @@ impl Observatory {
         let source_available = inner.links.get(&mirror.link).is_none_or(|link| link.source_available);
         let rows = inner.mirrors.get(mirror).into_iter().flatten();
         let without_lease = self.lease.without_for();
+        let write_throttle =
+            inner.planes.get(&mirror.link).and_then(|(_, pace)| pace.held_within(progress::RECENT));
         let view = |(partition, stats): (&u32, &Arc<PartitionStats>)| {
             let mut view = stats.view(*partition, now_ms);
+            view.progress.write_throttle = write_throttle;
             if let Some(without) = without_lease.filter(|_| stats.needs_lease()) {
                 view.state = PartitionState::WaitingForLease.name();
                 let ended_ms = now_ms - i64::try_from(without.as_millis()).unwrap_or(i64::MAX);
@@ -229,6 +240,16 @@ impl Observatory {
                 inner.links.remove(link)
             }
         };
+    }
+
+    /// Logs each outage of the link's source and destination that has begun or ended since the last call.
+    pub(crate) fn log_outages(&self, link: &catalog::Link, outages: &[Option<Outage>; 2]) {
+        lock(&self.outages).update(&link.id, &link.name, outages);
+    }
+
+    /// Forgets the outages of deleted links.
+    pub(crate) fn retain_outages(&self, catalog: &Catalog) {
+        lock(&self.outages).retain(|id| catalog.links.contains_key(id));
     }
 
     pub(crate) fn set_plane(&self, link: &LinkId, plane: Option<&LinkPlane>) {

@@ -35,6 +35,8 @@ pub struct LinkPace {
     /// The destination's own clients go first.
     minds_clients: AtomicBool,
     held_us: [AtomicU64; 3],
+    /// The end and the reason of the wait that ends last.
+    last_wait: Mutex<Option<(Instant, Reason)>>,
 }
 
 /// A link's `throughput.max.bytes.per.second`, as far as it is this node's.
@@ -137,7 +139,13 @@ fn share(cap: Option<u64>, owned: usize, assigned: usize) -> Option<u64> {
 impl LinkPace {
     pub fn new(seat: Option<Seat>) -> Arc<Self> {
         let minds_clients = AtomicBool::new(true);
-        Arc::new(Self { cap: Cap::default(), seat, minds_clients, held_us: Default::default() })
+        Arc::new(Self {
+            cap: Cap::default(),
+            seat,
+            minds_clients,
+            held_us: Default::default(),
+            last_wait: Mutex::default(),
+        })
     }
 
     /// As the link's configs say, of which `node` runs a part.
@@ -152,6 +160,17 @@ impl LinkPace {
     pub fn governor(&self) -> Option<&Governor> {
         let seat = self.seat.as_ref().filter(|_| self.minds_clients.load(Ordering::Relaxed))?;
         Some(&**seat.governor())
+    }
+
+    /// Returns the limit that holds back an appender now, or did so within the last `period`.
+    pub fn held_within(&self, period: Duration) -> Option<Reason> {
+        let (until, reason) = (*self.last_wait.lock().unwrap_or_else(PoisonError::into_inner))?;
+        (Instant::now() <= until + period).then_some(reason)
+    }
+
+    fn record_wait(&self, until: Instant, reason: Reason) {
+        let mut last = self.last_wait.lock().unwrap_or_else(PoisonError::into_inner);
+        *last = last.filter(|(known, _)| *known > until).or(Some((until, reason)));
     }
 
     /// How long appenders were held back, all together.
@@ -184,6 +203,7 @@ impl Pace {
         let (wait, reason) = waits.into_iter().max_by_key(|(wait, _)| *wait)?;
         let wait = wait.filter(|wait| !wait.is_zero())?;
         self.waiting = Some((now, reason));
+        self.link.record_wait(now + wait, reason);
         Some(now + wait)
     }
 

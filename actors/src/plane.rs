@@ -209,6 +209,13 @@ impl LinkPlane {
         self.metadata.borrow().clone()
     }
 
+    /// Returns true if the last metadata request to either cluster failed. The outage is logged once for the link, so
+    /// tasks do not log their own errors meanwhile.
+    pub fn has_outage(&self) -> bool {
+        let metadata = self.metadata.borrow();
+        metadata.source_error.is_some() || metadata.destination_error.is_some()
+    }
+
     pub fn watch_metadata(&self) -> watch::Receiver<LinkMetadata> {
         self.metadata.subscribe()
     }

@@ -164,6 +164,7 @@ impl ReconcilerState {
             }
             is_wanted
         });
+        self.surroundings.observatory.retain_outages(catalog);
         let gone: Vec<LinkId> = self.links.keys().filter(|id| !wanted.contains_key(id)).cloned().collect();
         for id in gone {
             self.stop_link(myself, &id);
@@ -173,7 +174,10 @@ impl ReconcilerState {
             let basis = match basis(catalog, link) {
                 Ok(basis) => basis,
                 Err(message) => {
-                    tracing::error!(link = %link.name, "{message}");
+                    let logged = self.surroundings.observatory.link(id).and_then(|view| view.error_message);
+                    if logged.as_ref() != Some(&message) {
+                        tracing::error!(link = %link.name, "{message}");
+                    }
                     self.show_failed(id, message);
                     self.stop_link(myself, id);
                     self.release(link, &leaving);
@@ -210,6 +214,7 @@ impl ReconcilerState {
             error: "UNKNOWN",
             error_message: Some(message),
             source_available: false,
+            destination_error: None,
             since_ms: 0,
         };
         self.surroundings.observatory.set_link(id, Some(view));

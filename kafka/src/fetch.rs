@@ -157,9 +157,22 @@ pub struct Session {
     api: Option<&'static Api>,
     /// Requests so far.
     requests: usize,
+    /// The throttle time of the last response, in milliseconds. `None` if that response was a session error.
+    throttle_ms: Option<i32>,
 }
 
 impl Session {
+    /// Returns true if the partitions that the last response left out are unchanged. A session error and a throttled
+    /// response (KIP-219) leave out every partition, whatever it holds.
+    pub fn omitted_are_unchanged(&self) -> bool {
+        self.throttle_ms == Some(0)
+    }
+
+    /// Returns the throttle time of the last response in milliseconds, if the broker throttled it.
+    pub fn throttled_ms(&self) -> Option<i32> {
+        self.throttle_ms.filter(|ms| *ms > 0)
+    }
+
     /// Sends the next request of the session for exactly the `wanted` partitions.
     ///
     /// # Errors
@@ -280,6 +293,7 @@ impl Session {
         let names: BTreeMap<Uuid, Arc<str>> =
             known.map(|(key, position)| (position.topic_id, key.topic.clone())).collect();
         self.id = response.session_id;
+        self.throttle_ms = Some(response.throttle_time_ms.max(0));
         // Epoch 0 opened the session; 1..i32::MAX follow and wrap to 1. Id 0: none was given.
         self.epoch = if self.id == 0 { 0 } else { self.epoch.checked_add(1).unwrap_or(1) };
         let mut shares = Vec::new();

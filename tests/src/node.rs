@@ -45,6 +45,7 @@ pub struct Node {
     peer: PortLease,
     /// At every start.
     settings: Vec<String>,
+    environment: Vec<(String, String)>,
     process: Option<Process>,
 }
 
@@ -91,6 +92,7 @@ impl Node {
             api: PortLease::take()?,
             peer: PortLease::take()?,
             settings: Vec::new(),
+            environment: Vec::new(),
             process: None,
         })
     }
@@ -103,6 +105,11 @@ impl Node {
     /// Flags of every later start.
     pub fn set(&mut self, settings: Vec<String>) {
         self.settings = settings;
+    }
+
+    /// Sets an environment variable for every later start.
+    pub fn set_variable(&mut self, name: &str, value: &str) {
+        self.environment.push((name.to_owned(), value.to_owned()));
     }
 
     /// Starts with these flags, too, and waits until it is ready.
@@ -156,6 +163,7 @@ impl Node {
             api: PortLease::take()?,
             peer: PortLease::take()?,
             settings: self.settings.clone(),
+            environment: self.environment.clone(),
             process: None,
         })
     }
@@ -300,6 +308,7 @@ impl Node {
             .arg(self.data())
             .args(["--listen", &self.api.address().to_string()])
             .args(["--peer-listen", &self.peer.address().to_string()])
+            .envs(self.environment.iter().cloned())
             .env("RUST_BACKTRACE", "1");
         self.process = Some(Process::spawn(&self.name, command, &self.log())?);
         Ok(())

@@ -8,11 +8,15 @@ use catalog::{MirrorError, SourceStep};
 
 use super::lag::Lag;
 use super::lock;
+use super::progress::{Progress, ProgressView};
 use super::throttle::Throttle;
 use super::transactions::{FetchedRange, SourceTransactions};
 
 /// An answer older than this says nothing about now: lag is unknown then.
 const HEARD_WITHIN_MS: i64 = 15_000;
+
+/// A lag of 0 expires after this time in a partition that should fetch and does not.
+const CAUGHT_UP_WITHIN_MS: i64 = 3_000;
 
 const UNSET: i64 = -1;
 
@@ -103,6 +107,7 @@ pub struct PartitionStats {
     /// When it told its high watermark alone, as nothing was fetched for long.
     source_end_heard_ms: AtomicI64,
     lag: Mutex<Lag>,
+    progress: Progress,
     pub guarded: AtomicBool,
     /// It was told to stop long ago and hasn't.
     pub stops_late: AtomicBool,
@@ -147,6 +152,7 @@ impl Default for PartitionStats {
             source_heard_ms: unset(),
             source_end_heard_ms: unset(),
             lag: Mutex::default(),
+            progress: Progress::default(),
             guarded: AtomicBool::new(false),
             stops_late: AtomicBool::new(false),
             throttle: Throttle::default(),
@@ -163,6 +169,7 @@ impl Default for PartitionStats {
 impl PartitionStats {
     pub fn set_state(&self, state: PartitionState, now_ms: i64) {
         let mut current = lock(&self.state);
+        self.progress.state_set(&current.0, &state, self.mirror_end.load(Ordering::Relaxed), now_ms);
         if current.0 != state {
             *current = (state, now_ms);
         }
@@ -191,8 +198,25 @@ impl PartitionStats {
         lock(&self.lag).to_tell(known, mirror_end, now_ms).map(Into::into)
     }
 
-    /// The source's log ends as of `now_ms`.
+    /// Records the source's log ends from a fetch response.
     pub fn source_heard(&self, high_watermark: i64, last_stable_offset: i64, now_ms: i64) {
+        self.set_source_ends(high_watermark, last_stable_offset, now_ms);
+        self.progress.set_source_ends(high_watermark, last_stable_offset);
+        self.progress.fetched(self.mirror_end.load(Ordering::Relaxed), now_ms);
+    }
+
+    /// Records a complete fetch response that left the partition out, which means that its log ends are unchanged.
+    pub fn source_unchanged(&self, now_ms: i64) {
+        self.source_heard_ms.store(now_ms, Ordering::Relaxed);
+        self.progress.fetched(self.mirror_end.load(Ordering::Relaxed), now_ms);
+    }
+
+    /// Records a throttled fetch response. Such a response is empty whatever the source holds (KIP-219).
+    pub fn source_throttled(&self, throttle_ms: i64, now_ms: i64) {
+        self.progress.throttled(throttle_ms, now_ms);
+    }
+
+    fn set_source_ends(&self, high_watermark: i64, last_stable_offset: i64, now_ms: i64) {
         self.source_high_watermark.store(high_watermark, Ordering::Relaxed);
         self.source_last_stable_offset.store(last_stable_offset, Ordering::Relaxed);
         self.source_heard_ms.store(now_ms, Ordering::Relaxed);
@@ -203,7 +227,8 @@ impl PartitionStats {
     /// fetch tells.
     pub fn looked(&self, mirror_end: i64, source_high_watermark: i64, now_ms: i64) {
         self.mirror_end.store(mirror_end, Ordering::Relaxed);
-        self.source_heard(source_high_watermark, source_high_watermark, now_ms);
+        self.set_source_ends(source_high_watermark, source_high_watermark, now_ms);
+        self.progress.set_high_watermark(source_high_watermark);
     }
 
     /// Whether it runs, and nothing has told of its source since then.
@@ -216,6 +241,9 @@ impl PartitionStats {
         if self.is_unheard_since(asked_ms) {
             self.source_high_watermark.store(high_watermark, Ordering::Relaxed);
             self.source_end_heard_ms.store(now_ms, Ordering::Relaxed);
+            if high_watermark == self.mirror_end.load(Ordering::Relaxed) {
+                self.progress.had_no_work(now_ms);
+            }
             self.note_distance(now_ms);
         }
     }
@@ -226,6 +254,7 @@ impl PartitionStats {
 
     pub fn appended_to(&self, end_offset: i64, now_ms: i64) {
         self.mirror_end.store(end_offset, Ordering::Relaxed);
+        self.progress.worked(now_ms);
         self.note_distance(now_ms);
     }
 
@@ -285,10 +314,25 @@ impl PartitionStats {
         let heard = last_known_ms.filter(|at| now_ms - at <= HEARD_WITHIN_MS);
         // One of an earlier answer would look like an open transaction.
         let is_stable_known = heard.is_some() && heard == known(&self.source_heard_ms);
-        let source_end = known(&self.source_high_watermark).filter(|_| heard.is_some());
+        // The mirror's end is read first, so that an append in between cannot put it above the high watermark.
         let mirror_end = known(&self.mirror_end);
-        let behind = |(source, mirror): (i64, i64)| (source - mirror).max(0);
-        let lag = source_end.zip(mirror_end).map(behind);
+        let high_watermark = known(&self.source_high_watermark);
+        // A high watermark below the mirror's end is stale, or the source has lost records. Neither means lag 0.
+        let last_known_lag = high_watermark.zip(mirror_end).map(|(s, m)| s - m).filter(|lag| *lag >= 0);
+        // An old positive lag is still a lower bound, but an old lag of 0 would claim that nothing is missing.
+        let is_interrupted = matches!(
+            state,
+            PartitionState::Checking
+                | PartitionState::Quieting { .. }
+                | PartitionState::WaitingForLease
+                | PartitionState::Parked { .. }
+        );
+        let is_outdated = |at: i64| {
+            self.progress.is_throttled_after(at) || (is_interrupted && now_ms - at > CAUGHT_UP_WITHIN_MS)
+        };
+        let is_current = heard.is_some_and(|at| last_known_lag != Some(0) || !is_outdated(at));
+        let source_end = high_watermark.filter(|_| is_current);
+        let lag = last_known_lag.filter(|_| is_current);
         let behind_ms = lock(&self.lag).since_ms().map(|since| (now_ms - since).max(0));
         let (error, retry_at_ms) = match &state {
             PartitionState::Parked { error, message, retry_at_ms } => {
@@ -312,10 +356,11 @@ impl PartitionStats {
             lag,
             lag_ms: lag.and_then(|lag| if lag == 0 { Some(0) } else { behind_ms }),
             last_source_fetch_offset: known(&self.fetch_offset).map(|next| next - 1),
-            last_known_lag: known(&self.source_high_watermark).zip(mirror_end).map(behind),
+            last_known_lag,
             last_known_ms,
             source_end_offset: source_end,
-            source_last_stable_offset: known(&self.source_last_stable_offset).filter(|_| is_stable_known),
+            source_last_stable_offset: known(&self.source_last_stable_offset)
+                .filter(|_| is_stable_known && is_current),
             mirror_end_offset: mirror_end,
             guarded: mirror_end.map(|_| self.guarded.load(Ordering::Relaxed)),
             outstanding_bytes: self.outstanding_bytes.load(Ordering::Relaxed),
@@ -331,6 +376,7 @@ impl PartitionStats {
             error,
             since_ms,
             retry_at_ms,
+            progress: self.progress.view(mirror_end.unwrap_or(UNSET), now_ms),
         }
     }
 }
@@ -366,6 +412,7 @@ pub struct PartitionView {
     pub since_ms: i64,
     /// When a parked partition tries again, milliseconds since 1970.
     pub retry_at_ms: Option<i64>,
+    pub progress: ProgressView,
 }
 
 impl PartitionView {

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicI32, AtomicI64, Ordering};
 
 /// The name in the `error` field of the partition's row. The partition has not failed and continues without help.
-const THROTTLED: &str = "DESTINATION_THROTTLED";
+pub const THROTTLED: &str = "DESTINATION_THROTTLED";
 
 const NEXT_STEP: &str = "The partition continues afterwards. To shorten such waits, raise producer_byte_rate for \
                          Lockstep's user or client id at the destination.";

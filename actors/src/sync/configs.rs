@@ -64,7 +64,7 @@ impl ConfigSync {
                 return;
             };
             let errors = self.round(&link).await;
-            for (topic, error) in &errors {
+            for (topic, error) in errors.iter().filter(|_| !self.plane.has_outage()) {
                 tracing::warn!(%topic, "{TASK}: {}", error.message);
             }
             self.observatory.set_task(&self.link, TaskView { name: TASK, errors, remarks: BTreeMap::new() });

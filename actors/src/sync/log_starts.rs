@@ -60,7 +60,7 @@ impl LogStartSync {
                 continue;
             };
             let Found { errors, remarks } = self.round(&link).await.bounded(TOLD_MAX);
-            for (topic, error) in &errors {
+            for (topic, error) in errors.iter().filter(|_| !self.plane.has_outage()) {
                 tracing::warn!(%topic, "{TASK}: {}", error.message);
             }
             self.observatory.set_task(&self.link, TaskView { name: TASK, errors, remarks });

@@ -2,6 +2,8 @@
 //!
 //! Written here and not kept in a registry: a series of what no longer exists, or isn't known,
 //! must vanish.
+//!
+//! States and health describe the whole fleet, so every node exports the same values. Lag covers this node's partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -9,13 +11,14 @@ use std::fmt::Write as _;
 use actors::governor::{Budget, Clients};
 use actors::observe::Observatory;
 use actors::pace::{LinkPace, Reason};
-use catalog::{Catalog, MirrorStatus};
+use catalog::{Catalog, Link, MirrorStatus};
 use consensus::Status;
 
 use super::rows;
 use super::types::{LagRow, MirrorRow};
 use crate::process;
-use crate::status::seen::{Answer, Question, Seen};
+use crate::status::health::{self, Health};
+use crate::status::seen::{Seen, node_name};
 
 /// Samples by metric name, in the order of their labels.
 #[derive(Default)]
@@ -42,20 +45,27 @@ impl Gauges {
     }
 }
 
-pub fn render(out: &mut String, catalog: &Catalog, status: &Status, observatory: Option<&Observatory>) {
+pub fn render(
+    out: &mut String,
+    catalog: &Catalog,
+    status: &Status,
+    seen: &Seen,
+    observatory: Option<&Observatory>,
+) {
     let mut gauges = Gauges::default();
-    let seen = seen_here(catalog, status, observatory);
     raft(&mut gauges, status);
     for id in catalog.nodes.values() {
         gauges.add("lockstep_assignments", &[("node", &id.name)], 0.0);
     }
     for link in catalog.links.values() {
-        let state = rows::link_state(link, seen.link(&link.id));
+        let seen_link = seen.link(link);
+        let state = rows::link_state(link, seen_link.as_ref());
         gauges.add("lockstep_link_count", &[("state", state)], 1.0);
         // Two destinations may have links of one name.
         let labels = [("link", &*link.name), ("cluster", &*link.destination)];
+        link_health(&mut gauges, labels, catalog, link, seen);
         for task in rows::TASKS {
-            let state = rows::task(task, link, seen.link(&link.id)).state;
+            let state = rows::task(task, link, seen_link.as_ref()).state;
             let labels = [labels[0], labels[1], ("task", task), ("state", &*state)];
             gauges.add("lockstep_link_task_count", &labels, 1.0);
         }
@@ -70,7 +80,7 @@ pub fn render(out: &mut String, catalog: &Catalog, status: &Status, observatory:
                 let node = catalog.nodes.get(&assignment.node).map_or("", |node| &*node.name);
                 gauges.add("lockstep_assignments", &[("node", node)], 1.0);
             }
-            let row = rows::mirror(catalog, link, mirror, &seen).body;
+            let row = rows::mirror(catalog, link, mirror, seen).body;
             mirror_topic(&mut gauges, labels, &row, &status.node_name);
         }
     }
@@ -82,16 +92,15 @@ pub fn render(out: &mut String, catalog: &Catalog, status: &Status, observatory:
     write(out, &gauges);
 }
 
-/// A scrape tells of this node; the others have scrapes of their own.
-fn seen_here(catalog: &Catalog, status: &Status, observatory: Option<&Observatory>) -> Seen {
-    let mut seen = Seen::default();
-    let mirrors = catalog.links.values().flat_map(|link| link.mirrors.keys().map(|topic| link.key(topic)));
-    let question =
-        Question { links: catalog.links.keys().cloned().collect(), mirrors: mirrors.collect(), trust: false };
-    if let Some(observatory) = observatory {
-        seen.add(status.node_id, None, Answer::of(observatory, &question));
+fn link_health(gauges: &mut Gauges, labels: [(&str, &str); 2], catalog: &Catalog, link: &Link, seen: &Seen) {
+    let health = health::of_link(catalog, link, seen).link.health;
+    gauges.set("lockstep_link_health", &[labels[0], labels[1], ("health", health.name())], 1.0);
+    gauges.set("lockstep_link_healthy", &labels, f64::from(u8::from(!health.needs_attention())));
+    for (node, view) in seen.link_views.get(&link.id).into_iter().flatten() {
+        let node = node_name(catalog, *node);
+        let labels = [labels[0], labels[1], ("node", node.as_str())];
+        gauges.set("lockstep_link_node_available", &labels, f64::from(u8::from(view.state == "ACTIVE")));
     }
-    seen
 }
 
 fn raft(gauges: &mut Gauges, status: &Status) {
@@ -132,6 +141,9 @@ fn mirror_topic(gauges: &mut Gauges, [link, cluster]: [(&str, &str); 2], row: &M
         return;
     }
     let topic = [link, cluster, ("topic", row.mirror_topic_name.as_str())];
+    let health = row.health.as_deref().map_or(Health::Unknown, Health::from_name);
+    gauges.set("lockstep_mirror_topic_health", &[link, cluster, topic[2], ("health", health.name())], 1.0);
+    gauges.set("lockstep_mirror_topic_healthy", &topic, f64::from(u8::from(!health.needs_attention())));
     let ours: Vec<&LagRow> =
         row.mirror_lags.iter().filter(|lag| lag.node.as_deref().is_none_or(|owner| owner == node)).collect();
     for lag in &ours {

@@ -35,7 +35,7 @@ pub async fn show(
         api.preflight.groups(&applied.catalog, link).await?;
     if out_of_step.iter().any(|row| row.needs_owner) {
         let seen = api.fleet.links(&applied.catalog, std::iter::once(link)).await;
-        let remarks = seen.link(&link.id).and_then(|link| link.remarks.get(TASK));
+        let remarks = seen.links.get(&link.id).and_then(|link| link.remarks.get(TASK));
         for row in out_of_step.iter_mut().filter(|row| row.needs_owner) {
             row.is_ahead = remarks.is_some_and(|remarks| is_reported_ahead(remarks, &row.group));
         }

@@ -75,6 +75,7 @@ pub async fn readyz(
 pub async fn metrics(State(api): State<Api>) -> impl IntoResponse {
     let mut text = api.metrics.render();
     let applied = api.catalog();
-    gauges::render(&mut text, &applied.catalog, &api.consensus.status(), api.observatory());
+    let seen = api.fleet.overview(&applied.catalog, applied.catalog.links.values()).await;
+    gauges::render(&mut text, &applied.catalog, &api.consensus.status(), &seen, api.observatory());
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text)
 }

@@ -21,6 +21,7 @@ use super::names::check_name;
 use super::paging::{self, PageQuery};
 use super::types::{CreateLink, LinkRow, Page, Resource};
 use super::{Api, find_cluster, find_link, keys, links_on, rows};
+use crate::status::Seen;
 
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields, default)]
@@ -82,7 +83,7 @@ pub async fn create(
         configs: new.configs.clone(),
         mirrors: BTreeMap::new(),
     };
-    let mut row = rows::link(&link, None, false);
+    let mut row = rows::link(&applied.catalog, &link, &Seen::default(), false);
     row.body.warnings = checked.warnings;
     let action = match new.source.clone().filter(|_| keys::is_bidirectional(&new.configs)) {
         Some(source) => {
@@ -174,13 +175,13 @@ pub async fn list(
     let links = links_on(&applied.catalog, &cluster)?.into_iter();
     let links = links.map(|link| (format!("{} {}", link.name, link.destination), link));
     let page = paging::select(links, query.page_size, query.page_token.as_deref())?;
-    let seen = api.fleet.links(&applied.catalog, page.items().iter().copied()).await;
-    Ok(Json(page.into_page("KafkaLinkData", &uri, |link| rows::link(link, seen.link(&link.id), false))))
+    let seen = api.fleet.overview(&applied.catalog, page.items().iter().copied()).await;
+    Ok(Json(page.into_page("KafkaLinkData", &uri, |link| rows::link(&applied.catalog, link, &seen, false))))
 }
 
 pub async fn row(api: &Api, catalog: &Catalog, link: &Arc<Link>, include_tasks: bool) -> Resource<LinkRow> {
-    let seen = api.fleet.links(catalog, std::iter::once(link)).await;
-    rows::link(link, seen.link(&link.id), include_tasks)
+    let seen = api.fleet.overview(catalog, std::iter::once(link)).await;
+    rows::link(catalog, link, &seen, include_tasks)
 }
 
 #[derive(Debug, Default, Deserialize, IntoParams)]

@@ -186,7 +186,7 @@ fn not_yet_fenced(mirror: &MirrorTopic) -> ApiError {
 /// Waits until each node that owned a partition of a forgotten mirror has said that none runs there.
 async fn stopped(api: &Api, catalog: &Catalog, link: &Link, mirror: &MirrorTopic) {
     loop {
-        let seen = api.fleet.mirrors(catalog, &[(link, mirror)]).await;
+        let seen = api.fleet.at_owners(catalog, link, mirror).await;
         if seen.silent.is_empty() && !runs(&seen, &link.key(&mirror.name)) {
             return;
         }

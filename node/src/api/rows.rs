@@ -13,10 +13,11 @@ use catalog::model::MirrorPartition;
 use catalog::{Catalog, Cluster, Link, LostOffsets, MirrorStatus, MirrorTopic, MissedDeletions};
 
 use super::types::{
-    CategoryCount, ClusterRow, ConfigEntry, ErrorRow, FilledOffsets, LagRow, LinkRow, MirrorRow, Resource,
-    ResourceMetadata, TaskRow, TransitionErrorRow,
+    CategoryCount, ClusterRow, ConfigEntry, ErrorRow, FilledOffsets, HealthCount, LagRow, LinkRow, MirrorRow,
+    Resource, ResourceMetadata, TaskRow, TransitionErrorRow,
 };
 use super::{events, secrets, stop_result};
+use crate::status::health::{self, LinkHealth, MirrorHealth};
 use crate::status::seen::{Seen, SeenLink};
 
 /// The last is none of Confluent's.
@@ -117,11 +118,16 @@ pub fn cluster(cluster: &Cluster, state: &str, state_message: Option<String>) ->
     resource("LockstepCluster", cluster_path(&cluster.name), row)
 }
 
-pub fn link(link: &Link, seen: Option<&SeenLink>, include_tasks: bool) -> Resource<LinkRow> {
+pub fn link(catalog: &Catalog, link: &Link, seen: &Seen, include_tasks: bool) -> Resource<LinkRow> {
     let mut counts: BTreeMap<&str, u64> = BTreeMap::new();
     for mirror in link.mirrors.values() {
         *counts.entry(status(link, seen, mirror)).or_default() += 1;
     }
+    let LinkHealth { link: assessed, counts: health_counts } = health::of_link(catalog, link, seen);
+    let health_count =
+        |(health, count): (health::Health, u64)| HealthCount { health: health.name().to_owned(), count };
+    let seen = seen.link(link);
+    let seen = seen.as_ref();
     let (error, message) = seen.map_or(("NO_ERROR", None), |seen| (&seen.error, seen.error_message.clone()));
     let row = LinkRow {
         link_name: link.name.to_string(),
@@ -134,6 +140,9 @@ pub fn link(link: &Link, seen: Option<&SeenLink>, include_tasks: bool) -> Resour
         link_state: link_state(link, seen).to_owned(),
         link_error: error.to_owned(),
         link_error_message: message,
+        health: Some(assessed.health.name().to_owned()),
+        health_reason: assessed.reason,
+        health_counts: health_counts.into_iter().rev().map(health_count).collect(),
         tasks: if include_tasks {
             // A node reports an internal task only after that task has panicked.
             let reported = seen.into_iter().flat_map(|seen| seen.tasks.keys()).map(String::as_str);
@@ -162,8 +171,8 @@ pub fn link_state<'a>(link: &Link, seen: Option<&'a SeenLink>) -> &'a str {
 
 /// A mirror topic's status as users see it: that of the catalog, unless its link has failed or its
 /// source doesn't answer, or it is paused with its link.
-pub fn status(link: &Link, seen: Option<&SeenLink>, mirror: &MirrorTopic) -> &'static str {
-    match seen.filter(|_| mirror.status == MirrorStatus::Active) {
+pub fn status(link: &Link, seen: &Seen, mirror: &MirrorTopic) -> &'static str {
+    match (mirror.status == MirrorStatus::Active).then(|| seen.mirror_view(link, mirror)).flatten() {
         Some(seen) if seen.state == "FAILED" => "LINK_FAILED",
         _ if mirror.status == MirrorStatus::Active && link.is_paused() => "LINK_PAUSED",
         Some(seen) if !seen.source_available => "SOURCE_UNAVAILABLE",
@@ -173,7 +182,8 @@ pub fn status(link: &Link, seen: Option<&SeenLink>, mirror: &MirrorTopic) -> &'s
 
 pub fn mirror(catalog: &Catalog, link: &Link, mirror: &MirrorTopic, seen: &Seen) -> Resource<MirrorRow> {
     let mut observed = seen.partitions(link, mirror);
-    let lags = (0..).zip(&mirror.partitions).map(|(index, partition)| {
+    let MirrorHealth { topic: assessed, partitions } = health::of_mirror(catalog, link, mirror, seen);
+    let lags = (0..).zip(&mirror.partitions).zip(partitions).map(|((index, partition), assessed)| {
         let owner = partition.assignment.as_ref().map(|a| a.node);
         let node = owner.and_then(|owner| catalog.nodes.get(&owner));
         let mut row = observed.remove(&index).unwrap_or_else(|| {
@@ -194,6 +204,7 @@ pub fn mirror(catalog: &Catalog, link: &Link, mirror: &MirrorTopic, seen: &Seen)
         if row.state == "STOPPED" && is_paused {
             row.state = "PAUSED".into();
         }
+        (row.health, row.health_reason) = (Some(assessed.health.name().to_owned()), assessed.reason);
         row.node = node.map(|node| node.name.to_string());
         row.unclean = partition.assignment.as_ref().is_some_and(|a| a.unclean);
         if let Some(failure) = &partition.failure {
@@ -206,11 +217,10 @@ pub fn mirror(catalog: &Catalog, link: &Link, mirror: &MirrorTopic, seen: &Seen)
         row
     });
     let lags: Vec<LagRow> = lags.collect();
-    let seen_link = seen.link(&link.id);
-    let status = status(link, seen_link, mirror);
+    let status = status(link, seen, mirror);
     // What is shown in place of ACTIVE has lasted as long as it has been seen of the link, and ACTIVE since that is over.
     let link_since_ms = match status {
-        "LINK_FAILED" | "SOURCE_UNAVAILABLE" => seen_link.map(|link| link.since_ms),
+        "LINK_FAILED" | "SOURCE_UNAVAILABLE" => seen.mirror_view(link, mirror).map(|link| link.since_ms),
         "LINK_PAUSED" => events::paused_at(catalog, link),
         "ACTIVE" => events::went_on_at(catalog, link),
         _ => None,
@@ -240,6 +250,8 @@ pub fn mirror(catalog: &Catalog, link: &Link, mirror: &MirrorTopic, seen: &Seen)
         reversed_mirror: reversal.and_then(|reversal| path_of(catalog, &reversal.mirror.mirror)),
         mirror_lags: lags,
         mirror_status: status.to_owned(),
+        health: Some(assessed.health.name().to_owned()),
+        health_reason: assessed.reason,
         mirror_topic_error: failure.map_or("NO_ERROR", |(_, f)| f.error.name()).to_owned(),
         mirror_topic_error_message: failure.map(|(index, f)| match mirror.producer {
             Some(_) => format!("partition {index} at offset {}: {}", f.offset, f.message),
@@ -348,6 +360,7 @@ fn transition_errors(mirror: &MirrorTopic) -> Vec<TransitionErrorRow> {
 
 /// A partition as its owner sees it; whose it is, the catalog says.
 pub fn observed(view: PartitionView) -> LagRow {
+    let assessed = health::of_view(&view);
     let (error, error_message) = view.error.map(|(name, message)| (name.to_owned(), message)).unzip();
     let Filled { prefix, control, record } = view.filled;
     LagRow {
@@ -362,6 +375,8 @@ pub fn observed(view: PartitionView) -> LagRow {
         mirror_end_offset: view.mirror_end_offset,
         node: None,
         state: view.state.to_owned(),
+        health: Some(assessed.health.name().to_owned()),
+        health_reason: assessed.reason,
         guarded: view.guarded,
         unclean: false,
         fills_to: view.fills_to,
@@ -401,6 +416,8 @@ fn unobserved(
         mirror_end_offset: None,
         node: None,
         state: state.to_owned(),
+        health: None,
+        health_reason: None,
         guarded: None,
         unclean: false,
         fills_to: None,
@@ -413,7 +430,7 @@ fn unobserved(
 }
 
 /// None for a time that isn't known.
-pub(super) fn rfc3339(ms: i64) -> Option<String> {
+pub fn rfc3339(ms: i64) -> Option<String> {
     let since_1970 = Duration::from_millis(u64::try_from(ms).ok()?);
     Some(humantime::format_rfc3339_millis(UNIX_EPOCH.checked_add(since_1970)?).to_string())
 }

@@ -118,6 +118,15 @@ pub struct LinkRow {
     pub link_state: String,
     pub link_error: String,
     pub link_error_message: Option<String>,
+    /// The most urgent health of the link and its mirror topics. The values are those of a mirror topic.
+    #[serde(default)]
+    pub health: Option<String>,
+    /// The cause of `health`. Null when it is `OK` or `OFF`.
+    #[serde(default)]
+    pub health_reason: Option<String>,
+    /// The number of mirror topics with each health value, the most urgent first.
+    #[serde(default)]
+    pub health_counts: Vec<HealthCount>,
     pub tasks: Vec<TaskRow>,
     pub category_counts: Vec<CategoryCount>,
     /// What was left out of a new link's configs, and why.
@@ -139,6 +148,12 @@ pub struct TaskRow {
 pub struct ErrorRow {
     pub error_code: String,
     pub error_message: String,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct HealthCount {
+    pub health: String,
+    pub count: u64,
 }
 
 /// Mirror topics of a link by status.
@@ -295,6 +310,13 @@ pub struct MirrorRow {
     pub num_partitions: u32,
     pub mirror_lags: Vec<LagRow>,
     pub mirror_status: String,
+    /// `OK`, `OFF` or `WAITING` when nothing is wrong. Otherwise `DEGRADED`, `UNKNOWN`, `STALLED`, `PARKED`,
+    /// `SOURCE_UNAVAILABLE`, `DESTINATION_UNAVAILABLE` or `FAILED`.
+    #[serde(default)]
+    pub health: Option<String>,
+    /// The cause of `health`. Null when it is `OK` or `OFF`.
+    #[serde(default)]
+    pub health_reason: Option<String>,
     pub mirror_topic_error: String,
     pub mirror_topic_error_message: Option<String>,
     /// The error is its set-up's: nothing was mirrored, and there is nothing to fail over.
@@ -389,6 +411,12 @@ pub struct LagRow {
     /// Name of the node that runs it.
     pub node: Option<String>,
     pub state: String,
+    /// The partition's health. The values are those of a mirror topic.
+    #[serde(default)]
+    pub health: Option<String>,
+    /// The cause of `health`. Null when it is `OK` or `OFF`.
+    #[serde(default)]
+    pub health_reason: Option<String>,
     pub guarded: Option<bool>,
     /// Its node took it over without the one before having been seen to stop.
     #[serde(default)]

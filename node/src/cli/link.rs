@@ -349,6 +349,12 @@ fn source(row: &LinkRow) -> &str {
     row.source_cluster.as_deref().unwrap_or(&row.source_cluster_id)
 }
 
+/// Returns how many of a link's mirror topics have each health value.
+pub(super) fn health_counts(row: &LinkRow) -> String {
+    let counts: Vec<String> = row.health_counts.iter().map(|c| format!("{} {}", c.count, c.health)).collect();
+    or_dash(Some(counts.join(", ")).filter(|text| !text.is_empty()))
+}
+
 fn list(rows: &[LinkRow]) -> String {
     let cells = rows.iter().map(|row| {
         vec![
@@ -358,9 +364,10 @@ fn list(rows: &[LinkRow]) -> String {
             row.link_state.clone(),
             row.topic_names.len().to_string(),
             if row.link_error == "NO_ERROR" { "-".to_owned() } else { row.link_error.clone() },
+            output::health(row.health.as_ref(), row.health_reason.as_ref()),
         ]
     });
-    output::table(&["NAME", "SOURCE", "DESTINATION", "STATE", "MIRROR TOPICS", "ERROR"], cells)
+    output::table(&["NAME", "SOURCE", "DESTINATION", "STATE", "MIRROR TOPICS", "ERROR", "HEALTH"], cells)
 }
 
 fn describe(remote: &Remote, client: &Client, name: &str, scope: &Scope) -> Result<(), Failure> {
@@ -382,8 +389,10 @@ fn describe(remote: &Remote, client: &Client, name: &str, scope: &Scope) -> Resu
                 format!("{} (Kafka cluster id {})", row.destination_cluster, row.destination_cluster_id),
             ),
             ("State", row.link_state.clone()),
+            ("Health", output::health(row.health.as_ref(), row.health_reason.as_ref())),
             ("Error", format!("{} {}", row.link_error, row.link_error_message.clone().unwrap_or_default())),
             ("Mirror topics", or_dash(Some(counts.join(", ")).filter(|text| !text.is_empty()))),
+            ("Topic health", health_counts(&row)),
         ]);
         format!("{fields}\n\n{}", config_table(&config_rows))
     })

@@ -104,6 +104,15 @@ pub fn known(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "unknown".to_owned(), |value| value.to_string())
 }
 
+/// Returns a health value followed by its reason. An older node sends neither.
+pub fn health(health: Option<&String>, reason: Option<&String>) -> String {
+    match reason {
+        // A table row is one line, and a reason may quote a broker.
+        Some(reason) => format!("{}: {}", known(health), reason.replace(char::is_control, " ")),
+        None => known(health),
+    }
+}
+
 /// A value, or a dash where there is none.
 pub fn or_dash(value: Option<impl ToString>) -> String {
     value.map_or_else(|| "-".to_owned(), |value| value.to_string())

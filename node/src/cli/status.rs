@@ -5,6 +5,7 @@ use clap::Args;
 use super::Remote;
 use super::client::{typed, typed_all};
 use super::failure::Failure;
+use super::link::health_counts;
 use super::output::{self, known};
 use crate::api::types::{FleetBody, LinkRow};
 
@@ -45,8 +46,17 @@ fn show(fleet: &FleetBody, links: &[LinkRow]) -> String {
     let links = links.iter().map(|link| {
         let (name, to) = (link.link_name.clone(), link.destination_cluster.clone());
         let counts = link.category_counts.iter().map(|c| format!("{} {}", c.count, c.state_category));
-        vec![name, to, link.link_state.clone(), counts.collect::<Vec<_>>().join(", ")]
+        let health = output::health(link.health.as_ref(), link.health_reason.as_ref());
+        vec![
+            name,
+            to,
+            link.link_state.clone(),
+            counts.collect::<Vec<_>>().join(", "),
+            health_counts(link),
+            health,
+        ]
     });
-    let links = output::table(&["LINK", "CLUSTER", "STATE", "MIRROR TOPICS"], links);
+    let links =
+        output::table(&["LINK", "CLUSTER", "STATE", "MIRROR TOPICS", "TOPIC HEALTH", "HEALTH"], links);
     format!("{}\n\n{nodes}\n\n{links}", output::fields(&fields))
 }

@@ -141,6 +141,8 @@ fn a_lag() -> LagRow {
         mirror_end_offset: Some(10),
         node: Some("n1".into()),
         state: "RUNNING".into(),
+        health: None,
+        health_reason: None,
         guarded: Some(true),
         unclean: false,
         fills_to: None,
@@ -161,6 +163,8 @@ fn a_mirror() -> MirrorRow {
         num_partitions: 2,
         mirror_lags: vec![],
         mirror_status: "ACTIVE".into(),
+        health: None,
+        health_reason: None,
         mirror_topic_error: "NO_ERROR".into(),
         mirror_topic_error_message: None,
         state_time_ms: 0,
@@ -204,6 +208,7 @@ Source topic  orders
 Link          east-west
 Status        ACTIVE
 Since         1970-01-01T00:00:00.000Z
+Health        unknown
 Lag           unknown
 Gaps          filled with control batches, which no consumer sees
 

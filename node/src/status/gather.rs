@@ -1,16 +1,16 @@
 //! Asks the members what they see. Each has a second; who takes longer is silent.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use actors::observe::Observatory;
 use bytes::Bytes;
-use catalog::{Catalog, Link, MirrorKey, MirrorTopic, NodeId};
+use catalog::{Catalog, Link, LinkId, MirrorKey, MirrorStatus, MirrorTopic, NodeId};
 use peers::{Call, Service, Tls};
 use tokio::task::JoinSet;
 
-use super::seen::{Answer, Question, Seen};
+use super::seen::{Answer, Question, Seen, owners};
 
 /// A person is waiting, and a member that is well answers within milliseconds.
 const ANSWER_WITHIN: Duration = Duration::from_secs(1);
@@ -51,20 +51,50 @@ impl Fleet {
         self.ask(catalog, catalog.nodes.keys().copied().collect(), &question).await
     }
 
-    /// Mirror topics with their links and partitions, from the nodes that own these.
+    /// Returns what the health of these links and of all their mirror topics needs. Other nodes send rows only for
+    /// partitions that are not healthy.
+    pub async fn overview<'a>(&self, catalog: &Catalog, links: impl Iterator<Item = &'a Arc<Link>>) -> Seen {
+        let links: Vec<&Link> = links.map(|link| &**link).collect();
+        let mirrors =
+            links.iter().flat_map(|link| link.mirrors.values().map(move |mirror| (*link, &**mirror)));
+        let mirrors: Vec<_> = mirrors.filter(|(_, mirror)| mirror.status != MirrorStatus::Stopped).collect();
+        self.gather(catalog, links.iter().map(|link| link.id.clone()).collect(), &mirrors, true).await
+    }
+
+    /// Returns every partition of these mirror topics, and their links as every node sees them.
     pub async fn mirrors(&self, catalog: &Catalog, mirrors: &[(&Link, &MirrorTopic)]) -> Seen {
-        let mut seen = Seen::default();
-        for part in in_parts(mirrors) {
-            let owners = |mirror: &MirrorTopic| {
-                let assignments = mirror.partitions.iter().filter_map(|p| p.assignment.as_ref());
-                assignments.map(|a| a.node).collect::<BTreeSet<NodeId>>()
-            };
-            let nodes: BTreeSet<NodeId> = part.iter().flat_map(|(_, mirror)| owners(mirror)).collect();
-            let links: BTreeSet<_> = part.iter().map(|(link, _)| link.id.clone()).collect();
-            let mirrors: Vec<MirrorKey> = part.iter().map(|(link, mirror)| link.key(&mirror.name)).collect();
-            let question = Question { links: links.into_iter().collect(), mirrors, trust: false };
-            let found = self.ask(catalog, nodes, &question).await;
-            seen.links.extend(found.links);
+        self.gather(catalog, mirrors.iter().map(|(link, _)| link.id.clone()).collect(), mirrors, false).await
+    }
+
+    /// Returns the partitions of one mirror topic. Only their owners are asked.
+    pub async fn at_owners(&self, catalog: &Catalog, link: &Link, mirror: &MirrorTopic) -> Seen {
+        let question = Question { mirrors: vec![link.key(&mirror.name)], ..Question::default() };
+        self.ask(catalog, owners(mirror), &question).await
+    }
+
+    /// The first call goes to every node. Further calls go to the owners that have answered so far.
+    async fn gather(
+        &self,
+        catalog: &Catalog,
+        links: BTreeSet<LinkId>,
+        mirrors: &[(&Link, &MirrorTopic)],
+        brief: bool,
+    ) -> Seen {
+        if links.is_empty() {
+            return Seen::default();
+        }
+        let question = |part: &[(&Link, &MirrorTopic)]| {
+            let mirrors = part.iter().map(|(link, mirror)| link.key(&mirror.name)).collect();
+            Question { mirrors, brief, ..Question::default() }
+        };
+        let mut parts = in_parts(mirrors).into_iter();
+        let first =
+            Question { links: links.into_iter().collect(), ..question(parts.next().unwrap_or_default()) };
+        let mut seen = self.ask(catalog, catalog.nodes.keys().copied().collect(), &first).await;
+        for part in parts {
+            let nodes = part.iter().flat_map(|(_, mirror)| owners(mirror));
+            let nodes = nodes.filter(|node| !seen.silent.contains_key(node)).collect();
+            let found = self.ask(catalog, nodes, &question(part)).await;
             seen.mirrors.extend(found.mirrors);
             seen.silent.extend(found.silent);
             seen.starting.extend(found.starting);
@@ -74,7 +104,8 @@ impl Fleet {
 
     /// One mirror topic, from every member: one that owned partitions of it before may not know that it doesn't.
     pub async fn anywhere(&self, catalog: &Catalog, mirror: MirrorKey) -> Seen {
-        let question = Question { links: vec![mirror.link.clone()], mirrors: vec![mirror], trust: false };
+        let question =
+            Question { links: vec![mirror.link.clone()], mirrors: vec![mirror], ..Question::default() };
         self.ask(catalog, catalog.nodes.keys().copied().collect(), &question).await
     }
 
@@ -99,21 +130,24 @@ impl Fleet {
             let call = self.peers.call(node, Service::Status, request.clone(), ANSWER_WITHIN);
             calls.spawn(async move { (node, call.await) });
         }
-        let mut own = self.answer(question);
+        // The metrics need every row of this node.
+        let mut own = self.answer(&Question { brief: false, ..question.clone() });
         // Others are told nothing of it: where they do this node's part, all is well.
         if let Some(held_back) = self.observatory.get().and_then(|observatory| observatory.held_back()) {
             own.hold_back(&held_back.into());
         }
-        seen.add(self.me, name(self.me), own);
+        let mut answers = BTreeMap::from([(self.me, own)]);
         while let Some(Ok((node, answer))) = calls.join_next().await {
             let answer = answer.map_err(|error| error.to_string()).and_then(|bytes| {
                 serde_json::from_slice(&bytes).map_err(|_| "its answer can't be read".to_owned())
             });
             match answer {
-                Ok(answer) => seen.add(node, name(node), answer),
+                Ok(answer) => drop(answers.insert(node, answer)),
                 Err(why) => drop(seen.silent.insert(node, why)),
             }
         }
+        // The order of the node ids makes the result independent of who asked and who answered first.
+        answers.into_iter().for_each(|(node, answer)| seen.add(node, name(node), answer));
         seen
     }
 }

@@ -3,10 +3,12 @@
 //!
 //! - [`seen`]: what one node sees, and everything that was seen.
 //! - [`gather`]: asks the members.
+//! - [`health`]: derives the health of partitions, mirror topics and links from the answers.
 //!
 //! JSON between nodes: members of two versions understand each other.
 
 pub(crate) mod gather;
+pub(crate) mod health;
 pub(crate) mod seen;
 
 pub use gather::Fleet;

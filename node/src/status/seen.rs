@@ -1,5 +1,6 @@
 //! What nodes see of links, mirrors and themselves, as values.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use actors::observe::{LinkView, Observatory, TaskError, TaskView};
@@ -7,6 +8,7 @@ use catalog::{Catalog, Link, LinkId, MirrorKey, MirrorTopic, NodeId};
 use peers::tls::Trust;
 use serde::{Deserialize, Serialize};
 
+use super::health::{self, Health};
 use crate::api::rows;
 use crate::api::types::{ErrorRow, LagRow, LeftOutConfig};
 
@@ -18,6 +20,8 @@ pub struct Question {
     pub mirrors: Vec<MirrorKey>,
     /// Whose certificate it has, and whom it trusts.
     pub trust: bool,
+    /// Asks for only the numbers of healthy partitions. An older node ignores this and sends every row.
+    pub brief: bool,
 }
 
 /// What a member sees; what it doesn't see isn't in it.
@@ -54,6 +58,9 @@ pub struct SeenLink {
     pub error: String,
     pub error_message: Option<String>,
     pub source_available: bool,
+    /// The reason why the destination is unavailable. An older node does not send it.
+    #[serde(default)]
+    pub destination_error: Option<String>,
     /// Since when it is in that state, milliseconds since 1970.
     #[serde(default)]
     pub since_ms: i64,
@@ -69,6 +76,8 @@ pub struct SeenLink {
 #[serde(default)]
 pub struct SeenMirror {
     pub partitions: Vec<LagRow>,
+    /// The partitions that have no row because they are healthy and the question was brief.
+    pub healthy: Vec<u32>,
     /// What a mirror that isn't ready yet waits for.
     pub waiting_for: Option<String>,
     /// `None` if this node has not checked the topic's configs.
@@ -80,6 +89,8 @@ pub struct SeenMirror {
 pub struct Seen {
     /// As the node sees it that sees the worst.
     pub links: BTreeMap<LinkId, SeenLink>,
+    /// Each link as each node sees it, without its tasks.
+    pub link_views: BTreeMap<LinkId, BTreeMap<NodeId, SeenLink>>,
     pub mirrors: BTreeMap<MirrorKey, BTreeMap<NodeId, SeenMirror>>,
     /// Of members that were asked and told.
     pub trust: BTreeMap<NodeId, SeenTrust>,
@@ -106,12 +117,16 @@ impl Answer {
             Some((id.clone(), seen))
         };
         let mirror = |key: &MirrorKey| {
-            let partitions: Vec<LagRow> =
-                observatory.partitions(key).into_iter().map(rows::observed).collect();
-            let waiting_for = observatory.waiting_for(key);
-            let configs_left_out = observatory.left_out(key).map(|all| all.iter().map(Into::into).collect());
-            let sees = !partitions.is_empty() || waiting_for.is_some() || configs_left_out.is_some();
-            sees.then(|| (key.clone(), SeenMirror { partitions, waiting_for, configs_left_out }))
+            let views = observatory.partitions(key).into_iter();
+            let (healthy, others): (Vec<_>, Vec<_>) =
+                views.partition(|view| question.brief && health::of_view(view).health == Health::Ok);
+            let seen = SeenMirror {
+                partitions: others.into_iter().map(rows::observed).collect(),
+                healthy: healthy.iter().map(|view| view.partition).collect(),
+                waiting_for: observatory.waiting_for(key),
+                configs_left_out: observatory.left_out(key).map(|all| all.iter().map(Into::into).collect()),
+            };
+            (seen != SeenMirror::default()).then(|| (key.clone(), seen))
         };
         Self {
             links: question.links.iter().filter_map(link).collect(),
@@ -145,13 +160,14 @@ fn add_error(all: &mut BTreeMap<String, ErrorRow>, what: String, error: ErrorRow
 
 impl From<LinkView> for SeenLink {
     fn from(view: LinkView) -> Self {
-        let LinkView { state, error, error_message, source_available, since_ms } = view;
+        let LinkView { state, error, error_message, source_available, destination_error, since_ms } = view;
         let (state, error) = (state.to_owned(), error.to_owned());
         Self {
             state,
             error,
             error_message,
             source_available,
+            destination_error,
             since_ms,
             tasks: BTreeMap::new(),
             remarks: BTreeMap::new(),
@@ -175,18 +191,21 @@ impl Seen {
     /// `name`: of the node, to be shown with what it sees; none where there are no others.
     pub fn add(&mut self, node: NodeId, name: Option<&str>, answer: Answer) {
         for (id, mut link) in answer.links {
+            let (own_tasks, own_remarks) =
+                (std::mem::take(&mut link.tasks), std::mem::take(&mut link.remarks));
+            self.link_views.entry(id.clone()).or_default().insert(node, link.clone());
             if let Some((message, name)) = link.error_message.as_mut().zip(name) {
                 message.push_str(&format!(" (seen by node {name})"));
             }
             let held = self.links.entry(id).or_default();
             // Each node does its part of a task.
             let mut tasks = std::mem::take(&mut held.tasks);
-            for (name, errors) in std::mem::take(&mut link.tasks) {
+            for (name, errors) in own_tasks {
                 let all = tasks.entry(name).or_default();
                 errors.into_iter().for_each(|(what, error)| add_error(all, what, error));
             }
             let mut remarks = std::mem::take(&mut held.remarks);
-            for (name, some) in std::mem::take(&mut link.remarks) {
+            for (name, some) in own_remarks {
                 remarks.entry(name).or_default().extend(some);
             }
             if link.badness() > held.badness() {
@@ -201,8 +220,39 @@ impl Seen {
         self.starting.extend(answer.is_starting.then_some(node));
     }
 
-    pub fn link(&self, id: &LinkId) -> Option<&SeenLink> {
-        self.links.get(id)
+    /// Returns the link with the tasks of all nodes and the worst error of any node. Its state is that of
+    /// [`link_view`](Self::link_view).
+    pub fn link(&self, link: &Link) -> Option<SeenLink> {
+        let (_, view) = self.link_view(link)?;
+        let SeenLink { error, error_message, tasks, remarks, .. } = self.links.get(&link.id)?.clone();
+        Some(SeenLink { error, error_message, tasks, remarks, ..view.clone() })
+    }
+
+    pub fn node_view(&self, id: &LinkId, node: NodeId) -> Option<&SeenLink> {
+        self.link_views.get(id)?.get(&node)
+    }
+
+    /// Returns the view that decides a link's state: the worst among the nodes that own its partitions or, if none of
+    /// them has a view, among all nodes.
+    pub fn link_view(&self, link: &Link) -> Option<(NodeId, &SeenLink)> {
+        let owners: BTreeSet<NodeId> = link.mirrors.values().flat_map(|mirror| owners(mirror)).collect();
+        self.worst_view(&link.id, |node| owners.contains(&node))
+            .or_else(|| self.worst_view(&link.id, |_| true))
+    }
+
+    /// Returns the view that decides a mirror topic's status: the worst among the nodes that own its partitions or, if
+    /// none of them has a view, that of its link.
+    pub fn mirror_view(&self, link: &Link, mirror: &MirrorTopic) -> Option<&SeenLink> {
+        let owners = owners(mirror);
+        let view = self.worst_view(&link.id, |node| owners.contains(&node)).or_else(|| self.link_view(link));
+        view.map(|(_, view)| view)
+    }
+
+    /// Among equally bad views the lowest node id wins, so that every node that is asked picks the same one.
+    fn worst_view(&self, id: &LinkId, counts: impl Fn(NodeId) -> bool) -> Option<(NodeId, &SeenLink)> {
+        let views = self.link_views.get(id)?.iter().map(|(node, view)| (*node, view));
+        let views = views.filter(|(node, _)| counts(*node));
+        views.max_by_key(|(node, view)| (view.badness(), !view.source_available, Reverse(*node)))
     }
 
     /// Each partition as its owner sees it; what others remember of it is past.
@@ -230,7 +280,15 @@ impl Seen {
     /// Why nothing is known of what that node runs.
     pub fn silence(&self, catalog: &Catalog, node: NodeId) -> Option<String> {
         let why = self.silent.get(&node)?;
-        let name = catalog.nodes.get(&node).map_or_else(|| node.to_string(), |node| node.name.to_string());
-        Some(format!("node {name} doesn't answer: {why}"))
+        Some(format!("node {} doesn't answer: {why}", node_name(catalog, node)))
     }
+}
+
+/// Returns the nodes that own partitions of a mirror topic.
+pub fn owners(mirror: &MirrorTopic) -> BTreeSet<NodeId> {
+    mirror.partitions.iter().filter_map(|p| Some(p.assignment.as_ref()?.node)).collect()
+}
+
+pub fn node_name(catalog: &Catalog, node: NodeId) -> String {
+    catalog.nodes.get(&node).map_or_else(|| node.to_string(), |node| node.name.to_string())
 }

@@ -215,6 +215,7 @@ fn row(assignment_epoch: u64, fetched: i64, end: i64) -> Row {
         error: None,
         since_ms: 0,
         retry_at_ms: None,
+        progress: Default::default(),
     };
     Row { node: 0, is_owned: true, link: "l".to_owned(), key: (TOPIC.to_owned(), 0), assignment_epoch, view }
 }

@@ -31,6 +31,7 @@ mod fleet_zombies;
 mod foreign_write;
 mod group_times;
 mod harness;
+mod health;
 mod keyless_records;
 mod log_starts;
 mod long_mute;

@@ -95,7 +95,8 @@ impl AclSync {
                 found.tell(error);
             }
             let Found { errors, remarks } = found.bounded(TOLD_MAX);
-            for (acl, error) in errors.iter().filter(|(acl, error)| told.get(*acl) != Some(*error)) {
+            let loggable = errors.iter().filter(|_| !self.plane.has_outage());
+            for (acl, error) in loggable.filter(|(acl, error)| told.get(*acl) != Some(*error)) {
                 tracing::warn!(%acl, "{TASK}: {}", error.message);
             }
             told = errors.clone();

@@ -164,7 +164,7 @@ impl AutoCreate {
         for (topic, outcome) in all(AT_ONCE, made.collect()).await {
             let before = held.remove(&topic);
             let Err(error) = outcome else { continue };
-            if before.as_ref().is_none_or(|before| before.error != error) {
+            if before.as_ref().is_none_or(|before| before.error != error) && !self.plane.has_outage() {
                 tracing::warn!(link = %link.name, topic, "{TASK}: {}", error.message);
             }
             held.insert(topic, Failed::new(error, before, Instant::now()));

@@ -143,7 +143,8 @@ impl OffsetSync {
             took = begun.elapsed();
             self.plane.group_trouble().send_replace(trouble);
             let Found { errors, remarks } = found.bounded(TOLD_MAX);
-            for (group, error) in errors.iter().filter(|(group, error)| told.get(*group) != Some(*error)) {
+            let loggable = errors.iter().filter(|_| !self.plane.has_outage());
+            for (group, error) in loggable.filter(|(group, error)| told.get(*group) != Some(*error)) {
                 tracing::warn!(%group, "{TASK}: {}", error.message);
             }
             told = errors.clone();

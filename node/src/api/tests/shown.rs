@@ -36,6 +36,7 @@ fn running(partition: u32) -> PartitionView {
         error: None,
         since_ms: 1_500,
         retry_at_ms: None,
+        progress: Default::default(),
     }
 }
 
@@ -121,7 +122,7 @@ fn of_what_several_nodes_see_of_a_link_the_worst_is_shown_with_who_sees_it() {
     seen.add(NodeId(1), Some("a"), answer(link("ACTIVE", None)));
     seen.add(NodeId(2), Some("b"), answer(link("UNAVAILABLE", Some("source: cut off"))));
     seen.add(NodeId(3), Some("c"), answer(link("ACTIVE", None)));
-    let shown = seen.link(&id).expect("seen");
+    let shown = &seen.links[&id];
     assert_eq!(
         (shown.state.as_str(), shown.error_message.as_deref()),
         ("UNAVAILABLE", Some("source: cut off (seen by node b)"))
@@ -137,7 +138,7 @@ fn a_partition_is_shown_as_observed_and_unknown_otherwise() {
         "source_last_stable_offset": 13, "mirror_end_offset": 10, "node": "node-1", "state": "RUNNING",
         "guarded": true, "unclean": false, "fills_to": null,
         "gap_offsets_filled": { "prefix": 5, "control": 2, "record": 0 }, "error": null, "error_message": null,
-        "since": "1970-01-01T00:00:01.500Z", "retry_at": null,
+        "since": "1970-01-01T00:00:01.500Z", "retry_at": null, "health": "OK", "health_reason": null,
     });
     assert_eq!(rows[0], expected);
     assert_eq!((&rows[1]["state"], &rows[1]["lag"]), (&json!("UNKNOWN"), &json!(null)));

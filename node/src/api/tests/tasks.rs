@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use actors::observe::TaskError;
-use catalog::{Link, LinkId};
+use catalog::{Catalog, Link, LinkId, NodeId};
 
 use crate::api::rows;
-use crate::status::seen::SeenLink;
+use crate::status::seen::{Answer, Seen, SeenLink};
 
 #[test]
 fn a_task_that_has_panicked_is_in_error_even_if_it_has_no_regular_row() {
@@ -22,8 +22,10 @@ fn a_task_that_has_panicked_is_in_error_even_if_it_has_no_regular_row() {
     };
     let errors = || BTreeMap::from([(String::new(), TaskError::internal("panicked".into()).into())]);
     let tasks = ["MetadataRefresh", "TopicConfigsSync"].map(|name| (name.to_owned(), errors())).into();
-    let seen = SeenLink { state: "ACTIVE".into(), tasks, ..SeenLink::default() };
-    let rows = rows::link(&link, Some(&seen), true).body.tasks;
+    let view = SeenLink { state: "ACTIVE".into(), tasks, ..SeenLink::default() };
+    let mut seen = Seen::default();
+    seen.add(NodeId(1), None, Answer { links: vec![(link.id.clone(), view)], ..Answer::default() });
+    let rows = rows::link(&Catalog::default(), &link, &seen, true).body.tasks;
     assert_eq!(rows.len(), rows::TASKS.len() + 1);
     let in_error = rows.iter().filter(|row| row.state == "IN_ERROR");
     let in_error: Vec<_> = in_error.map(|row| (&*row.task_name, &*row.errors[0].error_code)).collect();

@@ -36,10 +36,20 @@ pub fn list(
                 row.num_partitions.to_string(),
                 known(total_lag(&row.mirror_lags)),
                 or_dash(error),
+                output::health(row.health.as_ref(), row.health_reason.as_ref()),
             ]
         });
-        let head =
-            ["MIRROR TOPIC", "SOURCE TOPIC", "LINK", "CLUSTER", "STATUS", "PARTITIONS", "LAG", "ERROR"];
+        let head = [
+            "MIRROR TOPIC",
+            "SOURCE TOPIC",
+            "LINK",
+            "CLUSTER",
+            "STATUS",
+            "PARTITIONS",
+            "LAG",
+            "ERROR",
+            "HEALTH",
+        ];
         output::table(&head, cells)
     })
 }
@@ -62,6 +72,7 @@ pub fn describe(row: &MirrorRow) -> String {
         ("Link", row.link_name.clone()),
         ("Status", row.mirror_status.clone()),
         ("Since", output::time(row.state_time_ms)),
+        ("Health", output::health(row.health.as_ref(), row.health_reason.as_ref())),
         ("Lag", known(total_lag(&row.mirror_lags))),
     ];
     if row.mirror_topic_error != "NO_ERROR" {
@@ -142,6 +153,13 @@ fn trouble(lag: &LagRow) -> String {
              there, then abort)"
         )
     });
-    let parts: Vec<String> = error.into_iter().chain(retry).chain(filling).chain(open).collect();
+    // The health adds nothing to a row that already shows its error or its open transaction.
+    let health = lag
+        .health_reason
+        .as_ref()
+        .filter(|_| error.is_none() && (open.is_none() || lag.health.as_deref() != Some("WAITING")));
+    let health = health.map(|reason| output::health(lag.health.as_ref(), Some(reason)));
+    let parts: Vec<String> =
+        error.into_iter().chain(health).chain(retry).chain(filling).chain(open).collect();
     or_dash(Some(parts.join(", ")).filter(|text| !text.is_empty()))
 }

@@ -1,0 +1,111 @@
+//! The health of a partition that should be running, as its owner judges it.
+
+use actors::observe::{PartitionView, THROTTLED};
+use actors::pace::Reason;
+
+use super::{Assessment, Health, OK};
+use crate::api::rows::rfc3339;
+use crate::api::types::LagRow;
+
+/// A partition is stalled after this time without progress, and a wait is reported after it. The longest ordinary
+/// interruption is shorter: a produce timeout of 15 s, followed by 23 s for requests in doubt.
+const STALLED_AFTER_MS: i64 = 60_000;
+
+const DESTINATION_QUOTA: &str = "a quota at the destination throttles its writes";
+
+/// Returns the health of a partition by its owner's observations.
+pub fn of_view(view: &PartitionView) -> Assessment {
+    let progress = &view.progress;
+    let error = view.error.as_ref().filter(|(name, _)| *name != THROTTLED);
+    if let Some((error, message)) = error.or(progress.park_error.as_ref()) {
+        let health = match view.state {
+            "FAILED" => Health::Failed,
+            _ if progress.park_error.is_some() => Health::Parked,
+            // The partition was asked to stop and has not stopped.
+            _ => Health::Stalled,
+        };
+        return health.because(format!("{error}: {message}"));
+    }
+    let is_idle = progress.idle_ms >= STALLED_AFTER_MS;
+    let is_late = view.lag_ms.is_some_and(|lag_ms| lag_ms >= STALLED_AFTER_MS);
+    match wait(view) {
+        Some(wait) if is_idle || is_late => Health::Waiting.because(wait),
+        None if is_idle => Health::Stalled.because(stall(view)),
+        _ => OK,
+    }
+}
+
+/// Returns the ordinary wait that explains why the partition is behind, if there is one.
+fn wait(view: &PartitionView) -> Option<String> {
+    let progress = &view.progress;
+    if view.error.as_ref().is_some_and(|(name, _)| *name == THROTTLED) {
+        return Some(DESTINATION_QUOTA.to_owned());
+    }
+    // A partition that was stalled before this wait began stays stalled.
+    if view.state == "QUIETING" && view.since_ms - progress.progressed_ms < STALLED_AFTER_MS {
+        let until = view.retry_at_ms.and_then(rfc3339).unwrap_or_default();
+        return Some(format!(
+            "it waits until {until}, because an earlier request may still reach the destination"
+        ));
+    }
+    if progress.is_source_throttled {
+        return Some("a quota at the source throttles its fetches".to_owned());
+    }
+    if !matches!(view.state, "RUNNING" | "FILLING") {
+        return None;
+    }
+    if let Some(offset) = progress.open_transaction {
+        return Some(format!("it waits for a source transaction that is open from offset {offset}"));
+    }
+    // A limit on writes does not explain a partition whose fetches succeed and return nothing to write.
+    if let Some(limit) =
+        progress.write_throttle.filter(|_| view.outstanding_bytes > 0 || !progress.is_fetched)
+    {
+        let limit = match limit {
+            Reason::Cap => "the link's throughput.max.bytes.per.second limits its writes",
+            Reason::Clients => "its writes give way to the destination's own clients",
+            Reason::Quota => DESTINATION_QUOTA,
+        };
+        return Some(limit.to_owned());
+    }
+    let fills_to = view.fills_to.filter(|_| progress.idle_ms < STALLED_AFTER_MS)?;
+    Some(format!("it fills the offsets below {fills_to}, and then waits until the new log start is durable"))
+}
+
+fn stall(view: &PartitionView) -> String {
+    let since = rfc3339(view.progress.progressed_ms).unwrap_or_default();
+    let lag = view.lag.map_or_else(|| "unknown lag".to_owned(), |lag| format!("lag {lag}"));
+    let symptom = match view.state {
+        "WAITING_FOR_LEASE" => "its node has no lease, because it cannot reach a Raft leader",
+        "RUNNING" | "FILLING" if view.outstanding_bytes > 0 => {
+            "the destination does not acknowledge its writes"
+        }
+        "RUNNING" if view.progress.is_fetched => "the source answers its fetches without the next record",
+        "RUNNING" => "the source does not answer its fetches",
+        "STOPPED" => "its node has stopped it and has not started it again",
+        _ => "its attempts to start mirroring do not succeed",
+    };
+    format!("no progress since {since}, with {lag}: {symptom}")
+}
+
+/// Returns the health in a row that `node` sent. An older node sends none, so state and lag decide.
+pub(super) fn of_row(row: &LagRow, node: &str) -> Assessment {
+    if let Some(health) = &row.health {
+        return Assessment { health: Health::from_name(health), reason: row.health_reason.clone() };
+    }
+    if let Some(error) = &row.error {
+        let health = match row.state.as_str() {
+            "FAILED" => Health::Failed,
+            "PARKED" => Health::Parked,
+            _ => Health::Stalled,
+        };
+        return health.because(format!("{error}: {}", row.error_message.as_deref().unwrap_or_default()));
+    }
+    match (row.state.as_str(), row.lag_ms) {
+        ("RUNNING" | "FILLING", Some(lag_ms)) if lag_ms < STALLED_AFTER_MS => OK,
+        ("RUNNING" | "FILLING" | "WAITING_FOR_LEASE", _) => Health::Unknown.because(format!(
+            "it may be stalled, and node {node} runs a version that does not report progress"
+        )),
+        (state, _) => Health::Waiting.because(format!("it is {state} on node {node}")),
+    }
+}
