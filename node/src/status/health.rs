@@ -13,7 +13,7 @@ use catalog::model::MirrorPartition;
 use catalog::{Catalog, Duty, Link, MirrorStatus, MirrorTopic, NodeId};
 
 use super::seen::{Seen, SeenLink, node_name};
-use crate::api::types::LagRow;
+use crate::api::types::{LagRow, LeftOutConfig};
 
 pub use partition::of_view;
 
@@ -138,6 +138,10 @@ pub fn of_mirror(catalog: &Catalog, link: &Link, mirror: &MirrorTopic, seen: &Se
         && let Some(degraded) = degraded(catalog, link, seen)
     {
         topic = more_urgent(topic, degraded);
+    }
+    let left_out = seen.configs_left_out(link, mirror).filter(|_| topic.health != Health::Off);
+    if let Some(config) = left_out.into_iter().flatten().rfind(LeftOutConfig::needs_attention) {
+        topic = more_urgent(topic, Health::Degraded.because(config.message));
     }
     MirrorHealth { topic, partitions }
 }

@@ -140,8 +140,10 @@ fn retention_raised_beyond_the_cap_shows_on_the_mirror(stage: &Stage) -> Result<
     stage.wait_left_out(TOPIC, &["cleanup.policy NOT_EXACT", "retention.ms DELETES_RECORDS"])?;
     let shown = stage.cli(&format!("mirror describe {TOPIC} --link {LINK}"))?;
     ensure!(shown.contains("Retention too short") && shown.contains("topic.config.sync.include"), "{shown}");
+    stage.wait_mirror(LINK, TOPIC, |mirror| mirror["health"] == "DEGRADED")?;
     set_topic_config(&stage.east, TOPIC, "retention.ms", "3600000")?;
     stage.wait_left_out(TOPIC, &[])?;
+    stage.wait_mirror(LINK, TOPIC, |mirror| mirror["health"] == "OK")?;
     stage.wait_config(TOPIC, "cleanup.policy", "compact,delete")
 }
 

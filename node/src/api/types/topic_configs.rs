@@ -1,6 +1,6 @@
 //! Topic configs that a mirror topic does not get.
 
-use actors::topic_configs::LeftOut;
+use actors::topic_configs::{Effect, LeftOut};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -32,9 +32,14 @@ impl From<&LeftOut> for LeftOutConfig {
 }
 
 impl LeftOutConfig {
+    /// Returns true if the mirror topic loses records or exactness without this config.
+    pub fn needs_attention(&self) -> bool {
+        [Effect::DeletesRecords, Effect::NotExact].iter().any(|effect| self.effect == effect.name())
+    }
+
     /// Returns the label and the text of this config's line in the CLI.
     pub fn line(&self) -> (&'static str, String) {
-        let deletes = self.effect == actors::topic_configs::Effect::DeletesRecords.name();
+        let deletes = self.effect == Effect::DeletesRecords.name();
         (if deletes { "Retention too short" } else { "Config left out" }, self.message.clone())
     }
 }
