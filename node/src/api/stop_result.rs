@@ -27,13 +27,16 @@ pub fn of(mirror: &MirrorTopic) -> Option<StopResult> {
         None => without_source(mirror, stop),
     }];
     sentences.extend(missing);
-    sentences.extend(named_partitions(&inside).map(|named| {
-        format!("{named} end inside a source transaction, so consumers see only a part of that transaction")
+    sentences.extend(named(&inside).map(|named| {
+        format!(
+            "it ends inside a source transaction in {named}, so consumers see only a part of that transaction"
+        )
     }));
     // Gap markers are the only lasting sign that the source has transactions.
     if !inside.is_empty() || mirror.partitions.iter().any(|partition| partition.fill.is_some()) {
-        let named = named_partitions(&maybe_inside);
-        sentences.extend(named.map(|named| format!("{named} may end inside a source transaction")));
+        sentences.extend(
+            named(&maybe_inside).map(|named| format!("it may end inside a source transaction in {named}")),
+        );
     }
     let fence_reason = match &mirror.writers.fence {
         FenceDecision::Needed(reason) => Some(reason.to_string()),
@@ -55,6 +58,13 @@ pub fn last_known_lag(partition: &MirrorPartition, mirror_end: Option<i64>) -> O
     let lag = high_watermark - mirror_end.unwrap_or(end_then);
     // A mirror that has passed the observation proves that the source responded later.
     (lag >= 0).then_some((lag, at_ms))
+}
+
+fn named(partitions: &[u32]) -> Option<String> {
+    match partitions {
+        [only] => Some(format!("partition {only}")),
+        several => named_partitions(several),
+    }
 }
 
 fn without_source(mirror: &MirrorTopic, stop: &Stop) -> String {
@@ -171,7 +181,11 @@ mod tests {
         let lag =
             "15 offsets in 1 of 2 partitions (none is known for the others), at 1970-01-01T00:00:01.000Z";
         assert!(result.summary.contains(lag), "{}", result.summary);
-        assert!(result.summary.contains("partitions 1 may end inside"), "{}", result.summary);
+        assert!(
+            result.summary.contains("may end inside a source transaction in partition 1"),
+            "{}",
+            result.summary
+        );
     }
 
     #[test]

@@ -93,7 +93,7 @@ fn failovers(bridge: &mut Bridge) -> Result<()> {
     // The source ends after the transaction's marker.
     let lag = SPLIT_RECORDS as i64 + 1 - reader.log_end("split", 0)?;
     ensure!(said.contains(&format!("the last known lag was {lag} offsets, at 2")), "{lag}: {said}");
-    ensure!(said.contains("partitions 0 end inside a source transaction"), "{said}");
+    ensure!(said.contains("it ends inside a source transaction in partition 0"), "{said}");
     let mirror = bridge.node.mirror_json(WEST, LINK, "split")?;
     let row = &mirror["mirror_lags"][0];
     ensure!(
@@ -110,7 +110,10 @@ fn failovers(bridge: &mut Bridge) -> Result<()> {
     bridge.node.restart()?;
     let said = stop(&bridge.node, "failover", &["idle"])?;
     ensure!(said.contains("the last known lag was 0 offsets"), "{said}");
-    ensure!(said.contains("ends in a fence marker, because node 'node-1' could not rule out"), "{said}");
+    ensure!(
+        said.contains("ends in a fence marker") && said.contains("could not rule out that a request"),
+        "{said}"
+    );
     ensure!(reader.log_end("idle", 0)? > i64::from(RECORDS), "the reported fence is not there");
     let described = bridge.node.cli(&["mirror", "describe", "idle", "--link", LINK])?;
     ensure!(described.contains("fence marker") && described.contains("last known lag"), "{described}");
