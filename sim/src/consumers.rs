@@ -39,6 +39,8 @@ const PAUSE_MS: std::ops::RangeInclusive<u64> = 100..=4_000;
 /// Of a hundred sessions so many are at the destination, and so many begin with a reset.
 const ELSEWHERE_PERCENT: u64 = 25;
 const RESET_PERCENT: u64 = 20;
+/// The share of groups that end with a reset at the source.
+const LAST_RESET_PERCENT: u64 = 70;
 /// Who isn't a member commits so.
 const NOBODY: i32 = -1;
 /// The first version of OffsetCommit with a leader epoch.
@@ -121,6 +123,10 @@ impl Group {
             if self.chance.percent(70) {
                 self.leave(&mut member).await;
             }
+        }
+        // Later commits hide an earlier reset, so only a last reset shows whether the sync follows it.
+        if self.details.percent(LAST_RESET_PERCENT) {
+            self.reset(&self.topic.clone()).await;
         }
     }
 
