@@ -75,7 +75,10 @@ impl Stage {
             first_port: Some(ports[0].port()),
             ..KafkaConfig::single("east", parent)
         }
-        .property("controller.quorum.voters", &format!("3@{}", gate.address()));
+        .property("controller.quorum.voters", &format!("3@{}", gate.address()))
+        // The controller starts last, and on a busy machine much later than broker 1.
+        .property("initial.broker.registration.timeout.ms", "300000")
+        .property("broker.session.timeout.ms", "12000");
         // The gate recognises a process by its IPv4 sockets.
         let jvm = ["-Xmx384m", "-Djava.net.preferIPv4Stack=true"].into_iter().chain(JVM_FRUGAL);
         let east = KafkaCluster::start_tuned(config, &[], jvm.map(str::to_owned).collect())?;
