@@ -18,6 +18,8 @@ const RANDOM_LASTS_MS: RangeInclusive<u64> = 1_000..=30_000;
 
 /// The share of seeds with stops in which a cut waits for a promotion.
 const PROMOTIONS_PERCENT: u64 = 25;
+/// The share of those seeds without other faults, which mostly keep a promotion from ending during the cut.
+const UNDISTURBED_PERCENT: u64 = 60;
 const AMBUSHES: usize = 2;
 const AMBUSH_AFTER_MS: RangeInclusive<u64> = 0..=1_000;
 /// Longer than a promotion's quiet time.
@@ -88,5 +90,14 @@ pub fn stage(options: &mut Options, chance: &mut Chance) {
             .stops
             .cut_offs
             .push(Ambush { after: milliseconds(chance, AMBUSH_AFTER_MS), kind: Kind::CutOff(cut) });
+    }
+    if chance.percent(UNDISTURBED_PERCENT) {
+        options.faults.clear();
+        options.ambushes.clear();
+        options.hand_overs.clear();
+        options.transactions.ambushes.clear();
+        options.stops.loss = None;
+        options.stops.only_promotes = true;
+        options.pauses_link = false;
     }
 }

@@ -66,6 +66,8 @@ pub struct Stops {
     pub loss: Option<Ambush>,
     /// Each waits for a promotion, and cuts a source broker off from its controller.
     pub cut_offs: Vec<Ambush>,
+    /// The operator neither cancels a promotion nor fails a mirror over.
+    pub only_promotes: bool,
 }
 
 impl Stops {
@@ -91,7 +93,16 @@ impl Stops {
             after: milliseconds(&mut chance, AMBUSH_AFTER_MS),
             kind: Kind::draw_unclean(&mut chance, Side::Source),
         });
-        Self { wishes_percent, quiet_from, has_clients, markers, ambushes, loss, cut_offs: Vec::new() }
+        Self {
+            wishes_percent,
+            quiet_from,
+            has_clients,
+            markers,
+            ambushes,
+            loss,
+            cut_offs: Vec::new(),
+            only_promotes: false,
+        }
     }
 }
 

@@ -41,6 +41,7 @@ pub struct Wishes {
     link_pauses: Option<Chance>,
     /// Of a hundred wishes, about mirrors that are to stop.
     stops_percent: u64,
+    only_promotes: bool,
     time: Time,
     /// Until then it has wishes.
     until: Duration,
@@ -71,6 +72,7 @@ impl Wishes {
                 .pauses_link
                 .then(|| Chance::of(options.seed, "operator's pauses of the link")),
             stops_percent: options.stops.wishes_percent,
+            only_promotes: options.stops.only_promotes,
             time,
             // Without commands it only sees to it that there is a mirror.
             until: if options.commands == 0 { Duration::ZERO } else { options.busy },
@@ -229,7 +231,7 @@ impl Wishes {
         if chance.percent(90) {
             running.retain(|mirror| mirror.producer.is_some());
         }
-        let what = chance.between(0..=99);
+        let what = chance.between(0..=if self.only_promotes { 49 } else { 99 });
         // To cancel one there must be one; to do it twice, too.
         let again_percent = if (50..65).contains(&what) { 80 } else { 20 };
         let from = if chance.percent(again_percent) { &stopping } else { &running };
