@@ -113,11 +113,12 @@ pub fn stage(options: Options, chance: &mut Chance) -> Options {
 /// A fresh batch that is followed by an old one is safe only while its sender knows about the mute
 /// (`docs/time-limits.md`). Topics with both kinds therefore get no lost response and no lost node.
 fn mutes(options: &mut Options, at: Duration, chance: &mut Chance) -> Scene {
-    let age = *chance.pick(&[Age::Old, Age::Old, Age::Mixed, Age::Mixed, Age::Fresh]);
-    options.topics = vec![topic(age, 12, 200)];
+    let both = Age::FreshUntil(at + Duration::from_secs(4));
+    let age = *chance.pick(&[Age::Old, Age::Old, both, both, Age::Fresh]);
+    options.topics = vec![topic(age, 12, 300)];
     let ends =
         [End::AfterResponse, End::AfterResponse, End::StaysOpen, End::WithoutResponse, End::WithoutResponse];
-    let ends = if age == Age::Mixed { &ends[..3] } else { &ends[..] };
+    let ends = if age == both { &ends[..3] } else { &ends[..] };
     let mut draw = |broker| {
         let (after, lasts) = (milliseconds(chance, 0..=2_000), milliseconds(chance, MUTE_MS));
         (broker, Mute { at: at + after, lasts, end: *chance.pick(ends) })
@@ -125,7 +126,7 @@ fn mutes(options: &mut Options, at: Duration, chance: &mut Chance) -> Scene {
     let mutes: BTreeMap<i32, Mute> = (1..=3).map(&mut draw).collect();
     // The run must last until the brokers have read what is in the muted sockets.
     options.quiet = mutes.values().map(|mute| mute.lasts).max().unwrap_or_default()..=QUIET_MAX;
-    if age != Age::Mixed {
+    if age != both {
         let (which, down_for) = (chance.next(), milliseconds(chance, 1..=5_000));
         let kind = match options.nodes > 1 && chance.percent(50) {
             true => Kind::Fleet(OfFleet::Leave { which, down_for }),

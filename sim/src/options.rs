@@ -127,6 +127,8 @@ pub enum Age {
     Old,
     /// Either, batch by batch.
     Mixed,
+    /// Fresh until this time and old afterwards.
+    FreshUntil(Duration),
 }
 
 impl Age {

@@ -164,6 +164,7 @@ impl Producer {
             Age::Fresh => false,
             Age::Old => true,
             Age::Mixed => self.chance.percent(50),
+            Age::FreshUntil(until) => self.time.elapsed() >= until,
         };
         let age_ms = if old { self.chance.between(OLD_HOURS) * HOUR_MS } else { 0 };
         let now_ms = self.time.wall_ms() - age_ms as i64;
