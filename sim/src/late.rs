@@ -16,7 +16,7 @@ use crate::mischief::Trick;
 use crate::options::{Age, Options, SourceTopic};
 use crate::stops::Stops;
 use crate::time::Time;
-use crate::transactions::{Mix, Transactional, Transactions};
+use crate::transactions::{Markers, Mix, Transactional, Transactions};
 
 /// The share of seeds that have one of these scenes.
 const PERCENT: u64 = 10;
@@ -85,6 +85,11 @@ pub fn stage(options: Options, chance: &mut Chance) -> Options {
         7 => {
             options.topics = vec![topic(Age::Fresh, 3, 300)];
             add_transactions(&mut options);
+            if chance.percent(70) {
+                // With long gaps, surplus markers can cover a whole transaction and end in the next gap.
+                options.transactions.markers = Some(Markers { delay_ms: 5, copies: 30 });
+                options.transactions.topics.values_mut().for_each(|mix| *mix = Mix::Alone);
+            }
             // These markers then wait for the check that follows the ambiguity wait.
             options.faults.push(requests(
                 ApiKey::WriteTxnMarkers,
@@ -102,7 +107,10 @@ pub fn stage(options: Options, chance: &mut Chance) -> Options {
             options.topics = vec![topic(Age::Fresh, 3, 300)];
             options.commands = commands;
             options.stops = Stops { wishes_percent: 60, has_clients: true, ..Stops::default() };
-            options.faults.push(requests(ApiKey::Produce, Trick::Overdue(Duration::from_secs(12)), 50));
+            // A stop fences only while a request is in doubt.
+            let (side, trick) = (Side::Destination, Trick::Overdue(Duration::from_secs(12)));
+            let kind = Kind::Requests { side, api: ApiKey::Produce, trick, percent: 20, lasts: options.busy };
+            options.faults.push(Fault { at: Duration::ZERO, kind });
             Scene::TransactionalIdsExpire
         }
     };
