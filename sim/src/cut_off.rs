@@ -11,6 +11,7 @@ use crate::chance::Chance;
 use crate::clusters::Side;
 use crate::faults::{Ambush, Fault, Kind};
 use crate::options::Options;
+use crate::transactions::Transactions;
 
 /// The share of seeds in which a broker is cut off at a random time.
 const RANDOM_PERCENT: u64 = 20;
@@ -18,12 +19,12 @@ const RANDOM_LASTS_MS: RangeInclusive<u64> = 1_000..=30_000;
 
 /// The share of seeds with stops in which a cut waits for a promotion.
 const PROMOTIONS_PERCENT: u64 = 25;
-/// The share of those seeds without other faults, which mostly keep a promotion from ending during the cut.
+/// The share of those seeds with nothing else that keeps a promotion waiting for longer than the cut lasts.
 const UNDISTURBED_PERCENT: u64 = 60;
 const AMBUSHES: usize = 2;
 const AMBUSH_AFTER_MS: RangeInclusive<u64> = 0..=1_000;
 /// Longer than a promotion's quiet time.
-const AMBUSH_LASTS_MS: RangeInclusive<u64> = 14_000..=22_000;
+const AMBUSH_LASTS_MS: RangeInclusive<u64> = 16_000..=24_000;
 const LONGER: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,12 +93,22 @@ pub fn stage(options: &mut Options, chance: &mut Chance) {
             .push(Ambush { after: milliseconds(chance, AMBUSH_AFTER_MS), kind: Kind::CutOff(cut) });
     }
     if chance.percent(UNDISTURBED_PERCENT) {
-        options.faults.clear();
-        options.ambushes.clear();
-        options.hand_overs.clear();
-        options.transactions.ambushes.clear();
-        options.stops.loss = None;
-        options.stops.only_promotes = true;
-        options.pauses_link = false;
+        remove_other_delays(options);
     }
+}
+
+/// Removes other faults, open transactions, consumer groups and prefixes to fill.
+fn remove_other_delays(options: &mut Options) {
+    options.faults.clear();
+    options.ambushes.clear();
+    options.hand_overs.clear();
+    options.stops.loss = None;
+    options.stops.only_promotes = true;
+    options.pauses_link = false;
+    options.transactions = Transactions::default();
+    options.groups.clear();
+    options
+        .link_configs
+        .retain(|key, _| !key.starts_with("consumer.offset.") && key != "mirror.start.offset.spec");
+    options.topics.iter_mut().for_each(|topic| (topic.lost, topic.compacted) = (None, None));
 }
