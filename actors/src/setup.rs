@@ -212,6 +212,9 @@ async fn prepare(
     }
     let gate = former::gate(plane, catalog, key, mirror);
     let include = configs::included(catalog, key);
+    let configure = configs::Configure { plane, catalog, observatory, key, mirror };
+    // The source is read first, so that no topic is created for a source topic that is gone.
+    let synced = configure.synced_values().await?;
     let topic = match (mirror.kept(), &mirror.former) {
         (Some(kept), _) => former::take_over(plane, mirror, kept).await?,
         (None, Some(restored)) => {
@@ -221,7 +224,7 @@ async fn prepare(
         }
         (None, None) => make(destination, mirror, &include, way).await?,
     };
-    configs::Configure { plane, catalog, observatory, key, mirror }.run(way, &gate).await?;
+    configure.run(synced, way, &gate).await?;
     let (producer_id, producer_epoch) =
         producers::init_producer_id(destination, &transactional_id(key, mirror), None).await?;
     Ok((TopicId(*topic.topic_id.as_bytes()), ProducerIdentity { producer_id, producer_epoch }))

@@ -90,15 +90,15 @@ pub(super) struct Configure<'a> {
 }
 
 impl Configure<'_> {
-    /// Sets the topic's configs and reads them back.
+    /// Sets the topic's configs and reads them back. `synced` is the result of [`Self::synced_values`].
     ///
     /// # Errors
     /// [`Trouble::Passing`] while the topic would delete records that its source keeps, or would not be an exact copy. A
     /// change of the destination's policy, of a grant or of the link cures that without a new mirror.
-    pub async fn run(&self, way: start::Way, gate: &Gate) -> Result<(), Trouble> {
+    pub async fn run(&self, synced: Values, way: start::Way, gate: &Gate) -> Result<(), Trouble> {
         let (destination, name) = (self.plane.destination(), &*self.mirror.name);
         let before = topic_configs::values(&topics::topic_configs(destination, name).await?);
-        let mut required = self.synced_values().await?;
+        let mut required = synced;
         if way == start::Way::Borrowing {
             required.extend(borrowed::CONFIGS.map(|(key, value)| (key.to_owned(), value.to_owned())));
         }
@@ -129,7 +129,7 @@ impl Configure<'_> {
     }
 
     /// Returns the current values of the synced keys. The source may have changed them since the mirror was requested.
-    async fn synced_values(&self) -> Result<Values, Trouble> {
+    pub async fn synced_values(&self) -> Result<Values, Trouble> {
         let Self { plane, catalog, key, mirror, .. } = *self;
         let (source, topic) = (plane.source(), &*mirror.source_topic);
         let at_source = |error| Trouble::Passing(format!("source: {error}"));
