@@ -65,6 +65,7 @@ fn follow(version: &str, parent: &Path) -> Result<()> {
     create_topic(&east.bootstrap(), TOPIC, 2, &[("retention.ms", "7200000")])?;
     let mut node = Node::bootstrap("node-1", parent)?;
     create_mirror(&node, &east, &west, LINK, TOPIC)?;
+    wait_active(&node, TOPIC)?;
     expect(&west, &[("retention.ms", "7200000"), ("compression.type", "producer")])?;
 
     set_topic_config(&east.bootstrap(), TOPIC, "retention.ms", "3600000")?;
@@ -129,6 +130,7 @@ fn another_topic_of_the_name_is_left_alone(
     const RECREATED: &str = "clicks";
     create_topic(&east.bootstrap(), RECREATED, 1, &[("retention.ms", "7200000")])?;
     node.cli(&["mirror", "create", RECREATED, "--link", LINK])?;
+    wait_active(node, RECREATED)?;
     expect_of(west, RECREATED, &[("retention.ms", "7200000")])?;
     delete_topic(&east.bootstrap(), RECREATED)?;
     create_topic(&east.bootstrap(), RECREATED, 1, &[("retention.ms", "1000")])?;
@@ -138,6 +140,12 @@ fn another_topic_of_the_name_is_left_alone(
     let text = link.to_string();
     ensure!(text.contains("IN_ERROR") && text.contains("is another one by now"), "{link:#}");
     Ok(())
+}
+
+/// Waits for the end of the set-up, which sets configs too. Only the sync changes them afterwards.
+fn wait_active(node: &Node, topic: &str) -> Result<()> {
+    poll_until(SYNC_LIMIT, POLL, || check_active(node, WEST, LINK, topic).ok())
+        .with_context(|| format!("mirror '{topic}' is not ACTIVE"))
 }
 
 /// The mirror topic has these configs of its own, now or soon.
