@@ -23,8 +23,10 @@ const SETTLES: Duration = Duration::from_millis(500);
 
 /// A kind of request, and the error code that all of them get.
 pub type Refusal = (ApiKey, i16);
-/// COORDINATOR_LOAD_IN_PROGRESS: no set-up and no fence comes through.
-const HOLDS_UP: Refusal = (ApiKey::InitProducerId, 14);
+/// COORDINATOR_LOAD_IN_PROGRESS keeps a set-up from finishing.
+const HOLDS_SET_UP: Refusal = (ApiKey::InitProducerId, 14);
+/// REQUEST_TIMED_OUT keeps a stop from finishing. Every stop resets the held configs, whether or not it needs a fence.
+const HOLDS_STOP: Refusal = (ApiKey::IncrementalAlterConfigs, 7);
 /// INVALID_CONFIG.
 const FAILS_SET_UP: Refusal = (ApiKey::CreateTopics, 40);
 /// UNSUPPORTED_FOR_MESSAGE_FORMAT.
@@ -119,7 +121,9 @@ impl Play {
             Some(Event::SetUpFailed) => Some(FAILS_SET_UP),
             Some(Event::Failed) => Some(FAILS_PARTITIONS),
             _ if !passes_by_itself || state.transition.event().is_own() => None,
-            _ => (1..=2).contains(&state.events.len()).then_some(HOLDS_UP),
+            _ if !(1..=2).contains(&state.events.len()) => None,
+            _ if cell.status == "PENDING_MIRROR" => Some(HOLDS_SET_UP),
+            _ => Some(HOLDS_STOP),
         }
     }
 
