@@ -201,6 +201,13 @@ impl KafkaCluster {
         self.wait_ready(broker, &[broker])
     }
 
+    /// Starts a killed or stopped broker with another value for one property.
+    pub fn restart_with(&mut self, broker: u16, (key, value): (&str, &str)) -> Result<()> {
+        self.config.properties.insert(key.to_owned(), value.to_owned());
+        self.write_properties(broker)?;
+        self.restart(broker)
+    }
+
     /// Starts a killed broker, alone in its cluster, on its old port and with data of its other life: at first with none, as another
     /// Kafka cluster; the second time as the one that it was.
     pub fn start_other(&mut self, broker: u16) -> Result<()> {

@@ -46,6 +46,8 @@ const WRITTEN_LIMIT: Duration = Duration::from_secs(30);
 /// Brokers write log starts down 30 s after their start and every minute from then on; one that
 /// doesn't do the latter loses the cut for sure.
 const CUT_UNWRITTEN: (&str, &str) = ("log.flush.start.offset.checkpoint.interval.ms", "3600000");
+/// Kafka's default. A cut counts only after the broker's interval has passed, so the broker restarts with this one.
+const CUT_WRITTEN: (&str, &str) = (CUT_UNWRITTEN.0, "60000");
 /// From "nothing recorded" to "topic and prefix just recorded".
 const EARLY_KILL_AFTER_MS: std::ops::RangeInclusive<u64> = 0..=300;
 /// Every life but the first waits 20 s before it goes on with a fill: fillers are old records.
@@ -96,7 +98,7 @@ fn a_mirror_starts_where_its_source_starts_whatever_is_killed_during_the_fill() 
         // Held, so that what the broker lost is seen before it is made good.
         node.pause()?;
         west.kill(1)?;
-        west.restart(1)?;
+        west.restart_with(1, CUT_WRITTEN)?;
         let found = stage.west.ends(TOPIC)?;
         node.resume()?;
         let lost: Vec<i32> = stage.uncut(&found);
