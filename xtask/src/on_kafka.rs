@@ -18,8 +18,16 @@ const SEED_VARIABLE: &str = "LOCKSTEP_TEST_SEED";
 const BINARY_VARIABLE: &str = "LOCKSTEP_BIN";
 
 /// These begin first, so that none of them is left over at the end.
-const LONGEST: [&str; 6] =
-    ["every_topic", "walkthroughs", "broker_faults", "matrix", "fleet_changes", "prefix_fill"];
+const LONGEST: [&str; 8] = [
+    "every_topic",
+    "walkthroughs",
+    "broker_faults",
+    "matrix",
+    "fleet_changes",
+    "prefix_fill",
+    "health",
+    "long_mute",
+];
 /// Of what a failed test says for a reason; all it wrote stands further up.
 const REASONS: usize = 12;
 
