@@ -268,7 +268,7 @@ pub fn refusal(group: &str, at: &TopicPartition, code: ErrorCode) -> Error {
 /// Commits one of [`batches`], and returns the partitions that were refused. All other partitions are committed.
 ///
 /// # Errors
-/// Those of [`Connection::call_gated`].
+/// Those of [`Connection::call`].
 pub async fn commit_batch(
     connection: &Connection,
     group: &str,

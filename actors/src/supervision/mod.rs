@@ -1,8 +1,8 @@
 //! What happens when a task panics. ARCHITECTURE.md shows the supervision tree.
 //!
-//! - [`Tasks`] runs futures as child actors of a supervisor, and restarts those that panic.
-//! - [`Backoff`] decides how long a restart waits. [`Label`] names the task in the log and in metrics.
-//! - [`Guardian`] records the failure of the root actor, which is not restarted.
+//! - `Tasks` runs futures as child actors of a supervisor, and restarts those that panic.
+//! - `Backoff` decides how long a restart waits. `Label` names the task in the log and in metrics.
+//! - `Guardian` records the failure of the root actor, which is not restarted.
 
 mod backoff;
 mod guardian;

@@ -115,7 +115,7 @@ async fn send(
     }
 }
 
-/// Returns the values of each topic once it shows its accepted changes, or as they are after [`APPLIED_WITHIN`].
+/// Returns the values of each topic once it shows its accepted changes, or as they are after `APPLIED_WITHIN`.
 ///
 /// A topic without accepted changes is not read again. A topic that cannot be read is missing from the result.
 ///
