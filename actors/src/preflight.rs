@@ -114,7 +114,7 @@ pub async fn plan_between(
     let source_name = format!("the source of link '{}'", link.name);
     let destination_name = format!("cluster '{}'", link.destination);
 
-    source_topic(source, &source_name, &request.source_topic).await?;
+    let partitions = source_topic(source, &source_name, &request.source_topic).await?.partitions.len();
     let synced = settings::synced_topic_configs(&link.configs);
     let mut found = configs_of(source, &source_name, &request.source_topic).await?;
     start::upstream::with_its_own(catalog, link, &request.source_topic, &mut found);
@@ -124,14 +124,18 @@ pub async fn plan_between(
     if start != Start::Earliest {
         topic_configs.insert(start::KEY.to_owned(), start.to_string());
     }
-    let (topic, logs) = leaders::once_known(|| async {
+    let read_source = leaders::once_known(|| async {
         let topic = leaders::topic(source, &request.source_topic).await?;
         let of = (&*request.source_topic, topic.topic_id);
         let logs = start::look(source, of, &topic.partitions, &topic_configs).await?;
         Ok((topic, logs))
-    })
-    .await
-    .map_err(|e| unreachable(&source_name, &e))?;
+    });
+    // Reading many partitions takes enough round trips to connect to the destination meanwhile.
+    let read = match partitions > leaders::AT_ONCE {
+        true => while_connecting(destination, read_source).await,
+        false => read_source.await,
+    };
+    let (topic, logs) = read.map_err(|e| unreachable(&source_name, &e))?;
     let mut plan = MirrorPlan {
         source_topic: request.source_topic.clone(),
         source_topic_id: TopicId(*topic.topic_id.as_bytes()),
@@ -159,6 +163,16 @@ pub async fn plan_between(
     };
     configs::accept(&mut plan, request, &destination_name, left_out)?;
     Ok(plan)
+}
+
+/// Runs `work` while `client` opens its connections. The client's next request reports a connection that fails.
+async fn while_connecting<T>(client: &Client, work: impl Future<Output = T>) -> T {
+    let mut work = std::pin::pin!(work);
+    tokio::select! {
+        biased;
+        done = &mut work => done,
+        _ = client.metadata(Some(&[])) => work.await,
+    }
 }
 
 fn unreachable(cluster: &str, error: &Error) -> PreflightError {
