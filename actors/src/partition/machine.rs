@@ -48,7 +48,7 @@ enum Phase {
         until: Instant,
     },
     WaitingForLease,
-    /// The partition was told to stop and waits for the end of a mute.
+    /// The partition is stopping and waits for the end of a mute.
     Stopping {
         until: Instant,
     },
