@@ -1,6 +1,7 @@
-//! What cargo builds for tests and benches. All that is tested comes from one profile and, but for lints, from builds of the
-//! whole workspace with its tests: cargo gives a dependency the features that everything in a command asks for, and any other
-//! choice of packages would have most of them built again.
+//! Builds the binaries that tests and benchmarks run.
+//!
+//! Every test build selects the whole workspace and one profile. Cargo unifies the features of the packages that
+//! a command selects, so any other selection would rebuild most dependencies.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -11,69 +12,68 @@ use serde_json::Value;
 
 use crate::exec::{self, cargo};
 
-/// Optimised, with assertions: `Cargo.toml` says how.
+/// The profile of all tests: optimised, with assertions. See `Cargo.toml`.
 pub const PROFILE: &str = "sim";
-/// What the released binary is built with and a plain build isn't.
+/// Enables `lockstep verify`, which a release has and a plain build does not.
 pub const AUDIT: [&str; 2] = ["--features", "lockstep/audit"];
-/// The API's crate isn't optimised for the suite, as that takes longer than its seeds do. With it a seed takes little more than half
-/// the time.
-pub const FOR_LONG: [&str; 2] = ["--config", "profile.sim.package.lockstep.opt-level=1"];
-/// A profile can't tell a crate's tests from the crate.
+/// Optimises the `lockstep` crate, which nearly halves the time of a seed. For the few seeds of the suite, the
+/// longer build costs more than that saves.
+pub const LONG_SIMULATION: [&str; 2] = ["--config", "profile.sim.package.lockstep.opt-level=1"];
+/// A rustc wrapper that turns optimisation off for test binaries. A profile cannot express that.
 const UNOPTIMISED_TESTS: &str = "xtask/unoptimised-tests";
 const LOCKSTEP: &str = "lockstep";
-/// The tests against real Kafka.
-const ON_KAFKA: &str = "kafka";
+/// The test target that runs against real Kafka.
+const KAFKA_TESTS: &str = "kafka";
 
-/// With every assertion on.
-pub struct Tested {
+/// The binaries under test, with assertions on.
+pub struct Binaries {
     pub lockstep: PathBuf,
     pub simulation: PathBuf,
     /// The tests against real Kafka.
-    pub on_kafka: PathBuf,
+    pub kafka_tests: PathBuf,
 }
 
-impl Tested {
-    /// # Errors
-    /// When something can't be built.
-    pub fn build() -> Result<Tested> {
-        Tested::build_with(&[])
+impl Binaries {
+    pub fn build() -> Result<Binaries> {
+        Binaries::build_with(&["--test", KAFKA_TESTS])
     }
 
-    /// For more than some dozens of seeds.
-    ///
-    /// # Errors
-    /// When something can't be built.
-    pub fn build_for_long() -> Result<Tested> {
-        Tested::build_with(&FOR_LONG)
+    /// Also builds the unit tests, so that their build fills the idle core.
+    pub fn build_with_unit_tests() -> Result<Binaries> {
+        Binaries::build_with(&["--tests"])
     }
 
-    fn build_with(more: &[&str]) -> Result<Tested> {
-        let built = tests("build", &[&["--bins", "--test", ON_KAFKA], more].concat())?;
-        let on_kafka =
-            built.into_iter().find(TestBinary::is_on_kafka).context("the build left no tests on Kafka")?;
-        Ok(Tested {
+    /// Builds for a run of more than a few dozen seeds.
+    pub fn build_for_long_simulation() -> Result<Binaries> {
+        Binaries::build_with(&[&["--test", KAFKA_TESTS], &LONG_SIMULATION[..]].concat())
+    }
+
+    fn build_with(flags: &[&str]) -> Result<Binaries> {
+        let built = build_tests("build", &[&["--bins"], flags].concat())?;
+        let kafka_tests = built.into_iter().find(TestBinary::needs_kafka);
+        Ok(Binaries {
             lockstep: built_binary(PROFILE, LOCKSTEP)?,
             simulation: built_binary(PROFILE, "sim")?,
-            on_kafka: on_kafka.path,
+            kafka_tests: kafka_tests.context("the build did not produce the Kafka tests")?.path,
         })
     }
 }
 
-/// A program of tests.
+/// A test binary that cargo has built.
 pub struct TestBinary {
     pub name: String,
     pub path: PathBuf,
-    /// Its package's, where it expects to run.
+    /// The folder of its package, which it expects as its working directory.
     pub folder: PathBuf,
 }
 
 impl TestBinary {
-    fn is_on_kafka(&self) -> bool {
-        self.name == ON_KAFKA && self.folder == workspace_root().join("tests")
+    fn needs_kafka(&self) -> bool {
+        self.name == KAFKA_TESTS && self.folder == workspace_root().join("tests")
     }
 
-    /// From one line of cargo's messages.
-    fn told(line: &str) -> Option<TestBinary> {
+    /// Parses one line of cargo's JSON messages.
+    fn parse(line: &str) -> Option<TestBinary> {
         let message: Value = serde_json::from_str(line).ok()?;
         let is_test = message.pointer("/profile/test")?.as_bool()?;
         let manifest = Path::new(message.get("manifest_path")?.as_str()?);
@@ -86,51 +86,39 @@ impl TestBinary {
     }
 }
 
-/// All that needs no Kafka.
-///
-/// # Errors
-/// When something can't be built.
+/// Builds the tests that need no Kafka.
 pub fn unit_tests() -> Result<Vec<TestBinary>> {
-    let mut built = tests("test", &["--no-run", "--lib", "--bins", "--tests"])?;
-    built.retain(|tests| !tests.is_on_kafka());
+    let mut built = build_tests("test", &["--no-run", "--lib", "--bins", "--tests"])?;
+    built.retain(|tests| !tests.needs_kafka());
     Ok(built)
 }
 
-fn tests(how: &str, which: &[&str]) -> Result<Vec<TestBinary>> {
-    let mut command = cargo(&[how, "--workspace", "--profile", PROFILE]);
+fn build_tests(subcommand: &str, targets: &[&str]) -> Result<Vec<TestBinary>> {
+    let mut command = cargo(&[subcommand, "--workspace", "--profile", PROFILE]);
     command.env("RUSTC_WRAPPER", workspace_root().join(UNOPTIMISED_TESTS));
-    command.args(AUDIT).args(which).arg("--message-format=json-render-diagnostics");
+    command.args(AUDIT).args(targets).arg("--message-format=json-render-diagnostics");
     let output = exec::output(command.stderr(Stdio::inherit()))?;
-    Ok(output.lines().filter_map(TestBinary::told).collect())
+    Ok(output.lines().filter_map(TestBinary::parse).collect())
 }
 
-/// As it is released. Beside two brokers on two cores an unoptimised build is slower than the load.
-///
-/// # Errors
-/// When it can't be built.
-pub fn released_lockstep() -> Result<PathBuf> {
+/// Builds `lockstep` as it is released.
+pub fn release_lockstep() -> Result<PathBuf> {
     released(&[&["-p", LOCKSTEP], &AUDIT[..]].concat(), LOCKSTEP)
 }
 
-/// Builds a package as its arguments say and returns its binary of this name.
-///
-/// # Errors
-/// When it can't be built.
+/// Builds the package that the cargo flags select with the release profile, and returns its binary `name`.
 pub fn released(package: &[&str], name: &str) -> Result<PathBuf> {
     exec::run(cargo(&["build", "--release"]).args(package))?;
     built_binary("release", name)
 }
 
-/// Where a build under this profile leaves a binary.
-///
-/// # Errors
-/// When there is none.
+/// Returns the path of a binary that was built with this profile.
 pub fn built_binary(profile: &str, name: &str) -> Result<PathBuf> {
     let own = std::env::current_exe().context("find the running xtask")?;
     // target/<profile>/xtask
-    let target = own.ancestors().nth(2).context("xtask lies in no target directory")?;
+    let target = own.ancestors().nth(2).context("xtask is not in a target directory")?;
     let binary = target.join(profile).join(name);
-    ensure!(binary.is_file(), "the build left no {}", binary.display());
+    ensure!(binary.is_file(), "the build did not produce {}", binary.display());
     Ok(binary)
 }
 
@@ -148,13 +136,13 @@ mod tests {
             })
             .to_string()
         };
-        let told = |package, is_test| TestBinary::told(&line(package, is_test));
+        let parse = |package, is_test| TestBinary::parse(&line(package, is_test));
         assert!(
-            told("tests", true)
-                .is_some_and(|tests| tests.is_on_kafka() && tests.path == Path::new("/t/kafka-1"))
+            parse("tests", true)
+                .is_some_and(|tests| tests.needs_kafka() && tests.path == Path::new("/t/kafka-1"))
         );
-        assert!(told("kafka", true).is_some_and(|tests| !tests.is_on_kafka()), "another package's");
-        assert!(told("tests", false).is_none(), "a program");
-        assert!(TestBinary::told(r#"{"reason":"build-finished","success":true}"#).is_none());
+        assert!(parse("kafka", true).is_some_and(|tests| !tests.needs_kafka()), "another package's");
+        assert!(parse("tests", false).is_none(), "a program");
+        assert!(TestBinary::parse(r#"{"reason":"build-finished","success":true}"#).is_none());
     }
 }

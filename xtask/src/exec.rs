@@ -1,4 +1,4 @@
-//! Running other programs: shown before they start, their output passed through, failures named.
+//! Runs other programs. Each command is printed before it starts, and a failure names the command.
 
 use std::io::{BufRead, BufReader, Read};
 use std::path::PathBuf;
@@ -10,16 +10,16 @@ use std::time::Instant;
 use anyhow::{Context, Result, bail};
 use harness::workspace_root;
 
-/// Gets a tenth of a processor that somebody else wants, too: sched(7).
+/// A process with this niceness gets a tenth of a contended core. See sched(7).
 const NICE: i32 = 10;
 
-/// The cargo that runs us, in the workspace.
+/// Returns a command for the cargo that started xtask, in the workspace's root.
 pub fn cargo(arguments: &[&str]) -> Command {
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let mut command = Command::new(cargo);
     command.args(arguments).current_dir(workspace_root());
-    // What `cargo run` tells xtask of itself: some build scripts (ring's) look at these, and with
-    // them half of the workspace would be built again.
+    // `cargo run` sets these variables for xtask. Some build scripts (ring's) watch them, so passing them on
+    // would rebuild half of the workspace.
     for (name, _) in std::env::vars_os() {
         if name
             .to_str()
@@ -31,7 +31,7 @@ pub fn cargo(arguments: &[&str]) -> Command {
     command
 }
 
-/// Runs to the end; anything but success is an error.
+/// Runs a command to its end. A failure of the command is an error.
 pub fn run(command: &mut Command) -> Result<()> {
     let shown = show(command);
     eprintln!("\n> {shown}");
@@ -44,19 +44,19 @@ pub fn run(command: &mut Command) -> Result<()> {
     Ok(())
 }
 
-/// Does what may take longer: others have the processors first.
-pub fn aside<T: Send>(what: impl FnOnce() -> Result<T> + Send) -> Result<T> {
+/// Runs `work`, and the processes that it starts, at a low CPU priority.
+pub fn at_low_priority<T: Send>(work: impl FnOnce() -> Result<T> + Send) -> Result<T> {
     thread::scope(|scope| {
-        let patient = scope.spawn(|| {
-            // On Linux a thread has a niceness of its own, and what it starts inherits it: setpriority(2), nice(2).
-            rustix::process::nice(NICE).context("give way to others")?;
-            what()
+        let worker = scope.spawn(|| {
+            // On Linux each thread has its own niceness, which its child processes inherit. See setpriority(2).
+            rustix::process::nice(NICE).context("lower the CPU priority")?;
+            work()
         });
-        patient.join().expect("it never panics")
+        worker.join().expect("the worker does not panic")
     })
 }
 
-/// Runs to the end and returns its stdout; anything but success is an error.
+/// Runs a command and returns its stdout. A failure of the command is an error.
 pub fn output(command: &mut Command) -> Result<String> {
     let shown = show(command);
     eprintln!("\n> {shown}");
@@ -67,7 +67,7 @@ pub fn output(command: &mut Command) -> Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// Runs to the end and returns what it printed, stdout and stderr one after the other.
+/// Runs a command and returns whether it succeeded, and its stdout followed by its stderr.
 pub fn capture(command: &mut Command) -> Result<(bool, String)> {
     let output = command.output().with_context(|| format!("start `{}`", show(command)))?;
     let mut text = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -75,7 +75,7 @@ pub fn capture(command: &mut Command) -> Result<(bool, String)> {
     Ok((output.status.success(), text))
 }
 
-/// As [`capture`], for what takes long: each line is also shown as it comes.
+/// Works like [`capture`], and also prints each line as it arrives.
 pub fn follow(command: &mut Command) -> Result<(bool, String)> {
     let shown = show(command);
     let mut child = command
@@ -85,7 +85,7 @@ pub fn follow(command: &mut Command) -> Result<(bool, String)> {
         .with_context(|| format!("start `{shown}`"))?;
     let text = Mutex::new(String::new());
     let pass_on = |from: &mut dyn Read| {
-        // An error is the end of what it says, as for `Command::output`'s reader; the exit status tells the rest.
+        // A read error ends the output. The exit status still decides the result.
         for line in BufReader::new(from).split(b'\n').map_while(Result::ok) {
             let line = String::from_utf8_lossy(&line);
             eprintln!("{line}");
@@ -103,7 +103,7 @@ pub fn follow(command: &mut Command) -> Result<(bool, String)> {
     Ok((passed, text.into_inner().unwrap_or_else(PoisonError::into_inner)))
 }
 
-/// The command as one would type it.
+/// Formats a command as a user would type it.
 fn show(command: &Command) -> String {
     let program = PathBuf::from(command.get_program());
     let program = program.file_name().unwrap_or_default().to_string_lossy();

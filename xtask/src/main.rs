@@ -3,15 +3,16 @@
 mod bench;
 mod build;
 mod check;
-mod copies;
+mod checkouts;
 mod deploy;
 mod exec;
 mod kafka;
+mod kafka_tests;
 mod mutants;
 mod nightly;
-mod older;
-mod on_kafka;
 mod prerequisites;
+mod released;
+mod reports;
 mod secured;
 mod sim;
 mod suite;
@@ -31,39 +32,41 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Real Apache Kafka on this machine, for trying things by hand
+    /// Start and stop Apache Kafka clusters on this machine, for trying things by hand
     #[command(subcommand)]
     Kafka(kafka::Command),
-    /// Speed of Lockstep beside the raw-path floor and MirrorMaker 2; the report goes to
-    /// docs/evidence
+    /// Measure Lockstep against a raw copy and MirrorMaker 2. The report goes to target/reports
     Bench(Box<bench::Arguments>),
-    /// Format, lints, unit tests and documentation of the whole workspace
+    /// Run the format check, lints, documentation build and unit tests
     Check,
-    /// Everything a change must pass: prerequisites, `check`, and the built binary on real Kafka
-    Test {
-        /// Repeats a run; drawn at random by default
+    /// Run the checks that a change must pass: lints, unit tests, the simulation and real Kafka
+    Test(suite::Arguments),
+    /// Run modules of the tests on real Kafka, and nothing else
+    TestKafka {
+        /// The modules, such as fleet_gaps [default: all but the upgrade]
+        modules: Vec<String>,
+        /// The seed of the tests [default: 1]
         #[arg(long)]
         seed: Option<u64>,
     },
-    /// The product in a world that a seed decides: simulated hosts, network, disks and clocks
+    /// Run the product on simulated hosts, networks, disks and clocks. A seed decides every event
     Sim(sim::Arguments),
-    /// The files of `deploy/`, held against the tools that read them
+    /// Check the files of `deploy/` with the tools that read them
     #[command(subcommand)]
     Deploy(deploy::Command),
-    /// The tests on real Kafka in all variants, with new seeds, again and again; the log goes to
-    /// docs/evidence
+    /// Repeat the tests on real Kafka in all variants, with new seeds. The log goes to target/reports
     Nightly {
-        /// No round is begun after this long
+        /// No round starts after this time
         #[arg(long, value_parser = clap::value_parser!(u64).range(1..))]
         minutes: u64,
-        /// Kills of the node in the test of kills; a normal run has 20
+        /// How often the kill test kills the node. A normal run has 20 kills
         #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
         kills: u32,
-        /// The commit whose binary shares a fleet with this one's; by default the last one that knows fewer commands
-        #[arg(long, value_name = "COMMIT")]
-        older: Option<String>,
-        /// Only these tests, such as fleet_gaps; all by default, with the image and the upgrade of a fleet
-        tests: Vec<String>,
+        /// The commit from which the upgrade tests start
+        #[arg(long, value_name = "COMMIT", default_value = released::COMMIT)]
+        older: String,
+        /// Run only these modules, such as fleet_gaps [default: all, the container image and the simulation]
+        modules: Vec<String>,
     },
 }
 
@@ -72,15 +75,16 @@ fn main() -> ExitCode {
         Command::Kafka(command) => kafka::run(command),
         Command::Bench(arguments) => ensure_debian_packages().and_then(|()| bench::run(&arguments)),
         Command::Check => ensure_debian_packages().and_then(|()| check::run()),
-        Command::Test { seed } => suite::run(seed),
+        Command::Test(arguments) => suite::run(&arguments),
+        Command::TestKafka { modules, seed } => suite::run_kafka_modules(&modules, seed),
         Command::Sim(arguments) => ensure_debian_packages().and_then(|()| sim::run(&arguments)),
         Command::Deploy(command) => deploy::run(command),
-        Command::Nightly { minutes, kills, older, tests } => nightly::run(minutes, kills, older, &tests),
+        Command::Nightly { minutes, kills, older, modules } => nightly::run(minutes, kills, &older, &modules),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            // Not returned from main: that would print a backtrace of xtask, which tells nothing.
+            // Returning the error from main would print a useless backtrace of xtask.
             eprintln!("error: {error:#}");
             ExitCode::FAILURE
         }

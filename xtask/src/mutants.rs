@@ -1,9 +1,8 @@
-//! `cargo xtask sim mutants`: known bugs are put back into a copy of the workspace, one at a time, and the
-//! simulation must catch each. A net that catches nothing proves nothing.
+//! `cargo xtask sim mutants`: plants known bugs in a copy of the workspace and checks that the simulation
+//! catches each of them.
 //!
-//! They are patches in `sim/mutants/`, built all at once, as a build takes longer than most of them last: each bug
-//! waits until the environment names it. A patch that no longer applies fails the suite: then the code that it
-//! breaks has changed, and it must follow.
+//! The bugs are the patches in `sim/mutants/`. One build contains all of them, and an environment variable
+//! switches one on. A unit test fails when a patch no longer applies.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -16,60 +15,52 @@ use std::thread;
 use anyhow::{Context, Result, ensure};
 use harness::workspace_root;
 
-use crate::build::{FOR_LONG, PROFILE};
-use crate::copies::{self, git};
+use crate::build::{LONG_SIMULATION, PROFILE};
+use crate::checkouts::{self, git};
 use crate::exec;
-use crate::nightly::{commit, utc};
 
-/// Beside the workspace's own builds: a mutant must never be taken for the product.
+/// The build has its own folder, so that a mutant is never mistaken for the product.
 const FOLDER: &str = "mutants";
-/// The variable that says which bug there is.
+/// The variable that names the active bug.
 const SWITCH: &str = "KNOWN_BUG";
 const NONE: &str = "";
 
-/// Without `first` each by the seed that `sim/README.md` names, and only if that fails by `count` others. The log goes to
-/// `docs/evidence` when `evidence` says so.
+/// Tries up to `count` seeds from `first` on each bug. Without `first`, it starts with the seed that
+/// `sim/README.md` lists for the bug.
 ///
 /// # Errors
-/// When one of them (all, if none is named) isn't caught by an invariant, or a patch doesn't apply.
-pub fn run(named: &[String], first: Option<u64>, count: u64, evidence: bool) -> Result<()> {
+/// Fails if no invariant catches one of the bugs, or if a patch does not apply.
+pub fn run(named: &[String], first: Option<u64>, count: u64) -> Result<()> {
     let patches = patches()?;
     let chosen = choose(known_bugs(&patches)?, named)?;
-    let stated = stated_seeds()?;
-    let (commit, begun) = (commit()?, utc("%Y%m%dT%H%MZ")?);
+    let listed = listed_seeds()?;
     let binary = build(&patches)?;
-    let (mut missed, mut told) = (0, format!("commit {commit}, known bugs\n"));
+    let mut missed = 0;
     for name in chosen {
-        let known = stated.get(&name).copied().flatten().filter(|_| first.is_none());
-        let by_known = known.map(|seed| hunt(&binary, &name, seed, 1)).transpose()?.flatten();
+        let known = listed.get(&name).copied().flatten().filter(|_| first.is_none());
+        let by_known = known.map(|seed| search(&binary, &name, seed, 1)).transpose()?.flatten();
         let from = first.unwrap_or(1);
-        let found = match by_known.filter(Found::is_by_invariant) {
+        let found = match by_known.filter(FailedSeed::is_by_invariant) {
             Some(found) => Some(found),
-            None => hunt(&binary, &name, from, count)?,
+            None => search(&binary, &name, from, count)?,
         };
         let without = found.as_ref().map(|found| run_one(&binary, NONE, found.seed)).transpose()?.flatten();
-        missed += u32::from(!found.as_ref().is_some_and(Found::is_by_invariant) || without.is_some());
+        missed += u32::from(!found.as_ref().is_some_and(FailedSeed::is_by_invariant) || without.is_some());
         let outcome = match (found, without) {
             (None, _) => format!("NOT caught by {count} seeds from {from} on"),
             (Some(found), None) => found.to_string(),
-            (Some(Found { seed, .. }), Some(Found { why, .. })) => {
-                format!("NOT caught: seed {seed} fails without it, too: {why}")
+            (Some(FailedSeed { seed, .. }), Some(FailedSeed { why, .. })) => {
+                format!("NOT caught: seed {seed} also fails without the bug: {why}")
             }
         };
         println!("{name}: {outcome}");
-        told.push_str(&format!("{name}: {outcome}\n"));
     }
-    if evidence {
-        let log = workspace_root().join("docs").join("evidence").join(format!("known-bugs-{begun}.log"));
-        fs::write(&log, told).with_context(|| format!("write {}", log.display()))?;
-        println!("log: {}", log.display());
-    }
-    ensure!(missed == 0, "{missed} not caught");
+    ensure!(missed == 0, "{missed} bugs were not caught");
     Ok(())
 }
 
-/// By bug, as `sim/README.md` has them: the first that caught it; none where none did yet.
-fn stated_seeds() -> Result<BTreeMap<String, Option<u64>>> {
+/// Returns the seed that `sim/README.md` lists for each bug, if it lists one.
+fn listed_seeds() -> Result<BTreeMap<String, Option<u64>>> {
     let page = workspace_root().join("sim").join("README.md");
     let text = fs::read_to_string(&page).with_context(|| format!("read {}", page.display()))?;
     let row = |line: &str| {
@@ -108,7 +99,7 @@ fn known_bugs(patches: &[PathBuf]) -> Result<BTreeSet<String>> {
     Ok(known)
 }
 
-/// What a patch compares the variable with.
+/// Returns the bug names with which a patch compares the variable.
 fn names(patch: &str) -> BTreeSet<String> {
     let asked = format!("{SWITCH}\")");
     let asks = patch.split(&asked).skip(1);
@@ -117,30 +108,30 @@ fn names(patch: &str) -> BTreeSet<String> {
 
 fn build(patches: &[PathBuf]) -> Result<PathBuf> {
     let (binary, made_of) =
-        (copies::folder(FOLDER).join(PROFILE).join("sim"), copies::folder(FOLDER).join("made-of"));
+        (checkouts::folder(FOLDER).join(PROFILE).join("sim"), checkouts::folder(FOLDER).join("made-of"));
     let sources = sources(patches)?;
-    // What a commit changes in documents alone is no reason to wait for a build.
+    // A commit that changes only documentation needs no new build.
     if binary.exists() && fs::read_to_string(&made_of).is_ok_and(|last| last == sources) {
         return Ok(binary);
     }
-    // Changes that aren't in the last commit are none that a mutant is judged by.
-    let copy = copies::check_out("HEAD", &copies::folder(FOLDER))?;
+    // Uncommitted changes are left out.
+    let copy = checkouts::check_out("HEAD", &checkouts::folder(FOLDER))?;
     git(&copy, &["checkout", "--quiet", "--", "."])?;
     apply(&copy, patches, &[])?;
-    let target = copies::folder(FOLDER);
+    let target = checkouts::folder(FOLDER);
     let built = exec::run(
         exec::cargo(&["build", "--package", "sim", "--profile", PROFILE])
-            .args(FOR_LONG)
+            .args(LONG_SIMULATION)
             .current_dir(&copy)
             .env("CARGO_TARGET_DIR", &target),
     );
     git(&copy, &["checkout", "--quiet", "--", "."])?;
-    built.context("the known bugs don't build")?;
+    built.context("the known bugs do not build")?;
     fs::write(&made_of, sources).with_context(|| format!("write {}", made_of.display()))?;
     Ok(binary)
 }
 
-/// All that the simulation is built from, by git's hashes: of the last commit, and of the patches as they are.
+/// Returns the git hashes of the simulation's sources in the last commit, and of the current patches.
 fn sources(patches: &[PathBuf]) -> Result<String> {
     let workspace = workspace_root();
     let all = git(&workspace, &["ls-tree", "-r", "HEAD"])?;
@@ -162,20 +153,20 @@ fn apply(workspace: &Path, patches: &[PathBuf], more: &[&str]) -> Result<()> {
     git(workspace, &arguments).context("a known bug no longer applies").map(drop)
 }
 
-/// What the first seed that fails said.
-struct Found {
+/// A seed that failed, and its message.
+struct FailedSeed {
     seed: u64,
     why: String,
 }
 
-impl Found {
-    /// A bug that a panic or a hang gives away shows nothing of the invariants.
+impl FailedSeed {
+    /// A panic or a hang does not count, because it proves nothing about the invariants.
     fn is_by_invariant(&self) -> bool {
         self.why.contains(" is violated: ")
     }
 }
 
-impl fmt::Display for Found {
+impl fmt::Display for FailedSeed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { seed, why } = self;
         if self.is_by_invariant() {
@@ -186,11 +177,11 @@ impl fmt::Display for Found {
     }
 }
 
-/// The first seed that fails, as many at once as there are processors.
-fn hunt(binary: &Path, bug: &str, first: u64, count: u64) -> Result<Option<Found>> {
+/// Returns the first seed that fails. It runs one seed on each core.
+fn search(binary: &Path, bug: &str, first: u64, count: u64) -> Result<Option<FailedSeed>> {
     let next = AtomicU64::new(0);
     let is_found = AtomicBool::new(false);
-    let hunter = || -> Result<Option<Found>> {
+    let worker = || -> Result<Option<FailedSeed>> {
         while !is_found.load(Ordering::Relaxed) {
             let place = next.fetch_add(1, Ordering::Relaxed);
             if place >= count {
@@ -206,15 +197,15 @@ fn hunt(binary: &Path, bug: &str, first: u64, count: u64) -> Result<Option<Found
     };
     let at_once = thread::available_parallelism().map_or(1, usize::from);
     let found = thread::scope(|scope| {
-        let hunters: Vec<_> = (0..at_once).map(|_| scope.spawn(hunter)).collect();
-        let found = hunters.into_iter().map(|hunter| hunter.join().expect("a hunter never panics"));
+        let workers: Vec<_> = (0..at_once).map(|_| scope.spawn(worker)).collect();
+        let found = workers.into_iter().map(|worker| worker.join().expect("a worker never panics"));
         found.collect::<Result<Vec<_>>>()
     })?;
-    // Seeds begin in their order and end before this does, so that it is the first of all.
+    // Seeds start in order and all have ended, so the lowest failure is the first one.
     Ok(found.into_iter().flatten().min_by_key(|found| found.seed.wrapping_sub(first)))
 }
 
-fn run_one(binary: &Path, bug: &str, seed: u64) -> Result<Option<Found>> {
+fn run_one(binary: &Path, bug: &str, seed: u64) -> Result<Option<FailedSeed>> {
     let mut command = Command::new(binary);
     let output = command.args(["one", "--seed", &seed.to_string()]).env(SWITCH, bug).output()?;
     if output.status.success() {
@@ -223,7 +214,7 @@ fn run_one(binary: &Path, bug: &str, seed: u64) -> Result<Option<Found>> {
     let text = String::from_utf8_lossy(&output.stderr);
     let said = text.lines().find_map(|line| line.split_once(&format!("seed {seed}: ")));
     let why = said.map_or_else(|| text.trim().to_owned(), |(_, why)| why.to_owned());
-    Ok(Some(Found { seed, why }))
+    Ok(Some(FailedSeed { seed, why }))
 }
 
 #[cfg(test)]
@@ -234,10 +225,10 @@ mod tests {
     fn known_bugs_apply_all_at_once() {
         let patches = patches().expect("patches");
         let known = known_bugs(&patches).expect("each has a name");
-        apply(&workspace_root(), &patches, &["--check"]).expect("they follow the code that they break");
-        let stated = stated_seeds().expect("the table");
-        let unstated: Vec<_> = known.iter().filter(|name| !stated.contains_key(*name)).collect();
-        assert!(unstated.is_empty(), "sim/README.md has no row for {unstated:?}");
+        apply(&workspace_root(), &patches, &["--check"]).expect("the patches apply");
+        let listed = listed_seeds().expect("the table");
+        let unlisted: Vec<_> = known.iter().filter(|name| !listed.contains_key(*name)).collect();
+        assert!(unlisted.is_empty(), "sim/README.md has no row for {unlisted:?}");
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! What the tests need beside the Rust toolchain. Installs Debian packages where it may, and says
-//! what is missing where it may not.
+//! Provides what the tests need besides the Rust toolchain. As root it installs missing Debian packages.
+//! Otherwise it reports them.
 
 use std::process::Command;
 
@@ -9,8 +9,8 @@ use harness::artifacts::{Artifacts, KAFKA_VERSIONS};
 
 use crate::exec;
 
-/// For the allocator and for librdkafka, both built from source: the latter's CMake build wants curl's headers even
-/// where nothing of them is used.
+/// The allocator and librdkafka are built from source. librdkafka's CMake build needs curl's headers even
+/// though curl is not used.
 const DEBIAN_PACKAGES: [&str; 7] =
     ["cmake", "g++", "libcurl4-openssl-dev", "libssl-dev", "make", "pkg-config", "zlib1g-dev"];
 /// The oldest Java that runs every Kafka version of the tests.
@@ -21,13 +21,13 @@ pub fn ensure_all() -> Result<()> {
     ensure_kafka()
 }
 
-/// Java, Maven, and what the builds need.
+/// Checks for Java, Maven and the build tools.
 pub fn ensure_programs() -> Result<()> {
     ensure_java()?;
     ensure_debian_packages()
 }
 
-/// Mostly waits for downloads.
+/// Downloads the Kafka versions of the tests.
 pub fn ensure_kafka() -> Result<()> {
     for version in KAFKA_VERSIONS {
         Artifacts::ensure(version)?;
@@ -47,14 +47,13 @@ fn ensure_java() -> Result<()> {
     Ok(())
 }
 
-/// From a line like `openjdk version "17.0.15" 2025-04-15`.
+/// Parses a line like `openjdk version "17.0.15" 2025-04-15`.
 fn java_major(text: &str) -> Option<u32> {
     let (_, quoted) = text.split_once("version \"")?;
     let digits = quoted.split(|letter: char| !letter.is_ascii_digit()).next()?;
     digits.parse().ok()
 }
 
-/// What the workspace's builds need.
 pub fn ensure_debian_packages() -> Result<()> {
     let all = DEBIAN_PACKAGES.join(" ");
     let Some(missing) = missing(&DEBIAN_PACKAGES)? else {
@@ -67,7 +66,7 @@ pub fn ensure_debian_packages() -> Result<()> {
     install(&missing)
 }
 
-/// Installs what of these is missing where it may. Where it may not, whoever needs them finds out.
+/// Installs the missing packages if the user is root. Otherwise the caller fails later, when it needs one.
 pub fn install_where_possible(packages: &[&str]) -> Result<()> {
     match missing(packages)? {
         Some(missing) if is_root()? => install(&missing),
@@ -75,7 +74,7 @@ pub fn install_where_possible(packages: &[&str]) -> Result<()> {
     }
 }
 
-/// `None` where packages aren't Debian's.
+/// Returns the packages that are not installed, or `None` on a system without dpkg.
 fn missing<'a>(packages: &[&'a str]) -> Result<Option<Vec<&'a str>>> {
     let query = |package: &str| {
         let mut command = Command::new("dpkg-query");

@@ -1,93 +1,154 @@
-//! `cargo xtask test`: everything a change must pass, from nothing but a Rust toolchain, a JDK and Maven.
+//! `cargo xtask test`: the checks that a change must pass. They need a Rust toolchain, a JDK and Maven.
+//!
+//! The cheap checks run first, and the first step that fails ends the run. The default run uses fixed seeds,
+//! so its result depends only on the commit. `--full` runs every test and also searches with a fresh seed.
 
 use std::path::Path;
-use std::sync::Mutex;
 use std::thread;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use rand::Rng;
 
-use crate::build::{self, Tested};
-use crate::exec;
-use crate::on_kafka::{OnKafka, Queue};
-use crate::{check, deploy, prerequisites, secured, sim};
+use crate::build::Binaries;
+use crate::kafka_tests::{KafkaTests, Queue};
+use crate::{check, checkouts, deploy, exec, prerequisites, released, secured, sim};
 
-pub fn run(seed: Option<u64>) -> Result<()> {
-    let seed = seed.unwrap_or_else(fresh_seed);
-    eprintln!("seed {seed}; to repeat this run: cargo xtask test --seed {seed}");
-    let steps = Steps { begun: Instant::now(), over: Mutex::default() };
-    let outcome = run_steps(seed, &steps);
-    eprintln!("\nseed {seed}, minutes: {}", steps.told());
-    outcome.with_context(|| format!("to repeat this run: cargo xtask test --seed {seed}"))
+/// The seed of the default run.
+const FIXED_SEED: u64 = 1;
+/// The module that covers the main features on one pair of clusters.
+const CORE: &str = "core";
+/// How many of the other Kafka modules a default run adds.
+const ROTATING_MODULES: usize = 3;
+
+#[derive(Debug, clap::Args)]
+pub struct Arguments {
+    /// Run every test, including the upgrade from the released version. This takes over an hour
+    #[arg(long)]
+    full: bool,
+    /// The seed of the tests [default: 1, or a random one with --full]
+    #[arg(long)]
+    seed: Option<u64>,
 }
 
-fn run_steps(seed: u64, steps: &Steps) -> Result<()> {
+pub fn run(arguments: &Arguments) -> Result<()> {
+    let full = arguments.full;
+    let seed = arguments.seed.unwrap_or_else(|| if full { fresh_seed() } else { FIXED_SEED });
+    let repeat =
+        format!("to repeat this run: cargo xtask test {}--seed {seed}", if full { "--full " } else { "" });
+    eprintln!("{repeat}");
+    let mut timings = Timings::default();
+    let outcome = run_steps(full, seed, &mut timings);
+    eprintln!("\nminutes: {}", timings.0.join(", "));
+    outcome.context(repeat)
+}
+
+/// Runs the named Kafka modules, or all modules that need no released binary.
+pub fn run_kafka_modules(names: &[String], seed: Option<u64>) -> Result<()> {
+    prerequisites::ensure_all()?;
+    let binaries = Binaries::build()?;
+    let mut tests = KafkaTests::new(binaries.kafka_tests, binaries.lockstep, seed.unwrap_or(FIXED_SEED))?;
+    if names.iter().any(|name| name == released::UPGRADE_MODULE) {
+        tests = tests.with_upgrade_from(released::binary(released::COMMIT)?);
+    }
+    let names = if names.is_empty() { tests.names() } else { names.iter().map(String::as_str).collect() };
+    let queue = Queue::new(&tests, names)?;
+    run_beside(&queue, || Ok(()))
+}
+
+fn run_steps(full: bool, seed: u64, timings: &mut Timings) -> Result<()> {
     check::format()?;
     prerequisites::ensure_programs()?;
-    let built = thread::scope(|scope| {
-        let kafka = scope.spawn(prerequisites::ensure_kafka);
-        let built = Tested::build();
-        kafka.join().expect("it never panics").and(built)
-    })?;
-    steps.over("builds");
-    let on_kafka = OnKafka::new(built.on_kafka, built.lockstep.clone(), seed)?;
-    let tests = Queue::new(&on_kafka);
-    // Two tests on Kafka leave half of two processors idle. What needs no Kafka and has no time limits is done
-    // meanwhile, and when that is over there is room for a third.
-    let outcome = thread::scope(|scope| {
-        let others = scope.spawn(|| {
-            let checked = exec::aside(|| checks(&built.simulation, &built.lockstep, seed));
-            steps.over("checks beside the tests");
-            all([checked, tests.work()])
-        });
-        let second = scope.spawn(|| tests.work());
-        let tested = tests.work();
-        all([tested, second.join().expect("it never panics"), others.join().expect("they never panic")])
-    });
-    steps.over("tests on Kafka");
-    let secured = secured::run();
-    steps.over("the client on a secured broker");
-    let units = check::units();
-    steps.over("unit tests");
-    all([outcome, tests.outcome(), secured, units])
-}
-
-/// Side by side, as much of each uses only one processor.
-fn checks(simulation: &Path, lockstep: &Path, seed: u64) -> Result<()> {
     thread::scope(|scope| {
-        let simulated = scope.spawn(|| sim::run_some(simulation, seed));
-        let checked = all([check::lints(), build::unit_tests().map(drop), deploy::check(lockstep)]);
-        all([checked, simulated.join().expect("it never panics")])
-    })
-}
+        let downloads = scope.spawn(prerequisites::ensure_kafka);
+        timings
+            .measure("lints", || check::lints().and_then(|()| if full { check::docs() } else { Ok(()) }))?;
+        downloads.join().expect("the download thread does not panic")
+    })?;
+    let binaries = timings.measure("builds", Binaries::build_with_unit_tests)?;
+    timings.measure("unit tests", check::unit_tests)?;
+    timings.measure("deploy files", || deploy::check(&binaries.lockstep))?;
 
-/// How long after the beginning each was over.
-struct Steps {
-    begun: Instant,
-    over: Mutex<Vec<String>>,
-}
-
-impl Steps {
-    fn over(&self, step: &str) {
-        let minutes = self.begun.elapsed().as_secs_f32() / 60.0;
-        self.over.lock().expect("no panic while held").push(format!("{step} {minutes:.0}"));
+    let mut tests = KafkaTests::new(binaries.kafka_tests, binaries.lockstep, seed)?;
+    if full {
+        let released = timings.measure("released version", || released::binary(released::COMMIT))?;
+        tests = tests.with_upgrade_from(released);
     }
-
-    fn told(&self) -> String {
-        self.over.lock().expect("no panic while held").join(", ")
-    }
+    let names = if full { tests.names() } else { default_modules(tests.names(), &checkouts::head()?) };
+    eprintln!("\nKafka modules: {}", names.join(", "));
+    let queue = Queue::new(&tests, names)?;
+    let queue = if full { queue } else { queue.stop_at_first_failure() };
+    let simulation: &Path = &binaries.simulation;
+    timings.measure("simulation and Kafka", || {
+        run_beside(&queue, || if full { sim::run_full(simulation, seed) } else { sim::run_short(simulation) })
+    })?;
+    timings.measure("TLS and SASL client", secured::run)
 }
 
-/// Whether all went well; if not, why for each.
-fn all<const N: usize>(outcomes: [Result<()>; N]) -> Result<()> {
-    let failures: Vec<String> =
-        outcomes.into_iter().filter_map(Result::err).map(|why| format!("{why:#}")).collect();
-    ensure!(failures.is_empty(), "{}", failures.join("\n"));
+/// Runs the queue on two threads, and `other` at a low priority beside them.
+///
+/// Two Kafka tests leave half of two cores idle. When `other` has ended, there is room for a third test.
+fn run_beside(queue: &Queue<'_>, other: impl FnOnce() -> Result<()> + Send) -> Result<()> {
+    let outcomes = thread::scope(|scope| {
+        let second = scope.spawn(|| queue.work());
+        let third = scope.spawn(|| exec::at_low_priority(other).and_then(|()| queue.work()));
+        let join = |thread: thread::ScopedJoinHandle<'_, _>| thread.join().expect("a worker does not panic");
+        [queue.work(), join(second), join(third)]
+    });
+    let errors = outcomes.into_iter().chain([queue.outcome()]).filter_map(Result::err);
+    let errors: Vec<String> = errors.map(|error| format!("{error:#}")).collect();
+    ensure!(errors.is_empty(), "{}", errors.join("\n"));
     Ok(())
 }
 
-/// Short enough to be typed again.
+/// Returns the core module and a few others. The commit's hash selects the others, so that successive
+/// commits cover all of them.
+fn default_modules<'a>(mut names: Vec<&'a str>, commit: &str) -> Vec<&'a str> {
+    names.retain(|name| *name != CORE);
+    // CRC is linear, so it would only ever give a few orders. The multiplication mixes its bits.
+    let hash = |text: &str| u64::from(crc32c::crc32c(text.as_bytes()));
+    names.sort_by_key(|name| hash(name).wrapping_mul(hash(commit) << 32 | hash(commit) | 1));
+    [CORE].into_iter().chain(names.into_iter().take(ROTATING_MODULES)).collect()
+}
+
+/// The duration of each step that has run.
+#[derive(Default)]
+struct Timings(Vec<String>);
+
+impl Timings {
+    fn measure<T>(&mut self, name: &str, step: impl FnOnce() -> Result<T>) -> Result<T> {
+        let started = Instant::now();
+        let outcome = step();
+        self.0.push(format!("{name} {:.1}", started.elapsed().as_secs_f32() / 60.0));
+        outcome
+    }
+}
+
+/// Returns a random seed that is short enough to type.
 pub fn fresh_seed() -> u64 {
     rand::rng().random_range(1..1_000_000_000)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn every_commit_runs_the_core_and_successive_commits_run_every_module() {
+        let names: Vec<String> =
+            (0..60).map(|number| format!("module_{number}")).chain([CORE.into()]).collect();
+        let names: Vec<&str> = names.iter().map(String::as_str).collect();
+        let mut covered = BTreeSet::new();
+        for commit in
+            (0..300_u64).map(|number| format!("{:040x}", number.wrapping_mul(0x9e37_79b9_7f4a_7c15)))
+        {
+            let chosen = default_modules(names.clone(), &commit);
+            assert_eq!(chosen, default_modules(names.clone(), &commit));
+            assert_eq!((chosen[0], chosen.len()), (CORE, 1 + ROTATING_MODULES));
+            covered.extend(chosen);
+        }
+        assert_eq!(covered.len(), names.len());
+    }
 }

@@ -79,7 +79,7 @@ fn a_mirror_starts_where_its_source_starts_whatever_is_killed_during_the_fill() 
 
         let mut node = Node::bootstrap("node-1", scenario.directory())?;
         create_mirror(&node, &east, &west, LINK, TOPIC)?;
-        begin_state(&node, &east)?;
+        begin_state(&node, &east, &west)?;
         let mut stage = Fill { west: RawReader::new(&west.bootstrap())?, starts, hits: 0 };
         kill_early(&mut node, &mut rng)?;
         stage.kill_when_filling(&mut node)?;
@@ -122,12 +122,17 @@ fn a_mirror_starts_where_its_source_starts_whatever_is_killed_during_the_fill() 
 }
 
 /// Partition 1 has no past.
-fn begin_state(node: &Node, east: &KafkaCluster) -> Result<()> {
+fn begin_state(node: &Node, east: &KafkaCluster, west: &KafkaCluster) -> Result<()> {
     create_topic(&east.bootstrap(), STATE, 2, &[("cleanup.policy", "compact")])?;
     write_keyed(&east.bootstrap(), STATE, 0, STATE_RECORDS)?;
     node.cli(&["link", "update", LINK, "--config", MARKERS_MAX])?;
     let latest = "mirror.start.offset.spec=latest";
     node.cli(&["mirror", "create", STATE, "--link", LINK, "--config", latest])?;
+    // The set-up resolves `latest` after the command has returned, and creates the topic after that.
+    let mut reader = RawReader::new(&west.bootstrap())?;
+    let created = poll_until(SHOWN_LIMIT, POLL, || reader.ends_if_exists(STATE).transpose());
+    created
+        .with_context(|| format!("the mirror topic was not created:\n{}", describe(node, LINK, STATE)))??;
     for partition in 0..2 {
         write_keyed(&east.bootstrap(), STATE, partition, STATE_LATER)?;
     }

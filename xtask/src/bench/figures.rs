@@ -13,11 +13,12 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 
-use super::{load_average, machine_line, write_evidence};
-use crate::build::{Tested, released_lockstep};
+use super::{load_average, machine_line, save_report};
+use crate::build::{Binaries, release_lockstep};
+use crate::checkouts::describe_head;
 use crate::exec;
-use crate::nightly::{commit, utc};
-use crate::on_kafka::OnKafka;
+use crate::kafka_tests::KafkaTests;
+use crate::reports::utc;
 use crate::suite::fresh_seed;
 
 /// What is promised of the figures of a kind.
@@ -129,22 +130,22 @@ pub fn run(measurement: &Measurement, arguments: &Arguments) -> Result<()> {
     let load = load_average()?;
     let binary = match &arguments.lockstep {
         Some(given) => fs::canonicalize(given).with_context(|| format!("--lockstep {}", given.display()))?,
-        None => released_lockstep()?,
+        None => release_lockstep()?,
     };
     let seed = arguments.seed.unwrap_or_else(fresh_seed);
     let (begun, started) = (Instant::now(), utc("%FT%TZ")?);
-    let tests = OnKafka::new(Tested::build()?.on_kafka, binary, seed)?;
+    let tests = KafkaTests::new(Binaries::build()?.kafka_tests, binary, seed)?;
     let mut tests = tests.command(measurement.test)?;
     let (passed, output) = exec::capture(tests.arg("--ignored"))?;
     let figures = figures(&output);
     ensure!(passed && !figures.is_empty(), "the measurement failed:\n{output}");
     let setting = format!(
         "Commit {}, started {started}, {:.0} minutes, seed {seed}.\n\n{}, load average before {load}.\n",
-        commit()?,
+        describe_head()?,
         begun.elapsed().as_secs_f32() / 60.0,
         machine_line()?,
     );
-    write_evidence(measurement.name, &started, &report(measurement, &setting, &figures))
+    save_report(measurement.name, &started, &report(measurement, &setting, &figures))
 }
 
 /// Lines `FIGURE guarded Raft leader 3120`.

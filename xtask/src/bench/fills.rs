@@ -20,10 +20,11 @@ use super::plan::Road;
 use super::report::{json, number, table};
 use super::stage::Stage;
 use super::stats::median;
-use super::{Directory, load_average, machine_line, write_evidence};
+use super::{Directory, load_average, machine_line, save_report};
 use crate::build::released;
+use crate::checkouts::describe_head;
 use crate::exec;
-use crate::nightly::{commit, utc};
+use crate::reports::utc;
 
 const PARTITIONS: [i32; 2] = [1, 16];
 const LIMIT: Duration = Duration::from_secs(30);
@@ -149,12 +150,12 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     let setting = format!(
         "Commit {}, started {started}, {:.0} minutes.\n\n{}, load average before {load}. Apache Kafka {}, one broker a \
          cluster.\n",
-        commit()?,
+        describe_head()?,
         begun.elapsed().as_secs_f64() / 60.0,
         machine_line()?,
         arguments.ground.kafka,
     );
-    write_evidence("fills", &started, &report(&setting, &runs))
+    save_report("fills", &started, &report(&setting, &runs))
 }
 
 struct Bench {

@@ -7,7 +7,7 @@ use anyhow::{Context, Result};
 use harness::artifacts::KAFKA_DEFAULT;
 use harness::machine;
 
-use crate::build::released_lockstep;
+use crate::build::release_lockstep;
 use crate::suite::fresh_seed;
 
 #[derive(Clone, Debug, clap::Args)]
@@ -33,7 +33,7 @@ impl Ground {
 
     /// The product's binary, by a path that holds from anywhere: nodes run in directories of their own.
     pub fn lockstep(&self) -> Result<PathBuf> {
-        let Some(given) = &self.lockstep else { return released_lockstep() };
+        let Some(given) = &self.lockstep else { return release_lockstep() };
         fs::canonicalize(given).with_context(|| format!("--lockstep {}", given.display()))
     }
 

@@ -1,5 +1,5 @@
 //! `cargo xtask bench`: Lockstep's speed beside the floor's and MirrorMaker 2's, on the same brokers
-//! and topics. The report goes to `docs/evidence/`; a missed goal is reported and fails nothing.
+//! and topics. The report goes to `target/reports/`; a missed goal is reported and fails nothing.
 
 mod client;
 mod figures;
@@ -40,8 +40,9 @@ use self::report::Setting;
 use self::runner::Bench;
 use self::stage::Stage;
 use crate::build::released;
+use crate::checkouts::describe_head;
 use crate::exec;
-use crate::nightly::{commit, utc};
+use crate::reports::utc;
 
 /// No run begins later; the last one and the clean-up fit into the rest of 25 and of 4 minutes.
 const LIMIT: Duration = Duration::from_secs(24 * 60);
@@ -197,14 +198,13 @@ impl Drop for Directory {
 
 /// Where the evidence of a kind lies that was begun at this time.
 fn report_path(kind: &str, started: &str) -> Result<PathBuf> {
-    let folder = workspace_root().join("docs").join("evidence");
-    fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
+    let folder = crate::reports::folder()?;
     let stamp: String = started.chars().filter(|letter| !"-:".contains(*letter)).collect();
     Ok(folder.join(format!("{kind}-{stamp}.md")))
 }
 
 /// Shows a report, and keeps it.
-fn write_evidence(kind: &str, started: &str, report: &str) -> Result<()> {
+fn save_report(kind: &str, started: &str, report: &str) -> Result<()> {
     let path = report_path(kind, started)?;
     fs::write(&path, report).with_context(|| format!("write {}", path.display()))?;
     println!("{report}\nreport: {}", path.strip_prefix(workspace_root()).unwrap_or(&path).display());
@@ -223,7 +223,7 @@ fn setting(arguments: &Arguments, scale: Scale, load: String) -> Result<Setting>
         Ok(text.lines().next().unwrap_or_default().trim().to_owned())
     };
     Ok(Setting {
-        commit: commit()?,
+        commit: describe_head()?,
         started: utc("%FT%TZ")?,
         command: arguments.ground.command_line(),
         machine: machine_line()?,

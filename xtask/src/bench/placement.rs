@@ -5,14 +5,15 @@ use std::process::Command;
 use anyhow::{Result, ensure};
 use harness::workspace_root;
 
-use super::{machine_line, write_evidence};
+use super::{machine_line, save_report};
+use crate::checkouts::describe_head;
 use crate::exec;
-use crate::nightly::{commit, utc};
+use crate::reports::utc;
 
 const GOAL: &str = "Wanted: each in under a second.";
 
 pub fn run() -> Result<()> {
-    let (commit, started) = (commit()?, utc("%FT%TZ")?);
+    let (commit, started) = (describe_head()?, utc("%FT%TZ")?);
     let mut example = Command::new("cargo");
     example.args(["run", "--quiet", "--release", "-p", "catalog", "--example", "plan_speed"]);
     let (is_fine, told) = exec::capture(example.current_dir(workspace_root()))?;
@@ -23,5 +24,5 @@ pub fn run() -> Result<()> {
          ```\n{}\n```\n",
         told.trim_end()
     );
-    write_evidence("placement", &started, &report)
+    save_report("placement", &started, &report)
 }

@@ -20,9 +20,10 @@ use super::report::{goals_table, json, number, table};
 use super::runner::{self, Loaded};
 use super::stage::Stage;
 use super::stats::median;
-use super::{Directory, load_average, machine_line, write_evidence};
+use super::{Directory, load_average, machine_line, save_report};
 use crate::build::released;
-use crate::nightly::{commit, utc};
+use crate::checkouts::describe_head;
+use crate::reports::utc;
 
 const FLEETS: [usize; 3] = [1, 2, 3];
 /// Shared evenly by each of the fleets.
@@ -83,12 +84,12 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     let setting = format!(
         "Commit {}, started {started}, {:.0} minutes, seed {seed}.\n\n{}, load average before {load}. Apache \
          Kafka {}, one broker a cluster.\n",
-        commit()?,
+        describe_head()?,
         begun.elapsed().as_secs_f64() / 60.0,
         machine_line()?,
         arguments.ground.kafka,
     );
-    write_evidence("scale-out", &started, &report(&setting, &runs))
+    save_report("scale-out", &started, &report(&setting, &runs))
 }
 
 struct Bench {

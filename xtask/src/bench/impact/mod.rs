@@ -35,10 +35,11 @@ use super::mirror::Programs;
 use super::plan::Shape;
 use super::runner;
 use super::stage::Stage;
-use super::{Directory, load_average, machine_line, write_evidence};
+use super::{Directory, load_average, machine_line, save_report};
 use crate::build::released;
+use crate::checkouts::describe_head;
 use crate::exec;
-use crate::nightly::{commit, utc};
+use crate::reports::utc;
 
 /// As Kafka's own scripts start a broker. On one core a JVM would choose another collector.
 const COLLECTOR: [&str; 3] =
@@ -119,7 +120,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
          {}, one broker a cluster, the destination with a heap of {} GiB, all logs in `{}`. MirrorMaker 2 {MIRROR_MAKER_DEFAULT}.\n\nBacklog: {:.1} GB on \
          {PARTITIONS} partitions, {}. Client: {}; {CLIENT_PARTITIONS} partitions; it alone, without a pace, {:.1} MB/s; \
          its pace {:.1} MB/s; {WARM_UP_SECONDS} s of warm-up, {} s measured.\n",
-        commit()?,
+        describe_head()?,
         arguments.ground.command_line(),
         begun.elapsed().as_secs_f64() / 60.0,
         bench.seed,
@@ -134,8 +135,8 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         arguments.seconds,
     );
     match arguments.floor {
-        true => write_evidence("impact-floor", &started, &floor::markdown(&setting, &runs))?,
-        false => write_evidence("impact", &started, &report::markdown(&setting, &runs))?,
+        true => save_report("impact-floor", &started, &floor::markdown(&setting, &runs))?,
+        false => save_report("impact", &started, &report::markdown(&setting, &runs))?,
     }
     ensure!(runs.iter().any(|run| run.measured().is_some()), "no run gave a figure");
     Ok(())

@@ -22,9 +22,10 @@ use harness::machine;
 use self::report::{Figures, Setting};
 use self::stage::Stage;
 use super::profile::Profiler;
-use super::{Directory, load_average, machine_line, write_evidence};
-use crate::build::{released, released_lockstep};
-use crate::nightly::{commit, utc};
+use super::{Directory, load_average, machine_line, save_report};
+use crate::build::{release_lockstep, released};
+use crate::checkouts::describe_head;
+use crate::reports::utc;
 
 /// What a start costs once: it is over by then, and freed memory went back.
 const SETTLE: Duration = Duration::from_secs(15);
@@ -62,7 +63,7 @@ pub struct Arguments {
 pub fn run(arguments: &Arguments) -> Result<()> {
     let load = load_average()?;
     let given = |path: &PathBuf| fs::canonicalize(path).with_context(|| path.display().to_string());
-    let lockstep = arguments.lockstep.as_ref().map_or_else(released_lockstep, given)?;
+    let lockstep = arguments.lockstep.as_ref().map_or_else(release_lockstep, given)?;
     let serve = arguments.serve.as_ref().map_or_else(build_serve, given)?;
     let _machine = if arguments.beside_others { None } else { Some(machine::take()?) };
     let (begun, started) = (Instant::now(), utc("%FT%TZ")?);
@@ -72,7 +73,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     let figures = measure(&mut stage, arguments)
         .map_err(|error| error.context(format!("the nodes' logs end with\n{}", stage.log_tails())))?;
     let setting = Setting {
-        commit: commit()?,
+        commit: describe_head()?,
         started: started.clone(),
         minutes: begun.elapsed().as_secs_f64() / 60.0,
         machine: machine_line()?,
@@ -81,7 +82,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         old: arguments.old,
         rest_seconds: arguments.rest,
     };
-    write_evidence("scale", &started, &report::markdown(&setting, &figures))
+    save_report("scale", &started, &report::markdown(&setting, &figures))
 }
 
 /// The in-memory brokers as a process.
