@@ -1,5 +1,6 @@
-//! Serves an in-memory cluster of three brokers until Ctrl-C, for trying clients on:
-//! `cargo run -p broker --example serve [FIRST_PORT [CLUSTER_ID]]`.
+//! Serves an in-memory cluster of three brokers until Ctrl-C, for trying out clients.
+//!
+//! Run it with `cargo run -p broker --example serve [FIRST_PORT [CLUSTER_ID]]`.
 
 use std::error::Error;
 use std::net::{IpAddr, Ipv4Addr};

@@ -1,11 +1,12 @@
-//! ACLs as an authorizer keeps them: told, created and deleted, and nobody is refused for them, as if every client were
-//! a super user.
+//! ACL bindings and filters. ACLs can be described, created and deleted, but they are never enforced: every
+//! client is a super user.
 
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::protocol::StrBytes;
 
-/// Kafka's codes: in a filter whatever it is, or whatever pattern is about the name.
+/// Kafka's filter codes. `ANY` matches every value, and `MATCH` matches every pattern that applies to the
+/// name.
 const ANY: i8 = 1;
 const MATCH: i8 = 2;
 const LITERAL: i8 = 3;
@@ -15,7 +16,7 @@ const EVERY_NAME: &str = "*";
 const CLUSTER: i8 = 4;
 const CLUSTER_NAME: &str = "kafka-cluster";
 
-/// Kinds by Kafka's codes. Two that are equal are the same.
+/// One ACL binding. The numeric fields hold Kafka's protocol codes.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Acl {
     pub resource_type: i8,
@@ -28,15 +29,15 @@ pub struct Acl {
 }
 
 impl Acl {
-    pub(crate) fn of(asked: &AclCreation) -> Result<Self, &'static str> {
+    pub(crate) fn from_creation(creation: &AclCreation) -> Result<Self, &'static str> {
         let acl = Self {
-            resource_type: asked.resource_type,
-            pattern_type: asked.resource_pattern_type,
-            resource_name: asked.resource_name.to_string(),
-            principal: asked.principal.to_string(),
-            host: asked.host.to_string(),
-            operation: asked.operation,
-            permission: asked.permission_type,
+            resource_type: creation.resource_type,
+            pattern_type: creation.resource_pattern_type,
+            resource_name: creation.resource_name.to_string(),
+            principal: creation.principal.to_string(),
+            host: creation.host.to_string(),
+            operation: creation.operation,
+            permission: creation.permission_type,
         };
         if acl.resource_type == CLUSTER && acl.resource_name != CLUSTER_NAME {
             return Err("The only valid name for the CLUSTER resource is kafka-cluster");
@@ -56,19 +57,19 @@ impl Acl {
         Ok(acl)
     }
 
-    pub(crate) fn is_meant(&self, filter: &DeleteAclsFilter) -> bool {
+    pub(crate) fn matches_filter(&self, filter: &DeleteAclsFilter) -> bool {
         let is = |wanted: i8, found: i8| wanted == ANY || wanted == found;
         let named =
             |wanted: &Option<StrBytes>, found: &str| wanted.as_deref().is_none_or(|name| name == found);
         is(filter.resource_type_filter, self.resource_type)
-            && self.is_of(filter.pattern_type_filter, filter.resource_name_filter.as_deref())
+            && self.matches_pattern(filter.pattern_type_filter, filter.resource_name_filter.as_deref())
             && named(&filter.principal_filter, &self.principal)
             && named(&filter.host_filter, &self.host)
             && is(filter.operation, self.operation)
             && is(filter.permission_type, self.permission)
     }
 
-    fn is_of(&self, pattern: i8, name: Option<&str>) -> bool {
+    fn matches_pattern(&self, pattern: i8, name: Option<&str>) -> bool {
         let Some(name) = name else { return [ANY, MATCH, self.pattern_type].contains(&pattern) };
         let own = self.resource_name.as_str();
         match pattern {

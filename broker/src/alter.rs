@@ -1,5 +1,5 @@
-//! Changes of configs: the checks in the order of the broker that is asked (`ConfigAdminManager`) and of
-//! the controller behind it (`ConfigurationControlManager`).
+//! Validates and applies config changes. The checks run in Kafka's order: first those of the broker
+//! (`ConfigAdminManager`), then those of the controller (`ConfigurationControlManager`).
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,7 @@ pub(crate) enum Operation {
 }
 
 impl Operation {
-    pub fn of(id: i8) -> Option<Self> {
+    pub fn from_id(id: i8) -> Option<Self> {
         match id {
             0 => Some(Self::Set),
             1 => Some(Self::Delete),
@@ -88,7 +88,7 @@ impl State {
         }
         match alteration.kind {
             TOPIC => self.alter_topic(alteration, only),
-            BROKER => no_broker_config(broker, alteration),
+            BROKER => reject_broker_config_change(broker, alteration),
             other => refused(format!("Unknown resource type {other}")),
         }
     }
@@ -104,7 +104,7 @@ impl State {
         let mut listed = Vec::new();
         for change in &alteration.changes {
             let operation = change.operation.ok_or(Code::UnknownServerError)?;
-            listed.push((change, resulting(&configs, change, operation).map_err(invalid)?));
+            listed.push((change, resulting_value(&configs, change, operation).map_err(invalid)?));
         }
         if name.is_empty() {
             return refused("Default topic resources are not allowed.");
@@ -130,7 +130,7 @@ impl State {
 }
 
 /// The value that a change leads to; None: the default.
-fn resulting(
+fn resulting_value(
     configs: &TopicConfigs,
     change: &ConfigChange,
     operation: Operation,
@@ -159,7 +159,7 @@ fn resulting(
 }
 
 /// Brokers' configs stay as they are: whatever is to change is one that can't while a broker runs.
-fn no_broker_config(broker: i32, alteration: &Alteration) -> Result<(), ApiError> {
+fn reject_broker_config_change(broker: i32, alteration: &Alteration) -> Result<(), ApiError> {
     let name = alteration.name.as_str();
     if !name.is_empty() && name.parse() != Ok(broker) {
         return refused(format!("Unexpected broker id, expected {broker}, but received {name}"));

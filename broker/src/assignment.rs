@@ -1,4 +1,4 @@
-//! Where replicas go: what the controller checks of it (`ReplicationControlManager`).
+//! Places replicas on brokers and validates manual assignments, like Kafka's `ReplicationControlManager`.
 
 use kafka_protocol::error::ResponseError as Code;
 
@@ -46,7 +46,7 @@ impl State {
             return unable("All brokers are currently fenced.".to_owned());
         }
         let turns = (first..).take(usize::try_from(count).unwrap_or(0));
-        Ok(turns.map(|turn| self.placed(turn, replication)).collect())
+        Ok(turns.map(|turn| self.replicas_for(turn, replication)).collect())
     }
 
     /// Whether a client may choose these replicas for a partition; `replication`: of those before it.

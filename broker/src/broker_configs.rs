@@ -1,39 +1,39 @@
-//! Broker configs: those that clients ask for, with Kafka's defaults and what [`Settings`] makes of them,
-//! and which of them a topic config falls back to. None can be changed while brokers run.
+//! The broker configs that clients request, with values from [`Settings`] or Kafka's defaults, and the broker
+//! config that each topic config falls back to. Broker configs cannot be changed at runtime.
 
-use crate::configs::{Kind, Known, known};
+use crate::configs::{ConfigDef, Kind, config_def};
 use crate::state::Settings;
 
 /// By name.
-pub const BROKER_CONFIGS: &[Known] = &[
-    known("auto.create.topics.enable", "true", Kind::Boolean),
-    known("compression.type", "producer", Kind::String),
-    known("default.replication.factor", "1", Kind::Int),
-    known("delete.topic.enable", "true", Kind::Boolean),
-    known("log.cleanup.policy", "delete", Kind::List),
-    known("log.flush.start.offset.checkpoint.interval.ms", "60000", Kind::Int),
-    known("log.message.timestamp.after.max.ms", "3600000", Kind::Long),
-    known("log.message.timestamp.type", "CreateTime", Kind::String),
-    known("log.retention.bytes", "-1", Kind::Long),
-    known("log.retention.check.interval.ms", "300000", Kind::Long),
-    known("log.retention.hours", "168", Kind::Int),
-    known("log.segment.bytes", "1073741824", Kind::Int),
-    known("message.max.bytes", "1048588", Kind::Int),
-    known("min.insync.replicas", "1", Kind::Int),
-    known("node.id", "", Kind::Int),
-    known("num.partitions", "1", Kind::Int),
-    known("producer.id.expiration.check.interval.ms", "600000", Kind::Int),
-    known("producer.id.expiration.ms", "86400000", Kind::Int),
-    known("socket.request.max.bytes", "104857600", Kind::Int),
-    known("ssl.keystore.password", "", Kind::Password),
-    known("transaction.max.timeout.ms", "900000", Kind::Int),
-    known("transaction.partition.verification.enable", "true", Kind::Boolean),
-    known("transactional.id.expiration.ms", "604800000", Kind::Int),
-    known("unclean.leader.election.enable", "false", Kind::Boolean),
+pub const BROKER_CONFIGS: &[ConfigDef] = &[
+    config_def("auto.create.topics.enable", "true", Kind::Boolean),
+    config_def("compression.type", "producer", Kind::String),
+    config_def("default.replication.factor", "1", Kind::Int),
+    config_def("delete.topic.enable", "true", Kind::Boolean),
+    config_def("log.cleanup.policy", "delete", Kind::List),
+    config_def("log.flush.start.offset.checkpoint.interval.ms", "60000", Kind::Int),
+    config_def("log.message.timestamp.after.max.ms", "3600000", Kind::Long),
+    config_def("log.message.timestamp.type", "CreateTime", Kind::String),
+    config_def("log.retention.bytes", "-1", Kind::Long),
+    config_def("log.retention.check.interval.ms", "300000", Kind::Long),
+    config_def("log.retention.hours", "168", Kind::Int),
+    config_def("log.segment.bytes", "1073741824", Kind::Int),
+    config_def("message.max.bytes", "1048588", Kind::Int),
+    config_def("min.insync.replicas", "1", Kind::Int),
+    config_def("node.id", "", Kind::Int),
+    config_def("num.partitions", "1", Kind::Int),
+    config_def("producer.id.expiration.check.interval.ms", "600000", Kind::Int),
+    config_def("producer.id.expiration.ms", "86400000", Kind::Int),
+    config_def("socket.request.max.bytes", "104857600", Kind::Int),
+    config_def("ssl.keystore.password", "", Kind::Password),
+    config_def("transaction.max.timeout.ms", "900000", Kind::Int),
+    config_def("transaction.partition.verification.enable", "true", Kind::Boolean),
+    config_def("transactional.id.expiration.ms", "604800000", Kind::Int),
+    config_def("unclean.leader.election.enable", "false", Kind::Boolean),
 ];
 
 /// The value of a config on `broker`.
-pub fn value(settings: &Settings, broker: i32, config: &Known) -> String {
+pub fn value(settings: &Settings, broker: i32, config: &ConfigDef) -> String {
     match config.name {
         "auto.create.topics.enable" => settings.auto_create_topics.to_string(),
         "default.replication.factor" => settings.default_replication.to_string(),
@@ -51,7 +51,7 @@ pub fn value(settings: &Settings, broker: i32, config: &Known) -> String {
 
 /// The broker config that a topic config falls back to (`ServerTopicConfigSynonyms`). Some have none, or
 /// one of another unit, which isn't told.
-pub fn behind(topic_config: &str) -> Option<&'static str> {
+pub fn broker_synonym(topic_config: &str) -> Option<&'static str> {
     Some(match topic_config {
         "cleanup.policy" => "log.cleanup.policy",
         "compression.gzip.level" => "compression.gzip.level",
@@ -93,7 +93,7 @@ mod tests {
     fn broker_configs_are_listed_by_name_and_agree_with_the_topics() {
         assert!(BROKER_CONFIGS.is_sorted_by_key(|config| config.name));
         for config in crate::configs::TOPIC_CONFIGS {
-            let Some(name) = behind(config.name) else { continue };
+            let Some(name) = broker_synonym(config.name) else { continue };
             if let Some(broker) = BROKER_CONFIGS.iter().find(|broker| broker.name == name) {
                 assert_eq!(
                     Some(broker.default),

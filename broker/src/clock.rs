@@ -1,15 +1,15 @@
-//! The cluster's wall clock: a function, so that a simulation can give its own.
+//! The cluster's wall clock. It is a function so that a simulation can inject its own.
 
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use tokio::time::Instant;
 
-/// Milliseconds since 1970.
+/// A function that returns milliseconds since the Unix epoch.
 pub type Clock = Arc<dyn Fn() -> i64 + Send + Sync>;
 
-/// The system's time at the call, going on by tokio's clock: it never steps back, and stands still
-/// with it.
+/// Returns a clock that starts at the current system time and advances with tokio's clock. It never steps
+/// back, and it pauses when tokio's clock is paused.
 pub fn system_clock() -> Clock {
     let since_1970 = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or(Duration::ZERO);
     let started = Instant::now();

@@ -1,4 +1,5 @@
-//! The cluster that callers hold: the state behind a lock, its clock, and who waits for it to change.
+//! The public handle of the cluster. It holds the state behind a lock, supplies the time and wakes waiting
+//! requests when the state changes.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -34,10 +35,10 @@ struct Inner {
 
 impl Cluster {
     pub fn new(settings: Settings, clock: Clock) -> Self {
-        Self::of(State::new(settings, clock()), clock)
+        Self::from_state(State::new(settings, clock()), clock)
     }
 
-    fn of(state: State, clock: Clock) -> Self {
+    fn from_state(state: State, clock: Clock) -> Self {
         let inner = Inner {
             state: Mutex::new(state),
             cut_off: Mutex::default(),
@@ -50,8 +51,8 @@ impl Cluster {
         Self { inner: Arc::new(inner) }
     }
 
-    /// Speaks broker `broker`'s part on `stream` until it ends, the broker stops or the client breaks the
-    /// protocol.
+    /// Serves one connection as broker `broker`, until the stream ends, the broker stops or the client
+    /// violates the protocol.
     pub async fn serve(&self, broker: i32, stream: impl AsyncRead + AsyncWrite + Unpin + Send) {
         let mut stops = self.inner.stops.subscribe();
         let up = || self.with(|state| state.is_up(broker)) || self.cut_off().contains_key(&broker);
@@ -72,7 +73,7 @@ impl Cluster {
         }
     }
 
-    /// Looks at or changes the state at the present time.
+    /// Advances the state to the current time and runs `act` on it.
     pub fn with<R>(&self, act: impl FnOnce(&mut State) -> R) -> R {
         let (result, changes) = {
             let mut state = self.lock();
@@ -101,15 +102,15 @@ impl Cluster {
         let Some(frozen) = self.with(|state| state.is_up(broker).then(|| state.freeze(broker))) else {
             return;
         };
-        let frozen = Self::of(frozen, self.inner.clock.clone());
+        let frozen = Self::from_state(frozen, self.inner.clock.clone());
         self.cut_off().insert(broker, CutOff { frozen, client_id_prefix: client_id_prefix.to_owned() });
         self.with(|state| state.stop_broker(broker, Stop::Clean));
     }
 
     /// Returns the cluster as the caller's broker sees it, or `None` if that broker cannot serve the request.
-    pub(crate) fn as_seen_for(&self, caller: &Caller) -> Option<Self> {
+    pub(crate) fn view_for(&self, caller: &Caller) -> Option<Self> {
         match self.cut_off().get(&caller.broker) {
-            Some(cut_off) => cut_off.answers(caller).then(|| cut_off.frozen.clone()),
+            Some(cut_off) => cut_off.can_serve(caller).then(|| cut_off.frozen.clone()),
             None => Some(self.clone()),
         }
     }
@@ -118,7 +119,7 @@ impl Cluster {
         self.inner.cut_off.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Where faults are put in the way of requests.
+    /// Returns the interceptors that inject faults into requests.
     pub fn interceptors(&self) -> &Interceptors {
         &self.inner.interceptors
     }
@@ -129,7 +130,7 @@ impl Cluster {
     }
 
     /// The number of one that has just been made.
-    pub(crate) fn number_connection(&self) -> u64 {
+    pub(crate) fn next_connection_id(&self) -> u64 {
         self.inner.connections.fetch_add(1, Ordering::Relaxed)
     }
 

@@ -1,4 +1,4 @@
-//! Topic configs: those that Kafka 4 knows, with its defaults, and what the log makes of them.
+//! The topic configs of Kafka 4 with their defaults, and the log settings derived from them.
 
 use std::collections::BTreeMap;
 
@@ -17,13 +17,13 @@ pub enum Kind {
 }
 
 #[derive(Debug, Clone, Copy)]
-pub struct Known {
+pub struct ConfigDef {
     pub name: &'static str,
     pub default: &'static str,
     pub kind: Kind,
 }
 
-impl Known {
+impl ConfigDef {
     /// Where the value of a topic that wasn't given one comes from.
     pub fn default_source(&self) -> i8 {
         match self.name {
@@ -34,8 +34,8 @@ impl Known {
     }
 }
 
-pub const fn known(name: &'static str, default: &'static str, kind: Kind) -> Known {
-    Known { name, default, kind }
+pub const fn config_def(name: &'static str, default: &'static str, kind: Kind) -> ConfigDef {
+    ConfigDef { name, default, kind }
 }
 
 /// Where a value comes from (`DescribeConfigsResponse.ConfigSource`).
@@ -47,51 +47,51 @@ pub const DEFAULT_CONFIG: i8 = 5;
 const FOREVER: &str = "9223372036854775807";
 
 /// By name.
-pub const TOPIC_CONFIGS: &[Known] = &[
-    known("cleanup.policy", "delete", Kind::List),
-    known("compression.gzip.level", "-1", Kind::Int),
-    known("compression.lz4.level", "9", Kind::Int),
-    known("compression.type", "producer", Kind::String),
-    known("compression.zstd.level", "3", Kind::Int),
-    known("delete.retention.ms", "86400000", Kind::Long),
-    known("errors.deadletterqueue.group.enable", "false", Kind::Boolean),
-    known("file.delete.delay.ms", "60000", Kind::Long),
-    known("flush.messages", FOREVER, Kind::Long),
-    known("flush.ms", FOREVER, Kind::Long),
-    known("follower.replication.throttled.replicas", "", Kind::List),
-    known("index.interval.bytes", "4096", Kind::Int),
-    known("leader.replication.throttled.replicas", "", Kind::List),
-    known("local.retention.bytes", "-2", Kind::Long),
-    known("local.retention.ms", "-2", Kind::Long),
-    known("max.compaction.lag.ms", FOREVER, Kind::Long),
-    known("max.decompressed.message.bytes", "2147483639", Kind::Int),
-    known("max.message.bytes", "1048588", Kind::Int),
-    known("message.timestamp.after.max.ms", "3600000", Kind::Long),
-    known("message.timestamp.before.max.ms", FOREVER, Kind::Long),
-    known("message.timestamp.type", "CreateTime", Kind::String),
-    known("min.cleanable.dirty.ratio", "0.5", Kind::Double),
-    known("min.compaction.lag.ms", "0", Kind::Long),
-    known("min.insync.replicas", "1", Kind::Int),
-    known("preallocate", "false", Kind::Boolean),
-    known("remote.copy.lag.bytes", "-1", Kind::Long),
-    known("remote.copy.lag.ms", "0", Kind::Long),
-    known("remote.log.copy.disable", "false", Kind::Boolean),
-    known("remote.log.delete.on.disable", "false", Kind::Boolean),
-    known("remote.storage.enable", "false", Kind::Boolean),
-    known("retention.bytes", "-1", Kind::Long),
-    known("retention.ms", "604800000", Kind::Long),
-    known("segment.bytes", "1073741824", Kind::Int),
-    known("segment.index.bytes", "10485760", Kind::Int),
-    known("segment.jitter.ms", "0", Kind::Long),
-    known("segment.ms", "604800000", Kind::Long),
-    known("unclean.leader.election.enable", "false", Kind::Boolean),
+pub const TOPIC_CONFIGS: &[ConfigDef] = &[
+    config_def("cleanup.policy", "delete", Kind::List),
+    config_def("compression.gzip.level", "-1", Kind::Int),
+    config_def("compression.lz4.level", "9", Kind::Int),
+    config_def("compression.type", "producer", Kind::String),
+    config_def("compression.zstd.level", "3", Kind::Int),
+    config_def("delete.retention.ms", "86400000", Kind::Long),
+    config_def("errors.deadletterqueue.group.enable", "false", Kind::Boolean),
+    config_def("file.delete.delay.ms", "60000", Kind::Long),
+    config_def("flush.messages", FOREVER, Kind::Long),
+    config_def("flush.ms", FOREVER, Kind::Long),
+    config_def("follower.replication.throttled.replicas", "", Kind::List),
+    config_def("index.interval.bytes", "4096", Kind::Int),
+    config_def("leader.replication.throttled.replicas", "", Kind::List),
+    config_def("local.retention.bytes", "-2", Kind::Long),
+    config_def("local.retention.ms", "-2", Kind::Long),
+    config_def("max.compaction.lag.ms", FOREVER, Kind::Long),
+    config_def("max.decompressed.message.bytes", "2147483639", Kind::Int),
+    config_def("max.message.bytes", "1048588", Kind::Int),
+    config_def("message.timestamp.after.max.ms", "3600000", Kind::Long),
+    config_def("message.timestamp.before.max.ms", FOREVER, Kind::Long),
+    config_def("message.timestamp.type", "CreateTime", Kind::String),
+    config_def("min.cleanable.dirty.ratio", "0.5", Kind::Double),
+    config_def("min.compaction.lag.ms", "0", Kind::Long),
+    config_def("min.insync.replicas", "1", Kind::Int),
+    config_def("preallocate", "false", Kind::Boolean),
+    config_def("remote.copy.lag.bytes", "-1", Kind::Long),
+    config_def("remote.copy.lag.ms", "0", Kind::Long),
+    config_def("remote.log.copy.disable", "false", Kind::Boolean),
+    config_def("remote.log.delete.on.disable", "false", Kind::Boolean),
+    config_def("remote.storage.enable", "false", Kind::Boolean),
+    config_def("retention.bytes", "-1", Kind::Long),
+    config_def("retention.ms", "604800000", Kind::Long),
+    config_def("segment.bytes", "1073741824", Kind::Int),
+    config_def("segment.index.bytes", "10485760", Kind::Int),
+    config_def("segment.jitter.ms", "0", Kind::Long),
+    config_def("segment.ms", "604800000", Kind::Long),
+    config_def("unclean.leader.election.enable", "false", Kind::Boolean),
 ];
 
-pub fn topic_config(name: &str) -> Option<&'static Known> {
+pub fn topic_config(name: &str) -> Option<&'static ConfigDef> {
     TOPIC_CONFIGS.binary_search_by(|config| config.name.cmp(name)).ok().map(|at| &TOPIC_CONFIGS[at])
 }
 
-/// What was set on one topic.
+/// The configs that were set explicitly on one topic.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TopicConfigs {
     set: BTreeMap<String, String>,
@@ -101,8 +101,8 @@ impl TopicConfigs {
     /// # Errors
     /// What Kafka answers to it with `INVALID_CONFIG`: an unknown name, a value of another type.
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
-        let known = topic_config(name).ok_or_else(|| format!("Unknown topic config name: {name}"))?;
-        check(known, value)?;
+        let definition = topic_config(name).ok_or_else(|| format!("Unknown topic config name: {name}"))?;
+        check(definition, value)?;
         self.set.insert(name.to_owned(), value.to_owned());
         Ok(())
     }
@@ -119,7 +119,8 @@ impl TopicConfigs {
         let (least, most) = (self.number("min.compaction.lag.ms"), self.number("max.compaction.lag.ms"));
         if least > most {
             return Err(format!(
-                "conflict topic config setting min.compaction.lag.ms ({least}) > max.compaction.lag.ms ({most})"
+                "conflict topic config setting min.compaction.lag.ms ({least}) > max.compaction.lag.ms \
+                 ({most})"
             ));
         }
         if self.get("remote.storage.enable") == "true" {
@@ -137,7 +138,9 @@ impl TopicConfigs {
     }
 
     pub fn get(&self, name: &str) -> &str {
-        self.explicit(name).or_else(|| topic_config(name).map(|known| known.default)).unwrap_or_default()
+        self.explicit(name)
+            .or_else(|| topic_config(name).map(|definition| definition.default))
+            .unwrap_or_default()
     }
 
     pub fn number(&self, name: &str) -> i64 {
@@ -190,10 +193,11 @@ impl TopicConfigs {
     }
 }
 
-fn check(known: &Known, value: &str) -> Result<(), String> {
-    let wrong = |why: &str| Err(format!("Invalid value {value} for configuration {}: {why}", known.name));
+fn check(definition: &ConfigDef, value: &str) -> Result<(), String> {
+    let wrong =
+        |why: &str| Err(format!("Invalid value {value} for configuration {}: {why}", definition.name));
     let number = || value.trim().parse::<i64>().ok();
-    match known.kind {
+    match definition.kind {
         Kind::Boolean if !matches!(value, "true" | "false") => {
             wrong("Expected value to be either true or false")
         }
@@ -202,12 +206,12 @@ fn check(known: &Known, value: &str) -> Result<(), String> {
         }
         Kind::Long if number().is_none() => wrong("Not a number of type LONG"),
         Kind::Double if value.trim().parse::<f64>().is_err() => wrong("Not a number of type DOUBLE"),
-        _ => match allowed(known.name) {
+        _ => match allowed(definition.name) {
             Some(words) if !value.split(',').all(|word| words.contains(&word.trim())) => {
                 wrong(&format!("String must be one of: {}", words.join(", ")))
             }
-            _ if number().is_some_and(|number| number < least(known.name)) => {
-                wrong(&format!("Value must be at least {}", least(known.name)))
+            _ if number().is_some_and(|number| number < minimum(definition.name)) => {
+                wrong(&format!("Value must be at least {}", minimum(definition.name)))
             }
             _ => Ok(()),
         },
@@ -224,7 +228,7 @@ fn allowed(name: &str) -> Option<&'static [&'static str]> {
     }
 }
 
-fn least(name: &str) -> i64 {
+fn minimum(name: &str) -> i64 {
     match name {
         "compression.gzip.level" | "compression.zstd.level" => i64::MIN,
         "retention.bytes" | "retention.ms" => -1,
@@ -249,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_set_wins_and_what_is_wrong_is_refused() {
+    fn explicit_values_override_defaults_and_invalid_ones_are_rejected() {
         let mut configs = TopicConfigs::default();
         configs.set("retention.ms", "1000").unwrap();
         assert_eq!(configs.retention().unwrap().milliseconds, Some(1_000));

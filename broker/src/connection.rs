@@ -1,5 +1,5 @@
-//! One connection to one broker: frames in, frames out, one request at a time as Kafka does it. What the
-//! protocol forbids ends the connection, with a warning that says what it was.
+//! Serves one connection to one broker, one request at a time as Kafka does. A protocol violation closes the
+//! connection and logs a warning with the cause.
 
 use std::time::Duration;
 
@@ -17,45 +17,46 @@ const HEADER_BYTES_MIN: usize = 8;
 /// `connections.max.idle.ms`: so long nothing comes and nothing goes.
 const IDLE_MAX: Duration = Duration::from_secs(600);
 
-/// Why a connection ends, other than by its client's wish.
+/// The reason why the broker closes a connection.
 #[derive(Debug)]
-pub(crate) struct Refused(pub String);
+pub(crate) struct ConnectionError(pub String);
 
 pub(crate) async fn serve(
     cluster: &Cluster,
     broker: i32,
     mut stream: impl AsyncRead + AsyncWrite + Unpin + Send,
 ) {
-    let connection = cluster.number_connection();
+    let connection = cluster.next_connection_id();
     let bytes_max = cluster.with(|state| state.settings.socket_request_max_bytes);
     loop {
-        let frame = match patiently(read_frame(&mut stream, bytes_max)).await.flatten() {
+        let frame = match with_idle_timeout(read_frame(&mut stream, bytes_max)).await.flatten() {
             Ok(Some(frame)) => frame,
             Ok(None) => return,
-            Err(Refused(why)) => {
+            Err(ConnectionError(why)) => {
                 tracing::warn!(broker, why, "connection ended");
                 return;
             }
         };
-        let (frame, mute) = match patiently(answer(cluster, (broker, connection), frame)).await.flatten() {
-            Ok(Reply::Answer(frame)) => (frame, Duration::ZERO),
-            Ok(Reply::AnswerThenMute(frame, mute)) => (frame, mute),
-            Ok(Reply::HangUpThenMute(frame, mute)) => {
-                // The socket keeps its unread requests, whether or not these writes succeed.
-                let _ = patiently(stream.write_all(&frame.unwrap_or_default())).await;
-                let _ = patiently(stream.shutdown()).await;
-                tokio::time::sleep(mute).await;
-                continue;
-            }
-            Ok(Reply::Silence) => continue,
-            Ok(Reply::Close) => return,
-            Err(Refused(why)) => {
-                tracing::warn!(broker, why, "request refused, connection ended");
-                return;
-            }
-        };
+        let (frame, mute) =
+            match with_idle_timeout(handle_frame(cluster, (broker, connection), frame)).await.flatten() {
+                Ok(Reply::Respond(frame)) => (frame, Duration::ZERO),
+                Ok(Reply::RespondThenMute(frame, mute)) => (frame, mute),
+                Ok(Reply::HangUpThenMute(frame, mute)) => {
+                    // The socket keeps its unread requests, whether or not these writes succeed.
+                    let _ = with_idle_timeout(stream.write_all(&frame.unwrap_or_default())).await;
+                    let _ = with_idle_timeout(stream.shutdown()).await;
+                    tokio::time::sleep(mute).await;
+                    continue;
+                }
+                Ok(Reply::NoResponse) => continue,
+                Ok(Reply::Close) => return,
+                Err(ConnectionError(why)) => {
+                    tracing::warn!(broker, why, "request refused, connection ended");
+                    return;
+                }
+            };
         let written = async { stream.write_all(&frame).await.and(stream.flush().await) };
-        if !matches!(patiently(written).await, Ok(Ok(()))) {
+        if !matches!(with_idle_timeout(written).await, Ok(Ok(()))) {
             return;
         }
         if !mute.is_zero() {
@@ -65,16 +66,16 @@ pub(crate) async fn serve(
 }
 
 /// What takes longer than Kafka keeps a connection for is over.
-async fn patiently<T>(step: impl Future<Output = T>) -> Result<T, Refused> {
+async fn with_idle_timeout<T>(step: impl Future<Output = T>) -> Result<T, ConnectionError> {
     let waited = tokio::time::timeout(IDLE_MAX, step).await;
-    waited.map_err(|_| Refused(format!("idle for {IDLE_MAX:?}")))
+    waited.map_err(|_| ConnectionError(format!("idle for {IDLE_MAX:?}")))
 }
 
 /// None when the client has gone.
 async fn read_frame(
     stream: &mut (impl AsyncRead + Unpin),
     bytes_max: usize,
-) -> Result<Option<Bytes>, Refused> {
+) -> Result<Option<Bytes>, ConnectionError> {
     let mut length = [0; 4];
     if stream.read_exact(&mut length).await.is_err() {
         return Ok(None);
@@ -83,7 +84,7 @@ async fn read_frame(
     let length =
         usize::try_from(claimed).ok().filter(|length| (HEADER_BYTES_MIN..=bytes_max).contains(length));
     let Some(length) = length else {
-        return Err(Refused(format!(
+        return Err(ConnectionError(format!(
             "a frame claims {claimed} bytes, allowed are {HEADER_BYTES_MIN} to {bytes_max}"
         )));
     };
@@ -95,21 +96,22 @@ async fn read_frame(
     }
 }
 
-async fn answer(
+async fn handle_frame(
     cluster: &Cluster,
     (broker, connection): (i32, u64),
     mut frame: Bytes,
-) -> Result<Reply, Refused> {
+) -> Result<Reply, ConnectionError> {
     let (key, version) = (i16::from_be_bytes([frame[0], frame[1]]), i16::from_be_bytes([frame[2], frame[3]]));
-    let api = ApiKey::try_from(key).map_err(|()| Refused(format!("api key {key} doesn't exist")))?;
+    let api = ApiKey::try_from(key).map_err(|()| ConnectionError(format!("api key {key} doesn't exist")))?;
     let correlation_id = (&frame[4..8]).get_i32();
     let Some(known) = api::find(api, version) else {
         if api == ApiKey::ApiVersions {
             return api::api_versions::unsupported_version(correlation_id);
         }
-        return Err(Refused(format!("{api:?} version {version} isn't modelled (broker/README.md)")));
+        return Err(ConnectionError(format!("{api:?} version {version} isn't modelled (broker/README.md)")));
     };
-    let malformed = |error: &dyn std::fmt::Display| Refused(format!("{api:?} version {version}: {error}"));
+    let malformed =
+        |error: &dyn std::fmt::Display| ConnectionError(format!("{api:?} version {version}: {error}"));
     let header = RequestHeader::decode(&mut frame, api.request_header_version(version));
     let header = header.map_err(|error| malformed(&error))?;
     let client_id = header.client_id.map(|id| id.to_string()).unwrap_or_default();

@@ -1,5 +1,5 @@
-//! Which broker coordinates a group or a transactional id: Kafka's hash of the key chooses, and while the
-//! chosen one is down the next that is up stands in for it.
+//! Chooses the coordinator of a group or transactional id by Kafka's hash of the key. While the chosen broker
+//! is down, the next live broker takes over.
 
 use std::collections::BTreeMap;
 
@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn a_coordinator_that_is_down_is_stood_in_for_until_it_is_back() {
+    fn next_broker_coordinates_while_the_coordinator_is_down() {
         let endpoint = |id| Endpoint { id, host: String::new(), port: 1 };
         let settings = Settings::new("test", (1..=3).map(endpoint).collect(), 1);
         let mut state = State::new(settings, 0);

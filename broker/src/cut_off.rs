@@ -32,7 +32,7 @@ pub(crate) struct CutOff {
 }
 
 impl CutOff {
-    pub fn answers(&self, caller: &Caller) -> bool {
+    pub fn can_serve(&self, caller: &Caller) -> bool {
         READS.contains(&caller.api) && caller.client_id.starts_with(&self.client_id_prefix)
     }
 }

@@ -1,6 +1,8 @@
-//! Decoding what clients sent. The codec reserves memory for as many elements as an array claims to have,
-//! and one claim of two thousand million would end the process with all its brokers: so a count that the
-//! bytes behind it can't hold is an error before the codec believes it, as it is to Kafka's own readers.
+//! Decodes client messages with a bounds check on array lengths.
+//!
+//! The codec allocates memory for as many elements as an array claims to have, so a claim of two billion
+//! would abort the process and all its brokers. As in Kafka, a count that exceeds the remaining bytes is an
+//! error before anything is allocated.
 
 use bytes::{Buf, Bytes, TryGetError};
 use kafka_protocol::protocol::Decodable;
@@ -11,10 +13,10 @@ use kafka_protocol::protocol::buf::ByteBuf;
 /// # Errors
 /// What isn't as it should be.
 pub(crate) fn decode<T: Decodable>(bytes: &mut Bytes, version: i16) -> Result<T, String> {
-    let mut wary = Wary { bytes: bytes.clone(), doubted: false };
-    let decoded = T::decode(&mut wary, version).map_err(|error| format!("{error:#}"))?;
-    if !wary.doubted {
-        *bytes = wary.bytes;
+    let mut clamping = ClampingBuf { bytes: bytes.clone(), clamped: false };
+    let decoded = T::decode(&mut clamping, version).map_err(|error| format!("{error:#}"))?;
+    if !clamping.clamped {
+        *bytes = clamping.bytes;
         return Ok(decoded);
     }
     // What was doubted is no count: a message with a doubtful count has ended above.
@@ -23,13 +25,13 @@ pub(crate) fn decode<T: Decodable>(bytes: &mut Bytes, version: i16) -> Result<T,
 
 /// Believes no count. Any 32-bit number may be one, so each is told as at most one more than the bytes
 /// behind it: with that many elements, of a byte at least, no array can be read.
-struct Wary {
+struct ClampingBuf {
     bytes: Bytes,
     /// A number was told as less than it is.
-    doubted: bool,
+    clamped: bool,
 }
 
-impl Buf for Wary {
+impl Buf for ClampingBuf {
     fn remaining(&self) -> usize {
         self.bytes.remaining()
     }
@@ -44,9 +46,9 @@ impl Buf for Wary {
 
     fn try_get_i32(&mut self) -> Result<i32, TryGetError> {
         let number = self.bytes.try_get_i32()?;
-        let told = i32::try_from(self.bytes.len() + 1).map_or(number, |most| number.min(most));
-        self.doubted |= told != number;
-        Ok(told)
+        let reported = i32::try_from(self.bytes.len() + 1).map_or(number, |most| number.min(most));
+        self.clamped |= reported != number;
+        Ok(reported)
     }
 
     /// Of varints, which are counts and lengths, and of booleans, which are one byte.
@@ -59,7 +61,7 @@ impl Buf for Wary {
     }
 }
 
-impl ByteBuf for Wary {
+impl ByteBuf for ClampingBuf {
     fn peek_bytes(&mut self, range: std::ops::Range<usize>) -> Bytes {
         self.bytes.slice(range)
     }
@@ -72,9 +74,9 @@ impl ByteBuf for Wary {
 /// The number that begins here, if it is of several bytes (of one, it is small whatever it counts).
 fn varint(bytes: &[u8]) -> usize {
     const BYTES_MAX: usize = 5;
-    let goes_on = bytes.iter().take(BYTES_MAX).take_while(|byte| **byte >= 0x80).count();
-    let own = bytes.iter().take(BYTES_MAX.min(goes_on + 1)).rev();
-    if goes_on == 0 { 0 } else { own.fold(0, |number, byte| number << 7 | usize::from(byte & 0x7f)) }
+    let continues = bytes.iter().take(BYTES_MAX).take_while(|byte| **byte >= 0x80).count();
+    let own = bytes.iter().take(BYTES_MAX.min(continues + 1)).rev();
+    if continues == 0 { 0 } else { own.fold(0, |number, byte| number << 7 | usize::from(byte & 0x7f)) }
 }
 
 #[cfg(test)]
@@ -94,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_that_are_no_counts_may_be_any() {
+    fn numbers_that_are_not_counts_are_not_clamped() {
         let request = FetchRequest::default().with_max_wait_ms(i32::MAX).with_max_bytes(i32::MAX);
         for version in [4, 11, 12, 16] {
             let mut bytes = BytesMut::new();

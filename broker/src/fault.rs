@@ -1,5 +1,5 @@
-//! Faults put in the way of requests, by kind: answered otherwise, delayed, dropped before or after they
-//! took effect.
+//! Injects faults into requests, per request type. A request can get another response, be delayed, or be
+//! dropped before or after it takes effect.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -10,36 +10,36 @@ use std::time::Duration;
 use kafka_protocol::messages::ApiKey;
 use kafka_protocol::protocol::Request;
 
-/// Who sends a request, to which broker.
+/// The sender, target broker, API key and version of a request.
 #[derive(Debug, Clone)]
 pub struct Caller {
     pub broker: i32,
-    /// Of all that the cluster has ever taken.
+    /// The number of the connection, unique within the cluster.
     pub connection: u64,
     pub client_id: String,
     pub api: ApiKey,
     pub version: i16,
 }
 
-/// What becomes of a request.
+/// The fault that an interceptor injects into a request.
 pub enum Fault<R> {
-    /// Nothing: the next interceptor is asked, then the broker.
+    /// No fault. The request goes to the next interceptor, and then to the broker.
     Pass,
-    /// It has no effect and gets this answer.
+    /// The request has no effect and gets this response.
     Answer(R),
-    /// The broker hears of it so much later.
+    /// The broker receives the request after this delay.
     Delay(Duration),
-    /// It has no effect, and the connection ends.
+    /// The request has no effect, and the connection closes.
     Drop,
-    /// It takes effect, and the connection ends without an answer.
+    /// The request takes effect, and the connection closes without a response.
     ApplyThenDrop,
-    /// The connection ends at once, and the broker hears of it once this is over: it lay in a queue of the
-    /// network's or the broker's own.
+    /// The connection closes at once, and the broker executes the request when the future completes. This
+    /// models a request that was queued in the network or in the broker.
     DropThenApply(Late),
-    /// It takes effect, and its answer is made into another.
+    /// The request takes effect, and the function rewrites its response.
     ApplyThenAnswer(Change<R>),
-    /// It takes effect, and its answer is made into another, one that tells the time. For so long the broker
-    /// then reads nothing from the connection: what it does with a client that is over its quota (KIP-219).
+    /// The request takes effect, and the function rewrites its response to report the throttle time. The
+    /// broker then mutes the connection for that time, as for a client over its quota (KIP-219).
     Throttle(Duration, Change<R>),
     /// Like `Throttle`, but the client sees the connection end after the response, or without one. The broker still
     /// executes the next request in its socket when the mute ends.
@@ -51,7 +51,7 @@ pub type Change<R> = Box<dyn FnOnce(R) -> R + Send>;
 pub type Late = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 impl<R> Fault<R> {
-    /// The connection ends at once, and the broker hears of it so much later.
+    /// Returns a fault that closes the connection at once and executes the request after the delay `by`.
     pub fn drop_then_apply(by: Duration) -> Self {
         Self::DropThenApply(Box::pin(tokio::time::sleep(by)))
     }
@@ -59,7 +59,7 @@ impl<R> Fault<R> {
 
 type Interceptor<Q> = Box<dyn FnMut(&Caller, &Q) -> Fault<<Q as Request>::Response> + Send>;
 
-/// Removes an interceptor.
+/// The handle for removing an interceptor.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct InterceptorId(i16, u64);
 
@@ -69,7 +69,8 @@ pub struct Interceptors {
 }
 
 impl Interceptors {
-    /// From now on each request of kind `Q` is shown to `intercept`, after those that were added before.
+    /// Registers `intercept` for all later requests of type `Q`. Interceptors run in the order in which they
+    /// were added.
     pub fn add<Q: Request + 'static>(
         &self,
         intercept: impl FnMut(&Caller, &Q) -> Fault<Q::Response> + Send + 'static,

@@ -1,5 +1,5 @@
-//! Incremental fetch sessions (KIP-227): which partitions a fetcher wants, and what it was told of each,
-//! so that a response holds only what is new.
+//! Incremental fetch sessions (KIP-227). A session stores a fetcher's partitions and the offsets last sent
+//! for each, so that a response contains only changes.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -26,7 +26,7 @@ pub struct Key {
 
 /// What is asked of one partition.
 #[derive(Debug, Clone)]
-pub struct Wanted {
+pub struct RequestedPartition {
     pub key: Key,
     pub leader_epoch: i32,
     pub offset: i64,
@@ -37,19 +37,19 @@ pub struct Wanted {
 }
 
 #[derive(Debug)]
-struct Cached {
-    wanted: Wanted,
+struct CachedPartition {
+    requested: RequestedPartition,
     /// Partitions are read in this order.
     turn: u64,
-    told_high_watermark: i64,
-    told_log_start: i64,
+    sent_high_watermark: i64,
+    sent_log_start: i64,
 }
 
 #[derive(Debug)]
 struct Session {
     next_epoch: i32,
     by_id: bool,
-    partitions: BTreeMap<Key, Cached>,
+    partitions: BTreeMap<Key, CachedPartition>,
     /// Behind those of all partitions.
     next_turn: u64,
 }
@@ -62,16 +62,16 @@ pub struct Sessions {
 
 /// What one request asks for, and how it is to be answered.
 #[derive(Debug)]
-pub struct Asked {
-    pub partitions: Vec<Wanted>,
-    answer: Answer,
+pub struct ResolvedFetch {
+    pub partitions: Vec<RequestedPartition>,
+    mode: SessionMode,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Answer {
+enum SessionMode {
     Sessionless,
     /// In full, and a session is opened.
-    Opens,
+    NewSession,
     Incremental(i32),
 }
 
@@ -80,12 +80,12 @@ impl Sessions {
     ///
     /// # Errors
     /// `FETCH_SESSION_ID_NOT_FOUND`, `INVALID_FETCH_SESSION_EPOCH`, `FETCH_SESSION_TOPIC_ID_ERROR`.
-    pub fn ask(&mut self, request: &FetchRequest, by_id: bool) -> Result<Asked, Code> {
+    pub fn resolve(&mut self, request: &FetchRequest, by_id: bool) -> Result<ResolvedFetch, Code> {
         let (id, epoch) = (request.session_id, request.session_epoch);
         if epoch == FIRST_EPOCH || epoch == FINAL_EPOCH {
             self.open.remove(&id);
-            let answer = if epoch == FIRST_EPOCH { Answer::Opens } else { Answer::Sessionless };
-            return Ok(Asked { partitions: wanted(request), answer });
+            let mode = if epoch == FIRST_EPOCH { SessionMode::NewSession } else { SessionMode::Sessionless };
+            return Ok(ResolvedFetch { partitions: requested_partitions(request), mode });
         }
         let session = self.open.get_mut(&id).ok_or(Code::FetchSessionIdNotFound)?;
         if session.next_epoch != epoch {
@@ -94,40 +94,43 @@ impl Sessions {
         if session.by_id != by_id {
             return Err(Code::FetchSessionTopicIdError);
         }
-        session.next_epoch = following(epoch);
+        session.next_epoch = epoch_after(epoch);
         session.update(request);
         if session.partitions.is_empty() {
             self.open.remove(&id);
-            return Ok(Asked { partitions: wanted(request), answer: Answer::Sessionless });
+            return Ok(ResolvedFetch {
+                partitions: requested_partitions(request),
+                mode: SessionMode::Sessionless,
+            });
         }
-        let mut in_turn: Vec<&Cached> = session.partitions.values().collect();
+        let mut in_turn: Vec<&CachedPartition> = session.partitions.values().collect();
         in_turn.sort_unstable_by_key(|cached| cached.turn);
-        let partitions = in_turn.into_iter().map(|cached| cached.wanted.clone()).collect();
-        Ok(Asked { partitions, answer: Answer::Incremental(id) })
+        let partitions = in_turn.into_iter().map(|cached| cached.requested.clone()).collect();
+        Ok(ResolvedFetch { partitions, mode: SessionMode::Incremental(id) })
     }
 
     /// Keeps of the answers those that the session's fetcher wasn't told yet; the session's id.
-    pub fn answer(
+    pub fn filter_response(
         &mut self,
-        asked: &Asked,
+        resolved: &ResolvedFetch,
         by_id: bool,
         new_id: i32,
-        mut answers: Vec<(Key, PartitionData)>,
+        mut results: Vec<(Key, PartitionData)>,
     ) -> (i32, Vec<(Key, PartitionData)>) {
-        match asked.answer {
-            Answer::Sessionless => (NO_SESSION, answers),
-            Answer::Opens if self.open.len() >= SESSIONS_MAX || self.open.contains_key(&new_id) => {
-                (NO_SESSION, answers)
+        match resolved.mode {
+            SessionMode::Sessionless => (NO_SESSION, results),
+            SessionMode::NewSession if self.open.len() >= SESSIONS_MAX || self.open.contains_key(&new_id) => {
+                (NO_SESSION, results)
             }
-            Answer::Opens => {
-                self.open.insert(new_id, Session::open(asked, by_id, &answers));
-                (new_id, answers)
+            SessionMode::NewSession => {
+                self.open.insert(new_id, Session::open(resolved, by_id, &results));
+                (new_id, results)
             }
-            Answer::Incremental(id) => {
+            SessionMode::Incremental(id) => {
                 if let Some(session) = self.open.get_mut(&id) {
-                    answers.retain(|(key, data)| session.is_news(key, data));
+                    results.retain(|(key, data)| session.must_send(key, data));
                 }
-                (id, answers)
+                (id, results)
             }
         }
     }
@@ -135,33 +138,33 @@ impl Sessions {
 
 impl Session {
     /// In the order of the answers.
-    fn open(asked: &Asked, by_id: bool, answers: &[(Key, PartitionData)]) -> Self {
-        let asked: BTreeMap<&Key, &Wanted> =
-            asked.partitions.iter().map(|wanted| (&wanted.key, wanted)).collect();
-        let told = (0..)
-            .zip(answers)
-            .filter_map(|(turn, (key, data))| Some((key.clone(), Cached::told(asked.get(key)?, turn, data))));
+    fn open(resolved: &ResolvedFetch, by_id: bool, results: &[(Key, PartitionData)]) -> Self {
+        let asked: BTreeMap<&Key, &RequestedPartition> =
+            resolved.partitions.iter().map(|wanted| (&wanted.key, wanted)).collect();
+        let told = (0..).zip(results).filter_map(|(turn, (key, data))| {
+            Some((key.clone(), CachedPartition::from_response(asked.get(key)?, turn, data)))
+        });
         Self {
-            next_epoch: following(FIRST_EPOCH),
+            next_epoch: epoch_after(FIRST_EPOCH),
             by_id,
             partitions: told.collect(),
-            next_turn: answers.len() as u64,
+            next_turn: results.len() as u64,
         }
     }
 
     fn update(&mut self, request: &FetchRequest) {
-        for wanted in wanted(request) {
+        for wanted in requested_partitions(request) {
             match self.partitions.entry(wanted.key.clone()) {
                 Entry::Occupied(cached) => {
                     let cached = cached.into_mut();
-                    cached.wanted = Wanted { known: cached.wanted.known, ..wanted };
+                    cached.requested = RequestedPartition { known: cached.requested.known, ..wanted };
                 }
                 Entry::Vacant(place) => {
-                    place.insert(Cached {
-                        wanted,
+                    place.insert(CachedPartition {
+                        requested: wanted,
                         turn: self.next_turn,
-                        told_high_watermark: -1,
-                        told_log_start: -1,
+                        sent_high_watermark: -1,
+                        sent_log_start: -1,
                     });
                     self.next_turn += 1;
                 }
@@ -180,16 +183,16 @@ impl Session {
 
     /// Whether an answer says anything new. A partition with records goes to the end, so that each gets its
     /// turn at a full response.
-    fn is_news(&mut self, key: &Key, data: &PartitionData) -> bool {
+    fn must_send(&mut self, key: &Key, data: &PartitionData) -> bool {
         let Some(cached) = self.partitions.get_mut(key) else { return true };
         let with_records = data.records.as_ref().is_some_and(|records| !records.is_empty());
         let failed = data.error_code != 0;
         let diverged = data.diverging_epoch.epoch >= 0;
-        let moved = cached.told_high_watermark != data.high_watermark
-            || cached.told_log_start != data.log_start_offset;
-        cached.told_high_watermark = if failed { -1 } else { data.high_watermark };
-        cached.told_log_start = data.log_start_offset;
-        cached.wanted.known |= is_known(data);
+        let moved = cached.sent_high_watermark != data.high_watermark
+            || cached.sent_log_start != data.log_start_offset;
+        cached.sent_high_watermark = if failed { -1 } else { data.high_watermark };
+        cached.sent_log_start = data.log_start_offset;
+        cached.requested.known |= is_known(data);
         if with_records {
             cached.turn = self.next_turn;
             self.next_turn += 1;
@@ -198,11 +201,11 @@ impl Session {
     }
 }
 
-impl Cached {
-    fn told(wanted: &Wanted, turn: u64, data: &PartitionData) -> Self {
-        let told_high_watermark = if data.error_code == 0 { data.high_watermark } else { -1 };
-        let wanted = Wanted { known: is_known(data), ..wanted.clone() };
-        Self { wanted, turn, told_high_watermark, told_log_start: data.log_start_offset }
+impl CachedPartition {
+    fn from_response(wanted: &RequestedPartition, turn: u64, data: &PartitionData) -> Self {
+        let sent_high_watermark = if data.error_code == 0 { data.high_watermark } else { -1 };
+        let wanted = RequestedPartition { known: is_known(data), ..wanted.clone() };
+        Self { requested: wanted, turn, sent_high_watermark, sent_log_start: data.log_start_offset }
     }
 }
 
@@ -210,15 +213,15 @@ fn is_known(data: &PartitionData) -> bool {
     data.error_code != Code::UnknownTopicId.code()
 }
 
-fn following(epoch: i32) -> i32 {
+fn epoch_after(epoch: i32) -> i32 {
     if epoch == i32::MAX { 1 } else { epoch + 1 }
 }
 
-fn wanted(request: &FetchRequest) -> Vec<Wanted> {
+fn requested_partitions(request: &FetchRequest) -> Vec<RequestedPartition> {
     let mut all = Vec::new();
     for topic in &request.topics {
         for partition in &topic.partitions {
-            all.push(Wanted {
+            all.push(RequestedPartition {
                 key: Key {
                     topic: topic.topic.to_string(),
                     topic_id: topic.topic_id,

@@ -1,10 +1,11 @@
-//! An in-memory Kafka cluster of several brokers that speaks the real protocol over any byte stream, for
-//! the demo, the simulation and tests. Its README lists what it leaves out.
+//! An in-memory Kafka cluster of several brokers, for the demo, the simulation and tests. It speaks the real
+//! protocol over any byte stream. The README lists what it does not model.
 //!
-//! All brokers share one [`State`], a value that requests change; [`Cluster`] holds it, gives it time and
-//! wakes who waits. Faults come in by [`Interceptors`] (per request), [`Cluster::stop_broker`] (per
-//! broker) and [`State::partition_mut`] (per partition). Never used in production; shares no code with the
-//! client that it is to prove.
+//! All brokers share one [`State`], which requests change. [`Cluster`] holds the state, supplies the time and
+//! wakes waiting requests. Faults are injected through [`Interceptors`] (per request),
+//! [`Cluster::stop_broker`] (per broker) and [`State::partition_mut`] (per partition).
+//!
+//! The crate is never used in production. It shares no code with the Kafka client that it tests.
 
 mod acls;
 mod alter;

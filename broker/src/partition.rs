@@ -1,5 +1,7 @@
-//! A partition: its replicas, its leader, and the leader's log. Replicas have no logs of their own: a
-//! follower is how far it has replicated, so what a failure takes away is what lies above that.
+//! A partition: its replicas, its leader and the leader's log.
+//!
+//! Followers have no logs of their own. They are modelled as the offset up to which they have replicated, and
+//! a failure can only lose records above that offset.
 
 use crate::log::Log;
 
@@ -17,10 +19,10 @@ pub struct Partition {
     down: Option<Stop>,
 }
 
-/// How a broker went.
+/// The way in which a broker stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Stop {
-    /// What it held in memory reached the disk.
+    /// The broker flushed its in-memory state to disk.
     Clean,
     Crash,
 }
@@ -102,9 +104,9 @@ impl Partition {
             }
             return;
         }
-        let heir =
+        let successor =
             self.replicas.iter().find(|replica| self.in_sync.contains(replica) && live.contains(replica));
-        match heir.copied() {
+        match successor.copied() {
             Some(heir) => {
                 self.lead(heir);
             }

@@ -1,5 +1,5 @@
-//! The whole cluster as one value: brokers, topics, sessions. Requests are answered from it and change
-//! it; time comes with the call. Never waits, never does I/O.
+//! The state of the whole cluster: brokers, topics and fetch sessions. Request handlers read and change it,
+//! and the caller supplies the time. The state never waits and does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +15,7 @@ use crate::groups::{GroupSettings, Groups};
 use crate::partition::{Partition, Stop};
 use crate::transactions::{CoordinatorTimers, Transactions};
 
-/// Where clients reach a broker.
+/// The address at which clients reach a broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Endpoint {
     pub id: i32,
@@ -23,12 +23,12 @@ pub struct Endpoint {
     pub port: u16,
 }
 
-/// What a cluster is started with. Defaults are Kafka's, where Kafka has one.
+/// The startup settings of a cluster. The defaults are Kafka's, where Kafka has one.
 #[derive(Debug, Clone)]
 pub struct Settings {
     pub cluster_id: String,
     pub brokers: Vec<Endpoint>,
-    /// Ids that Kafka draws at random are drawn from this.
+    /// The seed for the ids that Kafka chooses at random.
     pub seed: u64,
     pub auto_create_topics: bool,
     pub default_partitions: i32,
@@ -39,10 +39,10 @@ pub struct Settings {
     pub producer_id_expiration_check_ms: i64,
     pub transactional_id_expiration_ms: i64,
     pub transaction_max_timeout_ms: i32,
-    /// So long after its answer to EndTxn does a coordinator write the markers.
+    /// The delay between a coordinator's EndTxn response and its writing of the markers.
     pub marker_delay_ms: i64,
-    /// So often does a coordinator write each marker. Once is the rule, but nothing holds it to that: a
-    /// request that times out or a coordinator that moves writes it again.
+    /// The number of times a coordinator writes each marker. Kafka normally writes it once, but writes it
+    /// again after a request timeout or a coordinator change.
     pub marker_copies: u32,
     pub retention_check_ms: i64,
     /// `log.cleaner.backoff.ms`.
@@ -266,7 +266,7 @@ impl State {
     /// # Errors
     /// `UNKNOWN_TOPIC_OR_PARTITION`, `FENCED_LEADER_EPOCH`, `UNKNOWN_LEADER_EPOCH`,
     /// `NOT_LEADER_OR_FOLLOWER`.
-    pub(crate) fn led(
+    pub(crate) fn leader_partition(
         &self,
         broker: i32,
         topic: &str,
@@ -277,7 +277,7 @@ impl State {
         if found.leader == Some(broker) { Ok(found) } else { Err(Code::NotLeaderOrFollower) }
     }
 
-    /// As [`State::led`], but any replica will do.
+    /// As [`State::leader_partition`], but any replica will do.
     pub(crate) fn replica(
         &self,
         broker: i32,
@@ -298,14 +298,14 @@ impl State {
     }
 
     /// How an append up to `end` fared with the followers; None while it waits for them.
-    pub(crate) fn replicated(
+    pub(crate) fn replication_result(
         &self,
         broker: i32,
         topic: &str,
         partition: i32,
         end: i64,
     ) -> Option<Result<(), Code>> {
-        let found = match self.led(broker, topic, partition, -1) {
+        let found = match self.leader_partition(broker, topic, partition, -1) {
             Ok(found) => found,
             Err(code) => return Some(Err(code)),
         };
@@ -322,12 +322,12 @@ impl State {
     pub fn create_topic(&mut self, name: &str, partitions: i32, replication: i16, configs: TopicConfigs) {
         let first = self.topics.len();
         let indexes = 0..usize::try_from(partitions).unwrap_or(0);
-        let assignment = indexes.map(|index| self.placed(first + index, replication)).collect();
+        let assignment = indexes.map(|index| self.replicas_for(first + index, replication)).collect();
         self.create_assigned(name, assignment, configs);
     }
 
     /// Replicas for the `turn`th partition of all: brokers that are up in turn, then those that aren't.
-    pub(crate) fn placed(&self, turn: usize, replication: i16) -> Vec<i32> {
+    pub(crate) fn replicas_for(&self, turn: usize, replication: i16) -> Vec<i32> {
         let mut brokers = self.live();
         if !brokers.is_empty() {
             let begin = turn % brokers.len();
@@ -373,7 +373,7 @@ impl State {
         let present = topic.partitions.len();
         let replication = topic.partitions.first().map_or(1, |partition| partition.replicas.len());
         let added: Vec<Partition> = (present..present + by)
-            .map(|turn| self.new_partition(self.placed(turn, replication as i16)))
+            .map(|turn| self.new_partition(self.replicas_for(turn, replication as i16)))
             .collect();
         if let Some(topic) = self.topics.get_mut(name) {
             topic.partitions.extend(added);

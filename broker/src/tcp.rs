@@ -1,4 +1,4 @@
-//! A cluster on TCP ports of this machine.
+//! Serves a cluster on local TCP ports.
 
 use std::io;
 use std::net::IpAddr;
@@ -19,7 +19,7 @@ const CONNECTIONS_MAX: usize = 1_000;
 /// Accepting fails for want of file handles, which others give back.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Brokers 1, 2, … each behind a port of its own; they end with this value.
+/// A cluster whose brokers 1, 2, … each listen on their own port. Dropping this value stops them.
 pub struct TcpCluster {
     pub cluster: Cluster,
     pub bootstrap: String,

@@ -1,11 +1,13 @@
-//! How long a plan takes for 50,000 partitions on 10 nodes: `cargo run --release -p catalog --example plan_speed`.
+//! Measures the placement planner with 50,000 partitions on 10 nodes.
+//!
+//! Run it with `cargo run --release -p catalog --example plan_speed`.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use catalog::command::{NewLink, NewMirror, NodeDescription};
-use catalog::placement::{self, Plan, Presence, Situation};
-use catalog::{Action, Catalog, Command, Duty, LinkId, MirrorKey, NodeId, PartitionKey, TopicId};
+use catalog::placement::{self, NodeLiveness, PlacementInput, PlacementPlan};
+use catalog::{Action, Catalog, Command, LinkId, MirrorKey, NodeId, NodeState, PartitionKey, TopicId};
 
 const NODES: u64 = 10;
 const LINKS: u32 = 5;
@@ -21,17 +23,17 @@ fn main() {
     timed("at rest", &catalog, &situation);
 
     let mut lost = situation.clone();
-    lost.nodes.insert(NodeId(3), Presence::Lost { since: lost.now });
+    lost.nodes.insert(NodeId(3), NodeLiveness::Lost { since: lost.now });
     timed("a node lost", &catalog, &lost);
 
     let mut stops = catalog.clone();
-    apply(&mut stops, Action::SetDuty { node: NodeId(3), duty: Duty::Stops });
+    apply(&mut stops, Action::SetNodeState { node: NodeId(3), state: NodeState::Stopping });
     timed("a node stops", &stops, &situation);
 
     let mut joined = catalog.clone();
     apply(&mut joined, admit(NODES + 1));
     let mut with_another = situation.clone();
-    with_another.nodes.insert(NodeId(NODES + 1), Presence::Live { since: Duration::ZERO });
+    with_another.nodes.insert(NodeId(NODES + 1), NodeLiveness::Live { since: Duration::ZERO });
     timed("a node joined", &joined, &with_another);
 
     let mut jumped = situation.clone();
@@ -41,9 +43,9 @@ fn main() {
     timed("a node busy", &catalog, &jumped);
 }
 
-fn timed(what: &str, catalog: &Catalog, situation: &Situation) {
+fn timed(what: &str, catalog: &Catalog, situation: &PlacementInput) {
     let mut slowest = Duration::ZERO;
-    let mut plan = Plan::default();
+    let mut plan = PlacementPlan::default();
     for _ in 0..RUNS {
         let began = Instant::now();
         plan = placement::plan(catalog, situation);
@@ -56,13 +58,13 @@ fn timed(what: &str, catalog: &Catalog, situation: &Situation) {
     );
 }
 
-fn settle(catalog: &mut Catalog, situation: &mut Situation) {
+fn settle(catalog: &mut Catalog, situation: &mut PlacementInput) {
     loop {
         let plan = placement::plan(catalog, situation);
         if plan.assign.is_empty() {
             return;
         }
-        let assign = Plan { hand_over: Vec::new(), ..plan };
+        let assign = PlacementPlan { hand_over: Vec::new(), ..plan };
         for action in assign.into_actions() {
             apply(catalog, action);
         }
@@ -84,12 +86,12 @@ fn admit(node: u64) -> Action {
     }
 }
 
-fn fleet() -> (Catalog, Situation) {
+fn fleet() -> (Catalog, PlacementInput) {
     let mut catalog = Catalog::default();
-    let mut situation = Situation { now: Duration::from_secs(3_600), ..Situation::default() };
+    let mut situation = PlacementInput { now: Duration::from_secs(3_600), ..PlacementInput::default() };
     for node in 1..=NODES {
         apply(&mut catalog, admit(node));
-        situation.nodes.insert(NodeId(node), Presence::Live { since: Duration::ZERO });
+        situation.nodes.insert(NodeId(node), NodeLiveness::Live { since: Duration::ZERO });
     }
     for name in ["east", "west"] {
         let cluster_id = format!("id-{name}").into();

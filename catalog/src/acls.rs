@@ -1,8 +1,9 @@
-//! What a link's ACL sync must remember: an ACL at the destination doesn't tell who wrote it, and a topic doesn't tell
-//! that it was a mirror.
+//! The state that a link's ACL sync stores in the catalog. Kafka does not record who created an ACL, or that
+//! a topic was once a mirror.
 //!
-//! An ACL is recorded before it is written, so that whatever ends a node in between, nothing of ours is there that
-//! isn't known. What a broker has refused is forgotten again: it may be written by others then.
+//! The sync records an ACL before it writes the ACL, so a crash between the two steps cannot leave an
+//! untracked ACL at the destination. When a broker rejects an ACL, its record is removed, because another
+//! client may create that ACL later.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,16 +12,18 @@ use serde::{Deserialize, Serialize};
 
 use crate::stop::StopKind;
 
-/// Changes in one command, at most.
+/// The maximum number of changes in one command.
 pub const ACL_CHANGES_MAX: usize = 1_000;
-/// ACLs recorded of a link, at most.
+/// The maximum number of ACLs recorded for one link.
 pub const ACLS_MAX: usize = 20_000;
-/// Bytes of each of an ACL's names, at most: topics have up to 249, certificates' names some hundred.
+/// The maximum length of an ACL's resource name, principal or host. Topic names have up to 249 bytes, and
+/// certificate names a few hundred.
 pub const ACL_NAME_BYTES_MAX: usize = 1_024;
-/// Deleted mirrors of a link whose names are remembered, at most: some megabytes.
+/// The maximum number of stopped and deleted mirrors that one link records by name. The limit amounts to a
+/// few megabytes.
 pub const STOPPED_MAX: usize = 20_000;
 
-/// An ACL with Kafka's codes.
+/// An ACL binding, with the numeric codes of the Kafka protocol.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct AclBinding {
     pub resource_type: i8,
@@ -34,35 +37,37 @@ pub struct AclBinding {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AclState {
-    /// About to be written where it wasn't. Whether it was isn't known: nothing is deleted for it.
+    /// The ACL was absent and the sync was about to write it. The outcome is unknown, so this state does not
+    /// justify a deletion.
     Intended,
-    /// Ours at the destination: it wasn't there, and a broker took it from us.
+    /// Lockstep created the ACL at the destination: the ACL was absent, and a broker accepted the request.
     Written,
-    /// The source has it and the destination doesn't: one that waits for a mirror's stop, or one that denies and can't
-    /// be written. A failover can't ask the source.
+    /// The source has the ACL and the destination does not. Either the ACL waits for a mirror to stop, or it
+    /// is a DENY that cannot be written. It is recorded because a failover cannot query the source.
     Withheld,
 }
 
-/// Of one link. There is none that is empty.
+/// The ACL sync state of one link. The catalog never stores an empty record.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AclRecord {
     pub acls: BTreeMap<AclBinding, AclState>,
-    /// Topics that had stopped being mirrors when these were deleted, and how: they are the destination's. One whose source
-    /// has become its mirror counts as promoted.
+    /// The topics whose mirrors were deleted after they had stopped, with the kind of stop. These topics now
+    /// belong to the destination. A topic whose source has become its mirror counts as promoted.
     pub stopped: BTreeMap<Arc<str>, StopKind>,
-    /// Deleted mirrors that had stopped and are too many to be remembered by name.
+    /// The number of stopped and deleted mirrors that did not fit into `stopped`.
     pub stopped_unnamed: u64,
-    /// When the source was read that this was decided on; milliseconds since 1970.
+    /// The time of the source read that this record is based on, in milliseconds since 1970.
     pub as_of_ms: i64,
 }
 
-/// Of one ACL.
+/// A change to the recorded state of one ACL.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AclChange {
     pub acl: AclBinding,
-    /// What was recorded when this was decided: otherwise the change is refused.
+    /// The state that the proposer saw. The change is rejected if the ACL has neither this state nor the new
+    /// one.
     pub expected: Option<AclState>,
-    /// None: nothing of it is remembered any more.
+    /// The new state. `None` removes the ACL from the record.
     pub state: Option<AclState>,
 }
 
@@ -71,8 +76,8 @@ impl AclBinding {
         [&self.resource_name, &self.principal, &self.host].iter().all(|name| name.len() <= ACL_NAME_BYTES_MAX)
     }
 
-    /// Whether it is about this topic alone.
-    pub fn names(&self, topic: &str) -> bool {
+    /// Returns true if the ACL is a literal ACL for exactly this topic.
+    pub fn is_literal_for(&self, topic: &str) -> bool {
         const TOPIC: i8 = 2;
         const LITERAL: i8 = 3;
         (self.resource_type, self.pattern_type) == (TOPIC, LITERAL) && &*self.resource_name == topic
@@ -80,7 +85,7 @@ impl AclBinding {
 }
 
 impl AclRecord {
-    /// What is, or may be, at the destination because this link wrote it.
+    /// Returns the ACLs that this link has written, or may have written, at the destination.
     pub fn written(&self) -> impl Iterator<Item = &AclBinding> {
         self.acls.iter().filter(|(_, state)| **state != AclState::Withheld).map(|(acl, _)| acl)
     }

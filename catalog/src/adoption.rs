@@ -1,34 +1,40 @@
-//! Topics that were at the destination, with records, before they were to be mirrors.
+//! Adoption: a destination topic that already holds records becomes a mirror.
 
 use serde::{Deserialize, Serialize};
 
-use crate::fail_back::Way;
+use crate::fail_back::FailbackMode;
 use crate::model::{MirrorTopic, TopicId};
 
-/// Such a topic as it was when that was asked for. Nothing is done to it unless it still is so.
+/// The state of an existing topic at the time it was requested to become a mirror. The setup proceeds only if
+/// the topic is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FoundTopic {
+pub struct ExistingTopicState {
     pub topic_id: TopicId,
-    /// Where its log ended. Index is the partition.
+    /// The log end offsets, indexed by partition.
     pub ends: Vec<i64>,
-    /// Higher each time that the topic becomes a mirror.
+    /// Identifies this adoption. The value rises each time the topic becomes a mirror.
     pub round: u64,
 }
 
 impl MirrorTopic {
-    /// The topic whose records stay: it is adopted, or reversed.
-    pub fn kept(&self) -> Option<&FoundTopic> {
-        let reversed = self.former.as_ref().filter(|former| former.way == Way::Reverse);
+    /// Returns the existing topic whose records are kept, if the mirror was created by an adoption or a
+    /// reversal.
+    pub fn existing_topic(&self) -> Option<&ExistingTopicState> {
+        let reversed = self.former_source.as_ref().filter(|former| former.mode == FailbackMode::Reverse);
         self.adopted.as_deref().or(reversed.map(|former| &former.topic))
     }
 
-    /// To be adopted, or refused that: its topic is still somebody else's.
-    pub fn is_unproven(&self) -> bool {
+    /// Returns true if the adoption is pending or was rejected. In both cases the topic does not belong to
+    /// Lockstep.
+    pub fn is_unverified_adoption(&self) -> bool {
         self.adopted.is_some() && self.producer.is_none()
     }
 
-    /// Below this offset stands what the partition held before it became a mirror, whoever wrote it.
+    /// Returns the log end offset that the partition had when it became a mirror. Any producer may have
+    /// written the records below it.
     pub fn adopted_end(&self, partition: u32) -> i64 {
-        self.kept().and_then(|kept| kept.ends.get(partition as usize).copied()).unwrap_or_default()
+        self.existing_topic()
+            .and_then(|existing| existing.ends.get(partition as usize).copied())
+            .unwrap_or_default()
     }
 }

@@ -1,7 +1,7 @@
-//! What may be asked of the catalog, and what it answers.
+//! The commands that change the catalog, and their results.
 //!
-//! A command carries what it expects (an absent name, a status, an assignment epoch) and is
-//! refused otherwise, so that a command that was decided on an old catalog does no harm.
+//! A command carries its preconditions, such as an unused name, a status or an assignment epoch. It is
+//! rejected if they no longer hold, so a command that is based on an outdated catalog does no harm.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -12,29 +12,29 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::acls::AclChange;
-use crate::events::{KEPT_FROM_LEVEL, LinkReport};
+use crate::events::{EVENTS_FROM_LEVEL, LinkReport};
 use crate::fail_back::FailBack;
 use crate::fill::FillIdentity;
-use crate::fleet::{Authority, Duty, FleetId, JoinToken, PartitionKey};
+use crate::fleet::{Authority, FleetId, JoinToken, NodeState, PartitionKey};
 use crate::model::{
     EarlyDeletion, Failure, Link, LinkId, MirrorKey, MissedDeletions, NodeId, ProducerIdentity,
-    SourceObservation, SourceStep, TopicId, is_on,
+    SourceObservation, TopicId, WatermarkSample, is_enabled,
 };
 use crate::stop::StoppedPartition;
 use crate::writers::StopAcknowledgement;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Command {
-    /// Wall clock of the proposer, milliseconds since 1970: `apply` reads no clock.
+    /// The proposer's wall clock time, in milliseconds since 1970. `apply` never reads a clock.
     pub at_ms: i64,
     pub action: Action,
 }
 
-/// New kinds go to the end: the encoding is positional.
+/// The change that a command requests. Add new variants at the end, because the encoding is positional.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
-    /// A node's process has started. Whatever it was assigned it takes over from its former
-    /// process, which may have requests under way: those epochs rise, marked unclean.
+    /// Records that a node's process has started. Its previous process may still have requests in flight, so
+    /// the node's assignments get a higher epoch and are marked unclean.
     StartNode {
         node: NodeId,
         name: Arc<str>,
@@ -44,7 +44,7 @@ pub enum Action {
         cluster_id: Arc<str>,
         configs: BTreeMap<String, String>,
     },
-    /// Replaces the whole set, as [`Action::AlterLinkConfigs`] does.
+    /// Replaces all configs of a cluster, like [`Action::AlterLinkConfigs`].
     UpdateCluster {
         name: Arc<str>,
         expected: BTreeMap<String, String>,
@@ -54,8 +54,8 @@ pub enum Action {
         name: Arc<str>,
     },
     CreateLink(NewLink),
-    /// Replaces the whole set: the proposer has merged and checked it. `expected` is the set it
-    /// was merged with.
+    /// Replaces all configs of a link. The proposer has merged its changes into `expected` and validated the
+    /// result.
     AlterLinkConfigs {
         link: LinkId,
         expected: BTreeMap<String, String>,
@@ -65,24 +65,25 @@ pub enum Action {
         link: LinkId,
     },
     CreateMirror(NewMirror),
-    /// The destination topic stands and the producer identity was obtained.
+    /// Records that the destination topic exists and that the producer identity was obtained.
     MirrorReady {
         mirror: MirrorKey,
         destination_topic_id: TopicId,
         producer: ProducerIdentity,
     },
-    /// Each partition gets an owner: one that had none, or whose owner is lost.
+    /// Assigns partitions that have no owner, or whose owner is lost.
     Assign {
         moves: Vec<Move>,
     },
-    /// An owner stopped a partition for good.
+    /// Records that the owner stopped a partition because of a permanent error.
     FailPartition {
         mirror: MirrorKey,
         partition: u32,
         assignment_epoch: u64,
         failure: Failure,
     },
-    /// The whole mirror can't go on (source topic recreated, destination topic refused).
+    /// Fails a whole mirror during setup, for example because the source topic was recreated or the
+    /// destination rejected the topic.
     FailMirror {
         mirror: MirrorKey,
         failure: Failure,
@@ -90,11 +91,11 @@ pub enum Action {
     PauseMirror {
         mirror: MirrorKey,
     },
-    /// Out of PAUSED, or out of FAILED for a fresh check of every stopped partition.
+    /// Resumes a PAUSED or FAILED mirror. Every failed partition is checked again.
     ResumeMirror {
         mirror: MirrorKey,
     },
-    /// Forgets the mirror; the destination topic stays.
+    /// Removes the mirror from the catalog. The destination topic is not deleted.
     DeleteMirror {
         mirror: MirrorKey,
     },
@@ -102,44 +103,44 @@ pub enum Action {
         mirror: MirrorKey,
         partitions: u32,
     },
-    /// The source's log starts above the mirror, which holds no source record yet: it is to start
-    /// there too. Recorded before the first filler is written.
+    /// Records that the mirror partition must start at `log_start`, because the source's log starts there and
+    /// the mirror has no source record yet. The owner submits this before it writes the first filler.
     SetPrefix {
         mirror: MirrorKey,
         partition: u32,
         assignment_epoch: u64,
         log_start: i64,
     },
-    /// The cut at `log_start` can't be lost any more.
+    /// Records that the trim to `log_start` is durable.
     SettlePrefix {
         mirror: MirrorKey,
         partition: u32,
         log_start: i64,
     },
     // Level 2 from here on.
-    /// Once in a fleet's life, by its founder.
-    FoundFleet {
+    /// Sets the fleet's id and first certificate authority. The first node submits this once.
+    CreateFleet {
         fleet: FleetId,
         authority: Authority,
     },
-    /// As [`Action::StartNode`], with what peers need to know of the member.
+    /// Records a start like [`Action::StartNode`], and also the node's address, level and version.
     RecordStart {
         node: NodeId,
         description: NodeDescription,
     },
-    /// A new member, which has shown that it knows the secret of `token`; none: the secret that
-    /// whoever set the nodes up gave to all of them.
+    /// Admits a new member that has proved that it knows the secret of `token`. With `None`, the node used
+    /// the shared secret that was configured on all nodes.
     AdmitNode {
         node: NodeId,
         description: NodeDescription,
         token: Option<Arc<str>>,
     },
-    SetDuty {
+    SetNodeState {
         node: NodeId,
-        duty: Duty,
+        state: NodeState,
     },
-    /// Its id never comes back. Refused while it owns partitions, unless it is lost for good
-    /// (`lost`): then they are taken over as from a lost node.
+    /// Removes a node, whose id can never be used again. The command is rejected while the node owns
+    /// partitions, unless `lost` is set. Its partitions are then reassigned like those of any lost node.
     RemoveNode {
         node: NodeId,
         lost: bool,
@@ -148,75 +149,82 @@ pub enum Action {
         id: Arc<str>,
         token: JoinToken,
     },
-    /// The last one added signs from now on; all are trusted.
+    /// Adds a certificate authority. The fleet trusts all authorities, and the newest one signs certificates.
     AddAuthority {
         authority: Authority,
     },
-    /// Its certificates aren't trusted any more. Never the last one.
+    /// Stops trusting the certificates of an authority. The newest authority cannot be removed.
     RemoveAuthority {
         certificate: Arc<[u8]>,
     },
-    /// Each partition's owner is to stop it and release it to [`Move::node`]; to the owner itself:
-    /// it may go on.
+    /// Instructs the owner of each partition to stop it and release it to [`Move::node`]. A move to the
+    /// current owner cancels the handover.
     HandOver {
         moves: Vec<Move>,
     },
-    /// The owner has stopped partitions that it was to hand over.
+    /// Records that the owner has stopped the partitions that it is handing over.
     Release {
         node: NodeId,
-        released: Vec<Released>,
+        released: Vec<ReleasedPartition>,
     },
     // Level 3 from here on.
-    /// Catch up with the source, then stop being a mirror.
+    /// Starts a promotion: the mirror catches up with its source and then stops.
     PromoteMirror {
         mirror: MirrorKey,
     },
-    /// Back to what it was; only while it still catches up.
+    /// Restores the status that the mirror had before its promotion. This is allowed only while the promotion
+    /// is catching up.
     CancelPromotion {
         mirror: MirrorKey,
     },
-    /// Stop being a mirror with what is there, whatever the source does.
+    /// Stops the mirror with the records that it has, without waiting for the source.
     FailOverMirror {
         mirror: MirrorKey,
     },
-    /// A promotion has caught up: its owners are to stop, its producer identity is to be fenced.
+    /// Records that a promotion has caught up. The owners must now stop, and the producer identity can be
+    /// fenced.
     FenceMirror {
         mirror: MirrorKey,
         producer: ProducerIdentity,
-        /// Of the promotion that was watched.
-        asked_at_ms: i64,
+        /// The request time of the promotion that caught up, which identifies that promotion.
+        requested_at_ms: i64,
     },
-    /// The fence stands in every partition; nothing of ours can be written any more.
+    /// Completes a stop. Lockstep can no longer write to any partition of the topic.
     MirrorStopped {
         mirror: MirrorKey,
         producer: ProducerIdentity,
-        /// Of partition 0: whoever got it since puts the fence up again, and must not be overtaken.
+        /// The assignment epoch of partition 0. A newer owner repeats the fence, so a former owner must not
+        /// complete the stop before it.
         assignment_epoch: u64,
-        /// Index is the partition.
+        /// The final offsets, indexed by partition.
         ends: Vec<StoppedPartition>,
         remarks: Vec<Arc<str>>,
     },
     // Level 4 from here on.
-    /// By the link itself: refused unless it is to, and for a source topic that it had a mirror of before.
-    CreateMirrorByItself(NewMirror),
+    /// Creates a mirror automatically. The command is rejected if auto-creation is disabled, or if the link
+    /// has or had a mirror of the source topic.
+    AutoCreateMirror(NewMirror),
     // Level 5 from here on.
-    /// What a link's ACL sync is about to write, has deleted or withholds; at most
-    /// [`crate::acls::ACL_CHANGES_MAX`]. Each change names what it was decided on.
+    /// Records the ACLs that a link's ACL sync is about to write, has written, has deleted or withholds. A
+    /// command has at most [`crate::acls::ACL_CHANGES_MAX`] changes, and each change names the state that it
+    /// expects.
     RecordAcls {
         link: LinkId,
-        /// Given when the source was read whole for it; milliseconds since 1970.
+        /// The time of the complete source read that the record now reflects, in milliseconds since 1970.
+        /// `None` keeps the previous time.
         as_of_ms: Option<i64>,
         changes: Vec<AclChange>,
     },
     // Level 6 from here on.
-    /// A person has asked for it, through the API of that node. Never of another of this kind.
-    Asked {
-        through: NodeId,
+    /// Wraps an action that an operator requested through the API of `via_node`. Operator requests cannot be
+    /// nested.
+    OperatorRequest {
+        via_node: NodeId,
         #[serde(deserialize_with = "unnested")]
         action: Box<Action>,
     },
     // Level 7 from here on.
-    /// The owner is about to fill gaps with markers under this identity, which nobody may have used.
+    /// Reserves an unused producer identity, under which the owner is about to fill gaps with markers.
     BeginFill {
         mirror: MirrorKey,
         partition: u32,
@@ -224,75 +232,79 @@ pub enum Action {
         identity: FillIdentity,
     },
     // Level 8 from here on.
-    /// A mirror and its source change places.
+    /// Swaps the roles of a mirror and its source topic.
     FailBack(FailBack),
     // Level 9 from here on.
-    /// The owner came to a gap so late that deletions may have stood there. The first such gap stays known.
-    MissDeletions {
+    /// Records that the owner reached a gap so late that compaction may have removed tombstones from it. Only
+    /// the first such gap is stored.
+    RecordMissedDeletions {
         mirror: MirrorKey,
         partition: u32,
         assignment_epoch: u64,
         missed: MissedDeletions,
     },
     // Level 11 from here on.
-    /// The node that sees to a link has found its clusters other than was told last.
+    /// Records that the state of a link's clusters has changed since the last report. The node that runs the
+    /// link-wide tasks submits this.
     ReportLink {
         node: NodeId,
         link: LinkId,
         report: LinkReport,
     },
-    /// Two links of one name between two registered clusters, each the other's way back.
-    CreateLinkBothWays {
-        there: NewLink,
-        back: NewLink,
+    /// Creates two links with the same name between two registered clusters, one in each direction.
+    CreateBidirectionalLink {
+        forward: NewLink,
+        reverse: NewLink,
     },
-    /// The owner found these offsets deleted at the source, and not mirrored yet.
-    LoseOffsets {
+    /// Records offsets that the source deleted before they were mirrored.
+    RecordLostOffsets {
         mirror: MirrorKey,
         partition: u32,
         assignment_epoch: u64,
         offsets: Range<i64>,
     },
     // Level 13 from here on.
-    /// The owner has looked at a partition that had failed for what it held, and found it an image of its source.
-    MendPartition {
+    /// Records that the owner has checked a diverged partition again and found that it matches its source.
+    ClearDivergence {
         mirror: MirrorKey,
         partition: u32,
         assignment_epoch: u64,
     },
     // Level 14 from here on.
-    /// The owner of partition 0 has found the source topic's own configs, those that are held at the mirror, other than they were
-    /// known.
-    RecordHeld {
+    /// Records the source topic's values of the configs that the mirror overrides. The owner of partition 0
+    /// submits this when the values change.
+    RecordOverriddenConfigs {
         mirror: MirrorKey,
-        /// Of partition 0.
+        /// The assignment epoch of partition 0.
         assignment_epoch: u64,
         at_source: BTreeMap<String, String>,
     },
     // Level 15 from here on.
-    /// A node tells since when partitions of its own have been behind; at most [`LAGS_MAX`]. Of those that are another's by now it isn't
-    /// taken.
+    /// Records the lag history of at most [`LAGS_MAX`] partitions. Partitions that the node no longer owns
+    /// are skipped.
     RecordLags {
         node: NodeId,
-        lags: Vec<LongLag>,
+        lags: Vec<LagSamples>,
     },
     // Level 16 from here on.
-    /// As [`Action::CreateMirror`], of a topic that is there with records.
+    /// Creates a mirror like [`Action::CreateMirror`], from a destination topic that already holds records.
     AdoptTopic {
         mirror: NewMirror,
         topic_id: TopicId,
-        /// Where its log ends. Index is the partition.
+        /// The topic's log end offsets, indexed by partition.
         ends: Vec<i64>,
     },
-    /// In place of [`Action::MirrorReady`]: a proof may take hours, and holds only for the adoption that it was begun for.
-    AdoptionProven {
+    /// Takes the place of [`Action::MirrorReady`] for an adopted topic. The check can take hours, so `round`
+    /// ties its result to the adoption that it was started for.
+    AdoptionVerified {
         mirror: MirrorKey,
         round: u64,
         producer: ProducerIdentity,
     },
 
     // Level 17 from here on.
-    /// Forgets a mirror whose fence was asked for and will never stand: its destination is gone for good.
+    /// Removes a stopping mirror whose fence can never be written, because its destination is permanently
+    /// lost.
     AbandonMirror {
         mirror: MirrorKey,
     },
@@ -308,7 +320,7 @@ pub enum Action {
         mirror: MirrorKey,
         producer: ProducerIdentity,
     },
-    /// An owner records what it last knew about the sources of its partitions. At most [`LAGS_MAX`].
+    /// Records an owner's last observations of its source partitions. At most [`LAGS_MAX`].
     RecordSourceEnds {
         ends: Vec<ObservedEnd>,
     },
@@ -320,7 +332,8 @@ pub enum Action {
         count: u64,
         offsets: Range<i64>,
     },
-    /// These group positions count as Lockstep's own commits. At most [`crate::positions::UPDATES_MAX`].
+    /// Saves committed group offsets that count as Lockstep's own commits. At most
+    /// [`crate::positions::UPDATES_MAX`].
     SavePositions {
         link: LinkId,
         updates: Vec<crate::positions::PositionUpdate>,
@@ -342,55 +355,56 @@ pub struct ObservedEnd {
     pub seen: Option<SourceObservation>,
 }
 
-/// Partitions in one command: some 100 bytes each.
+/// The maximum number of partitions in one command. Each takes about 100 bytes.
 pub const LAGS_MAX: usize = 1_024;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LongLag {
+pub struct LagSamples {
     pub key: PartitionKey,
     pub assignment_epoch: u64,
-    /// What the mirror doesn't have yet, oldest first.
-    pub steps: Arc<[SourceStep]>,
+    /// The samples of the source's high watermark that the mirror has not reached yet, oldest first.
+    pub samples: Arc<[WatermarkSample]>,
 }
 
-/// Refuses one within another while it is read: bytes that nest a million of them would use up the stack.
+/// Deserializes the action of an operator request and rejects nested requests. Deeply nested input would
+/// overflow the stack.
 fn unnested<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Box<Action>, D::Error> {
     thread_local! {
-        static IS_WITHIN: Cell<bool> = const { Cell::new(false) };
+        static IS_NESTED: Cell<bool> = const { Cell::new(false) };
     }
-    if IS_WITHIN.replace(true) {
-        return Err(D::Error::custom("a command says once who asked"));
+    if IS_NESTED.replace(true) {
+        return Err(D::Error::custom("an operator request cannot contain another operator request"));
     }
     let action = Box::deserialize(deserializer);
-    IS_WITHIN.set(false);
+    IS_NESTED.set(false);
     action
 }
 
-/// What a node says of itself when it starts.
+/// The information that a node reports about itself when it starts or joins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeDescription {
     pub name: Arc<str>,
-    /// `host:port` where peers reach it; none: it isn't reached (a fleet of one).
+    /// The `host:port` at which peers reach the node. `None` in a single-node fleet.
     pub address: Option<Arc<str>>,
-    /// [`crate::fleet::LEVEL`] of its build.
+    /// The [`crate::fleet::LEVEL`] of the node's build.
     pub level: u32,
     pub version: Arc<str>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Released {
+pub struct ReleasedPartition {
     pub key: PartitionKey,
     pub assignment_epoch: u64,
-    /// A request of the owner's may still arrive at the destination.
+    /// True if a request from the owner may still reach the destination.
     pub in_doubt: bool,
 }
 
 impl Action {
-    /// The [`crate::fleet::LEVEL`] that a member must know to apply it.
+    /// Returns the [`crate::fleet::LEVEL`] that a member needs to apply this action.
     pub fn level(&self) -> u32 {
         match self {
             Self::CreateLink(NewLink { configs, .. }) | Self::AlterLinkConfigs { configs, .. } => {
-                level_of(configs)
+                required_level(configs)
             }
             Self::StartNode { .. }
             | Self::CreateCluster { .. }
@@ -408,10 +422,10 @@ impl Action {
             | Self::AddPartitions { .. }
             | Self::SetPrefix { .. }
             | Self::SettlePrefix { .. } => 1,
-            Self::FoundFleet { .. }
+            Self::CreateFleet { .. }
             | Self::RecordStart { .. }
             | Self::AdmitNode { .. }
-            | Self::SetDuty { .. }
+            | Self::SetNodeState { .. }
             | Self::RemoveNode { .. }
             | Self::IssueToken { .. }
             | Self::AddAuthority { .. }
@@ -423,16 +437,18 @@ impl Action {
             | Self::FailOverMirror { .. }
             | Self::FenceMirror { .. }
             | Self::MirrorStopped { .. } => 3,
-            Self::CreateMirrorByItself(_) => 4,
+            Self::AutoCreateMirror(_) => 4,
             Self::RecordAcls { .. } => 5,
             Self::BeginFill { .. } => 7,
             Self::FailBack(_) => 8,
-            Self::MissDeletions { .. } => 9,
-            Self::ReportLink { .. } | Self::CreateLinkBothWays { .. } | Self::LoseOffsets { .. } => 11,
-            Self::MendPartition { .. } => 13,
-            Self::RecordHeld { .. } => 14,
+            Self::RecordMissedDeletions { .. } => 9,
+            Self::ReportLink { .. }
+            | Self::CreateBidirectionalLink { .. }
+            | Self::RecordLostOffsets { .. } => 11,
+            Self::ClearDivergence { .. } => 13,
+            Self::RecordOverriddenConfigs { .. } => 14,
             Self::RecordLags { .. } => 15,
-            Self::AdoptTopic { .. } | Self::AdoptionProven { .. } => 16,
+            Self::AdoptTopic { .. } | Self::AdoptionVerified { .. } => 16,
             Self::AbandonMirror { .. } => 17,
             Self::AcknowledgeStops { .. }
             | Self::DecideFence { .. }
@@ -440,28 +456,29 @@ impl Action {
             | Self::SavePositions { .. }
             | Self::RecordEarlyDeletions { .. }
             | Self::SkipKeylessRecords { .. } => 18,
-            Self::Asked { action, .. } => action.level().max(KEPT_FROM_LEVEL),
+            Self::OperatorRequest { action, .. } => action.level().max(EVENTS_FROM_LEVEL),
         }
     }
 
-    /// What is to be done, whoever asks.
-    pub fn itself(&self) -> &Self {
+    /// Returns the action without its operator request wrapper.
+    pub fn inner(&self) -> &Self {
         match self {
-            Self::Asked { action, .. } => action,
+            Self::OperatorRequest { action, .. } => action,
             action => action,
         }
     }
 }
 
-/// What a link does by its configs may need commands, and a memory, that older builds don't have.
-fn level_of(configs: &BTreeMap<String, String>) -> u32 {
+/// Returns the command level that a link with these configs needs. Some features use commands and state that
+/// older builds lack.
+fn required_level(configs: &BTreeMap<String, String>) -> u32 {
     let needs = [(Link::GROUP_PREFIX_KEY, 16), (Link::ACL_SYNC_KEY, 5), (Link::AUTO_CREATE_KEY, 4)];
-    needs.into_iter().find(|(key, _)| is_on(configs, key)).map_or(1, |(_, level)| level)
+    needs.into_iter().find(|(key, _)| is_enabled(configs, key)).map_or(1, |(_, level)| level)
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewLink {
-    /// Drawn by the proposer.
+    /// The proposer generates the id at random.
     pub id: LinkId,
     pub name: Arc<str>,
     pub destination: Arc<str>,
@@ -480,35 +497,35 @@ pub struct NewMirror {
     pub configs: BTreeMap<String, String>,
 }
 
-/// One line of a placement plan.
+/// One entry of a placement plan.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Move {
     pub mirror: MirrorKey,
     pub partition: u32,
     pub node: NodeId,
-    /// Epoch the planner saw; none for a partition that was never assigned.
+    /// The assignment epoch that the planner saw. `None` for a partition without an assignment.
     pub expected_epoch: Option<u64>,
 }
 
-/// What a command did.
+/// The result of an accepted command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
     Done,
-    /// The command's wish already held.
+    /// The catalog was already in the requested state.
     Unchanged,
 }
 
-/// Why a command did nothing. The message names the thing and the way out.
+/// The reason why a command was rejected. The message names the object and, where possible, the next step.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum Refusal {
-    #[error("{what} '{name}' exists already")]
+pub enum CommandError {
+    #[error("{what} '{name}' already exists")]
     Exists { what: String, name: String },
     #[error("there is no {what} '{name}'")]
     NotFound { what: String, name: String },
     #[error("{what} '{name}' is still in use: {by}")]
     InUse { what: String, name: String, by: String },
-    /// Decided on a catalog that has changed since: look again.
-    #[error("{0} has changed meanwhile; try again")]
+    /// The command was based on a catalog that has since changed. The proposer must read the catalog again.
+    #[error("{0} was changed by another command; try again")]
     Stale(String),
     #[error("{0}")]
     Illegal(String),
@@ -516,7 +533,7 @@ pub enum Refusal {
     Invalid { field: String, message: String },
 }
 
-impl Refusal {
+impl CommandError {
     pub(crate) fn exists(what: &str, name: &str) -> Self {
         Self::Exists { what: what.to_owned(), name: name.to_owned() }
     }

@@ -1,11 +1,12 @@
-//! What has happened, when, why, and who asked: the fleet's newest events, and of each mirror topic its own.
+//! The event history: what changed, when, why and at whose request.
 //!
-//! Two places, because one list can't do both: what one link's thousand topics do in an hour would push out why
-//! another's one topic stopped last week. Numbers tell that an entry of both is one event.
+//! The fleet has one list of its newest events, and each mirror topic has its own history. With a single
+//! list, an hour of events from a link with a thousand topics would push out the reason why another topic
+//! stopped last week. An event that appears in both places has the same number in both.
 //!
-//! Causes are kept as kinds and numbers, never as words of ours: builds that word them differently must hold equal
-//! catalogs (CT-1). Everything is bounded, in number and in bytes, and one event costs the same however many there
-//! were.
+//! Causes are stored as enum variants and numbers, not as formatted text, because builds with different
+//! wording must have equal catalogs (CT-1). The history is bounded in entries and in bytes, and the cost of
+//! recording an event does not grow with the number of past events.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -15,64 +16,66 @@ use serde::{Deserialize, Serialize};
 use crate::model::{MirrorError, MirrorStatus};
 use crate::stop::StopKind;
 
-/// Builds below keep no history, and don't know [`crate::Action::Asked`].
-pub(crate) const KEPT_FROM_LEVEL: u32 = 6;
+/// The first command level that keeps an event history and supports [`crate::Action::OperatorRequest`].
+pub(crate) const EVENTS_FROM_LEVEL: u32 = 6;
 
-/// Of the fleet, at most.
+/// The maximum number of events in the fleet's list.
 pub const EVENTS_MAX: usize = 1_000;
-/// Of one mirror topic, at most.
+/// The maximum number of transitions in the history of one mirror topic.
 pub const TRANSITIONS_MAX: usize = 20;
-/// However many mirror topics there are, each keeps so many.
+/// The number of transitions that each mirror topic keeps, however many mirror topics there are.
 pub const TRANSITIONS_MIN: usize = 4;
-/// What mirror topics share beyond that: with more than a thousand each keeps fewer than
-/// [`TRANSITIONS_MAX`], so that 20,000 of them add megabytes to a snapshot, not a hundred.
+/// The budget of transitions that all mirror topics share. With more than 1,000 mirror topics, each keeps
+/// fewer than [`TRANSITIONS_MAX`]. As a result, 20,000 topics add a few megabytes to a snapshot instead of a
+/// hundred.
 const TRANSITIONS_SHARED: usize = 20_000;
-/// Of a message that came with a failure; the failed partition has it whole.
+/// The maximum length of a message in an event. A failed partition stores its full message.
 pub const MESSAGE_BYTES_MAX: usize = 300;
 
-/// Of the fleet.
+/// The fleet's newest events.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Events {
-    /// How many there ever were: the number of the newest.
+    /// The number of events ever recorded, which is also the number of the newest event.
     pub count: u64,
-    /// Oldest first.
+    /// The retained events, oldest first.
     pub newest: VecDeque<Arc<Event>>,
 }
 
-/// Of one mirror topic, oldest first.
+/// The transitions of one mirror topic, oldest first.
 pub type History = VecDeque<Transition>;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// They rise by one from 1.
+    /// The sequence number, starting at 1.
     pub number: u64,
-    /// Of the command that did it, milliseconds since 1970.
+    /// The time of the command that caused the event, in milliseconds since 1970.
     pub at_ms: i64,
-    pub asked_by: AskedBy,
-    pub what: What,
+    pub initiator: Initiator,
+    pub kind: EventKind,
 }
 
-/// One event of a mirror topic, in its own history.
+/// An event in the history of one mirror topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transition {
     pub number: u64,
     pub at_ms: i64,
-    pub asked_by: AskedBy,
-    pub step: Step,
+    pub initiator: Initiator,
+    pub change: StatusChange,
 }
 
-/// Names as they were: what they mean may be gone since.
+/// The subject of an event and the change to it. Names are copied at the time of the event, so the named
+/// object may no longer exist.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum What {
+pub enum EventKind {
     Link { link: LinkName, change: LinkChange },
-    Mirror { link: LinkName, topic: Arc<str>, step: Step },
+    Mirror { link: LinkName, topic: Arc<str>, change: StatusChange },
     Node { node: Arc<str>, change: NodeChange },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkName {
     pub name: Arc<str>,
-    /// Registered name of the destination cluster.
+    /// The registered name of the destination cluster.
     pub destination: Arc<str>,
 }
 
@@ -83,17 +86,17 @@ pub enum LinkChange {
     Resumed,
     Deleted,
     // Level 11 from here on.
-    /// Its clusters answer again, or don't any more.
-    Found(LinkReport),
+    /// The link's clusters have become reachable or unreachable.
+    StateReported(LinkReport),
 }
 
-/// What the node that sees to a link has found of its clusters (`docs/link-states.md`).
+/// The state of a link's clusters, as observed by the node that runs the link-wide tasks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LinkReport {
     pub state: LinkState,
-    /// A link error of the API.
+    /// The name of the link error, as the API shows it.
     pub error: Arc<str>,
-    /// Its first [`MESSAGE_BYTES_MAX`]; empty where there is no error.
+    /// The first [`MESSAGE_BYTES_MAX`] bytes of the error message. Empty if there is no error.
     pub message: Arc<str>,
 }
 
@@ -101,7 +104,7 @@ pub struct LinkReport {
 pub enum LinkState {
     Active,
     Unavailable,
-    /// Only a person can mend it.
+    /// The link cannot recover until an operator fixes the cause.
     Failed,
 }
 
@@ -117,16 +120,16 @@ impl LinkState {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NodeChange {
-    /// Admitted to the fleet.
+    /// The node was admitted to the fleet.
     Joined,
     Started {
         version: Arc<str>,
     },
-    Drains,
-    /// Takes part again.
+    Draining,
+    /// The node accepts partitions again.
     Undrained,
-    Stops,
-    /// It didn't answer, and so many of its partitions got another owner.
+    Stopping,
+    /// The node stopped responding, and this many of its partitions were reassigned.
     Lost {
         partitions: u32,
     },
@@ -135,102 +138,105 @@ pub enum NodeChange {
     },
 }
 
-/// What one command did to a mirror topic.
+/// The effect of one command on the status of a mirror topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Step {
-    /// None before it was created.
+pub struct StatusChange {
+    /// `None` if the command created the mirror.
     pub from: Option<MirrorStatus>,
-    /// None when it is deleted.
+    /// `None` if the command deleted the mirror.
     pub to: Option<MirrorStatus>,
-    pub cause: Cause,
+    pub cause: TransitionCause,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Cause {
-    CreateAsked,
-    /// Its topic stands, its producer identity was obtained.
+pub enum TransitionCause {
+    CreateRequested,
+    /// The destination topic exists and the producer identity was obtained.
     SetUp,
-    PauseAsked,
-    ResumeAsked,
-    PromoteAsked,
-    CancelAsked,
-    FailOverAsked,
-    /// A promotion has; its end is being fenced.
+    PauseRequested,
+    ResumeRequested,
+    PromoteRequested,
+    CancelRequested,
+    FailOverRequested,
+    /// A promotion has caught up, and the mirror is being fenced.
     CaughtUp,
-    /// The fence stands.
+    /// The stop is complete.
     Stopped {
         kind: StopKind,
-        /// Source offsets that were not mirrored; none: not known.
+        /// The number of source offsets that were not mirrored, or `None` if it is unknown.
         lost: Option<i64>,
     },
     Failed {
         error: MirrorError,
-        /// None: the whole mirror, which couldn't be set up.
+        /// `None` if the whole mirror failed during setup.
         partition: Option<u32>,
         offset: i64,
-        /// Its first [`MESSAGE_BYTES_MAX`].
+        /// The first [`MESSAGE_BYTES_MAX`] bytes of the failure message.
         message: Arc<str>,
     },
-    DeleteAsked,
+    DeleteRequested,
     // Level 8 from here on.
-    /// The source of a mirror that has stopped becomes its mirror, from where it ended.
-    ReverseAsked,
-    /// The same, from the first offset on.
-    RestoreAsked,
+    /// The source topic of a stopped mirror becomes its mirror and continues from its own log end.
+    ReverseRequested,
+    /// The source topic of a stopped mirror is deleted and mirrored again from the first offset.
+    RestoreRequested,
     // Level 16 from here on.
-    /// A topic that is there with records is to be the mirror.
-    AdoptAsked,
+    /// An existing topic with records is to become the mirror.
+    AdoptRequested,
 }
 
-impl Cause {
+impl TransitionCause {
     pub fn name(&self) -> &'static str {
         match self {
-            Self::CreateAsked => "CREATE_ASKED",
+            Self::CreateRequested => "CREATE_ASKED",
             Self::SetUp => "SET_UP",
-            Self::PauseAsked => "PAUSE_ASKED",
-            Self::ResumeAsked => "RESUME_ASKED",
-            Self::PromoteAsked => "PROMOTE_ASKED",
-            Self::CancelAsked => "CANCEL_ASKED",
-            Self::FailOverAsked => "FAILOVER_ASKED",
+            Self::PauseRequested => "PAUSE_ASKED",
+            Self::ResumeRequested => "RESUME_ASKED",
+            Self::PromoteRequested => "PROMOTE_ASKED",
+            Self::CancelRequested => "CANCEL_ASKED",
+            Self::FailOverRequested => "FAILOVER_ASKED",
             Self::CaughtUp => "CAUGHT_UP",
             Self::Stopped { kind: StopKind::Promote, .. } => "PROMOTED",
             Self::Stopped { kind: StopKind::FailOver, .. } => "FAILED_OVER",
             Self::Failed { error, .. } => error.name(),
-            Self::DeleteAsked => "DELETE_ASKED",
-            Self::ReverseAsked => "REVERSE_ASKED",
-            Self::RestoreAsked => "RESTORE_ASKED",
-            Self::AdoptAsked => "ADOPT_ASKED",
+            Self::DeleteRequested => "DELETE_ASKED",
+            Self::ReverseRequested => "REVERSE_ASKED",
+            Self::RestoreRequested => "RESTORE_ASKED",
+            Self::AdoptRequested => "ADOPT_ASKED",
         }
     }
 }
 
-/// By name, as it was then. Who a person is isn't known yet: the API asks nobody for it.
+/// The initiator of an event, with node names as they were at the time. The operator's identity is not
+/// recorded, because the API has no authentication.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum AskedBy {
-    /// A person, through the API of that node; none: on a node that had been stopped.
-    Operator { through: Option<Arc<str>> },
-    /// A node by itself; none: one that is no member any more.
+pub enum Initiator {
+    /// An operator, through the API of the named node. `None` if the node was not recorded, as for a change
+    /// made on a stopped node.
+    Operator { via_node: Option<Arc<str>> },
+    /// A node that acted automatically. `None` if the node is no longer a member.
     Node(Option<Arc<str>>),
-    /// Whoever gives partitions to nodes.
+    /// The coordinator, which assigns partitions to nodes.
     Coordinator,
-    /// A link that makes its mirrors by itself.
+    /// A link that auto-creates mirrors.
     Link,
 }
 
 impl Events {
-    /// Its number.
-    pub(crate) fn record(&mut self, at_ms: i64, asked_by: AskedBy, what: What) -> u64 {
+    /// Appends an event and returns its number.
+    pub(crate) fn record(&mut self, at_ms: i64, initiator: Initiator, kind: EventKind) -> u64 {
         self.count += 1;
         if self.newest.len() >= EVENTS_MAX {
             self.newest.pop_front();
         }
-        self.newest.push_back(Arc::new(Event { number: self.count, at_ms, asked_by, what }));
+        self.newest.push_back(Arc::new(Event { number: self.count, at_ms, initiator, kind }));
         self.count
     }
 }
 
-/// Adds to a mirror topic's history, as one of so many mirror topics.
-pub(crate) fn remember(history: &mut History, transition: Transition, mirrors: usize) {
+/// Appends a transition to a mirror topic's history and trims the history to its share. `mirrors` is the
+/// number of mirror topics in the fleet.
+pub(crate) fn push_transition(history: &mut History, transition: Transition, mirrors: usize) {
     history.push_back(transition);
     let share = TRANSITIONS_SHARED / mirrors.max(1);
     while history.len() > share.clamp(TRANSITIONS_MIN, TRANSITIONS_MAX) {
@@ -238,8 +244,8 @@ pub(crate) fn remember(history: &mut History, transition: Transition, mirrors: u
     }
 }
 
-/// The beginning of a message, cut between characters.
-pub(crate) fn beginning(message: &str) -> Arc<str> {
+/// Truncates a message to at most [`MESSAGE_BYTES_MAX`] bytes, at a character boundary.
+pub(crate) fn truncate_message(message: &str) -> Arc<str> {
     let mut end = message.len().min(MESSAGE_BYTES_MAX);
     while !message.is_char_boundary(end) {
         end -= 1;

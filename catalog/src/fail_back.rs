@@ -1,72 +1,78 @@
-//! The way back: the topic that was a mirror's source becomes the mirror of what that has become.
+//! Failback: the source topic of a stopped mirror becomes a mirror of that topic, in the opposite direction.
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::adoption::FoundTopic;
+use crate::adoption::ExistingTopicState;
 use crate::command::NewMirror;
 use crate::model::{MirrorKey, ProducerIdentity, TopicId};
 use crate::stop::Stop;
 
-/// What becomes of the records that the topic has.
+/// Determines what a failback does with the records of the former source topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Way {
-    /// They stay: nothing was written since the mirror stopped, and mirroring goes on behind them.
+pub enum FailbackMode {
+    /// The records are kept and mirroring continues after them. The topic must not have been written to since
+    /// the mirror stopped.
     Reverse,
-    /// The topic is deleted and mirrored anew: it holds what the stopped mirror never got.
+    /// The topic is deleted and mirrored again, because it holds records that the stopped mirror never
+    /// received.
     Restore,
 }
 
-/// Asks a topic back.
+/// A request to turn the source topic of a mirror into a mirror.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailBack {
-    /// The mirror that the topic was the source of. To be reversed, one that hasn't stopped is promoted first.
+    /// The mirror whose source topic is to become a mirror. For a reversal, a mirror that is still running is
+    /// promoted first.
     pub stopped: MirrorKey,
-    /// Of the stopped mirror: another one of its name isn't meant.
+    /// The producer identity of the stopped mirror, which distinguishes it from another mirror with the same
+    /// name.
     pub producer: Option<ProducerIdentity>,
-    pub way: Way,
-    /// As it was found.
+    pub mode: FailbackMode,
+    /// The id of the former source topic at the time of the request.
     pub topic_id: TopicId,
-    /// Where its log ended then. Index is the partition.
+    /// The log end offsets of the former source topic at the time of the request, indexed by partition.
     pub ends: Vec<i64>,
-    /// What it is to be, on a link that leads back.
+    /// The mirror to create, on a link in the opposite direction.
     pub mirror: NewMirror,
     pub is_paused: bool,
 }
 
-/// What a mirror topic was before it became one.
+/// Describes a mirror topic that was the source of another mirror before a failback.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FormerSource {
-    pub way: Way,
-    /// Of this mirror, which has stopped. It is forgotten when the topic is set up as a mirror.
-    pub of: MirrorKey,
-    pub topic: FoundTopic,
-    /// [`Stop::remarks`] of a promotion that went on with this at once, so that nobody saw them there. In bytes they stand behind
-    /// the links ([`crate::codec`]).
+    pub mode: FailbackMode,
+    /// The stopped mirror that this topic was the source of. It is removed from the catalog once this topic
+    /// is set up as a mirror.
+    pub stopped_mirror: MirrorKey,
+    pub topic: ExistingTopicState,
+    /// The [`Stop::remarks`] of a promotion that was followed immediately by this reversal, so that the
+    /// operator can still read them. [`crate::codec`] encodes the field after the links.
     #[serde(skip)]
     pub remarks: Vec<Arc<str>>,
 }
 
 impl Stop {
-    /// Offsets that only the source has, when its partitions end there.
-    pub fn diverged(&self, source_ends: &[i64]) -> i64 {
+    /// Returns the number of offsets that exist only at the source, given the source's log end offsets.
+    pub fn source_only_offsets(&self, source_ends: &[i64]) -> i64 {
         let mirrored = self.ends.iter().map(|end| end.records_end).chain(std::iter::repeat(0));
         source_ends.iter().zip(mirrored).map(|(end, mirrored)| (end - mirrored).max(0)).sum()
     }
 
-    /// Why the source isn't where mirroring ended any more, in words.
+    /// Describes how the source's log end offsets differ from those at which mirroring ended. Returns `None`
+    /// if they match.
     pub(crate) fn difference(&self, source_ends: &[i64]) -> Option<String> {
         if source_ends.len() != self.ends.len() {
-            let (has, had) = (source_ends.len(), self.ends.len());
-            return Some(format!("it has {has} partitions, and {had} were mirrored"));
+            let (current, mirrored_count) = (source_ends.len(), self.ends.len());
+            return Some(format!("it has {current} partitions, and {mirrored_count} were mirrored"));
         }
         let mut others = (0..).zip(source_ends.iter().zip(&self.ends));
         let (partition, (end, mirrored)) = others.find(|(_, (end, stop))| **end != stop.records_end)?;
-        let diverged = self.diverged(source_ends);
+        let diverged = self.source_only_offsets(source_ends);
         Some(format!(
-            "partition {partition} ends at offset {end}, and what was mirrored of it at {}; {diverged} offsets in all \
-             are only there",
+            "partition {partition} ends at offset {end}, but mirroring ended at {}; {diverged} offsets in \
+             total exist only at the source",
             mirrored.records_end
         ))
     }

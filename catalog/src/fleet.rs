@@ -1,4 +1,5 @@
-//! Who the fleet is: its members, how they trust each other, and which partitions change hands.
+//! The fleet: its members, the certificate authorities and join tokens that they trust, and the handovers in
+//! progress.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,27 +7,36 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::command::{Action, Refusal};
-use crate::events::KEPT_FROM_LEVEL;
+use crate::command::{Action, CommandError};
+use crate::events::EVENTS_FROM_LEVEL;
 use crate::model::{Catalog, MirrorKey, NodeId};
 
-/// Kinds of commands that this build knows. A kind is proposed only when every member has said that
-/// it knows its level: `apply` must do the same everywhere.
+/// The command level of this build. `apply` must have the same result on every member, so a command is
+/// proposed only when all members have recorded the level that it needs. Each level adds:
 ///
-/// 1: one node is a whole fleet. 2: fleets of several nodes. 3: mirror topics stop. 4: links make mirrors by
-/// themselves. 5: ACLs follow the source. 6: what happened is kept, with who asked. 7: gaps are filled with
-/// markers. 8: sources become mirrors of their mirrors. 9: it is known which mirrors may have missed deletions.
-/// 10: behind its fence no mirror's gaps are filled under a new identity. 11: outages of links are told,
-/// links are made both ways at once, and it is known what retention took before it was mirrored. 12: mirrors that are
-/// only compacted may be cut where they begin. 13: it stays known which partitions were found to differ from their source,
-/// and which mirrors were deleted for as long as a link has filters for new ones. 14: it is known what a source has for the
-/// configs that its mirror holds. 15: since when mirrors have been far behind; a failover is over when its topic has come back.
-/// 16: groups get a link's prefix, topics are adopted, and a mirror that runs is reversed. 17: a stop is abandoned, and the Raft
-/// leader makes a link's first mirrors. 18: nodes acknowledge stops, and the catalog stores the last known end of a source and
-/// the count of skipped records without a key, and the group positions that Lockstep committed.
+/// - 1: single-node fleets
+/// - 2: fleets of several nodes
+/// - 3: promotion and failover
+/// - 4: automatic creation of mirrors
+/// - 5: ACL sync
+/// - 6: the event history, with initiators
+/// - 7: filling gaps with markers
+/// - 8: failback
+/// - 9: records of missed deletions
+/// - 10: no new fill identities for a fenced mirror
+/// - 11: link outage reports, bidirectional links, and records of offsets that retention deleted before they
+///   were mirrored
+/// - 12: trimming the prefix of a compact-only mirror
+/// - 13: records of divergence, and tracking of deleted mirrors for as long as a link has auto-create filters
+/// - 14: the source's values of the configs that a mirror overrides
+/// - 15: lag history, and a failback that clears the record of a failover
+/// - 16: group prefixes, adoption, and reversal of a running mirror
+/// - 17: abandoning a stop, and auto-creation of a link's first mirrors by the Raft leader
+/// - 18: stop acknowledgements, the last known end of a source, the count of skipped records without a key,
+///   and the group offsets that Lockstep committed
 pub const LEVEL: u32 = 18;
 
-/// A fleet's id: 22 characters of URL-safe base64, drawn by its founder.
+/// A fleet's id: 22 characters of URL-safe base64, generated at random by its first node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct FleetId(pub Arc<str>);
 
@@ -38,93 +48,95 @@ impl fmt::Display for FleetId {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fleet {
-    /// None until its founder has recorded it.
+    /// `None` until the first node has recorded the id.
     pub id: Option<FleetId>,
-    /// Who signs the members' certificates: all are trusted, the last one signs.
+    /// The authorities of the members' certificates. All are trusted, and the last one signs new
+    /// certificates.
     pub authorities: Vec<Authority>,
-    /// By id.
+    /// The join tokens, by token id.
     pub join_tokens: BTreeMap<Arc<str>, JoinToken>,
-    /// Nodes that were members, and when they were removed (ms since 1970). Their ids never come back.
+    /// The former members and their removal times, in milliseconds since 1970. Their ids can never be used
+    /// again.
     pub removed: BTreeMap<NodeId, i64>,
-    /// Partitions whose owner is to stop, and who gets them then.
+    /// The partitions that are being handed over, each with its next owner.
     pub hand_overs: BTreeMap<PartitionKey, NodeId>,
-    /// The highest assignment epoch that a deleted mirror had: one that takes its name goes on above it, so
-    /// that what an owner of the former says late is refused.
+    /// The highest assignment epoch of any deleted or stopped mirror. A new mirror starts above it, so a late
+    /// command from an owner of an earlier mirror with the same name is rejected.
     pub deleted_epoch_max: u64,
 }
 
-/// One mirror partition of the fleet.
+/// Identifies one mirror partition in the fleet.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct PartitionKey {
     pub mirror: MirrorKey,
     pub partition: u32,
 }
 
-/// A member.
+/// A member of the fleet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
-    /// A label; no two members have the same.
+    /// A label that is unique among the members.
     pub name: Arc<str>,
-    /// How often it has started; a new start is a takeover from the process before it.
+    /// The number of times the node has started. Each start takes over from the previous process.
     pub starts: u64,
-    /// `host:port` where peers reach it; none before it has said so.
+    /// The `host:port` at which peers reach the node. `None` until the node has reported one.
     pub address: Option<Arc<str>>,
-    pub duty: Duty,
-    /// The [`LEVEL`] of the build that it runs.
+    pub state: NodeState,
+    /// The [`LEVEL`] of the node's build.
     pub level: u32,
-    /// The version of the build that it runs, for people.
+    /// The version of the node's build, for display.
     pub version: Arc<str>,
 }
 
 impl Node {
-    /// A node of which no more is known: as the first level recorded them.
+    /// Returns a node as level 1 recorded it, with only a name and a start count.
     pub fn of_level_1(name: Arc<str>, starts: u64) -> Self {
-        Self { name, starts, address: None, duty: Duty::Mirrors, level: 1, version: "".into() }
+        Self { name, starts, address: None, state: NodeState::Active, level: 1, version: "".into() }
     }
 }
 
-/// What a member is to do.
+/// Determines whether a member accepts partitions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Duty {
+pub enum NodeState {
     #[default]
-    Mirrors,
-    /// Told by an operator to hand everything over and take nothing, until told otherwise.
-    Drains,
-    /// It is about to stop and hands everything over; over with its next start.
-    Stops,
+    Active,
+    /// An operator has drained the node. It hands over all partitions and accepts none until it is undrained.
+    Draining,
+    /// The node is shutting down and hands over all partitions. Its next start clears this state.
+    Stopping,
 }
 
-impl Duty {
+impl NodeState {
     pub fn name(self) -> &'static str {
         match self {
-            Self::Mirrors => "MIRRORS",
-            Self::Drains => "DRAINS",
-            Self::Stops => "STOPS",
+            Self::Active => "MIRRORS",
+            Self::Draining => "DRAINS",
+            Self::Stopping => "STOPS",
         }
     }
 }
 
-/// A certificate authority of the fleet. Every member holds it: any of them can admit a node, and the
-/// loss of the founder is not the end of it.
+/// A certificate authority of the fleet. Every member has the key, so any member can admit a node and the
+/// fleet survives the loss of its first node.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Authority {
-    /// X.509, DER.
+    /// The X.509 certificate, DER-encoded.
     pub certificate: Arc<[u8]>,
-    /// PKCS #8, DER.
+    /// The PKCS #8 private key, DER-encoded.
     pub key: Arc<[u8]>,
 }
 
-/// Lets one node in, once.
+/// A single-use token that admits one node.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JoinToken {
     pub secret: Arc<[u8]>,
-    /// Milliseconds since 1970.
+    /// The expiry time, in milliseconds since 1970.
     pub expires_ms: i64,
-    /// Who came in with it; only that node may use it again, whose answer may have been lost.
+    /// The node that joined with the token. Only that node may use it again, in case its response was lost.
     pub used_by: Option<NodeId>,
 }
 
-// Neither ever prints its secret.
+// These `Debug` implementations leave out the secrets.
 impl fmt::Debug for Authority {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Authority")
@@ -144,43 +156,43 @@ impl fmt::Debug for JoinToken {
 }
 
 impl Catalog {
-    /// Kinds of commands that every member knows.
+    /// Returns the highest command level that every member supports.
     pub fn level(&self) -> u32 {
         self.nodes.values().map(|node| node.level).min().unwrap_or(LEVEL)
     }
 
-    /// Whether every member would understand the command. Asked by the Raft leader before it
-    /// proposes.
+    /// Checks that every member can apply the action. The Raft leader calls this before it proposes a
+    /// command.
     ///
     /// # Errors
-    /// [`Refusal::Illegal`], naming a member that must be upgraded first.
-    pub fn may_propose(&self, action: &Action) -> Result<(), Refusal> {
-        let only_itself = |node: &NodeId| self.nodes.keys().all(|member| member == node);
+    /// Returns [`CommandError::Illegal`] with the name of a member that must be upgraded first.
+    pub fn may_propose(&self, action: &Action) -> Result<(), CommandError> {
+        let is_only_member = |node: &NodeId| self.nodes.keys().all(|member| member == node);
         match action {
-            // A fleet of one learns of its own upgrade by this.
-            Action::RecordStart { node, .. } if only_itself(node) => return Ok(()),
+            // A single-node fleet records its own upgrade with this command.
+            Action::RecordStart { node, .. } if is_only_member(node) => return Ok(()),
             action if action.level() <= self.level() => return Ok(()),
             _ => {}
         }
         let old = self.nodes.values().find(|node| node.level < action.level());
         let name = old.map_or("?", |node| &node.name);
-        Err(Refusal::Illegal(format!(
-            "node '{name}' runs a version of lockstep that doesn't know this yet: upgrade it first"
+        Err(CommandError::Illegal(format!(
+            "node '{name}' runs a version of lockstep that does not support this operation: upgrade it first"
         )))
     }
 
-    /// The command with the word that a person asked for it through the API of that node; without it as long as a
-    /// member doesn't know such words.
-    pub fn asked(&self, through: NodeId, action: Action) -> Action {
-        match self.level() < KEPT_FROM_LEVEL {
+    /// Wraps `action` as an operator request received by `via_node`. Returns it unwrapped while any member
+    /// lacks support for the wrapper.
+    pub fn operator_request(&self, via_node: NodeId, action: Action) -> Action {
+        match self.level() < EVENTS_FROM_LEVEL {
             true => action,
-            false => Action::Asked { through, action: Box::new(action) },
+            false => Action::OperatorRequest { via_node, action: Box::new(action) },
         }
     }
 
-    /// The member of that name, or of that id in hexadecimal.
+    /// Returns the member with this name or hexadecimal id.
     pub fn node_named(&self, name: &str) -> Option<(NodeId, &Node)> {
-        let is_it = |(id, node): &(&NodeId, &Node)| &*node.name == name || id.to_string() == name;
-        self.nodes.iter().find(is_it).map(|(id, node)| (*id, node))
+        let is_match = |(id, node): &(&NodeId, &Node)| &*node.name == name || id.to_string() == name;
+        self.nodes.iter().find(is_match).map(|(id, node)| (*id, node))
     }
 }

@@ -1,21 +1,22 @@
-//! The catalog: everything a fleet agrees on, as one pure value.
+//! The catalog: all state that a fleet replicates through Raft, as one pure value.
 //!
-//! - [`model`]: what is kept: clusters, links, mirror topics, assignments.
-//! - [`fleet`]: its members, their trust, and partitions that change hands.
-//! - [`command`]: what may be asked of it.
-//! - [`apply`](Catalog::apply): the only way it changes; total, deterministic, never panics.
-//! - [`placement`]: which node should run which mirror partition, as a plan.
-//! - [`events`]: what has happened, why, and who asked.
-//! - [`stop`]: how a mirror topic stops being one. [`fail_back`], [`adoption`]: how a topic with records becomes one.
+//! - [`model`]: the stored clusters, links, mirror topics and assignments.
+//! - [`fleet`]: members, certificate authorities, join tokens and handovers.
+//! - [`command`]: the commands that change the catalog.
+//! - [`apply`](Catalog::apply): applies a command. It is deterministic and never panics.
+//! - [`placement`]: plans which node runs each mirror partition.
+//! - [`events`]: the history of changes, with their causes and initiators.
+//! - [`stop`]: promotion and failover.
+//! - [`fail_back`], [`adoption`]: how a topic that already holds records becomes a mirror.
 //! - [`writers`]: the nodes that may write to a mirror topic, and whether its stop needs a fence.
-//! - [`positions`]: the group positions that count as Lockstep's own commits.
-//! - [`voters`]: which members should vote in Raft, one change at a time.
-//! - [`codec`]: its bytes, versioned; the only place that names bincode.
+//! - [`positions`]: the committed group offsets that count as Lockstep's own commits.
+//! - [`voters`]: plans the Raft membership, one change at a time.
+//! - [`codec`]: the versioned binary encoding, and the only user of bincode.
 //!
-//! The catalog never awaits, reads a clock, draws a random number or iterates a hash map:
-//! times and fresh ids arrive inside commands, so that equal logs give equal catalogs (CT-1).
+//! The catalog never awaits, reads a clock, generates a random number or iterates over a hash map. Times and
+//! new ids arrive inside commands, so equal logs produce equal catalogs (CT-1).
 
-// Simulation runs this crate: chance and time come through its seams.
+// The simulation runs this crate, so randomness and time must be injected.
 #![warn(clippy::disallowed_methods)]
 
 pub mod acls;
@@ -34,11 +35,11 @@ pub mod stop;
 pub mod voters;
 pub mod writers;
 
-pub use command::{Action, Command, Outcome, Refusal};
+pub use command::{Action, Command, CommandError, Outcome};
 pub use fill::{Fill, FillIdentity};
-pub use fleet::{Duty, FleetId, Node, PartitionKey};
+pub use fleet::{FleetId, Node, NodeState, PartitionKey};
 pub use model::{
-    Assignment, Catalog, Cluster, EarlyDeletion, Failure, KeylessRecords, Link, LinkId, LostOffsets,
-    MirrorError, MirrorKey, MirrorStatus, MirrorTopic, MissedDeletions, NodeId, Parted, Prefix,
-    ProducerIdentity, SourceStep, TopicId,
+    Assignment, Catalog, Cluster, Divergence, EarlyDeletion, Failure, KeylessRecords, Link, LinkId,
+    LostOffsets, MirrorError, MirrorKey, MirrorStatus, MirrorTopic, MissedDeletions, NodeId, Prefix,
+    ProducerIdentity, TopicId, WatermarkSample,
 };

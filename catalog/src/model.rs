@@ -1,4 +1,4 @@
-//! What the fleet agrees on. Plain data: every rule about how it may change is in [`crate::apply`].
+//! The data that the fleet replicates. The rules for changing it are in [`crate::apply`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -7,15 +7,15 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::acls::AclRecord;
-use crate::adoption::FoundTopic;
+use crate::adoption::ExistingTopicState;
 use crate::events::{Events, History};
-use crate::fail_back::{FormerSource, Way};
+use crate::fail_back::{FailbackMode, FormerSource};
 use crate::fill::Fill;
 use crate::fleet::{Fleet, Node};
 use crate::stop::Stop;
 use crate::writers::Writers;
 
-/// Raft id of a node, drawn at its first start. The name is only a label.
+/// The Raft id of a node, generated at random at its first start. The node's name is only a label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct NodeId(pub u64);
 
@@ -25,7 +25,7 @@ impl fmt::Display for NodeId {
     }
 }
 
-/// A link's id: 22 characters of URL-safe base64, as Kafka writes its ids.
+/// A link's id: 22 characters of URL-safe base64, the format of Kafka's own ids.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LinkId(pub Arc<str>);
 
@@ -35,7 +35,7 @@ impl fmt::Display for LinkId {
     }
 }
 
-/// Kafka's topic id (KIP-516). All zero bytes where the broker has none.
+/// Kafka's topic id (KIP-516). It is all zeros if the broker does not support topic ids.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TopicId(pub [u8; 16]);
 
@@ -46,32 +46,33 @@ impl TopicId {
         *self == Self::NONE
     }
 
-    /// Whether the topic that is told with this id may be the one: who tells none can't say otherwise.
-    pub fn may_be(&self, told: &[u8; 16]) -> bool {
-        self.is_none() || Self(*told).is_none() || self.0 == *told
+    /// Returns true unless both ids are known and differ. A missing id cannot prove that the topic was
+    /// recreated.
+    pub fn may_match(&self, reported: &[u8; 16]) -> bool {
+        self.is_none() || Self(*reported).is_none() || self.0 == *reported
     }
 }
 
-/// One mirror topic: a link never has two of the same name.
+/// Identifies a mirror topic by its link and its name at the destination.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct MirrorKey {
     pub link: LinkId,
     pub topic: Arc<str>,
 }
 
-/// The replicated state. Values that can be large are behind an `Arc`, so that handing out the
-/// applied catalog after each entry copies pointers, not contents. Its bytes are [`crate::codec`]'s.
+/// The replicated state. Large values are behind an `Arc`, so publishing the catalog after each log entry
+/// copies only pointers. [`crate::codec`] defines the encoding.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Catalog {
     pub nodes: BTreeMap<NodeId, Node>,
-    /// By registered name.
+    /// The clusters, by registered name.
     pub clusters: BTreeMap<Arc<str>, Arc<Cluster>>,
     pub links: BTreeMap<LinkId, Arc<Link>>,
     pub fleet: Fleet,
-    /// Source topics whose mirrors were deleted while their link made mirrors by itself: it makes none of
-    /// them again. By link.
-    pub forgotten: BTreeMap<LinkId, Arc<BTreeSet<Arc<str>>>>,
-    /// Of links whose ACLs follow the source, or did.
+    /// For each link, the source topics whose mirrors were deleted while it was configured for auto-creation.
+    /// The link does not auto-create these mirrors again.
+    pub deleted_mirrors: BTreeMap<LinkId, Arc<BTreeSet<Arc<str>>>>,
+    /// The ACL sync state of each link that has any.
     pub acls: BTreeMap<LinkId, Arc<AclRecord>>,
     pub events: Arc<Events>,
     pub positions: Arc<crate::positions::SavedPositions>,
@@ -81,69 +82,69 @@ pub struct Catalog {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cluster {
     pub name: Arc<str>,
-    /// What the brokers call themselves; a bootstrap that later answers another id is refused.
+    /// The Kafka cluster id. A bootstrap server that later reports a different id is rejected.
     pub cluster_id: Arc<str>,
-    /// Kafka client keys. Secrets stay what the user gave: references are not resolved here.
+    /// The Kafka client configs, as the user gave them. References to secrets are not resolved here.
     pub configs: BTreeMap<String, String>,
 }
 
 impl Cluster {
-    /// The key of how many links may lead to it.
+    /// The config key that limits the number of links with this cluster as their destination.
     pub const LINKS_MAX_KEY: &str = "cluster.links.max";
     pub const LINKS_MAX_DEFAULT: usize = 10;
 
-    /// Values were checked when they were set.
+    /// Returns the limit on links to this cluster. The value was validated when it was set.
     pub fn links_max(&self) -> usize {
         let set = self.configs.get(Self::LINKS_MAX_KEY).and_then(|value| value.trim().parse().ok());
         set.unwrap_or(Self::LINKS_MAX_DEFAULT)
     }
 }
 
-/// A named bridge; lives on its destination cluster.
+/// A named connection from a source cluster to a destination cluster. Its name is unique per destination.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Link {
     pub id: LinkId,
     pub name: Arc<str>,
-    /// Registered name of the destination cluster.
+    /// The registered name of the destination cluster.
     pub destination: Arc<str>,
-    /// Registered name of the source cluster, unless `configs` carry its client keys.
+    /// The registered name of the source cluster. `None` if `configs` holds the source's client configs.
     pub source: Option<Arc<str>>,
     pub source_cluster_id: Arc<str>,
     pub destination_cluster_id: Arc<str>,
     pub configs: BTreeMap<String, String>,
-    /// By name of the topic at the destination.
+    /// The mirror topics, by their name at the destination.
     pub mirrors: BTreeMap<Arc<str>, Arc<MirrorTopic>>,
 }
 
 impl Link {
-    /// The key that pauses a whole link.
+    /// The config key that pauses a whole link.
     pub const PAUSED_KEY: &str = "cluster.link.paused";
 
-    /// The key with which a link makes mirrors by itself.
+    /// The config key that enables the automatic creation of mirrors.
     pub const AUTO_CREATE_KEY: &str = "auto.create.mirror.topics.enable";
-    /// The key that says of which topics.
+    /// The config key that selects the topics to mirror automatically.
     pub const AUTO_CREATE_FILTERS_KEY: &str = "auto.create.mirror.topics.filters";
-    /// The key with which ACLs follow the source.
+    /// The config key that enables the ACL sync.
     pub const ACL_SYNC_KEY: &str = "acl.sync.enable";
-    /// The key that says whether it is one of two that lead both ways.
+    /// The config key that marks a link as one half of a bidirectional pair.
     pub const MODE_KEY: &str = "link.mode";
     pub const MODES: [&str; 2] = ["DESTINATION", "BIDIRECTIONAL"];
-    /// The key of what stands before the names of its mirror topics.
+    /// The config key for the prefix of the link's mirror topic names.
     pub const PREFIX_KEY: &str = "cluster.link.prefix";
-    /// The key with which it stands before the names of groups, too.
+    /// The config key that applies the same prefix to consumer group ids.
     pub const GROUP_PREFIX_KEY: &str = "consumer.group.prefix.enable";
 
-    /// What stands before the name of a group of the source at the destination, on a link with these configs.
+    /// Returns the prefix that a link with these configs adds to group ids at the destination.
     pub fn group_prefix(configs: &BTreeMap<String, String>) -> &str {
-        let prefix = configs.get(Self::PREFIX_KEY).filter(|_| is_on(configs, Self::GROUP_PREFIX_KEY));
+        let prefix = configs.get(Self::PREFIX_KEY).filter(|_| is_enabled(configs, Self::GROUP_PREFIX_KEY));
         prefix.map_or("", |value| value.trim())
     }
 
-    pub fn makes_mirrors(&self) -> bool {
-        is_on(&self.configs, Self::AUTO_CREATE_KEY)
+    pub fn auto_creates_mirrors(&self) -> bool {
+        is_enabled(&self.configs, Self::AUTO_CREATE_KEY)
     }
 
-    /// What a source topic's mirror is called unless it is said otherwise.
+    /// Returns the default name for the mirror of a source topic.
     pub fn mirror_name(&self, source_topic: &str) -> String {
         format!("{}{source_topic}", self.prefix())
     }
@@ -152,45 +153,46 @@ impl Link {
         self.configs.get(Self::PREFIX_KEY).map_or("", |value| value.trim())
     }
 
-    /// Whether nothing is mirrored or synced on it for now, whatever its mirrors are.
+    /// Returns true if the link is paused. A paused link mirrors and syncs nothing, whatever the status of
+    /// its mirrors.
     pub fn is_paused(&self) -> bool {
-        Self::pauses(&self.configs)
+        Self::is_paused_by(&self.configs)
     }
 
-    pub(crate) fn pauses(configs: &BTreeMap<String, String>) -> bool {
-        is_on(configs, Self::PAUSED_KEY)
+    pub(crate) fn is_paused_by(configs: &BTreeMap<String, String>) -> bool {
+        is_enabled(configs, Self::PAUSED_KEY)
     }
 
-    /// Whether a mirror's partitions are to be mirrored for now, as far as each of them can.
-    pub fn mirrors_now(&self, mirror: &MirrorTopic) -> bool {
+    /// Returns true if the mirror's healthy partitions should be running now.
+    pub fn is_mirroring(&self, mirror: &MirrorTopic) -> bool {
         !self.is_paused() && mirror.is_mirrored()
     }
 }
 
-pub(crate) fn is_on(configs: &BTreeMap<String, String>, key: &str) -> bool {
+pub(crate) fn is_enabled(configs: &BTreeMap<String, String>, key: &str) -> bool {
     configs.get(key).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
 }
 
-/// Names as in SPEC section 4.
+/// The stored status of a mirror topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MirrorStatus {
-    /// Accepted; the destination topic or its producer identity isn't there yet.
+    /// The mirror was accepted, but its destination topic or producer identity does not exist yet.
     PendingMirror,
     Active,
     Paused,
-    /// At least one partition stopped for good; the others go on.
+    /// At least one partition has failed. The other partitions keep running.
     Failed,
-    /// To become STOPPED: still catching up (a promotion), or being fenced. [`MirrorTopic::stop`] says.
+    /// The mirror is catching up for a promotion, or is being fenced. [`MirrorTopic::stop`] has the details.
     PendingStopped,
-    /// No mirror any more: its topic is an ordinary topic, and nothing of ours is written to it.
+    /// Mirroring has ended. The topic is an ordinary topic, and Lockstep no longer writes to it.
     Stopped,
 }
 
-/// Shown in place of ACTIVE while a missing prefix is being filled or its cut isn't safe yet.
+/// Shown instead of ACTIVE while a prefix is being filled or its trim is not durable yet.
 const PENDING_SYNCHRONIZE: &str = "PENDING_SYNCHRONIZE";
-/// Shown in place of PENDING_MIRROR while a topic that was a source is being set up as a mirror.
+/// Shown instead of PENDING_MIRROR while a former source topic is being set up for a reversal.
 const PENDING_SETUP_FOR_RESTORE: &str = "PENDING_SETUP_FOR_RESTORE";
-/// The same, while it is being deleted and made anew.
+/// Shown instead of PENDING_MIRROR while a former source topic is being deleted and recreated for a restore.
 const PENDING_RESTORE: &str = "PENDING_RESTORE";
 
 impl MirrorStatus {
@@ -206,7 +208,7 @@ impl MirrorStatus {
     }
 }
 
-/// Why a mirror or one of its partitions stopped. Names as in SPEC section 4.
+/// The reason why a mirror or one of its partitions failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum MirrorError {
     SourceTopicMayBeDeleted,
@@ -226,7 +228,7 @@ pub enum MirrorError {
 }
 
 impl MirrorError {
-    pub const EVERY: [Self; 14] = [
+    pub const ALL: [Self; 14] = [
         Self::SourceTopicMayBeDeleted,
         Self::SourceTopicIdChanged,
         Self::SourcePartitionsDecreased,
@@ -263,18 +265,18 @@ impl MirrorError {
     }
 }
 
-/// What stopped one mirror partition.
+/// The error that stopped one mirror partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failure {
     pub error: MirrorError,
-    /// First offset that is not mirrored, or the first foreign one.
+    /// The first offset that was not mirrored, or the offset of the first foreign write.
     pub offset: i64,
     pub message: String,
     pub at_ms: i64,
 }
 
-/// Producer id and producer epoch that every batch of a mirror topic carries, for the mirror's
-/// whole life. From `InitProducerId` on a transactional id, so that no later client can hold it.
+/// The producer id and epoch of every batch in a mirror topic, fixed for the life of the mirror. They come
+/// from `InitProducerId` with a transactional id, so no later client can be given the same identity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProducerIdentity {
     pub producer_id: i64,
@@ -285,33 +287,35 @@ pub struct ProducerIdentity {
 pub struct MirrorTopic {
     pub name: Arc<str>,
     pub source_topic: Arc<str>,
-    /// Recorded at creation; [`TopicId::NONE`] where the source has no topic ids.
+    /// The source topic's id when the mirror was created. [`TopicId::NONE`] if the source has no topic ids.
     pub source_topic_id: TopicId,
-    /// Known once the destination topic was created or adopted.
+    /// Set once the destination topic has been created or adopted.
     pub destination_topic_id: TopicId,
     pub replication_factor: Option<i16>,
-    /// Configs the user set at creation, on top of the synced ones.
+    /// The configs that the user set at creation. They apply on top of the synced configs.
     pub configs: BTreeMap<String, String>,
     pub status: MirrorStatus,
     pub status_since_ms: i64,
     pub producer: Option<ProducerIdentity>,
-    /// Set while it is to stop, and when it has.
+    /// Set while the mirror is stopping and after it has stopped.
     pub stop: Option<Stop>,
-    /// Index is the partition.
+    /// The partitions, indexed by partition number.
     pub partitions: Vec<MirrorPartition>,
-    /// How it came to its status. In bytes it stands behind the links ([`crate::codec`]), whose shape stays what
-    /// older builds know.
+    /// The recent status changes. [`crate::codec`] encodes the field after the links, so that the links keep
+    /// the layout that older builds can read.
     #[serde(skip)]
     pub history: History,
-    /// Set when the topic was the source of a mirror that has stopped. In bytes it stands behind the links, too.
+    /// Set if a failback created this mirror. [`crate::codec`] encodes the field after the links.
     #[serde(skip)]
-    pub former: Option<Arc<FormerSource>>,
-    /// Set when the topic was there with records, which are to be proven its source's first. In bytes it stands behind the links, too.
+    pub former_source: Option<Arc<FormerSource>>,
+    /// Set if the topic already held records, which must be verified against the source first.
+    /// [`crate::codec`] encodes the field after the links.
     #[serde(skip)]
-    pub adopted: Option<Arc<FoundTopic>>,
-    /// Configs that are held while mirroring, as the source topic itself had them last. In bytes they stand behind the links, too.
+    pub adopted: Option<Arc<ExistingTopicState>>,
+    /// The source topic's last known values of the configs that Lockstep overrides while mirroring.
+    /// [`crate::codec`] encodes the field after the links.
     #[serde(skip)]
-    pub held_at_source: BTreeMap<String, String>,
+    pub overridden_source_configs: BTreeMap<String, String>,
     /// The nodes that may write to the topic. [`crate::codec`] encodes the field after the links.
     #[serde(skip)]
     pub writers: Writers,
@@ -321,24 +325,29 @@ pub struct MirrorTopic {
 pub struct MirrorPartition {
     pub assignment: Option<Assignment>,
     pub failure: Option<Failure>,
-    /// Set when the source's log began above zero as the mirror did.
+    /// Set if the source's log started above offset zero when mirroring began.
     pub prefix: Option<Prefix>,
-    /// Set before the first control batch is written into a gap. In bytes it stands behind the links, as
-    /// [`MirrorTopic::history`] does.
+    /// Set before the first control batch is written into a gap. [`crate::codec`] encodes the field after the
+    /// links.
     #[serde(skip)]
     pub fill: Option<Fill>,
-    /// Set once it may hold keys that are deleted at the source. In bytes it stands behind the links, too.
+    /// Set once the partition may hold keys that were deleted at the source. [`crate::codec`] encodes the
+    /// field after the links.
     #[serde(skip)]
-    pub missed: Option<MissedDeletions>,
-    /// Set once retention at the source was quicker than the mirror. In bytes it stands behind the links, too.
+    pub missed_deletions: Option<MissedDeletions>,
+    /// Set once the source has deleted records before they were mirrored. [`crate::codec`] encodes the field
+    /// after the links.
     #[serde(skip)]
     pub lost: Option<LostOffsets>,
-    /// Set when it failed for that, until a look finds it mended. In bytes it stands behind the links, too.
+    /// Where the mirror diverged from its source. Set when the partition fails with a truncation or
+    /// divergence error, and cleared when a later check finds that the logs match. [`crate::codec`] encodes
+    /// the field after the links.
     #[serde(skip)]
-    pub parted: Option<Parted>,
-    /// Since when it has been behind, once that is long: its next owner knows it by this. In bytes it stands behind the links, too.
+    pub divergence: Option<Divergence>,
+    /// Set once the partition has lagged for a long time, so that its next owner can compute the lag in time.
+    /// [`crate::codec`] encodes the field after the links.
     #[serde(skip)]
-    pub behind: Option<Arc<[SourceStep]>>,
+    pub lag_history: Option<Arc<[WatermarkSample]>>,
     /// Recorded when the source stops responding, and at a failover. [`crate::codec`] encodes the field after the links.
     #[serde(skip)]
     pub last_seen: Option<SourceObservation>,
@@ -357,7 +366,7 @@ pub struct EarlyDeletion {
     pub to: i64,
 }
 
-/// The last thing that the owner of a mirror partition knew about the source partition.
+/// The state of a source partition, as last observed by the owner of its mirror partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SourceObservation {
     pub high_watermark: i64,
@@ -365,7 +374,7 @@ pub struct SourceObservation {
     pub at_ms: i64,
     /// The mirror's log end when the observation was recorded.
     pub mirror_end: i64,
-    /// Whether `mirror_end` lies inside a committed source transaction. `None` when the owner did not know.
+    /// True if `mirror_end` lies inside a committed source transaction. `None` if the owner did not know.
     pub in_transaction: Option<bool>,
 }
 
@@ -385,71 +394,73 @@ pub struct KeylessRecords {
     pub last: i64,
 }
 
-/// How far a source partition had come by when.
+/// The high watermark of a source partition at one point in time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SourceStep {
-    /// Its high watermark.
+pub struct WatermarkSample {
+    /// The high watermark.
     pub end: i64,
-    /// Milliseconds since 1970.
+    /// The time of the sample, in milliseconds since 1970.
     pub at_ms: i64,
 }
 
-/// From where on a mirror was found to be no image of its source. Nothing is appended to it since.
+/// The offset from which a mirror partition differs from its source. Nothing is appended while the logs
+/// differ.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Parted {
+pub struct Divergence {
     pub error: MirrorError,
     pub offset: i64,
 }
 
-impl Parted {
-    /// None if it failed for something else than what it holds.
-    pub(crate) fn of(failure: &Failure) -> Option<Self> {
+impl Divergence {
+    /// Returns the divergence that a failure reports, or `None` for any other kind of failure.
+    pub(crate) fn from_failure(failure: &Failure) -> Option<Self> {
         let Failure { error, offset, .. } = *failure;
         matches!(error, MirrorError::UnexpectedTruncation | MirrorError::DestinationLogDiverged)
             .then_some(Self { error, offset })
     }
 }
 
-/// What the source deleted before it was mirrored.
+/// The offsets that the source deleted before they were mirrored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LostOffsets {
-    /// How many there were, all together.
+    /// The total number of lost offsets.
     pub count: u64,
-    /// The last of them.
+    /// The highest lost offset.
     pub last: i64,
-    /// When they were found gone.
+    /// The time at which the latest loss was detected.
     pub at_ms: i64,
 }
 
-/// The source's cleaner keeps a tombstone for `delete.retention.ms`; a mirror that comes later finds a gap, and keeps
-/// what the tombstone deleted.
+/// A gap that may have held tombstones. The source's log cleaner keeps a tombstone for `delete.retention.ms`.
+/// A mirror that lags by more than that finds a gap instead, and keeps the records that the tombstone should
+/// have deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MissedDeletions {
-    /// Where the first such gap begins.
+    /// The first offset of the first such gap.
     pub offset: i64,
-    /// How far the mirror was behind when it came there.
+    /// The mirror's lag when it reached the gap.
     pub behind_ms: i64,
-    /// The source topic's `delete.retention.ms` then.
-    pub kept_ms: i64,
+    /// The source topic's `delete.retention.ms` at that time.
+    pub delete_retention_ms: i64,
     pub at_ms: i64,
 }
 
-/// Offsets before the source's log start: filled with filler records, then cut off.
+/// The offsets below the source's log start. The mirror fills them with filler records and then trims them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Prefix {
-    /// Where the mirror's log is to start. Everything below is filler and to be cut, again and
-    /// again until the destination's brokers can't lose the cut any more.
+    /// The intended log start offset of the mirror. Everything below it is filler. The trim is repeated until
+    /// the destination's brokers have made it durable.
     pub log_start: i64,
-    /// The cut has outlived the brokers' checkpoint interval.
+    /// True once the trim has lasted longer than the brokers' checkpoint interval.
     pub settled: bool,
 }
 
-/// Who runs a mirror partition. Epochs only rise (CT-2).
+/// The owner of a mirror partition. Assignment epochs only rise (CT-2).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assignment {
     pub node: NodeId,
     pub epoch: u64,
-    /// The owner before may still have requests under way: it was not seen to stop.
+    /// True if the previous owner may still have requests in flight, because it did not confirm a clean stop.
     pub unclean: bool,
 }
 
@@ -460,26 +471,27 @@ impl Link {
 }
 
 impl MirrorTopic {
-    /// Of partition 0: whoever owns that sees to the topic.
+    /// Returns the assignment of partition 0, whose owner manages the topic.
     pub fn first_assignment(&self) -> Option<&Assignment> {
         self.partitions.first()?.assignment.as_ref()
     }
 
-    pub fn is_seen_to_by(&self, node: NodeId) -> bool {
+    pub fn is_managed_by(&self, node: NodeId) -> bool {
         self.first_assignment().is_some_and(|assignment| assignment.node == node)
     }
 
-    /// It was made of a topic that is only compacted: no record of it may be deleted.
-    pub fn keeps_all(&self) -> bool {
+    /// Returns true if the mirror was created with a compact-only cleanup policy, so none of its records may
+    /// be deleted.
+    pub fn is_compact_only(&self) -> bool {
         self.configs.get("cleanup.policy").is_some_and(|policy| !policy.contains("delete"))
     }
 
-    /// Whether nothing more is to be appended, for good.
+    /// Returns true once the stop is final, so that no more records may be appended.
     pub fn is_fenced(&self) -> bool {
         self.stop.as_ref().is_some_and(|stop| stop.fenced_at_ms.is_some())
     }
 
-    /// Whether its partitions are to be mirrored, as far as each of them can.
+    /// Returns true if the mirror's status allows its healthy partitions to run.
     pub fn is_mirrored(&self) -> bool {
         match self.status {
             MirrorStatus::Active | MirrorStatus::Failed => self.producer.is_some(),
@@ -488,46 +500,48 @@ impl MirrorTopic {
         }
     }
 
-    /// Below it a partition never had a record of its source.
-    pub fn begins(&self, partition: usize) -> i64 {
+    /// Returns the offset at which mirroring of a partition started. The partition never held a source record
+    /// below it.
+    pub fn start_offset(&self, partition: usize) -> i64 {
         let prefix = self.partitions.get(partition).and_then(|partition| partition.prefix);
         prefix.map_or(0, |prefix| prefix.log_start)
     }
 
-    /// The status as users see it (SPEC section 4).
-    pub fn shown_status(&self) -> &'static str {
+    /// Returns the status that the API and the CLI show.
+    pub fn display_status(&self) -> &'static str {
         let unsettled = |p: &MirrorPartition| p.prefix.is_some_and(|prefix| !prefix.settled);
         match self.status {
             MirrorStatus::Active if self.partitions.iter().any(unsettled) => PENDING_SYNCHRONIZE,
-            MirrorStatus::PendingMirror => match self.former.as_ref().map(|former| former.way) {
-                Some(Way::Reverse) => PENDING_SETUP_FOR_RESTORE,
-                Some(Way::Restore) => PENDING_RESTORE,
+            MirrorStatus::PendingMirror => match self.former_source.as_ref().map(|former| former.mode) {
+                Some(FailbackMode::Reverse) => PENDING_SETUP_FOR_RESTORE,
+                Some(FailbackMode::Restore) => PENDING_RESTORE,
                 None => self.status.name(),
             },
             status => status.name(),
         }
     }
 
-    /// The failure that the whole topic shows: that of its lowest failed partition.
+    /// Returns the failure of the lowest failed partition, which is shown as the failure of the topic.
     pub fn first_failure(&self) -> Option<(usize, &Failure)> {
         self.partitions.iter().enumerate().find_map(|(index, p)| p.failure.as_ref().map(|f| (index, f)))
     }
 }
 
 impl Catalog {
-    /// Links of that name; more than one when several destinations use it.
+    /// Returns the links with this name. There can be one per destination.
     pub fn links_named<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Arc<Link>> {
         self.links.values().filter(move |link| &*link.name == name)
     }
 
-    /// The link of that name on a destination given by registered name or by Kafka cluster id.
+    /// Returns the link with this name on a destination, which is given by registered name or Kafka cluster
+    /// id.
     pub fn link_on(&self, destination: &str, name: &str) -> Option<&Arc<Link>> {
         self.links.values().find(|l| {
             &*l.name == name && (&*l.destination == destination || &*l.destination_cluster_id == destination)
         })
     }
 
-    /// A cluster by registered name or by Kafka cluster id.
+    /// Returns the cluster with this registered name or Kafka cluster id.
     pub fn cluster(&self, name_or_id: &str) -> Option<&Arc<Cluster>> {
         self.clusters
             .get(name_or_id)

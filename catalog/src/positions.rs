@@ -1,15 +1,15 @@
-//! Consumer group positions at a destination that count as Lockstep's own commits.
+//! The committed group offsets (positions) at a destination that count as Lockstep's own commits.
 //!
-//! Kafka does not record who committed an offset. The offset sync rewinds only its own commits, so it saves the
-//! positions that have stopped moving here, and the next owner of the mirror recognises them. A missing record is
-//! safe, because a position of unknown origin is never rewound.
+//! Kafka does not record who committed an offset. The offset sync rewinds only its own commits, so it saves
+//! the positions that have stopped changing here, and the next owner of the mirror recognises them. A missing
+//! record is safe, because a position of unknown origin is never rewound.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::command::{Outcome, Refusal};
+use crate::command::{CommandError, Outcome};
 use crate::model::{Catalog, LinkId, MirrorKey, MirrorStatus, MirrorTopic, ProducerIdentity};
 
 /// The first command level at which positions can be saved, and at which no node writes the legacy commit mark.
@@ -39,7 +39,7 @@ impl Fingerprint {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedPosition {
     pub fingerprint: Fingerprint,
-    /// Tells two records with the same fingerprint apart, and decides which records are dropped first.
+    /// Distinguishes two records with the same fingerprint, and decides which records are dropped first.
     pub saved_at_ms: i64,
 }
 
@@ -108,12 +108,15 @@ impl Catalog {
         link: &LinkId,
         mut updates: Vec<PositionUpdate>,
         at_ms: i64,
-    ) -> Result<Outcome, Refusal> {
-        let invalid = |field: &str, message| Err(Refusal::Invalid { field: field.into(), message });
+    ) -> Result<Outcome, CommandError> {
+        let invalid = |field: &str, message| Err(CommandError::Invalid { field: field.into(), message });
         if updates.len() > UPDATES_MAX {
             return invalid(
                 "positions",
-                format!("{} positions; at most {UPDATES_MAX} at once", updates.len()),
+                format!(
+                    "the command has {} committed offsets, and the limit is {UPDATES_MAX}",
+                    updates.len()
+                ),
             );
         }
         if updates.iter().any(|update| update.group.len() > GROUP_ID_BYTES_MAX) {
@@ -131,7 +134,9 @@ impl Catalog {
             return Ok(Outcome::Unchanged);
         }
         let mut saved = SavedPositions::clone(&self.positions);
-        saved.0.retain(|key, of| self.mirror(key).is_some_and(|mirror| is_current(mirror, of.producer)));
+        saved.0.retain(|key, positions| {
+            self.mirror(key).is_some_and(|mirror| is_current(mirror, positions.producer))
+        });
         for update in updates {
             let new = || Arc::new(MirrorPositions { producer: update.producer, groups: BTreeMap::new() });
             let mirror = Arc::make_mut(saved.0.entry(key(&update)).or_insert_with(new));

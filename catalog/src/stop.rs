@@ -1,5 +1,5 @@
-//! How a mirror topic stops being one: promoted when it has caught up, or failed over at once. Both are
-//! final once the fence is asked for.
+//! The two ways to stop a mirror. A promotion first catches up with the source, and a failover stops
+//! immediately. Both are final once the fence is requested.
 
 use std::sync::Arc;
 
@@ -14,44 +14,46 @@ pub enum StopKind {
     FailOver,
 }
 
-/// What a mirror that is to stop, or has stopped, knows of its end.
+/// The state of a stop that is in progress or complete.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stop {
     pub kind: StopKind,
-    pub asked_at_ms: i64,
-    /// What it was when it was asked, and is again if the promotion is cancelled.
+    pub requested_at_ms: i64,
+    /// The status before the stop. It is restored if the promotion is cancelled.
     pub before: MirrorStatus,
-    /// Since when its owners are told to stop and its producer identity is to be fenced. None while a
-    /// promotion still catches up: only then can it be cancelled.
+    /// The time from which the owners must stop and the producer identity may be fenced. `None` while a
+    /// promotion is catching up, which is the only time at which it can be cancelled.
     pub fenced_at_ms: Option<i64>,
-    /// Index is the partition; empty until it has STOPPED.
+    /// The final offsets, indexed by partition. Empty until the mirror is STOPPED.
     pub ends: Vec<StoppedPartition>,
-    /// What couldn't be put right on the way, in words.
+    /// Messages for the operator about problems that the stop could not resolve.
     pub remarks: Vec<Arc<str>>,
-    /// What a promotion goes on with, in the very command that ends it. In bytes it stands behind the links ([`crate::codec`]).
+    /// The reversal to start in the command that completes the promotion. [`crate::codec`] encodes the field
+    /// after the links.
     #[serde(skip)]
     pub reversal: Option<Arc<FailBack>>,
 }
 
-/// Where a partition ended as a mirror.
+/// The offsets at which mirroring of a partition ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoppedPartition {
-    /// Behind the last mirrored record.
+    /// The offset after the last mirrored record.
     pub records_end: i64,
-    /// The offset of the first record that clients write. A fence takes one offset or more before it.
+    /// The offset of the first record that clients write. A fence uses one or more offsets before it.
     pub log_end: i64,
-    /// The source's log end as it was seen last; none when the source didn't answer.
+    /// The source's last known log end offset. `None` if the source did not respond.
     pub source_end: Option<i64>,
 }
 
 impl StoppedPartition {
-    /// Source offsets that were not mirrored; none when the source didn't answer.
+    /// Returns the number of source offsets that were not mirrored, or `None` if the source did not respond.
     pub fn lost(&self) -> Option<i64> {
         self.source_end.map(|end| end.saturating_sub(self.records_end).max(0))
     }
 }
 
-/// Over all partitions; none as soon as one isn't known.
-pub fn lost_of_all(ends: &[StoppedPartition]) -> Option<i64> {
+/// Returns the number of unmirrored offsets over all partitions, or `None` if it is unknown for any
+/// partition.
+pub fn total_lost(ends: &[StoppedPartition]) -> Option<i64> {
     ends.iter().try_fold(0, |lost: i64, end| Some(lost.saturating_add(end.lost()?)))
 }

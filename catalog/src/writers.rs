@@ -78,7 +78,8 @@ impl fmt::Display for FenceReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::WritersUnknown => f.write_str(
-                "the mirror was created while a node ran an older version, so its former owners are not known",
+                "the mirror was created while a node ran an older version, so its former owners are not \
+                 known",
             ),
             Self::NotAcknowledged { node } => write!(f, "node '{node}' did not acknowledge the stop"),
             Self::RequestInDoubt { node } => {

@@ -1,7 +1,7 @@
-//! The handle that the rest of the node holds: founding, opening, submitting, reading, stopping.
+//! The handle through which the rest of the node creates, opens, uses and stops consensus.
 //!
-//! Every wait in it has an end: submitting and reading by [`Options::submit_timeout`], opening
-//! and stopping by the constants below.
+//! Every wait is bounded. [`Options::submit_timeout`] bounds submits and reads, and the constants below bound
+//! opening and stopping.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -17,28 +17,30 @@ use redb::{Database, StorageBackend};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
-use crate::campaign;
-use crate::directory::DataDir;
+use crate::data_dir::DataDir;
+use crate::election;
 use crate::error::{OpenError, SubmitError};
-use crate::network::{Assembly, Calls, Ways};
+use crate::network::{AppendAssembler, RaftClientFactory, Rpc};
 use crate::options::{Clock, Entropy, Options};
 use crate::raft::{Membership, Raft};
-use crate::runtime::drawing_from;
-use crate::status::Leading;
-use crate::store::{self, Applied, Failure, Founding, Identity, Machine, Store};
+use crate::runtime::with_entropy;
+use crate::status::LeaderState;
+use crate::store::{self, Applied, CatalogStateMachine, CreateMode, Store, StoreFailure, StoreIdentity};
 
-/// How long opening a group of one waits for its own leadership, which takes milliseconds. If it
-/// takes longer the node starts all the same, and commands wait for the leader.
+/// How long opening a single-voter group waits for this node to become leader, which normally takes
+/// milliseconds. After the timeout the node starts anyway, and commands wait for the leader.
 const READY_WAIT: Duration = Duration::from_secs(5);
 
-/// How long stopping waits for the last write and the closing of the database.
+/// How long shutdown waits for the last write to finish and the database to close.
 const SHUTDOWN_WAIT: Duration = Duration::from_secs(10);
 
-/// Commands under way at once; more wait their turn. openraft's own queue has no bound.
+/// The maximum number of commands in flight. Further commands wait. openraft's own queue is unbounded.
 const SUBMITS_IN_FLIGHT_MAX: usize = 1_024;
 
-/// This node's part in the Raft group. Cheap to clone. Dropping the last one stops it without
-/// waiting; [`Consensus::shutdown`] waits until the data directory is free.
+/// A handle to this node's member of the Raft group. It is cheap to clone.
+///
+/// Dropping the last handle stops the member without waiting. [`Consensus::shutdown`] also waits until the
+/// data directory is unlocked.
 #[derive(Clone)]
 pub struct Consensus {
     pub(crate) inner: Arc<Inner>,
@@ -46,15 +48,15 @@ pub struct Consensus {
 
 pub(crate) struct Inner {
     pub(crate) raft: Raft,
-    pub(crate) identity: Identity,
+    pub(crate) identity: StoreIdentity,
     pub(crate) applied: watch::Receiver<Arc<Applied>>,
-    /// The last that was committed, as far as this node knows.
+    /// The last committed membership that this node knows.
     pub(crate) membership: watch::Receiver<Membership>,
-    /// Its channel closes when the store is closed.
+    /// This channel closes when the store is closed.
     closed: watch::Receiver<()>,
-    /// Where the store is, for messages.
+    /// The path of the store, for error messages.
     pub(crate) path: PathBuf,
-    pub(crate) failure: Failure,
+    pub(crate) failure: StoreFailure,
     /// Consensus counts as stopped when one of these tasks has panicked.
     pub(crate) critical: CriticalTasks,
     pub(crate) clock: Clock,
@@ -62,89 +64,93 @@ pub(crate) struct Inner {
     pub(crate) submit_timeout: Duration,
     pub(crate) append_timeout: Duration,
     pub(crate) heartbeat: Duration,
-    /// So long voters stay with a Raft leader that they heard.
+    /// How long voters reject other candidates after a message from their leader.
     pub(crate) lease: Duration,
-    /// So long a candidate may take to gather its votes.
-    pub(crate) voting: Duration,
+    /// How long a candidate has to collect its votes.
+    pub(crate) vote_timeout: Duration,
     pub(crate) submits: Semaphore,
-    /// One change of the group at a time.
-    pub(crate) changes: Semaphore,
-    pub(crate) calls: Calls,
-    pub(crate) assembly: Mutex<Assembly>,
-    /// That a snapshot is of a newer build was said.
-    pub(crate) told_newer: Once,
-    pub(crate) leading: Mutex<Leading>,
-    /// It was told to stop.
+    /// Allows one membership change at a time.
+    pub(crate) membership_changes: Semaphore,
+    pub(crate) rpc: Rpc,
+    pub(crate) append_assembler: Mutex<AppendAssembler>,
+    /// Ensures that a snapshot from a newer build is logged only once.
+    pub(crate) newer_snapshot_logged: Once,
+    pub(crate) leader_state: Mutex<LeaderState>,
+    /// Becomes true when shutdown is requested.
     pub(crate) closing: watch::Sender<bool>,
 }
 
-/// What a start may do to a store that holds no group.
+/// Determines how a start treats a store that contains no Raft group.
 #[derive(Clone, Copy)]
-enum Start {
+enum StartMode {
     Bootstrap,
     Open,
-    Enter,
+    Join,
 }
 
 impl Consensus {
-    /// Founds a fleet of one in an empty data directory, or opens what is there.
+    /// Creates a single-node fleet in an empty data directory, or opens the existing node.
     pub async fn bootstrap(options: Options) -> Result<Self, OpenError> {
-        let dir = DataDir::open_or_found(&options.data_dir, Founding::Group, || fresh_identity(&options))?;
-        Self::start_in(dir, options, Start::Bootstrap).await
+        let dir =
+            DataDir::open_or_create(&options.data_dir, CreateMode::NewGroup, || fresh_identity(&options))?;
+        Self::start_in(dir, options, StartMode::Bootstrap).await
     }
 
-    /// Founds a node without a group in an empty data directory, or opens what is there. It answers
-    /// its peers, and waits until a Raft leader adds it ([`Consensus::add_learner`]). It may be
-    /// stopped and opened again meanwhile: its identity stays.
-    pub async fn enter(options: Options) -> Result<Self, OpenError> {
-        let dir = DataDir::open_or_found(&options.data_dir, Founding::Waiting, || fresh_identity(&options))?;
-        Self::start_in(dir, options, Start::Enter).await
+    /// Creates a node without a Raft group in an empty data directory, or opens the existing node.
+    ///
+    /// The node serves its peers and waits until a Raft leader adds it ([`Consensus::add_learner`]). It keeps
+    /// its identity if it is restarted in the meantime.
+    pub async fn join(options: Options) -> Result<Self, OpenError> {
+        let dir =
+            DataDir::open_or_create(&options.data_dir, CreateMode::JoinGroup, || fresh_identity(&options))?;
+        Self::start_in(dir, options, StartMode::Join).await
     }
 
-    /// Opens the node that the data directory holds.
+    /// Opens the existing node in the data directory.
     pub async fn open(options: Options) -> Result<Self, OpenError> {
         let dir = DataDir::open(&options.data_dir)?;
-        Self::start_in(dir, options, Start::Open).await
+        Self::start_in(dir, options, StartMode::Open).await
     }
 
-    /// As [`Consensus::bootstrap`], on storage that the caller brings: for simulation. The data
-    /// directory is not touched and only names the storage in errors. A power cut while this first
-    /// call creates the database leaves storage that is refused as damaged (in a directory a
-    /// rename prevents that): begin again with empty storage.
+    /// Works like [`Consensus::bootstrap`] on a storage backend that the simulation supplies.
+    ///
+    /// The data directory is not accessed, and its path only names the storage in errors. A power failure
+    /// while the first call creates the database leaves storage that is rejected as damaged, so the caller
+    /// must start again with empty storage. In a real directory, an atomic rename prevents this.
     pub async fn bootstrap_on(backend: impl StorageBackend, options: Options) -> Result<Self, OpenError> {
-        Self::start_on(backend, options, Start::Bootstrap).await
+        Self::start_on(backend, options, StartMode::Bootstrap).await
     }
 
-    /// As [`Consensus::enter`], on storage that the caller brings: for simulation.
-    pub async fn enter_on(backend: impl StorageBackend, options: Options) -> Result<Self, OpenError> {
-        Self::start_on(backend, options, Start::Enter).await
+    /// Works like [`Consensus::join`] on a storage backend that the simulation supplies.
+    pub async fn join_on(backend: impl StorageBackend, options: Options) -> Result<Self, OpenError> {
+        Self::start_on(backend, options, StartMode::Join).await
     }
 
-    /// As [`Consensus::open`], on storage that the caller brings: for simulation.
+    /// Works like [`Consensus::open`] on a storage backend that the simulation supplies.
     pub async fn open_on(backend: impl StorageBackend, options: Options) -> Result<Self, OpenError> {
-        Self::start_on(backend, options, Start::Open).await
+        Self::start_on(backend, options, StartMode::Open).await
     }
 
     async fn start_on(
         backend: impl StorageBackend,
         options: Options,
-        start: Start,
+        start: StartMode,
     ) -> Result<Self, OpenError> {
         let path = options.data_dir.clone();
         let failed = |e| OpenError::store(&path, e);
         let db = store::database(backend).map_err(failed)?;
         if store::identity(&db).map_err(failed)?.is_none() {
-            let founding = match start {
-                Start::Bootstrap => Founding::Group,
-                Start::Enter => Founding::Waiting,
-                Start::Open => return Err(OpenError::NotBootstrapped { data_dir: path }),
+            let mode = match start {
+                StartMode::Bootstrap => CreateMode::NewGroup,
+                StartMode::Join => CreateMode::JoinGroup,
+                StartMode::Open => return Err(OpenError::NotBootstrapped { data_dir: path }),
             };
-            store::found(&db, &fresh_identity(&options), founding).map_err(failed)?;
+            store::initialize(&db, &fresh_identity(&options), mode).map_err(failed)?;
         }
         Self::start(db, None, path, options, start).await
     }
 
-    async fn start_in(dir: DataDir, options: Options, start: Start) -> Result<Self, OpenError> {
+    async fn start_in(dir: DataDir, options: Options, start: StartMode) -> Result<Self, OpenError> {
         let db = dir.database()?;
         let path = dir.store_path();
         Self::start(db, Some(dir), path, options, start).await
@@ -155,26 +161,28 @@ impl Consensus {
         dir: Option<DataDir>,
         path: PathBuf,
         options: Options,
-        start: Start,
+        start: StartMode,
     ) -> Result<Self, OpenError> {
         let config = options.raft_config().map_err(|e| OpenError::Options { source: e })?;
         let store_failed = |e| OpenError::store(&path, e);
         let identity = current_identity(&db, &options, &path)?;
-        let waiting = store::waiting(&db).map_err(store_failed)?;
-        if waiting && matches!(start, Start::Bootstrap) {
+        let waiting = store::was_created_to_join(&db).map_err(store_failed)?;
+        if waiting && matches!(start, StartMode::Bootstrap) {
             return Err(OpenError::Waiting { data_dir: options.data_dir });
         }
-        // A group that was never founded, because bootstrap was interrupted, has no members either.
-        let waits = waiting || matches!(start, Start::Enter);
-        let (store, closed) = Store::new(db, dir, &path, options.pace.clone()).map_err(store_failed)?;
+        // A store also has no members after an interrupted bootstrap, so an empty membership alone does not
+        // mean that the node is joining.
+        let is_joining = waiting || matches!(start, StartMode::Join);
+        let (store, closed) = Store::new(db, dir, &path, options.disk_delay.clone()).map_err(store_failed)?;
         let failure = store.failure();
         let snapshot = store.load().map_err(store_failed)?;
-        let machine = Machine::new(store.clone(), snapshot);
+        let machine = CatalogStateMachine::new(store.clone(), snapshot);
         let (applied, membership) = (machine.watch(), machine.membership());
-        let calls = Calls::new(options.peers.clone());
-        let raft = Raft::new(identity.node_id, Arc::new(config), Ways(calls.clone()), store, machine);
+        let calls = Rpc::new(options.peers.clone());
+        let raft =
+            Raft::new(identity.node_id, Arc::new(config), RaftClientFactory(calls.clone()), store, machine);
         let critical = CriticalTasks::default();
-        let raft = drawing_from(options.entropy.clone(), critical.clone(), raft)
+        let raft = with_entropy(options.entropy.clone(), critical.clone(), raft)
             .await
             .map_err(|e| start_failed(&path, e))?;
         let consensus = Self {
@@ -190,44 +198,44 @@ impl Consensus {
                 append_timeout: options.append_timeout(),
                 heartbeat: options.heartbeat,
                 lease: options.election_timeout_max,
-                voting: options.election_timeout_min,
+                vote_timeout: options.election_timeout_min,
                 clock: options.clock,
                 entropy: options.entropy,
                 submit_timeout: options.submit_timeout,
                 submits: Semaphore::new(SUBMITS_IN_FLIGHT_MAX),
-                changes: Semaphore::new(1),
-                calls,
-                assembly: Mutex::default(),
-                told_newer: Once::new(),
-                leading: Mutex::default(),
+                membership_changes: Semaphore::new(1),
+                rpc: calls,
+                append_assembler: Mutex::default(),
+                newer_snapshot_logged: Once::new(),
+                leader_state: Mutex::default(),
                 closing: watch::Sender::default(),
             }),
         };
-        if let Err(e) = consensus.join_group(start, waits, &options.data_dir, &path).await {
-            // Leaves the directory free for the next attempt.
+        if let Err(e) = consensus.initialize_group(start, is_joining, &options.data_dir, &path).await {
+            // Unlock the directory for the next attempt.
             consensus.shutdown().await;
             return Err(e);
         }
-        consensus.inner.critical.spawn("RaftElections", campaign::run(Arc::downgrade(&consensus.inner)));
+        consensus.inner.critical.spawn("RaftElections", election::run(Arc::downgrade(&consensus.inner)));
         Ok(consensus)
     }
 
-    /// Founds the group if that is still to be done; a group of one then elects itself at once.
-    async fn join_group(
+    /// Initializes the Raft group if necessary. A sole voter then elects itself immediately.
+    async fn initialize_group(
         &self,
-        start: Start,
-        waits: bool,
+        start: StartMode,
+        is_joining: bool,
         data_dir: &Path,
         path: &Path,
     ) -> Result<(), OpenError> {
         let raft = &self.inner.raft;
         let me = self.inner.identity.node_id;
         if !raft.is_initialized().await.map_err(|e| start_failed(path, e))? {
-            if waits {
+            if is_joining {
                 return Ok(());
             }
-            if !matches!(start, Start::Bootstrap) {
-                // The node was founded, its group not yet: bootstrap was interrupted.
+            if !matches!(start, StartMode::Bootstrap) {
+                // The store exists but the group does not, so bootstrap was interrupted.
                 return Err(OpenError::NotBootstrapped { data_dir: data_dir.to_owned() });
             }
             match raft.initialize(BTreeMap::from([(me, BasicNode::default())])).await {
@@ -235,26 +243,26 @@ impl Consensus {
                 Err(e) => return Err(start_failed(path, e)),
             }
         }
-        // Asked of the core: the metrics may be a step behind it.
-        let (alone, leads) = raft
+        // Query the Raft core directly, because the metrics may lag behind it.
+        let (is_sole_voter, is_leader) = raft
             .with_raft_state(move |state| {
                 let members = state.membership_state.effective().membership();
                 (members.voter_ids().eq([me]), state.server_state == ServerState::Leader)
             })
             .await
             .map_err(|e| start_failed(path, e))?;
-        if !alone {
+        if !is_sole_voter {
             return Ok(());
         }
-        if !leads {
+        if !is_leader {
             raft.trigger().elect().await.map_err(|e| start_failed(path, e))?;
         }
         let ready = |m: &RaftMetrics<u64, BasicNode>| {
             let applied = m.last_applied.map(|id| id.index);
             m.state == ServerState::Leader && applied >= m.last_log_index
         };
-        if let Err(e) = raft.wait(Some(READY_WAIT)).metrics(ready, "leader of a group of one").await {
-            tracing::warn!(error = %e, "consensus: not the leader of its own group yet");
+        if let Err(e) = raft.wait(Some(READY_WAIT)).metrics(ready, "leader of a single-voter group").await {
+            tracing::warn!(error = %e, "consensus: this node is the only voter but is not the leader yet");
         }
         Ok(())
     }
@@ -263,33 +271,33 @@ impl Consensus {
         NodeId(self.inner.identity.node_id)
     }
 
-    /// Proposes a change, through the Raft leader wherever it is, and waits until it was applied here.
+    /// Proposes a change through the Raft leader, and waits until this node has applied it.
     ///
-    /// Dropping the future doesn't take the proposal back.
+    /// Dropping the future does not withdraw the proposal.
     pub async fn submit(&self, action: Action) -> Result<Outcome, SubmitError> {
         self.inner.submit(action).await
     }
 
-    /// The applied catalog, renewed after each applied batch.
+    /// Returns a receiver of the applied catalog, which is updated after each applied batch.
     ///
-    /// Clone the `Arc` out of `borrow()` at once: nothing is applied while the borrow lives.
-    /// Holding the `Arc` costs the next batch a copy of the maps that it changes.
+    /// Clone the `Arc` out of `borrow()` immediately, because the borrow blocks the applying of entries.
+    /// While the `Arc` is held, the next batch must copy the maps that it changes.
     pub fn watch(&self) -> watch::Receiver<Arc<Applied>> {
         self.inner.applied.clone()
     }
 
-    /// A catalog that holds every command acknowledged before this call, anywhere in the fleet.
+    /// Returns a catalog that includes every command acknowledged on any node before this call.
     pub async fn read(&self) -> Result<Arc<Applied>, SubmitError> {
         self.inner.read().await
     }
 
-    /// Answers a call that another member made to [`peers::Service::Raft`].
+    /// Serves a call from another member to [`peers::Service::Raft`].
     pub async fn serve(&self, from: NodeId, request: Bytes) -> Bytes {
         self.inner.clone().serve(from, request).await
     }
 
-    /// Stops this node's part and waits until the data directory is free for the next process.
-    /// Commands under way are answered `Stopped`. May be called again.
+    /// Stops consensus on this node and waits until the data directory is unlocked. Commands in flight fail
+    /// with `Stopped`. This method is idempotent.
     pub async fn shutdown(&self) {
         self.inner.closing.send_replace(true);
         let mut closed = self.inner.closed.clone();
@@ -300,37 +308,39 @@ impl Consensus {
             while closed.changed().await.is_ok() {}
         };
         if timeout(SHUTDOWN_WAIT, stop).await.is_err() {
-            tracing::warn!("consensus: the store is still open {SHUTDOWN_WAIT:?} after the order to stop");
+            tracing::warn!(
+                "consensus: the store is still open {SHUTDOWN_WAIT:?} after shutdown was requested"
+            );
         }
     }
 }
 
 impl Inner {
-    /// What openraft answers; none when this node is told to stop. It then isn't asked any more, nor waited
-    /// for: it would log whatever it can't answer as an error.
-    pub(crate) async fn unless_closing<T>(&self, asked: impl Future<Output = T>) -> Option<T> {
+    /// Awaits a call to openraft, or returns `None` once shutdown is requested. The call is then not started
+    /// or is abandoned, because openraft logs an error for each call that it cannot complete.
+    pub(crate) async fn unless_closing<T>(&self, call: impl Future<Output = T>) -> Option<T> {
         let mut closing = self.closing.subscribe();
         tokio::select! {
             biased;
             _ = closing.wait_for(|closing| *closing) => None,
-            answer = asked => Some(answer),
+            output = call => Some(output),
         }
     }
 }
 
-fn fresh_identity(options: &Options) -> Identity {
-    // 0 is what an unset id looks like.
+fn fresh_identity(options: &Options) -> StoreIdentity {
+    // The id 0 is reserved to mean "unset".
     let node_id = (options.entropy)().max(1);
-    Identity { node_id, node_name: options.node_name.clone() }
+    StoreIdentity { node_id, node_name: options.node_name.clone() }
 }
 
-/// The identity in the store, under today's name.
-fn current_identity(db: &Database, options: &Options, path: &Path) -> Result<Identity, OpenError> {
+/// Returns the stored identity, after updating its name if the options request that.
+fn current_identity(db: &Database, options: &Options, path: &Path) -> Result<StoreIdentity, OpenError> {
     let name = &options.node_name;
     let store_failed = |e| OpenError::store(path, e);
     let mut identity = store::identity(db)
         .map_err(store_failed)?
-        .ok_or_else(|| OpenError::corrupt(path, "it holds no node"))?;
+        .ok_or_else(|| OpenError::corrupt(path, "the store contains no node identity"))?;
     if options.renames && identity.node_name != *name {
         name.clone_into(&mut identity.node_name);
         store::rename(db, &identity).map_err(store_failed)?;

@@ -1,72 +1,75 @@
-//! Handing the Raft leadership over before a planned stop: milliseconds instead of an election timeout.
+//! Transfers the Raft leadership before a planned stop, which takes milliseconds instead of an election
+//! timeout.
 //!
-//! The Raft leader proposes nothing more, waits until the most advanced live voter holds its whole
-//! log, and tells that one to stand for election; the voters then don't wait for the Raft leader's
-//! lease ([`crate::network`]). If that comes to nothing it goes on leading.
+//! The leader stops proposing, waits until the most up-to-date live voter has its whole log, and asks that
+//! voter to start an election. In that election the voters do not wait for the leader's lease to expire
+//! ([`crate::network`]). If the transfer fails, the leader continues to lead.
 
 use std::time::Duration;
 
-use catalog::{Duty, NodeId};
+use catalog::{NodeId, NodeState};
 use openraft::{LogIdOptionExt, ServerState};
 use tokio::time::timeout;
 
 use crate::handle::{Consensus, Inner};
-use crate::network::wire::{Answer, Request};
+use crate::network::wire::{RaftRequest, RaftResponse};
 
-/// A live voter lacks a few entries; it gets them within a round trip.
+/// How long the successor has to catch up. A live voter lacks only a few entries and receives them within a
+/// round trip.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// From the word to the new Raft leader's first sign: two round trips and two durable commits.
+/// How long to wait for the successor to take over, which needs two round trips and two durable commits.
 const TAKE_OVER_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Consensus {
-    /// If this node is the Raft leader, another voter becomes it, which is returned; none if no
-    /// other can be. Takes 2 s at most.
+    /// Transfers the leadership to another voter and returns the new leader. Returns `None` if this node is
+    /// not the leader or no other voter takes over. Takes at most 2.5 s.
     pub async fn yield_leadership(&self) -> Option<NodeId> {
         let inner = &self.inner;
         let successor = inner.successor()?;
-        let _yielding = Yielding::begin(inner);
+        let _guard = TransferGuard::begin(inner);
         inner.hand_over_to(successor).await
     }
 }
 
-/// Nothing is proposed while it lives, also if whoever waits for the outcome is gone.
-struct Yielding<'a>(&'a Inner);
+/// Blocks proposals until it is dropped, which also happens if the transfer is cancelled.
+struct TransferGuard<'a>(&'a Inner);
 
-impl<'a> Yielding<'a> {
+impl<'a> TransferGuard<'a> {
     fn begin(inner: &'a Inner) -> Self {
-        inner.set_yields(true);
+        inner.set_transferring(true);
         Self(inner)
     }
 }
 
-impl Drop for Yielding<'_> {
+impl Drop for TransferGuard<'_> {
     fn drop(&mut self) {
-        self.0.set_yields(false);
+        self.0.set_transferring(false);
     }
 }
 
 impl Inner {
-    /// Which live voter holds most of the log; rather one that isn't about to stop, too.
+    /// Returns the live voter with the most log entries, preferring voters that are not about to stop.
     fn successor(&self) -> Option<u64> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
         if metrics.state != ServerState::Leader {
             return None;
         }
-        let held = metrics.replication.as_ref()?;
+        let matched = metrics.replication.as_ref()?;
         metrics
             .membership_config
             .voter_ids()
-            .filter(|id| *id != self.identity.node_id && self.calls.heard_within(*id, self.lease))
-            .max_by_key(|id| (self.staying(NodeId(*id)), held.get(id).copied().flatten()))
+            .filter(|id| *id != self.identity.node_id && self.rpc.seen_within(*id, self.lease))
+            .max_by_key(|id| (self.successor_rank(NodeId(*id)), matched.get(id).copied().flatten()))
     }
 
-    /// The more the longer the node is to stay. Whoever was removed would only hand over again.
-    fn staying(&self, node: NodeId) -> u8 {
-        match self.applied.borrow().catalog.nodes.get(&node).map(|node| node.duty) {
-            Some(Duty::Mirrors) => 2,
-            Some(Duty::Drains | Duty::Stops) => 1,
+    /// Ranks a node by how long it is expected to stay in the fleet. A removed node ranks lowest, because it
+    /// would have to transfer the leadership again.
+    fn successor_rank(&self, node: NodeId) -> u8 {
+        match self.applied.borrow().catalog.nodes.get(&node).map(|node| node.state) {
+            Some(NodeState::Active) => 2,
+            Some(NodeState::Draining | NodeState::Stopping) => 1,
             None => 0,
         }
     }
@@ -74,21 +77,21 @@ impl Inner {
     async fn hand_over_to(&self, successor: u64) -> Option<NodeId> {
         let mut metrics = self.raft.metrics();
         let caught_up = metrics.wait_for(|m| {
-            let held = m.replication.as_ref().and_then(|held| held.get(&successor)).copied().flatten();
-            m.state != ServerState::Leader || held.index() >= m.last_log_index
+            let matched = m.replication.as_ref().and_then(|held| held.get(&successor)).copied().flatten();
+            m.state != ServerState::Leader || matched.index() >= m.last_log_index
         });
         let vote = match timeout(CATCH_UP_TIMEOUT, caught_up).await {
             Ok(Ok(state)) if state.state == ServerState::Leader => state.vote,
             _ => return None,
         };
-        let word = Request::TakeOver { vote };
-        match self.calls.call(successor, &word, TAKE_OVER_TIMEOUT).await {
-            Ok(Answer::TakesOver(true)) => {}
+        let request = RaftRequest::TakeOver { vote };
+        match self.rpc.call(successor, &request, TAKE_OVER_TIMEOUT).await {
+            Ok(RaftResponse::TakesOver(true)) => {}
             _ => return None,
         }
         let me = self.identity.node_id;
-        let led = metrics.wait_for(|m| m.current_leader.is_some_and(|leader| leader != me));
-        let state = timeout(TAKE_OVER_TIMEOUT, led).await.ok()?.ok()?;
+        let new_leader = metrics.wait_for(|m| m.current_leader.is_some_and(|leader| leader != me));
+        let state = timeout(TAKE_OVER_TIMEOUT, new_leader).await.ok()?.ok()?;
         state.current_leader.map(NodeId)
     }
 }

@@ -1,30 +1,33 @@
 //! The Raft group that replicates the catalog.
 //!
-//! One [`Consensus`] a process. The node's API and the actors talk to it: [`Consensus::submit`]
-//! proposes a change, [`Consensus::watch`] shows what was applied, [`Consensus::read`] reads what
-//! no later leader can contradict. An acknowledged command is on disk and stays (CT-6).
+//! Each process has one [`Consensus`], which the node's API and the actors use. [`Consensus::submit`]
+//! proposes a change, [`Consensus::watch`] publishes the applied catalog, and [`Consensus::read`] performs a
+//! linearizable read. An acknowledged command is on disk and is never lost (CT-6).
 //!
-//! - [`Options`]: where the data is, timing, and the seams: peers, clock, entropy, the disk's pace.
-//! - `handle`: founding, entering, opening, stopping; `status`: what can be said at once.
-//! - `forward`: submitting and reading on any node, through the Raft leader.
-//! - [`book`]: where members are.
-//! - `campaign`: when a node stands for election; `handover`: making another the Raft leader.
-//! - `membership`: who votes and who learns, as the coordinator orders it.
-//! - `network`: openraft's calls to the other members, over [`peers::Call`], and their answers.
-//! - `directory`: the data directory: its lock, its store file, how both come to be.
-//! - `store`: log, vote and snapshots in one redb file; what openraft asks of a store.
-//! - `recover`: one node goes on alone after the majority is lost for good.
-//! - `runtime`: where openraft's tasks run and draw from.
+//! - [`Options`]: the data directory, timeouts and injected dependencies (peers, clock, randomness, disk
+//!   delay).
+//! - `handle`: creates, opens and stops a node.
+//! - `status`: reports the local Raft state.
+//! - `forward`: forwards commands and reads from any node to the Raft leader.
+//! - `address_book`: publishes the members' addresses.
+//! - `election`: decides when a node starts an election.
+//! - `handover`: transfers the leadership to another voter.
+//! - `membership`: changes the voters and learners at the coordinator's request.
+//! - `network`: sends and serves Raft requests over [`peers::Call`].
+//! - `data_dir`: creates and locks the data directory.
+//! - `store`: keeps the log, the vote and snapshots in one redb file.
+//! - `recover`: makes one node the only voter after the majority is permanently lost.
+//! - `runtime`: runs openraft's tasks and supplies their randomness.
 //!
-//! It never knows Kafka, never decides what a command means (that is [`catalog::Catalog::apply`]),
-//! and never shows a type of openraft: that library can be replaced behind this crate.
+//! This crate does not depend on Kafka, and it leaves the meaning of commands to [`catalog::Catalog::apply`].
+//! Its API exposes no openraft type, so that library can be replaced.
 
-// Simulation runs this crate: chance and time come through its seams.
+// The simulation runs this crate, so randomness and time must come from injected dependencies.
 #![warn(clippy::disallowed_methods)]
 
-mod book;
-mod campaign;
-mod directory;
+mod address_book;
+mod data_dir;
+mod election;
 mod error;
 mod forward;
 mod handle;
@@ -38,10 +41,10 @@ mod runtime;
 mod status;
 mod store;
 
-pub use book::book;
+pub use address_book::watch_address_book;
 pub use error::{MemberError, OpenError, RecoverError, SubmitError};
 pub use handle::Consensus;
-pub use options::{Clock, Entropy, Options, Pace};
-pub use recover::{Prospect, Recovered, recover, recover_on, would_recover};
+pub use options::{Clock, DiskDelay, Entropy, Options};
+pub use recover::{Recovered, RecoveryPreview, preview_recovery, recover, recover_on};
 pub use status::Status;
 pub use store::Applied;

@@ -1,16 +1,16 @@
-//! Who votes and who learns, as the coordinator orders it.
+//! Changes the voters and learners of the Raft group at the coordinator's request.
 //!
-//! Each call is one change, made by the Raft leader only, with a deadline. A change of voters passes
-//! through a joint set; one that was interrupted there is finished by [`Inner::finish_change`]. It
-//! never decides who should vote: that is [`catalog::voters`].
+//! Each call makes one change, works only on the leader, and has a deadline. A change of voters passes
+//! through a joint configuration. [`Inner::finish_change`] completes a change that was interrupted there.
+//! [`catalog::voters`] decides which nodes should vote.
 
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::voters::Members;
-use catalog::{Action, NodeId, Refusal};
+use catalog::voters::RaftMembers;
+use catalog::{Action, CommandError, NodeId};
 use openraft::error::{ChangeMembershipError, ClientWriteError, RaftError};
 use openraft::{BasicNode, ChangeMembers, RaftMetrics, ServerState};
 use tokio::time::timeout;
@@ -19,23 +19,24 @@ use crate::error::MemberError;
 use crate::handle::{Consensus, Inner};
 use crate::raft::Raft;
 
-/// One change: two commits and, at worst, an election between them.
+/// The timeout of one membership change, which takes two commits and at worst an election between them.
 const CHANGE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Entries that a member may lack and still count as caught up: a moment's worth of commands.
+/// The number of entries that a member may lag behind and still count as caught up. It covers a short burst
+/// of commands.
 const CAUGHT_UP_ENTRIES: u64 = 100;
 
 impl Consensus {
-    /// Who is in the Raft group, as this node knows it. Nobody counts as caught up unless this node is
-    /// the Raft leader.
-    pub fn members(&self) -> Members {
+    /// Returns the members of the Raft group as this node knows them. Only the leader reports any member as
+    /// caught up.
+    pub fn members(&self) -> RaftMembers {
         self.inner.members()
     }
 
-    /// Begins to send the log to a node; [`Members::caught_up`] tells when it has it.
+    /// Starts replicating the log to a node. [`RaftMembers::caught_up`] shows when the node has caught up.
     ///
     /// # Errors
-    /// Unless this node leads and no other change is under way; for a node that was removed.
+    /// Fails if this node is not the leader, another change is in progress, or the node was removed.
     pub async fn add_learner(&self, node: NodeId) -> Result<(), MemberError> {
         let inner = &self.inner;
         if inner.applied.borrow().catalog.fleet.removed.contains_key(&node) {
@@ -48,20 +49,20 @@ impl Consensus {
         inner.change(|raft| async move { raft.add_learner(node.0, BasicNode::default(), false).await }).await
     }
 
-    /// Gives these nodes, and no others, a vote. Who loses it goes on as a learner.
+    /// Makes exactly these nodes the voters. Former voters become learners.
     ///
     /// # Errors
-    /// Unless this node leads, keeps its vote, and the new voters are caught up.
+    /// Fails unless this node is the leader, this node remains a voter, and all new voters have caught up.
     pub async fn set_voters(&self, voters: BTreeSet<NodeId>) -> Result<(), MemberError> {
         let members = self.inner.members();
         if voters.is_empty() {
             return Err(MemberError::NoVoters);
         }
         if !voters.contains(&self.node_id()) {
-            return Err(self.inner.leads_itself());
+            return Err(self.inner.self_removal_error());
         }
         if let Some(behind) = voters.difference(&members.voters).find(|id| !members.caught_up.contains(id)) {
-            return Err(self.inner.unless_leader(MemberError::NotCaughtUp(*behind)));
+            return Err(self.inner.not_leader_or(MemberError::NotCaughtUp(*behind)));
         }
         let voters = voters.iter().map(|id| id.0).collect();
         self.inner
@@ -71,14 +72,14 @@ impl Consensus {
             .await
     }
 
-    /// Takes a node out of the group, whatever it was. Does nothing for one that isn't in it.
+    /// Removes a voter or learner from the group. Does nothing if the node is not a member.
     ///
     /// # Errors
-    /// Unless this node leads; for the Raft leader itself and for the only voter.
+    /// Fails if this node is not the leader, or if `node` is the leader or the only voter.
     pub async fn remove(&self, node: NodeId) -> Result<(), MemberError> {
         let members = self.inner.members();
         if node == self.node_id() {
-            return Err(self.inner.leads_itself());
+            return Err(self.inner.self_removal_error());
         }
         let change = if members.voters.contains(&node) {
             ChangeMembers::RemoveVoters([node.0].into())
@@ -91,26 +92,28 @@ impl Consensus {
     }
 }
 
-/// Whom a Raft leader that takes over in the middle of a change of voters gives the vote: the new set if it is one of them, and else the
-/// old one again. A leader that took its own vote away and then lost the others would leave a log behind that is newer than
-/// those of all who may vote, and nobody could be elected any more.
-fn end_of_change(sets: &[BTreeSet<u64>], leader: u64) -> BTreeSet<u64> {
+/// Returns the voters with which a new leader completes an interrupted change: the new set if it contains the
+/// leader, and otherwise the old set.
+///
+/// A leader must not remove its own vote. If it then lost contact with the others, its log would be newer
+/// than that of every eligible voter, and no node could be elected again.
+fn final_voters(sets: &[BTreeSet<u64>], leader: u64) -> BTreeSet<u64> {
     let has_leader = |set: &&BTreeSet<u64>| set.contains(&leader);
     sets.iter().rev().find(has_leader).or(sets.last()).cloned().unwrap_or_default()
 }
 
 impl Inner {
-    fn members(&self) -> Members {
+    fn members(&self) -> RaftMembers {
         let metrics = self.raft.metrics().borrow().clone();
         let membership = metrics.membership_config.membership();
-        // While voters change these are the new ones.
+        // During a change of voters, the last set is the new one.
         let voters: BTreeSet<NodeId> =
             membership.get_joint_config().last().into_iter().flatten().map(|id| NodeId(*id)).collect();
         let nodes: BTreeSet<NodeId> = membership.nodes().map(|(id, _)| NodeId(*id)).collect();
         let learners = nodes.difference(&voters).copied().collect();
         let caught_up = nodes.iter().copied().filter(|id| self.caught_up(&metrics, *id)).collect();
         let raft_leader = metrics.current_leader.map(NodeId);
-        Members { raft_leader, voters, learners, caught_up }
+        RaftMembers { raft_leader, voters, learners, caught_up }
     }
 
     fn caught_up(&self, metrics: &RaftMetrics<u64, BasicNode>, node: NodeId) -> bool {
@@ -120,74 +123,77 @@ impl Inner {
         if node.0 == self.identity.node_id {
             return true;
         }
-        let held = metrics.replication.as_ref().and_then(|held| held.get(&node.0)).copied().flatten();
-        let held = held.map_or(0, |log_id| log_id.index + 1);
+        let matched = metrics.replication.as_ref().and_then(|held| held.get(&node.0)).copied().flatten();
+        let held = matched.map_or(0, |log_id| log_id.index + 1);
         let last = metrics.last_log_index.map_or(0, |index| index + 1);
-        held > 0 && held + CAUGHT_UP_ENTRIES >= last && self.calls.heard_within(node.0, self.lease)
+        held > 0 && held + CAUGHT_UP_ENTRIES >= last && self.rpc.seen_within(node.0, self.lease)
     }
 
     async fn change<F, T>(&self, change: impl FnOnce(Raft) -> F) -> Result<(), MemberError>
     where
         F: Future<Output = Result<T, RaftError<u64, ClientWriteError<u64, BasicNode>>>>,
     {
-        let _only = self.changes.try_acquire().map_err(|_| MemberError::InProgress)?;
+        let _permit = self.membership_changes.try_acquire().map_err(|_| MemberError::InProgress)?;
         match timeout(CHANGE_TIMEOUT, self.unless_closing(change(self.raft.clone()))).await {
             Ok(Some(Ok(_))) => Ok(()),
-            Ok(Some(Err(RaftError::APIError(e)))) => Err(refused(e)),
+            Ok(Some(Err(RaftError::APIError(e)))) => Err(to_member_error(e)),
             Ok(Some(Err(RaftError::Fatal(_))) | None) => Err(MemberError::Stopped),
             Err(_) => Err(MemberError::Deadline),
         }
     }
 
-    /// Completes a change of voters whose Raft leader didn't come to its end.
+    /// Completes a change of voters that the previous leader did not finish.
     pub(crate) async fn finish_change(self: Arc<Self>) {
-        let (in_between, goal) = {
+        let (is_joint, goal) = {
             let metrics = self.raft.metrics();
             let metrics = metrics.borrow();
             let sets = metrics.membership_config.membership().get_joint_config();
-            (sets.len() > 1, end_of_change(sets, self.identity.node_id))
+            (sets.len() > 1, final_voters(sets, self.identity.node_id))
         };
-        if in_between {
+        if is_joint {
             let finish = |raft: Raft| async move {
                 raft.change_membership(ChangeMembers::ReplaceAllVoters(goal), true).await
             };
             match self.change(finish).await {
-                Ok(()) => tracing::info!("consensus: finished a change of voters that was interrupted"),
-                Err(error) => tracing::debug!(%error, "consensus: the change of voters isn't finished yet"),
+                Ok(()) => tracing::info!("consensus: completed an interrupted change of voters"),
+                Err(error) => tracing::debug!(%error, "consensus: the change of voters is not complete yet"),
             }
         }
     }
 
-    /// Members that have applied a removal answer the removed node no more: if its vote is needed then,
-    /// nobody can ever commit that another gets it.
-    pub(crate) fn keeps_quorum(&self, action: &Action) -> Result<(), Refusal> {
-        let Action::RemoveNode { node, .. } = action.itself() else { return Ok(()) };
+    /// Rejects the removal of a node whose vote is needed for a quorum.
+    ///
+    /// Members that have applied a removal no longer serve the removed node. If its vote were still needed,
+    /// the group could never commit the change that replaces it.
+    pub(crate) fn check_removal_keeps_quorum(&self, action: &Action) -> Result<(), CommandError> {
+        let Action::RemoveNode { node, .. } = action.inner() else { return Ok(()) };
         let applied = self.applied.borrow();
         if applied.catalog.nodes.len() == 1 {
-            // The last of its fleet, of which the catalog says more.
+            // The catalog has a more specific error for removing the last node.
             return Ok(());
         }
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
-        // Whoever is removed already is about to go.
+        // A node that was already removed is about to leave, so it does not count.
         let stays = |id: u64| !applied.catalog.fleet.removed.contains_key(&NodeId(id));
-        let is_heard = |id: u64| id == self.identity.node_id || self.calls.heard_within(id, self.lease);
-        let does_without = |voters: &BTreeSet<u64>| {
-            let others = voters.iter().filter(|id| **id != node.0 && stays(**id) && is_heard(**id));
+        let is_live = |id: u64| id == self.identity.node_id || self.rpc.seen_within(id, self.lease);
+        let has_quorum_without = |voters: &BTreeSet<u64>| {
+            let others = voters.iter().filter(|id| **id != node.0 && stays(**id) && is_live(**id));
             !voters.contains(&node.0) || others.count() > voters.len() / 2
         };
-        if metrics.membership_config.membership().get_joint_config().iter().all(does_without) {
+        if metrics.membership_config.membership().get_joint_config().iter().all(has_quorum_without) {
             return Ok(());
         }
         let name = applied.catalog.nodes.get(node).map_or("?", |node| &node.name);
-        Err(Refusal::Illegal(format!(
-            "node '{name}' votes, and without its vote the fleet has no majority of live voters: drain it and wait \
-             until others vote ('lockstep node list' shows who does), or until those that are away are back"
+        Err(CommandError::Illegal(format!(
+            "node '{name}' is a voter, and without its vote the fleet has no majority of live voters. \
+             Drain it and wait until other nodes are voters ('lockstep node list' shows them), or wait \
+             until the unreachable voters are back"
         )))
     }
 
-    /// What is wrong with a change on this node, whoever leads.
-    fn unless_leader(&self, otherwise: MemberError) -> MemberError {
+    /// Returns `NotLeader` if this node is not the leader, and `otherwise` if it is.
+    fn not_leader_or(&self, otherwise: MemberError) -> MemberError {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow();
         if metrics.state == ServerState::Leader {
@@ -196,12 +202,12 @@ impl Inner {
         MemberError::NotLeader { leader: metrics.current_leader.map(NodeId) }
     }
 
-    fn leads_itself(&self) -> MemberError {
-        self.unless_leader(MemberError::Leads)
+    fn self_removal_error(&self) -> MemberError {
+        self.not_leader_or(MemberError::IsLeader)
     }
 }
 
-fn refused(error: ClientWriteError<u64, BasicNode>) -> MemberError {
+fn to_member_error(error: ClientWriteError<u64, BasicNode>) -> MemberError {
     match error {
         ClientWriteError::ForwardToLeader(to) => MemberError::NotLeader { leader: to.leader_id.map(NodeId) },
         ClientWriteError::ChangeMembershipError(e) => match e {
@@ -216,12 +222,13 @@ fn refused(error: ClientWriteError<u64, BasicNode>) -> MemberError {
 mod tests {
     use super::*;
 
-    /// Found by seed 70090: of three nodes one was removed, and the change to one voter was finished by the other one.
+    /// One of three nodes is removed, and a node outside the new single-voter set becomes leader during the
+    /// change.
     #[test]
-    fn a_raft_leader_never_finishes_a_change_that_takes_its_own_vote() {
+    fn a_leader_never_completes_a_change_that_removes_its_own_vote() {
         let (old, new) = (BTreeSet::from([1, 2, 3]), BTreeSet::from([1]));
         let sets = [old.clone(), new.clone()];
-        assert_eq!(end_of_change(&sets, 1), new);
-        assert_eq!(end_of_change(&sets, 3), old);
+        assert_eq!(final_voters(&sets, 1), new);
+        assert_eq!(final_voters(&sets, 3), old);
     }
 }

@@ -1,4 +1,5 @@
-//! What a node chooses about its consensus: place, timing, and the seams for simulation.
+//! The consensus options of a node: the data directory, timeouts and the dependencies that the simulation
+//! injects.
 
 use std::fmt;
 use std::future::Future;
@@ -9,53 +10,55 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use peers::Call;
 
-use crate::network::Alone;
+use crate::network::NoTransport;
 
-/// Well above a durable commit on a busy disk (some tenths of a millisecond idle, tens of ms under load), so that a
-/// loaded member is not taken for a lost one.
+/// The heartbeat interval. It is well above the time of a durable commit (under a millisecond when idle, tens
+/// of milliseconds under load), so that a busy member is not considered lost.
 const HEARTBEAT: Duration = Duration::from_millis(150);
 
-/// How long one vote may take: regions on opposite sides of the earth answer in 300 ms.
+/// How long one round of voting may take. A round trip between the most distant regions takes 300 ms.
 const ELECTION_TIMEOUT_MIN: Duration = Duration::from_millis(500);
 
-/// Four heartbeats: for so long voters stay with a Raft leader that they heard. It leaves an election
-/// under 2 s, and the 5 s in which a lost node's partitions must run elsewhere.
+/// How long voters reject other candidates after a message from their leader: just over four heartbeats. It
+/// keeps an election under 2 s, within the 5 s in which a lost node's partitions must run elsewhere.
 const ELECTION_TIMEOUT_MAX: Duration = Duration::from_millis(700);
 
-/// Longer than an election, shorter than a person's patience.
+/// The timeout of a submit or read. It is longer than an election and short enough for interactive use.
 const SUBMIT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Entries between snapshots: at 4,000 durable commits a second no more than one a second, and a
-/// start replays at most this many (a few ms).
+/// The number of entries between snapshots. At 4,000 durable commits per second, this gives at most one
+/// snapshot per second. A start replays at most this many entries, which takes a few milliseconds.
 const SNAPSHOT_AFTER_ENTRIES: u64 = 5_000;
 
-/// Entries kept behind a snapshot, so that a member that was away for a moment is sent entries
-/// and not the whole catalog.
+/// The number of entries kept in the log after a snapshot includes them, so that a briefly absent member
+/// receives entries instead of the whole catalog.
 const LOG_KEPT_ENTRIES: u64 = 1_000;
 
-/// Entries in one call, at most: far more than arrive within a round trip; their bytes are bounded in
-/// `network`.
+/// The maximum number of entries in one call, far more than arrive within a round trip. `CALL_BYTES_MAX`
+/// limits their size.
 const ENTRIES_IN_CALL_MAX: u64 = 512;
 
-/// Even at 1 Mbit/s it is there before its connection counts as silent.
+/// The size of a snapshot chunk. Even at 1 Mbit/s, a chunk arrives before its connection is considered dead.
 const SNAPSHOT_CHUNK_BYTES: u64 = 256 * 1024;
 
-/// The last chunk's answer comes when the whole snapshot is on the other's disk.
+/// The timeout of a snapshot chunk. The receiver responds to the last chunk only when the whole snapshot is
+/// on its disk.
 const SNAPSHOT_CHUNK_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Wall clock: milliseconds since 1970. Stamps commands; nothing is ever timed by it.
+/// A wall clock that returns milliseconds since the Unix epoch. It timestamps commands and is never used for
+/// timeouts.
 pub type Clock = Arc<dyn Fn() -> i64 + Send + Sync>;
 
-/// Source of chance: fresh node ids, election timeouts.
+/// A source of randomness for new node ids and election timeouts.
 pub type Entropy = Arc<dyn Fn() -> u64 + Send + Sync>;
 
-/// What a durable commit waits for before it begins. Nothing, by default; a simulated disk may be slow.
+/// A delay before each durable commit, with which the simulation models a slow disk. The default is no delay.
 #[derive(Clone, Default)]
-pub struct Pace(Option<Arc<dyn Fn() -> PaceFuture + Send + Sync>>);
+pub struct DiskDelay(Option<Arc<dyn Fn() -> DelayFuture + Send + Sync>>);
 
-type PaceFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
+type DelayFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-impl Pace {
+impl DiskDelay {
     pub fn new<F>(wait: impl Fn() -> F + Send + Sync + 'static) -> Self
     where
         F: Future<Output = ()> + Send + 'static,
@@ -70,34 +73,33 @@ impl Pace {
     }
 }
 
-impl fmt::Debug for Pace {
+impl fmt::Debug for DiskDelay {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Pace")
+        f.write_str("DiskDelay")
     }
 }
 
 #[derive(Clone)]
 pub struct Options {
-    /// Holds `raft.redb` and the lock; belongs to one process at a time.
+    /// The directory that contains `raft.redb` and the lock file. Only one process can use it at a time.
     pub data_dir: PathBuf,
-    /// A label; the node's identity is its id. A node that exists takes it only when it
-    /// [`renames`](Self::renames).
+    /// A label for the node, which is identified by its id. An existing node takes this name only if
+    /// [`renames`](Self::renames) is set.
     pub node_name: String,
-    /// Whether a node that was given another name before goes by `node_name` from now on.
+    /// If true, `node_name` replaces the stored name of an existing node.
     pub renames: bool,
     pub heartbeat: Duration,
     pub election_timeout_min: Duration,
     pub election_timeout_max: Duration,
-    /// Bounds [`Consensus::submit`](crate::Consensus::submit) and
+    /// The timeout of [`Consensus::submit`](crate::Consensus::submit) and
     /// [`Consensus::read`](crate::Consensus::read).
     pub submit_timeout: Duration,
     pub snapshot_after_entries: u64,
     pub log_kept_entries: u64,
     pub clock: Clock,
     pub entropy: Entropy,
-    /// Of the disk.
-    pub pace: Pace,
-    /// The way to the other members; by default there is none, and the node is alone.
+    pub disk_delay: DiskDelay,
+    /// The transport to the other members. The default reaches no other node.
     pub peers: Arc<dyn Call>,
 }
 
@@ -115,13 +117,13 @@ impl Options {
             log_kept_entries: LOG_KEPT_ENTRIES,
             clock: Arc::new(wall_clock_ms),
             entropy: system_entropy(),
-            pace: Pace::default(),
-            peers: Arc::new(Alone),
+            disk_delay: DiskDelay::default(),
+            peers: Arc::new(NoTransport),
         }
     }
 
-    /// How long sending entries and waiting for the answer may take. openraft calls it the heartbeat
-    /// interval; heartbeats themselves come from [`crate::campaign`], more often.
+    /// Returns the timeout of an append request. openraft takes this timeout from its heartbeat interval
+    /// setting. The election task sends the actual heartbeats, at a shorter interval.
     pub(crate) fn append_timeout(&self) -> Duration {
         (self.election_timeout_min * 4 / 5).max(self.heartbeat)
     }
@@ -138,10 +140,10 @@ impl Options {
             max_payload_entries: ENTRIES_IN_CALL_MAX,
             snapshot_max_chunk_size: SNAPSHOT_CHUNK_BYTES,
             install_snapshot_timeout: ms(SNAPSHOT_CHUNK_TIMEOUT),
-            // Elections are started by `campaign`, but for a group of one.
+            // The election task starts elections. It enables this setting only for a sole voter.
             enable_elect: false,
-            // A member further behind than this is sent a snapshot; below the snapshot interval
-            // it could be sent one that doesn't help it.
+            // A member that lags by more than this receives a snapshot. With a threshold below the snapshot
+            // interval, the snapshot could be too old to help.
             replication_lag_threshold: self.snapshot_after_entries.saturating_add(self.log_kept_entries),
             ..openraft::Config::default()
         }
@@ -159,14 +161,14 @@ impl fmt::Debug for Options {
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "production's source")]
+#[expect(clippy::disallowed_methods, reason = "the production source of randomness")]
 pub(crate) fn system_entropy() -> Entropy {
     Arc::new(rand::random::<u64>)
 }
 
-#[expect(clippy::disallowed_methods, reason = "production's clock")]
+#[expect(clippy::disallowed_methods, reason = "the production clock")]
 fn wall_clock_ms() -> i64 {
-    // A clock before 1970 is a machine without a clock: 0 says so.
+    // A time before 1970 means that the machine has no working clock, and is reported as 0.
     let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since_1970.as_millis()).unwrap_or(i64::MAX)
 }

@@ -1,14 +1,14 @@
-//! openraft, fitted to the catalog: the one place that names its type parameters.
+//! Configures openraft's types for the catalog. Only this module names openraft's type parameters.
 
 use std::io::Cursor;
 
-use catalog::{Command, Outcome, Refusal};
+use catalog::{Command, CommandError, Outcome};
 use openraft::BasicNode;
 
 use crate::runtime::Runtime;
 
-/// What applying an entry answered. Entries of Raft's own (blank, membership) answer `Done`.
-pub(crate) type Reply = Result<Outcome, Refusal>;
+/// The result of applying an entry. Raft's own blank and membership entries return `Done`.
+pub(crate) type Reply = Result<Outcome, CommandError>;
 
 openraft::declare_raft_types!(
     pub(crate) Types:

@@ -1,8 +1,8 @@
-//! The runtime under openraft: tokio, with chance from the node's own source.
+//! The async runtime for openraft: tokio, with the node's own source of randomness.
 //!
-//! openraft draws election timeouts by a function without arguments. So the source follows its tasks:
-//! whatever starts inside [`drawing_from`], and what that starts, draws from the given [`Entropy`]. It
-//! never changes how tasks run or how time passes.
+//! openraft gets the randomness for election timeouts from a function without arguments, so the source is
+//! stored in a task-local. Every task spawned inside [`with_entropy`], directly or indirectly, uses the given
+//! [`Entropy`]. Scheduling and timers are the same as in tokio.
 
 use std::future::Future;
 use std::time::Duration;
@@ -18,9 +18,9 @@ task_local! {
     static SOURCE: (Entropy, CriticalTasks);
 }
 
-/// Runs `future` so that openraft's part in it draws from `source`. Every task that openraft starts becomes one of
-/// `critical`, because openraft does not notice a panic in its timer or in a replication task.
-pub(crate) async fn drawing_from<F: Future>(
+/// Runs `future` so that openraft takes its randomness from `source`. Every task that openraft spawns is
+/// added to `critical`, because openraft does not notice a panic in its timer or in a replication task.
+pub(crate) async fn with_entropy<F: Future>(
     source: Entropy,
     critical: CriticalTasks,
     future: F,
@@ -31,12 +31,12 @@ pub(crate) async fn drawing_from<F: Future>(
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Runtime;
 
-/// Random numbers from the source of the task that asks.
-pub(crate) struct Chance(Entropy);
+/// A random number generator that reads the current task's source.
+pub(crate) struct EntropyRng(Entropy);
 
-impl RngCore for Chance {
+impl RngCore for EntropyRng {
     fn next_u32(&mut self) -> u32 {
-        // The upper half: some sources mix their lower bits badly.
+        // Use the upper half, because some sources mix their lower bits poorly.
         (self.next_u64() >> 32) as u32
     }
 
@@ -61,7 +61,7 @@ impl AsyncRuntime for Runtime {
     type Instant = <TokioRuntime as AsyncRuntime>::Instant;
     type TimeoutError = <TokioRuntime as AsyncRuntime>::TimeoutError;
     type Timeout<R, T: Future<Output = R> + OptionalSend> = <TokioRuntime as AsyncRuntime>::Timeout<R, T>;
-    type ThreadLocalRng = Chance;
+    type ThreadLocalRng = EntropyRng;
     type OneshotSender<T: OptionalSend> = <TokioRuntime as AsyncRuntime>::OneshotSender<T>;
     type OneshotReceiverError = <TokioRuntime as AsyncRuntime>::OneshotReceiverError;
     type OneshotReceiver<T: OptionalSend> = <TokioRuntime as AsyncRuntime>::OneshotReceiver<T>;
@@ -105,8 +105,8 @@ impl AsyncRuntime for Runtime {
         TokioRuntime::is_panic(join_error)
     }
 
-    fn thread_rng() -> Chance {
-        Chance(
+    fn thread_rng() -> EntropyRng {
+        EntropyRng(
             SOURCE
                 .try_with(|(source, _)| source.clone())
                 .unwrap_or_else(|_| crate::options::system_entropy()),
@@ -128,17 +128,17 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn whatever_openraft_starts_draws_from_the_given_source() {
-        let drawn = || Runtime::thread_rng().next_u64();
+    async fn nested_openraft_tasks_use_the_given_entropy() {
+        let random = || Runtime::thread_rng().next_u64();
         let nested =
-            async move { Runtime::spawn(async move { Runtime::spawn(async move { drawn() }).await }).await };
+            async move { Runtime::spawn(async move { Runtime::spawn(async move { random() }).await }).await };
         let source: Entropy = Arc::new(|| 7);
-        let found = drawing_from(source, CriticalTasks::default(), nested)
+        let found = with_entropy(source, CriticalTasks::default(), nested)
             .await
             .expect("not cancelled")
             .expect("not cancelled");
         assert_eq!(found, 7);
-        assert_ne!(drawn(), drawn(), "outside of it chance is the system's");
+        assert_ne!(random(), random(), "outside the scope, the system's randomness is used");
     }
 
     #[tokio::test]
@@ -147,7 +147,7 @@ mod tests {
         let nested =
             async { Runtime::spawn(async { Runtime::spawn(async { panic!("injected") }).await }).await };
         let ended: Result<(), _> =
-            drawing_from(Arc::new(|| 7), critical.clone(), nested).await.expect("the outer task returns");
+            with_entropy(Arc::new(|| 7), critical.clone(), nested).await.expect("the outer task returns");
         assert!(ended.is_err_and(|error| Runtime::is_panic(&error)));
         assert!(critical.failure().is_some_and(|failure| failure.contains("Raft panicked: injected")));
     }

@@ -1,4 +1,4 @@
-//! What a node says of its consensus at once, without asking anybody.
+//! Reports the local consensus state without contacting other nodes.
 
 use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
@@ -11,37 +11,38 @@ use tokio::time::Instant;
 use crate::handle::{Consensus, Inner};
 use crate::raft::LogId;
 
-/// What this node can say about the group at once, without asking anybody.
+/// This node's local view of the Raft group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
     pub node_id: NodeId,
     pub node_name: String,
-    /// This node believes that it leads. A leader that was cut off believes it too: trust it only
-    /// with a recent [`Status::millis_since_quorum_ack`].
+    /// True if this node considers itself the leader. A partitioned leader does too, so trust this only with
+    /// a recent [`Status::millis_since_quorum_ack`].
     pub is_leader: bool,
     pub leader: Option<NodeId>,
     pub term: u64,
     pub last_applied: u64,
-    /// Since a majority last confirmed this node as leader; none on the others. A group of one
-    /// confirms itself.
+    /// The time since a quorum last confirmed this node as leader, or `None` if this node is not the leader.
+    /// It is 0 for a sole voter.
     pub millis_since_quorum_ack: Option<u64>,
-    /// Whose votes a majority may need, now or once a change of voters is through.
+    /// All voters, including both the old and the new ones during a change of voters.
     pub voters: Vec<NodeId>,
-    /// Who votes whatever becomes of a change that is under way: only with these counted may a voter be lost.
+    /// The nodes that remain voters however a pending change ends. Count only these to decide whether the
+    /// group can lose a voter.
     pub settled_voters: Vec<NodeId>,
-    /// Why consensus on this node no longer runs.
+    /// The reason why consensus has stopped on this node, if it has.
     pub stopped: Option<String>,
-    /// A member refuses this node as one that was removed from the fleet: its id never comes back.
+    /// True if a member has rejected this node as removed from the fleet. A removed id can never rejoin.
     pub removed: bool,
 }
 
-/// What this node knows of its own leadership.
+/// The state of this node's own leadership.
 #[derive(Default)]
-pub(crate) struct Leading {
-    /// When a majority last confirmed this node as Raft leader, as far as it has noticed.
-    acknowledged: Option<Instant>,
-    /// It is handing the Raft leadership over and proposes nothing more.
-    yields: bool,
+pub(crate) struct LeaderState {
+    /// The last time at which a quorum is known to have confirmed this node as leader.
+    quorum_acked_at: Option<Instant>,
+    /// True during a leadership transfer, when this node proposes nothing.
+    transferring: bool,
 }
 
 impl Consensus {
@@ -54,7 +55,7 @@ impl Consensus {
         let voters = voters(&metrics);
         let since_ack =
             self.inner.quorum_ack_age().map(|age| u64::try_from(age.as_millis()).unwrap_or(u64::MAX));
-        // A group of one is quiet.
+        // A sole voter receives no acknowledgements.
         let since_ack = if voters == [me] { Some(0) } else { since_ack };
         Status {
             node_id: me,
@@ -67,20 +68,20 @@ impl Consensus {
             voters,
             settled_voters: settled_voters(self.inner.membership.borrow().membership()),
             stopped,
-            removed: self.inner.calls.removed(),
+            removed: self.inner.rpc.removed(),
         }
     }
 }
 
 impl Inner {
-    /// Why consensus no longer runs here.
+    /// Returns the reason why consensus has stopped on this node, if it has.
     pub(crate) fn stopped(&self) -> Option<String> {
         if let Some(panic) = self.critical.failure() {
             return Some(self.failure.text().unwrap_or(panic));
         }
         let metrics = self.raft.metrics();
         let why = match metrics.borrow().running_state.clone() {
-            // openraft says nothing of a panic; it is only silent from then on.
+            // openraft does not report a panic. It only closes its metrics channel.
             Ok(()) if metrics.has_changed().is_err() => Some(Fatal::Panicked),
             Ok(()) => None,
             Err(fatal) => Some(fatal),
@@ -89,39 +90,41 @@ impl Inner {
         Some(self.failure.text().unwrap_or_else(|| match why {
             Fatal::Stopped => "shut down".to_owned(),
             other => format!(
-                "consensus on {} failed ({other}): the log says more; start again, and if it fails again let the node join again as a new one",
+                "consensus on {} failed ({other}): see the log for details. Restart the node, and if it \
+                 fails again, let it join again as a new node",
                 self.path.display()
             ),
         }))
     }
 
-    /// The last entry that this node holds.
+    /// Returns the id of this node's last log entry.
     pub(crate) fn last_log(&self) -> Option<LogId> {
         self.raft.data_metrics().borrow().last_log
     }
 
-    /// Since a majority confirmed this node as Raft leader; goes on growing when openraft hangs.
+    /// Returns the time since a quorum confirmed this node as leader. The value keeps growing if openraft
+    /// hangs.
     pub(crate) fn quorum_ack_age(&self) -> Option<Duration> {
-        self.leading().acknowledged.map(|at| at.elapsed())
+        self.leader_state().quorum_acked_at.map(|at| at.elapsed())
     }
 
-    /// Called every heartbeat while this node leads. Looks at what openraft last said, which is at most
-    /// a heartbeat old.
-    pub(crate) fn note_quorum(&self, since: Option<Duration>) {
-        self.leading().acknowledged = since.map(|since| Instant::now() - since);
+    /// Records the age of the last quorum acknowledgement. The leader calls this on each heartbeat with
+    /// openraft's latest metrics, which are at most one heartbeat old.
+    pub(crate) fn set_quorum_ack_age(&self, since: Option<Duration>) {
+        self.leader_state().quorum_acked_at = since.map(|since| Instant::now() - since);
     }
 
-    pub(crate) fn yields(&self) -> bool {
-        self.leading().yields
+    pub(crate) fn is_transferring(&self) -> bool {
+        self.leader_state().transferring
     }
 
-    pub(crate) fn set_yields(&self, yields: bool) {
-        self.leading().yields = yields;
+    pub(crate) fn set_transferring(&self, transferring: bool) {
+        self.leader_state().transferring = transferring;
     }
 
-    fn leading(&self) -> MutexGuard<'_, Leading> {
-        // Nothing panics while it is held, and both fields are plain values.
-        self.leading.lock().unwrap_or_else(PoisonError::into_inner)
+    fn leader_state(&self) -> MutexGuard<'_, LeaderState> {
+        // No code panics while it holds the lock, and both fields are plain values.
+        self.leader_state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -129,7 +132,7 @@ fn voters(metrics: &RaftMetrics<u64, BasicNode>) -> Vec<NodeId> {
     metrics.membership_config.membership().voter_ids().map(NodeId).collect()
 }
 
-/// Those in each of the sets that a majority is needed of.
+/// Returns the voters that are in every set of the joint configuration.
 fn settled_voters(committed: &Membership<u64, BasicNode>) -> Vec<NodeId> {
     let sets = committed.get_joint_config();
     committed.voter_ids().filter(|id| sets.iter().all(|set| set.contains(id))).map(NodeId).collect()

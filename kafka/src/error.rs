@@ -1,5 +1,5 @@
-//! What can go wrong on the way to a broker and back. Operating errors are values; what to do
-//! next is decided by the caller from the kind.
+//! The errors of requests to brokers, and Kafka's error codes. The caller decides from the variant what to do
+//! next.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,8 +8,8 @@ use kafka_protocol::error::ResponseError;
 
 use crate::config::ConfigError;
 
-/// An error code of a Kafka response (protocol guide, "Error Codes"). 0 is not an error and is
-/// never wrapped.
+/// An error code in a Kafka response (see "Error Codes" in the protocol guide). Code 0 means success and is
+/// never wrapped in this type.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ErrorCode(pub i16);
 
@@ -55,20 +55,20 @@ impl ErrorCode {
     pub const INCONSISTENT_TOPIC_ID: Self = Self(103);
     pub const FETCH_SESSION_TOPIC_ID_ERROR: Self = Self(106);
 
-    /// The last one of the protocol guide, as of Kafka 4.4.
+    /// The highest error code in the protocol guide of Kafka 4.4.
     pub const NEWEST: Self = Self(136);
 
-    /// Every code that says that something went wrong.
+    /// Returns all error codes from -1 to [`Self::NEWEST`], except 0.
     pub fn every() -> impl Iterator<Item = Self> {
         (-1..=Self::NEWEST.0).filter_map(Self::of)
     }
 
-    /// `None` for 0, which is success.
+    /// Wraps an error code. Returns `None` for 0, which means success.
     pub fn of(code: i16) -> Option<Self> {
         (code != 0).then_some(Self(code))
     }
 
-    /// `Ok` for 0.
+    /// Returns `Ok` for code 0, and otherwise [`Error::Broker`] for the operation `what`.
     pub fn check(code: i16, what: impl Into<String>) -> Result<(), Error> {
         match Self::of(code) {
             None => Ok(()),
@@ -94,46 +94,47 @@ impl fmt::Debug for ErrorCode {
 
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
-    /// There is no host of that name.
-    #[error("can't resolve {address}: {reason}")]
+    /// The host name could not be resolved.
+    #[error("cannot resolve {address}: {reason}")]
     Resolve { address: String, reason: String },
-    #[error("can't connect to {address}: {reason}")]
+    #[error("cannot connect to {address}: {reason}")]
     Connect { address: String, reason: String },
-    /// A reference of the configuration led to nothing usable at this dial.
+    /// A reference in the configuration could not be resolved to a usable value at this dial.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    #[error("no TLS with {address}: {reason}")]
+    #[error("TLS connection to {address} failed: {reason}")]
     Tls { address: String, reason: String },
-    /// The broker was reached and refused who we are, or couldn't prove who it is.
+    /// The broker rejected the client's credentials, or could not prove its own identity.
     #[error("authentication with {address} failed: {reason}")]
     Authentication { address: String, reason: String },
-    /// The connection ended with requests under way or before one could be sent. Whether the
-    /// broker acted on them is not known.
+    /// The connection was closed while the request was in flight or before it could be sent. It is unknown
+    /// whether the broker executed the request.
     #[error("connection to {address} closed: {reason}")]
     Closed { address: String, reason: String },
-    /// No answer in time; the connection was closed for it. Whether the broker acted is not known.
-    #[error("{address} didn't answer {what} within {after:?}")]
+    /// The request timed out, which closed the connection. It is unknown whether the broker executed the
+    /// request.
+    #[error("{address} did not respond to {what} within {after:?}")]
     Deadline { address: String, what: &'static str, after: Duration },
-    /// Its gate was shut before any of the request was written: the broker can't act on it.
+    /// The request's gate closed before any byte was written, so the broker cannot have executed the request.
     #[error("the request to {address} was not sent")]
     NotSent { address: String },
-    /// The peer doesn't speak the protocol as published.
-    #[error("{address} sent what isn't valid Kafka protocol: {reason}")]
+    /// The peer violated the Kafka protocol.
+    #[error("Kafka protocol error from {address}: {reason}")]
     Protocol { address: String, reason: String },
     #[error("{address} supports {api} {offered}; lockstep needs version {needed}")]
     Unsupported { address: String, api: &'static str, offered: String, needed: String },
-    /// The broker answered with an error code.
+    /// The broker responded with an error code.
     #[error("{what}: {code}")]
     Broker { what: String, code: ErrorCode },
-    #[error("broker {0} isn't in the cluster's metadata")]
+    #[error("broker {0} is not in the cluster's metadata")]
     UnknownBroker(i32),
-    /// The cluster behind the bootstrap is another one than expected.
-    #[error("expected cluster id {expected}, the brokers answer {found}")]
+    /// The broker belongs to a different cluster than expected.
+    #[error("expected cluster id {expected}, but the brokers report {found}")]
     WrongCluster { expected: String, found: String },
 }
 
 impl Error {
-    /// The broker's error code, if it answered with one.
+    /// Returns the broker's error code, if the broker responded with one.
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
             Self::Broker { code, .. } => Some(*code),

@@ -1,7 +1,7 @@
-//! However damaged a response is, it neither ends the process nor makes it reserve more memory than
-//! its own size warrants. One test, as allocations are counted for the whole process.
+//! Tests that a damaged response neither crashes the process nor reserves memory out of proportion to its
+//! size. There is only one test, because allocations are counted for the whole process.
 
-use kafka::frame::{FramePool, TAKEN_WHOLE_BYTES_MAX, kept_bytes};
+use kafka::net::frame::{FramePool, PREALLOCATED_BYTES_MAX, retained_bytes};
 use peak_alloc::PeakAlloc;
 use proptest::collection::vec;
 use proptest::prelude::*;
@@ -14,7 +14,7 @@ use support::{PARSERS, any_response, damage, damaged, parse};
 #[global_allocator]
 static ALLOCATOR: PeakAlloc = PeakAlloc;
 
-/// Bytes allocated at the peak of `run`, beyond those before it.
+/// Returns the result of `run` and the peak number of bytes that it allocated.
 fn growth_of<T>(run: impl FnOnce() -> T) -> (T, usize) {
     ALLOCATOR.reset_peak_usage();
     let before = ALLOCATOR.current_usage();
@@ -22,45 +22,46 @@ fn growth_of<T>(run: impl FnOnce() -> T) -> (T, usize) {
     (result, ALLOCATOR.peak_usage().saturating_sub(before))
 }
 
-/// A decoded element takes more than its bytes on the wire: an empty config synonym is 5 bytes
-/// there, and about 100 here. An error may come with a backtrace.
+/// Returns the allowed memory growth for a frame. A decoded element is larger than its wire form. For
+/// example, an empty config synonym takes 5 bytes on the wire and about 100 in memory. An error may also
+/// allocate a backtrace.
 fn growth_max(frame_bytes: usize) -> usize {
     64 * 1024 + 64 * frame_bytes
 }
 
 #[test]
 fn no_parser_panics_or_reserves_beyond_what_arrived() {
-    a_count_behind_a_tagged_field_that_is_longer_than_its_kind();
+    a_count_hidden_in_an_oversized_tagged_field();
     a_damaged_response();
     rubbish();
     a_frame();
 }
 
-/// The codec takes the 13 bytes of a snapshot id, whatever length is said, and would read the rest of
-/// the field as the next partition: with four thousand million aborted transactions.
-fn a_count_behind_a_tagged_field_that_is_longer_than_its_kind() {
+/// The codec reads the 13 bytes of a snapshot id regardless of the declared length. It would read the rest of
+/// the field as the next partition, which claims four billion aborted transactions.
+fn a_count_hidden_in_an_oversized_tagged_field() {
     const PARTITION: [u8; 30] = [0; 30];
     let parser = PARSERS.iter().find(|parser| parser.name == "FETCH_V13").expect("a parser");
     let hidden = [&[0; 13][..], &PARTITION, &[0xff, 0xff, 0xff, 0xff, 0x0f]].concat();
     let body = [
         &[0; 10][..],
-        // One topic with its id, two partitions.
+        // One topic with its id and two partitions.
         &[2],
         &[0; 16],
         &[3],
-        // No aborted transactions, no preferred replica, no records; one tagged field.
+        // The partition has no aborted transactions, no preferred replica, no records and one tagged field.
         &PARTITION,
         &[1, 0, 0, 0, 0, 1],
         &[1, 2, hidden.len() as u8],
         &hidden,
         &PARTITION,
         &[1, 0, 0, 0, 0, 1],
-        // No tags of the second partition, the topic and the response.
+        // The second partition, the topic and the response have no tagged fields.
         &[0, 0, 0],
     ]
     .concat();
     let (found, growth) = growth_of(|| parse(parser, &body));
-    assert_eq!(found, None, "it isn't of the shape");
+    assert_eq!(found, None, "the bounds check must fail");
     assert!(growth <= growth_max(body.len()), "{growth} bytes for {}", body.len());
 }
 
@@ -88,15 +89,15 @@ fn run<T>(future: impl Future<Output = T>) -> T {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(100))]
 
-    /// In pieces of any size, and with a length that may be a lie. A buffer of the pool's sizes is
-    /// taken whole, though no page of it is touched before its bytes arrive; of a longer one no more
-    /// than twice what arrived.
+    /// The frame arrives in chunks of any size, and its declared length may be wrong. A buffer up to the
+    /// preallocation limit is allocated in full, although its pages stay untouched until bytes arrive. A
+    /// larger buffer takes at most twice the bytes that have arrived.
     fn a_frame(
         arrives in 0usize..600_000,
         claimed_beyond in prop_oneof![
             Just(0usize),
-            1..TAKEN_WHOLE_BYTES_MAX,
-            TAKEN_WHOLE_BYTES_MAX..2_000_000_000usize,
+            1..PREALLOCATED_BYTES_MAX,
+            PREALLOCATED_BYTES_MAX..2_000_000_000usize,
         ],
         piece in 1usize..100_000,
     ) {
@@ -106,14 +107,14 @@ proptest! {
             let pool = FramePool::new(0);
             let send = async move { near.write_all(&bytes).await.map(|()| bytes) };
             let (sent, found) = tokio::join!(send, pool.read(&mut far, arrives + claimed_beyond));
-            found.map(|frame| frame == sent.expect("a duplex takes all"))
+            found.map(|frame| frame == sent.expect("the duplex stream accepts all bytes"))
         }));
         match claimed_beyond {
             0 => prop_assert!(found.expect("the whole frame")),
             _ => prop_assert_eq!(found.expect_err("cut short").kind(), std::io::ErrorKind::UnexpectedEof),
         }
-        let buffer = match kept_bytes(arrives + claimed_beyond) {
-            whole if whole <= TAKEN_WHOLE_BYTES_MAX => whole,
+        let buffer = match retained_bytes(arrives + claimed_beyond) {
+            whole if whole <= PREALLOCATED_BYTES_MAX => whole,
             _ => arrives + 512 * 1024,
         };
         prop_assert!(growth <= arrives + buffer + 64 * 1024 + piece, "{growth} bytes for {arrives}");

@@ -1,20 +1,20 @@
-//! A node of Lockstep (`lockstep server`), and the commands that talk to one.
+//! The Lockstep node (`lockstep server`) and the CLI commands that call its API.
 //!
-//! The binary calls [`run`]. What else is public is what the simulation runs as it is: [`api`], what it shows
-//! of other members ([`status`]), what answers them ([`peering`]), and how all of it is put together ([`wiring`]).
+//! The binary calls [`run`]. The other public modules are public so that the simulation can run them
+//! unchanged: [`api`] serves the REST API, [`status`] collects status from other nodes, [`peering`] handles
+//! requests from other nodes, and [`wiring`] connects the components.
 
-// What a public module is made of is named in its documentation, public or not.
+// The documentation of a public module may link to its private parts.
 #![allow(rustdoc::private_intra_doc_links)]
 
 pub mod api;
 mod cli;
 mod config;
 mod demo;
+mod metrics;
 pub mod peering;
-mod process;
 mod server;
 pub mod status;
-mod telemetry;
 #[cfg(feature = "audit")]
 mod verify;
 pub mod wiring;

@@ -1,11 +1,11 @@
-//! The one binary of Lockstep.
+//! The `lockstep` binary.
 
 use std::process::ExitCode;
 
 use tikv_jemallocator::Jemalloc;
 
-/// glibc's keeps what a burst took, as when a node starts with thousands of partitions. Its options are in
-/// `.cargo/config.toml`.
+/// Lockstep uses jemalloc because glibc's allocator does not release memory after a burst, such as a start
+/// with thousands of partitions. The jemalloc options are in `.cargo/config.toml`.
 #[global_allocator]
 static ALLOCATOR: Jemalloc = Jemalloc;
 

@@ -1,8 +1,8 @@
-//! A node's life: open consensus, record the start, run the data plane, serve the API, and stop
-//! all of it in order.
+//! Runs a node: opens consensus, records the start, runs the data plane, serves the API and shuts everything
+//! down in order.
 //!
-//! Consensus and API have a runtime of their own, so that a saturated data plane never costs an
-//! election. Nothing here decides what runs; that is the catalog's.
+//! Consensus and the API have their own runtime, so that a saturated data plane cannot cause a Raft election.
+//! The catalog decides what the node runs.
 
 #[cfg(test)]
 mod tests;
@@ -11,9 +11,9 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actors::clock::{Clocks, WallClock};
-use actors::credit::CreditLimits;
-use actors::engine::Engine;
+use actors::pipeline::credit::CreditLimits;
+use actors::supervisor::engine::Engine;
+use actors::support::clock::{Clocks, WallClock};
 use anyhow::Context as _;
 use catalog::command::NodeDescription;
 use consensus::{Consensus, Options};
@@ -30,39 +30,40 @@ use crate::api::entropy::Entropy;
 use crate::api::preflight::LivePreflight;
 use crate::api::{self, Api};
 use crate::config::{Settings, host_name};
-use crate::peering::door::Door;
+use crate::metrics::telemetry;
+use crate::peering::join_handler::JoinHandler;
 use crate::peering::membership::Membership;
-use crate::peering::{Setup, trust};
-use crate::status::Fleet;
-use crate::telemetry;
+use crate::peering::{PeeringConfig, trust};
+use crate::status::StatusCollector;
 use crate::wiring::Wiring;
-use peers::LatePeers;
+use peers::DeferredTransport;
 
-/// Consensus waits for the disk, the API for consensus: neither needs more.
+/// Two threads are enough, because consensus mostly waits for the disk and the API mostly waits for
+/// consensus.
 const CONTROL_THREADS: usize = 2;
 
-/// After all that stops in order.
+/// The time that each runtime gets to stop after the graceful shutdown.
 const RUNTIME_STOP_MAX: Duration = Duration::from_millis(200);
 
-/// Histograms are folded at this pace; they hold every sample until then.
+/// The interval at which histogram samples are aggregated. Until then, every sample is kept in memory.
 const METRICS_UPKEEP: Duration = Duration::from_secs(5);
 
-/// Runs a node until it is told to stop.
+/// Runs a node until it is asked to stop.
 ///
 /// # Errors
-/// When it can't start.
+/// Fails if the node cannot start, is removed from its fleet, or loses consensus or a critical task.
 pub fn run(settings: &Settings) -> anyhow::Result<()> {
     telemetry::start_log(settings.log_format, &settings.log)?;
     let metrics = telemetry::install_metrics()?;
-    actors::supervision::report_panics();
+    actors::support::supervision::report_panics();
     let runtime = |name: &str| Builder::new_multi_thread().enable_all().thread_name(name).build();
     let control = Builder::new_multi_thread()
         .enable_all()
         .worker_threads(CONTROL_THREADS)
         .thread_name("control")
         .build()
-        .context("start the control runtime")?;
-    let data: Runtime = runtime("data").context("start the data plane's runtime")?;
+        .context("cannot start the control runtime")?;
+    let data: Runtime = runtime("data").context("cannot start the data plane runtime")?;
     let result = control.block_on(node(settings, metrics, data.handle().clone(), Clocks::system()));
     data.shutdown_timeout(RUNTIME_STOP_MAX);
     control.shutdown_timeout(RUNTIME_STOP_MAX);
@@ -75,28 +76,30 @@ async fn node(
     data: Handle,
     clocks: Clocks,
 ) -> anyhow::Result<()> {
-    // Before anything is written: a taken port or a signal must not leave half a start behind.
+    // Bind the ports and install the signal handlers before anything is written. A busy port or a signal then
+    // cannot leave a partly initialized data directory.
     let listener = bind("--listen", settings.listen).await?;
     let peer_listener = bind("--peer-listen", settings.peer_listen).await?;
     let probes = match settings.metrics_listen {
         Some(address) => Some(bind("--metrics-listen", address).await?),
         None => None,
     };
-    let mut signals = Signals::listen(settings.until_stdin_ends).context("listen for signals")?;
+    let mut signals =
+        Signals::listen(settings.until_stdin_ends).context("cannot install the signal handlers")?;
     let setup = settings.peering(peer_listener.local_addr()?)?;
 
     let name = settings.node_name.clone().unwrap_or_else(host_name);
-    let peers = LatePeers::default();
+    let peers = DeferredTransport::default();
     let consensus = open(settings, name, &peers).await?;
     let node_id = consensus.node_id();
     let name = consensus.status().node_name;
-    tracing::info!(%node_id, name, data_dir = %settings.data_dir.display(), "node is open");
+    tracing::info!(%node_id, name, data_dir = %settings.data_dir.display(), "opened the data directory");
 
     let (stop, stopping) = watch::channel(false);
-    let fleet = Fleet {
-        me: node_id,
+    let fleet = StatusCollector {
+        node_id: node_id,
         peers: Arc::new(peers.clone()),
-        observatory: Arc::default(),
+        registry: Arc::default(),
         tls: Arc::default(),
     };
     let api = Api {
@@ -112,34 +115,34 @@ async fn node(
         |task, listener, router| wiring.critical.spawn(task, api::serve(listener, router, stopping.clone()));
     let mut servers = vec![serve("ApiListener", listener, api::router(api.clone()))];
     servers.extend(probes.map(|listener| serve("MetricsListener", listener, api::probes(api))));
-    tracing::info!(address = %settings.listen, "API listens");
+    tracing::info!(address = %settings.listen, "API is listening");
     if settings.insecure {
-        tracing::warn!("insecure: whoever reaches this address can change everything");
+        tracing::warn!("running with --insecure: anyone who can reach the API address has full control");
     }
 
     let upkeep = wiring.critical.spawn("MetricsUpkeep", upkeep(metrics));
-    let start = Start { setup, wiring: wiring.clone(), data, clocks };
+    let start = Startup { setup, wiring: wiring.clone(), data, clocks };
     let running = tokio::select! {
-        started = tokio::spawn(start.run(peer_listener)) => started.context("start the data plane")?,
-        why = wiring.task_failed() => {
-            tracing::error!("{why}");
-            Err(anyhow::anyhow!(why))
+        started = tokio::spawn(start.run(peer_listener)) => started.context("cannot start the data plane")?,
+        reason = wiring.task_failed() => {
+            tracing::error!("{reason}");
+            Err(anyhow::anyhow!(reason))
         }
         () = signals.next() => {
-            tracing::info!("told to stop before the data plane started");
-            wiring.finish(&stop, servers).await;
+            tracing::info!("shutdown requested before the data plane started");
+            wiring.shut_down(&stop, servers).await;
             return Ok(());
         }
     };
     let running = match running {
         Ok(running) => running,
         Err(error) => {
-            wiring.finish(&stop, servers).await;
+            wiring.shut_down(&stop, servers).await;
             return Err(error);
         }
     };
     let member = wiring.spawn_member(&running.engine);
-    tracing::info!("data plane runs");
+    tracing::info!("data plane started");
 
     let ended = tokio::select! {
         () = signals.next() => None,
@@ -147,22 +150,23 @@ async fn node(
         why = wiring.stopped() => Some(why),
     };
     match &ended {
-        None => tracing::info!("told to stop"),
+        None => tracing::info!("shutdown requested"),
         Some(why) => tracing::error!("{why}"),
     }
     upkeep.abort();
     tokio::select! {
-        () = wiring.finish(&stop, servers) => tracing::info!("stopped"),
-        () = signals.next() => tracing::warn!("told to stop again: not waiting any longer"),
+        () = wiring.shut_down(&stop, servers) => tracing::info!("stopped"),
+        () = signals.next() => tracing::warn!("second shutdown request: exiting immediately"),
     }
     member.abort();
-    running.keeper.abort();
+    running.certificate_renewal.abort();
     running.transport.stop();
     ended.map_or(Ok(()), |why| Err(anyhow::anyhow!(why)))
 }
 
-/// Opens the node that the data directory holds; in an empty one founds what was asked for.
-async fn open(settings: &Settings, name: String, peers: &LatePeers) -> anyhow::Result<Consensus> {
+/// Opens the node's state in the data directory. If the directory is empty, initializes it for `--bootstrap`
+/// or `--join`.
+async fn open(settings: &Settings, name: String, peers: &DeferredTransport) -> anyhow::Result<Consensus> {
     let options = Options {
         renames: settings.node_name.is_some(),
         peers: Arc::new(peers.clone()),
@@ -170,53 +174,59 @@ async fn open(settings: &Settings, name: String, peers: &LatePeers) -> anyhow::R
     };
     Ok(match (settings.bootstrap, settings.join.is_empty()) {
         (true, _) => Consensus::bootstrap(options).await?,
-        (false, false) => Consensus::enter(options).await?,
+        (false, false) => Consensus::join(options).await?,
         (false, true) => Consensus::open(options).await?,
     })
 }
 
-/// A node between its opened store and its running data plane.
-struct Start {
-    setup: Setup,
+/// The startup of a node whose store is open and whose data plane is not running yet.
+struct Startup {
+    setup: PeeringConfig,
     wiring: Wiring,
     data: Handle,
     clocks: Clocks,
 }
 
-struct Running {
+struct RunningNode {
     engine: Engine,
     transport: Transport,
-    keeper: JoinHandle<()>,
+    certificate_renewal: JoinHandle<()>,
 }
 
-impl Start {
-    async fn run(self, listener: TcpListener) -> anyhow::Result<Running> {
+impl Startup {
+    async fn run(self, listener: TcpListener) -> anyhow::Result<RunningNode> {
         let Self { setup, wiring, data, clocks } = &self;
         let consensus = &wiring.consensus;
         let description = setup.description(&consensus.status().node_name);
-        let (membership, recorded) = match Membership::held(setup, consensus)? {
+        let (membership, recorded) = match Membership::load(setup, consensus)? {
             Some(held) => (held, false),
-            // It may know of a group that it was added to, and not of its fleet yet.
+            // The node may already have been added to a Raft group without knowing its fleet yet.
             None if consensus.status().voters != [consensus.node_id()] => {
                 if setup.join.is_empty() {
                     anyhow::bail!(
-                        "this node hasn't joined a fleet yet: start it with --join and --join-token"
+                        "this node has not joined a fleet yet; start it with --join and --join-token"
                     );
                 }
                 (Membership::join(setup, consensus).await?, false)
             }
-            // The first of its fleet; or it is from before fleets had several nodes.
+            // This is the first node of a new fleet, or its data directory predates multi-node fleets.
             None => {
                 wiring.record_start(&description).await?;
-                (Membership::found(setup, consensus).await?, true)
+                (Membership::create_fleet(setup, consensus).await?, true)
             }
         };
         let (transport, tls) = self.connect(membership, &description, listener)?;
         let fleet = wiring.fleet.clone();
-        let kept = trust::keep(tls, consensus.clone(), fleet, setup.data_dir.clone(), setup.own.clone());
-        let keeper = wiring.critical.spawn("CertificateRenewal", kept);
+        let renewal = trust::maintain_certificates(
+            tls,
+            consensus.clone(),
+            fleet,
+            setup.data_dir.clone(),
+            setup.own.clone(),
+        );
+        let keeper = wiring.critical.spawn("CertificateRenewal", renewal);
         if !recorded {
-            wiring.record_return(&transport, &description).await?;
+            wiring.record_restart(&transport, &description).await?;
         }
         let peers: Arc<dyn Call> = Arc::new(wiring.peers.clone());
         let started = Engine::start(
@@ -226,12 +236,16 @@ impl Start {
             peers,
             CreditLimits::default(),
         );
-        let engine = data.spawn(started).await.context("start the actors")?.context("start the actors")?;
-        wiring.runs(&engine);
-        Ok(Running { engine, transport, keeper })
+        let engine = data
+            .spawn(started)
+            .await
+            .context("cannot start the actors")?
+            .context("cannot start the actors")?;
+        wiring.attach_engine(&engine);
+        Ok(RunningNode { engine, transport, certificate_renewal: keeper })
     }
 
-    /// From now on members reach this node, and it reaches them.
+    /// Starts the peer transport, which connects this node to the other members.
     fn connect(
         &self,
         membership: Membership,
@@ -241,7 +255,7 @@ impl Start {
         let Self { setup, wiring, .. } = self;
         let (consensus, node) = (wiring.consensus.clone(), wiring.consensus.node_id());
         let tls = Tls::new(membership.material)?;
-        // Set once, here.
+        // This is the only place that sets the value.
         let _ = wiring.fleet.tls.set(tls.clone());
         let options = peers::transport::Options {
             node,
@@ -251,18 +265,19 @@ impl Start {
             version: description.version.clone(),
             security: Security::Tls(tls.clone()),
             dial: Arc::new(peers::dial::TcpDial),
-            book: trust::book(&consensus, membership.members, setup.data_dir.clone()),
+            book: trust::address_book(&consensus, membership.members, setup.data_dir.clone()),
         };
         let (address, shared) = (setup.address.clone(), setup.shared.clone());
-        let door = Door { consensus, node, address, shared, own_certificates: setup.own.is_some() };
-        let transport = wiring.connect(options, Box::new(peers::dial::TcpListen(listener)), door);
-        tracing::info!(address = %setup.address, "peers reach this node");
+        let join_handler =
+            JoinHandler { consensus, node, address, shared, own_certificates: setup.own.is_some() };
+        let transport = wiring.connect(options, Box::new(peers::dial::TcpListen(listener)), join_handler);
+        tracing::info!(address = %setup.address, "accepting peer connections");
         Ok((transport, tls))
     }
 }
 
 async fn bind(flag: &str, address: SocketAddr) -> anyhow::Result<TcpListener> {
-    TcpListener::bind(address).await.with_context(|| format!("can't listen on {address} ({flag})"))
+    TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address} ({flag})"))
 }
 
 async fn upkeep(metrics: PrometheusHandle) {
@@ -272,11 +287,11 @@ async fn upkeep(metrics: PrometheusHandle) {
     }
 }
 
-/// What tells a node to stop.
+/// The events that make a node shut down.
 struct Signals {
     terminate: tokio::signal::unix::Signal,
     interrupt: tokio::signal::unix::Signal,
-    /// Told once.
+    /// Fires once, when standard input closes.
     stdin_end: Option<oneshot::Receiver<()>>,
 }
 
@@ -301,12 +316,13 @@ impl Signals {
     }
 }
 
-/// A thread of its own: a read of standard input can't be given up, and a runtime would wait for it.
+/// Returns a receiver that fires when standard input closes. The read runs on its own thread, because it
+/// cannot be cancelled and would block the runtime's shutdown.
 fn stdin_end() -> std::io::Result<oneshot::Receiver<()>> {
     let (ended, end) = oneshot::channel();
     std::thread::Builder::new().name("stdin".into()).spawn(move || {
         let read = std::io::copy(&mut std::io::stdin().lock(), &mut std::io::sink());
-        // An input that can't be read has ended as well.
+        // A read error counts as the end of the input.
         drop(read);
         let _ = ended.send(());
     })?;

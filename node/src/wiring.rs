@@ -1,41 +1,42 @@
-//! How a node's parts are put together once it is a member of its fleet, and how it ends: of the binary and of a
-//! simulated node alike, whatever network, clocks and disk they have.
+//! Connects the components of a fleet member and shuts them down. The binary and the simulation both use this
+//! module, each with its own network, clocks and disk.
 
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use actors::engine::{self, Engine};
+use actors::supervisor::engine::{self, Engine};
 use catalog::command::NodeDescription;
 use consensus::Consensus;
 use peers::critical::CriticalTasks;
 use peers::dial::Listen;
-use peers::{LatePeers, Refusal, Transport, transport};
+use peers::{DeferredTransport, HandshakeError, Transport, transport};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::peering::door::Door;
+use crate::peering::join_handler::JoinHandler;
 use crate::peering::services::Services;
-use crate::status::Fleet;
+use crate::status::StatusCollector;
 
-/// Together below the 10 s within which a stopping node exits.
+/// These four limits add up to less than the 10 s within which a stopping node must exit.
 const ENGINE_STOP_MAX: Duration = Duration::from_secs(6);
 const YIELD_MAX: Duration = Duration::from_secs(1);
 const CONSENSUS_STOP_MAX: Duration = Duration::from_millis(1_500);
 const HTTP_STOP_MAX: Duration = Duration::from_millis(500);
 
-/// A removed voter is replaced within a second, if another can vote.
+/// How long a removed node waits to lose its vote. A removed voter is replaced within a second if another
+/// node can vote.
 const VOTE_MAX: Duration = Duration::from_secs(10);
-const VOTE_LOOK_EVERY: Duration = Duration::from_millis(100);
+const VOTE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Well below the time in which others count this node as lost.
-const STOPPED_LOOK_EVERY: Duration = Duration::from_millis(500);
+/// Well below the time after which other nodes consider this node lost.
+const FAILURE_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// What there is before the data plane runs. Cheap to clone.
+/// The components that exist before the data plane starts. Cheap to clone.
 #[derive(Clone)]
 pub struct Wiring {
     pub consensus: Consensus,
-    pub peers: LatePeers,
-    pub fleet: Fleet,
+    pub peers: DeferredTransport,
+    pub fleet: StatusCollector,
     /// The node's own critical tasks, such as the API's listener. [`Wiring::stopped`] returns when one of them panics.
     pub critical: CriticalTasks,
     transport_tasks: Arc<OnceLock<CriticalTasks>>,
@@ -43,7 +44,7 @@ pub struct Wiring {
 }
 
 impl Wiring {
-    pub fn new(consensus: Consensus, peers: LatePeers, fleet: Fleet) -> Self {
+    pub fn new(consensus: Consensus, peers: DeferredTransport, fleet: StatusCollector) -> Self {
         Self {
             consensus,
             peers,
@@ -54,33 +55,41 @@ impl Wiring {
         }
     }
 
-    /// From now on members reach this node, and it reaches them; others join at it.
-    pub fn connect(&self, options: transport::Options, listener: Box<dyn Listen>, door: Door) -> Transport {
+    /// Starts the peer transport. This node can then exchange requests with other members and admit new
+    /// nodes.
+    pub fn connect(
+        &self,
+        options: transport::Options,
+        listener: Box<dyn Listen>,
+        join_handler: JoinHandler,
+    ) -> Transport {
         let transport = Transport::new(options);
         self.peers.set(transport.clone());
         let _ = self.transport_tasks.set(transport.critical_tasks());
         let Self { consensus, engine, fleet, .. } = self.clone();
         let services = Services { consensus, engine, fleet };
-        transport.listen(listener, Arc::new(services), Some(Arc::new(door)));
+        transport.listen(listener, Arc::new(services), Some(Arc::new(join_handler)));
         transport
     }
 
-    /// By its record others tell this start from the one before: nothing is mirrored before it.
+    /// Records this start in the catalog, so that other nodes can distinguish it from the previous start. The
+    /// node mirrors nothing before that.
     ///
     /// # Errors
-    /// When it can't be recorded.
+    /// Fails if the start cannot be recorded.
     pub async fn record_start(&self, description: &NodeDescription) -> anyhow::Result<()> {
         engine::record_start(&self.consensus, description).await.map_err(|error| {
             let reason = self.consensus.status().stopped.unwrap_or_else(|| error.to_string());
-            anyhow::anyhow!("this start can't be recorded: {reason}")
+            anyhow::anyhow!("cannot record this node's start in the catalog: {reason}")
         })
     }
 
-    /// As [`record_start`](Self::record_start) of a member, which may hear instead that it isn't one any more.
+    /// Like [`record_start`](Self::record_start), but for an existing member, which may learn instead that it
+    /// was removed.
     ///
     /// # Errors
-    /// When it was removed, or its start can't be recorded.
-    pub async fn record_return(
+    /// Fails if the node was removed or its start cannot be recorded.
+    pub async fn record_restart(
         &self,
         transport: &Transport,
         description: &NodeDescription,
@@ -92,43 +101,45 @@ impl Wiring {
         }
     }
 
-    /// The data plane runs, and is asked and shown from now on.
-    pub fn runs(&self, engine: &Engine) {
-        // Both are set once, here.
-        let _ = self.fleet.observatory.set(engine.observatory().clone());
+    /// Makes the running data plane available to the API and to peer requests.
+    pub fn attach_engine(&self, engine: &Engine) {
+        // This is the only place that sets these two values.
+        let _ = self.fleet.registry.set(engine.status_registry().clone());
         let _ = self.engine.set(engine.clone());
     }
 
-    /// Returns when this node is no longer a member: by its own catalog, or by another's word.
+    /// Returns a message when the local catalog or another node reports that this node was removed from the
+    /// fleet.
     pub async fn removed(&self, transport: &Transport) -> String {
         let me = self.consensus.node_id();
-        let (mut applied, mut refusals) = (self.consensus.watch(), transport.refusals());
-        let here = applied.wait_for(|now| now.catalog.fleet.removed.contains_key(&me));
-        let said =
-            refusals.wait_for(|all| all.values().any(|refusal| matches!(refusal, Refusal::Removed(_))));
+        let (mut applied, mut refusals) = (self.consensus.watch(), transport.handshake_errors());
+        let in_catalog = applied.wait_for(|now| now.catalog.fleet.removed.contains_key(&me));
+        let reported_by_peer = refusals
+            .wait_for(|all| all.values().any(|refusal| matches!(refusal, HandshakeError::Removed(_))));
         let is_removed = tokio::select! {
             biased;
-            found = here => found.is_ok(),
-            found = said => found.is_ok(),
+            found = in_catalog => found.is_ok(),
+            found = reported_by_peer => found.is_ok(),
         };
         if !is_removed {
-            // Consensus or transport stops, which is noticed elsewhere.
+            // Consensus or the transport is stopping, which another task handles.
             std::future::pending::<()>().await;
         }
         let gone = self.consensus.watch().borrow().catalog.fleet.removed.contains_key(&me);
-        if gone && tokio::time::timeout(VOTE_MAX, self.no_longer_votes()).await.is_err() {
-            tracing::warn!("this node's vote wasn't taken away within {VOTE_MAX:?}; going without it");
+        if gone && tokio::time::timeout(VOTE_MAX, self.wait_until_not_voter()).await.is_err() {
+            tracing::warn!("this node is still a Raft voter after {VOTE_MAX:?}; stopping anyway");
         }
         format!(
-            "this node ({me}) was removed from its fleet and has stopped; to take part again it joins as a new node, \
-             with an empty data directory: lockstep server --data-dir DIR --join ADDRESS --join-token TOKEN"
+            "this node ({me}) was removed from its fleet and has stopped; to rejoin as a new node, start \
+             it with an empty data directory: lockstep server --data-dir DIR --join ADDRESS --join-token \
+             TOKEN"
         )
     }
 
-    /// Until then a majority may need it.
-    async fn no_longer_votes(&self) {
+    /// Waits until this node is no longer a voter. Until then, a majority may need its vote.
+    async fn wait_until_not_voter(&self) {
         while self.consensus.status().voters.contains(&self.consensus.node_id()) {
-            tokio::time::sleep(VOTE_LOOK_EVERY).await;
+            tokio::time::sleep(VOTE_POLL_INTERVAL).await;
         }
     }
 
@@ -137,8 +148,9 @@ impl Wiring {
         self.critical.spawn("FleetMember", engine.member().clone().run())
     }
 
-    /// Returns the reason when the node must exit: a critical task has panicked, or consensus has stopped. Without
-    /// consensus the node learns of no change, and other nodes take over the partitions that it would go on to append.
+    /// Returns the reason when the node must exit, because a critical task has panicked or consensus has
+    /// stopped. Without consensus the node learns of no changes, and would keep appending to partitions that
+    /// other nodes have taken over.
     pub async fn stopped(&self) -> String {
         until_some(|| self.consensus.status().stopped.or_else(|| self.task_failure())).await
     }
@@ -149,30 +161,34 @@ impl Wiring {
     }
 
     fn task_failure(&self) -> Option<String> {
-        let of_transport = || self.transport_tasks.get()?.failure();
-        self.critical.failure().or_else(of_transport).or_else(|| self.engine.get()?.failure())
+        let transport_failure = || self.transport_tasks.get()?.failure();
+        self.critical.failure().or_else(transport_failure).or_else(|| self.engine.get()?.failure())
     }
 
-    /// Hands everything over and stops, data plane first; each within its limit, because whatever is left
-    /// undone is what a crash would leave undone. `stop` ends the servers.
-    pub async fn finish(&self, stop: &watch::Sender<bool>, servers: Vec<JoinHandle<()>>) {
+    /// Hands over this node's partitions and Raft leadership and shuts down, starting with the data plane.
+    /// `stop` ends the HTTP servers.
+    ///
+    /// Each step has a time limit. Cutting a step short is safe, because the result is the same as after a
+    /// crash.
+    pub async fn shut_down(&self, stop: &watch::Sender<bool>, servers: Vec<JoinHandle<()>>) {
         if let Some(engine) = self.engine.get()
             && !engine.leave(ENGINE_STOP_MAX).await
         {
             tracing::info!(
-                "not everything was handed over or stopped within {ENGINE_STOP_MAX:?}; going on without it"
+                "the data plane did not hand over and stop within {ENGINE_STOP_MAX:?}; continuing the \
+                 shutdown"
             );
         }
         if let Ok(Some(to)) = tokio::time::timeout(YIELD_MAX, self.consensus.yield_leadership()).await {
-            tracing::info!(%to, "the Raft leadership was handed over");
+            tracing::info!(%to, "transferred the Raft leadership");
         }
         stop.send_replace(true);
         for server in servers {
-            // An open connection doesn't keep the node.
+            // An open connection must not delay the exit.
             let _ = tokio::time::timeout(HTTP_STOP_MAX, server).await;
         }
         if tokio::time::timeout(CONSENSUS_STOP_MAX, self.consensus.shutdown()).await.is_err() {
-            tracing::warn!("consensus did not stop within {CONSENSUS_STOP_MAX:?}; going on without it");
+            tracing::warn!("consensus did not stop within {CONSENSUS_STOP_MAX:?}; continuing the shutdown");
         }
     }
 }
@@ -180,8 +196,8 @@ impl Wiring {
 async fn until_some(reason: impl Fn() -> Option<String>) -> String {
     loop {
         if let Some(why) = reason() {
-            return format!("this node stops: {why}");
+            return format!("this node is stopping: {why}");
         }
-        tokio::time::sleep(STOPPED_LOOK_EVERY).await;
+        tokio::time::sleep(FAILURE_POLL_INTERVAL).await;
     }
 }

@@ -1,4 +1,4 @@
-//! The seam between whoever calls a member and however the call gets there.
+//! The interface between the code that calls a member and the transport that carries the call.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -7,22 +7,22 @@ use std::time::Duration;
 use bytes::Bytes;
 use catalog::NodeId;
 
-use crate::refusal::Refusal;
+use crate::handshake_error::HandshakeError;
 
-/// Who a call is for, at the member that is called.
+/// The service on the called member that handles a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Service {
-    /// Consensus: entries, votes, snapshots, forwarded commands.
+    /// Consensus: log entries, votes, snapshots and forwarded commands.
     Raft = 1,
-    /// The coordinator: reports and leases.
+    /// The coordinator: heartbeats and leases.
     Fleet = 2,
-    /// Whoever answers for what runs on that node.
+    /// Status queries about the work that runs on the node.
     Status = 3,
 }
 
 impl Service {
-    /// For metrics.
+    /// Returns the metric label value.
     pub fn name(self) -> &'static str {
         match self {
             Self::Raft => "raft",
@@ -31,7 +31,7 @@ impl Service {
         }
     }
 
-    pub(crate) fn of(byte: u8) -> Option<Self> {
+    pub(crate) fn from_byte(byte: u8) -> Option<Self> {
         [Self::Raft, Self::Fleet, Self::Status].into_iter().find(|service| *service as u8 == byte)
     }
 }
@@ -39,60 +39,59 @@ impl Service {
 pub type CallFuture = Pin<Box<dyn Future<Output = Result<Bytes, CallError>> + Send>>;
 pub type ServeFuture = Pin<Box<dyn Future<Output = Bytes> + Send>>;
 
-/// No call waits for longer: what takes longer is asked for again.
-pub const WITHIN_MAX: Duration = Duration::from_secs(60);
+/// The maximum timeout of a call. A caller that needs longer must repeat the call.
+pub const CALL_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
 /// Calls other members.
 pub trait Call: Send + Sync {
-    /// Sends `request` to the member's service; its answer, or why there is none after at most
-    /// `within` (and never more than [`WITHIN_MAX`]). Without an answer the request may have been served all the same.
+    /// Sends `request` to the member's service and returns the response. The call fails after `within`, which
+    /// is capped at [`CALL_TIMEOUT_MAX`]. A failed call may still have been served.
     fn call(&self, to: NodeId, service: Service, request: Bytes, within: Duration) -> CallFuture;
 
-    /// Those of whom an address is known, as far as anybody told.
+    /// Returns the members whose address is known.
     fn members(&self) -> Vec<NodeId> {
         Vec::new()
     }
 }
 
-/// Answers other members. An error is for the service to put into the bytes that it answers with.
+/// Serves calls from other members. A service encodes its errors in the response bytes.
 ///
-/// The future is dropped when it isn't done some time after the caller gave up ([`crate::transport`]).
+/// The future is dropped if it is still running shortly after the caller's deadline ([`crate::transport`]).
 pub trait Serve: Send + Sync {
     fn serve(&self, from: NodeId, service: Service, request: Bytes) -> ServeFuture;
 }
 
-/// Why a call was not answered.
+/// The reason why a call returned no response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum CallError {
-    /// Nobody knows where it is. Not sent.
-    #[error("the address of node {0} isn't known")]
+    /// The node's address is unknown. The request was not sent.
+    #[error("the address of node {0} is unknown")]
     NoAddress(NodeId),
-    /// No connection, or it broke: in doubt if anything was sent.
-    #[error("node {node} at {address} can't be reached: {why}")]
+    /// The connection could not be opened or was lost. If the request was sent, its outcome is in doubt.
+    #[error("node {node} at {address} is unreachable: {why}")]
     Unreachable { node: NodeId, address: String, why: String },
-    /// One of the two refuses the other: another fleet, another version, a certificate, a removed node.
-    /// Not sent.
-    #[error("node {node} at {address} and this one don't talk: {why}")]
-    Refused { node: NodeId, address: String, why: Refusal },
-    #[error("node {node} didn't answer within {within:?}")]
+    /// One node rejected the other because of its fleet, version, certificate or removal. The request was not
+    /// sent.
+    #[error("the handshake with node {node} at {address} failed: {why}")]
+    Refused { node: NodeId, address: String, why: HandshakeError },
+    #[error("node {node} did not respond within {within:?}")]
     Deadline { node: NodeId, within: Duration },
-    /// Not sent.
-    #[error("{bytes} bytes are too many for a call, {max} at most")]
+    /// The request was not sent.
+    #[error("the request has {bytes} bytes, which exceeds the limit of {max}")]
     TooLarge { bytes: usize, max: usize },
-    /// Too many calls to it are under way. Not served.
-    #[error("node {0} is busy with as many calls as it may have at once")]
+    /// Too many calls to the node are in flight. The request was not served.
+    #[error("node {0} is busy: too many calls are in flight")]
     Busy(NodeId),
-    /// It took the call, and gives no answer.
-    #[error("node {node} gives no answer: {why}")]
-    Unanswered { node: NodeId, why: String },
-    /// This node is stopping.
+    /// The node received the call but could not produce a response.
+    #[error("node {node} could not serve the call: {why}")]
+    NotServed { node: NodeId, why: String },
     #[error("this node is stopping")]
     Stopping,
 }
 
 impl CallError {
-    /// For metrics.
+    /// Returns the metric label value.
     pub fn name(&self) -> &'static str {
         match self {
             Self::NoAddress(_) => "no_address",
@@ -101,16 +100,16 @@ impl CallError {
             Self::Deadline { .. } => "deadline",
             Self::TooLarge { .. } => "too_large",
             Self::Busy(_) => "busy",
-            Self::Unanswered { .. } => "unanswered",
+            Self::NotServed { .. } => "unanswered",
             Self::Stopping => "stopping",
         }
     }
 }
 
-/// Of a fleet of one: nobody can be called.
-pub struct Alone;
+/// The transport of a single-node fleet. It fails every call with `NoAddress`.
+pub struct NoPeers;
 
-impl Call for Alone {
+impl Call for NoPeers {
     fn call(&self, to: NodeId, _: Service, _: Bytes, _: Duration) -> CallFuture {
         Box::pin(std::future::ready(Err(CallError::NoAddress(to))))
     }

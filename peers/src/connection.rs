@@ -1,8 +1,8 @@
-//! A connection to a member: many calls at once, each answered by its number, in any order.
+//! An outbound connection to a member. It multiplexes calls, and matches responses to them by call id in any
+//! order.
 //!
-//! A call that is given up frees its place at once; an answer that nobody waits for is dropped. While
-//! something is owed the other end is asked whether it is there, so that a connection which only looks
-//! open doesn't outlive [`SILENT_MAX`].
+//! An abandoned call frees its slot immediately, and its response is dropped. While a response is outstanding
+//! the connection pings the peer, so a dead connection is closed after [`UNRESPONSIVE_TIMEOUT`].
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -16,34 +16,34 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::call::{CallError, Service};
 use crate::dial::BoxedStream;
-use crate::frame::{self, CALL_BYTES_MAX, Frame, FrameError, Kind};
-use crate::heard::Heard;
-use crate::lane::Lane;
-use crate::meters::{self, Direction};
-use crate::tls::trouble;
+use crate::frame::{self, CALL_BYTES_MAX, Frame, FrameError, FrameKind};
+use crate::last_seen::LastSeen;
+use crate::metrics::{self, Direction};
+use crate::tls::errors;
+use crate::traffic_class::TrafficClass;
 
-/// Owed for so long: the other end is asked whether it is there. Answers take milliseconds.
+/// How long a response may be outstanding before the peer is pinged. Responses normally take milliseconds.
 const PING_AFTER: Duration = Duration::from_secs(1);
 
-/// Owed for so long, and no answer to a ping either: what is under way is lost. A member that is silent
-/// for 2 s counts as lost anyway (ADR 6).
-pub(crate) const SILENT_MAX: Duration = Duration::from_secs(3);
+/// How long the peer may send nothing, not even a pong, before the connection is closed and its calls fail. A
+/// member already counts as lost after 2 s without contact (ADR 6).
+pub(crate) const UNRESPONSIVE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Not used for so long: closed. Those that carry heartbeats never are.
-const IDLE_MAX: Duration = Duration::from_secs(60);
+/// How long a connection may be unused before it is closed. Connections that carry heartbeats are never idle.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-const WATCH_EVERY: Duration = Duration::from_millis(500);
+const LIVENESS_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-/// Small answers arrive with one system call.
+/// The size of the read buffer, which lets one system call read a small response.
 const READ_BUFFER_BYTES: usize = 16 * 1024;
 
-/// Why the other end doesn't answer a call that it has taken.
+/// The reason why the peer could not serve a call that it received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub(crate) enum Unanswered {
+pub(crate) enum NotServedReason {
     Busy = 1,
     TooLarge = 2,
-    Late = 3,
+    TimedOut = 3,
     NoSuchService = 4,
 }
 
@@ -53,56 +53,61 @@ pub(crate) struct Connection {
     frames: mpsc::Sender<Frame>,
     slots: Semaphore,
     state: Mutex<State>,
-    /// Why it was closed.
+    /// The reason why the connection was closed, or `None` while it is open.
     closed: watch::Sender<Option<String>>,
-    heard: Heard,
+    last_seen: LastSeen,
 }
 
 struct State {
-    calls: u64,
-    waiting: BTreeMap<u64, Waiting>,
-    /// Since when something is owed and nothing has come.
-    owed_since: Option<Instant>,
-    used: Instant,
-    answers: u64,
+    last_call_id: u64,
+    pending: BTreeMap<u64, PendingCall>,
+    /// The time since which a response has been outstanding without any frame arriving.
+    waiting_since: Option<Instant>,
+    last_used: Instant,
+    responses: u64,
 }
 
-struct Waiting {
+struct PendingCall {
     service: Service,
     reply: oneshot::Sender<Frame>,
 }
 
-/// Gives up a call's number whatever becomes of its caller.
-struct Place<'a> {
+/// Removes a call from the pending calls when its caller finishes or is cancelled.
+struct PendingCallGuard<'a> {
     connection: &'a Connection,
     call: u64,
 }
 
-impl Drop for Place<'_> {
+impl Drop for PendingCallGuard<'_> {
     fn drop(&mut self) {
-        self.connection.state().waiting.remove(&self.call);
+        self.connection.state().pending.remove(&self.call);
     }
 }
 
 impl Connection {
-    /// The second half is for [`run`].
+    /// Returns the connection, and the queue of outgoing frames to pass to [`run`].
     pub fn new(
         node: NodeId,
         address: String,
-        lane: Lane,
-        heard: Heard,
+        class: TrafficClass,
+        last_seen: LastSeen,
     ) -> (Arc<Self>, mpsc::Receiver<Frame>) {
-        let (frames, queue) = mpsc::channel(lane.calls_max());
-        let state =
-            State { calls: 0, waiting: BTreeMap::new(), owed_since: None, used: Instant::now(), answers: 0 };
+        let (frames, queue) = mpsc::channel(class.calls_max());
+        let state = State {
+            last_call_id: 0,
+            pending: BTreeMap::new(),
+            waiting_since: None,
+            last_used: Instant::now(),
+            responses: 0,
+        };
         let connection = Self {
             node,
             address,
             frames,
-            slots: Semaphore::new(lane.calls_max()),
+            slots: Semaphore::new(class.calls_max()),
             state: Mutex::new(state),
             closed: watch::Sender::new(None),
-            heard,
+            last_seen,
         };
         (Arc::new(connection), queue)
     }
@@ -115,153 +120,164 @@ impl Connection {
         self.closed.borrow().is_some()
     }
 
-    /// Whether it was of any use.
-    pub fn has_answered(&self) -> bool {
-        self.state().answers > 0
+    /// Returns true if at least one call has received a response.
+    pub fn has_responded(&self) -> bool {
+        self.state().responses > 0
     }
 
-    /// Calls that are under way are in doubt.
+    /// Closes the connection. The outcome of calls in flight is in doubt.
     pub fn close(&self, why: String) {
         self.closed.send_if_modified(|closed| closed.is_none().then(|| *closed = Some(why)).is_some());
-        self.state().waiting.clear();
+        self.state().pending.clear();
     }
 
-    fn broken(&self) -> CallError {
+    fn closed_error(&self) -> CallError {
         let why = self.closed.borrow().clone().unwrap_or_else(|| "the connection was closed".into());
         CallError::Unreachable { node: self.node, address: self.address.clone(), why }
     }
 
+    /// Sends a request and waits for its response.
+    ///
     /// # Errors
-    /// [`CallError`]: `late` at the deadline.
+    /// Returns `timeout_error` at the deadline, or another [`CallError`] if the connection closes or the peer
+    /// cannot serve the call.
     pub async fn call(
         &self,
         service: Service,
         request: Bytes,
         deadline: Instant,
-        late: CallError,
+        timeout_error: CallError,
     ) -> Result<Bytes, CallError> {
         let _slot = match timeout_at(deadline, self.slots.acquire()).await {
             Ok(Ok(slot)) => slot,
-            Ok(Err(_)) => return Err(self.broken()),
-            Err(_) => return Err(late),
+            Ok(Err(_)) => return Err(self.closed_error()),
+            Err(_) => return Err(timeout_error),
         };
-        let (reply, answer) = oneshot::channel();
-        let place = self.place(service, reply)?;
+        let (reply, response) = oneshot::channel();
+        let guard = self.register_call(service, reply)?;
         let left = deadline.saturating_duration_since(Instant::now()).as_millis();
         let frame = Frame {
             within_ms: u32::try_from(left).unwrap_or(u32::MAX),
-            ..Frame::of_call(Kind::Request, place.call, request).with_detail(service as u8)
+            ..Frame::for_call(FrameKind::Request, guard.call, request).with_detail(service as u8)
         };
         match timeout_at(deadline, self.frames.send(frame)).await {
             Ok(Ok(())) => {}
-            Ok(Err(_)) => return Err(self.broken()),
-            Err(_) => return Err(late),
+            Ok(Err(_)) => return Err(self.closed_error()),
+            Err(_) => return Err(timeout_error),
         }
-        match timeout_at(deadline, answer).await {
-            Ok(Ok(frame)) => self.answer(frame),
-            Ok(Err(_)) => Err(self.broken()),
-            Err(_) => Err(late),
+        match timeout_at(deadline, response).await {
+            Ok(Ok(frame)) => self.to_result(frame),
+            Ok(Err(_)) => Err(self.closed_error()),
+            Err(_) => Err(timeout_error),
         }
     }
 
-    fn place(&self, service: Service, reply: oneshot::Sender<Frame>) -> Result<Place<'_>, CallError> {
+    fn register_call(
+        &self,
+        service: Service,
+        reply: oneshot::Sender<Frame>,
+    ) -> Result<PendingCallGuard<'_>, CallError> {
         let mut state = self.state();
-        // Under the lock: whatever closes it either sees this call or is seen here.
+        // Check while holding the lock, so that a concurrent `close` either clears this call or is noticed
+        // here.
         if self.is_closed() {
             drop(state);
-            return Err(self.broken());
+            return Err(self.closed_error());
         }
-        state.calls += 1;
-        state.used = Instant::now();
-        let call = state.calls;
-        state.waiting.insert(call, Waiting { service, reply });
-        Ok(Place { connection: self, call })
+        state.last_call_id += 1;
+        state.last_used = Instant::now();
+        let call = state.last_call_id;
+        state.pending.insert(call, PendingCall { service, reply });
+        Ok(PendingCallGuard { connection: self, call })
     }
 
-    fn answer(&self, frame: Frame) -> Result<Bytes, CallError> {
-        if frame.kind == Kind::Answer {
+    fn to_result(&self, frame: Frame) -> Result<Bytes, CallError> {
+        if frame.kind == FrameKind::Response {
             return Ok(frame.body);
         }
-        if frame.detail == Unanswered::Busy as u8 {
+        if frame.detail == NotServedReason::Busy as u8 {
             return Err(CallError::Busy(self.node));
         }
         let why = String::from_utf8_lossy(&frame.body).into_owned();
-        Err(CallError::Unanswered { node: self.node, why })
+        Err(CallError::NotServed { node: self.node, why })
     }
 
-    fn received(&self, frame: Frame) -> Result<(), FrameError> {
-        self.heard.mark(self.node);
+    fn on_received(&self, frame: Frame) -> Result<(), FrameError> {
+        self.last_seen.mark(self.node);
         let mut state = self.state();
         let waiting = match frame.kind {
-            Kind::Answer | Kind::Unanswered => state.waiting.remove(&frame.call),
-            Kind::Pong => None,
+            FrameKind::Response | FrameKind::NotServed => state.pending.remove(&frame.call),
+            FrameKind::Pong => None,
             other => return Err(FrameError::Kind(other as u8)),
         };
-        state.owed_since = (!state.waiting.is_empty()).then(Instant::now);
-        if let Some(Waiting { service, reply }) = waiting {
-            state.answers += 1;
+        state.waiting_since = (!state.pending.is_empty()).then(Instant::now);
+        if let Some(PendingCall { service, reply }) = waiting {
+            state.responses += 1;
             drop(state);
-            meters::bytes(service, Direction::In, frame.bytes());
-            // Its caller may have given up this moment.
+            metrics::bytes(service, Direction::In, frame.bytes());
+            // The caller may have just abandoned the call.
             let _ = reply.send(frame);
         }
         Ok(())
     }
 
-    /// Whether the frame is still wanted.
+    /// Returns false for a request whose caller has abandoned it.
     fn is_wanted(&self, frame: &Frame) -> bool {
-        frame.kind != Kind::Request || self.state().waiting.contains_key(&frame.call)
+        frame.kind != FrameKind::Request || self.state().pending.contains_key(&frame.call)
     }
 
-    fn sent(&self, frame: &Frame) {
-        self.state().owed_since.get_or_insert_with(Instant::now);
-        if let (Kind::Request, Some(service)) = (frame.kind, Service::of(frame.detail)) {
-            meters::bytes(service, Direction::Out, frame.bytes());
+    fn on_sent(&self, frame: &Frame) {
+        self.state().waiting_since.get_or_insert_with(Instant::now);
+        if let (FrameKind::Request, Some(service)) = (frame.kind, Service::from_byte(frame.detail)) {
+            metrics::bytes(service, Direction::Out, frame.bytes());
         }
     }
 
-    /// Ends when the other end owes something for too long, or nobody needs the connection.
-    async fn watch(&self) -> String {
+    /// Pings the peer when necessary. Returns the reason to close the connection once the peer is
+    /// unresponsive or the connection is idle.
+    async fn monitor_liveness(&self) -> String {
         loop {
-            tokio::time::sleep(WATCH_EVERY).await;
-            let (owed, used, waits) = {
+            tokio::time::sleep(LIVENESS_CHECK_INTERVAL).await;
+            let (waited, idle_for, no_pending_calls) = {
                 let state = self.state();
                 (
-                    state.owed_since.map(|since| since.elapsed()),
-                    state.used.elapsed(),
-                    state.waiting.is_empty(),
+                    state.waiting_since.map(|since| since.elapsed()),
+                    state.last_used.elapsed(),
+                    state.pending.is_empty(),
                 )
             };
-            match owed {
-                Some(owed) if owed >= SILENT_MAX => {
-                    return format!("nothing came from it for {SILENT_MAX:?}");
+            match waited {
+                Some(owed) if owed >= UNRESPONSIVE_TIMEOUT => {
+                    return format!("the peer sent nothing for {UNRESPONSIVE_TIMEOUT:?}");
                 }
                 Some(owed) if owed >= PING_AFTER => {
-                    // A queue that is full says that nothing leaves: that ends by itself.
-                    let _ = self.frames.try_send(Frame::new(Kind::Ping, Bytes::new()));
+                    // A full queue means that writes are stalled, which ends in a timeout anyway.
+                    let _ = self.frames.try_send(Frame::new(FrameKind::Ping, Bytes::new()));
                 }
-                None if waits && used >= IDLE_MAX => return format!("it wasn't used for {IDLE_MAX:?}"),
+                None if no_pending_calls && idle_for >= IDLE_TIMEOUT => {
+                    return format!("the connection was idle for {IDLE_TIMEOUT:?}");
+                }
                 _ => {}
             }
         }
     }
 }
 
-/// Carries calls until the connection ends; why it did.
+/// Reads and writes frames until the connection ends, and returns the reason why it ended.
 pub(crate) async fn run(
     connection: &Connection,
     stream: BoxedStream,
     queue: mpsc::Receiver<Frame>,
 ) -> String {
-    let _open = meters::Open::new(Direction::Out);
+    let _open = metrics::OpenConnectionGuard::new(Direction::Out);
     let (reader, writer) = tokio::io::split(stream);
     let mut closed = connection.closed.subscribe();
     let why = tokio::select! {
         biased;
-        _ = closed.wait_for(Option::is_some) => "it was closed".into(),
-        error = read(connection, reader) => in_words(&error),
-        error = write(connection, writer, queue) => in_words(&error),
-        why = connection.watch() => why,
+        _ = closed.wait_for(Option::is_some) => "the connection was closed".into(),
+        error = read(connection, reader) => describe_frame_error(&error),
+        error = write(connection, writer, queue) => describe_frame_error(&error),
+        why = connection.monitor_liveness() => why,
     };
     connection.close(why);
     connection.closed.borrow().clone().unwrap_or_default()
@@ -271,7 +287,7 @@ async fn read(connection: &Connection, reader: impl AsyncRead + Unpin) -> FrameE
     let mut reader = BufReader::with_capacity(READ_BUFFER_BYTES, reader);
     loop {
         let received = match frame::read(&mut reader, CALL_BYTES_MAX).await {
-            Ok(frame) => connection.received(frame),
+            Ok(frame) => connection.on_received(frame),
             Err(error) => Err(error),
         };
         if let Err(error) = received {
@@ -292,7 +308,7 @@ async fn write(
                 if let Err(error) = frame::flush(&mut writer).await {
                     return error;
                 }
-                // The connection holds the other half for as long as this runs.
+                // The connection holds the sender for as long as this function runs.
                 let Some(frame) = queue.recv().await else { return FrameError::Closed };
                 frame
             }
@@ -300,16 +316,16 @@ async fn write(
         if !connection.is_wanted(&frame) {
             continue;
         }
-        connection.sent(&frame);
+        connection.on_sent(&frame);
         if let Err(error) = frame::write(&mut writer, &frame).await {
             return error;
         }
     }
 }
 
-pub(crate) fn in_words(error: &FrameError) -> String {
+pub(crate) fn describe_frame_error(error: &FrameError) -> String {
     match error {
-        FrameError::Stream(error) => trouble::words(error),
+        FrameError::Stream(error) => errors::describe(error),
         other => other.to_string(),
     }
 }

@@ -1,5 +1,5 @@
-//! The seam between calls and the network: how byte streams to and from other nodes come about, and
-//! chance. TLS and frames run on top of what these return.
+//! The injected network dependencies: opening and accepting byte streams, and randomness. TLS and framing run
+//! on top of these streams.
 
 use std::future::Future;
 use std::io;
@@ -9,7 +9,7 @@ use std::sync::Arc;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 
-/// A byte stream both ways.
+/// A bidirectional byte stream.
 pub trait Stream: AsyncRead + AsyncWrite + Unpin + Send {}
 
 impl<S: AsyncRead + AsyncWrite + Unpin + Send> Stream for S {}
@@ -21,7 +21,7 @@ pub type AcceptFuture<'a> = Pin<Box<dyn Future<Output = io::Result<Accepted>> + 
 /// A stream that another node opened.
 pub struct Accepted {
     pub stream: BoxedStream,
-    /// Where it comes from: for logs.
+    /// The remote address, for logs and for rate limiting of joins.
     pub from: String,
 }
 
@@ -29,8 +29,8 @@ pub trait Dial: Send + Sync {
     /// Opens a stream to `host:port`.
     fn dial(&self, address: Arc<str>) -> DialFuture;
 
-    /// Spreads what would happen at once elsewhere. A simulation takes it from its seed.
-    #[expect(clippy::disallowed_methods, reason = "production's source")]
+    /// Returns a random number for retry jitter. The simulation derives it from its seed.
+    #[expect(clippy::disallowed_methods, reason = "the production source of randomness")]
     fn random(&self) -> u64 {
         rand::random()
     }
@@ -40,11 +40,11 @@ pub trait Listen: Send {
     fn accept(&mut self) -> AcceptFuture<'_>;
 }
 
-/// TCP.
+/// Opens TCP connections.
 pub struct TcpDial;
 
 impl Dial for TcpDial {
-    #[expect(clippy::disallowed_methods, reason = "production's network")]
+    #[expect(clippy::disallowed_methods, reason = "the production network")]
     fn dial(&self, address: Arc<str>) -> DialFuture {
         Box::pin(async move {
             let stream = TcpStream::connect(&*address).await?;
@@ -54,7 +54,7 @@ impl Dial for TcpDial {
     }
 }
 
-/// TCP.
+/// Accepts TCP connections.
 pub struct TcpListen(pub TcpListener);
 
 impl Listen for TcpListen {

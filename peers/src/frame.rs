@@ -1,11 +1,11 @@
-//! Frames: what two nodes send each other, one after the other, over any byte stream.
+//! Reads and writes the frames that two nodes exchange over a byte stream.
 //!
 //! ```text
-//! length u32 │ kind u8 │ detail u8 │ call u64 │ within_ms u32 │ body      (big endian; length: of what follows)
+//! length u32 │ kind u8 │ detail u8 │ call u64 │ within_ms u32 │ body
 //! ```
 //!
-//! Reading never allocates for bytes that haven't come, and never waits for the rest of a frame for
-//! longer than it takes a peer that is alive to send some of it.
+//! Integers are big endian, and `length` counts the bytes that follow it. The reader grows its buffer as
+//! bytes arrive instead of trusting `length`, and times out if the peer stalls within a frame.
 
 use std::io;
 use std::time::Duration;
@@ -15,35 +15,36 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
 use crate::dial::BoxedStream;
 
-/// Of a call, and of its answer: a snapshot's chunk, a command that assigns tens of thousands of
-/// partitions.
+/// The maximum size of a request or response. It fits a snapshot chunk, or a command that assigns tens of
+/// thousands of partitions.
 pub const CALL_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// Of any frame before both sides know who the other is. An admission holds a few certificates and the
-/// addresses of a fleet.
+/// The maximum size of a frame before the nodes have identified each other. It fits a join response, which
+/// contains a few certificates and the fleet's addresses.
 pub(crate) const HANDSHAKE_FRAME_BYTES_MAX: usize = 64 * 1024;
 
-/// The peer sends or takes nothing for so long in the middle of a frame: it hangs, or the network does.
-const STALLED_AFTER: Duration = Duration::from_secs(5);
+/// How long a read or write within a frame may make no progress before the peer or the network is considered
+/// hung.
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Written at once: what leaves within [`STALLED_AFTER`] on the slowest network that is
-/// of use.
+/// The size of one write. The slowest usable network can send this much within [`STALL_TIMEOUT`].
 const WRITE_BYTES: usize = 64 * 1024;
 
-/// Buffers grow as their bytes arrive, at most doubling: a length costs nothing by itself.
+/// The initial size of a body buffer. The buffer then at most doubles as bytes arrive, so a large declared
+/// length allocates little.
 const GROW_BYTES: usize = 64 * 1024;
 
 const HEADER_BYTES: usize = 14;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-pub(crate) enum Kind {
+pub(crate) enum FrameKind {
     Hello = 1,
     Welcome = 2,
     Refused = 3,
     Request = 4,
-    Answer = 5,
-    Unanswered = 6,
+    Response = 5,
+    NotServed = 6,
     Ping = 7,
     Pong = 8,
     JoinHello = 9,
@@ -52,16 +53,16 @@ pub(crate) enum Kind {
     Admitted = 12,
 }
 
-impl Kind {
-    fn of(byte: u8) -> Option<Self> {
-        use Kind::*;
+impl FrameKind {
+    fn from_byte(byte: u8) -> Option<Self> {
+        use FrameKind::*;
         let kinds = [
             Hello,
             Welcome,
             Refused,
             Request,
-            Answer,
-            Unanswered,
+            Response,
+            NotServed,
             Ping,
             Pong,
             JoinHello,
@@ -75,22 +76,22 @@ impl Kind {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Frame {
-    pub kind: Kind,
-    /// A service, or a reason, as the kind says.
+    pub kind: FrameKind,
+    /// A service or a reason code, depending on the kind.
     pub detail: u8,
-    /// Which call it belongs to.
+    /// The id of the call that the frame belongs to.
     pub call: u64,
-    /// For how long the caller waits.
+    /// The caller's remaining timeout.
     pub within_ms: u32,
     pub body: Bytes,
 }
 
 impl Frame {
-    pub fn new(kind: Kind, body: impl Into<Bytes>) -> Self {
+    pub fn new(kind: FrameKind, body: impl Into<Bytes>) -> Self {
         Self { kind, detail: 0, call: 0, within_ms: 0, body: body.into() }
     }
 
-    pub fn of_call(kind: Kind, call: u64, body: Bytes) -> Self {
+    pub fn for_call(kind: FrameKind, call: u64, body: Bytes) -> Self {
         Self { call, ..Self::new(kind, body) }
     }
 
@@ -98,14 +99,14 @@ impl Frame {
         Self { detail, ..self }
     }
 
-    /// On the wire.
+    /// Returns the size of the frame on the wire.
     pub fn bytes(&self) -> usize {
         4 + HEADER_BYTES + self.body.len()
     }
 
     fn header(&self) -> BytesMut {
         let mut header = BytesMut::with_capacity(4 + HEADER_BYTES);
-        // A body is bounded by CALL_BYTES_MAX before it gets here.
+        // Callers limit the body to `CALL_BYTES_MAX`.
         header.put_u32(u32::try_from(HEADER_BYTES + self.body.len()).unwrap_or(u32::MAX));
         header.put_u8(self.kind as u8);
         header.put_u8(self.detail);
@@ -115,32 +116,37 @@ impl Frame {
     }
 }
 
-/// Why there is no frame. After any of these a connection is of no more use.
+/// An error from reading or writing a frame. The connection is unusable afterwards.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum FrameError {
-    #[error("it closed the connection")]
+    #[error("the peer closed the connection")]
     Closed,
-    #[error("{bytes} bytes where {min} to {max} were expected: it doesn't speak this protocol")]
+    #[error(
+        "received a frame length of {bytes} bytes, expected {min} to {max}: the peer does not use this \
+         protocol"
+    )]
     Length { bytes: usize, min: usize, max: usize },
-    #[error("a frame of the unknown kind {0}: it doesn't speak this protocol")]
+    #[error("received a frame of unknown kind {0}: the peer does not use this protocol")]
     Kind(u8),
-    #[error("nothing more for {STALLED_AFTER:?} in the middle of a frame")]
+    #[error("the connection stalled for {STALL_TIMEOUT:?} in the middle of a frame")]
     Stalled,
-    #[error("it doesn't read what it asked for")]
+    #[error("the peer is not reading its responses")]
     Unread,
     #[error(transparent)]
     Stream(#[from] io::Error),
 }
 
 impl FrameError {
-    /// Whether the peer sent what no node sends.
-    pub fn is_garbage(&self) -> bool {
+    /// Returns true if the peer sent bytes that no Lockstep node sends.
+    pub fn is_malformed(&self) -> bool {
         matches!(self, Self::Length { .. } | Self::Kind(_))
     }
 }
 
-/// The next frame, with a body of at most `body_bytes_max`. However long it takes to begin; once it has
-/// begun, the rest must follow. Not to be dropped and begun anew.
+/// Reads the next frame, whose body may have at most `body_bytes_max` bytes.
+///
+/// The wait for the first byte has no timeout, but the rest of the frame must not stall. This function is not
+/// cancel safe.
 pub(crate) async fn read<S>(stream: &mut S, body_bytes_max: usize) -> Result<Frame, FrameError>
 where
     S: AsyncRead + Unpin + ?Sized,
@@ -151,17 +157,17 @@ where
         Err(error) => return Err(error.into()),
     };
     let mut length = [first, 0, 0, 0];
-    in_time(stream.read_exact(&mut length[1..])).await?;
+    with_stall_timeout(stream.read_exact(&mut length[1..])).await?;
     let bytes = usize::try_from(u32::from_be_bytes(length)).unwrap_or(usize::MAX);
     let max = HEADER_BYTES + body_bytes_max;
     if !(HEADER_BYTES..=max).contains(&bytes) {
         return Err(FrameError::Length { bytes, min: HEADER_BYTES, max });
     }
     let mut header = [0; HEADER_BYTES];
-    in_time(stream.read_exact(&mut header)).await?;
+    with_stall_timeout(stream.read_exact(&mut header)).await?;
     let mut header = &header[..];
     let kind = header.get_u8();
-    let kind = Kind::of(kind).ok_or(FrameError::Kind(kind))?;
+    let kind = FrameKind::from_byte(kind).ok_or(FrameError::Kind(kind))?;
     let (detail, call, within_ms) = (header.get_u8(), header.get_u64(), header.get_u32());
     let body = read_body(stream, bytes - HEADER_BYTES).await?;
     Ok(Frame { kind, detail, call, within_ms, body })
@@ -178,44 +184,44 @@ where
             body.reserve(missing.min(body.len().max(GROW_BYTES)));
         }
         let mut window = (&mut body).limit(missing);
-        if in_time(stream.read_buf(&mut window)).await? == 0 {
+        if with_stall_timeout(stream.read_buf(&mut window)).await? == 0 {
             return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
         }
     }
     Ok(body.freeze())
 }
 
-/// Writes the frame; [`flush`] sees to it that it leaves.
+/// Writes the frame. Call [`flush`] to ensure that it is sent.
 pub(crate) async fn write<S>(stream: &mut S, frame: &Frame) -> Result<(), FrameError>
 where
     S: AsyncWrite + Unpin + ?Sized,
 {
     let mut head = frame.header();
-    // In one piece where it is small: one record of TLS, one packet.
+    // Write a small frame in one call, so that it becomes one TLS record and one packet.
     let (with_head, rest) = frame.body.split_at(frame.body.len().min(WRITE_BYTES));
     head.extend_from_slice(with_head);
-    in_time(stream.write_all(&head)).await?;
+    with_stall_timeout(stream.write_all(&head)).await?;
     for piece in rest.chunks(WRITE_BYTES) {
-        in_time(stream.write_all(piece)).await?;
+        with_stall_timeout(stream.write_all(piece)).await?;
     }
     Ok(())
 }
 
 pub(crate) async fn flush<S: AsyncWrite + Unpin + ?Sized>(stream: &mut S) -> Result<(), FrameError> {
-    in_time(stream.flush()).await
+    with_stall_timeout(stream.flush()).await
 }
 
-async fn in_time<T>(step: impl Future<Output = io::Result<T>>) -> Result<T, FrameError> {
-    match tokio::time::timeout(STALLED_AFTER, step).await {
+async fn with_stall_timeout<T>(step: impl Future<Output = io::Result<T>>) -> Result<T, FrameError> {
+    match tokio::time::timeout(STALL_TIMEOUT, step).await {
         Ok(done) => Ok(done?),
         Err(_) => Err(FrameError::Stalled),
     }
 }
 
-/// A stream on which two nodes take turns, until they know each other.
-pub(crate) struct Turns<'a>(pub &'a mut BoxedStream);
+/// A stream on which two nodes alternately send frames during a handshake.
+pub(crate) struct HandshakeStream<'a>(pub &'a mut BoxedStream);
 
-impl Turns<'_> {
+impl HandshakeStream<'_> {
     pub async fn send(&mut self, frame: &Frame) -> Result<(), FrameError> {
         write(self.0, frame).await?;
         flush(self.0).await

@@ -1,22 +1,22 @@
-//! The first frame each way: who calls, who was meant, and whether they can talk.
+//! The first frame in each direction, which identifies both nodes and negotiates the protocol version.
 //!
-//! Its beginning never changes, so that two builds of any age can tell each other why they can't talk;
-//! newer builds may add fields at the end.
+//! The start of the frame never changes, so any two builds can report why they are incompatible. Newer builds
+//! may add fields at the end.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use catalog::NodeId;
 use catalog::fleet::FleetId;
 
-use crate::book::Book;
-use crate::refusal::Refusal;
+use crate::address_book::AddressBook;
+use crate::handshake_error::HandshakeError;
 
-/// No one else's protocol begins so.
+/// The prefix that distinguishes this protocol from others.
 const MAGIC: &[u8; 4] = b"LSTP";
 
-/// Versions of frames, and of what calls look like in them, that this build speaks.
+/// The versions of the frame and call formats that this build supports.
 pub(crate) const VERSIONS: Versions = Versions { min: 1, max: 1 };
 
-/// Of each piece of text in a hello.
+/// The maximum length of each string in a hello.
 const TEXT_BYTES_MAX: usize = 1_024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,16 +26,16 @@ pub(crate) struct Versions {
 }
 
 impl Versions {
-    /// The newest that both speak.
-    pub fn common(self, other: Self) -> Result<u16, Refusal> {
+    /// Returns the newest version that both nodes support.
+    pub fn common(self, other: Self) -> Result<u16, HandshakeError> {
         let newest = self.max.min(other.max);
         if newest >= self.min.max(other.min) {
             return Ok(newest);
         }
         let older = if self.max < other.min { "the called" } else { "the calling" };
-        Err(Refusal::Version(format!(
-            "the called node speaks versions {} to {} of the protocol between nodes, the calling one {} to \
-             {}: upgrade {older} one",
+        Err(HandshakeError::Version(format!(
+            "the called node supports peer protocol versions {} to {}, and the calling node supports {} to \
+             {}: upgrade {older} node",
             self.min, self.max, other.min, other.max
         )))
     }
@@ -45,14 +45,14 @@ impl Versions {
 pub(crate) struct Hello {
     pub versions: Versions,
     pub fleet: FleetId,
-    /// Who calls, and where it is called.
+    /// The id of the calling node. `address` is its advertised address.
     pub node: NodeId,
     pub address: String,
-    /// Who is meant.
+    /// The id of the node that the caller intends to reach.
     pub to: NodeId,
-    /// What the connection is for.
-    pub lane: u8,
-    /// Of its build.
+    /// The traffic class of the connection.
+    pub class: u8,
+    /// The feature level of the caller's build.
     pub level: u32,
     pub version: String,
 }
@@ -65,17 +65,19 @@ impl Hello {
         bytes.put_u64(self.node.0);
         put_text(&mut bytes, &self.address);
         bytes.put_u64(self.to.0);
-        bytes.put_u8(self.lane);
+        bytes.put_u8(self.class);
         bytes.put_u32(self.level);
         put_text(&mut bytes, &self.version);
         bytes.freeze()
     }
 
+    /// Decodes a hello.
+    ///
     /// # Errors
-    /// For the caller: why it isn't understood.
-    pub fn decode(mut bytes: Bytes) -> Result<Self, Refusal> {
+    /// Returns the error to send to the caller if the hello is malformed or its versions are unsupported.
+    pub fn decode(mut bytes: Bytes) -> Result<Self, HandshakeError> {
         let versions = take_versions(&mut bytes)?;
-        // A version that isn't spoken here may go on differently.
+        // An unsupported version may use a different layout for the remaining fields.
         VERSIONS.common(versions)?;
         let mut rest = || -> Option<Self> {
             Some(Self {
@@ -84,16 +86,16 @@ impl Hello {
                 node: NodeId(bytes.try_get_u64().ok()?),
                 address: take_text(&mut bytes)?,
                 to: NodeId(bytes.try_get_u64().ok()?),
-                lane: bytes.try_get_u8().ok()?,
+                class: bytes.try_get_u8().ok()?,
                 level: bytes.try_get_u32().ok()?,
                 version: take_text(&mut bytes)?,
             })
         };
-        rest().ok_or_else(garbage)
+        rest().ok_or_else(malformed_error)
     }
 }
 
-/// The answer to a hello that is welcome.
+/// The response to an accepted hello.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Welcome {
     pub version: u16,
@@ -110,13 +112,13 @@ impl Welcome {
         bytes.freeze()
     }
 
-    pub fn decode(mut bytes: Bytes) -> Result<Self, Refusal> {
+    pub fn decode(mut bytes: Bytes) -> Result<Self, HandshakeError> {
         let mut whole = || -> Option<Self> {
             let version = bytes.try_get_u16().ok()?;
             let fleet = FleetId(take_text(&mut bytes)?.into());
             Some(Self { version, fleet, node: NodeId(bytes.try_get_u64().ok()?) })
         };
-        whole().ok_or_else(garbage)
+        whole().ok_or_else(malformed_error)
     }
 }
 
@@ -136,42 +138,57 @@ impl JoinHello {
         bytes.freeze()
     }
 
-    pub fn decode(mut bytes: Bytes) -> Result<Self, Refusal> {
+    pub fn decode(mut bytes: Bytes) -> Result<Self, HandshakeError> {
         VERSIONS.common(take_versions(&mut bytes)?)?;
-        let token = take_text(&mut bytes).ok_or_else(garbage)?;
+        let token = take_text(&mut bytes).ok_or_else(malformed_error)?;
         Ok(Self { token, proof: bytes.to_vec() })
     }
 }
 
-/// Whether the caller may talk to this node. Its certificate was looked at before, if it is to have one:
-/// who isn't that node isn't told what became of it.
-pub(crate) fn judge(hello: &Hello, me: NodeId, fleet: &FleetId, book: &Book) -> Result<u16, Refusal> {
+/// Checks that the caller may connect to this node, and returns the negotiated version.
+///
+/// Any required certificate must be verified first, so that an impostor cannot learn the status of the node
+/// that it claims to be.
+pub(crate) fn validate_hello(
+    hello: &Hello,
+    me: NodeId,
+    fleet: &FleetId,
+    book: &AddressBook,
+) -> Result<u16, HandshakeError> {
     let version = VERSIONS.common(hello.versions)?;
     if hello.fleet != *fleet {
-        return Err(Refusal::Fleet(format!("it is a node of fleet {fleet}, not of {}", hello.fleet)));
+        return Err(HandshakeError::Fleet(format!(
+            "the called node belongs to fleet {fleet}, not to fleet {}",
+            hello.fleet
+        )));
     }
     if book.removed.contains(&hello.node) {
-        return Err(Refusal::Removed(format!(
-            "node {} was removed from this fleet; let it join again as a new node, with an empty data directory",
+        return Err(HandshakeError::Removed(format!(
+            "node {} was removed from this fleet; let it join again as a new node, with an empty data \
+             directory",
             hello.node
         )));
     }
     if hello.node == me {
-        return Err(Refusal::Node(format!(
-            "it is node {me} itself, or another one with a copy of its data directory: each node needs its own"
+        return Err(HandshakeError::Node(format!(
+            "the called node is also node {me}: either the node called itself, or two nodes use copies of \
+             one data directory. Each node needs its own data directory"
         )));
     }
     if hello.to != me {
-        return Err(Refusal::Node(format!(
-            "it is node {me}, not {}: does that have a new address?",
+        return Err(HandshakeError::Node(format!(
+            "the called node is {me}, not {}, whose address may have changed",
             hello.to
         )));
     }
     Ok(version)
 }
 
-pub(crate) fn garbage() -> Refusal {
-    Refusal::Garbage("what came isn't this protocol: is this the peer address of a node?".into())
+pub(crate) fn malformed_error() -> HandshakeError {
+    HandshakeError::Malformed(
+        "the received data is not the Lockstep peer protocol: check that this is a node's peer address"
+            .into(),
+    )
 }
 
 fn put_versions(bytes: &mut BytesMut, versions: Versions) {
@@ -180,15 +197,15 @@ fn put_versions(bytes: &mut BytesMut, versions: Versions) {
     bytes.put_u16(versions.max);
 }
 
-fn take_versions(bytes: &mut Bytes) -> Result<Versions, Refusal> {
+fn take_versions(bytes: &mut Bytes) -> Result<Versions, HandshakeError> {
     if !bytes.starts_with(MAGIC) {
-        return Err(garbage());
+        return Err(malformed_error());
     }
     bytes.advance(MAGIC.len());
     let (min, max) = (bytes.try_get_u16(), bytes.try_get_u16());
     match (min, max) {
         (Ok(min), Ok(max)) => Ok(Versions { min, max }),
-        _ => Err(garbage()),
+        _ => Err(malformed_error()),
     }
 }
 

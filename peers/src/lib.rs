@@ -1,49 +1,47 @@
-//! Calls between the nodes of a fleet.
+//! Remote calls between the nodes of a fleet.
 //!
-//! - [`call`]: what consensus and actors see of it: a call carries bytes to a member's service and
-//!   brings bytes back, within a deadline.
-//! - [`transport`]: does so over connections ([`dial`]) that are protected ([`tls`]), to where members
-//!   are ([`book`]), and knows when each was last heard of ([`heard`]).
-//! - [`join`]: how a node that isn't a member becomes one, with a [`token`]; [`authority`] signs its
-//!   certificate, [`identity`] keeps it.
-//! - [`critical`]: tasks that a node cannot run without, in this crate and in those above it.
+//! - [`call`]: the interface that consensus and the actors use. A call sends bytes to a member's service and
+//!   returns the response within a deadline.
+//! - [`transport`]: implements calls over connections ([`dial`]) that [`tls`] secures. It finds members in
+//!   the `address_book` and records contact with them in `last_seen`.
+//! - [`join`]: admits a new node that presents a [`token`].
+//! - `pki`: signs and stores node certificates.
+//! - [`critical`]: tasks that a node cannot run without, in this crate and in the crates that depend on it.
 //!
-//! It never knows what it carries, and never retries: who calls knows whether that is safe.
+//! This crate does not interpret payloads. It never retries a call, because only the caller knows whether a
+//! retry is safe.
 
-// Simulation runs this crate: chance and time come through its seams.
+// The simulation runs this crate, so randomness and time must come from injected dependencies.
 #![warn(clippy::disallowed_methods)]
 
-pub mod authority;
-pub mod book;
+pub mod address_book;
 pub mod call;
 mod connection;
 pub mod critical;
+mod deferred;
 pub mod dial;
 mod frame;
-mod guest;
-pub mod heard;
+pub mod handshake_error;
 mod hello;
-pub mod identity;
+mod inbound;
 pub mod join;
-mod lane;
-mod late;
-mod line;
-mod meters;
-mod names;
-mod reception;
-pub mod refusal;
+pub mod last_seen;
+mod listener;
+mod metrics;
+mod outbound;
+pub mod pki;
 mod shared;
 pub mod tls;
 pub mod token;
+mod traffic_class;
 pub mod transport;
-pub mod validity;
 
-pub use book::Book;
-pub use call::{Alone, Call, CallError, CallFuture, Serve, ServeFuture, Service};
-pub use heard::Heard;
-pub use join::Gate;
-pub use late::LatePeers;
-pub use refusal::Refusal;
+pub use address_book::AddressBook;
+pub use call::{Call, CallError, CallFuture, NoPeers, Serve, ServeFuture, Service};
+pub use deferred::DeferredTransport;
+pub use handshake_error::HandshakeError;
+pub use join::JoinGate;
+pub use last_seen::LastSeen;
 pub use tls::{Security, Tls};
 pub use token::Token;
 pub use transport::Transport;

@@ -1,4 +1,4 @@
-//! What all connections of a node have in common.
+//! The state that all peer connections of a node share.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -6,21 +6,21 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use catalog::{FleetId, NodeId};
 use tokio::sync::watch;
 
-use crate::book::{Book, Said};
+use crate::address_book::{AddressBook, AdvertisedAddresses};
 use crate::call::{CallError, Serve};
 use crate::critical::CriticalTasks;
 use crate::dial::Dial;
-use crate::guest::Guests;
-use crate::heard::Heard;
-use crate::lane::Lane;
-use crate::line::Line;
-use crate::refusal::Refusal;
-use crate::tls::{Configs, Security};
+use crate::handshake_error::HandshakeError;
+use crate::inbound::InboundConnections;
+use crate::last_seen::LastSeen;
+use crate::outbound::OutboundPeer;
+use crate::tls::{Security, TlsConfigs};
+use crate::traffic_class::TrafficClass;
 
-/// Whom this node refused and has logged; forgotten when there are so many.
-const TURNED_AWAY_MAX: usize = 256;
+/// The number of logged rejections that are remembered. The set is cleared when it reaches this size.
+const LOGGED_REJECTIONS_MAX: usize = 256;
 
-pub(crate) struct Shared {
+pub(crate) struct TransportState {
     pub node: NodeId,
     pub fleet: FleetId,
     pub own_address: Arc<str>,
@@ -28,93 +28,95 @@ pub(crate) struct Shared {
     pub version: Arc<str>,
     pub security: Security,
     pub dial: Arc<dyn Dial>,
-    pub book: watch::Receiver<Arc<Book>>,
-    pub said: Said,
-    pub heard: Heard,
-    pub refusals: watch::Sender<BTreeMap<NodeId, Refusal>>,
-    /// Who answers calls, once someone does.
+    pub book: watch::Receiver<Arc<AddressBook>>,
+    pub advertised: AdvertisedAddresses,
+    pub last_seen: LastSeen,
+    pub handshake_errors: watch::Sender<BTreeMap<NodeId, HandshakeError>>,
+    /// The handler for calls, which is set when the transport starts listening.
     pub serve: OnceLock<Arc<dyn Serve>>,
-    pub guests: Guests,
-    pub lines: Mutex<BTreeMap<(NodeId, Lane), Arc<Line>>>,
-    pub turned_away: Mutex<BTreeSet<String>>,
+    pub inbound: InboundConnections,
+    pub outbound: Mutex<BTreeMap<(NodeId, TrafficClass), Arc<OutboundPeer>>>,
+    pub logged_rejections: Mutex<BTreeSet<String>>,
     pub stop: watch::Sender<bool>,
     pub critical: CriticalTasks,
 }
 
-impl Shared {
-    fn lines(&self) -> MutexGuard<'_, BTreeMap<(NodeId, Lane), Arc<Line>>> {
-        self.lines.lock().unwrap_or_else(PoisonError::into_inner)
+impl TransportState {
+    fn outbound(&self) -> MutexGuard<'_, BTreeMap<(NodeId, TrafficClass), Arc<OutboundPeer>>> {
+        self.outbound.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn book(&self) -> Arc<Book> {
+    pub fn book(&self) -> Arc<AddressBook> {
         self.book.borrow().clone()
     }
 
     pub fn address(&self, node: NodeId, attempt: u32) -> Option<Arc<str>> {
-        self.said.address(&self.book(), node, attempt)
+        self.advertised.address(&self.book(), node, attempt)
     }
 
+    /// Returns the outbound peer for a node and traffic class, and creates it if necessary.
+    ///
     /// # Errors
-    /// [`CallError::NoAddress`].
-    pub fn line(&self, node: NodeId, lane: Lane) -> Result<Arc<Line>, CallError> {
-        if let Some(line) = self.lines().get(&(node, lane)) {
-            return Ok(line.clone());
+    /// Returns [`CallError::NoAddress`] if the node's address is unknown.
+    pub fn outbound_peer(&self, node: NodeId, class: TrafficClass) -> Result<Arc<OutboundPeer>, CallError> {
+        if let Some(peer) = self.outbound().get(&(node, class)) {
+            return Ok(peer.clone());
         }
         self.address(node, 0).ok_or(CallError::NoAddress(node))?;
-        let line = Arc::new(Line::new(node, lane));
-        Ok(self.lines().entry((node, lane)).or_insert(line).clone())
+        let line = Arc::new(OutboundPeer::new(node, class));
+        Ok(self.outbound().entry((node, class)).or_insert(line).clone())
     }
 
-    /// A member called, and said where it is.
-    pub fn met(&self, node: NodeId, address: Arc<str>) {
-        self.heard.mark(node);
+    /// Records that a member has connected and advertised its address.
+    pub fn on_member_connected(&self, node: NodeId, address: Arc<str>) {
+        self.last_seen.mark(node);
         if !address.is_empty() {
-            self.said.say(&self.book(), node, address);
+            self.advertised.record(&self.book(), node, address);
         }
-        self.lines().iter().filter(|((to, _), _)| *to == node).for_each(|(_, line)| line.retry_now());
-        let mut turned_away = self.turned_away();
-        turned_away.retain(|who| !who.starts_with(&node.to_string()));
+        self.outbound().iter().filter(|((to, _), _)| *to == node).for_each(|(_, peer)| peer.retry_now());
+        let mut logged = self.logged_rejections();
+        logged.retain(|caller| !caller.starts_with(&node.to_string()));
     }
 
-    /// Whether this is new and worth a line in the log.
-    pub fn turns_away(&self, who: &str, words: &str) -> bool {
-        let mut turned_away = self.turned_away();
-        if turned_away.len() >= TURNED_AWAY_MAX {
-            turned_away.clear();
+    /// Records a rejection. Returns true if it is new and should be logged.
+    pub fn should_log_rejection(&self, caller: &str, message: &str) -> bool {
+        let mut logged = self.logged_rejections();
+        if logged.len() >= LOGGED_REJECTIONS_MAX {
+            logged.clear();
         }
-        turned_away.insert(format!("{who} {words}"))
+        logged.insert(format!("{caller} {message}"))
     }
 
-    fn turned_away(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.turned_away.lock().unwrap_or_else(PoisonError::into_inner)
+    fn logged_rejections(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.logged_rejections.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The book has changed: who left it is forgotten.
-    pub fn tidy(&self) {
+    /// Drops the state of nodes that have left the address book.
+    pub fn prune(&self) {
         let book = self.book();
-        self.said.keep(|node| !book.removed.contains(&node));
-        self.heard.keep(|node| !book.removed.contains(&node));
-        self.lines().retain(|(node, _), line| {
-            let stays = self.said.address(&book, *node, 0).is_some();
+        self.advertised.retain(|node| !book.removed.contains(&node));
+        self.last_seen.retain(|node| !book.removed.contains(&node));
+        self.outbound().retain(|(node, _), peer| {
+            let stays = self.advertised.address(&book, *node, 0).is_some();
             if !stays {
-                line.close("it isn't a member any more");
+                peer.close("the peer is no longer a member");
             }
             stays
         });
-        self.refusals.send_if_modified(|refusals| {
-            let before = refusals.len();
-            refusals.retain(|node, _| book.members.contains_key(node));
-            refusals.len() < before
+        self.handshake_errors.send_if_modified(|errors| {
+            let before = errors.len();
+            errors.retain(|node, _| book.members.contains_key(node));
+            errors.len() < before
         });
     }
 
     pub async fn stopped(&self) {
-        // The sender lives as long as this does.
+        // The sender lives as long as `self`, so the wait cannot fail.
         let _ = self.stop.subscribe().wait_for(|stopping| *stopping).await;
     }
 
-    /// Ends when this node trusts an authority no more that it trusted when these were in force.
-    pub async fn distrusted(&self, configs: Option<Arc<Configs>>) {
+    /// Completes when this node stops trusting an authority that `configs` trusted.
+    pub async fn trust_revoked(&self, configs: Option<Arc<TlsConfigs>>) {
         if let (Security::Tls(tls), Some(configs)) = (&self.security, configs) {
             let mut changes = tls.changes();
             if changes.wait_for(|now| now.generation > configs.generation).await.is_ok() {

@@ -1,14 +1,16 @@
-//! Calls members, and is called by them.
+//! Sends calls to other members and serves their calls.
 //!
-//! Connections are made when a call needs them and closed when none did for a minute. Every call ends by
-//! its deadline; served calls are dropped a second after it. Nothing is sent twice.
+//! Connections are opened on demand and closed after one idle minute. Every call ends by its deadline, and
+//! the serving node drops the call one second later. No request is sent twice.
 //!
-//! | bound | what |
-//! |---|---|
-//! | [`CALL_BYTES_MAX`] | a request, and an answer |
-//! | 32 calls (Raft, fleet), 8 (status), 2 (bulk: above 64 KiB) | sent to one member and not answered; twice as many are served for one |
-//! | 8 times as many | callers of one member; more fail with [`CallError::Busy`] |
-//! | 1,000 | connections of members; 128 of callers that haven't said who they are; 8 joins |
+//! The transport has these limits:
+//!
+//! - A request or response has at most [`CALL_BYTES_MAX`] bytes.
+//! - Each member can have 32 Raft calls, 32 fleet calls, 8 status calls and 2 bulk calls (above 64 KiB) in
+//!   flight. A node serves twice as many for each caller.
+//! - Eight times as many callers can send or wait to send to one member. Further callers fail with
+//!   [`CallError::Busy`].
+//! - A node accepts 1,000 member connections, 128 unidentified connections and 8 concurrent joins.
 
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
@@ -18,47 +20,49 @@ use catalog::{FleetId, NodeId};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::book::{Book, Said};
-use crate::call::{Call, CallError, CallFuture, Serve, Service, WITHIN_MAX};
+use crate::address_book::{AddressBook, AdvertisedAddresses};
+use crate::call::{CALL_TIMEOUT_MAX, Call, CallError, CallFuture, Serve, Service};
 use crate::critical::CriticalTasks;
 use crate::dial::{Dial, Listen};
 pub use crate::frame::CALL_BYTES_MAX;
-use crate::frame::{Frame, Kind};
-use crate::guest::{self, Guests};
-use crate::heard::Heard;
-use crate::join::Gate;
-use crate::join::serve::Door;
-use crate::lane::Lane;
-use crate::meters;
-use crate::reception::Reception;
-use crate::refusal::Refusal;
-use crate::shared::Shared;
+use crate::frame::{Frame, FrameKind};
+use crate::handshake_error::HandshakeError;
+use crate::inbound::{self, InboundConnections};
+use crate::join::JoinGate;
+use crate::join::server::JoinServer;
+use crate::last_seen::LastSeen;
+use crate::listener::Listener;
+use crate::metrics;
+use crate::shared::TransportState;
 use crate::tls::Security;
+use crate::traffic_class::TrafficClass;
 
-/// Who this node is among the others, and by which means it reaches them.
+/// This node's identity, and the dependencies with which it reaches other nodes.
 pub struct Options {
     pub node: NodeId,
     pub fleet: FleetId,
-    /// `host:port` where others reach it.
+    /// The `host:port` at which other nodes reach this node.
     pub address: Arc<str>,
-    /// Of its build: [`catalog::fleet::LEVEL`], and the version for people.
+    /// The feature level of this build ([`catalog::fleet::LEVEL`]). `version` is the human-readable version.
     pub level: u32,
     pub version: Arc<str>,
     pub security: Security,
     pub dial: Arc<dyn Dial>,
-    pub book: watch::Receiver<Arc<Book>>,
+    pub book: watch::Receiver<Arc<AddressBook>>,
 }
 
-/// Who refuses this node (or whom it refuses), and why. Kept until the two have met.
-pub type Refusals = std::collections::BTreeMap<NodeId, Refusal>;
+/// The last error of each node with which an outbound handshake was rejected, by either side. An entry
+/// remains until a handshake succeeds.
+pub type HandshakeErrors = std::collections::BTreeMap<NodeId, HandshakeError>;
 
-/// Cheap to clone; stops when the last clone is dropped. Must be made within a tokio runtime.
+/// The transport between nodes. It is cheap to clone and stops when the last clone is dropped. It must be
+/// created within a tokio runtime.
 #[derive(Clone)]
-pub struct Transport(Arc<Owner>);
+pub struct Transport(Arc<StopOnDrop>);
 
-struct Owner(Arc<Shared>);
+struct StopOnDrop(Arc<TransportState>);
 
-impl Drop for Owner {
+impl Drop for StopOnDrop {
     fn drop(&mut self) {
         self.0.stop.send_replace(true);
     }
@@ -67,7 +71,7 @@ impl Drop for Owner {
 impl Transport {
     pub fn new(options: Options) -> Self {
         let Options { node, fleet, address, level, version, security, dial, book } = options;
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(TransportState {
             node,
             fleet,
             own_address: address,
@@ -76,28 +80,30 @@ impl Transport {
             security,
             dial,
             book,
-            said: Said::default(),
-            heard: Heard::default(),
-            refusals: watch::Sender::default(),
+            advertised: AdvertisedAddresses::default(),
+            last_seen: LastSeen::default(),
+            handshake_errors: watch::Sender::default(),
             serve: OnceLock::new(),
-            guests: Guests::default(),
-            lines: Mutex::default(),
-            turned_away: Mutex::default(),
+            inbound: InboundConnections::default(),
+            outbound: Mutex::default(),
+            logged_rejections: Mutex::default(),
             stop: watch::Sender::new(false),
             critical: CriticalTasks::default(),
         });
-        shared.critical.spawn("PeerDirectory", follow_book(shared.clone()));
-        Self(Arc::new(Owner(shared)))
+        shared.critical.spawn("PeerDirectory", watch_address_book(shared.clone()));
+        Self(Arc::new(StopOnDrop(shared)))
     }
 
-    /// Takes calls from now on; at several addresses when called several times, with the first `serve`
-    /// for calls of this node to itself. `gate` decides who joins; none: nobody joins here.
-    pub fn listen(&self, listener: Box<dyn Listen>, serve: Arc<dyn Serve>, gate: Option<Arc<dyn Gate>>) {
+    /// Starts accepting calls on the listener. Call this once for each listening address.
+    ///
+    /// The first `serve` also handles this node's calls to itself. `gate` decides which nodes may join. If it
+    /// is `None`, this listener rejects all joins.
+    pub fn listen(&self, listener: Box<dyn Listen>, serve: Arc<dyn Serve>, gate: Option<Arc<dyn JoinGate>>) {
         let shared = &self.0.0;
         let _ = shared.serve.set(serve.clone());
         shared
             .critical
-            .spawn("PeerListener", Reception::new(shared.clone(), serve, Door::of(gate)).run(listener));
+            .spawn("PeerListener", Listener::new(shared.clone(), serve, JoinServer::new(gate)).run(listener));
     }
 
     /// Returns the tasks that this transport cannot work without. The node must exit if one of them fails.
@@ -105,29 +111,31 @@ impl Transport {
         self.0.0.critical.clone()
     }
 
-    pub fn heard(&self) -> Heard {
-        self.0.0.heard.clone()
+    pub fn last_seen(&self) -> LastSeen {
+        self.0.0.last_seen.clone()
     }
 
-    /// [`Refusal::Removed`] among them: this node is no member any more and is to stop.
-    pub fn refusals(&self) -> watch::Receiver<Refusals> {
-        self.0.0.refusals.subscribe()
+    /// Returns a receiver of the current handshake errors. [`HandshakeError::Removed`] means that this node
+    /// is no longer a member and must stop.
+    pub fn handshake_errors(&self) -> watch::Receiver<HandshakeErrors> {
+        self.0.0.handshake_errors.subscribe()
     }
 
-    /// Every call fails with [`CallError::Stopping`], every connection is closed, none is taken.
+    /// Closes all connections and stops accepting new ones. Every call then fails with
+    /// [`CallError::Stopping`].
     pub fn stop(&self) {
         self.0.0.stop.send_replace(true);
     }
 }
 
-async fn follow_book(shared: Arc<Shared>) {
+async fn watch_address_book(shared: Arc<TransportState>) {
     let mut book = shared.book.clone();
     loop {
         tokio::select! {
             biased;
             () = shared.stopped() => return,
             changed = book.changed() => match changed {
-                Ok(()) => shared.tidy(),
+                Ok(()) => shared.prune(),
                 Err(_) => return,
             },
         }
@@ -138,13 +146,13 @@ impl Call for Transport {
     fn call(&self, to: NodeId, service: Service, request: Bytes, within: Duration) -> CallFuture {
         let shared = self.0.0.clone();
         Box::pin(async move {
-            let answer = tokio::select! {
+            let response = tokio::select! {
                 biased;
                 () = shared.stopped() => Err(CallError::Stopping),
                 answer = call(&shared, to, service, request, within) => answer,
             };
-            meters::call(service, answer.as_ref().err().map_or("answered", CallError::name));
-            answer
+            metrics::call(service, response.as_ref().err().map_or("answered", CallError::name));
+            response
         })
     }
 
@@ -155,7 +163,7 @@ impl Call for Transport {
 }
 
 async fn call(
-    shared: &Arc<Shared>,
+    shared: &Arc<TransportState>,
     to: NodeId,
     service: Service,
     request: Bytes,
@@ -164,34 +172,35 @@ async fn call(
     if request.len() > CALL_BYTES_MAX {
         return Err(CallError::TooLarge { bytes: request.len(), max: CALL_BYTES_MAX });
     }
-    let within = within.min(WITHIN_MAX);
-    let late = CallError::Deadline { node: to, within };
+    let within = within.min(CALL_TIMEOUT_MAX);
+    let timeout_error = CallError::Deadline { node: to, within };
     if to == shared.node {
-        return call_itself(shared, service, request, within, late).await;
+        return call_local(shared, service, request, within, timeout_error).await;
     }
     let deadline = Instant::now() + within;
-    let line = shared.line(to, Lane::for_call(service, request.len()))?;
-    let _caller = line.enter()?;
-    let connection = line.connection(shared, deadline).await?;
-    connection.call(service, request, deadline, late).await
+    let peer = shared.outbound_peer(to, TrafficClass::for_call(service, request.len()))?;
+    let _caller = peer.register_caller()?;
+    let connection = peer.connection(shared, deadline).await?;
+    connection.call(service, request, deadline, timeout_error).await
 }
 
-async fn call_itself(
-    shared: &Shared,
+async fn call_local(
+    shared: &TransportState,
     service: Service,
     request: Bytes,
     within: Duration,
-    late: CallError,
+    timeout_error: CallError,
 ) -> Result<Bytes, CallError> {
     let serve = shared.serve.get().ok_or(CallError::NoAddress(shared.node))?;
     let within_ms = u32::try_from(within.as_millis()).unwrap_or(u32::MAX);
-    let frame = Frame { within_ms, ..Frame::new(Kind::Request, request) };
-    let answer = tokio::time::timeout(within, guest::served(&**serve, shared.node, service, frame)).await;
-    match answer.map_err(|_| late)? {
-        Frame { kind: Kind::Answer, body, .. } => Ok(body),
+    let frame = Frame { within_ms, ..Frame::new(FrameKind::Request, request) };
+    let response =
+        tokio::time::timeout(within, inbound::serve_call(&**serve, shared.node, service, frame)).await;
+    match response.map_err(|_| timeout_error)? {
+        Frame { kind: FrameKind::Response, body, .. } => Ok(body),
         Frame { body, .. } => {
             let why = String::from_utf8_lossy(&body).into_owned();
-            Err(CallError::Unanswered { node: shared.node, why })
+            Err(CallError::NotServed { node: shared.node, why })
         }
     }
 }

@@ -1,4 +1,4 @@
-//! What a member that doesn't read can make a node hold.
+//! Measures how much memory a node holds for a peer that does not read its responses.
 
 #[path = "it/support/mod.rs"]
 mod support;
@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use peak_alloc::PeakAlloc;
-use support::{A, Answer, B, Net, SECOND, Spec};
+use support::{A, B, MemberSpec, Net, SECOND, ServeFn};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 #[global_allocator]
@@ -36,11 +36,11 @@ fn frame(kind: u8, detail: u8, call: u64, body: &[u8]) -> Vec<u8> {
 
 /// One test: they would see each other's memory.
 #[tokio::test(start_paused = true)]
-async fn a_member_that_doesnt_read_costs_a_bounded_amount_and_soon_nothing() {
+async fn peer_that_does_not_read_uses_bounded_memory_that_is_soon_freed() {
     let net = Net::default();
-    let mut b = Spec::new(&net, B, "b:1");
-    b.serve = Arc::new(Answer(|_, _, _| async { Bytes::from(vec![1; MIB]) }));
-    let (a, _b) = (Spec::new(&net, A, "a:1").start(), b.start());
+    let mut b = MemberSpec::new(&net, B, "b:1");
+    b.serve = Arc::new(ServeFn(|_, _, _| async { Bytes::from(vec![1; MIB]) }));
+    let (a, _b) = (MemberSpec::new(&net, A, "a:1").start(), b.start());
     a.call(B, "x").await.expect("answered");
     let before = MEMORY.current_usage();
     MEMORY.reset_peak_usage();

@@ -1,68 +1,20 @@
-//! The harness: real Kafka clusters, live load, the built `lockstep` binary, and two witnesses
-//! (a raw reader of its own and rdkafka) that compare what both ends hold.
+//! The test harness. It runs real Kafka clusters, load generators and the built `lockstep` binary. Two
+//! independent readers, a raw reader and librdkafka, compare the source with the mirror.
 //!
-//! It never links product code: what it knows of the protocol and of record batches is written
-//! here a second time, so that a mistake in the product can't excuse itself.
+//! The harness never links Lockstep's code. It has its own implementation of the protocol and of record
+//! batches, so a bug in Lockstep cannot hide itself. The one exception is [`differential`], which links the
+//! embedded cluster to compare it with real Kafka.
 //!
-//! One part stands apart: [`differential`] plays requests to the embedded cluster and to real Kafka, and
-//! links the embedded cluster for it.
-//!
-//! Without the feature `witness` only the parts that start things are left; `xtask` uses those.
+//! Without the `witness` feature, only the parts that start processes are built. `xtask` uses those.
 
-pub mod archive;
-pub mod artifacts;
-pub mod cluster;
-pub mod keeper;
-pub mod machine;
-pub mod policy;
-pub mod ports;
-pub mod process;
-pub mod wire;
-
-#[cfg(feature = "witness")]
-pub mod acls;
-#[cfg(feature = "witness")]
-pub mod bridge;
-#[cfg(feature = "witness")]
-pub mod client;
-#[cfg(feature = "witness")]
-pub mod compaction;
-#[cfg(feature = "witness")]
-pub mod compare;
 #[cfg(feature = "differential")]
 pub mod differential;
-#[cfg(feature = "node")]
-pub mod fleet;
-#[cfg(feature = "witness")]
-pub mod groups;
-#[cfg(feature = "witness")]
-pub mod image;
+pub mod kafka;
 #[cfg(feature = "witness")]
 pub mod load;
-#[cfg(feature = "witness")]
-pub mod mirror;
-#[cfg(feature = "node")]
-pub mod node;
-#[cfg(feature = "witness")]
-pub mod operator;
-#[cfg(feature = "witness")]
-pub mod pair;
-#[cfg(any(feature = "differential", feature = "witness"))]
-pub mod scenario;
-#[cfg(feature = "secured")]
-pub mod secured;
-#[cfg(feature = "witness")]
-pub mod settled;
-#[cfg(feature = "witness")]
-pub mod shapes;
-#[cfg(feature = "witness")]
-pub mod stopped;
-#[cfg(feature = "witness")]
-pub mod streams;
-#[cfg(feature = "witness")]
-pub mod tools;
-#[cfg(feature = "witness")]
-pub mod transactions;
+pub mod lockstep;
+pub mod support;
+pub mod verify;
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};

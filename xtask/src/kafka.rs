@@ -1,5 +1,5 @@
-//! `cargo xtask kafka`: clusters that stay until they are taken down. Each has a name and a
-//! directory `.kafka/run/<name>`; its state file says which processes are its brokers.
+//! `cargo xtask kafka` manages local Kafka clusters that keep running until they are stopped. Each cluster
+//! has a name and a directory `.kafka/run/<name>`. A state file in that directory lists its broker processes.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
 use clap::{Subcommand, ValueEnum};
-use harness::artifacts::{Artifacts, KAFKA_DEFAULT, kafka_home};
-use harness::cluster::{KafkaCluster, KafkaConfig};
-use harness::keeper::Keeper;
+use harness::kafka::artifacts::{Artifacts, KAFKA_DEFAULT, kafka_home};
+use harness::kafka::cluster::{KafkaCluster, KafkaConfig};
+use harness::kafka::zookeeper::ZooKeeper;
 use harness::poll_until;
-use harness::process::{Signal, command_line, signal_pid};
+use harness::support::process::{Signal, command_line, signal_pid};
 use serde::{Deserialize, Serialize};
 
 /// A controlled shutdown of all brokers of a cluster; the last ones wait for a lost quorum.
@@ -24,46 +24,47 @@ const DEFAULT_NAME: &str = "default";
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Starts a cluster with empty logs; prints its bootstrap address when it answers
+    /// Start a cluster with empty logs and print its bootstrap address when it is ready
     Up {
-        /// Such as 4.4.0
+        /// Kafka version, such as 4.4.0
         version: String,
         #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=9))]
         brokers: u16,
-        /// Tells clusters that run at the same time apart
+        /// Name of the cluster. Clusters that run at the same time need different names
         #[arg(long, default_value = DEFAULT_NAME)]
         name: String,
-        /// Broker n listens on this port plus 2(n-1), its controller one above; default: free ones
+        /// First port. Broker n listens on this port plus 2(n-1), and its controller on the next port. Free
+        /// ports by default
         #[arg(long)]
         port: Option<u16>,
-        /// A line of every broker's server.properties; may be repeated
+        /// A setting for every broker's server.properties. May be repeated
         #[arg(long = "set", value_name = "KEY=VALUE", value_parser = parse_property)]
         properties: Vec<(String, String)>,
     },
-    /// Stops clusters; their logs stay until the next `up` under the same name
+    /// Stop clusters. Their logs are kept until the next `up` with the same name
     Down {
-        /// A cluster's name, or a version for all clusters of that version
+        /// Name of a cluster, or a Kafka version to stop all clusters of that version
         #[arg(default_value = DEFAULT_NAME, conflicts_with = "all")]
         which: String,
         #[arg(long)]
         all: bool,
     },
-    /// Shows the clusters that were started
+    /// List the clusters that were started
     List,
-    /// Runs one of Kafka's own command-line tools
+    /// Run one of Kafka's command-line tools
     #[command(
         disable_help_flag = true,
         after_help = "Example: cargo xtask kafka tool topics --bootstrap-server 127.0.0.1:19092 --list"
     )]
     Tool {
         name: Tool,
-        /// What the tool itself takes
+        /// Arguments passed to the tool
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
 }
 
-/// As Kafka's scripts are called, without `kafka-` and `.sh`.
+/// Kafka's tools, named like its scripts without `kafka-` and `.sh`.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum Tool {
     ConsoleConsumer,
@@ -89,7 +90,7 @@ impl Tool {
 
 /// What `up` leaves for `down` and `list`.
 #[derive(Debug, Serialize, Deserialize)]
-struct State {
+struct ClusterStateFile {
     name: String,
     version: String,
     bootstrap: String,
@@ -106,7 +107,7 @@ struct BrokerState {
 
 impl BrokerState {
     /// The pid may have been given to another process since.
-    fn runs(&self) -> bool {
+    fn is_running(&self) -> bool {
         let line = command_line(self.pid);
         line.contains("kafka.Kafka") && line.contains(&self.properties.display().to_string())
     }
@@ -120,9 +121,13 @@ pub fn run(command: Command) -> Result<()> {
         }
         Command::Down { all: true, .. } => states()?.iter().try_for_each(down),
         Command::Down { which, .. } => {
-            let matching: Vec<State> =
+            let matching: Vec<ClusterStateFile> =
                 states()?.into_iter().filter(|state| state.name == which || state.version == which).collect();
-            ensure!(!matching.is_empty(), "no cluster named {which} and none of that version is up");
+            ensure!(
+                !matching.is_empty(),
+                "no running cluster has the name or version {which}; `cargo xtask kafka list` shows the \
+                 clusters"
+            );
             matching.iter().try_for_each(down)
         }
         Command::List => list(),
@@ -135,7 +140,7 @@ fn tool(name: Tool, arguments: &[String]) -> Result<()> {
     let jars = Artifacts::ensure_tools(KAFKA_DEFAULT)?;
     let mut command = std::process::Command::new("java");
     command.args(["-cp", &jars.class_path(), "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn", name.class()]);
-    let status = command.args(arguments).status().context("run java; install a JDK of 17 or later")?;
+    let status = command.args(arguments).status().context("cannot run java; install JDK 17 or later")?;
     std::process::exit(status.code().unwrap_or(1));
 }
 
@@ -148,19 +153,20 @@ fn up(
 ) -> Result<()> {
     check_name(name)?;
     ensure!(
-        !Keeper::is_needed(version),
-        "Kafka {version} needs a ZooKeeper, which only tests start beside it"
+        !ZooKeeper::is_needed(version),
+        "cannot start Kafka {version}: it needs ZooKeeper, which only the tests start"
     );
     let home = run_home();
     fs::create_dir_all(&home).with_context(|| format!("create {}", home.display()))?;
     let lock = File::create(home.join(format!("{name}.lock"))).context("create the cluster's lock")?;
-    lock.try_lock().with_context(|| format!("cluster {name} is just being started"))?;
+    lock.try_lock()
+        .with_context(|| format!("cannot start cluster {name}: another process is starting it"))?;
     let directory = home.join(name);
-    let running = read_state(&directory)?.filter(|state| state.brokers.iter().any(BrokerState::runs));
-    if let Some(State { version, bootstrap, .. }) = running {
+    let running = read_state(&directory)?.filter(|state| state.brokers.iter().any(BrokerState::is_running));
+    if let Some(ClusterStateFile { version, bootstrap, .. }) = running {
         bail!(
-            "cluster {name} (Kafka {version}) is up at {bootstrap}; \
-             `cargo xtask kafka down {name}` stops it, --name starts another beside it"
+            "cluster {name} (Kafka {version}) is already running at {bootstrap}; stop it with `cargo xtask \
+             kafka down {name}`, or start another cluster with --name"
         );
     }
     if directory.exists() {
@@ -177,7 +183,7 @@ fn up(
     })?;
     write_state(&directory, version, &cluster)?;
     println!("{}", cluster.bootstrap());
-    for facts in cluster.facts() {
+    for facts in cluster.running_brokers() {
         eprintln!("broker {}: pid {}, log {}", facts.id, facts.pid, facts.log.display());
     }
     // Only now: until here a failure or Ctrl-C ends the brokers as well.
@@ -186,13 +192,13 @@ fn up(
 }
 
 fn write_state(directory: &Path, version: &str, cluster: &KafkaCluster) -> Result<()> {
-    let brokers = cluster.facts().into_iter().map(|facts| BrokerState {
+    let brokers = cluster.running_brokers().into_iter().map(|facts| BrokerState {
         id: facts.id,
         pid: facts.pid,
         log: facts.log,
         properties: facts.properties,
     });
-    let state = State {
+    let state = ClusterStateFile {
         name: cluster.name().to_owned(),
         version: version.to_owned(),
         bootstrap: cluster.bootstrap(),
@@ -203,22 +209,27 @@ fn write_state(directory: &Path, version: &str, cluster: &KafkaCluster) -> Resul
     fs::write(&path, text).with_context(|| format!("write {}", path.display()))
 }
 
-fn down(state: &State) -> Result<()> {
-    let running = || state.brokers.iter().filter(|broker| broker.runs());
+fn down(state: &ClusterStateFile) -> Result<()> {
+    let running = || state.brokers.iter().filter(|broker| broker.is_running());
     let gone = || running().next().is_none().then_some(());
     for broker in running() {
         signal_pid(broker.pid, Signal::TERM)?;
     }
     if poll_until(STOP_LIMIT, STOP_POLL, gone).is_none() {
         for broker in running() {
-            eprintln!("broker {} of {} still runs after {STOP_LIMIT:?}: killed", broker.id, state.name);
+            eprintln!(
+                "broker {} of cluster {} did not stop within {STOP_LIMIT:?}; killing it",
+                broker.id, state.name
+            );
             signal_pid(broker.pid, Signal::KILL)?;
         }
-        poll_until(KILL_LIMIT, STOP_POLL, gone).with_context(|| format!("{} can't be killed", state.name))?;
+        poll_until(KILL_LIMIT, STOP_POLL, gone).with_context(|| {
+            format!("cannot stop cluster {}: a broker is still running after SIGKILL", state.name)
+        })?;
     }
     let path = run_home().join(&state.name).join(STATE_FILE);
     fs::remove_file(&path).with_context(|| format!("remove {}", path.display()))?;
-    eprintln!("{} is down", state.name);
+    eprintln!("stopped cluster {}", state.name);
     Ok(())
 }
 
@@ -226,7 +237,7 @@ fn list() -> Result<()> {
     for state in states()? {
         println!("{}  Kafka {}  {}", state.name, state.version, state.bootstrap);
         for broker in &state.brokers {
-            let condition = if broker.runs() { "runs" } else { "gone" };
+            let condition = if broker.is_running() { "running" } else { "stopped" };
             println!("  broker {}  pid {} {condition}  {}", broker.id, broker.pid, broker.log.display());
         }
     }
@@ -238,7 +249,7 @@ fn run_home() -> PathBuf {
 }
 
 /// All clusters with a state file, by name.
-fn states() -> Result<Vec<State>> {
+fn states() -> Result<Vec<ClusterStateFile>> {
     let home = run_home();
     if !home.exists() {
         return Ok(Vec::new());
@@ -251,19 +262,24 @@ fn states() -> Result<Vec<State>> {
     Ok(states)
 }
 
-fn read_state(directory: &Path) -> Result<Option<State>> {
+fn read_state(directory: &Path) -> Result<Option<ClusterStateFile>> {
     let path = directory.join(STATE_FILE);
     if !path.exists() {
         return Ok(None);
     }
     let text = fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))?;
-    serde_json::from_str(&text).with_context(|| format!("{} is damaged", path.display())).map(Some)
+    serde_json::from_str(&text)
+        .with_context(|| format!("cannot parse the state file {}", path.display()))
+        .map(Some)
 }
 
 /// A name becomes a directory.
 fn check_name(name: &str) -> Result<()> {
     let plain = |letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter);
-    ensure!(!name.is_empty() && name.chars().all(plain), "{name:?}: letters, digits, - and _ make a name");
+    ensure!(
+        !name.is_empty() && name.chars().all(plain),
+        "invalid cluster name {name:?}: use only letters, digits, - and _"
+    );
     Ok(())
 }
 
@@ -283,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_never_leaves_its_directory() {
+    fn a_cluster_name_cannot_escape_its_directory() {
         for bad in ["", "..", "a/b", "a b"] {
             assert!(check_name(bad).is_err(), "{bad:?} was taken");
         }
@@ -298,6 +314,6 @@ mod tests {
             log: PathBuf::new(),
             properties: PathBuf::from("/nowhere/server.properties"),
         };
-        assert!(!own.runs());
+        assert!(!own.is_running());
     }
 }

@@ -37,7 +37,7 @@ pub struct KafkaTests {
     lockstep: PathBuf,
     released: Option<PathBuf>,
     seed: u64,
-    /// The full names of the tests, by the last component of their module's path.
+    /// The full names of the tests, by the name of their module within its folder.
     modules: BTreeMap<String, Vec<String>>,
     /// The modules whose tests are all ignored.
     ignored: BTreeSet<String>,
@@ -94,7 +94,7 @@ impl KafkaTests {
 
     /// Returns true if a test of the module takes the lock that keeps other tests off the machine.
     fn is_exclusive(&self, module: &str) -> bool {
-        let path = self.modules[module][0].rsplit_once("::").map_or("", |(path, _)| path).replace("::", "/");
+        let path = self.modules[module][0].split("::").take(2).collect::<Vec<_>>().join("/");
         let folder = workspace_root().join("tests/tests/kafka");
         let sources = [format!("{path}.rs"), format!("{path}/mod.rs")].map(|file| folder.join(file));
         sources
@@ -108,7 +108,8 @@ impl KafkaTests {
 fn group_by_module(listed: &str) -> Result<BTreeMap<String, Vec<String>>> {
     let mut modules: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for test in listed.lines().filter_map(|line| line.strip_suffix(": test")) {
-        let module = test.rsplit("::").nth(1).with_context(|| format!("the test {test} is in no module"))?;
+        let module = test.split("::").nth(1).filter(|_| test.matches("::").count() > 1);
+        let module = module.with_context(|| format!("the test {test} is not in FOLDER::MODULE"))?;
         modules.entry(module.to_owned()).or_default().push(test.to_owned());
     }
     Ok(modules)

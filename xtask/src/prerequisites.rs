@@ -4,8 +4,8 @@
 use std::process::Command;
 
 use anyhow::{Context, Result, bail, ensure};
-use harness::archive::archive_classes;
-use harness::artifacts::{Artifacts, KAFKA_VERSIONS};
+use harness::kafka::archive::archive_classes;
+use harness::kafka::artifacts::{Artifacts, KAFKA_VERSIONS};
 
 use crate::exec;
 

@@ -1,77 +1,83 @@
-//! While this node is Raft leader: hears the nodes' reports, grants leases, and has the planners' plans
-//! carried out.
+//! The fleet coordinator, which is active while this node is the Raft leader. It receives heartbeats, grants
+//! leases and submits placement and voter changes.
 //!
-//! Where partitions go is decided by [`catalog::placement`], who votes by [`catalog::voters`]. A plan
-//! made on an old catalog is refused by the catalog and made anew. One task places, one changes voters;
-//! each waits for its command's answer, so that nothing is ever under way twice.
+//! [`catalog::placement`] decides where partitions run, and [`catalog::voters`] decides which nodes vote. The
+//! catalog rejects a plan that is based on a stale catalog, and the coordinator then plans again. One task
+//! places partitions and another changes voters. Each task waits for the outcome of its command, so no change
+//! is in flight twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use catalog::placement::{self, HAND_OVER_MAX, Plan, Planned, Presence, Situation};
+use catalog::placement::{self, HAND_OVER_MAX, NodeLiveness, PlacementInput, PlacementPlan, PlannedMove};
 use catalog::voters;
-use catalog::{Catalog, Duty, NodeId, Refusal};
+use catalog::{Catalog, CommandError, NodeId, NodeState};
 use consensus::{Applied, MemberError, Status, SubmitError};
 use metrics::counter;
 use tokio::sync::watch;
 
-use super::changes::Changes;
-use super::presence::{Past, Presences};
-use super::rates::{ALL_TOLD_AFTER, Told};
-use super::reach::{Reach, Reached};
-use super::report::{Answer, Reason, Report};
-use crate::catalog_port::CatalogPort;
-use crate::clock::Uptime;
+use super::heartbeat::{CoordinatorResponse, Heartbeat, NoLeaseReason};
+use super::liveness::{AppliedIndexHistory, LivenessTracker};
+use super::ownership_changes::OwnershipChanges;
+use super::rates::{RATE_COLLECTION_TIME, ReportedRates};
+use super::reachability::{ReachabilityTracker, ReachableLinks};
+use crate::support::catalog_port::CatalogPort;
+use crate::support::clock::Uptime;
 
-/// A Raft leader that was cut off still says that it leads; a quorum confirms it several times a second.
-/// So long after the last confirmation it still grants leases, and who takes over waits as long.
+/// How long after its last quorum acknowledgement a Raft leader may still grant leases. A node that takes
+/// over a partition adds this time to its wait.
+///
+/// An isolated Raft leader still considers itself the leader. A connected leader receives an acknowledgement
+/// several times per second.
 pub const QUORUM_ACK_AGE_MAX: Duration = Duration::from_secs(1);
 
-/// How often the coordinator looks who leads and who is there.
+/// The interval at which the coordinator checks its leadership and the liveness of the nodes.
 const TICK: Duration = Duration::from_millis(200);
 
-/// A coordinator that was stopped for longer must ask the fleet whether it still is one, and whom it
-/// hasn't heard says nothing.
+/// The longest pause that a coordinator tolerates. After a longer pause it must confirm its leadership again,
+/// and missing heartbeats prove nothing about the other nodes.
 const STALL_MAX: Duration = Duration::from_secs(1);
 
-/// Rates change without anything being applied.
+/// The longest interval between two placement plans. Partition rates change even when the catalog does not.
 const PLAN_EVERY: Duration = Duration::from_secs(5);
 
-/// Who votes is no matter of milliseconds, and what makes it change isn't all in the catalog.
+/// The interval at which the voters are checked. Voter changes are not urgent, and some of their causes are
+/// not in the catalog.
 const VOTERS_EVERY: Duration = Duration::from_millis(500);
 
-/// Between two plans while entries are being applied all the time, at least; and so many times as long as
-/// the last plan took.
+/// The minimum pause between two plans while the catalog changes constantly. The pause is also at least
+/// `PLAN_PAUSE_FACTOR` times as long as the last plan took.
 const PLAN_PAUSE: Duration = Duration::from_millis(20);
 const PLAN_PAUSE_FACTOR: u32 = 4;
 
-/// After a command that was not taken.
+/// The delay after a command failed to commit.
 const RETRY_WAIT: Duration = Duration::from_millis(500);
 
 pub struct Coordinator {
     port: Arc<dyn CatalogPort>,
     clock: Uptime,
-    term: Mutex<Option<Term>>,
-    /// Kept while others lead, too: nothing is moved twice in a minute because the Raft leader changes.
-    changes: Mutex<Changes>,
-    /// Who is there has changed.
+    term: Mutex<Option<CoordinatorTerm>>,
+    /// Updated also while another node leads, so that a change of Raft leader does not move a partition twice
+    /// within a minute.
+    changes: Mutex<OwnershipChanges>,
+    /// Signals that the liveness of a node has changed.
     changed: watch::Sender<()>,
 }
 
-/// What is known since this node began to lead.
-struct Term {
+/// The coordinator's state for one Raft term in which this node leads.
+struct CoordinatorTerm {
     number: u64,
     began: Duration,
-    presences: Presences,
-    past: Past,
-    /// As of the last tick.
-    seen: BTreeMap<NodeId, Presence>,
-    /// Until when it is trusted that this node leads.
-    until: Duration,
-    told: Told,
-    reach: Reach,
-    /// Nodes whose partitions a command that may be under way gives to others.
+    liveness: LivenessTracker,
+    applied_history: AppliedIndexHistory,
+    /// The liveness of each node at the last tick.
+    last_liveness: BTreeMap<NodeId, NodeLiveness>,
+    /// The time until which this node may assume that it is the leader.
+    valid_until: Duration,
+    reported_rates: ReportedRates,
+    reachability: ReachabilityTracker,
+    /// The nodes that lose partitions through a command that may be in flight.
     losing: BTreeSet<NodeId>,
 }
 
@@ -81,72 +87,83 @@ impl Coordinator {
         Self { port, clock, term, changes, changed }
     }
 
-    /// Answers a node's report.
-    pub fn heard(&self, from: NodeId, report: Report) -> Answer {
+    /// Handles a node's heartbeat, and grants a lease if the node qualifies for one.
+    pub fn on_heartbeat(&self, from: NodeId, heartbeat: Heartbeat) -> CoordinatorResponse {
         let applied = self.port.applied();
         let now = self.clock.now();
         let mut term = self.lock();
-        let Some(term) = term.as_mut().filter(|term| now < term.until) else {
-            return Answer::NoLease(Reason::NotCoordinator);
+        let Some(term) = term.as_mut().filter(|term| now < term.valid_until) else {
+            return CoordinatorResponse::NoLease(NoLeaseReason::NotCoordinator);
         };
         let Some(node) = applied.catalog.nodes.get(&from) else {
-            return Answer::NoLease(Reason::NotMember(from));
+            return CoordinatorResponse::NoLease(NoLeaseReason::NotMember(from));
         };
-        if node.starts != report.starts {
-            return Answer::NoLease(Reason::OtherStart { reported: report.starts, last: node.starts });
+        if node.starts != heartbeat.starts {
+            return CoordinatorResponse::NoLease(NoLeaseReason::StartMismatch {
+                reported: heartbeat.starts,
+                last: node.starts,
+            });
         }
-        let needed = term.past.needed(now);
-        if report.applied < needed {
-            return Answer::NoLease(Reason::Behind { applied: report.applied, needed });
+        let needed = term.applied_history.required_index(now);
+        if heartbeat.applied < needed {
+            return CoordinatorResponse::NoLease(NoLeaseReason::Behind {
+                applied: heartbeat.applied,
+                needed,
+            });
         }
-        let was_live = matches!(term.presences.of(now, from), Presence::Live { .. });
-        term.presences.report(now, from, report.starts);
+        let was_live = matches!(term.liveness.liveness_of(now, from), NodeLiveness::Live { .. });
+        term.liveness.record_heartbeat(now, from, heartbeat.starts);
         if !was_live {
             self.changed.send_replace(());
         }
-        term.told.hear(&applied.catalog, from, report.rates);
+        term.reported_rates.record(&applied.catalog, from, heartbeat.rates);
         if term.losing.contains(&from) {
-            return Answer::NoLease(Reason::BeingTakenOver);
+            return CoordinatorResponse::NoLease(NoLeaseReason::BeingTakenOver);
         }
-        let takes = |id: &NodeId, node: &catalog::Node| {
+        let accepts_partitions = |id: &NodeId, node: &catalog::Node| {
             *id != from
-                && node.duty == Duty::Mirrors
-                && matches!(term.presences.of(now, *id), Presence::Live { .. })
+                && node.state == NodeState::Active
+                && matches!(term.liveness.liveness_of(now, *id), NodeLiveness::Live { .. })
         };
-        let others = applied.catalog.nodes.iter().filter(|(id, node)| takes(id, node)).count();
-        Answer::Lease { applied: applied.index, others: u32::try_from(others).unwrap_or(u32::MAX) }
+        let others = applied.catalog.nodes.iter().filter(|(id, node)| accepts_partitions(id, node)).count();
+        CoordinatorResponse::Lease {
+            applied: applied.index,
+            live_peers: u32::try_from(others).unwrap_or(u32::MAX),
+        }
     }
 
-    /// Takes a node's word on which links' clusters answer it.
-    pub fn reached(&self, from: NodeId, reached: Reached) -> Answer {
+    /// Records which links have both clusters reachable from a node.
+    pub fn on_reachability(&self, from: NodeId, reachable: ReachableLinks) -> CoordinatorResponse {
         let (now, applied) = (self.clock.now(), self.port.applied());
         let mut term = self.lock();
-        match term.as_mut().filter(|term| now < term.until) {
-            None => Answer::NoLease(Reason::NotCoordinator),
-            Some(_) if !applied.catalog.nodes.contains_key(&from) => Answer::NoLease(Reason::NotMember(from)),
+        match term.as_mut().filter(|term| now < term.valid_until) {
+            None => CoordinatorResponse::NoLease(NoLeaseReason::NotCoordinator),
+            Some(_) if !applied.catalog.nodes.contains_key(&from) => {
+                CoordinatorResponse::NoLease(NoLeaseReason::NotMember(from))
+            }
             Some(term) => {
-                term.reach.hear(now, &applied.catalog, from, reached);
-                Answer::Heard
+                term.reachability.record(now, &applied.catalog, from, reachable);
+                CoordinatorResponse::Recorded
             }
         }
     }
 
-    /// Runs until it is dropped, or consensus stops.
+    /// Runs until the future is dropped or consensus stops.
     pub async fn run(&self) {
         tokio::select! {
-            () = self.watch() => {}
+            () = self.track_leadership() => {}
             () = self.place() => {}
             () = self.change_voters() => {}
         }
     }
 
-    /// Keeps [`Term`] true, whatever takes long elsewhere.
-    async fn watch(&self) {
+    /// Keeps the [`CoordinatorTerm`] up to date, independently of slow commands in the other tasks.
+    async fn track_leadership(&self) {
         let mut last = self.clock.now();
         loop {
             let status = self.port.status();
             let now = self.clock.now();
-            self.changes().look(now, &self.port.applied());
+            self.changes().update(now, &self.port.applied());
             if now.saturating_sub(last) > STALL_MAX {
                 *self.lock() = None;
             }
@@ -157,18 +174,20 @@ impl Coordinator {
                 }
                 Some(_) => {
                     *self.lock() = None;
-                    self.begin(&status).await;
+                    self.begin_term(&status).await;
                 }
                 None => *self.lock() = None,
             }
-            // Whatever `begin` waited for is no stall: it ends with this node confirmed.
+            // The time spent in `begin_term` is not a stall, because that call ends with a confirmation of
+            // the leadership.
             last = self.clock.now();
             tokio::time::sleep(TICK).await;
         }
     }
 
-    /// Nothing is granted or planned before all that was acknowledged under others is applied here.
-    async fn begin(&self, status: &Status) {
+    /// Starts a term. The coordinator grants and plans nothing until this node has applied every command that
+    /// earlier leaders acknowledged.
+    async fn begin_term(&self, status: &Status) {
         let began = self.clock.now();
         let Ok(applied) = self.port.read().await else { return };
         let after = self.port.status();
@@ -177,17 +196,17 @@ impl Coordinator {
         }
         let (now, node) = (self.clock.now(), status.node_id);
         let starts = applied.catalog.nodes.get(&node).map_or(0, |node| node.starts);
-        tracing::info!(term = status.term, "this node coordinates the fleet");
-        *self.lock() = Some(Term {
+        tracing::info!(term = status.term, "this node is now the fleet coordinator");
+        *self.lock() = Some(CoordinatorTerm {
             number: status.term,
             began,
-            presences: Presences::begin(now, node, starts),
-            past: Past::default(),
-            seen: BTreeMap::new(),
-            // The read was confirmed by a quorum after it began.
-            until: began + QUORUM_ACK_AGE_MAX,
-            told: Told::default(),
-            reach: Reach::default(),
+            liveness: LivenessTracker::begin(now, node, starts),
+            applied_history: AppliedIndexHistory::default(),
+            last_liveness: BTreeMap::new(),
+            // A quorum confirmed the read at some time after `began`.
+            valid_until: began + QUORUM_ACK_AGE_MAX,
+            reported_rates: ReportedRates::default(),
+            reachability: ReachabilityTracker::default(),
             losing: BTreeSet::new(),
         });
         self.tick(now, began + QUORUM_ACK_AGE_MAX);
@@ -199,37 +218,45 @@ impl Coordinator {
         let me = self.port.node();
         let mut term = self.lock();
         let Some(term) = term.as_mut() else { return };
-        term.until = term.until.max(until);
-        term.past.note(now, applied.index);
+        term.valid_until = term.valid_until.max(until);
+        term.applied_history.record(now, applied.index);
         if let Some(node) = nodes.get(&me) {
-            term.presences.report(now, me, node.starts);
+            term.liveness.record_heartbeat(now, me, node.starts);
         }
-        let seen = term.presences.of_all(now, nodes.keys().copied());
-        if seen != term.seen {
+        let seen = term.liveness.update_members(now, nodes.keys().copied());
+        if seen != term.last_liveness {
             for (id, presence) in &seen {
-                tell(nodes.get(id).map_or("", |node| &node.name), term.seen.get(id), presence);
+                log_liveness_change(
+                    nodes.get(id).map_or("", |node| &node.name),
+                    term.last_liveness.get(id),
+                    presence,
+                );
             }
-            term.seen = seen;
+            term.last_liveness = seen;
             self.changed.send_replace(());
         }
     }
 
-    /// None while this node doesn't lead.
-    fn situation(&self, applied: &Arc<Applied>) -> Option<Situation> {
+    /// Returns the input for the planners, or `None` if this node is not the leader.
+    fn situation(&self, applied: &Arc<Applied>) -> Option<PlacementInput> {
         let now = self.clock.now();
         let mut term = self.lock();
-        let term = term.as_mut().filter(|term| now < term.until)?;
-        let nodes = term.presences.of_all(now, applied.catalog.nodes.keys().copied());
-        // Half of the rates would make those busy who told theirs first.
-        let all_told = now >= term.began + ALL_TOLD_AFTER;
-        let is_live = |node| matches!(nodes.get(&node), Some(Presence::Live { .. }));
-        let unreached = term.reach.unreached(now, &applied.catalog, is_live);
+        let term = term.as_mut().filter(|term| now < term.valid_until)?;
+        let nodes = term.liveness.update_members(now, applied.catalog.nodes.keys().copied());
+        // With only some of the rates, the nodes that reported first would appear to be the busiest.
+        let has_all_rates = now >= term.began + RATE_COLLECTION_TIME;
+        let is_live = |node| matches!(nodes.get(&node), Some(NodeLiveness::Live { .. }));
+        let unreached = term.reachability.unreached(now, &applied.catalog, is_live);
         let mut changes = self.changes();
-        changes.look(now, applied);
+        changes.update(now, applied);
         let (changed, handing_over) = (changes.recent().clone(), changes.handing_over());
         let handed_over = changes.handed_over();
-        let rates = if all_told { term.told.rates(&applied.catalog, &changed) } else { BTreeMap::new() };
-        Some(Situation { now, nodes, rates, changed, handing_over, handed_over, unreached })
+        let rates = if has_all_rates {
+            term.reported_rates.rates(&applied.catalog, &changed)
+        } else {
+            BTreeMap::new()
+        };
+        Some(PlacementInput { now, nodes, rates, changed, handing_over, handed_over, unreachable: unreached })
     }
 
     async fn place(&self) {
@@ -240,15 +267,16 @@ impl Coordinator {
             let began = self.clock.now();
             let planned = self.situation(&current).map(|situation| {
                 let plan = placement::plan(&current.catalog, &situation);
-                let losers = losers(&current.catalog, &plan);
+                let losers = displaced_owners(&current.catalog, &plan);
                 (plan, losers)
             });
-            // The next plan must not wait for the old catalog to be copied.
+            // Release the old catalog early. Otherwise applying a command would have to copy it, which would
+            // delay the next plan.
             drop(current);
             let took = self.clock.now().saturating_sub(began);
             let mut pause = PLAN_EVERY;
             if let Some((plan, losers)) = planned {
-                pause = plan.look_again.map_or(pause, |at| at.min(pause));
+                pause = plan.replan_after.map_or(pause, |at| at.min(pause));
                 if !plan.is_empty() && self.propose(plan, losers).await.is_break() {
                     return;
                 }
@@ -275,24 +303,24 @@ impl Coordinator {
                 match self.port.change(change).await {
                     Ok(()) | Err(MemberError::InProgress) => {}
                     Err(MemberError::Stopped) => return,
-                    Err(error) => tracing::warn!(%error, "voters: not changed; looking again"),
+                    Err(error) => tracing::warn!(%error, "cannot change the voters; retrying"),
                 }
             }
             tokio::time::sleep(VOTERS_EVERY).await;
         }
     }
 
-    /// Breaks when consensus has stopped.
-    async fn propose(&self, plan: Plan, losers: BTreeSet<NodeId>) -> std::ops::ControlFlow<()> {
+    /// Submits the commands of a plan. Returns `Break` if consensus has stopped.
+    async fn propose(&self, plan: PlacementPlan, losers: BTreeSet<NodeId>) -> std::ops::ControlFlow<()> {
         tracing::info!("placement: {plan}");
-        for Planned { step, .. } in
-            plan.hand_over.iter().filter(|p| p.reason == placement::Reason::NotReleased)
+        for PlannedMove { step, .. } in
+            plan.hand_over.iter().filter(|p| p.reason == placement::MoveReason::NotReleased)
         {
             let (topic, partition, owner) = (&step.mirror.topic, step.partition, step.node);
-            tracing::warn!(%topic, partition, %owner, "not released within {HAND_OVER_MAX:?}: the hand-over is called off");
+            tracing::warn!(%topic, partition, %owner, "cancelling a handover: the owner did not release the partition within {HAND_OVER_MAX:?}");
         }
         let mut reasons: BTreeMap<&'static str, u64> = BTreeMap::new();
-        for Planned { reason, .. } in plan.assign.iter().chain(&plan.hand_over) {
+        for PlannedMove { reason, .. } in plan.assign.iter().chain(&plan.hand_over) {
             *reasons.entry(reason.name()).or_default() += 1;
         }
         if let Some(term) = self.lock().as_mut() {
@@ -301,13 +329,14 @@ impl Coordinator {
         for action in plan.into_actions() {
             match self.port.submit(action).await {
                 Ok(_) => {}
-                Err(SubmitError::Refused(Refusal::Stale(_))) => reasons.clear(),
+                Err(SubmitError::Refused(CommandError::Stale(_))) => reasons.clear(),
                 Err(SubmitError::Stopped) => return std::ops::ControlFlow::Break(()),
                 Err(error) => {
-                    tracing::warn!(%error, "placement: the plan was not taken; making a new one");
+                    tracing::warn!(%error, "placement: the plan was not committed; planning again");
                     reasons.clear();
                     tokio::time::sleep(RETRY_WAIT).await;
-                    // What became of it is in the catalog, or nothing comes of it any more.
+                    // After a linearizable read, the command is either in the catalog or will never be
+                    // applied.
                     if self.port.read().await.is_err() {
                         *self.lock() = None;
                     }
@@ -324,31 +353,31 @@ impl Coordinator {
         std::ops::ControlFlow::Continue(())
     }
 
-    fn changes(&self) -> MutexGuard<'_, Changes> {
+    fn changes(&self) -> MutexGuard<'_, OwnershipChanges> {
         self.changes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn lock(&self) -> MutexGuard<'_, Option<Term>> {
+    fn lock(&self) -> MutexGuard<'_, Option<CoordinatorTerm>> {
         self.term.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Whose partitions the plan gives away without their having stopped.
-fn losers(catalog: &Catalog, plan: &Plan) -> BTreeSet<NodeId> {
-    let owner = |planned: &Planned| {
+/// Returns the nodes whose partitions the plan reassigns without waiting for them to stop.
+fn displaced_owners(catalog: &Catalog, plan: &PlacementPlan) -> BTreeSet<NodeId> {
+    let owner = |planned: &PlannedMove| {
         let mirror = catalog.mirror(&planned.step.mirror)?;
         Some(mirror.partitions.get(planned.step.partition as usize)?.assignment.as_ref()?.node)
     };
     plan.assign.iter().filter_map(owner).collect()
 }
 
-fn tell(name: &str, before: Option<&Presence>, now: &Presence) {
+fn log_liveness_change(name: &str, before: Option<&NodeLiveness>, now: &NodeLiveness) {
     match (before, now) {
-        (_, Presence::Lost { .. }) if !matches!(before, Some(Presence::Lost { .. })) => {
-            tracing::warn!(node = name, "a node is lost: it hasn't reported for too long");
+        (_, NodeLiveness::Lost { .. }) if !matches!(before, Some(NodeLiveness::Lost { .. })) => {
+            tracing::warn!(node = name, "a node is lost: its heartbeats have timed out");
         }
-        (Some(Presence::Lost { .. }), Presence::Live { .. }) => {
-            tracing::info!(node = name, "a lost node is back");
+        (Some(NodeLiveness::Lost { .. }), NodeLiveness::Live { .. }) => {
+            tracing::info!(node = name, "a lost node is sending heartbeats again");
         }
         _ => {}
     }

@@ -1,7 +1,7 @@
 //! Records lags in the catalog, so that they survive a restart or a change of owner.
 //!
-//! A node records since when its partitions have been far behind, and the last known end of each source that is
-//! unavailable. It records nothing while mirrors follow their sources.
+//! A node records since when its partitions have been far behind, and the last known end offset of each
+//! unavailable source. It records nothing while mirrors keep up with their sources.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,27 +10,27 @@ use catalog::Action;
 use catalog::command::LAGS_MAX;
 use consensus::SubmitError;
 
-use crate::catalog_port::CatalogPort;
-use crate::observe::Observatory;
+use crate::status::registry::StatusRegistry;
+use crate::support::catalog_port::CatalogPort;
 
-/// An outage of a source is often followed by restarts of nodes, so its ends are recorded soon.
-const CHECK_EVERY: Duration = Duration::from_secs(5);
+/// The interval between two rounds. It is short because nodes are often restarted soon after a source outage.
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Long lags change slowly. They are recorded in every sixth round.
 const ROUNDS_PER_LONG_LAGS: u64 = 6;
 
 /// Runs until consensus stops.
-pub async fn run(port: Arc<dyn CatalogPort>, observatory: Arc<Observatory>) {
+pub async fn run(port: Arc<dyn CatalogPort>, status_registry: Arc<StatusRegistry>) {
     let (node, watch) = (port.node(), port.watch());
     let mut round: u64 = 0;
     while watch.has_changed().is_ok() {
-        tokio::time::sleep(CHECK_EVERY).await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
         round += 1;
         let applied = port.applied();
-        let ends = observatory.source_ends_of_outages(&applied.catalog, node);
+        let ends = status_registry.source_ends_of_outages(&applied.catalog, node);
         let mut actions: Vec<Action> =
             ends.chunks(LAGS_MAX).map(|ends| Action::RecordSourceEnds { ends: ends.to_vec() }).collect();
         if round.is_multiple_of(ROUNDS_PER_LONG_LAGS) {
-            let lags = observatory.long_lags(&applied.catalog, node);
+            let lags = status_registry.long_lags(&applied.catalog, node);
             actions
                 .extend(lags.chunks(LAGS_MAX).map(|lags| Action::RecordLags { node, lags: lags.to_vec() }));
         }

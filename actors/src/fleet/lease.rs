@@ -1,53 +1,58 @@
-//! The right to append what no broker guards: ends by itself unless the coordinator extends it.
+//! A node's lease: its permission to append batches that the destination cannot deduplicate. The lease
+//! expires unless the coordinator extends it.
 //!
-//! A grant counts from when the node asked, not from when it was answered, and only once everything is
-//! applied here that the coordinator had applied: whoever holds a lease knows of every partition that
-//! was taken from it before. A lease that ended and was granted again is another: what was begun under
-//! the first must look at the catalog and at both logs anew.
+//! A grant is measured from the time at which the node sent its heartbeat, not from the response. It takes
+//! effect only after the node has applied everything that the coordinator had applied. A node with a lease
+//! therefore knows of every partition that was taken from it before the grant.
+//!
+//! A lease that is granted after an expiry has a new generation. Work that began under an earlier generation
+//! must check the catalog and both logs again.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use kafka::connection::Gate;
+use kafka::net::connection::Gate;
 use tokio::sync::watch;
 
 use super::coordinator::QUORUM_ACK_AGE_MAX;
-use crate::clock::Uptime;
+use crate::support::clock::Uptime;
 
-/// How long a grant lasts, from when the report that asked for it was sent: five reports may be lost. It
-/// ends before its node counts as lost, and before a new coordinator, that others had to elect first, could
-/// take anything from the node of an isolated one. Until then the node may still send old records, which
-/// make a broker forget the producer, and with it what guards the next owner's batches.
-/// The next owner of an unguarded partition waits as long.
+/// The duration of a grant, measured from when its heartbeat was sent. It spans five heartbeat intervals.
+///
+/// The lease expires before its node counts as lost. It also expires before a newly elected coordinator could
+/// take partitions from the node of an isolated coordinator. Until the expiry, the node may still send old
+/// records. Those make a broker drop its producer state, which is what deduplicates the next owner's batches.
+/// The next owner of an unguarded partition waits for the same duration.
 pub const LEASE: Duration = Duration::from_millis(2_200);
 
-const _: () = assert!(LEASE.as_millis() < super::presence::LOST_AFTER.as_millis());
+const _: () = assert!(LEASE.as_millis() < super::liveness::LOST_AFTER.as_millis());
 
-/// How long whoever lost a partition without being seen to stop may still begin to write to it, by its
-/// lease and by those that an isolated coordinator still grants.
-pub const OUTLASTS: Duration = LEASE.saturating_add(QUORUM_ACK_AGE_MAX);
+/// How long a node that lost a partition without a confirmed stop may still start writes to it. This covers
+/// its current lease and the leases that an isolated coordinator may still grant.
+pub const FORMER_OWNER_WRITE_WINDOW: Duration = LEASE.saturating_add(QUORUM_ACK_AGE_MAX);
 
-/// Grants that wait for the catalog to be applied up to them; more can't be valid at once.
+/// The maximum number of grants that wait for the catalog to catch up. No more than this can be valid at the
+/// same time.
 const GRANTS_MAX: usize = 16;
 
-/// Which of a node's leases something was begun under.
+/// Identifies one uninterrupted period in which a node holds its lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Pass(u64);
+pub struct LeaseGeneration(u64);
 
-/// What the coordinator granted.
+/// A lease grant from the coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Grant {
-    /// What the coordinator had applied.
+    /// The log index that the coordinator had applied.
     pub applied: u64,
-    /// When the node asked, by its own clock.
-    pub asked_at: Duration,
+    /// The time at which the node sent its heartbeat, by the node's own clock.
+    pub requested_at: Duration,
 }
 
-/// The lease as a value.
+/// The state of a lease. The caller supplies the time.
 #[derive(Debug, Default)]
 pub struct Lease {
-    /// The only member of its fleet: nobody else can be given its partitions.
+    /// True if this node is the only member of its fleet, so that no other node can be given its partitions.
     alone: bool,
     applied: u64,
     grants: VecDeque<Grant>,
@@ -56,105 +61,107 @@ pub struct Lease {
 }
 
 impl Lease {
-    /// True when it is held now and wasn't before.
-    pub fn granted(&mut self, grant: Grant, now: Duration) -> bool {
-        let held = self.pass(now).is_some();
-        self.grants.retain(|grant| now < grant.asked_at + LEASE);
+    /// Records a grant. Returns true if the grant starts a new lease.
+    pub fn on_grant(&mut self, grant: Grant, now: Duration) -> bool {
+        let held = self.current_generation(now).is_some();
+        self.grants.retain(|grant| now < grant.requested_at + LEASE);
         if self.grants.len() == GRANTS_MAX {
             self.grants.pop_front();
         }
         self.grants.push_back(grant);
-        self.settle(held, now)
+        self.update_expiry(held, now)
     }
 
-    /// The catalog of that index is applied here. True when the lease is held now and wasn't before.
-    pub fn applied(&mut self, index: u64, alone: bool, now: Duration) -> bool {
-        let held = self.pass(now).is_some();
+    /// Records that this node has applied the catalog up to `index`. Returns true if that starts a new lease.
+    pub fn on_applied(&mut self, index: u64, alone: bool, now: Duration) -> bool {
+        let held = self.current_generation(now).is_some();
         self.applied = index;
         self.alone = alone;
-        self.settle(held, now)
+        self.update_expiry(held, now)
     }
 
-    fn settle(&mut self, held: bool, now: Duration) -> bool {
+    fn update_expiry(&mut self, held: bool, now: Duration) -> bool {
         let known = self.grants.iter().filter(|grant| grant.applied <= self.applied);
-        let until = known.map(|grant| grant.asked_at + LEASE).max();
+        let until = known.map(|grant| grant.requested_at + LEASE).max();
         self.until = self.until.max(until.unwrap_or_default());
         let begins = !held && (self.alone || now < self.until);
         self.generation += u64::from(begins);
         begins
     }
 
-    /// The lease as of now, if there is one.
-    pub fn pass(&self, now: Duration) -> Option<Pass> {
-        (self.alone || now < self.until).then_some(Pass(self.generation))
+    /// Returns the generation of the lease, or `None` if the lease is not held at `now`.
+    pub fn current_generation(&self, now: Duration) -> Option<LeaseGeneration> {
+        (self.alone || now < self.until).then_some(LeaseGeneration(self.generation))
     }
 }
 
-/// The node's lease, shared by all that append.
-pub struct LeaseKeeper {
+/// The node's lease, shared by everything that appends.
+pub struct NodeLease {
     clock: Uptime,
     lease: Mutex<Lease>,
-    /// Told when a lease begins.
+    /// Signals the start of a new lease.
     begun: watch::Sender<()>,
 }
 
-impl LeaseKeeper {
+impl NodeLease {
     pub fn new(clock: Uptime) -> Arc<Self> {
         Arc::new(Self { clock, lease: Mutex::default(), begun: watch::Sender::default() })
     }
 
-    /// Of a node that is its whole fleet.
+    /// Creates the lease of a node that is the only member of its fleet.
     pub fn alone(clock: Uptime) -> Arc<Self> {
-        let keeper = Self::new(clock);
-        keeper.applied(0, true);
-        keeper
+        let node_lease = Self::new(clock);
+        node_lease.on_applied(0, true);
+        node_lease
     }
 
-    pub fn granted(&self, grant: Grant) {
-        let begins = self.lock().granted(grant, self.clock.now());
-        self.tell(begins);
+    pub fn on_grant(&self, grant: Grant) {
+        let begins = self.lock().on_grant(grant, self.clock.now());
+        self.notify_if_begun(begins);
     }
 
-    pub fn applied(&self, index: u64, alone: bool) {
-        let begins = self.lock().applied(index, alone, self.clock.now());
-        self.tell(begins);
+    pub fn on_applied(&self, index: u64, alone: bool) {
+        let begins = self.lock().on_applied(index, alone, self.clock.now());
+        self.notify_if_begun(begins);
     }
 
-    fn tell(&self, begins: bool) {
+    fn notify_if_begun(&self, begins: bool) {
         if begins {
             self.begun.send_replace(());
         }
     }
 
-    pub fn pass(&self) -> Option<Pass> {
-        self.lock().pass(self.clock.now())
+    pub fn current_generation(&self) -> Option<LeaseGeneration> {
+        self.lock().current_generation(self.clock.now())
     }
 
-    /// How long there has been no lease; none while there is one.
-    pub fn without_for(&self) -> Option<Duration> {
+    /// Returns how long the node has been without a lease, or `None` while it holds one.
+    pub fn expired_for(&self) -> Option<Duration> {
         let now = self.clock.now();
         let lease = self.lock();
-        lease.pass(now).is_none().then(|| now.saturating_sub(lease.until))
+        lease.current_generation(now).is_none().then(|| now.saturating_sub(lease.until))
     }
 
-    /// By the clock that the lease runs by.
+    /// Returns the current time on the lease's clock.
     pub fn now(&self) -> Duration {
         self.clock.now()
     }
 
-    /// A gate for requests that may go under this lease, and without one as long as they are guarded.
-    pub fn gate(self: &Arc<Self>, pass: Option<Pass>, guarded_until: Duration) -> Gate {
-        let keeper = self.clone();
+    /// Returns a gate that lets requests through until `guarded_until`, and after that only while the given
+    /// lease generation is held.
+    pub fn gate(self: &Arc<Self>, generation: Option<LeaseGeneration>, guarded_until: Duration) -> Gate {
+        let node_lease = self.clone();
         Arc::new(move || {
-            let now = keeper.clock.now();
-            now < guarded_until || (pass.is_some() && keeper.lock().pass(now) == pass)
+            let now = node_lease.clock.now();
+            now < guarded_until
+                || (generation.is_some() && node_lease.lock().current_generation(now) == generation)
         })
     }
 
-    /// Waits until there is a lease.
-    pub async fn held(&self) {
+    /// Waits until the node holds a lease.
+    pub async fn wait_until_held(&self) {
         let mut begun = self.begun.subscribe();
-        while self.pass().is_none() {
+        while self.current_generation().is_none() {
             // An error is impossible while `self` holds the sender.
             let _ = begun.changed().await;
         }
@@ -173,83 +180,84 @@ mod tests {
         Duration::from_millis(ms)
     }
 
-    fn grant(applied: u64, asked_at: u64) -> Grant {
-        Grant { applied, asked_at: ms(asked_at) }
+    fn grant(applied: u64, requested_at: u64) -> Grant {
+        Grant { applied, requested_at: ms(requested_at) }
     }
 
     #[test]
-    fn a_lease_counts_from_when_it_was_asked_for() {
+    fn a_lease_is_measured_from_its_request() {
         let mut lease = Lease::default();
-        assert_eq!(lease.pass(ms(0)), None, "nothing was granted yet");
-        assert!(lease.granted(grant(0, 1_000), ms(1_900)));
-        assert!(lease.pass(ms(3_199)).is_some());
-        assert_eq!(lease.pass(ms(3_200)), None);
-        assert!(!lease.granted(grant(0, 1_000), ms(3_200)), "an answer that comes too late grants nothing");
+        assert_eq!(lease.current_generation(ms(0)), None, "nothing was granted yet");
+        assert!(lease.on_grant(grant(0, 1_000), ms(1_900)));
+        assert!(lease.current_generation(ms(3_199)).is_some());
+        assert_eq!(lease.current_generation(ms(3_200)), None);
+        assert!(!lease.on_grant(grant(0, 1_000), ms(3_200)), "a late response grants nothing");
     }
 
     #[test]
-    fn a_grant_waits_until_what_the_coordinator_knew_is_applied_here() {
+    fn a_grant_takes_effect_once_the_coordinators_index_is_applied() {
         let mut lease = Lease::default();
-        assert!(!lease.granted(grant(7, 0), ms(100)));
-        assert!(!lease.applied(6, false, ms(200)));
-        assert!(lease.applied(7, false, ms(300)));
-        // It goes on by older grants while newer ones wait.
-        lease.granted(grant(9, 400), ms(500));
-        assert!(lease.pass(ms(2_199)).is_some());
-        assert_eq!(lease.pass(ms(2_200)), None);
-        assert!(lease.applied(9, false, ms(2_300)));
-        assert!(lease.pass(ms(2_599)).is_some());
+        assert!(!lease.on_grant(grant(7, 0), ms(100)));
+        assert!(!lease.on_applied(6, false, ms(200)));
+        assert!(lease.on_applied(7, false, ms(300)));
+        // An older grant keeps the lease valid while a newer grant waits.
+        lease.on_grant(grant(9, 400), ms(500));
+        assert!(lease.current_generation(ms(2_199)).is_some());
+        assert_eq!(lease.current_generation(ms(2_200)), None);
+        assert!(lease.on_applied(9, false, ms(2_300)));
+        assert!(lease.current_generation(ms(2_599)).is_some());
     }
 
     #[test]
-    fn an_extended_lease_is_the_same_and_one_that_ended_never_comes_back() {
+    fn an_extension_keeps_the_generation_and_an_expiry_changes_it() {
         let mut lease = Lease::default();
-        lease.granted(grant(0, 0), ms(1));
-        let first = lease.pass(ms(1));
-        lease.granted(grant(0, 2_100), ms(2_150));
-        assert_eq!(lease.pass(ms(4_000)), first);
-        lease.granted(grant(0, 6_000), ms(6_001));
-        let second = lease.pass(ms(6_001));
+        lease.on_grant(grant(0, 0), ms(1));
+        let first = lease.current_generation(ms(1));
+        lease.on_grant(grant(0, 2_100), ms(2_150));
+        assert_eq!(lease.current_generation(ms(4_000)), first);
+        lease.on_grant(grant(0, 6_000), ms(6_001));
+        let second = lease.current_generation(ms(6_001));
         assert!(second.is_some() && second != first);
     }
 
     #[test]
-    fn a_node_that_is_its_whole_fleet_always_holds_one() {
+    fn the_only_node_of_a_fleet_always_holds_a_lease() {
         let mut lease = Lease::default();
-        assert!(lease.applied(1, true, ms(0)));
-        let pass = lease.pass(ms(1_000_000));
-        assert!(pass.is_some());
-        // Others come: from then on it needs grants, and goes on without a break if it has some.
-        lease.granted(grant(1, 1_000_000), ms(1_000_000));
-        lease.applied(2, false, ms(1_000_001));
-        assert_eq!(lease.pass(ms(1_000_001)), pass);
-        assert_eq!(lease.pass(ms(1_003_000)), None);
-        // The others are removed.
-        assert!(lease.applied(3, true, ms(1_009_000)));
-        assert_ne!(lease.pass(ms(1_009_000)), pass);
+        assert!(lease.on_applied(1, true, ms(0)));
+        let generation = lease.current_generation(ms(1_000_000));
+        assert!(generation.is_some());
+        // Once other nodes join, the node needs grants. If it already has one, the lease continues without
+        // interruption.
+        lease.on_grant(grant(1, 1_000_000), ms(1_000_000));
+        lease.on_applied(2, false, ms(1_000_001));
+        assert_eq!(lease.current_generation(ms(1_000_001)), generation);
+        assert_eq!(lease.current_generation(ms(1_003_000)), None);
+        // The other nodes are removed.
+        assert!(lease.on_applied(3, true, ms(1_009_000)));
+        assert_ne!(lease.current_generation(ms(1_009_000)), generation);
     }
 
     #[tokio::test]
-    async fn whoever_waits_for_a_lease_hears_of_it_and_its_gate_shuts_with_it() {
-        let (now, clock) = crate::fixture::clock();
-        let keeper = LeaseKeeper::new(clock);
+    async fn a_grant_wakes_waiters_and_an_expiry_closes_the_gate() {
+        let (now, clock) = crate::support::fixture::clock();
+        let node_lease = NodeLease::new(clock);
         let waiting = tokio::spawn({
-            let keeper = keeper.clone();
-            async move { keeper.held().await }
+            let keeper = node_lease.clone();
+            async move { keeper.wait_until_held().await }
         });
         tokio::task::yield_now().await;
         assert!(!waiting.is_finished());
-        keeper.granted(grant(0, 0));
-        waiting.await.expect("told");
-        let pass = keeper.pass();
-        let (unguarded, guarded) = (keeper.gate(pass, ms(0)), keeper.gate(None, ms(3_500)));
+        node_lease.on_grant(grant(0, 0));
+        waiting.await.expect("the waiter is woken");
+        let generation = node_lease.current_generation();
+        let (unguarded, guarded) = (node_lease.gate(generation, ms(0)), node_lease.gate(None, ms(3_500)));
         assert!(unguarded() && guarded());
-        assert_eq!(keeper.without_for(), None);
+        assert_eq!(node_lease.expired_for(), None);
         now.set(ms(2_200));
-        assert_eq!(keeper.without_for(), Some(ms(0)));
+        assert_eq!(node_lease.expired_for(), Some(ms(0)));
         assert!(!unguarded() && guarded());
-        keeper.granted(grant(0, 2_200));
-        assert!(keeper.pass().is_some() && !unguarded(), "another lease");
+        node_lease.on_grant(grant(0, 2_200));
+        assert!(node_lease.current_generation().is_some() && !unguarded(), "the lease has a new generation");
         now.set(ms(3_500));
         assert!(!guarded());
     }

@@ -1,26 +1,26 @@
-//! A node's part in its fleet: it reports that it is there, holds a lease, and coordinates while it is
-//! Raft leader.
+//! A node's membership in its fleet. The node sends heartbeats, holds a lease, and acts as the coordinator
+//! while it is the Raft leader. The engine creates and runs it.
 //!
-//! - [`reporter`]: tells the coordinator and takes its answers. [`report`]: what they say, as bytes.
-//! - [`coordinator`]: hears the reports, has plans carried out. [`presence`]: who is there, [`rates`]:
-//!   what partitions carry, [`reach`]: whom clusters answer, as values.
-//! - [`changes`]: which partitions have just changed hands; every node knows.
-//! - [`lease`]: the right to append what no broker guards.
-//! - [`lags`]: since when partitions are far behind.
-//! - [`release`]: partitions that have stopped here for others.
+//! - `heartbeat` defines the messages between a node and the coordinator, and sends the heartbeats.
+//! - `coordinator` receives the heartbeats and submits placement plans.
+//! - `liveness`, `rates` and `reachability` track for the coordinator which nodes are alive, the throughput
+//!   of each partition, and which nodes can reach a link's clusters.
+//! - `ownership_changes` tracks on every node which partitions have moved recently.
+//! - `lease` holds the permission to append batches that the destination cannot deduplicate.
+//! - `lags` records in the catalog since when partitions have been far behind.
+//! - `release` reports the partitions that have stopped for a handover.
 //!
-//! Who may write is the catalog's: nothing here starts or stops a mirror.
+//! Only the catalog decides which node may write. Nothing in this module starts or stops a mirror.
 
-pub mod changes;
 pub mod coordinator;
+pub mod heartbeat;
 pub mod lags;
 pub mod lease;
-pub mod presence;
+pub mod liveness;
+pub mod ownership_changes;
 pub mod rates;
-pub mod reach;
+pub mod reachability;
 pub mod release;
-pub mod report;
-pub mod reporter;
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -29,57 +29,58 @@ use bytes::Bytes;
 use catalog::{NodeId, codec};
 use peers::Call;
 
-use crate::catalog_port::CatalogPort;
-use crate::clock::Uptime;
-use crate::observe::Observatory;
+use crate::status::registry::StatusRegistry;
+use crate::support::catalog_port::CatalogPort;
+use crate::support::clock::Uptime;
 
 use coordinator::Coordinator;
-use lease::LeaseKeeper;
-use report::{Answer, Reason, Request};
-use reporter::Reporter;
+use heartbeat::sender::HeartbeatSender;
+use heartbeat::{CoordinatorRequest, CoordinatorResponse, NoLeaseReason};
+use lease::NodeLease;
 
-/// Three reports: the others have been heard of by then, and the answer to one's own has come.
-const COMPANY_WAIT: Duration = Duration::from_millis(1_200);
-const COMPANY_LOOK: Duration = Duration::from_millis(50);
+/// How long a node waits to learn of live peers. Within three heartbeat intervals, the coordinator has
+/// received the peers' heartbeats and has responded to this node.
+const PEER_WAIT: Duration = Duration::from_millis(1_200);
+const PEER_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Handle to a node's part in its fleet.
+/// A handle to a node's membership in its fleet.
 #[derive(Clone)]
-pub struct Member {
+pub struct FleetMember {
     port: Arc<dyn CatalogPort>,
     coordinator: Arc<Coordinator>,
-    reporter: Arc<Reporter>,
-    lease: Arc<LeaseKeeper>,
-    others: Arc<Mutex<u32>>,
+    heartbeat_sender: Arc<HeartbeatSender>,
+    lease: Arc<NodeLease>,
+    live_peers: Arc<Mutex<u32>>,
 }
 
-impl Member {
+impl FleetMember {
     pub fn new(
         port: Arc<dyn CatalogPort>,
         clock: Uptime,
         peers: Arc<dyn Call>,
-        lease: Arc<LeaseKeeper>,
-        observatory: Arc<Observatory>,
+        lease: Arc<NodeLease>,
+        status_registry: Arc<StatusRegistry>,
     ) -> Self {
         let coordinator = Arc::new(Coordinator::new(port.clone(), clock.clone()));
-        let others = Arc::default();
-        let reporter = Reporter {
+        let live_peers = Arc::default();
+        let heartbeat_sender = HeartbeatSender {
             port: port.clone(),
             clock,
             peers,
             coordinator: coordinator.clone(),
             lease: lease.clone(),
-            observatory,
-            others: Arc::clone(&others),
+            status_registry,
+            live_peers: Arc::clone(&live_peers),
         };
-        follow(&*port, &lease);
-        Self { port, coordinator, reporter: Arc::new(reporter), lease, others }
+        update_lease(&*port, &lease);
+        Self { port, coordinator, heartbeat_sender: Arc::new(heartbeat_sender), lease, live_peers }
     }
 
-    /// Runs until it is dropped, or consensus stops. It must be on time: whoever is late with its
-    /// reports counts as lost.
+    /// Runs until the future is dropped or consensus stops. The future must be polled promptly, because a
+    /// node whose heartbeats are late counts as lost.
     pub async fn run(self) {
         tokio::select! {
-            () = self.reporter.run() => {}
+            () = self.heartbeat_sender.run() => {}
             () = self.coordinator.run() => {}
             () = self.follow_applied() => {}
         }
@@ -89,48 +90,51 @@ impl Member {
         let mut applied = self.port.watch();
         loop {
             applied.mark_unchanged();
-            follow(&*self.port, &self.lease);
+            update_lease(&*self.port, &self.lease);
             if applied.changed().await.is_err() {
                 return;
             }
         }
     }
 
-    /// Answers a call that another member made to [`peers::Service::Fleet`].
+    /// Handles a request that another node sent to [`peers::Service::Fleet`].
     pub fn serve(&self, from: NodeId, request: &[u8]) -> Bytes {
-        let answer = match codec::decode(request) {
-            Ok(Request::Report(report)) => self.coordinator.heard(from, report),
-            Ok(Request::Reached(reached)) => self.coordinator.reached(from, reached),
-            Err(error) => Answer::NoLease(Reason::Malformed(error.to_string())),
+        let response = match codec::decode(request) {
+            Ok(CoordinatorRequest::Heartbeat(heartbeat)) => self.coordinator.on_heartbeat(from, heartbeat),
+            Ok(CoordinatorRequest::Reachability(reachable)) => {
+                self.coordinator.on_reachability(from, reachable)
+            }
+            Err(error) => CoordinatorResponse::NoLease(NoLeaseReason::Malformed(error.to_string())),
         };
-        answer.encode().into()
+        response.encode().into()
     }
 
-    /// Waits until somebody is there who may take partitions; false when nobody is for so long that they
-    /// must have been heard of. A coordinator that has just begun knows of nobody yet.
-    pub async fn has_company(&self) -> bool {
-        let deadline = tokio::time::Instant::now() + COMPANY_WAIT;
-        while !self.has_others() {
+    /// Waits until another live node can accept partitions. Returns false if there is none after the time in
+    /// which every live node sends a heartbeat. The wait is needed because a new coordinator does not know of
+    /// any live node yet.
+    pub async fn wait_for_live_peers(&self) -> bool {
+        let deadline = tokio::time::Instant::now() + PEER_WAIT;
+        while !self.has_live_peers() {
             if tokio::time::Instant::now() >= deadline {
                 return false;
             }
-            tokio::time::sleep(COMPANY_LOOK).await;
+            tokio::time::sleep(PEER_POLL_INTERVAL).await;
         }
         true
     }
 
-    /// Whether anybody was there lately who may take partitions.
-    pub fn has_others(&self) -> bool {
-        *self.others.lock().unwrap_or_else(PoisonError::into_inner) > 0
+    /// Returns true if the last lease grant reported another live node that can accept partitions.
+    pub fn has_live_peers(&self) -> bool {
+        *self.live_peers.lock().unwrap_or_else(PoisonError::into_inner) > 0
     }
 }
 
-fn follow(port: &dyn CatalogPort, lease: &LeaseKeeper) {
+fn update_lease(port: &dyn CatalogPort, lease: &NodeLease) {
     let (index, alone) = {
         let watch = port.watch();
         let applied = watch.borrow();
         let nodes = &applied.catalog.nodes;
         (applied.index, nodes.len() == 1 && nodes.contains_key(&port.node()))
     };
-    lease.applied(index, alone);
+    lease.on_applied(index, alone);
 }

@@ -1,78 +1,83 @@
-//! Tells the catalog which partitions have stopped here for others to take: one command at a time, with
-//! all that have stopped meanwhile. Those that are stopping are waited for, for a moment.
+//! Reports to the catalog which partitions have stopped on this node for a handover.
+//!
+//! One command is in flight at a time, and it carries every partition that has stopped since the previous
+//! command. The task waits briefly for partitions that are still stopping.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use catalog::command::Released;
+use catalog::command::ReleasedPartition;
 use catalog::placement::MOVES_MAX;
 use catalog::{Action, Catalog, NodeId, PartitionKey};
 use consensus::SubmitError;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
-use crate::catalog_port::CatalogPort;
+use crate::support::catalog_port::CatalogPort;
 
-/// After a command whose fate isn't known.
+/// The delay after a command whose outcome is unknown.
 const RETRY_WAIT: Duration = Duration::from_millis(100);
 
-/// So long those that have stopped wait for others that are still stopping: each command makes every member look at all that
-/// it runs, and of thousands that are handed over a few stop at a time.
-const GATHERS: Duration = Duration::from_millis(50);
+/// How long stopped partitions wait for others that are still stopping. Every command makes each node
+/// reconcile all its partitions. Without this wait, a handover of thousands of partitions would release only
+/// a few per command.
+const BATCH_WAIT: Duration = Duration::from_millis(50);
 
-/// Partitions that are to be released. A supervisor may say the same twice.
+/// The partitions that wait to be released. A supervisor may add the same partition twice.
 #[derive(Default)]
-pub struct Releases {
-    waiting: Mutex<BTreeMap<PartitionKey, Waiting>>,
+pub struct ReleaseQueue {
+    waiting: Mutex<BTreeMap<PartitionKey, PendingRelease>>,
     added: Notify,
 }
 
 #[derive(Clone, Copy)]
-struct Waiting {
+struct PendingRelease {
     epoch: u64,
     in_doubt: bool,
-    /// It was said, and how that ended isn't known yet.
-    under_way: bool,
+    /// True if the release was submitted and its outcome is not known yet.
+    in_flight: bool,
 }
 
-impl Releases {
-    pub fn add(&self, released: impl IntoIterator<Item = Released>) {
+impl ReleaseQueue {
+    pub fn add(&self, released: impl IntoIterator<Item = ReleasedPartition>) {
         let mut waiting = self.lock();
-        let mut is_news = false;
-        for Released { key, assignment_epoch: epoch, in_doubt } in released {
+        let mut has_new = false;
+        for ReleasedPartition { key, assignment_epoch: epoch, in_doubt } in released {
             let known = waiting.get(&key).filter(|w| w.epoch == epoch);
-            let under_way = known.is_some_and(|w| w.under_way);
-            is_news |= known.is_none();
-            waiting.insert(key, Waiting { epoch, in_doubt, under_way });
+            let in_flight = known.is_some_and(|w| w.in_flight);
+            has_new |= known.is_none();
+            waiting.insert(key, PendingRelease { epoch, in_doubt, in_flight });
         }
-        if is_news {
+        if has_new {
             self.added.notify_one();
         }
     }
 
-    /// The partition is to start here again. False while it may be released all the same, at any moment.
-    pub fn take_back(&self, key: &PartitionKey) -> bool {
+    /// Cancels a release so that the partition can start on this node again. Returns false if the release is
+    /// in flight and may still be committed at any moment.
+    pub fn try_cancel(&self, key: &PartitionKey) -> bool {
         let mut waiting = self.lock();
-        if waiting.get(key).is_some_and(|w| w.under_way) {
+        if waiting.get(key).is_some_and(|w| w.in_flight) {
             return false;
         }
         waiting.remove(key);
         true
     }
 
-    /// Until all that `node` is to hand over has stopped, or time is up.
-    async fn gather(&self, port: &dyn CatalogPort, node: NodeId) {
+    /// Waits until every partition that `node` must hand over has stopped, or for at most `BATCH_WAIT`.
+    async fn wait_for_batch(&self, port: &dyn CatalogPort, node: NodeId) {
         let all_have_stopped = async {
-            while self.others_stop(&port.applied().catalog, node) {
+            while self.expects_more(&port.applied().catalog, node) {
                 self.added.notified().await;
             }
         };
-        let _ = timeout(GATHERS, all_have_stopped).await;
+        let _ = timeout(BATCH_WAIT, all_have_stopped).await;
     }
 
-    /// Whether the catalog wants more of `node` than has stopped.
-    fn others_stop(&self, catalog: &Catalog, node: NodeId) -> bool {
+    /// Returns true if the next command has room and `node` must hand over more partitions than have stopped
+    /// so far.
+    fn expects_more(&self, catalog: &Catalog, node: NodeId) -> bool {
         let waiting = self.lock();
         let is_wanted = |key: &&PartitionKey| !waiting.contains_key(*key) && catalog.owner(key) == Some(node);
         waiting.len() < MOVES_MAX && catalog.fleet.hand_overs.keys().any(|key| is_wanted(&key))
@@ -82,22 +87,22 @@ impl Releases {
         self.lock().is_empty()
     }
 
-    /// The next command's worth of what the catalog still has as it was when it was added; it then counts
-    /// as under way. What the catalog hasn't is forgotten.
-    fn next(&self, catalog: &Catalog, node: NodeId) -> Vec<Released> {
+    /// Returns the releases for the next command, and marks them as in flight. A release is dropped if the
+    /// catalog no longer has its handover under the same assignment epoch.
+    fn next_batch(&self, catalog: &Catalog, node: NodeId) -> Vec<ReleasedPartition> {
         let mut waiting = self.lock();
         waiting.retain(|key, w| is_to_be_released(catalog, node, key, w.epoch));
-        let say = |(key, w): (&PartitionKey, &mut Waiting)| {
-            w.under_way = true;
-            Released { key: key.clone(), assignment_epoch: w.epoch, in_doubt: w.in_doubt }
+        let mark_in_flight = |(key, w): (&PartitionKey, &mut PendingRelease)| {
+            w.in_flight = true;
+            ReleasedPartition { key: key.clone(), assignment_epoch: w.epoch, in_doubt: w.in_doubt }
         };
-        waiting.iter_mut().take(MOVES_MAX).map(say).collect()
+        waiting.iter_mut().take(MOVES_MAX).map(mark_in_flight).collect()
     }
 
-    /// The command's end is known.
-    fn settled(&self, released: &[Released]) {
+    /// Removes the releases of a command whose outcome is known.
+    fn complete(&self, released: &[ReleasedPartition]) {
         let mut waiting = self.lock();
-        for Released { key, .. } in released {
+        for ReleasedPartition { key, .. } in released {
             waiting.remove(key);
         }
     }
@@ -110,24 +115,24 @@ impl Releases {
                 self.added.notified().await;
                 continue;
             }
-            self.gather(&*port, node).await;
-            let released = self.next(&port.applied().catalog, node);
+            self.wait_for_batch(&*port, node).await;
+            let released = self.next_batch(&port.applied().catalog, node);
             if released.is_empty() {
                 continue;
             }
             match port.submit(Action::Release { node, released: released.clone() }).await {
-                // What it left out, another command has overtaken.
-                Ok(_) | Err(SubmitError::Refused(_)) => self.settled(&released),
+                // If the catalog skipped a release, another command has made it obsolete.
+                Ok(_) | Err(SubmitError::Refused(_)) => self.complete(&released),
                 Err(SubmitError::Stopped) => return,
                 Err(error) => {
-                    tracing::debug!(%error, "partitions that have stopped aren't released yet");
+                    tracing::debug!(%error, "cannot release the stopped partitions yet; retrying");
                     tokio::time::sleep(RETRY_WAIT).await;
                 }
             }
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<PartitionKey, Waiting>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<PartitionKey, PendingRelease>> {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -142,7 +147,7 @@ fn is_to_be_released(catalog: &Catalog, node: NodeId, key: &PartitionKey, epoch:
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture;
+    use crate::support::fixture;
 
     const HERE: NodeId = NodeId(1);
     const THERE: NodeId = NodeId(2);
@@ -151,11 +156,11 @@ mod tests {
         PartitionKey { mirror: fixture::link(&[]).key(&"orders".into()), partition }
     }
 
-    fn released(partition: u32) -> Released {
-        Released { key: key(partition), assignment_epoch: 1, in_doubt: false }
+    fn released(partition: u32) -> ReleasedPartition {
+        ReleasedPartition { key: key(partition), assignment_epoch: 1, in_doubt: false }
     }
 
-    /// All partitions are this node's, and these are to be handed over.
+    /// Builds a catalog in which this node owns all partitions and must hand over those in `leaving`.
     fn catalog(partitions: u32, leaving: std::ops::Range<u32>) -> Catalog {
         let all = (0..partitions).map(|_| fixture::owned_by(HERE, false)).collect();
         let link = fixture::link(&[("orders", all)]);
@@ -166,47 +171,47 @@ mod tests {
     }
 
     #[test]
-    fn what_has_stopped_goes_into_one_command_of_bounded_size() {
+    fn stopped_partitions_are_released_in_commands_of_bounded_size() {
         let many = MOVES_MAX as u32 + 5;
-        let (releases, catalog) = (Releases::default(), catalog(many, 0..many));
+        let (releases, catalog) = (ReleaseQueue::default(), catalog(many, 0..many));
         releases.add((0..many).map(released));
-        let first = releases.next(&catalog, HERE);
+        let first = releases.next_batch(&catalog, HERE);
         assert_eq!(first.len(), MOVES_MAX);
-        releases.settled(&first);
-        assert_eq!(releases.next(&catalog, HERE).len(), 5);
+        releases.complete(&first);
+        assert_eq!(releases.next_batch(&catalog, HERE).len(), 5);
     }
 
     #[test]
-    fn those_that_are_still_stopping_are_waited_for() {
-        let (releases, catalog) = (Releases::default(), catalog(4, 0..2));
+    fn a_batch_waits_for_partitions_that_are_still_stopping() {
+        let (releases, catalog) = (ReleaseQueue::default(), catalog(4, 0..2));
         releases.add([released(0)]);
-        assert!(releases.others_stop(&catalog, HERE));
-        assert!(!releases.others_stop(&catalog, THERE), "it is to hand over none");
+        assert!(releases.expects_more(&catalog, HERE));
+        assert!(!releases.expects_more(&catalog, THERE), "that node has no handovers");
         releases.add([released(1)]);
-        assert!(!releases.others_stop(&catalog, HERE));
+        assert!(!releases.expects_more(&catalog, HERE));
     }
 
     #[test]
-    fn what_the_catalog_no_longer_wants_is_not_said() {
-        let releases = Releases::default();
+    fn an_obsolete_release_is_not_submitted() {
+        let releases = ReleaseQueue::default();
         releases.add([released(0), released(1)]);
-        assert_eq!(releases.next(&catalog(2, 1..2), HERE), [released(1)]);
-        assert!(releases.next(&catalog(2, 1..2), THERE).is_empty());
+        assert_eq!(releases.next_batch(&catalog(2, 1..2), HERE), [released(1)]);
+        assert!(releases.next_batch(&catalog(2, 1..2), THERE).is_empty());
     }
 
-    /// Else it would be given away, as stopped in order, while it runs.
+    /// Otherwise the catalog would record a clean handover while the partition is running here.
     #[test]
-    fn a_partition_does_not_start_again_while_its_release_may_be_under_way() {
-        let (releases, catalog) = (Releases::default(), catalog(1, 0..1));
+    fn a_partition_does_not_restart_while_its_release_is_in_flight() {
+        let (releases, catalog) = (ReleaseQueue::default(), catalog(1, 0..1));
         releases.add([released(0)]);
-        let said = releases.next(&catalog, HERE);
-        assert!(!releases.take_back(&key(0)));
+        let submitted = releases.next_batch(&catalog, HERE);
+        assert!(!releases.try_cancel(&key(0)));
         releases.add([released(0)]);
-        assert!(!releases.take_back(&key(0)), "said again, and still under way");
-        releases.settled(&said);
-        assert!(releases.take_back(&key(0)));
+        assert!(!releases.try_cancel(&key(0)), "the release was added again and is still in flight");
+        releases.complete(&submitted);
+        assert!(releases.try_cancel(&key(0)));
         releases.add([released(0)]);
-        assert!(releases.take_back(&key(0)), "not said yet");
-        assert!(releases.next(&catalog, HERE).is_empty());
+        assert!(releases.try_cancel(&key(0)), "the release was not submitted yet");
+        assert!(releases.next_batch(&catalog, HERE).is_empty());
     }
 }

@@ -1,66 +1,66 @@
-//! The actor of one mirror partition: performs what the machine decides. Bytes never pass through
-//! its mailbox, and it never decides itself what comes after an error.
+//! The actor of one mirror partition. It performs the effects that the state machine returns. Record data
+//! never passes through its mailbox, and it never decides what follows an error.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use catalog::{Action, Failure, MirrorKey};
-use kafka::filler_age::GapDating;
+use kafka::record::filler_timestamp::GapTimestamps;
 use ractor::{Actor, ActorProcessingErr, ActorRef};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-use crate::appender::{Appender, LaneKey, LaneOwner, OpenLane, Order};
-use crate::catalog_port::CatalogPort;
-use crate::fetcher::{Assign, FetchOrder, FetchOwner, FetchStop};
-use crate::filler::{self, Fill};
-use crate::fleet::lease::Pass;
-use crate::lane::{Lane, LaneEnd, LaneStop};
-use crate::meters::MirrorMeters;
-use crate::observe::{PartitionState, PartitionStats};
-use crate::partition::footing::{Feed, Footing};
-use crate::partition::look::{self, Footed, Looking, Source};
-use crate::partition::machine::{Effect, Event, Machine, Shown};
-use crate::partition::question::Question;
-use crate::partition::{cut, leader, tasks, told};
-use crate::plane::LinkPlane;
-use crate::supervision::named;
-use crate::verdict;
+use crate::fleet::lease::LeaseGeneration;
+use crate::partition::error_policy;
+use crate::partition::machine::{PartitionEffect, PartitionEvent, PartitionStateMachine, ReportedPhase};
+use crate::partition::resume::context::ResumeContext;
+use crate::partition::resume::point::{Feed, ResumePoint};
+use crate::partition::resume::task::{self, Feeder, ResumeTask, Resumed};
+use crate::partition::{leader, logging, prefix_trim, tasks};
+use crate::pipeline::append_queue::{AppendQueue, QueueEnd, QueueStopReason};
+use crate::pipeline::appender::{Appender, AppenderCommand, OpenQueue, QueueKey, QueueOwner};
+use crate::pipeline::fetcher::{FetchAssignment, FetchOwner, FetchStopReason, FetcherCommand};
+use crate::pipeline::filler::{self, PrefixFill};
+use crate::pipeline::plane::LinkPlane;
+use crate::status::metrics::MirrorMetrics;
+use crate::status::registry::{PartitionState, PartitionStats};
+use crate::support::catalog_port::CatalogPort;
+use crate::support::supervision::named;
 
-/// How lanes and fetches talk to the partition they run for.
+/// The handle through which append queues and fetchers report to their partition.
 #[derive(Clone)]
-pub struct Runner(ActorRef<PartitionMessage>);
+pub struct PartitionHandle(ActorRef<PartitionMessage>);
 
-impl Runner {
-    pub fn lane_ended(&self, run: u64, end: LaneEnd) {
-        // A partition that is gone needs no telling.
-        let _ = self.0.cast(PartitionMessage::Event(Event::LaneEnded { run, end }));
+impl PartitionHandle {
+    pub fn queue_ended(&self, run: u64, end: QueueEnd) {
+        // A partition that has stopped needs no report.
+        let _ = self.0.cast(PartitionMessage::Event(PartitionEvent::QueueEnded { run, end }));
     }
 
-    pub fn fetch_stopped(&self, run: u64, stop: &FetchStop) {
-        let verdict = verdict::on_fetch_stop(stop);
-        let _ = self.0.cast(PartitionMessage::Event(Event::FetchStopped { run, verdict }));
+    pub fn fetch_stopped(&self, run: u64, stop: &FetchStopReason) {
+        let action = error_policy::on_fetch_stop(stop);
+        let _ = self.0.cast(PartitionMessage::Event(PartitionEvent::FetchStopped { run, action }));
     }
 }
 
 #[derive(Debug)]
 pub enum PartitionMessage {
-    Event(Event),
-    /// The look at both logs is done, both brokers are connected.
-    Footed {
+    Event(PartitionEvent),
+    /// The resume point was found, and both brokers are connected.
+    Resumed {
         run: u64,
-        footed: Box<Footed>,
-        quiet_from: Option<Instant>,
+        resumed: Box<Resumed>,
+        in_flight_expires_at: Option<Instant>,
     },
     /// The supervisor has new metadata.
     MetadataChanged,
     /// A helper task has panicked, with this message.
     TaskPanicked(String),
-    /// Stop in an orderly way; answered when nothing is awaited any more, with whether a request from
-    /// before may still arrive.
+    /// Requests a graceful stop. The reply is sent once the actor waits for nothing more. It is true if an
+    /// earlier request may still arrive.
     Stop(oneshot::Sender<bool>),
 }
 
@@ -68,35 +68,35 @@ pub struct PartitionArguments {
     pub mirror: MirrorKey,
     pub partition: u32,
     pub assignment_epoch: u64,
-    /// Of all actors that this link's supervisor has started.
+    /// A number that is unique among the actors that this link's supervisor has started.
     pub instance: u32,
-    /// The owner before may have requests under way.
+    /// True if the previous owner may have requests in flight.
     pub unclean: bool,
-    /// How long requests from before may still arrive once the partition leader has answered.
+    /// How long earlier requests may still arrive after the partition leader has responded.
     pub wait: Duration,
-    /// What to look at; `quiet` and `has_lease` are set for each look.
-    pub question: Question,
+    /// The input of each resume check. `in_flight_expiry` and `has_lease` are set again for every check.
+    pub context: ResumeContext,
     pub plane: Arc<LinkPlane>,
     pub stats: Arc<PartitionStats>,
-    pub meters: MirrorMeters,
+    pub metrics: MirrorMetrics,
     pub catalog: Arc<dyn CatalogPort>,
 }
 
-struct Current {
+struct CurrentRun {
     run: u64,
-    footing: Footing,
-    source: Source,
+    resume_point: ResumePoint,
+    feeder: Feeder,
     appender: Appender,
-    pass: Option<Pass>,
-    cut_keeper: Option<AbortHandle>,
+    lease_generation: Option<LeaseGeneration>,
+    trim_task: Option<AbortHandle>,
 }
 
-impl Drop for Current {
+impl Drop for CurrentRun {
     fn drop(&mut self) {
-        if let Source::Filler(Some(task)) = &self.source {
+        if let Feeder::Filler(Some(task)) = &self.feeder {
             task.abort();
         }
-        self.cut_keeper.iter().for_each(AbortHandle::abort);
+        self.trim_task.iter().for_each(AbortHandle::abort);
     }
 }
 
@@ -104,18 +104,17 @@ pub struct PartitionMirror;
 
 pub struct PartitionActorState {
     arguments: PartitionArguments,
-    machine: Machine,
-    /// Batches below this offset were in a connection that was lost. A lost response may have announced a mute, so time
-    /// alone does not end the doubt about them. The mirror must also have passed them.
+    machine: PartitionStateMachine,
+    /// Batches below this offset were in flight on a lost connection. A lost response may have announced a
+    /// mute, so they stay in doubt even after the wait. The mirror's log end must also have passed them.
     lost_in_flight_to: i64,
-    look: Looking,
-    /// Waits for a lease.
+    resume_task: ResumeTask,
+    /// The task that waits for a lease.
     lease_wait: Option<AbortHandle>,
-    /// Of the current run.
-    current: Option<Current>,
-    /// Up to where what retention took before it was mirrored has been told.
-    lost_to: i64,
-    /// Mirror end when the last event was taken: has there been progress?
+    current: Option<CurrentRun>,
+    /// The offset up to which losses to source retention have been reported.
+    loss_reported_to: i64,
+    /// The mirror's log end at the previous event. It is used to detect progress.
     last_end: i64,
     waiting_for_stop: Vec<oneshot::Sender<bool>>,
     failure: Option<(catalog::MirrorError, String)>,
@@ -123,7 +122,8 @@ pub struct PartitionActorState {
 
 impl Actor for PartitionMirror {
     type Msg = PartitionMessage;
-    // Boxed: an actor's task is as large as all that it ever passes on, for as long as it lives.
+    // State and arguments are boxed, because the actor's future keeps the size of the largest value it moves
+    // for its whole life.
     type State = Box<PartitionActorState>;
     type Arguments = Box<PartitionArguments>;
 
@@ -134,15 +134,15 @@ impl Actor for PartitionMirror {
     ) -> Result<Box<PartitionActorState>, ActorProcessingErr> {
         let PartitionArguments { unclean, wait, instance, .. } = *arguments;
         let waits = (wait, arguments.plane.topic_missing_max());
-        let (machine, effects) = Machine::start(Instant::now(), unclean, waits, instance);
+        let (machine, effects) = PartitionStateMachine::start(Instant::now(), unclean, waits, instance);
         let mut state = Box::new(PartitionActorState {
             arguments: *arguments,
             machine,
             lost_in_flight_to: -1,
-            look: Looking::default(),
+            resume_task: ResumeTask::default(),
             lease_wait: None,
             current: None,
-            lost_to: 0,
+            loss_reported_to: 0,
             last_end: -1,
             waiting_for_stop: Vec::new(),
             failure: None,
@@ -159,40 +159,45 @@ impl Actor for PartitionMirror {
     ) -> Result<(), ActorProcessingErr> {
         let mut event = match message {
             PartitionMessage::Event(event) => event,
-            PartitionMessage::Footed { run, footed, quiet_from } => {
-                let Footed { footing, source, appender, pass } = *footed;
-                if state.arguments.question.parted.take().is_some() {
-                    state.tell(|mirror, partition, assignment_epoch| Action::MendPartition {
-                        mirror,
-                        partition,
-                        assignment_epoch,
+            PartitionMessage::Resumed { run, resumed, in_flight_expires_at } => {
+                let Resumed { resume_point, feeder, appender, lease_generation } = *resumed;
+                if state.arguments.context.divergence.take().is_some() {
+                    state.submit_in_background(|mirror, partition, assignment_epoch| {
+                        Action::ClearDivergence { mirror, partition, assignment_epoch }
                     });
                 }
-                state.arguments.question.footed(&footing);
-                state.tell_lost(&footing);
-                state.current = Some(Current { run, footing, source, appender, pass, cut_keeper: None });
-                Event::Footed { run, quiet_from }
+                state.arguments.context.on_resumed(&resume_point);
+                state.report_retention_loss(&resume_point);
+                state.current = Some(CurrentRun {
+                    run,
+                    resume_point,
+                    feeder,
+                    appender,
+                    lease_generation,
+                    trim_task: None,
+                });
+                PartitionEvent::Resumed { run, in_flight_expires_at }
             }
-            PartitionMessage::MetadataChanged if state.leader_moved() => Event::LeaderMoved,
+            PartitionMessage::MetadataChanged if state.leader_moved() => PartitionEvent::LeaderMoved,
             PartitionMessage::MetadataChanged => return Ok(()),
             PartitionMessage::TaskPanicked(message) => return Err(message.into()),
-            PartitionMessage::Stop(answer) => {
-                state.waiting_for_stop.push(answer);
-                Event::Stop
+            PartitionMessage::Stop(reply) => {
+                state.waiting_for_stop.push(reply);
+                PartitionEvent::Stop
             }
         };
-        if let Event::Footed { run, .. } | Event::NotFooted { run, .. } = &event {
-            state.look.answered(*run);
+        if let PartitionEvent::Resumed { run, .. } | PartitionEvent::ResumeFailed { run, .. } = &event {
+            state.resume_task.on_result(*run);
         }
-        if let Event::LaneEnded { end, .. } = &mut event {
-            state.arguments.question.keyless.on_lane_stop(&mut end.stop);
-            state.arguments.question.ended(end);
-            if end.in_doubt && matches!(end.stop, LaneStop::Lost { .. }) {
+        if let PartitionEvent::QueueEnded { end, .. } = &mut event {
+            state.arguments.context.keyless.on_queue_stop(&mut end.reason);
+            state.arguments.context.on_queue_ended(end);
+            if end.in_doubt && matches!(end.reason, QueueStopReason::ConnectionLost { .. }) {
                 let sent_to = state.arguments.stats.fetch_offset.load(Ordering::Relaxed);
                 state.lost_in_flight_to = state.lost_in_flight_to.max(sent_to);
             }
         }
-        told::event(&state.arguments.mirror.topic, state.arguments.partition, &event);
+        logging::log_event(&state.arguments.mirror.topic, state.arguments.partition, &event);
         let end = state.arguments.stats.mirror_end.load(Ordering::Relaxed);
         let progressed = std::mem::replace(&mut state.last_end, end) < end;
         let effects = state.machine.on(event, Instant::now(), progressed);
@@ -201,46 +206,56 @@ impl Actor for PartitionMirror {
     }
 }
 
-/// An actor that fails leaves its run open. The fetcher and the appender are shared, and would go on with that run
-/// while the partition's next owner waits for the log to be quiet.
+/// Closes the run that a failed actor leaves open. The fetcher and the appender are shared, and would
+/// otherwise continue that run while the partition's next owner waits for earlier requests to expire.
 impl Drop for PartitionActorState {
     fn drop(&mut self) {
-        self.look.stop();
+        self.resume_task.stop();
         self.lease_wait.iter().for_each(AbortHandle::abort);
         let (Some(current), Ok(runtime)) = (self.current.take(), Handle::try_current()) else { return };
-        let (lane, run) = (self.lane_key(), current.run);
+        let (key, run) = (self.queue_key(), current.run);
         runtime.spawn(async move {
-            current.appender.order(Order::Close { key: lane.clone(), run }).await;
-            if let Source::Fetcher(fetcher) = &current.source {
-                fetcher.order(FetchOrder::Remove { source: current.footing.source.clone(), lane, run }).await;
+            current.appender.send(AppenderCommand::Close { key: key.clone(), run }).await;
+            if let Feeder::Fetcher(fetcher) = &current.feeder {
+                fetcher
+                    .send(FetcherCommand::Remove {
+                        source: current.resume_point.source.clone(),
+                        queue_key: key,
+                        run,
+                    })
+                    .await;
             }
         });
     }
 }
 
 impl PartitionActorState {
-    async fn perform(&mut self, myself: &ActorRef<PartitionMessage>, effects: Vec<Effect>) {
+    async fn perform(&mut self, myself: &ActorRef<PartitionMessage>, effects: Vec<PartitionEffect>) {
         for effect in effects {
             match effect {
-                Effect::Look { run, quiet } => {
-                    self.look.begin(run, look::start(&self.arguments, myself, run, quiet));
+                PartitionEffect::FindResumePoint { run, in_flight_expiry } => {
+                    self.resume_task.begin(run, task::start(&self.arguments, myself, run, in_flight_expiry));
                 }
-                Effect::StopLook => self.look.stop(),
-                Effect::Begin { run } => self.begin(myself, run).await,
-                Effect::StopFetch => self.stop_feed().await,
-                Effect::FinishLane => self.order_lane(|key, run| Order::Finish { key, run }).await,
-                Effect::CloseLane => self.order_lane(|key, run| Order::Close { key, run }).await,
-                Effect::Wake { at, token } => {
+                PartitionEffect::AbortResumeCheck => self.resume_task.stop(),
+                PartitionEffect::Begin { run } => self.begin(myself, run).await,
+                PartitionEffect::StopFetch => self.stop_feed().await,
+                PartitionEffect::FinishQueue => {
+                    self.send_to_queue(|key, run| AppenderCommand::Finish { key, run }).await
+                }
+                PartitionEffect::CloseQueue => {
+                    self.send_to_queue(|key, run| AppenderCommand::Close { key, run }).await
+                }
+                PartitionEffect::Wake { at, token } => {
                     self.current = None;
                     let myself = myself.clone();
                     tasks::spawn("PartitionWake", myself.clone(), async move {
                         tokio::time::sleep_until(at).await;
-                        let _ = myself.cast(PartitionMessage::Event(Event::Woken { token }));
+                        let _ = myself.cast(PartitionMessage::Event(PartitionEvent::Woken { token }));
                     });
                 }
-                Effect::AwaitLease { token } => self.await_lease(myself, token),
-                Effect::Fail { error, offset, message } => self.fail(error, offset, message),
-                Effect::Stopped => {
+                PartitionEffect::AwaitLease { token } => self.await_lease(myself, token),
+                PartitionEffect::Fail { error, offset, message } => self.fail(error, offset, message),
+                PartitionEffect::Stopped => {
                     self.current = None;
                     self.lease_wait.iter().for_each(AbortHandle::abort);
                     let in_doubt = self.machine.is_in_doubt(Instant::now());
@@ -252,24 +267,28 @@ impl PartitionActorState {
                 }
             }
         }
-        self.show();
+        self.publish_state();
     }
 
-    /// Retention at the source was quicker than the mirror.
-    fn tell_lost(&mut self, footing: &Footing) {
-        let Some(lost) = footing.lost().filter(|lost| lost.end > self.lost_to) else { return };
-        let from = lost.start.max(self.lost_to);
-        self.lost_to = lost.end;
-        let PartitionArguments { mirror, partition, meters, .. } = &self.arguments;
+    /// Reports the offsets that source retention deleted before they were mirrored.
+    fn report_retention_loss(&mut self, resume_point: &ResumePoint) {
+        let Some(lost) = resume_point.lost_to_retention().filter(|lost| lost.end > self.loss_reported_to)
+        else {
+            return;
+        };
+        let from = lost.start.max(self.loss_reported_to);
+        self.loss_reported_to = lost.end;
+        let PartitionArguments { mirror, partition, metrics, .. } = &self.arguments;
         tracing::error!(
             topic = %mirror.topic,
             partition,
-            "retention at the source passed the mirror: offsets {from} to {} are lost and will be filled",
+            "retention at the source deleted offsets {from} to {} before they were mirrored; they are lost \
+             and will be filled as a gap",
             lost.end - 1
         );
-        meters.lost_to_retention.increment((lost.end - from) as u64);
+        metrics.lost_to_retention.increment((lost.end - from) as u64);
         let offsets = from..lost.end;
-        self.tell(|mirror, partition, assignment_epoch| Action::LoseOffsets {
+        self.submit_in_background(|mirror, partition, assignment_epoch| Action::RecordLostOffsets {
             mirror,
             partition,
             assignment_epoch,
@@ -277,21 +296,22 @@ impl PartitionActorState {
         });
     }
 
-    /// Until the catalog has taken it, or refuses it: once the partition is another's, which finds the same.
-    fn tell(&self, action: impl FnOnce(MirrorKey, u32, u64) -> Action) {
+    /// Submits an action in the background, and retries until the catalog accepts or rejects it. The catalog
+    /// rejects it once the partition has another owner, which then detects the same condition.
+    fn submit_in_background(&self, action: impl FnOnce(MirrorKey, u32, u64) -> Action) {
         let PartitionArguments { mirror, partition, assignment_epoch, catalog, .. } = &self.arguments;
         let (action, catalog) = (action(mirror.clone(), *partition, *assignment_epoch), catalog.clone());
-        tokio::spawn(async move { catalog.submit_until_taken(action).await });
+        tokio::spawn(async move { catalog.submit_with_retry(action).await });
     }
 
-    fn lane_key(&self) -> LaneKey {
-        let mirror = &self.arguments.question.mirror;
-        LaneKey { topic: mirror.topic.clone(), partition: mirror.partition }
+    fn queue_key(&self) -> QueueKey {
+        let mirror = &self.arguments.context.mirror;
+        QueueKey { topic: mirror.topic.clone(), partition: mirror.partition }
     }
 
-    async fn order_lane(&self, order: impl FnOnce(LaneKey, u64) -> Order) {
-        if let Some(Current { run, appender, .. }) = &self.current {
-            appender.order(order(self.lane_key(), *run)).await;
+    async fn send_to_queue(&self, command: impl FnOnce(QueueKey, u64) -> AppenderCommand) {
+        if let Some(CurrentRun { run, appender, .. }) = &self.current {
+            appender.send(command(self.queue_key(), *run)).await;
         }
     }
 
@@ -299,53 +319,55 @@ impl PartitionActorState {
         self.current = None;
         let (lease, myself) = (self.arguments.plane.lease().clone(), myself.clone());
         let wait = tasks::spawn("PartitionLeaseWait", myself.clone(), async move {
-            lease.held().await;
-            let _ = myself.cast(PartitionMessage::Event(Event::Woken { token }));
+            lease.wait_until_held().await;
+            let _ = myself.cast(PartitionMessage::Event(PartitionEvent::Woken { token }));
         });
         self.lease_wait = Some(wait);
     }
 
-    /// Opens the lane first: what is fetched must have where to go.
+    /// Starts the run. The append queue is opened first, so that it exists when the first data is fetched.
     async fn begin(&mut self, myself: &ActorRef<PartitionMessage>, run: u64) {
-        let lane_key = self.lane_key();
-        let Some(Current { footing, source, appender, pass, cut_keeper, .. }) = &mut self.current else {
+        let queue_key = self.queue_key();
+        let Some(CurrentRun { resume_point, feeder, appender, lease_generation, trim_task, .. }) =
+            &mut self.current
+        else {
             return;
         };
-        let PartitionArguments { plane, stats, meters, question, .. } = &self.arguments;
-        let position = footing.lane.position;
-        let lane = Lane::new(footing.lane);
-        stats.guarded.store(lane.is_guarded(plane.now_ms()), Ordering::Relaxed);
+        let PartitionArguments { plane, stats, metrics, context, .. } = &self.arguments;
+        let position = resume_point.queue_start.position;
+        let queue = AppendQueue::new(resume_point.queue_start);
+        stats.guarded.store(queue.is_guarded(plane.now_ms()), Ordering::Relaxed);
         stats.fetch_offset.store(position, Ordering::Relaxed);
-        stats.looked(position, footing.source_high_watermark, plane.now_ms());
+        stats.record_log_ends(position, resume_point.source_high_watermark, plane.now_ms());
         self.last_end = position;
-        let runner = Runner(myself.clone());
-        let open = OpenLane {
-            key: lane_key.clone(),
-            lane,
+        let handle = PartitionHandle(myself.clone());
+        let open = OpenQueue {
+            key: queue_key.clone(),
+            queue,
             stats: stats.clone(),
-            owner: LaneOwner::new(runner.clone(), run),
-            meters: match footing.feed {
-                Feed::Source => meters.raw.clone(),
-                Feed::Filler { .. } | Feed::Nothing => meters.filler.clone(),
+            owner: QueueOwner::new(handle.clone(), run),
+            metrics: match resume_point.feed {
+                Feed::Source => metrics.raw.clone(),
+                Feed::Filler { .. } | Feed::Nothing => metrics.filler.clone(),
             },
-            pass: *pass,
-            leader_epoch: footing.destination_leader_epoch,
+            lease_generation: *lease_generation,
+            leader_epoch: resume_point.destination_leader_epoch,
         };
-        appender.order(Order::Open(Box::new(open))).await;
-        let owner = FetchOwner::new(runner, run);
-        let (appender, stats, lane) = (appender.clone(), stats.clone(), lane_key);
-        let fetcher = match (source, footing.feed) {
-            (Source::Fetcher(fetcher), Feed::Source) => fetcher,
-            (Source::Filler(task), Feed::Filler { to }) => {
-                let credit = plane.broker_credit(footing.destination_leader);
-                *task = Some(filler::start(Fill {
-                    lane,
+        appender.send(AppenderCommand::Open(Box::new(open))).await;
+        let owner = FetchOwner::new(handle, run);
+        let (appender, stats, key) = (appender.clone(), stats.clone(), queue_key);
+        let fetcher = match (feeder, resume_point.feed) {
+            (Feeder::Fetcher(fetcher), Feed::Source) => fetcher,
+            (Feeder::Filler(task), Feed::Filler { to }) => {
+                let credit = plane.broker_credit(resume_point.destination_leader);
+                *task = Some(filler::start(PrefixFill {
+                    queue_key: key,
                     run,
                     from: position,
                     to,
-                    batch_bytes_max: question.batch_bytes.max,
-                    is_compacted: footing.is_compacted,
-                    timestamp_ms: footing.filler_timestamp_ms,
+                    batch_bytes_max: context.batch_bytes.max,
+                    is_compacted: resume_point.is_compacted,
+                    timestamp_ms: resume_point.filler_timestamp_ms,
                     appender,
                     credit,
                     stats,
@@ -353,54 +375,59 @@ impl PartitionActorState {
                 }));
                 return;
             }
-            (Source::Filler(task), Feed::Nothing) => {
-                *task = Some(tokio::spawn(cut::keep_empty(&self.arguments, footing, owner)).abort_handle());
+            (Feeder::Filler(task), Feed::Nothing) => {
+                *task = Some(
+                    tokio::spawn(prefix_trim::keep_empty(&self.arguments, resume_point, owner))
+                        .abort_handle(),
+                );
                 return;
             }
-            _ => unreachable!("a footing comes with its feed"),
+            _ => unreachable!("the feeder always matches the resume point's feed"),
         };
-        *cut_keeper = cut::keep_cut(&self.arguments, footing)
+        *trim_task = prefix_trim::maintain_trim(&self.arguments, resume_point)
             .map(|task| tasks::spawn("PrefixCut", myself.clone(), task));
-        let assign = Assign {
-            source: footing.source.clone(),
-            position: kafka::fetch::Position {
-                topic_id: footing.source_topic_id,
-                // Below that nothing is there or wanted, but the batch that holds it comes whole.
-                offset: position.max(footing.first_offset),
-                leader_epoch: footing.source_leader_epoch,
+        let assignment = FetchAssignment {
+            source: resume_point.source.clone(),
+            position: kafka::api::fetch::FetchPosition {
+                topic_id: resume_point.source_topic_id,
+                // Offsets below `first_offset` are deleted or skipped. The batch that contains it is still
+                // returned whole.
+                offset: position.max(resume_point.first_offset),
+                leader_epoch: resume_point.source_leader_epoch,
                 bytes_max: None,
             },
             next_offset: position,
-            left: None,
-            newest_ms: footing.newest_ms,
-            shown_from: footing.shown_from(),
-            keyless_below: footing.keyless_below,
-            gap_dating: GapDating::after(footing.newest_ms),
-            lane,
+            deferred_offset: None,
+            newest_ms: resume_point.newest_ms,
+            visible_from: resume_point.visible_from(),
+            keyless_below: resume_point.keyless_below,
+            gap_dating: GapTimestamps::after(resume_point.newest_ms),
+            queue_key: key,
             appender,
             stats,
             owner,
-            is_asking: false,
+            is_requested: false,
             fills_gaps: false,
         };
-        fetcher.order(FetchOrder::Assign(Box::new(assign))).await;
+        fetcher.send(FetcherCommand::Assign(Box::new(assignment))).await;
     }
 
-    /// Of the run that has ended: the machine may be at the next one already.
+    /// Stops the fetch or the filler task of the run that has ended. The state machine may already be at the
+    /// next run.
     async fn stop_feed(&self) {
         match &self.current {
-            Some(Current { run, footing, source: Source::Fetcher(fetcher), .. }) => {
-                let (source, lane) = (footing.source.clone(), self.lane_key());
-                fetcher.order(FetchOrder::Remove { source, lane, run: *run }).await;
+            Some(CurrentRun { run, resume_point, feeder: Feeder::Fetcher(fetcher), .. }) => {
+                let (source, key) = (resume_point.source.clone(), self.queue_key());
+                fetcher.send(FetcherCommand::Remove { source, queue_key: key, run: *run }).await;
             }
-            Some(Current { source: Source::Filler(Some(task)), .. }) => task.abort(),
+            Some(CurrentRun { feeder: Feeder::Filler(Some(task)), .. }) => task.abort(),
             _ => {}
         }
     }
 
     fn leader_moved(&self) -> bool {
-        let Some(Current { footing, .. }) = &self.current else { return false };
-        leader::has_moved(footing, &self.arguments.question, &self.arguments.plane.metadata())
+        let Some(CurrentRun { resume_point, .. }) = &self.current else { return false };
+        leader::has_moved(resume_point, &self.arguments.context, &self.arguments.plane.metadata())
     }
 
     fn fail(&mut self, error: catalog::MirrorError, offset: i64, message: String) {
@@ -408,11 +435,11 @@ impl PartitionActorState {
         tracing::error!(topic = %mirror.topic, partition, offset, error = error.name(), "{message}");
         let failure = Failure { error, offset, message: message.clone(), at_ms: plane.now_ms() };
         if error == catalog::MirrorError::ForeignWrite {
-            self.arguments.meters.foreign_writes.increment(1);
+            self.arguments.metrics.foreign_writes.increment(1);
         }
         self.current = None;
         self.failure = Some((error, message));
-        self.tell(|mirror, partition, assignment_epoch| Action::FailPartition {
+        self.submit_in_background(|mirror, partition, assignment_epoch| Action::FailPartition {
             mirror,
             partition,
             assignment_epoch,
@@ -420,26 +447,26 @@ impl PartitionActorState {
         });
     }
 
-    fn show(&self) {
+    fn publish_state(&self) {
         let now_ms = self.arguments.plane.now_ms();
         let at_ms = |at: Instant| now_ms + at.saturating_duration_since(Instant::now()).as_millis() as i64;
         let unread_until = self.machine.unread_until().filter(|until| *until > Instant::now());
         self.arguments.stats.throttle.set_unread(unread_until.map_or(0, at_ms));
-        let state = match self.machine.shown() {
-            Shown::Checking => PartitionState::Checking,
-            Shown::Quieting { until } => PartitionState::Quieting { until_ms: at_ms(until) },
-            Shown::WaitingForLease => PartitionState::WaitingForLease,
-            Shown::Running => match self.current.as_ref().map(|c| c.footing.feed) {
+        let state = match self.machine.reported_phase() {
+            ReportedPhase::Checking => PartitionState::Checking,
+            ReportedPhase::AmbiguityWait { until } => PartitionState::Quieting { until_ms: at_ms(until) },
+            ReportedPhase::WaitingForLease => PartitionState::WaitingForLease,
+            ReportedPhase::Running => match self.current.as_ref().map(|c| c.resume_point.feed) {
                 Some(Feed::Filler { to }) => PartitionState::Filling { to },
                 Some(Feed::Nothing) => PartitionState::Filling { to: self.last_end },
                 _ => PartitionState::Running,
             },
-            Shown::Parked { error, message, until } => {
+            ReportedPhase::Parked { error, message, until } => {
                 PartitionState::Parked { error, message, retry_at_ms: at_ms(until) }
             }
-            Shown::Failed | Shown::Stopped => PartitionState::Stopped,
+            ReportedPhase::Failed | ReportedPhase::Stopped => PartitionState::Stopped,
         };
-        // A failed partition that is stopped is still a failed one.
+        // A failed partition is still reported as failed after it has stopped.
         let state = match &self.failure {
             Some((error, message)) => PartitionState::Failed { error: *error, message: message.clone() },
             None => state,

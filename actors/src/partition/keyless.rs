@@ -8,24 +8,26 @@
 use std::time::Duration;
 
 use catalog::{Action, KeylessRecords, MirrorError};
-use kafka::batch::RawBatch;
-use kafka::cut::{self, Piece};
-use kafka::fetch::{self, Position, TopicPartition};
-use kafka::{Connection, Error, ErrorCode, keyless, topics};
+use kafka::api::fetch::{self, FetchPosition, TopicPartition};
+use kafka::api::topics;
+use kafka::record::batch::RawBatch;
+use kafka::record::keyless;
+use kafka::record::split::{self, Piece};
+use kafka::{Connection, Error, ErrorCode};
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use crate::catalog_port::CatalogPort;
-use crate::lane::LaneStop;
-use crate::partition::footing::{Feed, Footing, FootingError, on_error, retry};
-use crate::partition::gaps::{self, Owned};
-use crate::partition::machine::NotFooted;
-use crate::partition::question::Question;
-use crate::partition::seam::{self, READ_BYTES};
-use crate::partition::unseen::has_records;
-use crate::plane::LinkPlane;
-use crate::settings::GapFill;
-use crate::verdict::Verdict;
+use crate::clusters::log::invisible_tail::has_records;
+use crate::clusters::log::tail_check::{self, READ_BYTES};
+use crate::config::link::GapFill;
+use crate::partition::error_policy::ErrorAction;
+use crate::partition::gaps::{self, OwnedPartition};
+use crate::partition::machine::ResumeError;
+use crate::partition::resume::context::ResumeContext;
+use crate::partition::resume::point::{Feed, ResumeFailure, ResumePoint, on_error, retry};
+use crate::pipeline::append_queue::QueueStopReason;
+use crate::pipeline::plane::LinkPlane;
+use crate::support::catalog_port::CatalogPort;
 
 /// The command level from which the catalog counts records without a key.
 pub const COUNTED_FROM_LEVEL: u32 = 18;
@@ -34,26 +36,26 @@ pub const COUNTED_FROM_LEVEL: u32 = 18;
 const SCAN_FETCHES_MAX: usize = 32;
 const SCAN_TIME_MAX: Duration = Duration::from_secs(5);
 
-/// What a partition knows about records without a key.
+/// The state of a partition's handling of records without a key.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Keyless {
+pub struct KeylessState {
     /// The catalog has counted all records without a key below this offset.
     pub counted_to: i64,
     /// The offset of the last batch that the destination refused with `INVALID_RECORD`.
     refused_at: Option<i64>,
 }
 
-impl Keyless {
-    /// Notes a refusal. The first refusal at an offset becomes a request for a scan. A repeated refusal keeps its
-    /// own meaning, because the scan did not help.
-    pub fn on_lane_stop(&mut self, stop: &mut LaneStop) {
-        let (LaneStop::Refused { offset, code: ErrorCode::INVALID_RECORD, .. }
-        | LaneStop::JoinedRefused { offset, code: ErrorCode::INVALID_RECORD, .. }) = *stop
+impl KeylessState {
+    /// Records a rejection. The first rejection at an offset is turned into a request for a scan. A repeated
+    /// rejection is left unchanged, because the scan did not help.
+    pub fn on_queue_stop(&mut self, stop: &mut QueueStopReason) {
+        let (QueueStopReason::Rejected { offset, code: ErrorCode::INVALID_RECORD, .. }
+        | QueueStopReason::RebuiltBatchRejected { offset, code: ErrorCode::INVALID_RECORD, .. }) = *stop
         else {
             return;
         };
         if self.refused_at.replace(offset) != Some(offset) {
-            *stop = LaneStop::MayLackKeys { offset };
+            *stop = QueueStopReason::MayLackKeys { offset };
         }
     }
 
@@ -81,35 +83,35 @@ pub fn count(counted: &mut Option<KeylessRecords>, offset: i64) {
 pub(super) async fn skip_below(
     plane: &LinkPlane,
     catalog: &dyn CatalogPort,
-    question: &Question,
-    footing: &Footing,
-    owned: &Owned<'_>,
-) -> Result<i64, FootingError> {
-    let (position, known) = (footing.lane.position, question.keyless);
+    context: &ResumeContext,
+    resume_point: &ResumePoint,
+    owned: &OwnedPartition<'_>,
+) -> Result<i64, ResumeFailure> {
+    let (position, known) = (resume_point.queue_start.position, context.keyless);
     let is_counted = position < known.counted_to;
-    if footing.feed != Feed::Source
+    if resume_point.feed != Feed::Source
         || !(is_counted || known.wants_scan(position))
-        || !gaps::policy(plane, &question.mirror).await?.is_compacted
+        || !gaps::policy(plane, &context.mirror).await?.is_compacted
     {
         return Ok(0);
     }
-    let source = topics::topic_configs(plane.source(), &question.source.topic).await;
+    let source = topics::topic_configs(plane.source(), &context.source.topic).await;
     let source = source.map_err(|error| on_error(&error, "source"))?;
     let source_is_compacted = source.get("cleanup.policy").is_some_and(|p| p.value.contains("compact"));
-    let obstacle = obstacle(source_is_compacted, plane.gap_fill(), catalog.applied().catalog.level());
-    if is_counted && obstacle.is_none() {
+    let blocker = skip_blocker(source_is_compacted, plane.gap_fill(), catalog.applied().catalog.level());
+    if is_counted && blocker.is_none() {
         return Ok(known.counted_to);
     }
-    let fetches_max = if obstacle.is_some() { 1 } else { SCAN_FETCHES_MAX };
-    let scan = scan(plane, footing, fetches_max).await.map_err(|error| on_error(&error, "source"))?;
+    let fetches_max = if blocker.is_some() { 1 } else { SCAN_FETCHES_MAX };
+    let scan = scan(plane, resume_point, fetches_max).await.map_err(|error| on_error(&error, "source"))?;
     let Some(KeylessRecords { count, last }) = scan.found else { return Ok(0) };
-    match obstacle {
+    match blocker {
         Some(obstacle) if scan.in_first_batch => {
             let message = format!(
                 "the batch at offset {position} holds records without a key, which the compacted mirror topic \
                  refuses. {obstacle}"
             );
-            return Err(NotFooted::Verdict(Verdict::Park {
+            return Err(ResumeError::Action(ErrorAction::Park {
                 error: MirrorError::UnsupportedMessageFormat,
                 message,
             }));
@@ -117,11 +119,11 @@ pub(super) async fn skip_below(
         Some(_) => return Ok(0),
         None => {}
     }
-    let Owned { mirror, partition, assignment_epoch } = *owned;
+    let OwnedPartition { mirror, partition, assignment_epoch } = *owned;
     let offsets = position..last + 1;
     let action =
         Action::SkipKeylessRecords { mirror: mirror.clone(), partition, assignment_epoch, count, offsets };
-    let outcome = catalog.submit_until_taken(action).await.map_err(|refusal| retry(refusal.to_string()))?;
+    let outcome = catalog.submit_with_retry(action).await.map_err(|refusal| retry(refusal.to_string()))?;
     tracing::warn!(
         topic = %mirror.topic,
         partition,
@@ -135,7 +137,7 @@ pub(super) async fn skip_below(
 }
 
 /// Returns why records without a key must not be left out, with the next step.
-fn obstacle(source_is_compacted: bool, gap_fill: GapFill, level: u32) -> Option<&'static str> {
+fn skip_blocker(source_is_compacted: bool, gap_fill: GapFill, level: u32) -> Option<&'static str> {
     if !source_is_compacted {
         Some(
             "The source topic is not compacted and keeps these records. Mirroring continues when the mirror topic has \
@@ -151,24 +153,29 @@ fn obstacle(source_is_compacted: bool, gap_fill: GapFill, level: u32) -> Option<
 }
 
 #[derive(Debug, Default)]
-struct Scan {
+struct KeylessScan {
     found: Option<KeylessRecords>,
     in_first_batch: bool,
 }
 
 /// Counts the committed records without a key that the next run would append first.
-async fn scan(plane: &LinkPlane, footing: &Footing, fetches_max: usize) -> Result<Scan, Error> {
-    let connection = plane.source().control(footing.source_leader).await?;
-    let (topic_id, leader_epoch) = (footing.source_topic_id, footing.source_leader_epoch);
-    let first = footing.lane.position.max(footing.shown_from());
-    let (mut scan, mut next, until) = (Scan::default(), first, Instant::now() + SCAN_TIME_MAX);
+async fn scan(
+    plane: &LinkPlane,
+    resume_point: &ResumePoint,
+    fetches_max: usize,
+) -> Result<KeylessScan, Error> {
+    let connection = plane.source().control(resume_point.source_leader).await?;
+    let (topic_id, leader_epoch) = (resume_point.source_topic_id, resume_point.source_leader_epoch);
+    let first = resume_point.queue_start.position.max(resume_point.visible_from());
+    let (mut scan, mut next, until) = (KeylessScan::default(), first, Instant::now() + SCAN_TIME_MAX);
     for _ in 0..fetches_max {
-        let offset = next.max(footing.first_offset);
-        let position = Position { topic_id, offset, leader_epoch, bytes_max: None };
-        let share = fetch::fetch_committed_once(&connection, &footing.source, position, READ_BYTES).await?;
-        let share = seam::intact(share, offset)?;
-        let mut cut = cut::cut(&share.records, next, share.aborted);
-        cut.bound(share.high_watermark, None);
+        let offset = next.max(resume_point.first_offset);
+        let position = FetchPosition { topic_id, offset, leader_epoch, bytes_max: None };
+        let fetched =
+            fetch::fetch_committed_once(&connection, &resume_point.source, position, READ_BYTES).await?;
+        let share = tail_check::check_fetch_error(fetched, offset)?;
+        let mut cut = split::split(&share.records, next, share.aborted);
+        cut.truncate_to_end(share.high_watermark, None);
         for piece in &cut.pieces {
             if let Piece::Batch(batch, _) = piece {
                 // The fetcher or the destination reports a batch that cannot be read.
@@ -190,19 +197,19 @@ async fn scan(plane: &LinkPlane, footing: &Footing, fetches_max: usize) -> Resul
 /// # Errors
 /// The source could not be read.
 pub(crate) async fn explains(
-    failure: &FootingError,
+    failure: &ResumeFailure,
     connection: &Connection,
     (partition, topic_id): (&TopicPartition, Uuid),
     tail: &RawBatch,
 ) -> Result<bool, Error> {
     if !matches!(
         failure,
-        NotFooted::Verdict(Verdict::Fail { error: MirrorError::DestinationLogDiverged, .. })
+        ResumeError::Action(ErrorAction::Fail { error: MirrorError::DestinationLogDiverged, .. })
     ) {
         return Ok(false);
     }
     let last = tail.header.last_offset();
-    let source = seam::read_at(connection, partition, topic_id, last).await?;
+    let source = tail_check::read_at(connection, partition, topic_id, last).await?;
     // After a reversal, the mirror has the record and its new source has the gap.
     Ok(source.is_some_and(|source| is_left_out(&source, tail, last) || is_left_out(tail, &source, last)))
 }
@@ -214,37 +221,41 @@ fn is_left_out(original: &RawBatch, copy: &RawBatch, offset: i64) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use kafka::filler::{filler_batch, gap_filler_batch};
+    use kafka::record::filler::{filler_batch, gap_filler_batch};
 
     use super::*;
-    use crate::partition::image::tests::of;
+    use crate::clusters::log::batch_compare::tests::batch_with;
 
     #[test]
     fn only_the_first_refusal_at_an_offset_asks_for_a_scan() {
-        let refused = |offset, code| LaneStop::Refused { offset, code, message: String::new() };
-        let joined = |offset| LaneStop::JoinedRefused { offset, bytes: 9, code: ErrorCode::INVALID_RECORD };
-        let mut keyless = Keyless::default();
+        let refused = |offset, code| QueueStopReason::Rejected { offset, code, message: String::new() };
+        let joined = |offset| QueueStopReason::RebuiltBatchRejected {
+            offset,
+            bytes: 9,
+            code: ErrorCode::INVALID_RECORD,
+        };
+        let mut keyless = KeylessState::default();
         let mut after = |mut stop| {
-            keyless.on_lane_stop(&mut stop);
+            keyless.on_queue_stop(&mut stop);
             stop
         };
         let (invalid, other) = (ErrorCode::INVALID_RECORD, ErrorCode::INVALID_TIMESTAMP);
         assert_eq!(after(refused(5, other)), refused(5, other));
-        assert_eq!(after(joined(5)), LaneStop::MayLackKeys { offset: 5 });
+        assert_eq!(after(joined(5)), QueueStopReason::MayLackKeys { offset: 5 });
         assert_eq!(after(joined(5)), joined(5));
         assert_eq!(after(refused(5, invalid)), refused(5, invalid));
-        assert_eq!(after(refused(8, invalid)), LaneStop::MayLackKeys { offset: 8 });
+        assert_eq!(after(refused(8, invalid)), QueueStopReason::MayLackKeys { offset: 8 });
         assert_eq!([5, 8, 9].map(|position| keyless.wants_scan(position)), [false, true, false]);
     }
 
     #[test]
     fn records_are_left_out_only_if_the_source_will_drop_them_too_and_they_can_be_counted() {
-        assert_eq!(obstacle(true, GapFill::Control, 18), None);
-        assert_eq!(obstacle(true, GapFill::Record, 18), None);
+        assert_eq!(skip_blocker(true, GapFill::Control, 18), None);
+        assert_eq!(skip_blocker(true, GapFill::Record, 18), None);
         for (found, next_step) in [
-            (obstacle(false, GapFill::Control, 18), "cleanup.policy"),
-            (obstacle(true, GapFill::Fail, 18), "gap.fill=auto"),
-            (obstacle(true, GapFill::Control, 17), "Upgrade"),
+            (skip_blocker(false, GapFill::Control, 18), "cleanup.policy"),
+            (skip_blocker(true, GapFill::Fail, 18), "gap.fill=auto"),
+            (skip_blocker(true, GapFill::Control, 17), "Upgrade"),
         ] {
             assert!(found.is_some_and(|message| message.contains(next_step)), "{found:?}");
         }
@@ -254,7 +265,7 @@ mod tests {
     fn a_gap_may_replace_only_a_record_without_a_key() {
         const CONTROL: i16 = 0x30;
         let (keyless, keyed) = (filler_batch(20, 10, false), filler_batch(20, 10, true));
-        for gap in [of(CONTROL, 20, 70), gap_filler_batch(20, 10, 1, true)] {
+        for gap in [batch_with(CONTROL, 20, 70), gap_filler_batch(20, 10, 1, true)] {
             assert!(is_left_out(&keyless, &gap, 29));
             assert!(!is_left_out(&keyed, &gap, 29));
         }

@@ -1,92 +1,98 @@
-//! The partition leader on one side of a mirror: the topic must be there, and be the one that is meant.
+//! Finds the partition leader on each side of a mirror, and checks that the topic exists and has the expected
+//! topic id.
 
 use catalog::{MirrorError, TopicId};
-use kafka::confirm::{self, Patience};
-use kafka::fetch::TopicPartition;
+use kafka::api::fetch::TopicPartition;
+use kafka::client::confirm::{self, ConfirmTimeouts};
 use kafka::{Connection, Error, ErrorCode, Metadata, TopicMetadata};
 use uuid::Uuid;
 
-use super::footing::{Footing, FootingError, fail, on_error, retry};
-use super::machine::NotFooted;
-use super::question::Question;
-use crate::namesake;
-use crate::plane::{LinkMetadata, LinkPlane};
-use crate::verdict::Verdict;
+use super::machine::ResumeError;
+use super::resume::context::ResumeContext;
+use super::resume::point::{ResumeFailure, ResumePoint, fail, on_error, retry};
+use crate::clusters::topic_id;
+use crate::partition::error_policy::ErrorAction;
+use crate::pipeline::plane::{LinkMetadata, LinkPlane};
 
-/// A partition's leader on one side.
-pub(super) struct Leader {
+/// A partition's leader in one cluster, with a control connection to it.
+pub(super) struct ConnectedLeader {
     pub(super) connection: Connection,
     pub(super) broker: i32,
     pub(super) epoch: i32,
     pub(super) topic_id: Uuid,
 }
 
-/// One of a mirror's two clusters, and what is wrong when its topic isn't what it was.
+/// One of a mirror's two clusters, and the errors to report if its topic has changed.
 #[derive(Clone, Copy)]
-struct Side {
+struct ClusterSide {
     name: &'static str,
-    /// Another topic has the name.
+    /// The error if the topic was recreated.
     changed: MirrorError,
-    /// There is none of the name; None while what is known may be old.
+    /// The error if the topic does not exist. `None` while the metadata may be stale.
     missing: Option<MirrorError>,
-    /// There is one, without this partition; None where that only hasn't been made yet.
-    fewer: Option<MirrorError>,
+    /// The error if the topic lacks this partition. `None` if the partition may simply not have been created
+    /// yet.
+    missing_partition: Option<MirrorError>,
 }
 
-/// A partition leader is another than a run began with, at either end; or the mirror topic is: while its source is quiet,
-/// nothing else tells.
-pub(super) fn has_moved(footing: &Footing, question: &Question, known: &LinkMetadata) -> bool {
-    let mirror = &question.mirror;
+/// Returns true if either partition leader has changed since the run began, or if the mirror topic or a
+/// cluster was replaced. While the source is idle, only metadata reveals such a change.
+pub(super) fn has_moved(resume_point: &ResumePoint, context: &ResumeContext, known: &LinkMetadata) -> bool {
+    let mirror = &context.mirror;
     let is_replaced = match known.destination.topics.get(&*mirror.topic) {
-        Some(Ok(topic)) => is_another(topic.topic_id, question.destination_topic_id),
+        Some(Ok(topic)) => is_different_topic(topic.topic_id, context.destination_topic_id),
         Some(Err(code)) => *code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
         None => false,
     };
     let moved = |metadata: &Metadata, at: &TopicPartition, leader: i32, epoch: i32| {
         let Some(Ok(topic)) = metadata.topics.get(&*at.topic) else { return false };
         let Some(found) = topic.partitions.get(&at.partition) else { return false };
-        // Metadata of another broker may be older than what the run began with.
+        // Metadata from another broker may be older than the metadata with which the run began.
         found.leader_epoch > epoch
             || (found.leader_epoch == epoch && found.leader.is_some_and(|l| l != leader))
     };
-    let Footing { source, source_leader, source_leader_epoch, .. } = footing;
-    let Footing { destination_leader, destination_leader_epoch, .. } = footing;
+    let ResumePoint { source, source_leader, source_leader_epoch, .. } = resume_point;
+    let ResumePoint { destination_leader, destination_leader_epoch, .. } = resume_point;
     known.is_wrong_cluster()
         || is_replaced
         || moved(&known.source, source, *source_leader, *source_leader_epoch)
         || moved(&known.destination, mirror, *destination_leader, *destination_leader_epoch)
 }
 
-/// Where brokers give topics ids.
-fn is_another(found: Uuid, wanted: TopicId) -> bool {
+/// Returns true if both topic ids are known and differ. Old brokers do not assign topic ids.
+fn is_different_topic(found: Uuid, wanted: TopicId) -> bool {
     !wanted.is_none() && !found.is_nil() && *found.as_bytes() != wanted.0
 }
 
-/// The partition leaders at source and destination.
-pub(super) async fn both(plane: &LinkPlane, question: &Question) -> Result<(Leader, Leader), FootingError> {
+/// Returns the partition leaders at the source and at the destination.
+pub(super) async fn connect_both(
+    plane: &LinkPlane,
+    context: &ResumeContext,
+) -> Result<(ConnectedLeader, ConnectedLeader), ResumeFailure> {
     let known = plane.metadata();
-    let side = Side {
+    let side = ClusterSide {
         name: "destination",
         changed: MirrorError::DestinationTopicChanged,
         missing: known.destination_error.is_none().then_some(MirrorError::DestinationTopicChanged),
-        fewer: None,
+        missing_partition: None,
     };
-    let ours = (&question.mirror, question.destination_topic_id);
-    let destination = leader(plane.destination(), &known.destination, ours, side).await?;
-    let side = Side {
+    let mirror_topic = (&context.mirror, context.destination_topic_id);
+    let destination = connect_leader(plane.destination(), &known.destination, mirror_topic, side).await?;
+    let side = ClusterSide {
         name: "source",
         changed: MirrorError::SourceTopicIdChanged,
         missing: known.source_error.is_none().then_some(MirrorError::SourceTopicMayBeDeleted),
-        fewer: Some(MirrorError::SourcePartitionsDecreased),
+        missing_partition: Some(MirrorError::SourcePartitionsDecreased),
     };
-    let theirs = (&question.source, question.source_topic_id);
-    Ok((leader(plane.source(), &known.source, theirs, side).await?, destination))
+    let source_topic = (&context.source, context.source_topic_id);
+    Ok((connect_leader(plane.source(), &known.source, source_topic, side).await?, destination))
 }
 
-/// Before offsets are filled or a partition is stopped for what the source has told by name: the link's metadata may be old.
-pub(super) async fn confirm_source(plane: &LinkPlane, question: &Question) -> Result<(), FootingError> {
-    let topic = &question.source.topic;
-    match namesake::took_over(plane.source(), topic, question.source_topic_id).await {
+/// Confirms the source topic's id before offsets are filled or the partition fails. The resume check
+/// addresses the topic by name, and the link's metadata may be stale.
+pub(super) async fn confirm_source(plane: &LinkPlane, context: &ResumeContext) -> Result<(), ResumeFailure> {
+    let topic = &context.source.topic;
+    match topic_id::has_changed(plane.source(), topic, context.source_topic_id).await {
         Ok(false) => Ok(()),
         Ok(true) => Err(fail(
             MirrorError::SourceTopicIdChanged,
@@ -101,54 +107,60 @@ pub(super) async fn confirm_source(plane: &LinkPlane, question: &Question) -> Re
 /// which looks like a truncation.
 pub(super) async fn confirm_both(
     plane: &LinkPlane,
-    question: &Question,
-    (source, destination): (&Leader, &Leader),
-) -> Result<(), FootingError> {
+    context: &ResumeContext,
+    (source, destination): (&ConnectedLeader, &ConnectedLeader),
+) -> Result<(), ResumeFailure> {
     let known = plane.metadata();
-    let confirm = async |side: &str, client, metadata: &Metadata, at: &TopicPartition, leader: &Leader| {
-        let is_as_read = |topic: &&TopicMetadata| {
+    let confirm = async |side: &str,
+                         client,
+                         metadata: &Metadata,
+                         at: &TopicPartition,
+                         leader: &ConnectedLeader| {
+        let has_same_leader = |topic: &&TopicMetadata| {
             let found = topic.partitions.get(&at.partition);
             found.is_some_and(|found| {
                 (found.leader, found.leader_epoch) == (Some(leader.broker), leader.epoch)
             })
         };
-        let topic = metadata.topics.get(&*at.topic).and_then(|topic| topic.as_ref().ok()).filter(is_as_read);
+        let topic =
+            metadata.topics.get(&*at.topic).and_then(|topic| topic.as_ref().ok()).filter(has_same_leader);
         let topic = topic.ok_or_else(|| retry(format!("{side}: the partition leader has changed")))?;
         let confirmed =
-            confirm::leaders(client, &at.topic, topic, |index| index == at.partition, Patience::FULL);
-        confirmed.await.map_err(|why| retry(format!("{side}: the partition leader is not confirmed: {why}")))
+            confirm::leaders(client, &at.topic, topic, |index| index == at.partition, ConfirmTimeouts::FULL);
+        confirmed
+            .await
+            .map_err(|cause| retry(format!("{side}: the partition leader is not confirmed: {cause}")))
     };
-    confirm("source", plane.source(), &known.source, &question.source, source).await?;
-    confirm("destination", plane.destination(), &known.destination, &question.mirror, destination).await
+    confirm("source", plane.source(), &known.source, &context.source, source).await?;
+    confirm("destination", plane.destination(), &known.destination, &context.mirror, destination).await
 }
 
-/// The partition leader on one side, and a control connection to it; the topic must be the one
-/// that the catalog knows.
-async fn leader(
+/// Returns the partition leader on one side. The topic must have the id that the catalog records.
+async fn connect_leader(
     client: &kafka::Client,
     metadata: &Metadata,
     (wanted, topic_id): (&TopicPartition, TopicId),
-    Side { name: side, changed, missing, fewer }: Side,
-) -> Result<Leader, FootingError> {
+    ClusterSide { name: side, changed, missing, missing_partition }: ClusterSide,
+) -> Result<ConnectedLeader, ResumeFailure> {
     let TopicPartition { topic, partition } = wanted;
     let found = match metadata.topics.get(&**topic) {
-        None => return Err(retry(format!("{side}: no metadata of '{topic}' yet"))),
+        None => return Err(retry(format!("{side}: no metadata for topic '{topic}' yet"))),
         Some(Err(code)) => return Err(without_metadata(topic, *code, side, missing)),
         Some(Ok(found)) => found,
     };
-    if is_another(found.topic_id, topic_id) {
-        let was = Uuid::from_bytes(topic_id.0);
+    if is_different_topic(found.topic_id, topic_id) {
+        let expected_id = Uuid::from_bytes(topic_id.0);
         let message = format!(
-            "topic '{topic}' at the {side} was recreated: its id is {} and was {was}",
+            "topic '{topic}' at the {side} was recreated: its id is {} and was {expected_id}",
             found.topic_id
         );
         return Err(fail(changed, 0, message));
     }
     let found_partition = found.partitions.get(partition).ok_or_else(|| {
         let message = format!("{side}: '{topic}' has no partition {partition}");
-        match fewer.filter(|_| missing.is_some()) {
-            // Another broker may know of it already.
-            Some(error) => NotFooted::Verdict(Verdict::Missing { error, message }),
+        match missing_partition.filter(|_| missing.is_some()) {
+            // Another broker may already know the partition.
+            Some(error) => ResumeError::Action(ErrorAction::Missing { error, message }),
             None => retry(message),
         }
     })?;
@@ -156,14 +168,14 @@ async fn leader(
         .leader
         .ok_or_else(|| retry(format!("{side}: {topic}[{partition}] has no partition leader")))?;
     let connection = client.control(broker).await.map_err(|e| on_error(&e, side))?;
-    Ok(Leader { connection, broker, epoch: found_partition.leader_epoch, topic_id: found.topic_id })
+    Ok(ConnectedLeader { connection, broker, epoch: found_partition.leader_epoch, topic_id: found.topic_id })
 }
 
-fn without_metadata(topic: &str, code: ErrorCode, side: &str, missing: Option<MirrorError>) -> FootingError {
+fn without_metadata(topic: &str, code: ErrorCode, side: &str, missing: Option<MirrorError>) -> ResumeFailure {
     match missing {
         Some(error) if code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {
             let message = format!("there is no topic '{topic}' at the {side}; it may have been deleted");
-            NotFooted::Verdict(Verdict::Missing { error, message })
+            ResumeError::Action(ErrorAction::Missing { error, message })
         }
         _ => on_error(&Error::Broker { what: format!("Metadata of {topic}"), code }, side),
     }
@@ -174,17 +186,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_topic_is_missing_only_when_a_cluster_that_answers_says_so() {
+    fn a_topic_is_missing_only_if_current_metadata_reports_it_unknown() {
         let gone = Some(MirrorError::SourceTopicMayBeDeleted);
         for code in ErrorCode::every() {
-            let NotFooted::Verdict(verdict) = without_metadata("orders", code, "source", gone) else {
+            let ResumeError::Action(action) = without_metadata("orders", code, "source", gone) else {
                 panic!("{code}")
             };
             let is_missing =
-                matches!(verdict, Verdict::Missing { error: MirrorError::SourceTopicMayBeDeleted, .. });
-            assert_eq!(is_missing, code.0 == 3, "{code}: {verdict:?}");
+                matches!(action, ErrorAction::Missing { error: MirrorError::SourceTopicMayBeDeleted, .. });
+            assert_eq!(is_missing, code.0 == 3, "{code}: {action:?}");
         }
         let old = without_metadata("orders", ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "source", None);
-        assert!(matches!(old, NotFooted::Verdict(Verdict::Retry { .. })), "{old:?}");
+        assert!(matches!(old, ResumeError::Action(ErrorAction::Retry { .. })), "{old:?}");
     }
 }

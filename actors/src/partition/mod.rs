@@ -1,33 +1,26 @@
-//! One mirror partition: an actor that owns its life, a pure machine that decides, a look at both
-//! logs that says where it stands. Bytes never pass through here.
+//! One mirror partition. An actor manages its runs, a state machine decides what happens next, and a resume
+//! check reads both logs to find where mirroring continues. Mirrored data never passes through the actor.
 
 mod actor;
-mod cut;
-pub(crate) mod epochs;
-mod footing;
+pub(crate) mod divergence;
+pub mod error_policy;
 mod gaps;
-mod halving;
-mod image;
 pub(crate) mod keyless;
-mod late;
+mod late_write;
 mod leader;
-mod look;
+mod logging;
 pub mod machine;
-mod memory;
-mod parted;
+mod message_size;
 mod prefix;
-mod question;
-mod room;
-pub(crate) mod seam;
+mod prefix_trim;
+pub(crate) mod resume;
 mod tasks;
-mod told;
-mod unseen;
 
-pub use actor::{PartitionArguments, PartitionMessage, PartitionMirror, Runner};
-pub use cut::CUT_SETTLES_AFTER;
-pub use footing::{Footing, FootingError, topic_partition};
 #[cfg(test)]
-pub(crate) use image::tests::placed;
-pub use machine::{Event, Quiet};
-pub use question::{MESSAGE_BYTES_MAX_DEFAULT, Question};
-pub(crate) use seam::read_at;
+pub(crate) use crate::clusters::log::batch_compare::tests::stored_bytes;
+pub(crate) use crate::clusters::log::tail_check::read_at;
+pub use actor::{PartitionArguments, PartitionHandle, PartitionMessage, PartitionMirror};
+pub use machine::{InFlightExpiry, PartitionEvent};
+pub use prefix_trim::TRIM_SETTLES_AFTER;
+pub use resume::context::{MESSAGE_BYTES_MAX_DEFAULT, ResumeContext};
+pub use resume::point::{ResumeFailure, ResumePoint, topic_partition};

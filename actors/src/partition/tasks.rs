@@ -8,7 +8,7 @@ use ractor::ActorRef;
 use tokio::task::AbortHandle;
 
 use crate::partition::actor::PartitionMessage;
-use crate::supervision::named;
+use crate::support::supervision::named;
 
 /// Spawns a helper task. If the task panics, the actor fails, and the link's supervisor restarts the partition.
 pub(super) fn spawn(

@@ -1,30 +1,31 @@
-//! Which groups or topics a sync means: Confluent's filters as JSON (SPEC section 5). EXCLUDE wins.
+//! Name filters that select the groups or topics of a sync, in Confluent's JSON format. An EXCLUDE filter
+//! overrides an INCLUDE filter.
 
 use serde::Deserialize;
 
-/// The form of them, which means every group.
+/// The filter JSON that matches every group.
 pub const EVERY_GROUP: &str =
     r#"{"groupFilters":[{"name":"*","patternType":"LITERAL","filterType":"INCLUDE"}]}"#;
-/// And every topic.
+/// The filter JSON that matches every topic.
 pub const EVERY_TOPIC: &str =
     r#"{"topicFilters":[{"name":"*","patternType":"LITERAL","filterType":"INCLUDE"}]}"#;
 
-/// Filters in one key, at most.
+/// The maximum number of filters in one config value.
 pub const FILTERS_MAX: usize = 1_000;
 
-/// None of them means nothing.
+/// A list of filters. An empty list matches nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Filters(Vec<Filter>);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
-struct OfGroups {
+struct GroupFiltersJson {
     group_filters: Vec<Filter>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
-struct OfTopics {
+struct TopicFiltersJson {
     topic_filters: Vec<Filter>,
 }
 
@@ -51,27 +52,34 @@ enum FilterType {
 }
 
 impl Filters {
+    /// Parses group filters.
+    ///
     /// # Errors
-    /// What is wrong, in words.
-    pub fn of_groups(json: &str) -> Result<Self, String> {
-        let found = serde_json::from_str::<OfGroups>(json).map(|found| found.group_filters);
+    /// Returns a message that says why the JSON is invalid.
+    pub fn parse_groups(json: &str) -> Result<Self, String> {
+        let found = serde_json::from_str::<GroupFiltersJson>(json).map(|found| found.group_filters);
         Self::check(found, EVERY_GROUP, "group")
     }
 
+    /// Parses topic filters.
+    ///
     /// # Errors
-    /// What is wrong, in words.
-    pub fn of_topics(json: &str) -> Result<Self, String> {
-        let found = serde_json::from_str::<OfTopics>(json).map(|found| found.topic_filters);
+    /// Returns a message that says why the JSON is invalid.
+    pub fn parse_topics(json: &str) -> Result<Self, String> {
+        let found = serde_json::from_str::<TopicFiltersJson>(json).map(|found| found.topic_filters);
         Self::check(found, EVERY_TOPIC, "topic")
     }
 
     fn check(found: serde_json::Result<Vec<Filter>>, form: &str, what: &str) -> Result<Self, String> {
         let filters = found.map_err(|error| format!("{error}; give it as {form}"))?;
         if filters.len() > FILTERS_MAX {
-            return Err(format!("{} filters; at most {FILTERS_MAX}", filters.len()));
+            return Err(format!(
+                "{} filters were given, but at most {FILTERS_MAX} are allowed",
+                filters.len()
+            ));
         }
         match filters.iter().any(|filter| filter.name.is_empty()) {
-            true => Err(format!("a filter without a name; '*' is every {what}")),
+            true => Err(format!("a filter has an empty name; use '*' to match every {what}")),
             false => Ok(Self(filters)),
         }
     }
@@ -87,8 +95,8 @@ impl Filters {
         matching(FilterType::Include) && !matching(FilterType::Exclude)
     }
 
-    /// What is meant by its name, whether it is there or not.
-    pub fn named(&self) -> impl Iterator<Item = &str> {
+    /// Returns the names that LITERAL filters include explicitly, whether or not they exist.
+    pub fn literal_names(&self) -> impl Iterator<Item = &str> {
         let by_name = |filter: &&Filter| {
             filter.filter_type == FilterType::Include
                 && filter.pattern_type == PatternType::Literal
@@ -113,48 +121,48 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_excluded_is_left_out_whatever_includes_it() {
+    fn an_exclude_filter_overrides_an_include_filter() {
         let json = r#"{"groupFilters":[
             {"name":"*","patternType":"LITERAL","filterType":"INCLUDE"},
             {"name":"temp-","patternType":"PREFIXED","filterType":"EXCLUDE"}]}"#;
-        let filters = Filters::of_groups(json).expect("valid");
+        let filters = Filters::parse_groups(json).expect("valid");
         assert_eq!(["app", "temp-1", "temp-"].map(|group| filters.includes(group)), [true, false, false]);
-        assert!(!Filters::default().includes("app"), "none is none");
+        assert!(!Filters::default().includes("app"), "an empty list matches nothing");
     }
 
     #[test]
-    fn who_is_meant_by_name_is_known_without_asking() {
+    fn literal_names_omit_wildcards_prefixes_and_exclusions() {
         let json = r#"{"groupFilters":[
             {"name":"*","patternType":"LITERAL","filterType":"INCLUDE"},
             {"name":"app","patternType":"LITERAL","filterType":"INCLUDE"},
             {"name":"team-","patternType":"PREFIXED","filterType":"INCLUDE"},
             {"name":"gone","patternType":"LITERAL","filterType":"INCLUDE"},
             {"name":"gone","patternType":"LITERAL","filterType":"EXCLUDE"}]}"#;
-        let filters = Filters::of_groups(json).expect("valid");
-        assert_eq!(filters.named().collect::<Vec<_>>(), ["app"]);
+        let filters = Filters::parse_groups(json).expect("valid");
+        assert_eq!(filters.literal_names().collect::<Vec<_>>(), ["app"]);
     }
 
     #[test]
-    fn topics_have_a_list_of_their_own_name() {
-        assert!(Filters::of_topics(EVERY_TOPIC).expect("valid").includes("orders"));
-        let told = Filters::of_topics(EVERY_GROUP).expect_err("of groups");
-        assert!(told.contains(r#"give it as {"topicFilters":[{"name":"*""#), "{told}");
+    fn topic_filters_use_their_own_json_key() {
+        assert!(Filters::parse_topics(EVERY_TOPIC).expect("valid").includes("orders"));
+        let message = Filters::parse_topics(EVERY_GROUP).expect_err("group filters are not topic filters");
+        assert!(message.contains(r#"give it as {"topicFilters":[{"name":"*""#), "{message}");
     }
 
     #[test]
     fn a_literal_name_is_no_prefix() {
         let json = r#"{"groupFilters":[{"name":"app","patternType":"LITERAL","filterType":"INCLUDE"}]}"#;
-        let filters = Filters::of_groups(json).expect("valid");
+        let filters = Filters::parse_groups(json).expect("valid");
         assert_eq!(["app", "app-2"].map(|group| filters.includes(group)), [true, false]);
     }
 
     #[test]
-    fn what_is_wrong_is_named_with_the_right_form() {
+    fn the_error_for_invalid_json_shows_the_expected_format() {
         for wrong in ["", "[]", r#"{"groupFilters":[{"name":"a"}]}"#, r#"{"groupFilters":[],"x":1}"#] {
-            let told = Filters::of_groups(wrong).expect_err(wrong);
-            assert!(told.contains(r#"{"groupFilters":[{"name":"*""#), "{told}");
+            let message = Filters::parse_groups(wrong).expect_err(wrong);
+            assert!(message.contains(r#"{"groupFilters":[{"name":"*""#), "{message}");
         }
         let unnamed = r#"{"groupFilters":[{"name":"","patternType":"LITERAL","filterType":"INCLUDE"}]}"#;
-        assert!(Filters::of_groups(unnamed).expect_err("no name").contains("'*' is every group"));
+        assert!(Filters::parse_groups(unnamed).expect_err("no name").contains("'*' to match every group"));
     }
 }

@@ -1,48 +1,53 @@
-//! Mirrors lose what their source has deleted (`log.start.offset.sync.enable`, task `LogStartSync`): where retention or
-//! DeleteRecords moved a source partition's log start, the mirror's is moved there too.
+//! The task `LogStartSync` (`log.start.offset.sync.enable`), which advances a mirror's log start when
+//! retention or DeleteRecords has advanced the source's.
 //!
-//! Off by default: a mirror then keeps its records for as long as its own retention says. On, nothing is cut that a
-//! consumer group at the destination still has before it, nor what the source lost before it was mirrored, nor in a
-//! partition that has failed or isn't mirrored for the moment. Whatever couldn't be read cuts nothing.
+//! The task is off by default, and a mirror then keeps records for as long as its own retention allows. The
+//! task never trims:
 //!
-//! The owner of a mirror's partition 0 does it, as it syncs the topic's configs.
+//! - records that a consumer group at the destination has not consumed yet;
+//! - a partition whose source deleted records before they were mirrored;
+//! - a partition that has failed or is not being mirrored at the moment;
+//! - a partition whose offsets could not be read.
+//!
+//! The owner of a mirror's partition 0 runs the task, as it runs the topic config sync.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::{Link, LinkId, MirrorStatus, MirrorTopic, NodeId};
-use kafka::fetch::TopicPartition;
-use kafka::{Client, Error, ErrorCode, Metadata, offsets, topics};
+use kafka::api::fetch::TopicPartition;
+use kafka::api::{offsets, topics};
+use kafka::{Client, Error, ErrorCode, Metadata};
 
-use crate::catalog_port::CatalogPort;
-use crate::many::all;
-use crate::observe::{Observatory, TaskError, TaskView};
+use crate::lifecycle::start_offset;
 use crate::partition::topic_partition;
-use crate::plane::LinkPlane;
-use crate::start;
-use crate::sync::configs::TOPICS_A_REQUEST;
-use crate::sync::found::{Errors, Found, tell};
-use crate::sync::offsets::read::{self, REQUESTS_MAX, Side};
-use crate::sync::{Writer, is_ours};
+use crate::pipeline::plane::LinkPlane;
+use crate::status::registry::{StatusRegistry, TaskError, TaskView};
+use crate::support::catalog_port::CatalogPort;
+use crate::support::concurrency::join_unordered;
+use crate::sync::group_offsets::read::{self, REQUESTS_MAX, Side};
+use crate::sync::round_report::{Errors, RoundReport, add_general_error};
+use crate::sync::topic_configs::TOPICS_PER_REQUEST;
+use crate::sync::{SyncWriter, is_synced_by};
 
-/// What a user calls it.
+/// The task name that users see.
 pub const TASK: &str = "LogStartSync";
 pub const ENABLE: &str = "log.start.offset.sync.enable";
 
-/// Brokers look for what retention is to take every five minutes (`log.retention.check.interval.ms`); DeleteRecords
-/// comes at any time.
-const EVERY: Duration = Duration::from_secs(5);
+/// The interval between rounds. Brokers apply retention every five minutes
+/// (`log.retention.check.interval.ms`), but DeleteRecords can come at any time.
+const SYNC_INTERVAL: Duration = Duration::from_secs(5);
 
-/// So many errors and remarks are kept, and a count of the others.
-const TOLD_MAX: usize = 50;
+/// The maximum number of errors and of remarks that are reported. The rest are only counted.
+const REPORTED_MAX: usize = 50;
 
 pub struct LogStartSync {
     pub link: LinkId,
     pub node: NodeId,
     pub plane: Arc<LinkPlane>,
     pub catalog: Arc<dyn CatalogPort>,
-    pub observatory: Arc<Observatory>,
+    pub observatory: Arc<StatusRegistry>,
 }
 
 pub fn is_enabled(configs: &BTreeMap<String, String>) -> bool {
@@ -50,16 +55,16 @@ pub fn is_enabled(configs: &BTreeMap<String, String>) -> bool {
 }
 
 impl LogStartSync {
-    /// Until the task is aborted.
+    /// Runs until the task is aborted.
     pub async fn run(self) {
         loop {
-            tokio::time::sleep(EVERY).await;
+            tokio::time::sleep(SYNC_INTERVAL).await;
             let link = self.catalog.watch().borrow().catalog.links.get(&self.link).cloned();
             let Some(link) = link.filter(|link| is_enabled(&link.configs)) else {
                 self.observatory.clear_task(&self.link, TASK);
                 continue;
             };
-            let Found { errors, remarks } = self.round(&link).await.bounded(TOLD_MAX);
+            let RoundReport { errors, remarks } = self.round(&link).await.bounded(REPORTED_MAX);
             for (topic, error) in errors.iter().filter(|_| !self.plane.has_outage()) {
                 tracing::warn!(%topic, "{TASK}: {}", error.message);
             }
@@ -67,46 +72,52 @@ impl LogStartSync {
         }
     }
 
-    async fn round(&self, link: &Link) -> Found {
-        let mut found = Found::default();
-        let ours = link.mirrors.values().filter(|mirror| is_ours(link, mirror, self.node));
-        let ours: Vec<Arc<MirrorTopic>> = ours.cloned().collect();
+    async fn round(&self, link: &Link) -> RoundReport {
+        let mut found = RoundReport::default();
+        let managed = link.mirrors.values().filter(|mirror| is_synced_by(link, mirror, self.node));
+        let ours: Vec<Arc<MirrorTopic>> = managed.cloned().collect();
         if ours.is_empty() {
             return found;
         }
         let (source, destination, mirrors, errors) =
-            match read::look(self.plane.group_source(), self.plane.group_destination(), &ours).await {
-                Ok(looked) => looked,
+            match read::verify_topics(self.plane.group_source(), self.plane.group_destination(), &ours).await
+            {
+                Ok(topics) => topics,
                 Err(error) => {
-                    found.tell(error);
+                    found.add_general_error(error);
                     return found;
                 }
             };
         found.add(errors);
-        let starts = self.starts(&mirrors, &source, &destination, &mut found.errors).await;
-        let behind: Vec<Log> = starts.into_iter().filter(|log| log.cut(None).is_some()).collect();
-        let behind = if behind.is_empty() { behind } else { self.deleting(behind, &mut found).await };
+        let starts = self.read_offsets(&mirrors, &source, &destination, &mut found.errors).await;
+        let behind: Vec<PartitionOffsets> =
+            starts.into_iter().filter(|log| log.trim_offset(None).is_some()).collect();
+        let behind = if behind.is_empty() { behind } else { self.keep_trimmable(behind, &mut found).await };
         if behind.is_empty() {
             return found;
         }
-        // Once more: another topic that has taken a name meanwhile has told its own log starts.
-        let same = match read::look(self.plane.group_source(), self.plane.group_destination(), &ours).await {
+        // The topic ids are checked again, because the log starts may have come from a topic that was
+        // recreated in the meantime.
+        let same = match read::verify_topics(self.plane.group_source(), self.plane.group_destination(), &ours)
+            .await
+        {
             Ok((_, _, same, _)) => same.into_iter().map(|mirror| &mirror.name).collect::<BTreeSet<_>>(),
             Err(error) => {
-                found.tell(error);
+                found.add_general_error(error);
                 return found;
             }
         };
         let groups =
             read::groups(Side::Destination, self.plane.group_destination(), &destination, |_| true).await;
-        if !groups.is_whole || !groups.errors.is_empty() {
+        if !groups.is_complete || !groups.errors.is_empty() {
             found.add(groups.errors);
-            found.remark(
-                "nothing is cut while it isn't known where every group at the destination stands".into(),
+            found.add_general_remark(
+                "no log is trimmed until the committed offsets of every group at the destination are known"
+                    .into(),
             );
             return found;
         }
-        let lowest = lowest(groups.positions.iter().flat_map(|(group, offsets)| {
+        let lowest = lowest_committed_offsets(groups.positions.iter().flat_map(|(group, offsets)| {
             offsets.iter().map(move |(at, position)| (at, position.offset, group.as_str()))
         }));
         for log in behind.iter().filter(|log| same.contains(&log.mirror.topic)) {
@@ -114,14 +125,14 @@ impl LogStartSync {
             if let Some((offset, group)) = held_by {
                 let at = &log.mirror;
                 let remark = format!(
-                    "partition {} keeps its records from offset {offset} on, where group '{group}' stands; the source's \
-                     begin at {}",
+                    "partition {} keeps its records from offset {offset} on, which is the committed offset \
+                     of group '{group}'; the source's log starts at {}",
                     at.partition, log.source_start
                 );
                 found.remarks.entry(at.topic.clone()).or_insert(remark);
             }
-            if let Some(to) = log.cut(held_by.map(|(offset, _)| *offset))
-                && let Err(error) = self.cut(log, to).await
+            if let Some(to) = log.trim_offset(held_by.map(|(offset, _)| *offset))
+                && let Err(error) = self.trim(log, to).await
             {
                 found.errors.insert(log.mirror.topic.clone(), error);
             }
@@ -129,39 +140,45 @@ impl LogStartSync {
         found
     }
 
-    /// Of these, the ones whose topic may be cut: its policy has followed the source's since it was made.
-    async fn deleting(&self, behind: Vec<Log>, found: &mut Found) -> Vec<Log> {
+    /// Returns the logs whose topic's current cleanup policy allows a trim. The policy may have changed with
+    /// the source's since the mirror was created.
+    async fn keep_trimmable(
+        &self,
+        behind: Vec<PartitionOffsets>,
+        found: &mut RoundReport,
+    ) -> Vec<PartitionOffsets> {
         const POLICY: &str = "cleanup.policy";
         let names: BTreeSet<&str> = behind.iter().map(|log| &*log.mirror.topic).collect();
-        let (names, mut told): (Vec<&str>, _) = (names.into_iter().collect(), BTreeMap::new());
-        for some in names.chunks(TOPICS_A_REQUEST) {
+        let (names, mut described): (Vec<&str>, _) = (names.into_iter().collect(), BTreeMap::new());
+        for some in names.chunks(TOPICS_PER_REQUEST) {
             match topics::topics_configs(self.plane.group_destination(), some, &[POLICY]).await {
-                Ok(some) => told.extend(some),
+                Ok(some) => described.extend(some),
                 Err(error) => {
-                    found.tell(refused(&error));
+                    found.add_general_error(to_task_error(&error));
                     return Vec::new();
                 }
             }
         }
-        let may_be_cut = |log: &Log| match told.get(&*log.mirror.topic) {
+        let can_trim = |log: &PartitionOffsets| match described.get(&*log.mirror.topic) {
             Some(Ok(configs)) => configs.get(POLICY).is_none_or(|policy| policy.value.contains("delete")),
-            _ => start::is_cut(&log.topic.configs),
+            _ => start_offset::can_trim(&log.topic.configs),
         };
-        behind.into_iter().filter(may_be_cut).collect()
+        behind.into_iter().filter(can_trim).collect()
     }
 
-    /// Where the logs of these mirrors' partitions begin and end; one that isn't told of is left out.
-    async fn starts(
+    /// Reads the source's log start and the mirror's log start and high watermark of each partition. A
+    /// partition that cannot be read is omitted.
+    async fn read_offsets(
         &self,
         mirrors: &[&Arc<MirrorTopic>],
         source: &Metadata,
         destination: &Metadata,
         errors: &mut Errors,
-    ) -> Vec<Log> {
-        let cut = |mirror: &Arc<MirrorTopic>| {
+    ) -> Vec<PartitionOffsets> {
+        let partitions_of = |mirror: &Arc<MirrorTopic>| {
             let mirror = mirror.clone();
             let partitions: Vec<u32> =
-                (0..mirror.partitions.len() as u32).filter(|p| is_in_step(&mirror, *p)).collect();
+                (0..mirror.partitions.len() as u32).filter(|p| may_trim(&mirror, *p)).collect();
             partitions.into_iter().map(move |partition| {
                 (
                     topic_partition(&mirror.source_topic, partition),
@@ -170,110 +187,113 @@ impl LogStartSync {
                 )
             })
         };
-        let wanted: Vec<_> = mirrors.iter().flat_map(|mirror| cut(mirror)).collect();
+        let wanted: Vec<_> = mirrors.iter().flat_map(|mirror| partitions_of(mirror)).collect();
         let at_source: BTreeSet<&TopicPartition> = wanted.iter().map(|(source, ..)| source).collect();
         let at_destination: BTreeSet<&TopicPartition> = wanted.iter().map(|(_, mirror, _)| mirror).collect();
-        let (theirs, starts, ends) = tokio::join!(
-            asked(self.plane.source(), source, &at_source, What::Start),
-            asked(self.plane.destination(), destination, &at_destination, What::Start),
-            asked(self.plane.destination(), destination, &at_destination, What::HighWatermark)
+        let (source_starts, starts, ends) = tokio::join!(
+            list_offsets(self.plane.source(), source, &at_source, ListedOffset::Start),
+            list_offsets(self.plane.destination(), destination, &at_destination, ListedOffset::Start),
+            list_offsets(self.plane.destination(), destination, &at_destination, ListedOffset::HighWatermark)
         );
-        let mut known = |side: Side, (found, wrong): (BTreeMap<TopicPartition, i64>, Vec<Error>)| {
-            wrong.iter().for_each(|error| tell(errors, read::told(side, error)));
+        let mut known = |side: Side, (found, failures): (BTreeMap<TopicPartition, i64>, Vec<Error>)| {
+            failures.iter().for_each(|error| add_general_error(errors, read::cluster_error(side, error)));
             found
         };
-        let theirs = known(Side::Source, theirs);
+        let theirs = known(Side::Source, source_starts);
         let (starts, ends) = (known(Side::Destination, starts), known(Side::Destination, ends));
         let log = |(source, mirror, topic): (TopicPartition, TopicPartition, Arc<MirrorTopic>)| {
             let (source_start, start, end) =
                 (*theirs.get(&source)?, *starts.get(&mirror)?, *ends.get(&mirror)?);
-            Some(Log { topic, mirror, source_start, start, end })
+            Some(PartitionOffsets { topic, mirror, source_start, start, end })
         };
         wanted.into_iter().filter_map(log).collect()
     }
 
-    async fn cut(&self, log: &Log, to: i64) -> Result<(), TaskError> {
+    async fn trim(&self, log: &PartitionOffsets, to: i64) -> Result<(), TaskError> {
         let TopicPartition { topic, partition } = &log.mirror;
         let (catalog, link, node) = (self.catalog.clone(), self.link.clone(), self.node);
-        let writer = Writer::Sync { catalog, link, node };
-        let _turn = writer.turn(&self.plane).await;
+        let writer = SyncWriter::Sync { catalog, link, node };
+        let _write_guard = writer.write_guard(&self.plane).await;
         let (name, index) = (topic.clone(), *partition as u32);
         let is_wanted = move |link: &Link| {
-            is_enabled(&link.configs)
-                && link.mirrors.get(&name).is_some_and(|mirror| is_in_step(mirror, index))
+            is_enabled(&link.configs) && link.mirrors.get(&name).is_some_and(|mirror| may_trim(mirror, index))
         };
         let gate = writer.gate(&self.plane, [(topic.clone(), log.topic.producer)].into(), is_wanted);
         let done = async {
             let destination = self.plane.destination();
             let metadata = destination.metadata(Some(&[topic])).await?;
             let found = metadata.topics.get(&**topic).and_then(|found| found.as_ref().ok());
-            // Without a partition leader the next round tries.
+            // If the partition has no leader, the next round tries again.
             let leader = found.and_then(|found| found.partitions.get(partition)?.leader);
             let Some(leader) = leader else { return Ok(()) };
             let connection = destination.control(leader).await?;
-            offsets::delete_records_while(&connection, topic, *partition, to, Some(gate)).await
+            offsets::delete_records_gated(&connection, topic, *partition, to, Some(gate)).await
         };
         match done.await {
             Ok(()) => {
-                tracing::info!(%topic, partition, from = log.start, to, "{TASK}: cut, as the source's log is");
+                tracing::info!(%topic, partition, from = log.start, to, "{TASK}: trimmed the log to follow the source's log start");
                 Ok(())
             }
-            // It isn't ours to write any more, or not for the moment.
+            // The gate is closed: this node may not write to the topic at the moment.
             Err(Error::NotSent { .. }) => Ok(()),
-            Err(error) => Err(refused(&error)),
+            Err(error) => Err(to_task_error(&error)),
         }
     }
 }
 
-fn refused(error: &Error) -> TaskError {
+fn to_task_error(error: &Error) -> TaskError {
     match error.code() {
         Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
             TaskError::authorization(format!("the destination: {error}; grant DELETE on the mirror topic"))
         }
         Some(ErrorCode::POLICY_VIOLATION) => {
-            let message =
-                format!("the destination: {error}; a topic whose cleanup.policy lacks delete is never cut");
+            let message = format!(
+                "the destination: {error}; a topic whose cleanup.policy lacks delete cannot be trimmed"
+            );
             TaskError::misconfiguration(message)
         }
         _ => TaskError::internal(format!("the destination: {error}")),
     }
 }
 
-/// Whether a partition's log may be cut: it is being mirrored, and its own beginning is as it should be.
-fn is_in_step(mirror: &MirrorTopic, partition: u32) -> bool {
+/// Returns true if the partition may be trimmed: it is being mirrored, it has not failed, and its prefix is
+/// settled.
+fn may_trim(mirror: &MirrorTopic, partition: u32) -> bool {
     let is_mirrored = matches!(mirror.status, MirrorStatus::Active | MirrorStatus::Failed);
     let found = mirror.partitions.get(partition as usize);
     is_mirrored && found.is_some_and(|p| p.failure.is_none() && p.prefix.is_none_or(|prefix| prefix.settled))
 }
 
-/// One mirror partition, and where the source's log starts.
-struct Log {
+/// The offsets of one mirror partition, and the log start of its source.
+struct PartitionOffsets {
     topic: Arc<MirrorTopic>,
     mirror: TopicPartition,
     source_start: i64,
     start: i64,
-    /// Its high watermark.
+    /// The mirror's high watermark.
     end: i64,
 }
 
-impl Log {
-    /// Where to cut, with a group that stands at `held`.
-    fn cut(&self, held: Option<i64>) -> Option<i64> {
-        // Retention was quicker than the mirror: what that holds, the source can't give again.
+impl PartitionOffsets {
+    /// Returns the offset to trim to, if any. The result is never above `lowest_committed`, the lowest
+    /// committed offset of any group.
+    fn trim_offset(&self, lowest_committed: Option<i64>) -> Option<i64> {
+        // The source deleted records before they were mirrored. The mirror keeps its records, because the
+        // source cannot provide them again.
         if self.source_start > self.end {
             return None;
         }
-        let to = held.map_or(self.source_start, |held| held.min(self.source_start));
+        let to = lowest_committed.map_or(self.source_start, |held| held.min(self.source_start));
         (to > self.start).then_some(to)
     }
 }
 
-/// Of each partition the lowest position, and whose it is.
-fn lowest<'a>(
-    positions: impl Iterator<Item = (&'a TopicPartition, i64, &'a str)>,
+/// Returns the lowest committed offset of each partition, and the group that committed it.
+fn lowest_committed_offsets<'a>(
+    committed: impl Iterator<Item = (&'a TopicPartition, i64, &'a str)>,
 ) -> BTreeMap<&'a TopicPartition, (i64, &'a str)> {
     let mut lowest = BTreeMap::new();
-    for (at, offset, group) in positions {
+    for (at, offset, group) in committed {
         let found = lowest.entry(at).or_insert((offset, group));
         *found = (*found).min((offset, group));
     }
@@ -281,17 +301,18 @@ fn lowest<'a>(
 }
 
 #[derive(Clone, Copy)]
-pub(super) enum What {
+pub(super) enum ListedOffset {
     Start,
     HighWatermark,
 }
 
-/// Asks each partition leader once.
-pub(super) async fn asked(
+/// Lists an offset of each partition with one request per partition leader. Returns the offsets and the
+/// errors of the failed requests.
+pub(super) async fn list_offsets(
     client: &Client,
     metadata: &Metadata,
     wanted: &BTreeSet<&TopicPartition>,
-    what: What,
+    kind: ListedOffset,
 ) -> (BTreeMap<TopicPartition, i64>, Vec<Error>) {
     let mut by_leader: BTreeMap<i32, Vec<(TopicPartition, i32)>> = BTreeMap::new();
     for at in wanted {
@@ -301,19 +322,19 @@ pub(super) async fn asked(
             by_leader.entry(leader).or_default().push(((*at).clone(), leader_epoch));
         }
     }
-    let ask = |(leader, of): (i32, Vec<(TopicPartition, i32)>)| {
+    let send = |(leader, of): (i32, Vec<(TopicPartition, i32)>)| {
         let client = client.clone();
         async move {
             let connection = client.control(leader).await?;
-            match what {
-                What::Start => offsets::start_offsets(&connection, &of).await,
-                What::HighWatermark => offsets::high_watermarks(&connection, &of).await,
+            match kind {
+                ListedOffset::Start => offsets::start_offsets(&connection, &of).await,
+                ListedOffset::HighWatermark => offsets::high_watermarks(&connection, &of).await,
             }
         }
     };
     let (mut found, mut errors) = (BTreeMap::new(), Vec::new());
-    for answer in all(REQUESTS_MAX, by_leader.into_iter().map(ask).collect()).await {
-        match answer {
+    for response in join_unordered(REQUESTS_MAX, by_leader.into_iter().map(send).collect()).await {
+        match response {
             Ok(some) => found.extend(some),
             Err(error) => errors.push(error),
         }
@@ -341,60 +362,60 @@ mod tests {
             stop: None,
             partitions: vec![Default::default(); 3],
             history: Default::default(),
-            former: None,
+            former_source: None,
             adopted: None,
-            held_at_source: BTreeMap::new(),
+            overridden_source_configs: BTreeMap::new(),
             writers: Default::default(),
         }
     }
 
-    fn log(source_start: i64, start: i64, end: i64) -> Log {
+    fn log(source_start: i64, start: i64, end: i64) -> PartitionOffsets {
         let mirror = Arc::new(mirror(MirrorStatus::Active));
-        Log { mirror: topic_partition(&mirror.name, 0), topic: mirror, source_start, start, end }
+        PartitionOffsets { mirror: topic_partition(&mirror.name, 0), topic: mirror, source_start, start, end }
     }
 
     #[test]
-    fn a_mirror_is_cut_where_its_source_starts_and_never_past_a_group() {
-        assert_eq!(log(500, 100, 900).cut(None), Some(500));
-        assert_eq!(log(500, 100, 900).cut(Some(300)), Some(300));
-        assert_eq!(log(500, 100, 900).cut(Some(700)), Some(500));
-        assert_eq!(log(500, 100, 900).cut(Some(100)), None, "the group has read nothing yet");
-        assert_eq!(log(900, 100, 900).cut(None), Some(900), "all of it is gone there");
-        assert_eq!(log(100, 500, 900).cut(None), None, "its own retention was quicker");
+    fn a_mirror_is_trimmed_to_the_source_log_start_and_never_past_a_group() {
+        assert_eq!(log(500, 100, 900).trim_offset(None), Some(500));
+        assert_eq!(log(500, 100, 900).trim_offset(Some(300)), Some(300));
+        assert_eq!(log(500, 100, 900).trim_offset(Some(700)), Some(500));
+        assert_eq!(log(500, 100, 900).trim_offset(Some(100)), None, "the group has read nothing yet");
+        assert_eq!(log(900, 100, 900).trim_offset(None), Some(900), "the source has deleted all records");
+        assert_eq!(log(100, 500, 900).trim_offset(None), None, "the mirror's own retention has deleted more");
     }
 
     #[test]
-    fn what_the_source_lost_before_it_was_mirrored_cuts_nothing() {
-        assert_eq!(log(901, 100, 900).cut(None), None);
+    fn nothing_is_trimmed_if_the_source_deleted_unmirrored_records() {
+        assert_eq!(log(901, 100, 900).trim_offset(None), None);
     }
 
     #[test]
-    fn only_what_is_being_mirrored_is_cut() {
+    fn only_partitions_that_are_being_mirrored_are_trimmed() {
         use MirrorStatus::{Active, Failed, Paused, PendingMirror, PendingStopped, Stopped};
-        let cut = [Active, Failed, Paused, PendingMirror, PendingStopped, Stopped]
-            .map(|status| is_in_step(&mirror(status), 0));
-        assert_eq!(cut, [true, true, false, false, false, false]);
+        let trimmable = [Active, Failed, Paused, PendingMirror, PendingStopped, Stopped]
+            .map(|status| may_trim(&mirror(status), 0));
+        assert_eq!(trimmable, [true, true, false, false, false, false]);
         let mut failed = mirror(Failed);
         let (error, message) = (MirrorError::ForeignWrite, String::new());
         failed.partitions[0].failure = Some(Failure { error, offset: 1, message, at_ms: 0 });
         failed.partitions[1].prefix = Some(Prefix { log_start: 5, settled: false });
-        assert_eq!([0, 1, 2, 3].map(|partition| is_in_step(&failed, partition)), [false, false, true, false]);
+        assert_eq!([0, 1, 2, 3].map(|partition| may_trim(&failed, partition)), [false, false, true, false]);
     }
 
     #[test]
-    fn the_group_that_is_furthest_back_counts() {
+    fn the_lowest_committed_offset_counts() {
         let at = topic_partition(&"orders".into(), 0);
-        let positions = [(&at, 7, "b"), (&at, 5, "a"), (&at, 9, "c")];
-        assert_eq!(lowest(positions.into_iter()), BTreeMap::from([(&at, (5, "a"))]));
+        let committed = [(&at, 7, "b"), (&at, 5, "a"), (&at, 9, "c")];
+        assert_eq!(lowest_committed_offsets(committed.into_iter()), BTreeMap::from([(&at, (5, "a"))]));
     }
 
     #[test]
-    fn every_error_code_of_a_cut_is_told_with_its_cure() {
+    fn every_delete_records_error_is_reported_with_its_next_step() {
         for code in ErrorCode::every() {
-            let told = refused(&Error::Broker { what: "DeleteRecords".into(), code });
-            assert!(told.message.contains(&code.to_string()), "{}", told.message);
-            assert_eq!(told.message.contains("grant DELETE"), code.0 == 29);
-            assert_eq!(told.code == "MISCONFIGURATION_ERROR", code.0 == 44);
+            let task_error = to_task_error(&Error::Broker { what: "DeleteRecords".into(), code });
+            assert!(task_error.message.contains(&code.to_string()), "{}", task_error.message);
+            assert_eq!(task_error.message.contains("grant DELETE"), code.0 == 29);
+            assert_eq!(task_error.code == "MISCONFIGURATION_ERROR", code.0 == 44);
         }
     }
 }

@@ -1,76 +1,78 @@
-//! A link's tasks beside its records: what else is kept in step with the source.
+//! The background tasks of a link that keep everything except records in sync with the source. The link
+//! supervisor starts them.
 //!
-//! - [`configs`]: topic configs. [`offsets`]: group offsets. [`acls`]: ACLs. [`mirrors`]: mirrors of new topics.
-//! - [`log_starts`]: what the source has deleted. [`deletions`]: which keys' deletions were missed.
-//! - [`early_deletions`]: records that a mirror deleted while its source keeps them.
-//! - [`identities`]: what a stop will need. [`filters`]: which groups, which topics.
+//! - `topic_configs`, `group_offsets` and [`acls`] copy topic configs, committed offsets and ACLs.
+//! - [`log_starts`] trims the records that the source has deleted.
+//! - `missed_tombstones` detects keys whose deletion a mirror may have missed.
+//! - [`early_deletions`] reports records that a mirror deleted while its source keeps them.
+//! - [`filters`] selects groups and topics by name.
 
 pub mod acls;
-pub mod configs;
-pub mod deletions;
 pub mod early_deletions;
 pub mod filters;
-mod found;
-pub mod identities;
+pub mod group_offsets;
 pub mod log_starts;
-pub mod mirrors;
-pub mod offsets;
+pub mod missed_tombstones;
+pub(crate) mod round_report;
+pub mod topic_configs;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Catalog, Duty, Link, LinkId, MirrorTopic, NodeId, ProducerIdentity};
-use kafka::connection::Gate;
+use catalog::{Catalog, Link, LinkId, MirrorTopic, NodeId, NodeState, ProducerIdentity};
+use kafka::net::connection::Gate;
 use tokio::sync::RwLockReadGuard;
 
-use crate::catalog_port::CatalogPort;
-use crate::pace;
-use crate::plane::LinkPlane;
-use crate::start;
+use crate::lifecycle::auto_create;
+use crate::lifecycle::start_offset;
+use crate::pipeline::plane::LinkPlane;
+use crate::support::catalog_port::CatalogPort;
+use crate::throttle::pacer;
 
-/// Who writes, and until when.
+/// The component that writes to the destination. It determines for how long writes are allowed.
 #[derive(Clone)]
-pub enum Writer {
-    /// A sync: while the mirrors are this node's and mirrored.
+pub enum SyncWriter {
+    /// A sync task. It may write while this node manages the mirrors and they are being mirrored.
     Sync { catalog: Arc<dyn CatalogPort>, link: LinkId, node: NodeId },
-    /// A stop, which holds off the syncs: while its gate is open.
+    /// A stop, which locks out the sync tasks. It may write while its gate is open.
     Stop(Gate),
 }
 
-/// Mirrors that something is written for, as the writer knows them.
-pub type Producers = BTreeMap<Arc<str>, Option<ProducerIdentity>>;
+/// The mirrors that a write concerns, each with the producer identity that the writer expects.
+pub type ExpectedProducers = BTreeMap<Arc<str>, Option<ProducerIdentity>>;
 
-impl Writer {
-    /// Open while all of these mirrors may be written for, and the link is as `wanted` says.
+impl SyncWriter {
+    /// Returns a gate that is open while the writer may write for all of `mirrors` and the link satisfies
+    /// `wanted`.
     pub fn gate(
         &self,
         plane: &LinkPlane,
-        mirrors: Producers,
+        mirrors: ExpectedProducers,
         wanted: impl Fn(&Link) -> bool + Send + Sync + 'static,
     ) -> Gate {
         match self {
             Self::Stop(gate) => gate.clone(),
             Self::Sync { catalog, link, node } => {
-                let lease = plane.lease().gate(plane.lease().pass(), Duration::ZERO);
+                let lease = plane.lease().gate(plane.lease().current_generation(), Duration::ZERO);
                 let (applied, link, node) = (catalog.watch(), link.clone(), *node);
                 Arc::new(move || {
                     let applied = applied.borrow();
                     let link = applied.catalog.links.get(&link);
                     let Some(link) = link else { return false };
-                    let is_as_known = |(topic, producer): (&Arc<str>, &Option<ProducerIdentity>)| {
+                    let is_unchanged = |(topic, producer): (&Arc<str>, &Option<ProducerIdentity>)| {
                         let mirror = link.mirrors.get(topic);
-                        mirror.is_some_and(|m| m.producer == *producer && is_ours(link, m, node))
+                        mirror.is_some_and(|m| m.producer == *producer && is_synced_by(link, m, node))
                     };
-                    lease() && wanted(link) && mirrors.iter().all(is_as_known)
+                    lease() && wanted(link) && mirrors.iter().all(is_unchanged)
                 })
             }
         }
     }
 
-    /// To be held while something is written: a stop says that nothing comes any more, and never before what is
-    /// under way has ended.
-    pub async fn turn<'a>(&self, plane: &'a LinkPlane) -> Option<RwLockReadGuard<'a, ()>> {
+    /// Returns the guard that a sync must hold while it writes. A stop waits for these guards, so it never
+    /// reports completion while a write is in flight.
+    pub async fn write_guard<'a>(&self, plane: &'a LinkPlane) -> Option<RwLockReadGuard<'a, ()>> {
         match self {
             Self::Sync { .. } => Some(plane.sync_writes().read().await),
             Self::Stop(_) => None,
@@ -78,35 +80,41 @@ impl Writer {
     }
 }
 
-/// Whether a running link doesn't have to begin anew for a change of the key: who does something by it reads it
-/// anew each time.
-pub fn is_live(key: &str) -> bool {
+/// Returns true if a change of the link config `key` applies without restarting the link, because its users
+/// read it each time.
+pub fn applies_without_restart(key: &str) -> bool {
     let live = [
-        &configs::KEYS[..],
-        &offsets::settings::KEYS[..],
-        &mirrors::KEYS[..],
+        &topic_configs::KEYS[..],
+        &group_offsets::settings::KEYS[..],
+        &auto_create::KEYS[..],
         &acls::settings::KEYS[..],
-        &pace::KEYS[..],
+        &pacer::KEYS[..],
     ];
-    [Link::PAUSED_KEY, start::KEY, start::borrowed::MARKERS_MAX, log_starts::ENABLE].contains(&key)
+    [
+        Link::PAUSED_KEY,
+        start_offset::KEY,
+        crate::clusters::temporary_cleanup_policy::MARKERS_MAX,
+        log_starts::ENABLE,
+    ]
+    .contains(&key)
         || live.into_iter().flatten().any(|known| *known == key)
 }
 
-/// Whether this node syncs what belongs to the mirror, as it would stop it.
-fn is_ours(link: &Link, mirror: &MirrorTopic, node: NodeId) -> bool {
-    link.mirrors_now(mirror) && mirror.is_seen_to_by(node)
+/// Returns true if the topic is being mirrored and `node` runs its syncs. The same node would run its stop.
+pub(crate) fn is_synced_by(link: &Link, mirror: &MirrorTopic, node: NodeId) -> bool {
+    link.is_mirroring(mirror) && mirror.is_managed_by(node)
 }
 
-/// The node that does what one node does for a whole link: whoever has its first partition that anybody has,
-/// otherwise the first node that runs mirrors, which looks after links that nobody owns anything of.
-pub(crate) fn keeper(catalog: &Catalog, link: &Link) -> Option<NodeId> {
+/// Returns the node that runs link-wide tasks: the owner of the link's first assigned partition or, if none
+/// is assigned, the first active node.
+pub(crate) fn link_task_owner(catalog: &Catalog, link: &Link) -> Option<NodeId> {
     first_owner(link).or_else(|| {
-        let runs = catalog.nodes.iter().find(|(_, node)| node.duty == Duty::Mirrors);
-        runs.or_else(|| catalog.nodes.iter().next()).map(|(id, _)| *id)
+        let active = catalog.nodes.iter().find(|(_, node)| node.state == NodeState::Active);
+        active.or_else(|| catalog.nodes.iter().next()).map(|(id, _)| *id)
     })
 }
 
-fn first_owner(link: &Link) -> Option<NodeId> {
+pub(crate) fn first_owner(link: &Link) -> Option<NodeId> {
     let mut partitions = link.mirrors.values().flat_map(|mirror| &mirror.partitions);
     partitions.find_map(|partition| Some(partition.assignment.as_ref()?.node))
 }

@@ -1,11 +1,11 @@
-//! Record batches (magic 2) made by hand, as a plain producer sends them.
+//! Builds record batches (magic 2) as a non-idempotent producer sends them.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
 const CHECKED_FROM: usize = 21;
 const OVERHEAD_BYTES: usize = 12;
 
-/// One batch of records with this timestamp and these values.
+/// Builds one batch whose records have the given timestamp and values.
 pub fn write(timestamp_ms: i64, values: &[String]) -> Bytes {
     let count = i32::try_from(values.len()).expect("few records");
     let mut covered = BytesMut::new();

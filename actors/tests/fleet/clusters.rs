@@ -1,19 +1,20 @@
-//! A source and a destination in memory, what is produced to the one, and what has come to the other.
+//! An in-memory source and destination cluster, with helpers to produce to the source and to verify the
+//! mirror.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use actors::clock::{Clocks, Uptime, WallClock};
+use actors::support::clock::{Clocks, Uptime, WallClock};
 use broker::{Cluster, Endpoint, Marker, Settings, TopicConfigs};
 use bytes::{Bytes, BytesMut};
 use catalog::command::{NewLink, NewMirror};
 use catalog::{Action, LinkId, MirrorKey, TopicId};
-use kafka::batch;
 use kafka::client::{Dial, DialFuture};
-use kafka::connection::BoxedStream;
-use kafka::records::{self, Records};
+use kafka::net::connection::BoxedStream;
+use kafka::record::batch;
+use kafka::record::records::{self, Records};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf, duplex, split};
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
@@ -23,28 +24,28 @@ use crate::batches;
 
 pub const TOPIC: &str = "orders";
 const START_MS: i64 = 1_800_000_000_000;
-#[allow(dead_code, reason = "each test binary uses its share")]
+#[allow(dead_code, reason = "each test binary uses only some of these items")]
 pub const DAY_MS: i64 = 86_400_000;
 const BROKERS: i32 = 2;
 const STREAM_BYTES: usize = 1 << 16;
-/// Between two batches of a partition's producer.
+/// The interval between two batches to the same partition.
 const PRODUCE_EVERY: Duration = Duration::from_millis(20);
-/// How closely log ends are watched.
-pub const LOOK_EVERY: Duration = Duration::from_millis(2);
+/// The interval at which tests poll log end offsets and other conditions.
+pub const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
 #[derive(Clone)]
 pub struct Clusters {
     pub east: Cluster,
     pub west: Cluster,
     pub partitions: u32,
-    /// What bytes take to them or back.
-    distance: Duration,
+    /// The one-way network delay to the clusters.
+    delay: Duration,
     began: Instant,
 }
 
 struct Dialler {
     clusters: BTreeMap<&'static str, Cluster>,
-    distance: Duration,
+    delay: Duration,
 }
 
 impl Dial for Dialler {
@@ -52,32 +53,39 @@ impl Dial for Dialler {
         let found = address.split_once(':').and_then(|(host, port)| {
             Some((self.clusters.get(host)?.clone(), port.parse::<i32>().ok()? - 9_090))
         });
-        let distance = self.distance;
+        let delay = self.delay;
         Box::pin(async move {
             let (cluster, broker) = found.ok_or(ErrorKind::ConnectionRefused)?;
-            let (near, far) = if distance.is_zero() { duplex(STREAM_BYTES) } else { apart(distance) };
+            let (near, far) = if delay.is_zero() { duplex(STREAM_BYTES) } else { delayed_duplex(delay) };
             tokio::spawn(async move { cluster.serve(broker, far).await });
             Ok(Box::new(near) as BoxedStream)
         })
     }
 }
 
-/// What is written to the one end comes out at the other so much later.
-fn apart(distance: Duration) -> (DuplexStream, DuplexStream) {
+/// Returns the two ends of a stream that delays bytes in both directions.
+fn delayed_duplex(delay: Duration) -> (DuplexStream, DuplexStream) {
     let ((near, here), (there, far)) = (duplex(STREAM_BYTES), duplex(STREAM_BYTES));
     tokio::spawn(async move {
         let ((from_here, to_here), (from_there, to_there)) = (split(here), split(there));
-        tokio::join!(carry(from_here, to_there, distance), carry(from_there, to_here, distance));
+        tokio::join!(
+            forward_with_delay(from_here, to_there, delay),
+            forward_with_delay(from_there, to_here, delay)
+        );
     });
     (near, far)
 }
 
-async fn carry(mut from: ReadHalf<DuplexStream>, mut to: WriteHalf<DuplexStream>, distance: Duration) {
-    let (on_the_way, mut arriving) = mpsc::unbounded_channel();
+async fn forward_with_delay(
+    mut from: ReadHalf<DuplexStream>,
+    mut to: WriteHalf<DuplexStream>,
+    delay: Duration,
+) {
+    let (in_transit, mut arriving) = mpsc::unbounded_channel();
     let leaves = async move {
         let mut bytes = BytesMut::new();
         while from.read_buf(&mut bytes).await.is_ok_and(|count| count > 0) {
-            let _ = on_the_way.send((Instant::now() + distance, bytes.split()));
+            let _ = in_transit.send((Instant::now() + delay, bytes.split()));
         }
     };
     let arrives = async move {
@@ -99,13 +107,13 @@ fn cluster(name: &'static str, began: Instant) -> Cluster {
 }
 
 impl Clusters {
-    pub fn new(partitions: u32, distance: Duration) -> Self {
+    pub fn new(partitions: u32, delay: Duration) -> Self {
         let began = Instant::now();
         let (east, west) = (cluster("east", began), cluster("west", began));
         let mut configs = TopicConfigs::default();
-        configs.set("retention.ms", "-1").expect("a config of Kafka's");
+        configs.set("retention.ms", "-1").expect("a valid Kafka config");
         east.with(|state| state.create_topic(TOPIC, partitions as i32, 1, configs));
-        Self { east, west, partitions, distance, began }
+        Self { east, west, partitions, delay, began }
     }
 
     pub fn clocks(&self) -> Clocks {
@@ -118,10 +126,10 @@ impl Clusters {
 
     pub fn dial(&self) -> Arc<dyn Dial> {
         let clusters = BTreeMap::from([("east", self.east.clone()), ("west", self.west.clone())]);
-        Arc::new(Dialler { clusters, distance: self.distance })
+        Arc::new(Dialler { clusters, delay: self.delay })
     }
 
-    /// What an operator asks for.
+    /// Returns the commands that create the two clusters, the link and the mirror.
     pub fn commands(&self) -> Vec<Action> {
         let cluster = |name: &str| {
             let servers: Vec<String> = (1..=BROKERS).map(|id| format!("{name}:{}", 9_090 + id)).collect();
@@ -148,8 +156,8 @@ impl Clusters {
         vec![cluster("east"), cluster("west"), Action::CreateLink(link), Action::CreateMirror(new)]
     }
 
-    /// Ten records to each partition of the source.
-    #[allow(dead_code, reason = "each test binary uses its share")]
+    /// Writes ten records to each source partition.
+    #[allow(dead_code, reason = "each test binary uses only some of these items")]
     pub fn write_once(&self) {
         (0..self.partitions).for_each(|partition| self.write_once_to(partition));
     }
@@ -160,9 +168,9 @@ impl Clusters {
         append(&self.east, partition, &batches::write(now_ms, &values), now_ms);
     }
 
-    /// A transaction's end, without records, in a partition of the source.
-    #[allow(dead_code, reason = "each test binary uses its share")]
-    pub fn mark(&self, partition: u32) {
+    /// Appends a commit marker without any records to a source partition.
+    #[allow(dead_code, reason = "each test binary uses only some of these items")]
+    pub fn write_marker(&self, partition: u32) {
         let now_ms = START_MS + self.began.elapsed().as_millis() as i64;
         self.east.with(|state| {
             let rules = state.topic(TOPIC).expect("a topic").configs.rules();
@@ -173,12 +181,12 @@ impl Clusters {
         });
     }
 
-    /// Produces to the source until the handle is aborted; records are `age_ms` old.
+    /// Produces to the source until the handle is aborted. The record timestamps are `age_ms` in the past.
     pub fn produce(&self, age_ms: i64) -> AbortHandle {
         self.produce_to((0..self.partitions).collect(), age_ms, 0)
     }
 
-    /// Ten records at a time to each of these partitions, with values of so many bytes at least.
+    /// Produces batches of ten records to each of `partitions`, with values of at least `value_bytes` bytes.
     pub fn produce_to(&self, partitions: Vec<u32>, age_ms: i64, value_bytes: usize) -> AbortHandle {
         let (east, began) = (self.east.clone(), self.began);
         let work = async move {
@@ -195,12 +203,12 @@ impl Clusters {
         tokio::spawn(work).abort_handle()
     }
 
-    /// Watches how long each partition of the mirror stood still.
+    /// Starts measuring the longest time for which each mirror partition does not grow.
     pub fn watch_pauses(&self) -> Pauses {
         let (west, partitions) = (self.west.clone(), self.partitions);
         let longest: Arc<Mutex<Vec<Duration>>> =
             Arc::new(Mutex::new(vec![Duration::ZERO; partitions as usize]));
-        let told = longest.clone();
+        let shared = longest.clone();
         let task = tokio::spawn(async move {
             let mut last: Vec<(i64, Instant)> =
                 (0..partitions).map(|p| (end(&west, p), Instant::now())).collect();
@@ -208,13 +216,13 @@ impl Clusters {
                 for (partition, (last, since)) in (0..).zip(&mut last) {
                     let now = end(&west, partition);
                     let pause = since.elapsed();
-                    let mut longest = told.lock().expect("no panic");
+                    let mut longest = shared.lock().expect("no panic");
                     longest[partition as usize] = longest[partition as usize].max(pause);
                     if now != *last {
                         (*last, *since) = (now, Instant::now());
                     }
                 }
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         });
         Pauses { longest, task: task.abort_handle() }
@@ -228,15 +236,15 @@ impl Clusters {
         end(&self.west, partition)
     }
 
-    pub fn is_whole(&self) -> bool {
+    pub fn is_caught_up(&self) -> bool {
         (0..self.partitions).map(|p| self.ends(p)).all(|(source, mirror)| source == mirror)
     }
 
-    /// The mirror is, record for record, the source.
+    /// Asserts that the mirror has exactly the same records as the source.
     pub fn assert_exact(&self) {
         for partition in 0..self.partitions {
             let (source, mirror) = (stored(&self.east, partition), stored(&self.west, partition));
-            assert!(source == mirror, "partition {partition} isn't the source's");
+            assert!(source == mirror, "partition {partition} differs from the source");
             assert!(!source.is_empty());
         }
     }
@@ -258,7 +266,7 @@ fn append(cluster: &Cluster, partition: u32, batch: &Bytes, now_ms: i64) {
     });
 }
 
-/// Each record's offset, its timestamp in milliseconds, and what is in it.
+/// Returns the offset, the timestamp in milliseconds and the content of each record.
 fn stored(cluster: &Cluster, partition: u32) -> Vec<(i64, i64, Vec<u8>)> {
     let batches: Vec<Bytes> = cluster.with(|state| {
         let log = &state.partition(TOPIC, partition as i32).expect("a partition").log;
@@ -266,9 +274,9 @@ fn stored(cluster: &Cluster, partition: u32) -> Vec<(i64, i64, Vec<u8>)> {
     });
     let records = |bytes: &Bytes| {
         let batch = batch::at_or_after(bytes, 0).expect("a whole batch");
-        let plain = records::plain(&batch).expect("readable");
-        let records = Records::new(&batch.header, &plain).expect("a sound header").frames();
-        let known = records.map(|record| record.expect("a sound record"));
+        let plain = records::decompress(&batch).expect("readable");
+        let records = Records::new(&batch.header, &plain).expect("a valid header").unparsed_records();
+        let known = records.map(|record| record.expect("a valid record"));
         known.map(|record| (record.offset, record.timestamp_ms, record.body.to_vec())).collect::<Vec<_>>()
     };
     batches.iter().flat_map(records).collect()
@@ -280,7 +288,7 @@ pub struct Pauses {
 }
 
 impl Pauses {
-    /// The longest pause of each partition so far.
+    /// Stops measuring, and returns the longest pause of each partition.
     pub fn end(self) -> Vec<Duration> {
         self.task.abort();
         self.longest.lock().expect("no panic").clone()

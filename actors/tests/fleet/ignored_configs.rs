@@ -1,23 +1,23 @@
-//! A destination that answers a change of configs with success and does not apply it.
+//! Tests a destination that acknowledges a config change but does not apply it.
 
-use actors::topic_configs::{Effect, Reason};
+use actors::clusters::topic_configs::{Effect, Reason};
 use broker::{Caller, Fault, InterceptorId, TopicConfigs};
 use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 
 use crate::SECOND;
 use crate::clusters::{TOPIC, mirror};
-use crate::world::{World, node};
+use crate::world::{TestFleet, node};
 
-fn ignore_changes(world: &World) -> InterceptorId {
+fn ignore_changes(world: &TestFleet) -> InterceptorId {
     world.west.interceptors().add(|_: &Caller, _: &IncrementalAlterConfigsRequest| {
         let success = vec![AlterConfigsResourceResponse::default()];
         Fault::Answer(IncrementalAlterConfigsResponse::default().with_responses(success))
     })
 }
 
-fn reports_ignored_retention(world: &World) -> bool {
-    let left_out = world.group.engine(node(1)).observatory().left_out(&mirror()).unwrap_or_default();
+fn reports_ignored_retention(world: &TestFleet) -> bool {
+    let left_out = world.consensus.engine(node(1)).status_registry().left_out(&mirror()).unwrap_or_default();
     let retention = left_out.into_iter().find(|config| config.key == "retention.ms");
     retention
         .is_some_and(|config| (config.reason, config.effect) == (Reason::Ignored, Effect::DeletesRecords))
@@ -25,7 +25,7 @@ fn reports_ignored_retention(world: &World) -> bool {
 
 #[tokio::test(start_paused = true)]
 async fn no_record_is_appended_until_the_retention_has_been_read_back() {
-    let world = World::start(1, 1).await;
+    let world = TestFleet::start(1, 1).await;
     assert_eq!(world.mirror_end(0), -1, "the set-up has not created the topic yet");
     world.west.with(|state| state.create_topic(TOPIC, 1, 1, TopicConfigs::default()));
     let ignoring = ignore_changes(&world);
@@ -34,7 +34,7 @@ async fn no_record_is_appended_until_the_retention_has_been_read_back() {
     tokio::time::sleep(30 * SECOND).await;
     assert_eq!(world.mirror_end(0), 0);
     world.west.interceptors().remove(ignoring);
-    world.is_exact(30 * SECOND).await;
+    world.wait_until_exact(30 * SECOND).await;
     assert!(!reports_ignored_retention(&world));
 
     ignore_changes(&world);

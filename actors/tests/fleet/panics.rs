@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use actors::supervision::current_task;
+use actors::support::supervision::current_task;
 use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 
 /// A call that a task makes to one of its injected dependencies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Seam {
+pub enum InjectionPoint {
     WallClock,
     WatchCatalog,
     Submit,
@@ -20,21 +20,21 @@ pub struct Panics(Mutex<Option<Injection>>);
 
 struct Injection {
     task: &'static str,
-    seam: Seam,
+    point: InjectionPoint,
     /// The number of calls that succeed before the first panic.
     skips: u32,
     panics: u32,
 }
 
 impl Panics {
-    /// Makes the task panic in its next `panics` calls to the seam.
-    pub fn inject(&self, task: &'static str, seam: Seam, panics: u32) {
-        *self.0.lock().expect("not poisoned") = Some(Injection { task, seam, skips: 0, panics });
+    /// Makes the task panic in its next `panics` calls to the injection point.
+    pub fn inject(&self, task: &'static str, point: InjectionPoint, panics: u32) {
+        *self.0.lock().expect("not poisoned") = Some(Injection { task, point, skips: 0, panics });
     }
 
-    /// Makes the task panic once, after `skips` calls to the seam.
-    pub fn inject_after(&self, task: &'static str, seam: Seam, skips: u32) {
-        *self.0.lock().expect("not poisoned") = Some(Injection { task, seam, skips, panics: 1 });
+    /// Makes the task panic once, after `skips` calls to the injection point.
+    pub fn inject_after(&self, task: &'static str, point: InjectionPoint, skips: u32) {
+        *self.0.lock().expect("not poisoned") = Some(Injection { task, point, skips, panics: 1 });
     }
 
     pub fn clear(&self) {
@@ -45,10 +45,10 @@ impl Panics {
         self.0.lock().expect("not poisoned").as_ref().is_some_and(|injection| injection.panics == 0)
     }
 
-    /// Called by a seam on each use.
-    pub fn pass(&self, seam: Seam) {
+    /// Panics if an injection applies to the current task. Each injection point calls this on every use.
+    pub fn maybe_panic(&self, point: InjectionPoint) {
         let mut armed = self.0.lock().expect("not poisoned");
-        let applies = |i: &&mut Injection| (Some(i.task), i.seam) == (current_task(), seam) && i.panics > 0;
+        let applies = |i: &&mut Injection| (Some(i.task), i.point) == (current_task(), point) && i.panics > 0;
         let Some(injection) = armed.as_mut().filter(applies) else { return };
         if injection.skips > 0 {
             injection.skips -= 1;

@@ -1,57 +1,57 @@
-//! A fleet with real consensus on disk: each node has a runtime of its own that can be killed.
+//! A test fleet with real consensus on disk. Each node has its own runtime, so that a test can kill it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use actors::engine::Engine;
+use actors::supervisor::engine::Engine;
 use bytes::Bytes;
 use catalog::command::{Move, NodeDescription};
 use catalog::fleet::LEVEL;
-use catalog::{Action, Assignment, Catalog, Duty, NodeId, Refusal};
+use catalog::{Action, Assignment, Catalog, CommandError, NodeId, NodeState};
 use consensus::{Consensus, Options, SubmitError};
 use peers::{Call, CallError, CallFuture, Service};
 use tempfile::TempDir;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::time::Instant;
 
-use crate::clusters::{Clusters, LOOK_EVERY, mirror};
+use crate::clusters::{Clusters, POLL_INTERVAL, mirror};
 
-/// For a fleet on a busy machine to come to something.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// The timeout of each wait. It is long enough for a busy machine.
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone)]
-struct Seat {
+struct NodeEndpoint {
     consensus: Consensus,
     engine: Option<Engine>,
     runtime: Handle,
 }
 
-/// Carries calls between the nodes.
+/// Routes calls between the nodes.
 #[derive(Clone, Default)]
-struct Switch(Arc<Mutex<BTreeMap<NodeId, Seat>>>);
+struct Switch(Arc<Mutex<BTreeMap<NodeId, NodeEndpoint>>>);
 
 impl Switch {
-    fn seats(&self) -> MutexGuard<'_, BTreeMap<NodeId, Seat>> {
+    fn endpoints(&self) -> MutexGuard<'_, BTreeMap<NodeId, NodeEndpoint>> {
         self.0.lock().expect("no panic while held")
     }
 }
 
-/// The way out of a node, which learns its id when it opens its store.
+/// Sends one node's outgoing calls. The node learns its id only when it opens its store.
 #[derive(Clone)]
-struct Way {
+struct OutboundCalls {
     switch: Switch,
     me: Arc<Mutex<Option<NodeId>>>,
 }
 
-impl Call for Way {
+impl Call for OutboundCalls {
     fn call(&self, to: NodeId, service: Service, request: Bytes, within: Duration) -> CallFuture {
         let me = *self.me.lock().expect("no panic while held");
-        let seat = self.switch.seats().get(&to).cloned();
+        let endpoint = self.switch.endpoints().get(&to).cloned();
         Box::pin(async move {
             let unreachable =
                 |why: &str| CallError::Unreachable { node: to, address: "memory".into(), why: why.into() };
-            let (Some(me), Some(seat)) = (me, seat) else { return Err(unreachable("down")) };
+            let (Some(me), Some(seat)) = (me, endpoint) else { return Err(unreachable("down")) };
             let served = seat.runtime.spawn(async move {
                 match (service, seat.engine) {
                     (Service::Raft, _) => Some(seat.consensus.serve(me, request).await),
@@ -60,7 +60,7 @@ impl Call for Way {
                 }
             });
             match tokio::time::timeout(within, served).await {
-                Ok(Ok(Some(answer))) => Ok(answer),
+                Ok(Ok(Some(response))) => Ok(response),
                 Ok(_) => Err(unreachable("gone")),
                 Err(_) => Err(CallError::Deadline { node: to, within }),
             }
@@ -91,7 +91,7 @@ fn description(id: u64) -> NodeDescription {
 }
 
 impl RealFleet {
-    /// Founds a fleet, lets the others join, and waits until the Raft group is whole.
+    /// Bootstraps a fleet, joins the other nodes, and waits until the Raft group has all its voters.
     pub async fn start(nodes: u64, partitions: u32) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         let (clusters, switch) = (Clusters::new(partitions, Duration::ZERO), Switch::default());
@@ -99,8 +99,8 @@ impl RealFleet {
         for id in 1..=nodes {
             fleet.join(id).await;
         }
-        let voters = catalog::voters::wanted(usize::try_from(nodes).expect("few"));
-        fleet.until("all vote", PATIENCE, || fleet.any().status().voters.len() == voters).await;
+        let voters = catalog::voters::voter_count(usize::try_from(nodes).expect("few"));
+        fleet.until("all vote", TIMEOUT, || fleet.any().status().voters.len() == voters).await;
         for command in fleet.clusters.commands() {
             fleet.submit(command).await;
         }
@@ -109,23 +109,24 @@ impl RealFleet {
 
     async fn join(&mut self, id: u64) {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
-        let way = Way { switch: self.switch.clone(), me: Arc::default() };
-        let peers: Arc<dyn Call> = Arc::new(way.clone());
+        let outbound = OutboundCalls { switch: self.switch.clone(), me: Arc::default() };
+        let peers: Arc<dyn Call> = Arc::new(outbound.clone());
         let path = self.dir.path().join(id.to_string());
         let options = Options { peers: peers.clone(), ..Options::new(path, format!("n{id}")) };
-        let founds = self.nodes.is_empty();
+        let is_founder = self.nodes.is_empty();
         let open = async move {
             let consensus =
-                if founds { Consensus::bootstrap(options).await } else { Consensus::enter(options).await };
+                if is_founder { Consensus::bootstrap(options).await } else { Consensus::join(options).await };
             consensus.expect("a store")
         };
         let consensus = runtime.spawn(open).await.expect("opened");
         let node = consensus.node_id();
-        *way.me.lock().expect("no panic while held") = Some(node);
-        let seat = Seat { consensus: consensus.clone(), engine: None, runtime: runtime.handle().clone() };
-        self.switch.seats().insert(node, seat);
+        *outbound.me.lock().expect("no panic while held") = Some(node);
+        let endpoint =
+            NodeEndpoint { consensus: consensus.clone(), engine: None, runtime: runtime.handle().clone() };
+        self.switch.endpoints().insert(node, endpoint);
         let description = description(id);
-        if !founds {
+        if !is_founder {
             let admit = Action::AdmitNode { node, description: description.clone(), token: None };
             self.submit(admit).await;
         }
@@ -134,14 +135,14 @@ impl RealFleet {
             let record = Action::RecordStart { node, description };
             while let Err(error) = recorder.submit(record.clone()).await {
                 assert!(matches!(error, SubmitError::NoLeader { .. } | SubmitError::Deadline), "{error}");
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
             let engine = Engine::start(
                 recorder,
                 clusters.clocks(),
                 clusters.dial(),
                 peers,
-                actors::credit::CreditLimits::default(),
+                actors::pipeline::credit::CreditLimits::default(),
             )
             .await
             .expect("actors");
@@ -149,30 +150,31 @@ impl RealFleet {
             engine
         };
         let engine = runtime.spawn(start).await.expect("started");
-        self.switch.seats().get_mut(&node).expect("seated").engine = Some(engine.clone());
+        self.switch.endpoints().get_mut(&node).expect("a registered node").engine = Some(engine.clone());
         self.nodes.insert(node, RealNode { runtime, consensus, engine });
     }
 
-    /// Whatever is asked for here does nothing when it is taken a second time.
+    /// Submits a command until it is committed. Every command in these tests is safe to apply twice.
     async fn submit(&self, action: Action) {
         let since = Instant::now();
         while let Err(error) = self.any().submit(action.clone()).await {
-            if matches!(error, SubmitError::Refused(Refusal::Exists { .. })) {
+            if matches!(error, SubmitError::Refused(CommandError::Exists { .. })) {
                 return;
             }
-            assert!(since.elapsed() < PATIENCE, "{error}");
-            tokio::time::sleep(LOOK_EVERY).await;
+            assert!(since.elapsed() < TIMEOUT, "{error}");
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
     pub async fn drain(&self, node: NodeId) {
-        self.submit(Action::SetDuty { node, duty: Duty::Drains }).await;
+        self.submit(Action::SetNodeState { node, state: NodeState::Draining }).await;
     }
 
-    /// Asked of another member, once.
+    /// Submits the removal of `node` through another node, without a retry.
     pub async fn remove(&self, node: NodeId) -> Result<catalog::Outcome, SubmitError> {
-        let asked = self.nodes.values().find(|other| other.consensus.node_id() != node).expect("another");
-        asked.consensus.submit(Action::RemoveNode { node, lost: false }).await
+        let other_node =
+            self.nodes.values().find(|other| other.consensus.node_id() != node).expect("another");
+        other_node.consensus.submit(Action::RemoveNode { node, lost: false }).await
     }
 
     pub fn voters(&self) -> Vec<NodeId> {
@@ -223,9 +225,9 @@ impl RealFleet {
         self.assignments().into_iter().map(|assignment| assignment.map(|a| a.epoch)).collect()
     }
 
-    /// As by SIGKILL: nothing of it runs on, and its connections are gone.
+    /// Kills a node as SIGKILL would. All its tasks stop, and its connections close.
     pub fn kill(&mut self, node: NodeId) {
-        self.switch.seats().remove(&node);
+        self.switch.endpoints().remove(&node);
         self.nodes.remove(&node).expect("runs").runtime.shutdown_background();
     }
 
@@ -233,25 +235,25 @@ impl RealFleet {
         self.nodes[&node].engine.clone()
     }
 
-    pub async fn until(&self, what: &str, within: Duration, mut holds: impl FnMut() -> bool) -> Duration {
+    pub async fn until(&self, what: &str, within: Duration, mut condition: impl FnMut() -> bool) -> Duration {
         let since = Instant::now();
-        while !holds() {
+        while !condition() {
             if since.elapsed() >= within {
                 let ends: Vec<_> = (0..self.clusters.partitions).map(|p| self.clusters.ends(p)).collect();
                 panic!("not within {within:?}: {what}; {ends:?}, owners {:?}", self.owners());
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         since.elapsed()
     }
 
-    pub async fn flows(&self) {
-        let flows = || (0..self.clusters.partitions).all(|p| self.clusters.mirror_end(p) > 100);
-        self.until("every partition flows", PATIENCE, flows).await;
+    pub async fn wait_until_replicating(&self) {
+        let is_replicating = || (0..self.clusters.partitions).all(|p| self.clusters.mirror_end(p) > 100);
+        self.until("every partition replicates", TIMEOUT, is_replicating).await;
     }
 
-    pub async fn is_exact(&self) {
-        self.until("the mirror has caught up", PATIENCE, || self.clusters.is_whole()).await;
+    pub async fn wait_until_exact(&self) {
+        self.until("the mirror has caught up", TIMEOUT, || self.clusters.is_caught_up()).await;
         self.clusters.assert_exact();
         assert_eq!(self.catalog().mirror(&mirror()).expect("a mirror").first_failure(), None);
     }

@@ -1,5 +1,5 @@
-//! The appending loop: one batch of each partition a request, several requests under way, answers
-//! read by a thread of their own.
+//! Appends fetched batches to the destination. Each Produce request holds at most one batch per partition.
+//! Several requests are in flight, and a separate thread reads the responses.
 
 use std::collections::VecDeque;
 use std::io::{IoSlice, Write};
@@ -11,7 +11,7 @@ use std::sync::mpsc::{Receiver, Sender};
 use anyhow::{Context, Error, Result, ensure};
 
 use crate::buffer::Buffer;
-use crate::copy::{Lane, Settings, Totals, Window};
+use crate::copy::{PartitionCursor, Settings, Totals, Window};
 use crate::wire::{Connection, parse_produce, partition_head, read_frame};
 
 /// One batch on its way.
@@ -19,7 +19,7 @@ pub struct Chunk {
     pub buffer: Arc<Buffer>,
     pub range: Range<usize>,
     /// Index of its partition among those of the group.
-    pub lane: usize,
+    pub cursor_index: usize,
     pub base_offset: i64,
     pub next_offset: i64,
 }
@@ -27,79 +27,83 @@ pub struct Chunk {
 pub enum Event {
     Fetched(Vec<Chunk>),
     /// An answer to the oldest request under way.
-    Answered(Vec<u8>),
+    Response(Vec<u8>),
     Failed(Error),
 }
 
-pub struct Appending {
+pub struct AppendLoop {
     settings: Arc<Settings>,
     /// `from` is the next offset at the destination.
-    lanes: Vec<Lane>,
+    cursors: Vec<PartitionCursor>,
     window: Arc<Window>,
     connection: Connection,
     queues: Vec<VecDeque<Chunk>>,
-    under_way: VecDeque<Vec<Chunk>>,
+    in_flight: VecDeque<Vec<Chunk>>,
     totals: Totals,
 }
 
-impl Appending {
-    pub fn open(settings: Arc<Settings>, lanes: Vec<Lane>, window: Arc<Window>) -> Result<Appending> {
+impl AppendLoop {
+    pub fn open(
+        settings: Arc<Settings>,
+        cursors: Vec<PartitionCursor>,
+        window: Arc<Window>,
+    ) -> Result<AppendLoop> {
         let connection = Connection::open(&settings.destination)?;
         // Answers come when there is something to answer: no limit while following.
         connection.stream.set_read_timeout(None).context("clear the read timeout")?;
-        let queues = lanes.iter().map(|_| VecDeque::new()).collect();
-        let (under_way, totals) = (VecDeque::new(), Totals::default());
-        Ok(Appending { settings, lanes, window, connection, queues, under_way, totals })
+        let queues = cursors.iter().map(|_| VecDeque::new()).collect();
+        let (in_flight, totals) = (VecDeque::new(), Totals::default());
+        Ok(AppendLoop { settings, cursors, window, connection, queues, in_flight, totals })
     }
 
     /// Appends to the ends, or on and on when following.
     pub fn run(mut self, events: Sender<Event>, inbox: &Receiver<Event>) -> Result<Totals> {
         let stream = self.connection.stream.try_clone().context("share the connection")?;
-        std::thread::spawn(move || read_answers(stream, &events));
-        while self.settings.follow || self.lanes.iter().any(|lane| lane.from < lane.end) {
-            self.take(inbox.recv().context("all threads of the group ended")?)?;
+        std::thread::spawn(move || read_responses(stream, &events));
+        while self.settings.follow || self.cursors.iter().any(|cursor| cursor.next_offset < cursor.end) {
+            self.on_event(inbox.recv().context("all threads of the group ended")?)?;
             while let Ok(event) = inbox.try_recv() {
-                self.take(event)?;
+                self.on_event(event)?;
             }
-            while self.under_way.len() < self.settings.in_flight_max && self.send()? {}
+            while self.in_flight.len() < self.settings.in_flight_max && self.send()? {}
         }
         self.connection.stream.shutdown(Shutdown::Both).context("close the connection")?;
         Ok(self.totals)
     }
 
-    fn take(&mut self, event: Event) -> Result<()> {
+    fn on_event(&mut self, event: Event) -> Result<()> {
         match event {
             Event::Fetched(chunks) => {
                 for chunk in chunks {
-                    self.queues[chunk.lane].push_back(chunk);
+                    self.queues[chunk.cursor_index].push_back(chunk);
                 }
                 Ok(())
             }
-            Event::Answered(answer) => self.settle(&answer),
+            Event::Response(response) => self.on_response(&response),
             Event::Failed(error) => Err(error),
         }
     }
 
     /// Every batch must have got the offset it had.
-    fn settle(&mut self, answer: &[u8]) -> Result<()> {
-        let sent = self.under_way.pop_front().context("an answer without a request")?;
-        for appended in parse_produce(answer, &self.settings.destination_topic) {
+    fn on_response(&mut self, response: &[u8]) -> Result<()> {
+        let sent = self.in_flight.pop_front().context("an answer without a request")?;
+        for appended in parse_produce(response, &self.settings.destination_topic) {
             let partition = appended.partition;
-            let chunk = sent.iter().find(|chunk| self.lanes[chunk.lane].partition == partition);
+            let chunk = sent.iter().find(|chunk| self.cursors[chunk.cursor_index].partition == partition);
             let chunk = chunk.with_context(|| format!("partition {partition} was not appended to"))?;
-            let wanted = chunk.base_offset;
+            let expected = chunk.base_offset;
             ensure!(
                 appended.error == 0,
-                "partition {partition}, offset {wanted}: Produce answers error {}",
+                "partition {partition}, offset {expected}: Produce answers error {}",
                 appended.error
             );
             ensure!(
-                appended.base_offset == wanted,
-                "partition {partition}: offset {wanted} became {}",
+                appended.base_offset == expected,
+                "partition {partition}: offset {expected} became {}",
                 appended.base_offset
             );
-            self.lanes[chunk.lane].from = chunk.next_offset;
-            self.window.give_back(chunk.range.len());
+            self.cursors[chunk.cursor_index].next_offset = chunk.next_offset;
+            self.window.release(chunk.range.len());
         }
         Ok(())
     }
@@ -112,7 +116,7 @@ impl Appending {
         }
         let bytes = chunks.iter().map(|chunk| chunk.range.len()).sum();
         let head = self.connection.produce_head(&self.settings.destination_topic, chunks.len(), bytes);
-        let partition = |chunk: &Chunk| self.lanes[chunk.lane].partition;
+        let partition = |chunk: &Chunk| self.cursors[chunk.cursor_index].partition;
         let heads: Vec<_> =
             chunks.iter().map(|chunk| partition_head(partition(chunk), chunk.range.len())).collect();
         let mut slices = vec![IoSlice::new(&head)];
@@ -124,7 +128,7 @@ impl Appending {
         self.totals.bytes += bytes as u64;
         self.totals.batches += chunks.len() as u64;
         self.totals.produce_requests += 1;
-        self.under_way.push_back(chunks);
+        self.in_flight.push_back(chunks);
         Ok(true)
     }
 }
@@ -140,11 +144,11 @@ pub fn write_all(stream: &mut TcpStream, mut slices: &mut [IoSlice<'_>]) -> std:
 }
 
 /// Ends with the connection, or with the loop that takes the answers.
-fn read_answers(mut stream: TcpStream, events: &Sender<Event>) {
+fn read_responses(mut stream: TcpStream, events: &Sender<Event>) {
     loop {
-        let mut answer = Vec::new();
-        let event = match read_frame(&mut stream, &mut answer) {
-            Ok(_) => Event::Answered(answer),
+        let mut response = Vec::new();
+        let event = match read_frame(&mut stream, &mut response) {
+            Ok(_) => Event::Response(response),
             Err(error) => Event::Failed(Error::new(error).context("receive a produce answer")),
         };
         let failed = matches!(event, Event::Failed(_));

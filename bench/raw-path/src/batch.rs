@@ -1,5 +1,5 @@
-//! Record batches of format 2: finding them in an answer, giving them another header, and joining
-//! small neighbours into one.
+//! Handles record batches of format version 2: locates them in a Fetch response, rewrites their headers, and
+//! coalesces small adjacent batches.
 
 use std::ops::Range;
 
@@ -30,7 +30,7 @@ const VARINT_BYTES_MAX: usize = 10;
 
 /// A whole batch in an answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Found {
+pub struct BatchLocation {
     /// Index of its partition among those of the group.
     pub partition: usize,
     pub range: Range<usize>,
@@ -39,7 +39,7 @@ pub struct Found {
 }
 
 /// The whole batches in `range` that don't begin before `from`.
-pub fn find(bytes: &[u8], range: Range<usize>, partition: usize, from: i64) -> Vec<Found> {
+pub fn find(bytes: &[u8], range: Range<usize>, partition: usize, from: i64) -> Vec<BatchLocation> {
     let mut found = Vec::new();
     let mut at = range.start;
     while at + HEADER_BYTES <= range.end {
@@ -50,7 +50,7 @@ pub fn find(bytes: &[u8], range: Range<usize>, partition: usize, from: i64) -> V
         let base_offset = i64_at(bytes, at);
         let next_offset = base_offset + i64::from(i32_at(bytes, at + LAST_OFFSET_DELTA)) + 1;
         if base_offset >= from {
-            found.push(Found { partition, range: at..at + length, base_offset, next_offset });
+            found.push(BatchLocation { partition, range: at..at + length, base_offset, next_offset });
         }
         at += length;
     }
@@ -59,14 +59,14 @@ pub fn find(bytes: &[u8], range: Range<usize>, partition: usize, from: i64) -> V
 
 /// Gives a batch the producer's identity and base offset 0, as a broker wants it; the sequence is
 /// taken from the offset it had.
-pub fn readdress(batch: &mut [u8], producer: Producer) {
+pub fn rewrite_header(batch: &mut [u8], producer: Producer) {
     let base_offset = i64_at(batch, 0);
     put_i64(batch, 0, 0);
     put_i32(batch, LEADER_EPOCH, -1);
-    identify(batch, base_offset, producer);
+    set_producer(batch, base_offset, producer);
 }
 
-fn identify(batch: &mut [u8], base_offset: i64, producer: Producer) {
+fn set_producer(batch: &mut [u8], base_offset: i64, producer: Producer) {
     put_i64(batch, PRODUCER_ID, producer.id);
     put_i16(batch, PRODUCER_EPOCH, producer.epoch);
     put_i32(batch, BASE_SEQUENCE, (base_offset & 0x7fff_ffff) as i32);
@@ -76,7 +76,7 @@ fn identify(batch: &mut [u8], base_offset: i64, producer: Producer) {
 
 /// Which neighbours go into one batch: ranges of `found`, each of one partition, without a gap,
 /// plain, of equal attributes, and below `bytes_max` however its records grow.
-pub fn runs(bytes: &[u8], found: &[Found], bytes_max: usize) -> Vec<Range<usize>> {
+pub fn coalescable_runs(bytes: &[u8], found: &[BatchLocation], bytes_max: usize) -> Vec<Range<usize>> {
     let attributes = |at: usize| i16_at(bytes, found[at].range.start + ATTRIBUTES);
     let grown = |at: usize| {
         let records = i32_at(bytes, found[at].range.start + RECORD_COUNT) as usize;
@@ -105,14 +105,14 @@ pub fn runs(bytes: &[u8], found: &[Found], bytes_max: usize) -> Vec<Range<usize>
 }
 
 /// Appends the batches of one run to `out` as one batch of the producer's.
-pub fn coalesce(bytes: &[u8], run: &[Found], out: &mut Vec<u8>, producer: Producer) {
+pub fn coalesce(bytes: &[u8], run: &[BatchLocation], out: &mut Vec<u8>, producer: Producer) {
     let start = out.len();
     let first = run[0].range.start;
     let base_offset = run[0].base_offset;
     let base_timestamp = i64_at(bytes, first + BASE_TIMESTAMP);
     out.extend_from_slice(&[0; HEADER_BYTES]);
     let (mut count, mut max_timestamp, mut last_delta) = (0, i64::MIN, 0);
-    for Found { range, base_offset: own_base, next_offset, .. } in run {
+    for BatchLocation { range, base_offset: own_base, next_offset, .. } in run {
         let offset_shift = own_base - base_offset;
         let timestamp_shift = i64_at(bytes, range.start + BASE_TIMESTAMP) - base_timestamp;
         max_timestamp = max_timestamp.max(i64_at(bytes, range.start + MAX_TIMESTAMP));
@@ -135,7 +135,7 @@ pub fn coalesce(bytes: &[u8], run: &[Found], out: &mut Vec<u8>, producer: Produc
     put_i64(batch, BASE_TIMESTAMP, base_timestamp);
     put_i64(batch, MAX_TIMESTAMP, max_timestamp);
     put_i32(batch, RECORD_COUNT, count);
-    identify(batch, base_offset, producer);
+    set_producer(batch, base_offset, producer);
 }
 
 /// Appends records with their offsets and timestamps, which a batch keeps as differences to its
@@ -244,7 +244,7 @@ pub fn put_varint(out: &mut Vec<u8>, value: i64) {
 mod tests {
     use super::*;
 
-    const OURS: Producer = Producer { id: 7, epoch: 3 };
+    const PRODUCER: Producer = Producer { id: 7, epoch: 3 };
 
     /// Batches of one record each at the given offsets, a millisecond apart, one after the other.
     fn log(offsets: &[i64]) -> Vec<u8> {
@@ -257,16 +257,16 @@ mod tests {
         bytes
     }
 
-    fn found(bytes: &[u8]) -> Vec<Found> {
+    fn found(bytes: &[u8]) -> Vec<BatchLocation> {
         find(bytes, 0..bytes.len(), 0, 0)
     }
 
-    fn crc_holds(batch: &[u8]) -> bool {
+    fn is_crc_valid(batch: &[u8]) -> bool {
         crc32c::crc32c(&batch[ATTRIBUTES..]).cast_signed() == i32_at(batch, CRC)
     }
 
     #[test]
-    fn a_cut_off_batch_and_one_before_the_offset_are_left_out() {
+    fn find_skips_partial_batches_and_batches_before_the_offset() {
         let bytes = log(&[4, 5, 6]);
         let offsets: Vec<i64> =
             find(&bytes, 0..bytes.len() - 1, 0, 5).iter().map(|batch| batch.base_offset).collect();
@@ -274,29 +274,29 @@ mod tests {
     }
 
     #[test]
-    fn neighbours_join_up_to_a_gap_and_up_to_the_limit() {
+    fn coalescing_stops_at_a_gap_and_at_the_size_limit() {
         let bytes = log(&[4, 5, 6, 8, 9]);
         let found = found(&bytes);
-        assert_eq!(runs(&bytes, &found, 1_000_000), [0..3, 3..5]);
+        assert_eq!(coalescable_runs(&bytes, &found, 1_000_000), [0..3, 3..5]);
         let two = 2 * (found[0].range.len() + RECORD_GROWTH_BYTES);
-        assert_eq!(runs(&bytes, &found, two), [0..2, 2..3, 3..5]);
+        assert_eq!(coalescable_runs(&bytes, &found, two), [0..2, 2..3, 3..5]);
     }
 
     #[test]
-    fn a_compressed_batch_stays_alone() {
+    fn a_compressed_batch_is_not_coalesced() {
         let mut bytes = log(&[4, 5, 6]);
         let found = found(&bytes);
         put_i16(&mut bytes, found[1].range.start + ATTRIBUTES, 4);
-        assert_eq!(runs(&bytes, &found, 1_000_000), [0..1, 1..2, 2..3]);
+        assert_eq!(coalescable_runs(&bytes, &found, 1_000_000), [0..1, 1..2, 2..3]);
     }
 
     #[test]
-    fn a_joined_batch_has_the_same_records_at_the_same_offsets_and_times() {
+    fn coalescing_keeps_records_offsets_and_timestamps() {
         let bytes = log(&[4, 5, 6]);
         let mut out = vec![0xee; 5];
-        coalesce(&bytes, &found(&bytes), &mut out, OURS);
+        coalesce(&bytes, &found(&bytes), &mut out, PRODUCER);
         let batch = &out[5..];
-        assert!(crc_holds(batch));
+        assert!(is_crc_valid(batch));
         assert_eq!(i32_at(batch, LENGTH) as usize, batch.len() - LENGTH_PREFIX_BYTES);
         assert_eq!((i32_at(batch, RECORD_COUNT), i32_at(batch, LAST_OFFSET_DELTA)), (3, 2));
         assert_eq!((i64_at(batch, BASE_TIMESTAMP), i64_at(batch, MAX_TIMESTAMP)), (1_000, 1_002));
@@ -315,17 +315,17 @@ mod tests {
     }
 
     #[test]
-    fn a_readdressed_batch_differs_in_its_header_alone() {
+    fn rewriting_the_header_keeps_the_records() {
         let bytes = log(&[9]);
         let mut batch = bytes.clone();
-        readdress(&mut batch, OURS);
-        assert!(crc_holds(&batch));
+        rewrite_header(&mut batch, PRODUCER);
+        assert!(is_crc_valid(&batch));
         assert_eq!((i64_at(&batch, 0), i32_at(&batch, BASE_SEQUENCE)), (0, 9));
         assert_eq!(batch[HEADER_BYTES..], bytes[HEADER_BYTES..]);
     }
 
     #[test]
-    fn variable_length_integers_come_back() {
+    fn varints_round_trip() {
         for value in [0, -1, 63, 64, -65, 300_000, i64::MAX, i64::MIN] {
             let mut bytes = Vec::new();
             put_varint(&mut bytes, value);

@@ -1,4 +1,5 @@
-//! Buffers that are used again: fresh pages from the kernel cost more than copying into old ones.
+//! A pool of reusable buffers. Getting fresh pages from the kernel costs more than copying into existing
+//! pages.
 
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, PoisonError};

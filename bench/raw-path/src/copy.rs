@@ -1,5 +1,5 @@
-//! `raw-path copy`: partitions in groups; each group has one connection to the source, one to the
-//! destination, and a window that bounds the bytes between them.
+//! `raw-path copy` copies partitions in groups. Each group has one connection to the source, one to the
+//! destination, and a window that limits the bytes fetched but not yet acknowledged.
 
 use std::sync::mpsc::channel;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
@@ -8,17 +8,17 @@ use std::time::Instant;
 use anyhow::{Result, anyhow};
 use clap::ValueEnum;
 
-use crate::append::{Appending, Event};
-use crate::fetch::Fetching;
+use crate::append::{AppendLoop, Event};
+use crate::fetch::FetchLoop;
 use crate::wire::{Connection, FetchLimits, Producer};
 
 const MIB: usize = 1024 * 1024;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Mode {
-    /// Batches stay as they are, under an idempotent producer's header
+    /// Copy each batch with only its header rewritten for an idempotent producer
     Idem,
-    /// Small neighbours are joined
+    /// Coalesce small adjacent batches
     Coalesce,
 }
 
@@ -32,32 +32,33 @@ pub struct Arguments {
     destination: String,
     #[arg(long)]
     topic: String,
-    /// The topic at the destination, when it has another name
+    /// Name of the destination topic, if it differs from the source topic
     #[arg(long)]
     destination_topic: Option<String>,
     #[arg(long)]
     partitions: i32,
     #[arg(long, value_enum, default_value = "idem")]
     mode: Mode,
-    /// Stay at the log's end and copy what comes, until killed
+    /// Keep copying new records at the end of the log until killed
     #[arg(long)]
     follow: bool,
-    /// Partitions that share connections and threads
+    /// Number of partitions that share connections and threads
     #[arg(long, default_value_t = 16)]
     group_partitions: usize,
-    /// Of a whole answer; with the next one's, the best of several tried
+    /// Maximum bytes of a Fetch response. This default and that of --partition-bytes-max were the fastest of
+    /// several tried
     #[arg(long, default_value_t = 16 * MIB as i32)]
     fetch_bytes_max: i32,
-    /// Of one partition in an answer
+    /// Maximum bytes of one partition in a Fetch response
     #[arg(long, default_value_t = 2 * MIB as i32)]
     partition_bytes_max: i32,
-    /// Bytes of a group between fetch and acknowledgement, beyond which it doesn't fetch
+    /// A group stops fetching while more than this many bytes are unacknowledged
     #[arg(long, default_value_t = 64 * MIB)]
     window_bytes: usize,
-    /// Of a joined batch; below a broker's default of 1 MiB
+    /// Maximum bytes of a coalesced batch. The default is below the broker's default limit of 1 MiB
     #[arg(long, default_value_t = 1_000_000)]
     batch_bytes_max: usize,
-    /// Produce requests of a group under way
+    /// Maximum number of Produce requests in flight per group
     #[arg(long, default_value_t = 5)]
     in_flight_max: usize,
 }
@@ -76,11 +77,11 @@ pub struct Settings {
     pub producer: Producer,
 }
 
-/// One partition's way.
+/// The next offset to copy and the end offset of one partition.
 #[derive(Clone, Copy, Debug)]
-pub struct Lane {
+pub struct PartitionCursor {
     pub partition: i32,
-    pub from: i64,
+    pub next_offset: i64,
     pub end: i64,
 }
 
@@ -105,7 +106,7 @@ impl Window {
     }
 
     /// Waits until the window is within its limit, then adds `bytes`: one answer may go over it.
-    pub fn take(&self, bytes: usize) {
+    pub fn acquire(&self, bytes: usize) {
         let used = self.used_bytes.lock().unwrap_or_else(PoisonError::into_inner);
         let full = |used: &mut usize| *used > self.limit_bytes;
         let mut used = self.freed.wait_while(used, full).unwrap_or_else(PoisonError::into_inner);
@@ -118,7 +119,7 @@ impl Window {
         *used = *used + after - before;
     }
 
-    pub fn give_back(&self, bytes: usize) {
+    pub fn release(&self, bytes: usize) {
         *self.used_bytes.lock().unwrap_or_else(PoisonError::into_inner) -= bytes;
         self.freed.notify_one();
     }
@@ -145,32 +146,36 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         in_flight_max: arguments.in_flight_max,
         producer: destination.init_producer()?,
     });
-    let lanes: Vec<Lane> = (0..arguments.partitions)
+    let cursors: Vec<PartitionCursor> = (0..arguments.partitions)
         .zip(from.into_iter().zip(ends))
-        .map(|(partition, (from, end))| Lane { partition, from, end })
+        .map(|(partition, (from, end))| PartitionCursor { partition, next_offset: from, end })
         .collect();
     let started = Instant::now();
     let mut groups = Vec::new();
-    for lanes in lanes.chunks(arguments.group_partitions.max(1)) {
+    for lanes in cursors.chunks(arguments.group_partitions.max(1)) {
         let (settings, lanes, window_bytes) = (settings.clone(), lanes.to_vec(), arguments.window_bytes);
         groups.push(std::thread::spawn(move || copy_group(&settings, lanes, window_bytes)));
     }
     let mut totals = Totals::default();
     for group in groups {
-        let of_group = group.join().map_err(|_| anyhow!("a group's thread panicked"))??;
-        totals.bytes += of_group.bytes;
-        totals.batches += of_group.batches;
-        totals.produce_requests += of_group.produce_requests;
-        totals.fetches += of_group.fetches;
+        let group_totals = group.join().map_err(|_| anyhow!("a group's thread panicked"))??;
+        totals.bytes += group_totals.bytes;
+        totals.batches += group_totals.batches;
+        totals.produce_requests += group_totals.produce_requests;
+        totals.fetches += group_totals.fetches;
     }
     println!("{}", summary(&totals, started.elapsed().as_secs_f64()));
     Ok(())
 }
 
-fn copy_group(settings: &Arc<Settings>, lanes: Vec<Lane>, window_bytes: usize) -> Result<Totals> {
+fn copy_group(
+    settings: &Arc<Settings>,
+    cursors: Vec<PartitionCursor>,
+    window_bytes: usize,
+) -> Result<Totals> {
     let (events, inbox) = channel();
     let window = Arc::new(Window::new(window_bytes));
-    let fetching = Fetching::open(settings.clone(), lanes.clone(), window.clone(), events.clone())?;
+    let fetching = FetchLoop::open(settings.clone(), cursors.clone(), window.clone(), events.clone())?;
     let failed = events.clone();
     let fetcher = std::thread::spawn(move || {
         fetching.run().inspect_err(|error| {
@@ -178,7 +183,7 @@ fn copy_group(settings: &Arc<Settings>, lanes: Vec<Lane>, window_bytes: usize) -
             let _ = failed.send(Event::Failed(anyhow!("{error:#}")));
         })
     });
-    let mut totals = Appending::open(settings.clone(), lanes, window)?.run(events, &inbox)?;
+    let mut totals = AppendLoop::open(settings.clone(), cursors, window)?.run(events, &inbox)?;
     totals.fetches = fetcher.join().map_err(|_| anyhow!("the fetching thread panicked"))??;
     Ok(totals)
 }

@@ -1,5 +1,5 @@
-//! The fetching thread: asks, gives what came another header, hands it on; the next fetch is under
-//! way meanwhile.
+//! The fetch thread. It fetches batches, rewrites their headers and passes them to the append loop while the
+//! next fetch is in flight.
 
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
@@ -7,50 +7,59 @@ use std::sync::mpsc::Sender;
 use anyhow::{Context, Result};
 
 use crate::append::{Chunk, Event};
-use crate::batch::{self, Found};
+use crate::batch::{self, BatchLocation};
 use crate::buffer::{Buffer, Pool};
-use crate::copy::{Lane, Mode, Settings, Window};
+use crate::copy::{Mode, PartitionCursor, Settings, Window};
 use crate::wire::{Connection, parse_fetch, read_frame};
 
-pub struct Fetching {
+pub struct FetchLoop {
     settings: Arc<Settings>,
-    lanes: Vec<Lane>,
+    cursors: Vec<PartitionCursor>,
     window: Arc<Window>,
     events: Sender<Event>,
     connection: Connection,
-    answers: Pool,
-    joined: Pool,
+    response_pool: Pool,
+    coalesce_pool: Pool,
     /// How many lanes the next request is turned by: a broker fills its answer in the order asked.
-    turn: usize,
+    rotation: usize,
 }
 
-impl Fetching {
+impl FetchLoop {
     pub fn open(
         settings: Arc<Settings>,
-        lanes: Vec<Lane>,
+        cursors: Vec<PartitionCursor>,
         window: Arc<Window>,
         events: Sender<Event>,
-    ) -> Result<Fetching> {
+    ) -> Result<FetchLoop> {
         let connection = Connection::open(&settings.source)?;
-        let (answers, joined) = (Pool::default(), Pool::default());
-        Ok(Fetching { settings, lanes, window, events, connection, answers, joined, turn: 0 })
+        let (response_pool, coalesce_pool) = (Pool::default(), Pool::default());
+        Ok(FetchLoop {
+            settings,
+            cursors,
+            window,
+            events,
+            connection,
+            response_pool,
+            coalesce_pool,
+            rotation: 0,
+        })
     }
 
     /// Fetches to the ends, or on and on when following; returns the number of fetches.
     pub fn run(mut self) -> Result<u64> {
         let mut fetches = 0;
-        let mut under_way = self.ask()?;
-        while under_way {
-            let mut answer = self.answers.take();
+        let mut in_flight = self.send_fetch()?;
+        while in_flight {
+            let mut response = self.response_pool.take();
             let length =
-                read_frame(&mut self.connection.stream, &mut answer.bytes).context("receive a fetch")?;
+                read_frame(&mut self.connection.stream, &mut response.bytes).context("receive a fetch")?;
             fetches += 1;
-            let found = self.find(&answer[..length])?;
-            self.window.take(found.iter().map(|batch| batch.range.len()).sum());
-            under_way = self.ask()?;
+            let found = self.find(&response[..length])?;
+            self.window.acquire(found.iter().map(|batch| batch.range.len()).sum());
+            in_flight = self.send_fetch()?;
             let chunks = match self.settings.mode {
-                Mode::Idem => self.readdress(answer, found),
-                Mode::Coalesce => self.coalesce(&answer, &found),
+                Mode::Idem => self.rewrite_headers(response, found),
+                Mode::Coalesce => self.coalesce(&response, &found),
             };
             if !chunks.is_empty() && self.events.send(Event::Fetched(chunks)).is_err() {
                 break; // the appender ended and says why
@@ -60,42 +69,43 @@ impl Fetching {
     }
 
     /// Sends a fetch for the lanes that are not at their end; false when there are none.
-    fn ask(&mut self) -> Result<bool> {
+    fn send_fetch(&mut self) -> Result<bool> {
         let follow = self.settings.follow;
-        let wanted = self.lanes.iter().filter(|lane| follow || lane.from < lane.end);
-        let mut wanted: Vec<(i32, i64)> = wanted.map(|lane| (lane.partition, lane.from)).collect();
+        let wanted = self.cursors.iter().filter(|cursor| follow || cursor.next_offset < cursor.end);
+        let mut wanted: Vec<(i32, i64)> = wanted.map(|lane| (lane.partition, lane.next_offset)).collect();
         if wanted.is_empty() {
             return Ok(false);
         }
-        let turn = self.turn % wanted.len();
-        wanted.rotate_left(turn);
-        self.turn += 1;
+        let rotation = self.rotation % wanted.len();
+        wanted.rotate_left(rotation);
+        self.rotation += 1;
         self.connection.send_fetch(&self.settings.source_topic, &wanted, self.settings.limits)?;
         Ok(true)
     }
 
-    fn find(&mut self, answer: &[u8]) -> Result<Vec<Found>> {
+    fn find(&mut self, response: &[u8]) -> Result<Vec<BatchLocation>> {
         let mut all = Vec::new();
-        for share in parse_fetch(answer)? {
-            let index = self.lanes.iter().position(|lane| lane.partition == share.partition);
-            let index = index.with_context(|| format!("partition {} was not asked for", share.partition))?;
-            let found = batch::find(answer, share.range, index, self.lanes[index].from);
+        for fetched in parse_fetch(response)? {
+            let index = self.cursors.iter().position(|cursor| cursor.partition == fetched.partition);
+            let index =
+                index.with_context(|| format!("partition {} was not asked for", fetched.partition))?;
+            let found = batch::find(response, fetched.range, index, self.cursors[index].next_offset);
             if let Some(last) = found.last() {
-                self.lanes[index].from = last.next_offset;
+                self.cursors[index].next_offset = last.next_offset;
             }
             all.extend(found);
         }
         Ok(all)
     }
 
-    fn readdress(&self, mut answer: Buffer, found: Vec<Found>) -> Vec<Chunk> {
+    fn rewrite_headers(&self, mut response: Buffer, found: Vec<BatchLocation>) -> Vec<Chunk> {
         for batch in &found {
-            batch::readdress(&mut answer.bytes[batch.range.clone()], self.settings.producer);
+            batch::rewrite_header(&mut response.bytes[batch.range.clone()], self.settings.producer);
         }
-        let buffer = Arc::new(answer);
-        let chunk = |batch: Found| Chunk {
+        let buffer = Arc::new(response);
+        let chunk = |batch: BatchLocation| Chunk {
             buffer: buffer.clone(),
-            lane: batch.partition,
+            cursor_index: batch.partition,
             range: batch.range,
             base_offset: batch.base_offset,
             next_offset: batch.next_offset,
@@ -103,18 +113,18 @@ impl Fetching {
         found.into_iter().map(chunk).collect()
     }
 
-    fn coalesce(&self, answer: &[u8], found: &[Found]) -> Vec<Chunk> {
-        let mut out = self.joined.take();
+    fn coalesce(&self, response: &[u8], found: &[BatchLocation]) -> Vec<Chunk> {
+        let mut out = self.coalesce_pool.take();
         out.bytes.clear();
         let mut ranges = Vec::new();
-        for run in batch::runs(answer, found, self.settings.batch_bytes_max) {
+        for run in batch::coalescable_runs(response, found, self.settings.batch_bytes_max) {
             let start = out.bytes.len();
             match &found[run.clone()] {
                 [alone] => {
-                    out.bytes.extend_from_slice(&answer[alone.range.clone()]);
-                    batch::readdress(&mut out.bytes[start..], self.settings.producer);
+                    out.bytes.extend_from_slice(&response[alone.range.clone()]);
+                    batch::rewrite_header(&mut out.bytes[start..], self.settings.producer);
                 }
-                several => batch::coalesce(answer, several, &mut out.bytes, self.settings.producer),
+                several => batch::coalesce(response, several, &mut out.bytes, self.settings.producer),
             }
             ranges.push((run, start..out.bytes.len()));
         }
@@ -122,7 +132,7 @@ impl Fetching {
         let buffer = Arc::new(out);
         let chunk = |(run, range): (std::ops::Range<usize>, _)| Chunk {
             buffer: buffer.clone(),
-            lane: found[run.start].partition,
+            cursor_index: found[run.start].partition,
             range,
             base_offset: found[run.start].base_offset,
             next_offset: found[run.end - 1].next_offset,

@@ -1,5 +1,5 @@
-//! `raw-path load`: fills a topic with batches of exactly one shape, which no client library does,
-//! and prints one line of JSON that says how much that was.
+//! `raw-path load` fills a topic with batches of one exact shape, which client libraries cannot do. It prints
+//! the amount written as one line of JSON.
 
 use std::io::IoSlice;
 use std::time::SystemTime;
@@ -27,7 +27,7 @@ pub enum Shape {
     Large,
     /// The same records in batches of 16 KiB
     Small,
-    /// JSON documents of about 1 KiB, 256 KiB of them in a batch, compressed by zstd
+    /// JSON documents of about 1 KiB in zstd batches of 256 KiB before compression
     Json,
 }
 
@@ -42,7 +42,7 @@ pub struct Arguments {
     partitions: i32,
     #[arg(long, value_enum)]
     shape: Shape,
-    /// At least this much, before compression
+    /// Minimum number of bytes to write, before compression
     #[arg(long)]
     bytes: u64,
     #[arg(long)]
@@ -85,11 +85,16 @@ impl Shape {
     }
 
     pub fn template(self, rng: &mut StdRng, timestamp_ms: i64) -> Result<Template> {
-        self.template_of(self.batch_bytes_max(), rng, timestamp_ms)
+        self.template_with_limit(self.batch_bytes_max(), rng, timestamp_ms)
     }
 
     /// A batch of so many bytes at most.
-    pub fn template_of(self, bytes_max: usize, rng: &mut StdRng, timestamp_ms: i64) -> Result<Template> {
+    pub fn template_with_limit(
+        self,
+        bytes_max: usize,
+        rng: &mut StdRng,
+        timestamp_ms: i64,
+    ) -> Result<Template> {
         let (mut records, mut count) = (Vec::new(), 0);
         loop {
             let next = record(&self.value(rng), i64::from(count));
@@ -113,14 +118,14 @@ impl Shape {
 fn document(rng: &mut StdRng) -> Vec<u8> {
     const KINDS: [&str; 4] = ["order.created", "order.paid", "order.shipped", "order.returned"];
     const CITIES: [&str; 6] = ["Lisbon", "Osaka", "Nairobi", "Toronto", "Leipzig", "Montevideo"];
-    const THINGS: [&str; 8] =
+    const PRODUCTS: [&str; 8] =
         ["shirt", "lamp", "bicycle pump", "teapot", "notebook", "scarf", "kettle", "chair"];
-    const KINDS_OF: [&str; 8] =
+    const ADJECTIVES: [&str; 8] =
         ["cotton", "steel", "small", "foldable", "blue", "hand made", "used", "large"];
     let mut item = || {
         json!({
             "sku": format!("{:010x}", rng.random_range(0..1u64 << 40)),
-            "name": format!("{} {}", KINDS_OF[rng.random_range(0..8)], THINGS[rng.random_range(0..8)]),
+            "name": format!("{} {}", ADJECTIVES[rng.random_range(0..8)], PRODUCTS[rng.random_range(0..8)]),
             "quantity": rng.random_range(1..10),
             "price_cents": rng.random_range(100..100_000),
             "warehouse": format!("{:04}", rng.random_range(0..10_000)),
@@ -150,7 +155,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     let (mut written, mut in_flight, mut number) = (Written::default(), 0, 0);
     while written.raw_bytes < arguments.bytes {
         if in_flight == IN_FLIGHT_MAX {
-            settle(&mut connection, &arguments.topic)?;
+            await_response(&mut connection, &arguments.topic)?;
             in_flight -= 1;
         }
         // One batch for every partition a request: brokers take no more.
@@ -167,7 +172,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         number += 1;
     }
     for _ in 0..in_flight {
-        settle(&mut connection, &arguments.topic)?;
+        await_response(&mut connection, &arguments.topic)?;
     }
     let Written { records, raw_bytes, stored_bytes } = written;
     println!("{}", json!({ "records": records, "raw_bytes": raw_bytes, "stored_bytes": stored_bytes }));
@@ -190,10 +195,10 @@ fn send(connection: &mut Connection, topic: &str, chosen: &[&Template]) -> Resul
 }
 
 /// Takes the oldest answer.
-fn settle(connection: &mut Connection, topic: &str) -> Result<()> {
-    let mut answer = Vec::new();
-    read_frame(&mut connection.stream, &mut answer).context("receive a produce answer")?;
-    for appended in parse_produce(&answer, topic) {
+fn await_response(connection: &mut Connection, topic: &str) -> Result<()> {
+    let mut response = Vec::new();
+    read_frame(&mut connection.stream, &mut response).context("receive a produce answer")?;
+    for appended in parse_produce(&response, topic) {
         let (partition, code) = (appended.partition, appended.error);
         ensure!(code == 0, "{topic}-{partition}: Produce answers error {code}");
     }

@@ -1,13 +1,13 @@
-//! The bench's speed floor: the least work that copies raw batches between two brokers, with
-//! blocking sockets and three threads. It is not the product and must never be used as one.
+//! The speed baseline ("floor") of the benchmarks. It copies raw batches between two brokers with as little
+//! work as possible, using blocking sockets and three threads. It is not the product and must never be used
+//! as one.
 //!
-//! It checks no CRC and no leader epoch, retries nothing, knows one broker a side, and ends at the
-//! first error. What Lockstep takes beyond it is the price of being safe; `cargo xtask bench` tells
-//! how high that is.
+//! It checks neither CRCs nor leader epochs, never retries, supports one broker per cluster, and exits at the
+//! first error. `cargo xtask bench` compares Lockstep with it to measure what Lockstep's safety checks cost.
 //!
-//! Beside it stand what the bench needs for any mirror: `load` and `offsets` write topics of an exact shape, `probe`
-//! measures how long a record takes through a mirror at rest, and `pace` is a client whose latency a mirror
-//! may cost.
+//! The binary also has tools for benchmarking any mirror. `load` and `offsets` write topics of an exact
+//! shape. `probe` measures the latency through an idle mirror. `pace` is a producer that measures how a
+//! mirror affects client latency.
 
 mod append;
 mod batch;
@@ -25,7 +25,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 
 #[derive(Debug, Parser)]
-#[command(about = "The speed floor of `cargo xtask bench` and its tools; not the product")]
+#[command(about = "The speed baseline and helper tools of `cargo xtask bench`; not the product")]
 struct Arguments {
     #[command(subcommand)]
     command: Command,
@@ -33,15 +33,15 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Copies a topic into one that exists and is empty or a copy's beginning
+    /// Copy a topic into an existing topic that is empty or holds a partial copy
     Copy(copy::Arguments),
-    /// Writes batches of an exact shape and prints how much it was
+    /// Write batches of an exact shape and print the amount written
     Load(load::Arguments),
-    /// Gives a topic many offsets in few bytes, or tiny transactions
+    /// Fill a topic with many offsets in few bytes, or with one-record transactions
     Offsets(offsets::Arguments),
-    /// Writes batches at even times and prints how long each second's took to be acknowledged
+    /// Write batches at a fixed rate and print the acknowledgement latency for each second
     Pace(pace::Arguments),
-    /// Writes single records at the source and prints when each was seen at the destination
+    /// Write single records to the source and print how long each took to reach the destination
     Probe(probe::Arguments),
 }
 

@@ -1,5 +1,5 @@
-//! `raw-path offsets`: gives a topic a past of many offsets in few bytes, or tiny transactions as a mirror meets them:
-//! a record of its own batch and a marker behind it, over and over.
+//! `raw-path offsets` fills a topic with many offsets in few bytes, or with tiny transactions. Each
+//! transaction is a batch of one record followed by a commit marker.
 
 use std::io::{IoSlice, Write};
 
@@ -26,10 +26,10 @@ pub struct Arguments {
     topic: String,
     #[arg(long)]
     partitions: i32,
-    /// Offsets of each partition, or transactions
+    /// Number of offsets, or of transactions, per partition
     #[arg(long)]
     count: i32,
-    /// A record and a marker each
+    /// Write transactions of one record and one marker each
     #[arg(long)]
     transactions: bool,
 }
@@ -38,7 +38,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     let Arguments { broker, topic, partitions, count, transactions } = arguments;
     let mut connection = Connection::open(broker)?;
     connection.log_ends(topic, *partitions)?;
-    let wanted = if *transactions {
+    let expected = if *transactions {
         write_transactions(&mut connection, topic, *partitions, *count)?;
         i64::from(*count) * 2
     } else {
@@ -46,7 +46,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         i64::from(*count)
     };
     let ends = connection.log_ends(topic, *partitions)?;
-    ensure!(ends.iter().all(|end| *end == wanted), "{topic} ends at {ends:?}, and should at {wanted}");
+    ensure!(ends.iter().all(|end| *end == expected), "{topic} ends at {ends:?}, and should at {expected}");
     Ok(())
 }
 
@@ -78,13 +78,13 @@ fn write_offsets(connection: &mut Connection, topic: &str, partitions: i32, coun
     let mut in_flight = 0;
     for batch in all {
         if in_flight == IN_FLIGHT_MAX {
-            settle(connection, topic)?;
+            await_response(connection, topic)?;
             in_flight -= 1;
         }
         send(connection, topic, partitions, batch)?;
         in_flight += 1;
     }
-    (0..in_flight).try_for_each(|_| settle(connection, topic))
+    (0..in_flight).try_for_each(|_| await_response(connection, topic))
 }
 
 /// A broker takes a connection's requests one after the other, so that each marker follows its record.
@@ -92,14 +92,14 @@ fn write_transactions(connection: &mut Connection, topic: &str, partitions: i32,
     let producer = connection.init_producer()?;
     let record = batch(1, &[b'v'; VALUE_BYTES], CODEC_NONE)?;
     let marker = markers(producer, topic, partitions);
-    let settle_both = |connection: &mut Connection| {
-        settle(connection, topic)?;
+    let await_both = |connection: &mut Connection| {
+        await_response(connection, topic)?;
         read_frame(&mut connection.stream, &mut Vec::new()).context("receive an answer to markers").map(drop)
     };
     let mut in_flight = 0;
     for _ in 0..count {
         if in_flight == IN_FLIGHT_MAX {
-            settle_both(connection)?;
+            await_both(connection)?;
             in_flight -= 1;
         }
         send(connection, topic, partitions, &record)?;
@@ -107,7 +107,7 @@ fn write_transactions(connection: &mut Connection, topic: &str, partitions: i32,
         connection.stream.write_all(&frame).context("send a marker")?;
         in_flight += 1;
     }
-    (0..in_flight).try_for_each(|_| settle_both(connection))
+    (0..in_flight).try_for_each(|_| await_both(connection))
 }
 
 /// The same batch to each partition.
@@ -123,10 +123,10 @@ fn send(connection: &mut Connection, topic: &str, partitions: i32, batch: &[u8])
 }
 
 /// Takes the oldest answer.
-fn settle(connection: &mut Connection, topic: &str) -> Result<()> {
-    let mut answer = Vec::new();
-    read_frame(&mut connection.stream, &mut answer).context("receive a produce answer")?;
-    for appended in parse_produce(&answer, topic) {
+fn await_response(connection: &mut Connection, topic: &str) -> Result<()> {
+    let mut response = Vec::new();
+    read_frame(&mut connection.stream, &mut response).context("receive a produce answer")?;
+    for appended in parse_produce(&response, topic) {
         let (partition, code) = (appended.partition, appended.error);
         ensure!(code == 0, "{topic}-{partition}: Produce answers error {code}");
     }
@@ -136,7 +136,7 @@ fn settle(connection: &mut Connection, topic: &str) -> Result<()> {
 /// WriteTxnMarkers, version 1, behind the head: one marker of a commit for each partition.
 fn markers(producer: Producer, topic: &str, partitions: i32) -> Vec<u8> {
     const NO_TAGS: u8 = 0;
-    let counted = |out: &mut Vec<u8>, count: usize| {
+    let put_compact_length = |out: &mut Vec<u8>, count: usize| {
         // A compact length is one more, seven bits a byte.
         let mut rest = count + 1;
         while rest > 0x7f {
@@ -146,14 +146,14 @@ fn markers(producer: Producer, topic: &str, partitions: i32) -> Vec<u8> {
         out.push(rest as u8);
     };
     let mut body = vec![NO_TAGS];
-    counted(&mut body, 1);
+    put_compact_length(&mut body, 1);
     body.extend(producer.id.to_be_bytes());
     body.extend(producer.epoch.to_be_bytes());
     body.push(1); // committed
-    counted(&mut body, 1);
-    counted(&mut body, topic.len());
+    put_compact_length(&mut body, 1);
+    put_compact_length(&mut body, topic.len());
     body.extend(topic.as_bytes());
-    counted(&mut body, partitions as usize);
+    put_compact_length(&mut body, partitions as usize);
     (0..partitions).for_each(|partition| body.extend(partition.to_be_bytes()));
     body.push(NO_TAGS);
     body.extend(0i32.to_be_bytes()); // coordinator_epoch

@@ -1,5 +1,5 @@
-//! `raw-path probe`: how long a record takes through a mirror at rest, whoever mirrors. Writes one
-//! record after the other at the source, watches the destination, and prints one line of JSON.
+//! `raw-path probe` measures the latency of single records through any idle mirror. It writes records to the
+//! source one at a time, watches the destination, and prints one line of JSON.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -16,7 +16,7 @@ use crate::wire::{
 
 const VALUE_BYTES: usize = 1024;
 /// From the last record sent to the last one seen.
-const SILENCE_LIMIT: Duration = Duration::from_secs(30);
+const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(30);
 const LIMITS: FetchLimits = FetchLimits { bytes_max: 50 << 20, partition_bytes_max: 8 << 20 };
 
 #[derive(Clone, Debug, clap::Args)]
@@ -29,21 +29,21 @@ pub struct Arguments {
     destination: String,
     #[arg(long)]
     topic: String,
-    /// The topic at the destination, when it has another name; it must have caught up
+    /// Name of the destination topic, if it differs from the source topic. The mirror must have caught up
     #[arg(long)]
     destination_topic: Option<String>,
     #[arg(long)]
     partitions: i32,
     #[arg(long)]
     records: usize,
-    /// Pause between two records
+    /// Pause between two records, in milliseconds
     #[arg(long)]
     gap_ms: u64,
 }
 
-type Place = (i32, i64);
+type PartitionOffset = (i32, i64);
 
-struct Sent {
+struct SendTimes {
     at: Instant,
     acknowledged: Instant,
 }
@@ -59,14 +59,14 @@ pub fn run(arguments: &Arguments) -> Result<()> {
 
     let wanted = arguments.records;
     let sending_takes = Duration::from_millis(arguments.gap_ms) * u32::try_from(wanted)?;
-    let deadline = Instant::now() + 2 * sending_takes + SILENCE_LIMIT;
+    let deadline = Instant::now() + 2 * sending_takes + ARRIVAL_TIMEOUT;
     let watcher = std::thread::spawn(move || watch(destination, &destination_topic, ends, wanted, deadline));
     let mut sent = BTreeMap::new();
     for number in 0..wanted {
         std::thread::sleep(Duration::from_millis(arguments.gap_ms));
         let partition = (number % arguments.partitions as usize) as i32;
-        let (place, times) = send(&mut source, topic, partition, number)?;
-        sent.insert(place, times);
+        let (position, times) = send(&mut source, topic, partition, number)?;
+        sent.insert(position, times);
     }
     let seen = watcher.join().map_err(|_| anyhow!("the watching thread panicked"))??;
     println!("{}", report(&sent, &seen)?);
@@ -74,19 +74,24 @@ pub fn run(arguments: &Arguments) -> Result<()> {
 }
 
 /// Writes one record and waits for its acknowledgement.
-fn send(source: &mut Connection, topic: &str, partition: i32, number: usize) -> Result<(Place, Sent)> {
+fn send(
+    source: &mut Connection,
+    topic: &str,
+    partition: i32,
+    number: usize,
+) -> Result<(PartitionOffset, SendTimes)> {
     let value = [b'a' + (number % 26) as u8; VALUE_BYTES];
     let batch = batch::plain(&batch::record(&value, 0), 1, 0, now_ms()?);
     let mut body = produce_body(topic, 1);
     body.extend(partition_head(partition, batch.len()));
     body.extend(batch);
     let at = Instant::now();
-    let answer = source.call(PRODUCE_KEY, PRODUCE_VERSION, &body).context("Produce")?;
+    let response = source.call(PRODUCE_KEY, PRODUCE_VERSION, &body).context("Produce")?;
     let acknowledged = Instant::now();
     let start = 4 + 4 + 2 + topic.len() + 4;
-    let code = i16_at(&answer, start + 4);
+    let code = i16_at(&response, start + 4);
     ensure!(code == 0, "{topic}-{partition}: Produce answers error {code}");
-    Ok(((partition, i64_at(&answer, start + 6)), Sent { at, acknowledged }))
+    Ok(((partition, i64_at(&response, start + 6)), SendTimes { at, acknowledged }))
 }
 
 /// Fetches from `ends` on until `wanted` records were seen; when each of them was.
@@ -96,20 +101,20 @@ fn watch(
     mut ends: Vec<i64>,
     wanted: usize,
     deadline: Instant,
-) -> Result<BTreeMap<Place, Instant>> {
+) -> Result<BTreeMap<PartitionOffset, Instant>> {
     let mut seen = BTreeMap::new();
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     while seen.len() < wanted {
         ensure!(Instant::now() < deadline, "{} of {wanted} records seen before the time was up", seen.len());
-        let positions: Vec<Place> = (0..).zip(ends.iter().copied()).collect();
+        let positions: Vec<PartitionOffset> = (0..).zip(ends.iter().copied()).collect();
         destination.send_fetch(topic, &positions, LIMITS)?;
-        let length = read_frame(&mut destination.stream, &mut answer).context("receive a fetch")?;
+        let length = read_frame(&mut destination.stream, &mut response).context("receive a fetch")?;
         let now = Instant::now();
-        for share in parse_fetch(&answer[..length])? {
-            let end = &mut ends[share.partition as usize];
-            for found in batch::find(&answer, share.range, 0, i64::MIN) {
+        for fetched in parse_fetch(&response[..length])? {
+            let end = &mut ends[fetched.partition as usize];
+            for found in batch::find(&response, fetched.range, 0, i64::MIN) {
                 for offset in (*end).max(found.base_offset)..found.next_offset {
-                    seen.insert((share.partition, offset), now);
+                    seen.insert((fetched.partition, offset), now);
                 }
                 *end = (*end).max(found.next_offset);
             }
@@ -119,10 +124,13 @@ fn watch(
 }
 
 /// Times in milliseconds, a list each, in the order of the records' places.
-fn report(sent: &BTreeMap<Place, Sent>, seen: &BTreeMap<Place, Instant>) -> Result<serde_json::Value> {
+fn report(
+    sent: &BTreeMap<PartitionOffset, SendTimes>,
+    seen: &BTreeMap<PartitionOffset, Instant>,
+) -> Result<serde_json::Value> {
     let (mut acknowledged_ms, mut mirrored_ms) = (Vec::new(), Vec::new());
-    for (place, times) in sent {
-        let seen = *seen.get(place).with_context(|| format!("the record at {place:?} was not seen"))?;
+    for (position, times) in sent {
+        let seen = *seen.get(position).with_context(|| format!("the record at {position:?} was not seen"))?;
         acknowledged_ms.push(milliseconds(times.at, times.acknowledged));
         mirrored_ms.push(milliseconds(times.acknowledged, seen));
     }

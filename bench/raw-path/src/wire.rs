@@ -1,5 +1,5 @@
-//! Just enough of Kafka's protocol, over a blocking socket: requests written by hand, answers read
-//! at fixed places. A broker that answers nonsense makes it panic, which is fine for a floor.
+//! A minimal Kafka client over a blocking socket. It encodes requests by hand and reads responses at fixed
+//! positions. A malformed response causes a panic, which is acceptable in a speed baseline.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -10,10 +10,10 @@ use anyhow::{Context, Result, bail, ensure};
 
 const CLIENT_ID: &str = "raw-path";
 /// Above the longest wait of any request (a fetch: half a second) and a broker under load.
-const CALL_LIMIT: Duration = Duration::from_secs(30);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 /// A just created topic has no leader yet, and a just started broker no coordinator.
-const SETTLE_LIMIT: Duration = Duration::from_secs(30);
-const SETTLE_PAUSE: Duration = Duration::from_millis(100);
+const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
+const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const FETCH_WAIT_MAX_MS: i32 = 500;
 const PRODUCE_TIMEOUT_MS: i32 = 30_000;
 const ACKS_ALL: i16 = -1;
@@ -57,7 +57,7 @@ fn head(key: i16, version: i16, correlation: i32) -> Vec<u8> {
 }
 
 /// Fills the length of a frame to which `more` bytes will be added on the wire.
-fn seal(frame: &mut [u8], more: usize) {
+fn set_frame_length(frame: &mut [u8], more: usize) {
     let length = (frame.len() - 4 + more) as i32;
     frame[..4].copy_from_slice(&length.to_be_bytes());
 }
@@ -95,7 +95,7 @@ pub struct FetchLimits {
 
 /// What came of one partition in a fetch: where its batches lie in the answer.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Share {
+pub struct PartitionRange {
     pub partition: i32,
     pub range: Range<usize>,
 }
@@ -112,8 +112,8 @@ impl Connection {
     pub fn open(address: &str) -> Result<Connection> {
         let stream = TcpStream::connect(address).with_context(|| format!("connect to {address}"))?;
         stream.set_nodelay(true).context("set TCP_NODELAY")?;
-        stream.set_read_timeout(Some(CALL_LIMIT)).context("set the read timeout")?;
-        stream.set_write_timeout(Some(CALL_LIMIT)).context("set the write timeout")?;
+        stream.set_read_timeout(Some(REQUEST_TIMEOUT)).context("set the read timeout")?;
+        stream.set_write_timeout(Some(REQUEST_TIMEOUT)).context("set the write timeout")?;
         Ok(Connection { stream, correlation: 0 })
     }
 
@@ -122,17 +122,17 @@ impl Connection {
         self.correlation += 1;
         let mut frame = head(key, version, self.correlation);
         frame.extend(body);
-        seal(&mut frame, 0);
+        set_frame_length(&mut frame, 0);
         frame
     }
 
     pub fn call(&mut self, key: i16, version: i16, body: &[u8]) -> Result<Vec<u8>> {
         let frame = self.frame(key, version, body);
         self.stream.write_all(&frame).context("send")?;
-        let mut answer = Vec::new();
-        let length = read_frame(&mut self.stream, &mut answer).context("receive")?;
-        answer.truncate(length);
-        Ok(answer)
+        let mut response = Vec::new();
+        let length = read_frame(&mut self.stream, &mut response).context("receive")?;
+        response.truncate(length);
+        Ok(response)
     }
 
     /// The log end offset of partitions 0 to `count` − 1, once all of them have a leader.
@@ -146,13 +146,13 @@ impl Connection {
             body.extend(partition.to_be_bytes());
             body.extend(LATEST.to_be_bytes());
         }
-        let deadline = Instant::now() + SETTLE_LIMIT;
+        let deadline = Instant::now() + RETRY_TIMEOUT;
         loop {
-            let answer = self.call(2, 2, &body).context("ListOffsets")?;
-            match parse_log_ends(&answer, topic, count) {
+            let response = self.call(2, 2, &body).context("ListOffsets")?;
+            match parse_log_ends(&response, topic, count) {
                 Ok(ends) => return Ok(ends),
                 Err(error) if Instant::now() >= deadline => return Err(error),
-                Err(_) => std::thread::sleep(SETTLE_PAUSE),
+                Err(_) => std::thread::sleep(RETRY_INTERVAL),
             }
         }
     }
@@ -160,12 +160,12 @@ impl Connection {
     pub fn init_producer(&mut self) -> Result<Producer> {
         let mut body = (-1i16).to_be_bytes().to_vec();
         body.extend(60_000i32.to_be_bytes());
-        let deadline = Instant::now() + SETTLE_LIMIT;
+        let deadline = Instant::now() + RETRY_TIMEOUT;
         loop {
-            let answer = self.call(22, 0, &body).context("InitProducerId")?;
-            match i16_at(&answer, 8) {
-                0 => return Ok(Producer { id: i64_at(&answer, 10), epoch: i16_at(&answer, 18) }),
-                COORDINATOR_LOADING if Instant::now() < deadline => std::thread::sleep(SETTLE_PAUSE),
+            let response = self.call(22, 0, &body).context("InitProducerId")?;
+            match i16_at(&response, 8) {
+                0 => return Ok(Producer { id: i64_at(&response, 10), epoch: i16_at(&response, 18) }),
+                COORDINATOR_LOADING if Instant::now() < deadline => std::thread::sleep(RETRY_INTERVAL),
                 code => bail!("InitProducerId: error {code}"),
             }
         }
@@ -194,7 +194,7 @@ impl Connection {
         }
         frame.extend(0i32.to_be_bytes()); // forgotten topics
         put_text(&mut frame, ""); // rack_id
-        seal(&mut frame, 0);
+        set_frame_length(&mut frame, 0);
         self.stream.write_all(&frame).context("send a fetch")
     }
 
@@ -204,7 +204,7 @@ impl Connection {
         self.correlation += 1;
         let mut frame = head(PRODUCE_KEY, PRODUCE_VERSION, self.correlation);
         frame.extend(produce_body(topic, count));
-        seal(&mut frame, count * PARTITION_HEAD_BYTES + batch_bytes);
+        set_frame_length(&mut frame, count * PARTITION_HEAD_BYTES + batch_bytes);
         frame
     }
 }
@@ -233,55 +233,55 @@ pub fn partition_head(partition: i32, batch_bytes: usize) -> [u8; PARTITION_HEAD
     head
 }
 
-fn parse_log_ends(answer: &[u8], topic: &str, count: i32) -> Result<Vec<i64>> {
+fn parse_log_ends(response: &[u8], topic: &str, count: i32) -> Result<Vec<i64>> {
     let mut at = 4 + 4 + 4 + 2 + topic.len();
-    let mut ends = vec![0; length_at(answer, at)];
+    let mut ends = vec![0; length_at(response, at)];
     ensure!(ends.len() == count as usize, "{} partitions of {topic} answered, not {count}", ends.len());
     at += 4;
     for _ in 0..count {
-        let (partition, code) = (i32_at(answer, at), i16_at(answer, at + 4));
+        let (partition, code) = (i32_at(response, at), i16_at(response, at + 4));
         ensure!(code == 0, "{topic}-{partition}: ListOffsets answers error {code}");
-        ends[partition as usize] = i64_at(answer, at + 14);
+        ends[partition as usize] = i64_at(response, at + 14);
         at += 22;
     }
     Ok(ends)
 }
 
 /// The partitions of a Fetch answer of version 11.
-pub fn parse_fetch(answer: &[u8]) -> Result<Vec<Share>> {
-    let code = i16_at(answer, 8);
+pub fn parse_fetch(response: &[u8]) -> Result<Vec<PartitionRange>> {
+    let code = i16_at(response, 8);
     ensure!(code == 0, "Fetch answers error {code}");
     let mut at = 14;
-    let topics = length_at(answer, at);
+    let topics = length_at(response, at);
     at += 4;
-    let mut shares = Vec::new();
+    let mut ranges = Vec::new();
     for _ in 0..topics {
-        at += 2 + i16_at(answer, at) as usize;
-        let partitions = length_at(answer, at);
+        at += 2 + i16_at(response, at) as usize;
+        let partitions = length_at(response, at);
         at += 4;
         for _ in 0..partitions {
-            let (partition, code) = (i32_at(answer, at), i16_at(answer, at + 4));
+            let (partition, code) = (i32_at(response, at), i16_at(response, at + 4));
             ensure!(code == 0, "partition {partition}: Fetch answers error {code}");
             at += 4 + 2 + 8 + 8 + 8; // high watermark, last stable offset, log start offset
-            at += 4 + 16 * length_at(answer, at) + 4; // aborted transactions, preferred replica
-            let length = length_at(answer, at);
+            at += 4 + 16 * length_at(response, at) + 4; // aborted transactions, preferred replica
+            let length = length_at(response, at);
             at += 4;
-            shares.push(Share { partition, range: at..at + length });
+            ranges.push(PartitionRange { partition, range: at..at + length });
             at += length;
         }
     }
-    Ok(shares)
+    Ok(ranges)
 }
 
 /// The partitions of a Produce answer of version 7 about one topic.
-pub fn parse_produce(answer: &[u8], topic: &str) -> Vec<Appended> {
+pub fn parse_produce(response: &[u8], topic: &str) -> Vec<Appended> {
     let mut at = 4 + 4 + 2 + topic.len();
-    let count = length_at(answer, at);
+    let count = length_at(response, at);
     at += 4;
     let mut appended = Vec::with_capacity(count);
     for _ in 0..count {
-        let (partition, error) = (i32_at(answer, at), i16_at(answer, at + 4));
-        appended.push(Appended { partition, error, base_offset: i64_at(answer, at + 6) });
+        let (partition, error) = (i32_at(response, at), i16_at(response, at + 4));
+        appended.push(Appended { partition, error, base_offset: i64_at(response, at + 6) });
         at += 4 + 2 + 8 + 8 + 8; // error, base offset, append time, log start offset
     }
     appended

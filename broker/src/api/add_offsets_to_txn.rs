@@ -1,4 +1,4 @@
-//! AddOffsetsToTxn: a transaction will commit offsets of a group.
+//! Handles AddOffsetsToTxn, which lets a transaction commit a group's offsets.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! AddPartitionsToTxn, as clients send it: all partitions of one transaction, or none.
+//! Handles the client versions of AddPartitionsToTxn. A request adds all its partitions to the transaction,
+//! or none.
 
 use std::collections::BTreeSet;
 
@@ -74,10 +75,10 @@ pub(crate) fn add(
     let now_ms = state.now_ms;
     let added = state.transactions.add(id, producer, keys, now_ms);
     state.changed();
-    added.map_err(|code| known_code(code, caller.version))
+    added.map_err(|code| code_for_version(code, caller.version))
 }
 
-pub(crate) fn known_code(code: Code, version: i16) -> Code {
+pub(crate) fn code_for_version(code: Code, version: i16) -> Code {
     match code {
         Code::ProducerFenced if version < FENCED_FROM_VERSION => Code::InvalidProducerEpoch,
         code => code,

@@ -1,4 +1,4 @@
-//! AlterConfigs: the old way, which puts what it doesn't name back to defaults.
+//! Handles AlterConfigs, the legacy request that resets every omitted config to its default.
 
 use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};

@@ -1,4 +1,4 @@
-//! CreateAcls: each for itself. One that is there already stays as it is.
+//! Handles CreateAcls. Each creation succeeds or fails separately, and an existing ACL stays unchanged.
 
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::create_acls_response::AclCreationResult;
@@ -20,7 +20,7 @@ impl Handler for CreateAcls {
         let results = request.creations.iter().map(|asked| {
             let created = match &mut state.acls {
                 None => Err(ApiError::from(Code::SecurityDisabled)),
-                Some(acls) => Acl::of(asked)
+                Some(acls) => Acl::from_creation(asked)
                     .map(|acl| acls.insert(acl))
                     .map_err(|why| ApiError::new(Code::InvalidRequest, why)),
             };

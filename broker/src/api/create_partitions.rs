@@ -1,4 +1,4 @@
-//! CreatePartitions: more of them, never fewer.
+//! Handles CreatePartitions, which can only increase a topic's partition count.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! CreateTopics: any broker answers, as one does that forwards to the controller.
+//! Handles CreateTopics. Any broker responds, like a Kafka broker that forwards the request to the
+//! controller.
 
 use std::collections::BTreeMap;
 
@@ -27,24 +28,24 @@ impl Handler for CreateTopics {
     const VERSIONS: std::ops::RangeInclusive<i16> = 2..=7;
 
     fn handle(state: &mut State, _: &Caller, request: CreateTopicsRequest) -> Step<CreateTopicsResponse> {
-        let mut asked: BTreeMap<&str, usize> = BTreeMap::new();
+        let mut requested: BTreeMap<&str, usize> = BTreeMap::new();
         for topic in &request.topics {
-            *asked.entry(topic.name.as_str()).or_default() += 1;
+            *requested.entry(topic.name.as_str()).or_default() += 1;
         }
         let new = request.topics.iter().filter(|topic| {
             let name = topic.name.as_str();
-            asked.get(name) == Some(&1) && name != METADATA_TOPIC
+            requested.get(name) == Some(&1) && name != METADATA_TOPIC
         });
         let default = state.settings.default_partitions;
         if let Err(error) = check_total(new.map(|topic| partitions(topic, default)), "partitions") {
-            let answers = request.topics.iter().map(|topic| failed(topic, error.clone()));
-            return Step::Done(CreateTopicsResponse::default().with_topics(answers.collect()));
+            let results = request.topics.iter().map(|topic| failed(topic, error.clone()));
+            return Step::Done(CreateTopicsResponse::default().with_topics(results.collect()));
         }
         let mut answers = Vec::new();
         let mut refused = Vec::new();
         for topic in &request.topics {
             let name = topic.name.as_str();
-            match asked.get(name) {
+            match requested.get(name) {
                 Some(1) if name == METADATA_TOPIC => {
                     let message = format!("Creation of internal topic {METADATA_TOPIC} is prohibited.");
                     refused.push(failed(topic, ApiError::new(Code::InvalidRequest, message)));
@@ -55,7 +56,7 @@ impl Handler for CreateTopics {
                 }),
                 // A name that was given twice is answered once.
                 Some(_) => {
-                    asked.remove(name);
+                    requested.remove(name);
                     refused.push(failed(topic, ApiError::new(Code::InvalidRequest, "Duplicate topic name.")));
                 }
                 None => {}
@@ -96,7 +97,7 @@ fn create(
         if topic.assignments.is_empty() { place(state, topic)? } else { assigned(state, topic)? };
     let partitions = assignment.len() as i32;
     let replication = assignment.first().map_or(0, Vec::len) as i16;
-    let told = told(&configs);
+    let listed_configs = response_configs(&configs);
     // An id that nothing will have is told even by a dry run.
     let id = match validate_only {
         true => state.random_id(),
@@ -108,7 +109,7 @@ fn create(
         .with_error_message(None)
         .with_num_partitions(partitions)
         .with_replication_factor(replication)
-        .with_configs(Some(told)))
+        .with_configs(Some(listed_configs)))
 }
 
 fn check_name(state: &State, name: &str) -> Result<(), ApiError> {
@@ -199,8 +200,8 @@ fn assigned(state: &State, topic: &CreatableTopic) -> Result<Vec<Vec<i32>>, ApiE
 }
 
 /// The configs that the topic has, as the answer lists them (KIP-525).
-fn told(configs: &TopicConfigs) -> Vec<CreatableTopicConfigs> {
-    let one = |known: &crate::configs::Known| {
+fn response_configs(configs: &TopicConfigs) -> Vec<CreatableTopicConfigs> {
+    let one = |known: &crate::configs::ConfigDef| {
         let own = configs.explicit(known.name).is_some();
         CreatableTopicConfigs::default()
             .with_name(StrBytes::from_static_str(known.name))

@@ -1,4 +1,4 @@
-//! DeleteAcls: whatever a filter means goes, and is told.
+//! Handles DeleteAcls, which deletes and returns every ACL that matches a filter.
 
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::delete_acls_response::{DeleteAclsFilterResult, DeleteAclsMatchingAcl};
@@ -23,14 +23,14 @@ impl Handler for DeleteAcls {
             let Some(acls) = &mut state.acls else {
                 return result.with_error_code(Code::SecurityDisabled.code());
             };
-            let gone = acls.extract_if(.., |acl| acl.is_meant(filter));
-            result.with_matching_acls(gone.map(told).collect())
+            let deleted = acls.extract_if(.., |acl| acl.matches_filter(filter));
+            result.with_matching_acls(deleted.map(to_matching_acl).collect())
         });
         Step::Done(DeleteAclsResponse::default().with_filter_results(results.collect()))
     }
 }
 
-fn told(acl: Acl) -> DeleteAclsMatchingAcl {
+fn to_matching_acl(acl: Acl) -> DeleteAclsMatchingAcl {
     DeleteAclsMatchingAcl::default()
         .with_resource_type(acl.resource_type)
         .with_pattern_type(acl.pattern_type)

@@ -1,4 +1,4 @@
-//! DeleteGroups: groups without members go, with their offsets.
+//! Handles DeleteGroups, which deletes empty groups and their offsets.
 
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;

@@ -1,5 +1,7 @@
-//! DeleteRecords: the log start moves up (KIP-107). Followers take it at once, so the answer waits for
-//! nothing. A crash of all replicas within the next save of log starts undoes it.
+//! Handles DeleteRecords, which raises the log start offset (KIP-107).
+//!
+//! Followers apply the new offset at once, so the response never waits. A crash of all replicas before the
+//! next checkpoint of log start offsets undoes the deletion.
 
 use std::collections::BTreeMap;
 
@@ -30,12 +32,12 @@ impl Handler for DeleteRecords {
         request: DeleteRecordsRequest,
     ) -> Step<DeleteRecordsResponse> {
         // Of a partition that is named twice the last offset counts.
-        let mut asked: BTreeMap<String, BTreeMap<i32, i64>> = BTreeMap::new();
+        let mut requested: BTreeMap<String, BTreeMap<i32, i64>> = BTreeMap::new();
         for topic in &request.topics {
-            let partitions = asked.entry(topic.name.to_string()).or_default();
+            let partitions = requested.entry(topic.name.to_string()).or_default();
             partitions.extend(topic.partitions.iter().map(|asked| (asked.partition_index, asked.offset)));
         }
-        let topics = asked.into_iter().map(|(name, partitions)| {
+        let topics = requested.into_iter().map(|(name, partitions)| {
             let results = partitions.into_iter().map(|(index, offset)| {
                 let deleted = delete(state, caller.broker, &name, index, offset);
                 DeleteRecordsPartitionResult::default()
@@ -54,7 +56,7 @@ impl Handler for DeleteRecords {
 
 /// The log start that is reached.
 fn delete(state: &mut State, broker: i32, topic: &str, index: i32, offset: i64) -> Result<i64, Code> {
-    state.led(broker, topic, index, -1)?;
+    state.leader_partition(broker, topic, index, -1)?;
     let deletes = state.topic(topic).is_some_and(|topic| topic.configs.retention().is_some());
     if !deletes {
         return Err(Code::PolicyViolation);

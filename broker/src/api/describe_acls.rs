@@ -1,4 +1,4 @@
-//! DescribeAcls: what the authorizer has, by resource.
+//! Handles DescribeAcls, which returns the matching ACLs grouped by resource.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ impl Handler for DescribeAcls {
         };
         let filter = as_filter(request);
         let mut resources: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for acl in acls.iter().filter(|acl| acl.is_meant(&filter)) {
+        for acl in acls.iter().filter(|acl| acl.matches_filter(&filter)) {
             let access = AclDescription::default()
                 .with_principal(text(&acl.principal))
                 .with_host(text(&acl.host))

@@ -1,11 +1,11 @@
-//! DescribeCluster: its id and its brokers (KIP-700).
+//! Handles DescribeCluster, which returns the cluster id and the brokers (KIP-700).
 
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeClusterResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use super::metadata::NOT_ASKED;
+use super::metadata::OPERATIONS_OMITTED;
 use super::{ApiError, Handler, Step, outcome};
 use crate::fault::Caller;
 use crate::state::State;
@@ -28,7 +28,7 @@ impl Handler for DescribeCluster {
         let response = DescribeClusterResponse::default()
             .with_endpoint_type(BROKERS)
             .with_controller_id(BrokerId(-1))
-            .with_cluster_authorized_operations(NOT_ASKED);
+            .with_cluster_authorized_operations(OPERATIONS_OMITTED);
         let refused = match request.endpoint_type {
             BROKERS => None,
             CONTROLLERS => {

@@ -1,4 +1,4 @@
-//! DescribeConfigs: of topics, from any broker, and of the broker that is asked.
+//! Handles DescribeConfigs. A broker describes any topic, and its own broker configs.
 
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -10,9 +10,9 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::metadata::check_legal;
 use super::{ApiError, Handler, Step, outcome};
-use crate::broker_configs::{BROKER_CONFIGS, behind, value};
+use crate::broker_configs::{BROKER_CONFIGS, broker_synonym, value};
 use crate::configs::{
-    DEFAULT_CONFIG, DYNAMIC_TOPIC_CONFIG, Kind, Known, STATIC_BROKER_CONFIG, TOPIC_CONFIGS, TopicConfigs,
+    ConfigDef, DEFAULT_CONFIG, DYNAMIC_TOPIC_CONFIG, Kind, STATIC_BROKER_CONFIG, TOPIC_CONFIGS, TopicConfigs,
 };
 use crate::fault::Caller;
 use crate::state::State;
@@ -26,8 +26,8 @@ const TYPES_FROM_VERSION: i16 = 3;
 pub(crate) struct DescribeConfigs;
 
 /// One config as it stands, with the values that would hold without the one before.
-struct Found {
-    known: &'static Known,
+struct DescribedConfig {
+    definition: &'static ConfigDef,
     value: Option<String>,
     synonyms: Vec<(&'static str, Option<String>, i8)>,
     read_only: bool,
@@ -48,9 +48,9 @@ impl Handler for DescribeConfigs {
                 Ok(found) => (found, Ok(())),
                 Err(error) => (Vec::new(), Err(error)),
             };
-            let wanted = |found: &Found| match resource.configuration_keys.as_deref() {
+            let wanted = |found: &DescribedConfig| match resource.configuration_keys.as_deref() {
                 None | Some([]) => true,
-                Some(keys) => keys.iter().any(|key| key.as_str() == found.known.name),
+                Some(keys) => keys.iter().any(|key| key.as_str() == found.definition.name),
             };
             let configs = found.into_iter().filter(wanted);
             let configs = configs.map(|found| row(found, request.include_synonyms, caller.version)).collect();
@@ -70,14 +70,18 @@ impl Handler for DescribeConfigs {
     }
 }
 
-fn describe(state: &State, broker: i32, resource: &DescribeConfigsResource) -> Result<Vec<Found>, ApiError> {
+fn describe(
+    state: &State,
+    broker: i32,
+    resource: &DescribeConfigsResource,
+) -> Result<Vec<DescribedConfig>, ApiError> {
     let name = resource.resource_name.as_str();
     let refused = |why: String| Err(ApiError::new(Code::InvalidRequest, why));
     match resource.resource_type {
         TOPIC => {
             check_legal(name)?;
             let topic = state.topic(name).ok_or(Code::UnknownTopicOrPartition)?;
-            Ok(TOPIC_CONFIGS.iter().map(|known| of_topic(&topic.configs, known)).collect())
+            Ok(TOPIC_CONFIGS.iter().map(|known| describe_topic_config(&topic.configs, known)).collect())
         }
         // What was set for all brokers while they ran: nothing.
         BROKER if name.is_empty() => Ok(Vec::new()),
@@ -86,44 +90,47 @@ fn describe(state: &State, broker: i32, resource: &DescribeConfigsResource) -> R
             Ok(id) if id != broker => refused(format!(
                 "Unexpected broker id, expected {broker} or empty string, but received {name}"
             )),
-            Ok(_) => Ok(BROKER_CONFIGS.iter().map(|known| of_broker(state, broker, known)).collect()),
+            Ok(_) => {
+                Ok(BROKER_CONFIGS.iter().map(|known| describe_broker_config(state, broker, known)).collect())
+            }
         },
         other => refused(format!("Unsupported resource type: {other}")),
     }
 }
 
-fn of_topic(configs: &TopicConfigs, known: &'static Known) -> Found {
+fn describe_topic_config(configs: &TopicConfigs, known: &'static ConfigDef) -> DescribedConfig {
     let value = Some(configs.get(known.name).to_owned());
     let own = configs.explicit(known.name).map(|_| (known.name, value.clone(), DYNAMIC_TOPIC_CONFIG));
-    let default = behind(known.name).map(|name| (name, Some(known.default.to_owned()), DEFAULT_CONFIG));
+    let default =
+        broker_synonym(known.name).map(|name| (name, Some(known.default.to_owned()), DEFAULT_CONFIG));
     let set_for_all = Some(known.default_source()).filter(|source| *source != DEFAULT_CONFIG);
     let set_for_all = set_for_all.map(|source| (known.name, Some(known.default.to_owned()), source));
     let synonyms = own.into_iter().chain(set_for_all).chain(default).collect();
-    Found { known, value, synonyms, read_only: false }
+    DescribedConfig { definition: known, value, synonyms, read_only: false }
 }
 
-fn of_broker(state: &State, broker: i32, known: &'static Known) -> Found {
+fn describe_broker_config(state: &State, broker: i32, known: &'static ConfigDef) -> DescribedConfig {
     let told = |value: String| (known.kind != Kind::Password).then_some(value);
     let value = value(&state.settings, broker, known);
     let given = (value != known.default).then(|| (known.name, told(value.clone()), STATIC_BROKER_CONFIG));
     let has_default = !known.default.is_empty();
     let default = has_default.then(|| (known.name, told(known.default.to_owned()), DEFAULT_CONFIG));
     let synonyms = given.into_iter().chain(default).collect();
-    Found { known, value: told(value), synonyms, read_only: true }
+    DescribedConfig { definition: known, value: told(value), synonyms, read_only: true }
 }
 
-fn row(found: Found, with_synonyms: bool, version: i16) -> DescribeConfigsResourceResult {
+fn row(found: DescribedConfig, with_synonyms: bool, version: i16) -> DescribeConfigsResourceResult {
     let text = |value: Option<String>| value.map(StrBytes::from_string);
     let source = found.synonyms.first().map_or(DEFAULT_CONFIG, |(_, _, source)| *source);
     let row = DescribeConfigsResourceResult::default()
-        .with_name(StrBytes::from_static_str(found.known.name))
+        .with_name(StrBytes::from_static_str(found.definition.name))
         .with_value(text(found.value))
         .with_read_only(found.read_only)
         .with_config_source(source)
-        .with_is_sensitive(found.known.kind == Kind::Password)
+        .with_is_sensitive(found.definition.kind == Kind::Password)
         .with_documentation(None);
     let row = match version >= TYPES_FROM_VERSION {
-        true => row.with_config_type(found.known.kind as i8),
+        true => row.with_config_type(found.definition.kind as i8),
         false => row,
     };
     if !with_synonyms {

@@ -1,4 +1,5 @@
-//! DescribeGroups: state, members, and while the group is stable their subscriptions and assignments.
+//! Handles DescribeGroups, which returns a group's state and members. For a stable group it includes
+//! subscriptions and assignments.
 
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};

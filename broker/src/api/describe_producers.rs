@@ -1,4 +1,4 @@
-//! DescribeProducers: what a replica remembers of each producer (KIP-664).
+//! Handles DescribeProducers, which returns a replica's producer state (KIP-664).
 
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::describe_producers_response::{

@@ -1,4 +1,4 @@
-//! DescribeTransactions: what a coordinator knows of its transactional ids (KIP-664).
+//! Handles DescribeTransactions, which returns the coordinator's state of transactional ids (KIP-664).
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,7 @@
-//! Fetch: by name up to version 12, by topic id from 13 on, with sessions, long polling and both
-//! isolation levels. Any replica answers a consumer of version 11 or later (KIP-392).
+//! Handles Fetch, with sessions, long polling and both isolation levels.
+//!
+//! Topics are identified by name up to version 12 and by topic id from version 13. From version 11, any
+//! replica serves consumers (KIP-392).
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError as Code;
@@ -12,7 +14,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::{Handler, Step, Wait};
 use crate::fault::Caller;
-use crate::fetch_session::{Asked, Key, Wanted};
+use crate::fetch_session::{Key, RequestedPartition, ResolvedFetch};
 use crate::partition::Partition;
 use crate::state::State;
 
@@ -27,14 +29,14 @@ const READ_COMMITTED: i8 = 1;
 pub(crate) struct Fetch;
 
 /// One request, as it is read again and again until there is enough to answer.
-struct Reading {
+struct PendingFetch {
     caller: Caller,
     read_committed: bool,
     bytes_min: usize,
     bytes_max: usize,
     /// What the request itself names, apart from its session.
     named: Vec<FetchTopic>,
-    asked: Asked,
+    resolved: ResolvedFetch,
 }
 
 impl Handler for Fetch {
@@ -44,17 +46,17 @@ impl Handler for Fetch {
 
     fn handle(state: &mut State, caller: &Caller, request: FetchRequest) -> Step<FetchResponse> {
         let by_id = caller.version >= BY_ID_FROM_VERSION;
-        let asked = match state.sessions.entry(caller.broker).or_default().ask(&request, by_id) {
+        let resolved = match state.sessions.entry(caller.broker).or_default().resolve(&request, by_id) {
             Ok(asked) => asked,
             Err(code) => return Step::Done(FetchResponse::default().with_error_code(code.code())),
         };
-        let reading = Reading {
+        let reading = PendingFetch {
             caller: caller.clone(),
             read_committed: request.isolation_level == READ_COMMITTED,
             bytes_min: usize::try_from(request.min_bytes).unwrap_or(0),
             bytes_max: usize::try_from(request.max_bytes.min(RESPONSE_BYTES_MAX)).unwrap_or(0),
             named: request.topics,
-            asked,
+            resolved,
         };
         let until_ms = state.now_ms + i64::from(request.max_wait_ms.max(0));
         let expired = request.max_wait_ms <= 0;
@@ -68,12 +70,12 @@ impl Handler for Fetch {
     }
 }
 
-impl Reading {
+impl PendingFetch {
     fn poll(&self, state: &mut State, expired: bool) -> Option<FetchResponse> {
         let mut room = self.bytes_max;
         let (mut bytes, mut urgent) = (0, false);
-        let (mut answers, mut missing) = (Vec::new(), Vec::new());
-        for wanted in &self.asked.partitions {
+        let (mut results, mut missing) = (Vec::new(), Vec::new());
+        for wanted in &self.resolved.partitions {
             let data = match self.read(state, wanted, room, bytes == 0) {
                 Ok(data) => data,
                 Err(code @ (Code::UnknownTopicId | Code::UnknownTopicOrPartition)) => {
@@ -86,17 +88,23 @@ impl Reading {
             room = room.saturating_sub(got);
             bytes += got;
             urgent |= data.error_code != 0 || data.diverging_epoch.epoch >= 0;
-            answers.push((wanted.key.clone(), data));
+            results.push((wanted.key.clone(), data));
         }
-        let enough = expired || urgent || answers.is_empty() || bytes >= self.bytes_min;
+        let enough = expired || urgent || results.is_empty() || bytes >= self.bytes_min;
         // What isn't there comes last, unknown ids before unknown names, and makes nobody hurry.
         missing
             .sort_by_key(|(_, data): &(Key, PartitionData)| data.error_code != Code::UnknownTopicId.code());
-        answers.append(&mut missing);
-        enough.then(|| self.answer(state, answers))
+        results.append(&mut missing);
+        enough.then(|| self.build_response(state, results))
     }
 
-    fn read(&self, state: &State, wanted: &Wanted, room: usize, first: bool) -> Result<PartitionData, Code> {
+    fn read(
+        &self,
+        state: &State,
+        wanted: &RequestedPartition,
+        room: usize,
+        first: bool,
+    ) -> Result<PartitionData, Code> {
         let partition = self.find(state, wanted)?;
         if let Some(diverging) = self.diverging(partition, wanted)? {
             let data = self.empty(partition, wanted).with_aborted_transactions(None);
@@ -123,7 +131,7 @@ impl Reading {
         Ok(self.empty(partition, wanted).with_aborted_transactions(aborted).with_records(Some(chunk.records)))
     }
 
-    fn find<'s>(&self, state: &'s State, wanted: &Wanted) -> Result<&'s Partition, Code> {
+    fn find<'s>(&self, state: &'s State, wanted: &RequestedPartition) -> Result<&'s Partition, Code> {
         let Key { topic, topic_id, partition } = &wanted.key;
         let name = match self.by_id() {
             // A session keeps the name of a topic that was deleted since.
@@ -136,11 +144,15 @@ impl Reading {
             let served = found.leader.is_some() && found.in_sync.contains(&self.caller.broker);
             return if served { Ok(found) } else { Err(Code::NotLeaderOrFollower) };
         }
-        state.led(self.caller.broker, name, *partition, wanted.leader_epoch)
+        state.leader_partition(self.caller.broker, name, *partition, wanted.leader_epoch)
     }
 
     /// Where the fetcher's log and this one part, when they do (KIP-595).
-    fn diverging(&self, partition: &Partition, wanted: &Wanted) -> Result<Option<EpochEndOffset>, Code> {
+    fn diverging(
+        &self,
+        partition: &Partition,
+        wanted: &RequestedPartition,
+    ) -> Result<Option<EpochEndOffset>, Code> {
         if wanted.last_fetched_epoch < 0 {
             return Ok(None);
         }
@@ -150,7 +162,7 @@ impl Reading {
         Ok(diverges.then(|| EpochEndOffset::default().with_epoch(epoch).with_end_offset(end)))
     }
 
-    fn empty(&self, partition: &Partition, wanted: &Wanted) -> PartitionData {
+    fn empty(&self, partition: &Partition, wanted: &RequestedPartition) -> PartitionData {
         PartitionData::default()
             .with_partition_index(wanted.key.partition)
             .with_high_watermark(partition.high_watermark())
@@ -160,7 +172,7 @@ impl Reading {
             .with_records(Some(Bytes::new()))
     }
 
-    fn refused(&self, state: &State, wanted: &Wanted, code: Code) -> PartitionData {
+    fn refused(&self, state: &State, wanted: &RequestedPartition, code: Code) -> PartitionData {
         let data = refused(wanted.key.partition, code);
         // Answers name the leader from version 16 on (KIP-951).
         let stale =
@@ -181,14 +193,14 @@ impl Reading {
         self.caller.version >= BY_ID_FROM_VERSION
     }
 
-    fn answer(&self, state: &mut State, answers: Vec<(Key, PartitionData)>) -> FetchResponse {
-        let diverges = answers.iter().any(|(_, data)| data.diverging_epoch.epoch >= 0);
+    fn build_response(&self, state: &mut State, results: Vec<(Key, PartitionData)>) -> FetchResponse {
+        let diverges = results.iter().any(|(_, data)| data.diverging_epoch.epoch >= 0);
         // Positive, never zero: zero is no session.
         let new_id = ((state.random() & 0x7fff_fffe) + 1) as i32;
         let sessions = state.sessions.entry(self.caller.broker).or_default();
-        let (session_id, answers) = sessions.answer(&self.asked, self.by_id(), new_id, answers);
+        let (session_id, answers) = sessions.filter_response(&self.resolved, self.by_id(), new_id, results);
         if diverges && self.caller.version < LAST_EPOCH_FROM_VERSION {
-            return self.unwritable(session_id);
+            return self.unserializable_response(session_id);
         }
         let mut topics: Vec<FetchableTopicResponse> = Vec::new();
         for (key, data) in answers {
@@ -210,7 +222,7 @@ impl Reading {
 
     /// In a session that a newer version opened, logs part: Kafka notes what it would tell, finds that it
     /// can't write it, and refuses what the request itself names.
-    fn unwritable(&self, session_id: i32) -> FetchResponse {
+    fn unserializable_response(&self, session_id: i32) -> FetchResponse {
         let code = Code::UnsupportedVersion;
         let topics = self.named.iter().map(|topic| {
             let row = |row: &FetchPartition| refused(row.partition, code);

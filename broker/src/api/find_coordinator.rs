@@ -1,4 +1,4 @@
-//! FindCoordinator: the broker for a group or a transactional id.
+//! Handles FindCoordinator for groups and transactional ids.
 
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
@@ -60,12 +60,12 @@ fn find(state: &State, key_type: i8, key: &StrBytes) -> Coordinator {
             .with_node_id(BrokerId(endpoint.id))
             .with_host(StrBytes::from_string(endpoint.host.clone()))
             .with_port(i32::from(endpoint.port)),
-        Ok(None) => nobody(answer, Code::CoordinatorNotAvailable),
-        Err(code) => nobody(answer, code),
+        Ok(None) => no_coordinator(answer, Code::CoordinatorNotAvailable),
+        Err(code) => no_coordinator(answer, code),
     }
 }
 
-fn nobody(answer: Coordinator, code: Code) -> Coordinator {
+fn no_coordinator(answer: Coordinator, code: Code) -> Coordinator {
     let message = match code {
         Code::InvalidRequest => "The kind of coordinator is not known.",
         _ => "The coordinator is not available.",

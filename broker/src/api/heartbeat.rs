@@ -1,4 +1,4 @@
-//! Heartbeat: a member is alive, and hears of a rebalance.
+//! Handles Heartbeat, which renews a member's session and notifies the member of a rebalance.
 
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::{HeartbeatRequest, HeartbeatResponse};

@@ -1,4 +1,4 @@
-//! IncrementalAlterConfigs (KIP-339).
+//! Handles IncrementalAlterConfigs (KIP-339).
 
 use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
@@ -24,7 +24,7 @@ impl Handler for IncrementalAlterConfigs {
         let alterations = request.resources.into_iter().map(|resource| {
             let changes = resource.configs.into_iter().map(|config| ConfigChange {
                 name: config.name.to_string(),
-                operation: Operation::of(config.config_operation),
+                operation: Operation::from_id(config.config_operation),
                 value: config.value.map(|value| value.to_string()),
             });
             Alteration {

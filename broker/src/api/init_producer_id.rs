@@ -1,4 +1,5 @@
-//! InitProducerId: a fresh id, or that of a transactional id with the next epoch.
+//! Handles InitProducerId, which returns a new producer id, or a transactional id's producer id with the next
+//! epoch.
 
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
@@ -56,7 +57,7 @@ fn init(state: &mut State, broker: i32, request: &InitProducerIdRequest) -> Resu
         return Err(Code::InvalidTransactionTimeout);
     }
     state.check_coordinator(broker, id)?;
-    let at = state.moment();
+    let at = state.txn_times();
     let given = state.transactions.init(broker, id, timeout_ms, expected, at);
     state.changed();
     given

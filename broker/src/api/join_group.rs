@@ -1,10 +1,10 @@
-//! JoinGroup: answered when the group has come together.
+//! Handles JoinGroup. The response waits until the join phase of the rebalance is complete.
 
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use super::{Handler, Step, answered};
+use super::{Handler, Step, wait_for_reply};
 use crate::fault::Caller;
 use crate::groups::{Joiner, refused_join};
 use crate::state::State;
@@ -33,8 +33,9 @@ impl Handler for JoinGroup {
         }
         let settings = &state.groups.settings;
         let sessions = settings.session_timeout_min_ms..=settings.session_timeout_max_ms;
-        let refused =
-            |member_id: StrBytes, code: Code| Step::Done(in_words_of(version, refused_join(member_id, code)));
+        let refused = |member_id: StrBytes, code: Code| {
+            Step::Done(adapt_to_version(version, refused_join(member_id, code)))
+        };
         if request.group_id.is_empty() {
             return refused(request.member_id, Code::InvalidGroupId);
         }
@@ -51,17 +52,17 @@ impl Handler for JoinGroup {
             must_know_id: version >= MEMBER_ID_REQUIRED_FROM_VERSION,
             can_skip_assignment: version >= SKIP_ASSIGNMENT_FROM_VERSION,
         };
-        let forgotten = refused_join(request.member_id.clone(), Code::NotCoordinator);
-        answered(state, forgotten, move |state, reply| {
+        let superseded = refused_join(request.member_id.clone(), Code::NotCoordinator);
+        wait_for_reply(state, superseded, move |state, reply| {
             let now_ms = state.now_ms;
             state.groups.join(&request, &joiner, now_ms, reply);
         })
-        .map(move |response| in_words_of(version, response))
+        .map(move |response| adapt_to_version(version, response))
     }
 }
 
 /// No protocol is no name or an empty one, by version.
-fn in_words_of(version: i16, response: JoinGroupResponse) -> JoinGroupResponse {
+fn adapt_to_version(version: i16, response: JoinGroupResponse) -> JoinGroupResponse {
     let name = response.protocol_name.clone().filter(|name| !name.is_empty());
     let none = (version < NULL_PROTOCOL_FROM_VERSION).then(StrBytes::default);
     response.with_protocol_name(name.or(none))
@@ -72,11 +73,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn without_a_protocol_old_versions_are_told_an_empty_name_and_new_ones_none() {
+    fn missing_protocol_is_empty_in_old_versions_and_null_in_new_ones() {
         let named = |version, name: Option<&'static str>| {
             let name = name.map(StrBytes::from_static_str);
             let response = JoinGroupResponse::default().with_protocol_name(name);
-            in_words_of(version, response).protocol_name.map(|name| name.to_string())
+            adapt_to_version(version, response).protocol_name.map(|name| name.to_string())
         };
         for none in [None, Some("")] {
             assert_eq!((named(6, none), named(7, none)), (Some(String::new()), None));

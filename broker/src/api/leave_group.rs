@@ -1,4 +1,4 @@
-//! LeaveGroup: members go, or an administrator removes them.
+//! Handles LeaveGroup, sent by a member that leaves or by an administrator who removes members.
 
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;

@@ -1,4 +1,4 @@
-//! ListGroups: the groups that this broker coordinates.
+//! Handles ListGroups, which lists the groups that this broker coordinates.
 
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::{GroupId, ListGroupsRequest, ListGroupsResponse};

@@ -1,4 +1,4 @@
-//! ListOffsets: log start and end, for consumers and for replicas, and look-ups by timestamp.
+//! Handles ListOffsets for consumers and replicas: log start, log end and lookups by timestamp.
 
 use std::collections::BTreeSet;
 
@@ -28,13 +28,13 @@ const READ_COMMITTED: i8 = 1;
 pub(crate) struct ListOffsets;
 
 /// An offset with its timestamp and leader epoch; -1 where there is none.
-struct Found {
+struct ListedOffset {
     timestamp: i64,
     offset: i64,
     leader_epoch: i32,
 }
 
-const NOT_FOUND: Found = Found { timestamp: -1, offset: -1, leader_epoch: -1 };
+const NOT_FOUND: ListedOffset = ListedOffset { timestamp: -1, offset: -1, leader_epoch: -1 };
 
 impl Handler for ListOffsets {
     type Request = ListOffsetsRequest;
@@ -42,12 +42,12 @@ impl Handler for ListOffsets {
     const VERSIONS: std::ops::RangeInclusive<i16> = 1..=7;
 
     fn handle(state: &mut State, caller: &Caller, request: ListOffsetsRequest) -> Step<ListOffsetsResponse> {
-        let mut asked = BTreeSet::new();
+        let mut requested = BTreeSet::new();
         let mut twice = BTreeSet::new();
         for topic in &request.topics {
             for partition in &topic.partitions {
                 let key = (topic.name.to_string(), partition.partition_index);
-                if !asked.insert(key.clone()) {
+                if !requested.insert(key.clone()) {
                     twice.insert(key);
                 }
             }
@@ -57,7 +57,7 @@ impl Handler for ListOffsets {
             let once = topic
                 .partitions
                 .iter()
-                .filter(|partition| asked.remove(&(topic.name.to_string(), partition.partition_index)));
+                .filter(|partition| requested.remove(&(topic.name.to_string(), partition.partition_index)));
             let partitions = once.map(|partition| {
                 let index = partition.partition_index;
                 let found = if twice.contains(&(topic.name.to_string(), index)) {
@@ -88,24 +88,25 @@ fn look_up(
     caller: &Caller,
     request: &ListOffsetsRequest,
     topic: &str,
-    asked: &ListOffsetsPartition,
-) -> Result<Found, Code> {
-    if !is_supported(asked.timestamp, caller.version) {
+    requested: &ListOffsetsPartition,
+) -> Result<ListedOffset, Code> {
+    if !is_supported(requested.timestamp, caller.version) {
         return Err(Code::UnsupportedVersion);
     }
-    let (replica, index, epoch) = (request.replica_id.0, asked.partition_index, asked.current_leader_epoch);
+    let (replica, index, epoch) =
+        (request.replica_id.0, requested.partition_index, requested.current_leader_epoch);
     let partition = if replica == DEBUGGING {
         state.replica(caller.broker, topic, index, epoch)?
     } else {
-        state.led(caller.broker, topic, index, epoch)?
+        state.leader_partition(caller.broker, topic, index, epoch)?
     };
     let readable = match replica {
         CONSUMER if request.isolation_level == READ_COMMITTED => partition.last_stable_offset(),
         CONSUMER => partition.high_watermark(),
         _ => partition.log.end(),
     };
-    Ok(match asked.timestamp {
-        LATEST => Found { timestamp: -1, offset: readable, leader_epoch: partition.leader_epoch },
+    Ok(match requested.timestamp {
+        LATEST => ListedOffset { timestamp: -1, offset: readable, leader_epoch: partition.leader_epoch },
         EARLIEST => earliest(partition),
         MAX_TIMESTAMP => by_record(partition.log.youngest(), readable),
         timestamp => by_record(partition.log.at_timestamp(timestamp), readable),
@@ -121,17 +122,17 @@ fn is_supported(timestamp: i64, version: i16) -> bool {
     }
 }
 
-fn earliest(partition: &Partition) -> Found {
+fn earliest(partition: &Partition) -> ListedOffset {
     let offset = partition.log.start();
     let leader_epoch = partition.log.epoch_at(offset).unwrap_or(-1);
-    Found { timestamp: -1, offset, leader_epoch }
+    ListedOffset { timestamp: -1, offset, leader_epoch }
 }
 
-fn by_record(found: Option<TimestampedOffset>, readable: i64) -> Found {
+fn by_record(found: Option<TimestampedOffset>, readable: i64) -> ListedOffset {
     match found.filter(|found| found.offset < readable) {
         None => NOT_FOUND,
         Some(TimestampedOffset { timestamp, offset, leader_epoch }) => {
-            Found { timestamp, offset, leader_epoch }
+            ListedOffset { timestamp, offset, leader_epoch }
         }
     }
 }

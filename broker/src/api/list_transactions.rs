@@ -1,4 +1,5 @@
-//! ListTransactions: the transactional ids that the asked broker coordinates (KIP-664, KIP-994).
+//! Handles ListTransactions, which lists the transactional ids that this broker coordinates (KIP-664,
+//! KIP-994).
 
 use kafka_protocol::messages::list_transactions_response::TransactionState;
 use kafka_protocol::messages::{

@@ -1,4 +1,4 @@
-//! Metadata: brokers, topics with their ids, leaders with their epochs.
+//! Handles Metadata, which returns brokers, topics with their ids, and leaders with their epochs.
 
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
@@ -16,7 +16,7 @@ use crate::state::{State, Topic};
 
 const BY_ID_FROM_VERSION: i16 = 12;
 /// Authorized operations that weren't asked for.
-pub(crate) const NOT_ASKED: i32 = i32::MIN;
+pub(crate) const OPERATIONS_OMITTED: i32 = i32::MIN;
 /// Read, write, create, delete, alter, describe, and describe and alter configs, as bits.
 const ALL_OPERATIONS: i32 = 0b1101_1111_1000;
 
@@ -32,19 +32,20 @@ impl Handler for Metadata {
             None => true,
             Some(topics) => caller.version == 0 && topics.is_empty(),
         };
-        let asked = || request.topics.iter().flatten();
-        if caller.version < BY_ID_FROM_VERSION && asked().any(|topic| is_by_id(topic) || topic.name.is_none())
+        let requested = || request.topics.iter().flatten();
+        if caller.version < BY_ID_FROM_VERSION
+            && requested().any(|topic| is_by_id(topic) || topic.name.is_none())
         {
-            return Step::Done(refused(asked()));
+            return Step::Done(refused(requested()));
         }
-        let by_id = asked().any(is_by_id);
+        let by_id = requested().any(is_by_id);
         let topics: Vec<MetadataResponseTopic> = if all {
             state.topics.iter().map(|(name, topic)| describe(state, name, topic)).collect()
         } else {
             let create = request.allow_auto_topic_creation || caller.version < 4;
             // One id, and names no longer count. What is asked for twice is answered once.
             let mut asked: Vec<&MetadataRequestTopic> =
-                asked().filter(|topic| !by_id || is_by_id(topic)).collect();
+                requested().filter(|topic| !by_id || is_by_id(topic)).collect();
             asked.sort_by(|one, other| (&one.name, one.topic_id).cmp(&(&other.name, other.topic_id)));
             asked.dedup();
             asked.into_iter().map(|topic| named(state, topic, create)).collect()
@@ -78,8 +79,8 @@ fn authorized(topic: MetadataResponseTopic) -> MetadataResponseTopic {
 }
 
 /// The answer to a request that asks for what its version doesn't know.
-fn refused<'a>(asked: impl Iterator<Item = &'a MetadataRequestTopic>) -> MetadataResponse {
-    let topics = asked.map(|topic| {
+fn refused<'a>(requested: impl Iterator<Item = &'a MetadataRequestTopic>) -> MetadataResponse {
+    let topics = requested.map(|topic| {
         MetadataResponseTopic::default()
             .with_error_code(Code::InvalidRequest.code())
             .with_name(Some(topic.name.clone().unwrap_or_default()))
@@ -88,16 +89,16 @@ fn refused<'a>(asked: impl Iterator<Item = &'a MetadataRequestTopic>) -> Metadat
     MetadataResponse::default().with_topics(topics.collect())
 }
 
-fn named(state: &mut State, asked: &MetadataRequestTopic, create: bool) -> MetadataResponseTopic {
+fn named(state: &mut State, requested: &MetadataRequestTopic, create: bool) -> MetadataResponseTopic {
     let refused = |name: Option<TopicName>, code: Code| {
         MetadataResponseTopic::default()
             .with_error_code(code.code())
             .with_name(name)
-            .with_topic_id(asked.topic_id)
-            .with_topic_authorized_operations(NOT_ASKED)
+            .with_topic_id(requested.topic_id)
+            .with_topic_authorized_operations(OPERATIONS_OMITTED)
     };
-    let Some(name) = asked.name.as_ref().filter(|_| !is_by_id(asked)) else {
-        let known = state.name_of(asked.topic_id).filter(|_| is_by_id(asked)).map(str::to_owned);
+    let Some(name) = requested.name.as_ref().filter(|_| !is_by_id(requested)) else {
+        let known = state.name_of(requested.topic_id).filter(|_| is_by_id(requested)).map(str::to_owned);
         let Some(name) = known else { return refused(None, Code::UnknownTopicId) };
         return describe(state, &name, &state.topics[&name]);
     };
@@ -142,15 +143,16 @@ pub(crate) fn check_legal(name: &str) -> Result<(), ApiError> {
 }
 
 fn describe(state: &State, name: &str, topic: &Topic) -> MetadataResponseTopic {
-    let partitions = (0..).zip(&topic.partitions).map(|(index, partition)| part(state, index, partition));
+    let partitions =
+        (0..).zip(&topic.partitions).map(|(index, partition)| describe_partition(state, index, partition));
     MetadataResponseTopic::default()
         .with_name(Some(TopicName(StrBytes::from_string(name.to_owned()))))
         .with_topic_id(topic.id)
         .with_partitions(partitions.collect())
-        .with_topic_authorized_operations(NOT_ASKED)
+        .with_topic_authorized_operations(OPERATIONS_OMITTED)
 }
 
-fn part(state: &State, index: i32, partition: &Partition) -> MetadataResponsePartition {
+fn describe_partition(state: &State, index: i32, partition: &Partition) -> MetadataResponsePartition {
     let ids = |brokers: &[i32]| brokers.iter().copied().map(BrokerId).collect::<Vec<_>>();
     let offline: Vec<i32> = partition.replicas.iter().copied().filter(|id| !state.is_up(*id)).collect();
     let code = if partition.leader.is_some() { 0 } else { Code::LeaderNotAvailable.code() };

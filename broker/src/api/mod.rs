@@ -1,5 +1,7 @@
-//! The requests that are modelled, one file a key. A handler is a function of the state; what must wait
-//! says for how long and is asked again whenever the state changes.
+//! Request handlers, one module per API key.
+//!
+//! A handler is a function of the cluster state. A request that must wait returns a deadline and is polled
+//! again whenever the state changes.
 
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
@@ -52,7 +54,7 @@ use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
 
 use crate::cluster::Cluster;
-use crate::connection::Refused;
+use crate::connection::ConnectionError;
 use crate::decode::decode;
 use crate::fault::{Caller, Change, Fault};
 use crate::state::State;
@@ -72,7 +74,7 @@ pub(crate) type Response<H> = <<H as Handler>::Request as Request>::Response;
 pub(crate) enum Step<R> {
     Done(R),
     /// It gets no answer (`acks=0`).
-    Silence,
+    NoResponse,
     /// It ends the connection.
     Close,
     Wait(Wait<R>),
@@ -96,41 +98,41 @@ impl<R: 'static> Step<R> {
                 let poll = move |state: &mut State, expired: bool| poll(state, expired).map(&mut change);
                 Self::Wait(Wait { until_ms, poll: Box::new(poll) })
             }
-            Self::Silence | Self::Close => self,
+            Self::NoResponse | Self::Close => self,
         }
     }
 }
 
 /// Waits as long as it takes for the answer that `ask` leaves the way open for: the state bounds it by
 /// timers of its own. `forgotten`: when the answer went to a later request of the same member.
-fn answered<R: Clone + Send + 'static>(
+fn wait_for_reply<R: Clone + Send + 'static>(
     state: &mut State,
-    forgotten: R,
-    ask: impl FnOnce(&mut State, oneshot::Sender<R>),
+    superseded: R,
+    submit: impl FnOnce(&mut State, oneshot::Sender<R>),
 ) -> Step<R> {
-    let (reply, mut answer) = oneshot::channel();
-    ask(state, reply);
+    let (reply, mut receiver) = oneshot::channel();
+    submit(state, reply);
     state.changed();
-    let poll = move |_: &mut State, _: bool| match answer.try_recv() {
+    let poll = move |_: &mut State, _: bool| match receiver.try_recv() {
         Err(TryRecvError::Empty) => None,
         Ok(response) => Some(response),
-        Err(TryRecvError::Closed) => Some(forgotten.clone()),
+        Err(TryRecvError::Closed) => Some(superseded.clone()),
     };
     Step::Wait(Wait { until_ms: i64::MAX, poll: Box::new(poll) })
 }
 
 /// What goes back on the connection.
 pub(crate) enum Reply {
-    Answer(Bytes),
+    Respond(Bytes),
     /// And then nothing is read for so long.
-    AnswerThenMute(Bytes, Duration),
+    RespondThenMute(Bytes, Duration),
     /// The broker sends the response, if there is one, and stops writing. It reads again after the mute.
     HangUpThenMute(Option<Bytes>, Duration),
-    Silence,
+    NoResponse,
     Close,
 }
 
-type Running<'a> = Pin<Box<dyn Future<Output = Result<Reply, Refused>> + Send + 'a>>;
+type Running<'a> = Pin<Box<dyn Future<Output = Result<Reply, ConnectionError>> + Send + 'a>>;
 
 /// One kind of request.
 pub(crate) struct Api {
@@ -211,13 +213,13 @@ async fn run<H: Handler>(
     caller: Caller,
     correlation_id: i32,
     mut body: Bytes,
-) -> Result<Reply, Refused>
+) -> Result<Reply, ConnectionError>
 where
     Response<H>: Send,
 {
     let version = caller.version;
     let refused = |what: &str, error: &dyn std::fmt::Display| {
-        Refused(format!("{:?} version {version}: {what}: {error}", caller.api))
+        ConnectionError(format!("{:?} version {version}: {what}: {error}", caller.api))
     };
     let request: H::Request = decode(&mut body, version).map_err(|error| refused("unreadable", &error))?;
     if !body.is_empty() {
@@ -230,7 +232,7 @@ where
         Fault::Pass => {}
         Fault::Answer(response) => {
             let frame = encode(&response, correlation_id, version).map_err(|e| refused("answer", &e))?;
-            return Ok(Reply::Answer(frame));
+            return Ok(Reply::Respond(frame));
         }
         Fault::Delay(duration) => tokio::time::sleep(duration).await,
         Fault::Drop => return Ok(Reply::Close),
@@ -240,7 +242,7 @@ where
             tokio::spawn(async move {
                 late.await;
                 // What lies in a queue of a broker's is gone with it.
-                if let Some(cluster) = cluster.as_seen_for(&caller).filter(|_| cluster.stops() == stops) {
+                if let Some(cluster) = cluster.view_for(&caller).filter(|_| cluster.stops() == stops) {
                     cluster.with(|state| drop(H::handle(state, &caller, request)));
                 }
             });
@@ -252,11 +254,11 @@ where
             (answered, change, mute, hangs_up) = (with.is_some(), with, Some(by), true)
         }
     }
-    let Some(cluster) = &cluster.as_seen_for(&caller) else { return Ok(Reply::Close) };
+    let Some(cluster) = &cluster.view_for(&caller) else { return Ok(Reply::Close) };
     let step = cluster.with(|state| H::handle(state, &caller, request));
     let response = match step {
         Step::Done(response) => response,
-        Step::Silence => return Ok(Reply::Silence),
+        Step::NoResponse => return Ok(Reply::NoResponse),
         Step::Close => return Ok(Reply::Close),
         Step::Wait(wait) => wait_for(cluster, wait).await,
     };
@@ -270,8 +272,8 @@ where
     let frame = encode(&response, correlation_id, version).map_err(|error| refused("answer", &error))?;
     Ok(match mute {
         Some(by) if hangs_up => Reply::HangUpThenMute(Some(frame), by),
-        Some(by) => Reply::AnswerThenMute(frame, by),
-        None => Reply::Answer(frame),
+        Some(by) => Reply::RespondThenMute(frame, by),
+        None => Reply::Respond(frame),
     })
 }
 

@@ -1,4 +1,4 @@
-//! OffsetCommit: offsets of partitions that exist, by members of the group or by clients without one.
+//! Handles OffsetCommit for existing partitions, from group members and from clients that are not members.
 
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::offset_commit_request::{

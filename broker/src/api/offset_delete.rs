@@ -1,4 +1,4 @@
-//! OffsetDelete: forgets offsets of topics that the group doesn't consume.
+//! Handles OffsetDelete, which deletes a group's offsets for topics that the group does not subscribe to.
 
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::offset_delete_response::{

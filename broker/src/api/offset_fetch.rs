@@ -1,4 +1,4 @@
-//! OffsetFetch: what a group has committed; of several groups from version 8 on.
+//! Handles OffsetFetch, which returns committed offsets. From version 8, a request can name several groups.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! OffsetForLeaderEpoch: where a leader epoch ended, so that a consumer can tell that a log was cut
-//! (KIP-320).
+//! Handles OffsetForLeaderEpoch, which returns the end offset of a leader epoch so that consumers can detect
+//! truncation (KIP-320).
 
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::offset_for_leader_epoch_response::{
@@ -28,7 +28,12 @@ impl Handler for OffsetForLeaderEpoch {
     ) -> Step<OffsetForLeaderEpochResponse> {
         let topics = request.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|asked| {
-                let led = state.led(caller.broker, &topic.topic, asked.partition, asked.current_leader_epoch);
+                let led = state.leader_partition(
+                    caller.broker,
+                    &topic.topic,
+                    asked.partition,
+                    asked.current_leader_epoch,
+                );
                 let code = led.as_ref().err().map_or(0, Code::code);
                 let known = led.ok().filter(|_| asked.leader_epoch != UNDEFINED.0);
                 let end = known.and_then(|led| led.log.end_of_epoch(asked.leader_epoch));

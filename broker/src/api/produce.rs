@@ -1,5 +1,5 @@
-//! Produce: each partition's one batch is checked and appended; with `acks=all` the answer waits until
-//! the high watermark has passed it.
+//! Handles Produce, which validates and appends one batch per partition. With `acks=all`, the response waits
+//! until the high watermark has passed the batch.
 
 use std::collections::BTreeSet;
 
@@ -31,7 +31,7 @@ const BY_ID_FROM_VERSION: i16 = 13;
 pub(crate) struct Produce;
 
 /// What is appended and waits to be replicated.
-struct Waiting {
+struct PendingAppend {
     topic: String,
     partition: i32,
     end: i64,
@@ -62,7 +62,7 @@ impl Handler for Produce {
                 };
                 if let Ok(Appended { end, .. }) = appended {
                     let row = (responses.len(), rows.len());
-                    waiting.push(Waiting {
+                    waiting.push(PendingAppend {
                         topic: topic.name.to_string(),
                         partition: partition.index,
                         end,
@@ -83,10 +83,10 @@ impl Handler for Produce {
         let response = ProduceResponse::default().with_responses(responses);
         match request.acks {
             NONE if has_error(&response) => Step::Close,
-            NONE => Step::Silence,
+            NONE => Step::NoResponse,
             ALL => {
                 let until_ms = state.now_ms + i64::from(request.timeout_ms.max(0));
-                replicated(state, caller.broker, waiting, response, until_ms)
+                wait_for_replication(state, caller.broker, waiting, response, until_ms)
             }
             _ => Step::Done(response),
         }
@@ -99,7 +99,8 @@ fn has_error(response: &ProduceResponse) -> bool {
 
 /// Why all partitions get one and the same error, whatever each of them holds.
 fn refuse_all(state: &State, caller: &Caller, request: &ProduceRequest) -> Option<Refusal> {
-    let explained = |code, message: &str| Some(Refusal { message: Some(message.to_owned()), ..bare(code) });
+    let explained =
+        |code, message: &str| Some(Refusal { message: Some(message.to_owned()), ..code_only(code) });
     let rows = || {
         request.topic_data.iter().flat_map(|topic| topic.partition_data.iter().map(move |row| (topic, row)))
     };
@@ -108,7 +109,7 @@ fn refuse_all(state: &State, caller: &Caller, request: &ProduceRequest) -> Optio
             Err(code) => return explained(code, "a batch that can't be read"),
             Ok(Some(header)) if header.magic == MAGIC && header.is_transactional() => {
                 if request.transactional_id.is_none() {
-                    return Some(bare(Code::TransactionalIdAuthorizationFailed));
+                    return Some(code_only(Code::TransactionalIdAuthorizationFailed));
                 }
                 break;
             }
@@ -119,7 +120,7 @@ fn refuse_all(state: &State, caller: &Caller, request: &ProduceRequest) -> Optio
     let mut producers = BTreeSet::new();
     for (_, row) in there {
         match sole_batch(row.records.as_deref().unwrap_or_default(), caller.version) {
-            Err(Code::UnknownServerError) => return Some(bare(Code::UnknownServerError)),
+            Err(Code::UnknownServerError) => return Some(code_only(Code::UnknownServerError)),
             Err(_) => {}
             Ok(batch) => producers.extend(
                 Header::read(batch)
@@ -145,15 +146,15 @@ fn verify(
 ) -> Result<(), Refusal> {
     let header = Header::read(batch).filter(|header| header.is_transactional() && header.has_producer());
     let (Some(header), Some(id)) = (header, &request.transactional_id) else { return Ok(()) };
-    let led = state.led(caller.broker, &key.0, key.1, -1).map_err(bare)?;
-    let goes_on =
+    let led = state.leader_partition(caller.broker, &key.0, key.1, -1).map_err(code_only)?;
+    let continues =
         |producer: &Producer| producer.open_since.is_some() && producer.epoch == header.producer_epoch;
-    if led.log.producers.get(header.producer_id).is_some_and(goes_on) {
+    if led.log.producers.get(header.producer_id).is_some_and(continues) {
         return Ok(());
     }
     // The partition's own memory is asked before the coordinator.
     if led.log.producers.get(header.producer_id).is_some_and(|known| known.epoch > header.producer_epoch) {
-        return Err(bare(Code::InvalidProducerEpoch));
+        return Err(code_only(Code::InvalidProducerEpoch));
     }
     let now_ms = state.now_ms;
     if let Some(partition) = state.partition_mut(&key.0, key.1) {
@@ -167,10 +168,10 @@ fn verify(
         }
         Some(_) => state.transactions.verify(id, producer, &key),
     };
-    let told = |code, message: String| Err(Refusal { message: Some(message), ..bare(code) });
+    let told = |code, message: String| Err(Refusal { message: Some(message), ..code_only(code) });
     match verified {
         Ok(()) => Ok(()),
-        Err(Code::ProducerFenced) => Err(bare(Code::InvalidProducerEpoch)),
+        Err(Code::ProducerFenced) => Err(code_only(Code::InvalidProducerEpoch)),
         Err(Code::TransactionAbortable) if caller.version < ABORTABLE_FROM_VERSION => {
             told(Code::InvalidTxnState, "Partition was not added to the transaction".to_owned())
         }
@@ -180,7 +181,7 @@ fn verify(
                 "Unable to verify the partition has been added to the transaction. Underlying error: {code}"
             ),
         ),
-        Err(code) => Err(bare(code)),
+        Err(code) => Err(code_only(code)),
     }
 }
 
@@ -193,21 +194,23 @@ fn append(
 ) -> Result<Appended, Refusal> {
     let broker = caller.broker;
     if topic.is_empty() && caller.version >= BY_ID_FROM_VERSION {
-        return Err(bare(Code::UnknownTopicId));
+        return Err(code_only(Code::UnknownTopicId));
     }
-    state.partition(topic, data.index).ok_or(bare(Code::UnknownTopicOrPartition))?;
-    let batch = sole_batch(data.records.as_deref().unwrap_or_default(), caller.version).map_err(bare)?;
+    state.partition(topic, data.index).ok_or(code_only(Code::UnknownTopicOrPartition))?;
+    let batch = sole_batch(data.records.as_deref().unwrap_or_default(), caller.version).map_err(code_only)?;
     verify(state, caller, request, (topic.to_owned(), data.index), batch)?;
     if !matches!(request.acks, ALL | NONE | LEADER) {
-        return Err(bare(Code::InvalidRequiredAcks));
+        return Err(code_only(Code::InvalidRequiredAcks));
     }
-    let in_sync = state.led(broker, topic, data.index, -1).map_err(bare)?.in_sync.len();
+    let in_sync = state.leader_partition(broker, topic, data.index, -1).map_err(code_only)?.in_sync.len();
     let now_ms = state.now_ms;
-    let Some(found) = state.topics.get_mut(topic) else { return Err(bare(Code::UnknownTopicOrPartition)) };
+    let Some(found) = state.topics.get_mut(topic) else {
+        return Err(code_only(Code::UnknownTopicOrPartition));
+    };
     let rules = found.configs.rules();
     let partition = &mut found.partitions[data.index as usize];
     if request.acks == ALL && in_sync < found.configs.in_sync_min(partition.replicas.len()) {
-        return Err(Refusal { tells_log_start: true, ..bare(Code::NotEnoughReplicas) });
+        return Err(Refusal { tells_log_start: true, ..code_only(Code::NotEnoughReplicas) });
     }
     let end = partition.log.end();
     let appended = partition.log.append(batch, &rules, partition.leader_epoch, now_ms);
@@ -223,7 +226,7 @@ fn append(
     appended
 }
 
-fn bare(code: Code) -> Refusal {
+fn code_only(code: Code) -> Refusal {
     Refusal { code, message: None, records: Vec::new(), tells_log_start: false }
 }
 
@@ -236,28 +239,28 @@ fn row(
 ) -> PartitionProduceResponse {
     let log_start = state.partition(topic, index).map_or(-1, |partition| partition.log.start());
     let row = PartitionProduceResponse::default().with_index(index);
-    let told_start = |row: PartitionProduceResponse, start: i64| {
+    let reported_start = |row: PartitionProduceResponse, start: i64| {
         if caller.version >= 5 { row.with_log_start_offset(start) } else { row }
     };
     match appended {
-        Ok(appended) => told_start(row, log_start)
+        Ok(appended) => reported_start(row, log_start)
             .with_base_offset(appended.base_offset)
             .with_log_append_time_ms(appended.log_append_time_ms),
         Err(refusal) => {
             let start = if refusal.tells_log_start { log_start } else { -1 };
-            let mut row = told_start(row, start)
+            let mut row = reported_start(row, start)
                 .with_error_code(refusal.code.code())
                 .with_base_offset(-1)
                 .with_log_append_time_ms(-1);
             if caller.version >= 8 {
-                row = explained(row, refusal);
+                row = with_error_details(row, refusal);
             }
-            tell_leader(state, caller, topic, row)
+            add_current_leader(state, caller, topic, row)
         }
     }
 }
 
-fn explained(row: PartitionProduceResponse, refusal: Refusal) -> PartitionProduceResponse {
+fn with_error_details(row: PartitionProduceResponse, refusal: Refusal) -> PartitionProduceResponse {
     let records = refusal.records.into_iter().map(|(index, message)| {
         BatchIndexAndErrorMessage::default()
             .with_batch_index(index)
@@ -266,7 +269,7 @@ fn explained(row: PartitionProduceResponse, refusal: Refusal) -> PartitionProduc
     row.with_record_errors(records.collect()).with_error_message(refusal.message.map(StrBytes::from_string))
 }
 
-fn tell_leader(
+fn add_current_leader(
     state: &State,
     caller: &Caller,
     topic: &str,
@@ -285,10 +288,10 @@ fn tell_leader(
 }
 
 /// Waits until all that was appended is replicated, has failed, or the time is over.
-fn replicated(
+fn wait_for_replication(
     state: &State,
     broker: i32,
-    mut waiting: Vec<Waiting>,
+    mut waiting: Vec<PendingAppend>,
     mut response: ProduceResponse,
     until_ms: i64,
 ) -> Step<ProduceResponse> {
@@ -308,8 +311,8 @@ fn replicated(
     Step::Wait(Wait { until_ms, poll: Box::new(poll) })
 }
 
-fn settle(state: &State, broker: i32, waiting: &mut Vec<Waiting>, response: &mut ProduceResponse) {
-    waiting.retain(|row| match state.replicated(broker, &row.topic, row.partition, row.end) {
+fn settle(state: &State, broker: i32, waiting: &mut Vec<PendingAppend>, response: &mut ProduceResponse) {
+    waiting.retain(|row| match state.replication_result(broker, &row.topic, row.partition, row.end) {
         None => true,
         Some(Ok(())) => false,
         Some(Err(code)) => {
@@ -319,7 +322,7 @@ fn settle(state: &State, broker: i32, waiting: &mut Vec<Waiting>, response: &mut
     });
 }
 
-fn fail(response: &mut ProduceResponse, row: &Waiting, code: Code) {
+fn fail(response: &mut ProduceResponse, row: &PendingAppend, code: Code) {
     let (topic, partition) = row.row;
     response.responses[topic].partition_responses[partition].error_code = code.code();
 }

@@ -1,9 +1,9 @@
-//! SyncGroup: a member fetches its assignment; the leader brings those of all.
+//! Handles SyncGroup. The group leader submits all assignments, and each member receives its own.
 
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 
-use super::{Handler, Step, answered};
+use super::{Handler, Step, wait_for_reply};
 use crate::fault::Caller;
 use crate::groups::refused_sync;
 use crate::state::State;
@@ -29,7 +29,7 @@ impl Handler for SyncGroup {
         if let Err(code) = state.check_coordinator(caller.broker, &request.group_id) {
             return Step::Done(refused_sync(code));
         }
-        answered(state, refused_sync(Code::NotCoordinator), move |state, reply| {
+        wait_for_reply(state, refused_sync(Code::NotCoordinator), move |state, reply| {
             let now_ms = state.now_ms;
             state.groups.sync(&request, now_ms, reply);
         })

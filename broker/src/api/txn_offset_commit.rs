@@ -1,4 +1,4 @@
-//! TxnOffsetCommit: offsets of a group that count from the transaction's commit on.
+//! Handles TxnOffsetCommit. The offsets take effect when the transaction commits.
 
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::txn_offset_commit_request::{
@@ -37,7 +37,7 @@ impl Handler for TxnOffsetCommit {
         };
         let topics = request.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|partition| {
-                let code = own_refusal(state, topic, partition).or(refused);
+                let code = partition_error(state, topic, partition).or(refused);
                 TxnOffsetCommitResponsePartition::default()
                     .with_partition_index(partition.partition_index)
                     .with_error_code(code.map_or(0, |code| code.code()))
@@ -51,7 +51,7 @@ impl Handler for TxnOffsetCommit {
 }
 
 /// What is wrong with one partition alone.
-fn own_refusal(
+fn partition_error(
     state: &State,
     topic: &TxnOffsetCommitRequestTopic,
     partition: &TxnOffsetCommitRequestPartition,
@@ -83,7 +83,7 @@ fn commit(state: &mut State, broker: i32, request: &TxnOffsetCommitRequest) -> R
     let mut accepted = Vec::new();
     for topic in &request.topics {
         for partition in &topic.partitions {
-            if own_refusal(state, topic, partition).is_some() {
+            if partition_error(state, topic, partition).is_some() {
                 continue;
             }
             let committed = Committed {

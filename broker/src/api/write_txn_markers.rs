@@ -1,5 +1,5 @@
-//! WriteTxnMarkers: markers of any producer id, transactional or not, which end whatever transaction
-//! stands open there. Any caller may, for there are no ACLs.
+//! Handles WriteTxnMarkers. A marker may name any producer id, transactional or not, and ends that producer's
+//! open transaction. Any client may send the request, because ACLs are not enforced.
 
 use std::collections::BTreeMap;
 
@@ -25,16 +25,16 @@ const NO_EPOCH: i16 = -1;
 pub(crate) struct WriteTxnMarkers;
 
 /// One marker for one partition.
-struct Row {
+struct MarkerWrite {
     producer_id: i64,
     key: Key,
-    progress: Progress,
+    progress: MarkerProgress,
 }
 
 #[derive(Clone, Copy)]
-enum Progress {
+enum MarkerProgress {
     /// Appended up to this offset, and to be replicated.
-    Waits(i64),
+    Replicating(i64),
     Ended(Result<(), Code>),
 }
 
@@ -58,10 +58,10 @@ impl Handler for WriteTxnMarkers {
                 for index in &topic.partition_indexes {
                     let key = (topic.name.to_string(), *index);
                     let progress = match append(state, broker, marker, &key) {
-                        Ok(end) => Progress::Waits(end),
-                        Err(code) => Progress::Ended(Err(code)),
+                        Ok(end) => MarkerProgress::Replicating(end),
+                        Err(code) => MarkerProgress::Ended(Err(code)),
                     };
-                    rows.push(Row { producer_id: marker.producer_id.0, key, progress });
+                    rows.push(MarkerWrite { producer_id: marker.producer_id.0, key, progress });
                 }
             }
         }
@@ -96,21 +96,21 @@ fn failed(request: &WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
             let name = topic.name.to_string();
             topic.partition_indexes.iter().map(move |index| (name.clone(), *index)).collect::<Vec<_>>()
         };
-        marker.topics.iter().flat_map(partitions).map(|key| Row {
+        marker.topics.iter().flat_map(partitions).map(|key| MarkerWrite {
             producer_id: marker.producer_id.0,
             key,
-            progress: Progress::Ended(Err(Code::UnknownServerError)),
+            progress: MarkerProgress::Ended(Err(Code::UnknownServerError)),
         })
     });
-    answer(&rows.collect::<Vec<_>>())
+    build_response(&rows.collect::<Vec<_>>())
 }
 
-fn append(state: &mut State, broker: i32, asked: &WritableTxnMarker, key: &Key) -> Result<i64, Code> {
+fn append(state: &mut State, broker: i32, requested: &WritableTxnMarker, key: &Key) -> Result<i64, Code> {
     let (topic, index) = (key.0.as_str(), key.1);
     if !is_here(state, broker, topic, index) {
         return Err(Code::UnknownTopicOrPartition);
     }
-    let in_sync = state.led(broker, topic, index, -1)?.in_sync.len();
+    let in_sync = state.leader_partition(broker, topic, index, -1)?.in_sync.len();
     let now_ms = state.now_ms;
     let found = state.topics.get_mut(topic).ok_or(Code::UnknownTopicOrPartition)?;
     let rules = found.configs.rules();
@@ -120,36 +120,41 @@ fn append(state: &mut State, broker: i32, asked: &WritableTxnMarker, key: &Key) 
     }
     let (leader_epoch, high_watermark) = (partition.leader_epoch, partition.high_watermark());
     let marker = Marker {
-        producer_id: asked.producer_id.0,
-        producer_epoch: asked.producer_epoch,
-        commit: asked.transaction_result,
-        coordinator_epoch: asked.coordinator_epoch,
+        producer_id: requested.producer_id.0,
+        producer_epoch: requested.producer_epoch,
+        commit: requested.transaction_result,
+        coordinator_epoch: requested.coordinator_epoch,
     };
     partition.log.append_marker(marker, &rules, leader_epoch, now_ms, high_watermark)?;
     Ok(partition.log.end())
 }
 
 /// None while followers are waited for.
-fn poll(state: &State, broker: i32, rows: &mut [Row], expired: bool) -> Option<WriteTxnMarkersResponse> {
+fn poll(
+    state: &State,
+    broker: i32,
+    rows: &mut [MarkerWrite],
+    expired: bool,
+) -> Option<WriteTxnMarkersResponse> {
     let mut waits = false;
     for row in rows.iter_mut() {
-        let Progress::Waits(end) = row.progress else { continue };
-        match state.replicated(broker, &row.key.0, row.key.1, end) {
-            Some(result) => row.progress = Progress::Ended(result),
-            None if expired => row.progress = Progress::Ended(Err(Code::RequestTimedOut)),
+        let MarkerProgress::Replicating(end) = row.progress else { continue };
+        match state.replication_result(broker, &row.key.0, row.key.1, end) {
+            Some(result) => row.progress = MarkerProgress::Ended(result),
+            None if expired => row.progress = MarkerProgress::Ended(Err(Code::RequestTimedOut)),
             None => waits = true,
         }
     }
-    (!waits).then(|| answer(rows))
+    (!waits).then(|| build_response(rows))
 }
 
 /// One entry a producer id; of several markers for one partition the last is answered.
-fn answer(rows: &[Row]) -> WriteTxnMarkersResponse {
+fn build_response(rows: &[MarkerWrite]) -> WriteTxnMarkersResponse {
     let mut by_producer: BTreeMap<i64, BTreeMap<&str, BTreeMap<i32, i16>>> = BTreeMap::new();
-    for Row { producer_id, key, progress } in rows {
+    for MarkerWrite { producer_id, key, progress } in rows {
         let code = match progress {
-            Progress::Ended(Err(code)) => code.code(),
-            Progress::Ended(Ok(())) | Progress::Waits(_) => 0,
+            MarkerProgress::Ended(Err(code)) => code.code(),
+            MarkerProgress::Ended(Ok(())) | MarkerProgress::Replicating(_) => 0,
         };
         let topics = by_producer.entry(*producer_id).or_default();
         topics.entry(&key.0).or_default().insert(key.1, code);

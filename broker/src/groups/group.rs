@@ -1,4 +1,4 @@
-//! A group: its members, its state, and what of it outlives its coordinator.
+//! One consumer group: its members, its state, and the part of the state that survives a coordinator change.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -9,7 +9,7 @@ use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
 use kafka_protocol::messages::{JoinGroupResponse, SyncGroupResponse};
 use kafka_protocol::protocol::StrBytes;
 
-use super::member::{Member, Present};
+use super::member::{ActiveMember, Member};
 use super::offsets::GroupOffsets;
 use super::subscription;
 
@@ -52,7 +52,7 @@ pub(super) struct InitialDelay {
 
 /// What a coordinator that takes over finds.
 #[derive(Debug, Clone, Default)]
-struct Stored {
+struct StoredGeneration {
     generation: i32,
     protocol_type: Option<StrBytes>,
     protocol: Option<StrBytes>,
@@ -72,7 +72,7 @@ pub struct Group {
     pub(super) protocol: Option<StrBytes>,
     pub(super) leader: Option<StrBytes>,
     /// In the order they came.
-    pub(super) members: Vec<Present>,
+    pub(super) members: Vec<ActiveMember>,
     /// Given an id, not joined yet; with the time until which they may.
     pub(super) pending: BTreeMap<StrBytes, i64>,
     /// Joined, their assignment not fetched yet.
@@ -84,7 +84,7 @@ pub struct Group {
     pub(super) initial_delay_ms: i64,
     /// What its members consume, where that is known.
     subscribed: Option<BTreeSet<String>>,
-    stored: Stored,
+    stored: StoredGeneration,
     pub offsets: GroupOffsets,
 }
 
@@ -106,7 +106,7 @@ impl Group {
             sync_until_ms: None,
             initial_delay_ms,
             subscribed: None,
-            stored: Stored::default(),
+            stored: StoredGeneration::default(),
             offsets: GroupOffsets::default(),
         }
     }
@@ -148,11 +148,11 @@ impl Group {
         self.subscribed.is_some()
     }
 
-    pub(super) fn find(&self, id: &str) -> Option<&Present> {
+    pub(super) fn find(&self, id: &str) -> Option<&ActiveMember> {
         self.members.iter().find(|present| present.member.id.as_str() == id)
     }
 
-    pub(super) fn find_mut(&mut self, id: &str) -> Option<&mut Present> {
+    pub(super) fn find_mut(&mut self, id: &str) -> Option<&mut ActiveMember> {
         self.members.iter_mut().find(|present| present.member.id.as_str() == id)
     }
 
@@ -177,7 +177,7 @@ impl Group {
         self.find(id).map(|_| ()).ok_or(Code::UnknownMemberId)
     }
 
-    pub(super) fn add(&mut self, present: Present, protocol_type: &StrBytes) {
+    pub(super) fn add(&mut self, present: ActiveMember, protocol_type: &StrBytes) {
         if self.members.is_empty() {
             self.protocol_type = Some(protocol_type.clone());
         }
@@ -197,7 +197,7 @@ impl Group {
     }
 
     pub(super) fn all_joined(&self) -> bool {
-        self.pending.is_empty() && self.members.iter().all(Present::is_joining)
+        self.pending.is_empty() && self.members.iter().all(ActiveMember::is_joining)
     }
 
     pub(super) fn rebalance_timeout_ms(&self) -> i64 {
@@ -259,7 +259,7 @@ impl Group {
     }
 
     /// What the leader gets to assign partitions by; the others get none.
-    pub(super) fn joined(&self, id: &StrBytes) -> JoinGroupResponse {
+    pub(super) fn join_response(&self, id: &StrBytes) -> JoinGroupResponse {
         let protocol = self.protocol.as_deref().unwrap_or_default();
         let described = self.members().map(|member| {
             JoinGroupResponseMember::default()
@@ -279,7 +279,7 @@ impl Group {
 
     /// This generation is what a coordinator that takes over will find.
     pub(super) fn store(&mut self) {
-        self.stored = Stored {
+        self.stored = StoredGeneration {
             generation: self.generation,
             protocol_type: self.protocol_type.clone(),
             protocol: self.protocol.clone(),
@@ -293,15 +293,15 @@ impl Group {
     /// over never was, and sessions begin anew.
     pub(super) fn reload(&mut self, now_ms: i64) {
         for present in &mut self.members {
-            present.answer_join(refused_join(present.member.id.clone(), Code::NotCoordinator));
+            present.respond_to_join(refused_join(present.member.id.clone(), Code::NotCoordinator));
             let code = Code::NotCoordinator.code();
-            present.answer_sync(SyncGroupResponse::default().with_error_code(code));
+            present.respond_to_sync(SyncGroupResponse::default().with_error_code(code));
         }
         let offsets = std::mem::take(&mut self.offsets);
         let stored = std::mem::take(&mut self.stored);
         let mut group = Self::new(self.initial_delay_ms);
         for member in stored.members {
-            let mut present = Present::new(member);
+            let mut present = ActiveMember::new(member);
             present.restart_session(now_ms);
             group.members.push(present);
         }

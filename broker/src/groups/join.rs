@@ -1,16 +1,17 @@
-//! Joining: who may, and when the group moves on (Kafka's `classicGroupJoin` and what follows from it).
+//! The join phase of a rebalance: which members may join, and when the phase completes (Kafka's
+//! `classicGroupJoin`).
 
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
 use kafka_protocol::protocol::StrBytes;
 
 use super::group::{Group, InitialDelay, JoinTimer, Phase, refused_join};
-use super::member::{Member, Present, Reply};
+use super::member::{ActiveMember, Member, Reply};
 
 /// A new member waits so long for its first join at most: its session begins when that is answered.
 const NEW_MEMBER_JOIN_MS: i64 = 300_000;
 
-/// Who joins, apart from what its request says.
+/// The properties of a joining client that are not part of its request body.
 #[derive(Debug, Clone)]
 pub struct Joiner {
     pub client_id: String,
@@ -54,7 +55,7 @@ impl Group {
         match self.phase {
             Phase::Empty => true,
             Phase::PreparingRebalance => {
-                known.is_some_and(Present::is_joining)
+                known.is_some_and(ActiveMember::is_joining)
                     || self.members.iter().filter(|present| present.is_joining()).count() < size_max
             }
             Phase::CompletingRebalance | Phase::Stable => known.is_some() || self.members.len() < size_max,
@@ -89,7 +90,7 @@ impl Group {
         now_ms: i64,
         reply: Reply<JoinGroupResponse>,
     ) {
-        let mut present = Present::new(Member {
+        let mut present = ActiveMember::new(Member {
             id,
             instance_id: request.group_instance_id.clone(),
             client_id: StrBytes::from_string(joiner.client_id.clone()),
@@ -106,7 +107,7 @@ impl Group {
             self.newly_joined = true;
         }
         self.add(present, &request.protocol_type);
-        self.rebalance_or_go_on(now_ms);
+        self.rebalance_or_complete_join(now_ms);
     }
 
     fn join_again(&mut self, request: &JoinGroupRequest, now_ms: i64, reply: Reply<JoinGroupResponse>) {
@@ -123,12 +124,12 @@ impl Group {
             Phase::PreparingRebalance | Phase::Empty => false,
         };
         if answered {
-            let _ = reply.send(self.joined(id));
+            let _ = reply.send(self.join_response(id));
         } else {
             if let Some(present) = self.find_mut(id) {
                 present.rejoin(request, reply);
             }
-            self.rebalance_or_go_on(now_ms);
+            self.rebalance_or_complete_join(now_ms);
         }
     }
 
@@ -151,8 +152,8 @@ impl Group {
             return refuse(reply, StrBytes::default(), Code::UnknownMemberId);
         };
         let fenced = Code::FencedInstanceId;
-        present.answer_join(refused_join(old.clone(), fenced).with_protocol_name(None));
-        present.answer_sync(super::refused_sync(fenced));
+        present.respond_to_join(refused_join(old.clone(), fenced).with_protocol_name(None));
+        present.respond_to_sync(super::refused_sync(fenced));
         present.member.id = id.clone();
         present.is_new = false;
         present.restart_session(now_ms);
@@ -160,7 +161,7 @@ impl Group {
         match self.phase {
             Phase::Stable if self.elected_protocol() == self.protocol => {
                 self.store();
-                let mut response = self.joined(&id);
+                let mut response = self.join_response(&id);
                 if joiner.can_skip_assignment {
                     response.skip_assignment = self.is_led_by(&id);
                 } else {
@@ -168,23 +169,23 @@ impl Group {
                     response.leader = leader_before.unwrap_or_default();
                     response.members.clear();
                 }
-                self.answer_join(&id, response);
+                self.respond_to_join(&id, response);
             }
-            Phase::Stable => self.rebalance_or_go_on(now_ms),
+            Phase::Stable => self.rebalance_or_complete_join(now_ms),
             Phase::CompletingRebalance => self.prepare_rebalance(now_ms),
-            Phase::PreparingRebalance | Phase::Empty => self.complete_join_if_all_are_in(now_ms),
+            Phase::PreparingRebalance | Phase::Empty => self.complete_join_if_all_joined(now_ms),
         }
     }
 
-    pub(super) fn answer_join(&mut self, id: &str, response: JoinGroupResponse) {
+    pub(super) fn respond_to_join(&mut self, id: &str, response: JoinGroupResponse) {
         if let Some(present) = self.find_mut(id) {
-            present.answer_join(response);
+            present.respond_to_join(response);
         }
     }
 
-    pub(super) fn rebalance_or_go_on(&mut self, now_ms: i64) {
+    pub(super) fn rebalance_or_complete_join(&mut self, now_ms: i64) {
         if self.phase == Phase::PreparingRebalance {
-            self.complete_join_if_all_are_in(now_ms);
+            self.complete_join_if_all_joined(now_ms);
         } else {
             self.prepare_rebalance(now_ms);
         }
@@ -216,7 +217,7 @@ impl Group {
     }
 
     /// Not in the first rebalance, which always lasts its delay.
-    pub(super) fn complete_join_if_all_are_in(&mut self, now_ms: i64) {
+    pub(super) fn complete_join_if_all_joined(&mut self, now_ms: i64) {
         let rebalances = self.phase == Phase::PreparingRebalance && self.previous != Phase::Empty;
         if rebalances && self.all_joined() {
             self.complete_join(now_ms);
@@ -239,7 +240,7 @@ impl Group {
     /// Whoever has joined is in; dynamic members that haven't are out, static ones stay.
     pub(super) fn complete_join(&mut self, now_ms: i64) {
         self.join_timer = None;
-        let late = |present: &&Present| !present.is_joining() && present.member.instance_id.is_none();
+        let late = |present: &&ActiveMember| !present.is_joining() && present.member.instance_id.is_none();
         let late: Vec<StrBytes> =
             self.members.iter().filter(late).map(|present| present.member.id.clone()).collect();
         late.iter().for_each(|id| self.remove(id));
@@ -249,9 +250,9 @@ impl Group {
         self.begin_generation(now_ms);
         let ids: Vec<StrBytes> = self.members().map(|member| member.id.clone()).collect();
         for id in ids {
-            let response = self.joined(&id);
+            let response = self.join_response(&id);
             let Some(present) = self.find_mut(&id) else { continue };
-            present.answer_join(response);
+            present.respond_to_join(response);
             present.restart_session(now_ms);
             present.is_new = false;
             self.unsynced.insert(id);
@@ -262,12 +263,12 @@ impl Group {
     }
 
     fn elect_joined_leader(&mut self) -> bool {
-        let joining = |id: &StrBytes| self.find(id).is_some_and(Present::is_joining);
+        let joining = |id: &StrBytes| self.find(id).is_some_and(ActiveMember::is_joining);
         if self.leader.as_ref().is_some_and(joining) {
             return true;
         }
-        let heir = self.members.iter().find(|present| present.is_joining());
-        let Some(heir) = heir.map(|present| present.member.id.clone()) else { return false };
+        let successor = self.members.iter().find(|present| present.is_joining());
+        let Some(heir) = successor.map(|present| present.member.id.clone()) else { return false };
         self.leader = Some(heir);
         true
     }

@@ -1,4 +1,4 @@
-//! One member of a group.
+//! One member of a consumer group.
 
 use bytes::Bytes;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol as Protocol;
@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 /// Takes the answer of a request that waits; it goes nowhere when its connection has ended.
 pub type Reply<R> = oneshot::Sender<R>;
 
-/// What is kept of a member with its group (`__consumer_offsets` in Kafka).
+/// The stored metadata of a group member. Kafka keeps it in `__consumer_offsets`.
 #[derive(Debug, Clone)]
 pub struct Member {
     pub id: StrBytes,
@@ -37,7 +37,7 @@ impl Member {
 
 /// A member, and what it is doing now.
 #[derive(Debug)]
-pub struct Present {
+pub struct ActiveMember {
     pub member: Member,
     /// Its first join isn't answered yet: it may wait for that longer than a session lasts, not for ever.
     pub is_new: bool,
@@ -47,7 +47,7 @@ pub struct Present {
     syncing: Option<Reply<SyncGroupResponse>>,
 }
 
-impl Present {
+impl ActiveMember {
     pub fn new(member: Member) -> Self {
         Self { member, is_new: false, session_until_ms: None, joining: None, syncing: None }
     }
@@ -73,18 +73,18 @@ impl Present {
     }
 
     /// A member that waits for the group can't send heartbeats: it counts as alive.
-    pub fn is_excused(&self) -> bool {
+    pub fn is_awaiting_rebalance(&self) -> bool {
         !self.is_new && (self.joining.is_some() || self.syncing.is_some())
     }
 
-    pub fn answer_join(&mut self, response: JoinGroupResponse) {
+    pub fn respond_to_join(&mut self, response: JoinGroupResponse) {
         if let Some(reply) = self.joining.take() {
             let _ = reply.send(response);
         }
     }
 
     /// Whether anybody waited for it.
-    pub fn answer_sync(&mut self, response: SyncGroupResponse) -> bool {
+    pub fn respond_to_sync(&mut self, response: SyncGroupResponse) -> bool {
         let Some(reply) = self.syncing.take() else { return false };
         let _ = reply.send(response);
         true

@@ -1,4 +1,4 @@
-//! Life in a group after joining: fetching the assignment, heartbeats, leaving, and what time does.
+//! Group membership after the join: SyncGroup, heartbeats, leaving and timeouts.
 
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::leave_group_request::MemberIdentity;
@@ -8,11 +8,11 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 
 use super::group::{Group, JoinTimer, Phase, refused_join};
-use super::member::{Present, Reply};
+use super::member::{ActiveMember, Reply};
 use super::refused_sync;
 
 /// What falls due in a group.
-enum Due {
+enum GroupTimer {
     Join(JoinTimer),
     Sync,
     Session(StrBytes),
@@ -37,14 +37,14 @@ impl Group {
                 if let Some(present) = self.find_mut(id) {
                     present.sync(reply);
                 }
-                self.has_synced(id);
+                self.mark_synced(id);
                 if self.is_led_by(id) {
                     self.assign(request, now_ms);
                 }
             }
             Phase::Stable => {
-                self.has_synced(id);
-                let _ = reply.send(self.synced(id));
+                self.mark_synced(id);
+                let _ = reply.send(self.sync_response(id));
             }
         }
     }
@@ -65,7 +65,7 @@ impl Group {
         Ok(())
     }
 
-    fn has_synced(&mut self, id: &str) {
+    fn mark_synced(&mut self, id: &str) {
         self.unsynced.remove(id.as_bytes());
         if self.unsynced.is_empty() {
             self.sync_until_ms = None;
@@ -82,16 +82,16 @@ impl Group {
         self.store();
         let ids: Vec<StrBytes> = self.members().map(|member| member.id.clone()).collect();
         for id in ids {
-            let response = self.synced(&id);
+            let response = self.sync_response(&id);
             if let Some(present) = self.find_mut(&id)
-                && present.answer_sync(response)
+                && present.respond_to_sync(response)
             {
                 present.restart_session(now_ms);
             }
         }
     }
 
-    fn synced(&self, id: &str) -> SyncGroupResponse {
+    fn sync_response(&self, id: &str) -> SyncGroupResponse {
         let assignment = self.find(id).map(|present| present.member.assignment.clone());
         SyncGroupResponse::default()
             .with_protocol_type(self.protocol_type.clone())
@@ -102,7 +102,7 @@ impl Group {
     pub(super) fn fail_syncs(&mut self, code: Code) {
         for present in &mut self.members {
             present.member.assignment.clear();
-            present.answer_sync(refused_sync(code));
+            present.respond_to_sync(refused_sync(code));
         }
     }
 
@@ -111,14 +111,14 @@ impl Group {
         if request.generation_id != self.generation {
             return Err(Code::IllegalGeneration);
         }
-        self.heard_of(&request.member_id, now_ms);
+        self.renew_session(&request.member_id, now_ms);
         match self.phase {
             Phase::PreparingRebalance => Err(Code::RebalanceInProgress),
             Phase::CompletingRebalance | Phase::Stable | Phase::Empty => Ok(()),
         }
     }
 
-    pub(super) fn heard_of(&mut self, id: &str, now_ms: i64) {
+    pub(super) fn renew_session(&mut self, id: &str, now_ms: i64) {
         if let Some(present) = self.find_mut(id) {
             present.restart_session(now_ms);
         }
@@ -128,10 +128,10 @@ impl Group {
         let mut responses = Vec::new();
         for one in leaving {
             let left = self.leave_one(one);
-            responses.push(super::left(one, left.err()));
+            responses.push(super::leave_response(one, left.err()));
         }
         if responses.iter().any(|response| response.error_code == 0) && self.phase != Phase::Empty {
-            self.rebalance_or_go_on(now_ms);
+            self.rebalance_or_complete_join(now_ms);
         }
         responses
     }
@@ -147,7 +147,7 @@ impl Group {
             }
             leaving.member_id.clone()
         };
-        self.answer_join(&id, refused_join(StrBytes::default(), Code::UnknownMemberId));
+        self.respond_to_join(&id, refused_join(StrBytes::default(), Code::UnknownMemberId));
         self.remove(&id);
         Ok(())
     }
@@ -163,29 +163,29 @@ impl Group {
         while let Some((due_ms, due)) = self.next_due().filter(|(due_ms, _)| *due_ms <= now_ms) {
             fired = true;
             match due {
-                Due::Join(timer) => {
+                GroupTimer::Join(timer) => {
                     self.join_timer = None;
                     self.join_timer_is_due(timer, due_ms);
                 }
-                Due::Sync => self.expel_unsynced(due_ms),
-                Due::Session(id) => self.session_is_over(&id, due_ms),
-                Due::Pending(id) => {
+                GroupTimer::Sync => self.expel_unsynced(due_ms),
+                GroupTimer::Session(id) => self.expire_session(&id, due_ms),
+                GroupTimer::Pending(id) => {
                     self.remove(&id);
-                    self.go_on_without(due_ms);
+                    self.rebalance_after_removal(due_ms);
                 }
             }
         }
         fired
     }
 
-    fn next_due(&self) -> Option<(i64, Due)> {
-        let join = self.join_timer.map(|timer| (timer.due_ms, Due::Join(timer)));
-        let sync = self.sync_until_ms.map(|due_ms| (due_ms, Due::Sync));
-        let session = |present: &Present| {
-            present.session_until_ms.map(|due_ms| (due_ms, Due::Session(present.member.id.clone())))
+    fn next_due(&self) -> Option<(i64, GroupTimer)> {
+        let join = self.join_timer.map(|timer| (timer.due_ms, GroupTimer::Join(timer)));
+        let sync = self.sync_until_ms.map(|due_ms| (due_ms, GroupTimer::Sync));
+        let session = |present: &ActiveMember| {
+            present.session_until_ms.map(|due_ms| (due_ms, GroupTimer::Session(present.member.id.clone())))
         };
         let sessions = self.members.iter().filter_map(session);
-        let pending = self.pending.iter().map(|(id, due_ms)| (*due_ms, Due::Pending(id.clone())));
+        let pending = self.pending.iter().map(|(id, due_ms)| (*due_ms, GroupTimer::Pending(id.clone())));
         join.into_iter().chain(sync).chain(sessions).chain(pending).min_by_key(|(due_ms, _)| *due_ms)
     }
 
@@ -200,21 +200,21 @@ impl Group {
         self.prepare_rebalance(now_ms);
     }
 
-    fn session_is_over(&mut self, id: &StrBytes, now_ms: i64) {
+    fn expire_session(&mut self, id: &StrBytes, now_ms: i64) {
         let Some(present) = self.find_mut(id) else { return };
         present.session_until_ms = None;
-        if present.is_excused() {
+        if present.is_awaiting_rebalance() {
             return;
         }
-        present.answer_join(refused_join(StrBytes::default(), Code::UnknownMemberId));
+        present.respond_to_join(refused_join(StrBytes::default(), Code::UnknownMemberId));
         self.remove(id);
         match self.phase {
             Phase::Stable | Phase::CompletingRebalance => self.prepare_rebalance(now_ms),
-            Phase::PreparingRebalance | Phase::Empty => self.go_on_without(now_ms),
+            Phase::PreparingRebalance | Phase::Empty => self.rebalance_after_removal(now_ms),
         }
     }
 
-    fn go_on_without(&mut self, now_ms: i64) {
+    fn rebalance_after_removal(&mut self, now_ms: i64) {
         if self.phase == Phase::PreparingRebalance && self.all_joined() {
             self.complete_join(now_ms);
         }

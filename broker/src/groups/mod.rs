@@ -1,6 +1,7 @@
-//! The group coordinator: consumer groups by the classic protocol, and their offsets. A pure value of
-//! (request, time); a member that has to wait leaves a [`Reply`] behind. Knows nothing of brokers: which
-//! of them coordinates a group is decided in `coordinator.rs`.
+//! The group coordinator: consumer groups of the classic protocol, and their offsets.
+//!
+//! The coordinator is a pure state machine of requests and time. A member that must wait leaves a [`Reply`].
+//! This module does not know which broker coordinates a group. `State::coordinator` decides that.
 
 mod group;
 mod join;
@@ -26,7 +27,7 @@ pub use join::Joiner;
 pub use member::{Member, Reply};
 pub use offsets::{Committed, Committer, GroupOffsets};
 
-/// Kafka's defaults.
+/// The settings of the group coordinator. The defaults are Kafka's.
 #[derive(Debug, Clone)]
 pub struct GroupSettings {
     /// `group.initial.rebalance.delay.ms`.
@@ -154,7 +155,7 @@ impl Groups {
     pub fn leave(&mut self, id: &str, leaving: &[MemberIdentity], now_ms: i64) -> Vec<MemberResponse> {
         match self.by_id.get_mut(id) {
             Some(group) => group.leave(leaving, now_ms),
-            None => leaving.iter().map(|one| left(one, Some(Code::UnknownMemberId))).collect(),
+            None => leaving.iter().map(|one| leave_response(one, Some(Code::UnknownMemberId))).collect(),
         }
     }
 
@@ -174,7 +175,7 @@ impl Groups {
         let group = self.get_or_create(id);
         group.check_commit(committer, false)?;
         if matches!(group.phase(), Phase::Stable | Phase::PreparingRebalance) {
-            group.heard_of(committer.member_id, now_ms);
+            group.renew_session(committer.member_id, now_ms);
         }
         Ok(&mut group.offsets)
     }
@@ -245,7 +246,7 @@ pub(crate) fn refused_sync(code: Code) -> SyncGroupResponse {
     SyncGroupResponse::default().with_error_code(code.code())
 }
 
-pub(crate) fn left(leaving: &MemberIdentity, code: Option<Code>) -> MemberResponse {
+pub(crate) fn leave_response(leaving: &MemberIdentity, code: Option<Code>) -> MemberResponse {
     MemberResponse::default()
         .with_member_id(leaving.member_id.clone())
         .with_group_instance_id(leaving.group_instance_id.clone())

@@ -1,4 +1,4 @@
-//! The offsets a group has committed, and those that wait for a transaction's end.
+//! A group's committed offsets, and the offsets that are pending in open transactions.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +21,8 @@ pub struct Committed {
     pub expires_ms: Option<i64>,
 }
 
-/// Who commits, by what its request says; a client that isn't a member gives generation -1 and no id.
+/// The identity in an offset commit request. A client that is not a member sends generation -1 and no member
+/// id.
 #[derive(Debug, Clone, Copy)]
 pub struct Committer<'a> {
     pub member_id: &'a str,

@@ -1,4 +1,5 @@
-//! The one thing a coordinator reads of what members tell each other: the topics they subscribe to.
+//! Reads the subscribed topics from a member's protocol metadata. The coordinator reads nothing else of that
+//! metadata.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +23,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_subscription_to_more_topics_than_it_can_hold_is_none() {
+    fn subscription_with_an_impossible_topic_count_is_rejected() {
         let claimed = [&0_i16.to_be_bytes()[..], &i32::MAX.to_be_bytes(), &[0; 40]].concat();
         assert_eq!(topics(claimed.into()), None);
     }

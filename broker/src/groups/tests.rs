@@ -1,4 +1,4 @@
-//! The group coordinator's promises, one a test; time is what a test says.
+//! Tests of the group coordinator, with a manual clock.
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError as Code;
@@ -23,7 +23,7 @@ fn text(value: &str) -> StrBytes {
 }
 
 /// A group with a clock, and members that know only what they were answered.
-struct World {
+struct GroupFixture {
     groups: Groups,
     now_ms: i64,
     joins: u32,
@@ -37,7 +37,7 @@ struct Client {
     generation: i32,
 }
 
-impl World {
+impl GroupFixture {
     fn new() -> Self {
         Self { groups: Groups::new(GroupSettings::default(), 0), now_ms: 0, joins: 0 }
     }
@@ -86,10 +86,10 @@ impl World {
     }
 
     /// A dynamic member that was told its id.
-    fn introduce(&mut self) -> StrBytes {
-        let told = self.try_join("", None, &["range"]).try_recv().unwrap();
-        assert_eq!(told.error_code, Code::MemberIdRequired.code());
-        told.member_id
+    fn obtain_member_id(&mut self) -> StrBytes {
+        let response = self.try_join("", None, &["range"]).try_recv().unwrap();
+        assert_eq!(response.error_code, Code::MemberIdRequired.code());
+        response.member_id
     }
 
     fn try_sync(
@@ -129,15 +129,15 @@ impl World {
 
     /// A stable group of so many members, the first of which leads.
     fn stable(&mut self, instances: &[Option<&str>]) -> Vec<Client> {
-        let answers: Vec<_> = instances
+        let responses: Vec<_> = instances
             .iter()
             .map(|instance| {
-                let id = if instance.is_none() { self.introduce() } else { StrBytes::default() };
+                let id = if instance.is_none() { self.obtain_member_id() } else { StrBytes::default() };
                 self.try_join(&id, *instance, &["range"])
             })
             .collect();
         self.wait(2 * DELAY_MS);
-        let clients: Vec<Client> = answers
+        let clients: Vec<Client> = responses
             .into_iter()
             .zip(instances)
             .map(|(mut answer, instance)| client(&answer.try_recv().unwrap(), *instance))
@@ -148,9 +148,9 @@ impl World {
 
     fn assign(&mut self, clients: &[Client]) {
         let all: Vec<(&Client, &str)> = clients.iter().map(|client| (client, "work")).collect();
-        let mut answers: Vec<_> = clients[1..].iter().map(|client| self.try_sync(client, &[])).collect();
-        answers.push(self.try_sync(&clients[0], &all));
-        for mut answer in answers {
+        let mut responses: Vec<_> = clients[1..].iter().map(|client| self.try_sync(client, &[])).collect();
+        responses.push(self.try_sync(&clients[0], &all));
+        for mut answer in responses {
             assert_eq!(answer.try_recv().unwrap().assignment, Bytes::from_static(b"work"));
         }
         assert_eq!(self.phase(), Phase::Stable);
@@ -187,8 +187,8 @@ fn subscription() -> Bytes {
 
 #[test]
 fn a_first_rebalance_waits_for_others_and_its_first_member_leads() {
-    let mut world = World::new();
-    let (first, second) = (world.introduce(), world.introduce());
+    let mut world = GroupFixture::new();
+    let (first, second) = (world.obtain_member_id(), world.obtain_member_id());
     let mut first = world.try_join(&first, None, &["range"]);
     world.wait(DELAY_MS - 1);
     let mut second = world.try_join(&second, None, &["range"]);
@@ -204,22 +204,22 @@ fn a_first_rebalance_waits_for_others_and_its_first_member_leads() {
 
 #[test]
 fn members_agree_on_the_protocol_that_most_prefer_of_those_that_all_support() {
-    let mut world = World::new();
-    let ids = [world.introduce(), world.introduce(), world.introduce()];
+    let mut world = GroupFixture::new();
+    let ids = [world.obtain_member_id(), world.obtain_member_id(), world.obtain_member_id()];
     let offers = [&["sticky", "range", "mine"][..], &["range", "sticky"], &["range", "sticky"]];
-    let mut answers: Vec<_> =
+    let mut responses: Vec<_> =
         ids.iter().zip(offers).map(|(id, offer)| world.try_join(id, None, offer)).collect();
     let mut stranger = world.try_join("", None, &["mine"]);
     assert_eq!(stranger.try_recv().unwrap().error_code, Code::InconsistentGroupProtocol.code());
     world.wait(2 * DELAY_MS);
-    for answer in &mut answers {
+    for answer in &mut responses {
         assert_eq!(answer.try_recv().unwrap().protocol_name.as_deref(), Some("range"));
     }
 }
 
 #[test]
 fn a_member_that_leaves_makes_the_others_rejoin() {
-    let mut world = World::new();
+    let mut world = GroupFixture::new();
     let clients = world.stable(&[None, None]);
     assert_eq!(world.leave(&clients[1]), 0);
     assert_eq!(world.leave(&clients[1]), Code::UnknownMemberId.code());
@@ -232,7 +232,7 @@ fn a_member_that_leaves_makes_the_others_rejoin() {
 
 #[test]
 fn a_silent_member_is_expelled_when_its_session_is_over_and_not_before() {
-    let mut world = World::new();
+    let mut world = GroupFixture::new();
     let clients = world.stable(&[None, None]);
     world.wait(SESSION_MS - 1);
     world.heartbeat(&clients[0]).unwrap();
@@ -244,25 +244,25 @@ fn a_silent_member_is_expelled_when_its_session_is_over_and_not_before() {
 }
 
 #[test]
-fn timers_fire_at_their_own_times_however_late_they_are_looked_at() {
-    let mut often = World::new();
-    let mut once = World::new();
+fn timers_fire_at_their_due_times_even_when_polled_late() {
+    let mut often = GroupFixture::new();
+    let mut once = GroupFixture::new();
     for world in [&mut often, &mut once] {
         let clients = world.stable(&[None, None]);
         world.leave(&clients[1]);
     }
     (0..REBALANCE_MS).step_by(100).for_each(|_| often.wait(100));
     once.wait(REBALANCE_MS);
-    let seen = |world: &World| (world.phase(), world.group().since_ms(), world.group().generation());
+    let seen = |world: &GroupFixture| (world.phase(), world.group().since_ms(), world.group().generation());
     assert_eq!(seen(&often), seen(&once));
     assert_eq!(seen(&once).0, Phase::Empty);
 }
 
 #[test]
-fn who_has_not_rejoined_when_the_rebalance_times_out_is_out_and_another_leads() {
-    let mut world = World::new();
+fn member_that_misses_the_rebalance_timeout_is_removed_and_another_leads() {
+    let mut world = GroupFixture::new();
     let clients = world.stable(&[None, None]);
-    let newcomer = world.introduce();
+    let newcomer = world.obtain_member_id();
     let mut newcomer = world.try_join(&newcomer, None, &["range"]);
     let mut second = world.try_join(&clients[1].id, None, &["range"]);
     for _ in 0..REBALANCE_MS / 1_000 {
@@ -276,8 +276,8 @@ fn who_has_not_rejoined_when_the_rebalance_times_out_is_out_and_another_leads() 
 }
 
 #[test]
-fn who_does_not_fetch_its_assignment_in_time_is_out() {
-    let mut world = World::new();
+fn member_that_does_not_sync_in_time_is_removed() {
+    let mut world = GroupFixture::new();
     let clients = world.stable(&[None, None]);
     let mut first = world.try_join(&clients[0].id, None, &["range"]);
     let mut second = world.try_join(&clients[1].id, None, &["range"]);
@@ -294,8 +294,8 @@ fn who_does_not_fetch_its_assignment_in_time_is_out() {
 }
 
 #[test]
-fn a_static_member_comes_back_to_its_assignment_and_its_old_self_is_fenced() {
-    let mut world = World::new();
+fn returning_static_member_keeps_its_assignment_and_fences_its_old_id() {
+    let mut world = GroupFixture::new();
     let clients = world.stable(&[Some("one"), Some("two")]);
     let back = world.try_join("", Some("two"), &["range"]).try_recv().unwrap();
     assert_eq!((back.generation_id, world.phase()), (1, Phase::Stable));
@@ -311,9 +311,9 @@ fn a_static_member_comes_back_to_its_assignment_and_its_old_self_is_fenced() {
 
 #[test]
 fn a_new_coordinator_knows_the_last_generation_that_was_complete() {
-    let mut world = World::new();
+    let mut world = GroupFixture::new();
     let clients = world.stable(&[None]);
-    let newcomer = world.introduce();
+    let newcomer = world.obtain_member_id();
     let mut newcomer = world.try_join(&newcomer, None, &["range"]);
     assert_eq!(world.phase(), Phase::PreparingRebalance);
     world.groups.reload(GROUP, world.now_ms);
@@ -326,7 +326,7 @@ fn a_new_coordinator_knows_the_last_generation_that_was_complete() {
 
 #[test]
 fn offsets_are_committed_by_members_of_this_generation_or_while_there_are_none() {
-    let mut world = World::new();
+    let mut world = GroupFixture::new();
     assert_eq!(world.commit(NO_MEMBER, 1), Ok(()));
     let member = &world.stable(&[None])[0];
     let of = |generation| Committer { member_id: &member.id, instance_id: None, generation };
@@ -344,8 +344,8 @@ fn offsets_are_committed_by_members_of_this_generation_or_while_there_are_none()
 #[test]
 fn offsets_of_a_transaction_count_when_it_commits_unless_newer_ones_came() {
     const PRODUCER: i64 = 7;
-    let mut world = World::new();
-    let pend = |world: &mut World, offset| {
+    let mut world = GroupFixture::new();
+    let pend = |world: &mut GroupFixture, offset| {
         let offsets = world.groups.committing_pending(GROUP, NO_MEMBER).unwrap();
         offsets.commit_pending(PRODUCER, ("orders".to_owned(), 0), committed(offset, 0));
     };
@@ -365,7 +365,7 @@ fn offsets_of_a_transaction_count_when_it_commits_unless_newer_ones_came() {
 
 #[test]
 fn offsets_outlive_their_group_by_the_retention() {
-    let mut world = World::new();
+    let mut world = GroupFixture::new();
     let retention_ms = world.groups.settings.offsets_retention_ms;
     let check_ms = world.groups.settings.retention_check_ms;
     let member = world.stable(&[None])[0].clone();
@@ -384,8 +384,8 @@ fn offsets_outlive_their_group_by_the_retention() {
 }
 
 #[test]
-fn only_a_group_without_members_is_deleted_and_only_what_nobody_consumes_is_forgotten() {
-    let mut world = World::new();
+fn only_empty_groups_and_unsubscribed_offsets_can_be_deleted() {
+    let mut world = GroupFixture::new();
     let member = world.stable(&[None])[0].clone();
     assert_eq!(world.groups.delete(GROUP), Err(Code::NonEmptyGroup));
     assert!(world.groups.deleting_offsets(GROUP).unwrap().is_subscribed("orders"));

@@ -1,9 +1,9 @@
-//! Transactions that have ended: which were aborted (a `read_committed` fetch lists them), and which
-//! markers the followers don't have yet.
+//! Tracks ended transactions: the aborted ones, which a `read_committed` fetch lists, and those whose marker
+//! is not replicated yet.
 
 use std::collections::BTreeSet;
 
-/// As a fetch response lists it.
+/// An aborted transaction, as a fetch response lists it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AbortedTransaction {
     pub producer_id: i64,
@@ -13,7 +13,7 @@ pub struct AbortedTransaction {
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Ended {
+struct EndedTransaction {
     first_offset: i64,
     marker: i64,
 }
@@ -22,7 +22,7 @@ struct Ended {
 pub struct Aborted {
     aborted: Vec<AbortedTransaction>,
     /// Committed or aborted; those whose marker was replicated are dropped as the watermark is asked for.
-    ended: Vec<Ended>,
+    ended: Vec<EndedTransaction>,
 }
 
 impl Aborted {
@@ -35,7 +35,7 @@ impl Aborted {
         replicated: i64,
     ) {
         self.ended.retain(|ended| ended.marker >= replicated);
-        self.ended.push(Ended { first_offset, marker });
+        self.ended.push(EndedTransaction { first_offset, marker });
         if !committed {
             self.aborted.push(AbortedTransaction { producer_id, first_offset, last_offset: marker });
         }

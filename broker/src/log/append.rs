@@ -1,5 +1,5 @@
-//! What a leader does with a batch that it is to append: the checks in Kafka's order
-//! (`UnifiedLog.append`, `LogValidator`), then the assigned offset.
+//! Appends a batch on the leader. The batch is validated in Kafka's order (`UnifiedLog.append`,
+//! `LogValidator`) and then gets its offset.
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError as Code;
@@ -8,7 +8,7 @@ use super::batch::{
     Assigned, HEADER_BYTES, Header, LENGTH_MIN, MAGIC, NO_TIMESTAMP, OVERHEAD_BYTES, UP_TO_MAGIC_BYTES,
     assign,
 };
-use super::records::{self, Record, Unreadable};
+use super::records::{self, Record, RecordError};
 use super::{Batch, Log, Segment, control_batch};
 
 /// Zstandard needs Produce 7.
@@ -21,7 +21,7 @@ pub enum TimestampType {
     LogAppendTime,
 }
 
-/// What a topic's configs say about batches.
+/// The topic configs that govern appending batches.
 #[derive(Debug, Clone, Copy)]
 pub struct Rules {
     pub message_max_bytes: usize,
@@ -38,18 +38,19 @@ pub struct Rules {
 pub struct Appended {
     pub base_offset: i64,
     pub end: i64,
-    /// The answer's field: -1 with CreateTime; a duplicate's timestamp.
+    /// The `log_append_time_ms` of the response. It is -1 with CreateTime. For a duplicate it is the
+    /// timestamp of the original batch.
     pub log_append_time_ms: i64,
 }
 
-/// Why a batch isn't appended.
+/// The reason why a batch was rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Refusal {
     pub code: Code,
     pub message: Option<String>,
-    /// Index of the record in the batch, and what is wrong with it.
+    /// The index of each invalid record in the batch, with its error message.
     pub records: Vec<(i32, String)>,
-    /// Kafka tells the log start with some refusals only.
+    /// True if the response includes the log start offset. Kafka includes it only with some errors.
     pub tells_log_start: bool,
 }
 
@@ -59,7 +60,7 @@ impl Refusal {
     }
 
     /// One of the errors that `ReplicaManager` answers with nothing but their code.
-    fn bare(code: Code) -> Self {
+    fn code_only(code: Code) -> Self {
         Self { tells_log_start: false, ..Self::plain(code) }
     }
 }
@@ -130,7 +131,7 @@ impl Log {
         let records = read_records(&header, batch)?;
         check_records(&header, &records, rules, now_ms)?;
         if batch.len() as u64 > rules.segment_bytes {
-            return Err(Refusal::bare(Code::RecordListTooLarge));
+            return Err(Refusal::code_only(Code::RecordListTooLarge));
         }
         let log_append_time = rules.timestamp_type == TimestampType::LogAppendTime;
         let newest = records.iter().map(|record| record.timestamp).fold(NO_TIMESTAMP, i64::max);
@@ -206,7 +207,7 @@ impl Log {
             if active.first_timestamp.is_none() {
                 (active.first_timestamp, active.created_ms) = (Some(header.max_timestamp), now_ms);
             }
-            position = active.index.take_in(bytes.len() as u64, header.last_offset());
+            position = active.index.append(bytes.len() as u64, header.last_offset());
             active.bytes += bytes.len() as u64;
             active.max_timestamp = active.max_timestamp.max(header.max_timestamp);
         }
@@ -215,7 +216,7 @@ impl Log {
     }
 }
 
-/// The end of a transaction, as a coordinator or `WriteTxnMarkers` asks for it.
+/// A transaction marker that a coordinator or `WriteTxnMarkers` writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Marker {
     pub producer_id: i64,
@@ -225,15 +226,15 @@ pub struct Marker {
 }
 
 fn check_frame(batch: &[u8], rules: &Rules) -> Result<Header, Refusal> {
-    let header = Header::read(batch).ok_or(Refusal::bare(Code::CorruptMessage))?;
+    let header = Header::read(batch).ok_or(Refusal::code_only(Code::CorruptMessage))?;
     if header.base_offset != 0 {
         return Err(Refusal::plain(Code::InvalidRecord));
     }
     if batch.len() > rules.message_max_bytes {
-        return Err(Refusal::bare(Code::MessageTooLarge));
+        return Err(Refusal::code_only(Code::MessageTooLarge));
     }
     if batch.len() < HEADER_BYTES || !header.is_intact(batch) {
-        return Err(Refusal::bare(Code::CorruptMessage));
+        return Err(Refusal::code_only(Code::CorruptMessage));
     }
     if header.codec() > ZSTD {
         return Err(Refusal::plain(Code::UnknownServerError));
@@ -254,8 +255,8 @@ fn check_header(header: &Header) -> Result<(), Refusal> {
 
 fn read_records(header: &Header, batch: &[u8]) -> Result<Vec<Record>, Refusal> {
     records::read(header, batch).map_err(|unreadable| match unreadable {
-        Unreadable::Compression => Refusal::plain(Code::UnknownServerError),
-        Unreadable::Shape => Refusal::plain(Code::InvalidRecord),
+        RecordError::Compression => Refusal::plain(Code::UnknownServerError),
+        RecordError::Malformed => Refusal::plain(Code::InvalidRecord),
     })
 }
 

@@ -1,9 +1,9 @@
-//! The header of a record batch (magic 2, KIP-98) as a broker reads and writes it. Shares no code with
-//! the client's, so that a mistake in one isn't hidden by the same mistake in the other.
+//! Reads and writes record batch headers (magic 2, KIP-98). This codec shares no code with the client's, so
+//! that a bug in one cannot hide the same bug in the other.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::records::Whole;
+use super::records::FullRecord;
 
 /// Base offset to record count: what precedes the records.
 pub const HEADER_BYTES: usize = 61;
@@ -149,7 +149,7 @@ pub fn assign(batch: &[u8], assigned: &Assigned) -> (Header, Bytes) {
 pub fn rewritten(
     batch: &[u8],
     header: &Header,
-    records: &[&Whole],
+    records: &[&FullRecord],
     delete_horizon_ms: Option<i64>,
 ) -> (Header, Bytes) {
     let base_timestamp = delete_horizon_ms.or(records.first().map(|record| record.timestamp));
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn an_assigned_offset_leaves_the_checksum_and_a_new_timestamp_renews_it() {
+    fn assigning_an_offset_keeps_the_crc_and_a_new_timestamp_changes_it() {
         let bytes = control_batch(7, 3, true, 5, 1_000);
         let plain =
             Assigned { base_offset: 42, leader_epoch: 2, max_timestamp: 1_000, log_append_time: false };

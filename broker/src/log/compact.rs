@@ -1,6 +1,8 @@
-//! What the log cleaner makes of a log (`Cleaner`, `MemoryRecords.filterTo`, KIP-534): of each key the newest record is
-//! left below the active segment and below the first open transaction, batches keep the offsets that they cover, and a batch
-//! without records stays only as the last of a producer that is still remembered.
+//! Log compaction, modelled on Kafka's log cleaner (`Cleaner`, `MemoryRecords.filterTo`, KIP-534).
+//!
+//! Below the active segment and the first open transaction, only the newest record of each key remains.
+//! Batches keep their offset ranges. An empty batch remains only if it is the last batch of a producer that
+//! still has producer state.
 
 #[cfg(test)]
 mod tests;
@@ -10,10 +12,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 
 use super::batch::{Header, rewritten};
-use super::records::{self, Whole};
+use super::records::{self, FullRecord};
 use super::{Batch, Log, Segment};
 
-/// What a topic's configs say about compaction.
+/// The topic configs that govern compaction.
 #[derive(Debug, Clone, Copy)]
 pub struct Compaction {
     /// Of what could be cleaned, so much must be new: `min.cleanable.dirty.ratio`.
@@ -26,13 +28,13 @@ pub struct Compaction {
 
 /// What becomes of a batch that holds no record any more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Emptied {
-    Stays,
-    Goes,
+enum EmptyBatchPolicy {
+    Keep,
+    Delete,
 }
 
 /// Follows transactions from the first batch to the last (`CleanedTransactionMetadata`).
-struct Transactions {
+struct CleanedTransactions {
     /// Aborted ones that are still to begin, the next one last: first offset and producer id.
     to_begin: Vec<(i64, i64)>,
     /// Of the aborted ones that have begun, by producer id: whether a batch of theirs was met.
@@ -42,8 +44,8 @@ struct Transactions {
     needed: BTreeSet<i64>,
 }
 
-impl Transactions {
-    fn of(log: &Log, limit: i64) -> Self {
+impl CleanedTransactions {
+    fn new(log: &Log, limit: i64) -> Self {
         let within = log.aborted.within(log.start, limit);
         let mut to_begin: Vec<_> =
             within.iter().map(|found| (found.first_offset, found.producer_id)).collect();
@@ -68,7 +70,10 @@ impl Transactions {
             *met = true;
             return true;
         }
-        match records::whole(header, &batch.bytes).ok().and_then(|read| read.first().map(Whole::commits)) {
+        match records::read_full(header, &batch.bytes)
+            .ok()
+            .and_then(|read| read.first().map(FullRecord::commits))
+        {
             Some(true) => !self.committed.remove(&producer_id),
             Some(false) => {
                 let holds = self.aborted.remove(&producer_id) == Some(true);
@@ -92,7 +97,7 @@ impl Log {
         let newest = self.newest_by_key(limit);
         let last_of_producers: BTreeMap<i64, (i64, i16)> =
             self.producers.iter().map(|(id, known)| (id, (known.last_offset(), known.epoch))).collect();
-        let mut transactions = Transactions::of(self, limit);
+        let mut transactions = CleanedTransactions::new(self, limit);
         let mut kept = Vec::new();
         for batch in std::mem::take(&mut self.batches) {
             if batch.header.last_offset() >= limit {
@@ -103,16 +108,16 @@ impl Log {
                 Some((last, epoch))
                     if batch.header.has_producer() && is_last(&batch.header, *last, *epoch) =>
                 {
-                    Emptied::Stays
+                    EmptyBatchPolicy::Keep
                 }
-                _ => Emptied::Goes,
+                _ => EmptyBatchPolicy::Delete,
             };
             let may_drop = transactions.may_drop(&batch);
             kept.extend(cleaned(batch, &newest, may_drop, emptied, how, now_ms));
         }
         self.aborted.retain_below(limit, &transactions.needed);
         self.batches = kept.into();
-        self.place_anew();
+        self.recompute_positions();
         self.cleaned_to = limit;
         self.compactions += 1;
         true
@@ -144,13 +149,13 @@ impl Log {
 
     /// The offset of the newest record of each key; what was aborted counts for nothing.
     fn newest_by_key(&self, limit: i64) -> BTreeMap<Vec<u8>, i64> {
-        let mut transactions = Transactions::of(self, limit);
+        let mut transactions = CleanedTransactions::new(self, limit);
         let mut newest = BTreeMap::new();
         for batch in self.batches.iter().take_while(|batch| batch.header.last_offset() < limit) {
             if transactions.may_drop(batch) || batch.header.is_control() {
                 continue;
             }
-            for record in records::whole(&batch.header, &batch.bytes).unwrap_or_default() {
+            for record in records::read_full(&batch.header, &batch.bytes).unwrap_or_default() {
                 let offset = batch.header.base_offset + record.offset_delta;
                 newest.extend(record.key.map(|key| (key, offset)));
             }
@@ -159,7 +164,7 @@ impl Log {
     }
 
     /// Where each batch stands in its segment, after some have gone.
-    fn place_anew(&mut self) {
+    fn recompute_positions(&mut self) {
         let ends: Vec<i64> =
             self.segments.iter().skip(1).map(|segment| segment.base).chain([self.end]).collect();
         let active = self.segments.len() - 1;
@@ -171,7 +176,7 @@ impl Log {
             let base = segment.base;
             for batch in self.batches.iter_mut().filter(|of| (base..end).contains(&of.header.base_offset)) {
                 let bytes = batch.bytes.len() as u64;
-                batch.position = segment.index.take_in(bytes, batch.header.last_offset());
+                batch.position = segment.index.append(bytes, batch.header.last_offset());
                 segment.bytes += bytes;
                 segment.max_timestamp = segment.max_timestamp.max(batch.header.max_timestamp);
             }
@@ -191,30 +196,31 @@ fn cleaned(
     batch: Batch,
     newest: &BTreeMap<Vec<u8>, i64>,
     may_drop: bool,
-    emptied: Emptied,
+    emptied: EmptyBatchPolicy,
     how: Compaction,
     now_ms: i64,
 ) -> Option<Batch> {
     let Batch { header, .. } = &batch;
     let horizon_ms = header.delete_horizon_ms();
-    let is_over = horizon_ms.is_some_and(|horizon_ms| horizon_ms <= now_ms);
+    let is_expired = horizon_ms.is_some_and(|horizon_ms| horizon_ms <= now_ms);
     // A marker of nothing stays as long as a tombstone would.
-    let drops = may_drop && (!header.is_control() || is_over);
-    if drops && emptied == Emptied::Goes {
+    let drops = may_drop && (!header.is_control() || is_expired);
+    if drops && emptied == EmptyBatchPolicy::Delete {
         return None;
     }
     // What can't be read apart stays whole.
-    let Ok(whole) = records::whole(header, &batch.bytes) else { return Some(batch) };
-    let stays = |record: &Whole| {
+    let Ok(whole) = records::read_full(header, &batch.bytes) else { return Some(batch) };
+    let stays = |record: &FullRecord| {
         let offset = header.base_offset + record.offset_delta;
         let is_newest = record.key.as_ref().and_then(|key| newest.get(key)).is_some_and(|at| *at <= offset);
-        !drops && (header.is_control() || (is_newest && (record.has_value || !is_over)))
+        !drops && (header.is_control() || (is_newest && (record.has_value || !is_expired)))
     };
     let (left, all) = (whole.iter().filter(|record| stays(record)).collect::<Vec<_>>(), whole.len());
-    let is_to_go = left.iter().any(|record| !record.has_value) && !header.is_control();
-    let sets_horizon = horizon_ms.is_none() && (is_to_go || (header.is_control() && may_drop));
+    let should_drop = left.iter().any(|record| !record.has_value) && !header.is_control();
+    let sets_horizon = horizon_ms.is_none() && (should_drop || (header.is_control() && may_drop));
     if left.is_empty() {
-        return (emptied == Emptied::Stays).then(|| stored(rewritten(&batch.bytes, header, &[], None)));
+        return (emptied == EmptyBatchPolicy::Keep)
+            .then(|| stored(rewritten(&batch.bytes, header, &[], None)));
     }
     if left.len() == all && !sets_horizon {
         return Some(batch);

@@ -1,4 +1,4 @@
-//! The four codecs of record batches, reading only, all in Rust.
+//! Decompresses record batches with the four Kafka codecs, in pure Rust.
 
 use std::io::{self, Read};
 
@@ -6,7 +6,7 @@ use std::io::{self, Read};
 const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 const XERIAL_HEADER_BYTES: usize = 16;
 /// What the records of one batch may unfold to: a bound on what a hostile batch can take.
-const UNFOLDED_BYTES_MAX: u64 = 256 << 20;
+const DECOMPRESSED_BYTES_MAX: u64 = 256 << 20;
 
 /// Undoes codec `codec`; None for one that doesn't exist.
 pub fn decompress(codec: i16, bytes: &[u8]) -> Option<io::Result<Vec<u8>>> {
@@ -21,14 +21,14 @@ pub fn decompress(codec: i16, bytes: &[u8]) -> Option<io::Result<Vec<u8>>> {
 
 fn read_bounded(reader: impl Read) -> io::Result<Vec<u8>> {
     let mut out = Vec::new();
-    reader.take(UNFOLDED_BYTES_MAX + 1).read_to_end(&mut out)?;
-    if out.len() as u64 > UNFOLDED_BYTES_MAX { Err(too_large()) } else { Ok(out) }
+    reader.take(DECOMPRESSED_BYTES_MAX + 1).read_to_end(&mut out)?;
+    if out.len() as u64 > DECOMPRESSED_BYTES_MAX { Err(too_large()) } else { Ok(out) }
 }
 
 fn too_large() -> io::Error {
     io::Error::new(
         io::ErrorKind::InvalidData,
-        format!("records unfold to more than {UNFOLDED_BYTES_MAX} bytes"),
+        format!("records unfold to more than {DECOMPRESSED_BYTES_MAX} bytes"),
     )
 }
 
@@ -40,7 +40,7 @@ fn zstd(bytes: &[u8]) -> io::Result<Vec<u8>> {
 fn snappy(bytes: &[u8]) -> io::Result<Vec<u8>> {
     let mut decoder = snap::raw::Decoder::new();
     let mut unfold = |block: &[u8], sofar: usize| {
-        if snap::raw::decompress_len(block)? as u64 + sofar as u64 > UNFOLDED_BYTES_MAX {
+        if snap::raw::decompress_len(block)? as u64 + sofar as u64 > DECOMPRESSED_BYTES_MAX {
             return Err(too_large());
         }
         decoder.decompress_vec(block).map_err(io::Error::from)

@@ -1,5 +1,5 @@
-//! A segment's offset index, for the one thing that it shows to clients: how far the list of aborted
-//! transactions of a fetch reaches.
+//! A segment's offset index. It is modelled only because it determines how far the list of aborted
+//! transactions in a fetch response extends.
 
 /// `index.interval.bytes`: at least so much lies between two entries.
 const INTERVAL_BYTES: u64 = 4_096;
@@ -20,7 +20,7 @@ pub struct Index {
 
 impl Index {
     /// A batch of so many bytes comes to the segment's end; where it stands.
-    pub fn take_in(&mut self, bytes: u64, last_offset: i64) -> u64 {
+    pub fn append(&mut self, bytes: u64, last_offset: i64) -> u64 {
         let position = self.bytes;
         if self.since_entry > INTERVAL_BYTES {
             self.entries.push(Entry { position, last_offset });
@@ -51,7 +51,7 @@ mod tests {
     fn an_entry_follows_every_interval_and_bounds_what_ends_before_it() {
         let mut index = Index::default();
         for last_offset in 0..4 {
-            index.take_in(3_000, last_offset);
+            index.append(3_000, last_offset);
         }
         // Two batches lie between entries: the third, at 6,000, has the only one.
         assert_eq!((index.bound(0), index.bound(6_000), index.bound(6_001)), (Some(2), Some(2), None));

@@ -1,5 +1,5 @@
-//! One partition's log as its leader holds it: batches, what producers wrote last, ended transactions,
-//! leader epochs. A value: never waits, never reads a clock.
+//! The leader's log of one partition: batches, producer state, ended transactions and leader epochs. The log
+//! never waits and never reads a clock.
 
 mod aborted;
 mod append;
@@ -27,7 +27,7 @@ use batch::{NO_TIMESTAMP, control_batch};
 use aborted::Aborted;
 use index::Index;
 
-/// A batch as it is stored: bytes that a fetch answers with, and where they stand.
+/// A stored batch: its header and the bytes that a fetch returns.
 #[derive(Debug, Clone)]
 pub struct Batch {
     pub header: Header,
@@ -36,7 +36,7 @@ pub struct Batch {
     position: u64,
 }
 
-/// Where a leader epoch began.
+/// The first offset of a leader epoch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct EpochStart {
     pub leader_epoch: i32,
@@ -71,7 +71,7 @@ pub struct Log {
     compactions: u64,
 }
 
-/// What retention allows to stay.
+/// The retention limits of a topic.
 #[derive(Debug, Clone, Copy)]
 pub struct Retention {
     /// Age of a segment's newest record; None: for ever.

@@ -1,5 +1,5 @@
-//! What a partition remembers of each producer (KIP-98): the epoch, the last five batches, the open
-//! transaction. Idempotence and fencing are decided here.
+//! A partition's producer state (KIP-98): each producer's epoch, last five batches and open transaction. This
+//! module enforces idempotence and fencing.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -23,7 +23,7 @@ pub struct Remembered {
 }
 
 impl Remembered {
-    fn of(header: &Header) -> Self {
+    fn from_header(header: &Header) -> Self {
         Self {
             base_sequence: header.base_sequence,
             last_sequence: header.last_sequence(),
@@ -76,7 +76,7 @@ impl Producer {
 /// The least sequence that a transactional producer came with since its last transaction here: nothing
 /// above it is taken first, so that a retry of what was refused can't overtake it (KIP-890).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Expected {
+struct VerificationState {
     epoch: i16,
     sequence: i32,
     since_ms: i64,
@@ -88,7 +88,7 @@ struct Expected {
 pub struct Producers {
     known: BTreeMap<i64, Producer>,
     /// Held in memory only.
-    expected: BTreeMap<i64, Expected>,
+    expected: BTreeMap<i64, VerificationState>,
 }
 
 impl Producers {
@@ -107,7 +107,7 @@ impl Producers {
     /// A batch that begins a transaction is about to be verified.
     pub fn expect(&mut self, header: &Header, from_zero: bool, now_ms: i64) {
         let (epoch, sequence) = (header.producer_epoch, header.base_sequence);
-        let fresh = Expected { epoch, sequence, since_ms: now_ms, from_zero };
+        let fresh = VerificationState { epoch, sequence, since_ms: now_ms, from_zero };
         let expected = self.expected.entry(header.producer_id).or_insert(fresh);
         if epoch > expected.epoch {
             (expected.epoch, expected.sequence) = (epoch, sequence);
@@ -156,7 +156,7 @@ impl Producers {
             return Err(Code::InvalidProducerEpoch);
         }
         let first = header.base_sequence;
-        let too_high = |expected: &Expected| {
+        let too_high = |expected: &VerificationState| {
             first > expected.sequence || (expected.from_zero && current.batches.is_empty() && first != 0)
         };
         if self.expected.get(&header.producer_id).is_some_and(too_high) {
@@ -201,7 +201,7 @@ impl Producers {
         }
         let producer = self.known.entry(header.producer_id).or_insert_with(Producer::unknown);
         producer.take_epoch(header.producer_epoch);
-        producer.batches.push_back(Remembered::of(header));
+        producer.batches.push_back(Remembered::from_header(header));
         if producer.batches.len() > BATCHES_REMEMBERED {
             producer.batches.pop_front();
         }
@@ -240,8 +240,8 @@ impl Producers {
                 producer.take_epoch(last.producer_epoch);
                 producer.last_timestamp = last.max_timestamp;
             }
-            let goes_on = |header: &Header| header.is_transactional() && !header.is_control();
-            let reopened = own.clone().take_while(goes_on).last().map(|header| header.base_offset);
+            let continues = |header: &Header| header.is_transactional() && !header.is_control();
+            let reopened = own.clone().take_while(continues).last().map(|header| header.base_offset);
             // Its beginning may be deleted.
             let open = producer.open_since.filter(|first| *first < end);
             producer.open_since = open.into_iter().chain(reopened).min();
@@ -251,7 +251,7 @@ impl Producers {
             let data = own.filter(|header| !header.is_control() && header.base_offset < first_kept);
             let data = data.take_while(|header| header.producer_epoch == epoch);
             for header in data.take(missing) {
-                producer.batches.push_front(Remembered::of(&header));
+                producer.batches.push_front(Remembered::from_header(&header));
             }
             last.is_some() || !producer.batches.is_empty()
         });

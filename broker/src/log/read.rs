@@ -1,10 +1,10 @@
-//! Reading a log as a fetch and a ListOffsets do.
+//! Reads a log for Fetch and ListOffsets.
 
 use bytes::{Bytes, BytesMut};
 
 use super::{AbortedTransaction, Batch, Log, records};
 
-/// What one fetch gets of a partition.
+/// The data that one fetch returns for a partition.
 #[derive(Debug, Clone, Default)]
 pub struct Chunk {
     /// Whole batches, then perhaps the beginning of one: a broker cuts at a byte, not at a batch.
@@ -41,7 +41,7 @@ impl Log {
             let limit = segment_end.min(limit);
             let within: Vec<&Batch> =
                 self.batches.range(first..).take_while(|batch| batch.header.last_offset() < limit).collect();
-            joined(&within, bytes_max.max(begin.bytes.len()))
+            concatenate(&within, bytes_max.max(begin.bytes.len()))
         };
         // Kafka doesn't look where the bytes end: it takes the next place that its index knows.
         let behind = begin.position + records.len() as u64;
@@ -59,19 +59,21 @@ impl Log {
         let candidates = self.batches.iter().filter(|batch| {
             (base..end).contains(&batch.header.base_offset) && batch.header.max_timestamp >= timestamp
         });
-        candidates.flat_map(stamped).find(|found| found.timestamp >= timestamp && found.offset >= self.start)
+        candidates
+            .flat_map(record_timestamps)
+            .find(|found| found.timestamp >= timestamp && found.offset >= self.start)
     }
 
     /// The first of the youngest records (KIP-734).
     pub fn youngest(&self) -> Option<TimestampedOffset> {
         let youngest = self.batches.iter().map(|batch| batch.header.max_timestamp).max()?;
         let holder = self.batches.iter().find(|batch| batch.header.max_timestamp == youngest)?;
-        stamped(holder).into_iter().find(|found| found.timestamp == youngest)
+        record_timestamps(holder).into_iter().find(|found| found.timestamp == youngest)
     }
 }
 
 /// Up to `bytes_max`, and whether the last batch is cut by it.
-fn joined(batches: &[&Batch], bytes_max: usize) -> (Bytes, bool) {
+fn concatenate(batches: &[&Batch], bytes_max: usize) -> (Bytes, bool) {
     if let [only] = batches {
         return (only.bytes.slice(..only.bytes.len().min(bytes_max)), only.bytes.len() > bytes_max);
     }
@@ -89,7 +91,7 @@ fn joined(batches: &[&Batch], bytes_max: usize) -> (Bytes, bool) {
 }
 
 /// Timestamp and offset of each record of a stored batch.
-fn stamped(batch: &Batch) -> Vec<TimestampedOffset> {
+fn record_timestamps(batch: &Batch) -> Vec<TimestampedOffset> {
     let records = records::read(&batch.header, &batch.bytes).unwrap_or_default();
     let base = batch.header.base_offset;
     let stamp = |record: &records::Record| TimestampedOffset {

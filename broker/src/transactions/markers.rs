@@ -1,9 +1,9 @@
-//! What coordinators do by themselves: write the markers of transactions that end, abort those that are
-//! open for too long, forget transactional ids. And how they can be made to fail.
+//! The background work of transaction coordinators: writing markers, aborting timed-out transactions and
+//! expiring transactional ids. This module also injects coordinator faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Key, Moment, OFFSETS_TOPIC, Status, Transaction};
+use super::{Key, OFFSETS_TOPIC, Status, Transaction, TxnTimes};
 use crate::log::Marker;
 use crate::state::State;
 
@@ -18,30 +18,30 @@ const MARKER_RETRY_MS: i64 = 100;
 #[derive(Debug, Clone)]
 pub struct Markers {
     /// All partitions that the transaction had: what the log of transactions says.
-    every: BTreeSet<Key>,
+    all_partitions: BTreeSet<Key>,
     due_ms: i64,
     /// Written, and not yet replicated.
-    sent: BTreeMap<Key, Sent>,
+    sent: BTreeMap<Key, SentMarker>,
     /// A leader refused one for good: the coordinator gives up, and nobody ends the transaction until
     /// another broker takes over.
     stuck: bool,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Sent {
+struct SentMarker {
     leader_epoch: i32,
     end: i64,
 }
 
 enum Progress {
     Done,
-    Waits,
+    Pending,
     Refused,
 }
 
 impl Markers {
     pub fn new(every: BTreeSet<Key>, due_ms: i64) -> Self {
-        Self { every, due_ms, sent: BTreeMap::new(), stuck: false }
+        Self { all_partitions: every, due_ms, sent: BTreeMap::new(), stuck: false }
     }
 }
 
@@ -62,8 +62,8 @@ impl CoordinatorTimers {
 }
 
 impl State {
-    pub(crate) fn moment(&self) -> Moment {
-        Moment { now_ms: self.now_ms, markers_due_ms: self.now_ms + self.settings.marker_delay_ms }
+    pub(crate) fn txn_times(&self) -> TxnTimes {
+        TxnTimes { now_ms: self.now_ms, markers_due_ms: self.now_ms + self.settings.marker_delay_ms }
     }
 
     /// From now on coordinators answer but do nothing by themselves: no marker is written, so that an
@@ -93,7 +93,7 @@ impl State {
         let now_ms = self.now_ms;
         if now_ms >= self.coordinator_timers.timeout_check_ms {
             self.coordinator_timers.timeout_check_ms = now_ms + TIMEOUT_CHECK_MS;
-            let at = self.moment();
+            let at = self.txn_times();
             self.transactions.time_out(at);
         }
         if now_ms >= self.coordinator_timers.expiration_check_ms {
@@ -135,7 +135,7 @@ impl State {
     /// Transactional ids that `before` were coordinated by other brokers: whoever takes over reads what was
     /// prepared and sends all its markers again, those that were written before as well.
     pub(crate) fn hand_transactions_over(&mut self, before: BTreeMap<String, Option<i32>>) {
-        let due_ms = self.moment().markers_due_ms;
+        let due_ms = self.txn_times().markers_due_ms;
         for (id, coordinator) in before {
             if self.coordinator(&id) == coordinator {
                 continue;
@@ -143,8 +143,8 @@ impl State {
             let Some(transaction) = self.transactions.known.get_mut(&id) else { continue };
             transaction.coordinator_epoch += 1;
             if let Some(markers) = &mut transaction.markers {
-                *markers = Markers::new(std::mem::take(&mut markers.every), due_ms);
-                transaction.partitions = markers.every.clone();
+                *markers = Markers::new(std::mem::take(&mut markers.all_partitions), due_ms);
+                transaction.partitions = markers.all_partitions.clone();
             }
         }
     }
@@ -159,7 +159,7 @@ impl State {
             };
             match progress {
                 Progress::Done => drop(transaction.partitions.remove(&key)),
-                Progress::Waits => {}
+                Progress::Pending => {}
                 Progress::Refused => markers.stuck = true,
             }
         }
@@ -187,7 +187,7 @@ impl State {
         if partition.leader.is_none()
             || partition.in_sync.len() < topic.configs.in_sync_min(partition.replicas.len())
         {
-            return Progress::Waits;
+            return Progress::Pending;
         }
         let leader_epoch = partition.leader_epoch;
         let written = markers.sent.get(key).filter(|sent| sent.leader_epoch == leader_epoch);
@@ -209,11 +209,11 @@ impl State {
                     }
                 }
                 let end = partition.log.end();
-                markers.sent.insert(key.clone(), Sent { leader_epoch, end });
+                markers.sent.insert(key.clone(), SentMarker { leader_epoch, end });
                 end
             }
         };
-        if partition.high_watermark() >= end { Progress::Done } else { Progress::Waits }
+        if partition.high_watermark() >= end { Progress::Done } else { Progress::Pending }
     }
 
     /// The groups take what the producer left for them, whichever their partition.

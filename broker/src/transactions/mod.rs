@@ -1,9 +1,9 @@
-//! The transaction coordinators of all brokers as one value (KIP-98, KIP-360): what each transactional id
-//! stands at, and what a request makes of it, with Kafka's checks in its order (`TransactionCoordinator`,
-//! the protocol before KIP-890's second part). It outlives the brokers, as the log of transactions does.
+//! The transaction coordinators of all brokers, as one value (KIP-98, KIP-360). It holds the state of each
+//! transactional id and runs Kafka's checks in Kafka's order (`TransactionCoordinator`, before the second
+//! part of KIP-890). Like the transaction log, it survives broker restarts.
 //!
-//! Ending a transaction only prepares: [`markers`] writes the markers later. Never touches a partition
-//! itself.
+//! Ending a transaction only prepares the commit or abort, and [`markers`] writes the markers later. This
+//! module never changes a partition.
 
 mod markers;
 mod producer_ids;
@@ -70,7 +70,7 @@ impl Status {
     }
 }
 
-/// One transactional id.
+/// The coordinator's state of one transactional id.
 #[derive(Debug, Clone)]
 pub struct Transaction {
     pub producer_id: i64,
@@ -93,7 +93,7 @@ pub struct Transaction {
 
 /// The present, and when markers of what ends now are due.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Moment {
+pub(crate) struct TxnTimes {
     pub now_ms: i64,
     pub markers_due_ms: i64,
 }
@@ -135,13 +135,13 @@ impl Transactions {
         id: &str,
         timeout_ms: i32,
         expected: Option<ProducerEpoch>,
-        at: Moment,
+        at: TxnTimes,
     ) -> Result<ProducerEpoch, Code> {
         let Self { known, ids, ending, .. } = self;
         let transaction = known
             .entry(id.to_owned())
             .or_insert_with(|| Transaction::new(ids.next(broker), timeout_ms, at.now_ms));
-        if expected.is_some_and(|expected| !transaction.may_be(expected)) {
+        if expected.is_some_and(|expected| !transaction.matches_producer(expected)) {
             return Err(Code::ProducerFenced);
         }
         match transaction.status {
@@ -218,7 +218,7 @@ impl Transactions {
         id: &str,
         producer: ProducerEpoch,
         commit: bool,
-        at: Moment,
+        at: TxnTimes,
     ) -> Result<(), Code> {
         let transaction = self.claimed(id, producer)?;
         match (transaction.status, commit) {
@@ -236,7 +236,7 @@ impl Transactions {
     }
 
     /// Transactions that were open for longer than their timeout are aborted, their producers fenced.
-    fn time_out(&mut self, at: Moment) {
+    fn time_out(&mut self, at: TxnTimes) {
         for (id, transaction) in &mut self.known {
             let until_ms = transaction.started_ms + i64::from(transaction.timeout_ms);
             if transaction.status == Status::Ongoing && until_ms < at.now_ms {
@@ -287,7 +287,7 @@ impl Transaction {
 
     /// Whether a producer that says it has this may be the one of this transactional id; its epoch is
     /// looked at later.
-    fn may_be(&self, (producer_id, epoch): ProducerEpoch) -> bool {
+    fn matches_producer(&self, (producer_id, epoch): ProducerEpoch) -> bool {
         self.producer_epoch == NO_EPOCH
             || producer_id == self.producer_id
             || (producer_id == self.previous_producer_id && epoch >= EPOCH_MAX)
@@ -316,13 +316,13 @@ impl Transaction {
     }
 
     /// Aborts with an epoch that no client has.
-    fn fence(&mut self, at: Moment) {
+    fn fence(&mut self, at: TxnTimes) {
         self.last_epoch = self.producer_epoch;
         self.producer_epoch = self.producer_epoch.saturating_add(1);
         self.prepare(false, at);
     }
 
-    fn prepare(&mut self, commit: bool, at: Moment) {
+    fn prepare(&mut self, commit: bool, at: TxnTimes) {
         self.status = if commit { Status::PrepareCommit } else { Status::PrepareAbort };
         self.updated_ms = at.now_ms;
         self.markers = Some(Markers::new(self.partitions.clone(), at.markers_due_ms));
@@ -333,7 +333,7 @@ impl Transaction {
 mod tests {
     use super::*;
 
-    const AT: Moment = Moment { now_ms: 1_000, markers_due_ms: 1_005 };
+    const AT: TxnTimes = TxnTimes { now_ms: 1_000, markers_due_ms: 1_005 };
 
     fn one() -> BTreeSet<Key> {
         BTreeSet::from([("orders".to_owned(), 0)])
@@ -360,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn a_producer_that_goes_on_is_known_by_its_epoch_or_the_one_before() {
+    fn reinitializing_producer_is_accepted_with_its_current_or_previous_epoch() {
         let mut transactions = Transactions::default();
         let (id, _) = transactions.init(1, "tx", 1_000, None, AT).unwrap();
         assert_eq!(transactions.init(1, "tx", 1_000, Some((id, 0)), AT), Ok((id, 1)));
@@ -382,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn a_transaction_ends_once_and_the_way_it_was_asked_to() {
+    fn transaction_ends_once_with_the_requested_result() {
         let mut transactions = Transactions::default();
         let producer = transactions.init(1, "tx", 1_000, None, AT).unwrap();
         assert_eq!(transactions.end("tx", producer, true, AT), Err(Code::InvalidTxnState));

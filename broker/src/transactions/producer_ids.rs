@@ -1,4 +1,5 @@
-//! Producer ids: the controller hands them out in blocks, and a broker that stops loses the rest of its.
+//! Allocates producer ids. The controller assigns them to brokers in blocks, and a broker that stops loses
+//! the rest of its block.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,4 +1,4 @@
-//! ACLs over the wire.
+//! Tests of the ACL requests.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
 
-use crate::support::{World, text};
+use crate::support::{TestCluster, text};
 
 const ANY: i8 = 1;
 const MATCH: i8 = 2;
@@ -24,13 +24,13 @@ fn creation(pattern_type: i8, name: &str, principal: &str) -> AclCreation {
         .with_permission_type(3)
 }
 
-async fn create(world: &World, creations: Vec<AclCreation>) -> Vec<i16> {
+async fn create(world: &TestCluster, creations: Vec<AclCreation>) -> Vec<i16> {
     let request = CreateAclsRequest::default().with_creations(creations);
     world.connect(2).call(3, &request).await.results.iter().map(|result| result.error_code).collect()
 }
 
 /// Patterns and names that there are, by a filter; or the error.
-async fn described(world: &World, pattern: i8, name: Option<&str>) -> Result<Vec<(i8, String)>, i16> {
+async fn described(world: &TestCluster, pattern: i8, name: Option<&str>) -> Result<Vec<(i8, String)>, i16> {
     let request = DescribeAclsRequest::default()
         .with_resource_type_filter(ANY)
         .with_pattern_type_filter(pattern)
@@ -47,8 +47,8 @@ async fn described(world: &World, pattern: i8, name: Option<&str>) -> Result<Vec
 }
 
 #[tokio::test]
-async fn acls_are_found_by_name_and_by_what_is_about_it_and_go_by_the_same() {
-    let world = World::new(3);
+async fn acls_are_described_and_deleted_by_name_and_by_matching_pattern() {
+    let world = TestCluster::new(3);
     assert_eq!(described(&world, ANY, None).await, Err(54), "no authorizer");
     world.cluster.with(|state| state.acls = Some(BTreeSet::new()));
     let wanted = [(LITERAL, "orders"), (LITERAL, "*"), (PREFIXED, "ord"), (LITERAL, "other")];

@@ -1,4 +1,4 @@
-//! Topics and their configs, over the wire.
+//! Tests of the admin requests for topics, configs, records and the cluster.
 
 use kafka_protocol::messages::alter_configs_request;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
@@ -19,12 +19,12 @@ use kafka_protocol::messages::{
     OffsetForLeaderEpochRequest,
 };
 
-use crate::support::{BatchOf, World, text, topic_name};
+use crate::support::{TestBatch, TestCluster, text, topic_name};
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;
 
-fn wanted(name: &str, partitions: i32, replication: i16) -> CreatableTopic {
+fn creatable_topic(name: &str, partitions: i32, replication: i16) -> CreatableTopic {
     CreatableTopic::default()
         .with_name(topic_name(name))
         .with_num_partitions(partitions)
@@ -42,63 +42,65 @@ fn assigned(replicas: &[&[i32]]) -> CreatableTopic {
             .with_partition_index(index as i32)
             .with_broker_ids(brokers.iter().copied().map(BrokerId).collect())
     };
-    wanted("assigned", -1, -1).with_assignments(replicas.iter().enumerate().map(assignment).collect())
+    creatable_topic("assigned", -1, -1)
+        .with_assignments(replicas.iter().enumerate().map(assignment).collect())
 }
 
-async fn codes_of_create(world: &World, topics: Vec<CreatableTopic>) -> Vec<i16> {
+async fn codes_of_create(world: &TestCluster, topics: Vec<CreatableTopic>) -> Vec<i16> {
     let request = CreateTopicsRequest::default().with_topics(topics).with_timeout_ms(1_000);
     let response = world.connect(2).call(7, &request).await;
     response.topics.iter().map(|topic| topic.error_code).collect()
 }
 
 #[tokio::test]
-async fn a_topic_is_created_by_any_broker_with_what_was_left_to_it() {
-    let world = World::with(3, |settings| {
+async fn any_broker_creates_a_topic_with_defaults() {
+    let world = TestCluster::with(3, |settings| {
         settings.default_partitions = 4;
         settings.default_replication = 2;
     });
-    let topic = with_config(wanted("orders", -1, -1), "retention.ms", Some("1000"));
+    let topic = with_config(creatable_topic("orders", -1, -1), "retention.ms", Some("1000"));
     let request = CreateTopicsRequest::default().with_topics(vec![topic]);
     for (validate_only, exists) in [(true, false), (false, true)] {
         let request = request.clone().with_validate_only(validate_only);
         let response = world.connect(3).call(7, &request).await;
-        let answer = &response.topics[0];
-        assert_eq!((answer.error_code, answer.num_partitions, answer.replication_factor), (0, 4, 2));
-        let configs = answer.configs.as_ref().unwrap();
+        let result = &response.topics[0];
+        assert_eq!((result.error_code, result.num_partitions, result.replication_factor), (0, 4, 2));
+        let configs = result.configs.as_ref().unwrap();
         let retention = configs.iter().find(|config| config.name.as_str() == "retention.ms").unwrap();
         assert_eq!((retention.value.as_deref(), retention.config_source), (Some("1000"), 1));
         let id = world.cluster.with(|state| state.topic("orders").map(|topic| topic.id));
         assert_eq!(id.is_some(), exists);
-        assert_eq!(id.is_some_and(|id| id == answer.topic_id), exists);
+        assert_eq!(id.is_some_and(|id| id == result.topic_id), exists);
     }
 }
 
 #[tokio::test]
-async fn what_a_controller_refuses_is_refused_with_its_code() {
-    let world = World::new(3);
+async fn invalid_topics_are_rejected_with_the_controllers_error_codes() {
+    let world = TestCluster::new(3);
     world.topic("taken.name", 1, 1);
     let cases = [
-        (wanted("taken.name", 1, 1), 36),
-        (wanted("taken_name", 1, 1), 17),
-        (wanted("a b", 1, 1), 17),
-        (wanted("none", 0, 1), 37),
-        (wanted("none", 1, 0), 38),
-        (wanted("none", 1, 4), 38),
-        (wanted("none", 20_000, 1), 44),
-        (with_config(wanted("none", 1, 1), "retention.msx", Some("1")), 40),
-        (with_config(wanted("none", 1, 1), "retention.ms", Some("x")), 40),
-        (with_config(wanted("none", 1, 1), "retention.ms", None), 40),
+        (creatable_topic("taken.name", 1, 1), 36),
+        (creatable_topic("taken_name", 1, 1), 17),
+        (creatable_topic("a b", 1, 1), 17),
+        (creatable_topic("none", 0, 1), 37),
+        (creatable_topic("none", 1, 0), 38),
+        (creatable_topic("none", 1, 4), 38),
+        (creatable_topic("none", 20_000, 1), 44),
+        (with_config(creatable_topic("none", 1, 1), "retention.msx", Some("1")), 40),
+        (with_config(creatable_topic("none", 1, 1), "retention.ms", Some("x")), 40),
+        (with_config(creatable_topic("none", 1, 1), "retention.ms", None), 40),
         (assigned(&[&[1, 9]]), 39),
         (assigned(&[&[1, 1]]), 39),
         (assigned(&[&[1, 2], &[3]]), 39),
         (assigned(&[&[]]), 39),
         (assigned(&[&[1]]).with_num_partitions(1), 42),
-        (wanted("__cluster_metadata", 1, 1), 42),
+        (creatable_topic("__cluster_metadata", 1, 1), 42),
     ];
     for (topic, code) in cases {
         assert_eq!(codes_of_create(&world, vec![topic.clone()]).await, [code], "{topic:?}");
     }
-    let twice = vec![wanted("twice", 1, 1), wanted("fine", 1, 1), wanted("twice", 1, 1)];
+    let twice =
+        vec![creatable_topic("twice", 1, 1), creatable_topic("fine", 1, 1), creatable_topic("twice", 1, 1)];
     assert_eq!(codes_of_create(&world, twice).await, [0, 42]);
     assert_eq!(codes_of_create(&world, vec![assigned(&[&[3, 1], &[2, 3]])]).await, [0]);
     let replicas = world.cluster.with(|state| state.partition("assigned", 0).unwrap().replicas.clone());
@@ -107,9 +109,9 @@ async fn what_a_controller_refuses_is_refused_with_its_code() {
 
 #[tokio::test]
 async fn a_request_for_more_than_ten_thousand_partitions_in_all_does_nothing() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.topic("orders", 1, 1);
-    let large = |name| wanted(name, 5_001, 1);
+    let large = |name| creatable_topic(name, 5_001, 1);
     assert_eq!(codes_of_create(&world, vec![large("one"), large("other")]).await, [44, 44]);
     let widened = |count| CreatePartitionsTopic::default().with_name(topic_name("orders")).with_count(count);
     let request =
@@ -122,7 +124,7 @@ async fn a_request_for_more_than_ten_thousand_partitions_in_all_does_nothing() {
 
 #[tokio::test]
 async fn a_topic_is_deleted_by_name_or_by_id() {
-    let world = World::new(1);
+    let world = TestCluster::new(1);
     world.topic("first", 1, 1);
     world.topic("second", 1, 1);
     let id = world.cluster.with(|state| state.topic("second").unwrap().id);
@@ -132,7 +134,7 @@ async fn a_topic_is_deleted_by_name_or_by_id() {
     let nil = uuid::Uuid::nil();
     let topics = vec![state(None, id), state(Some("gone"), nil), state(None, nil), state(Some("first"), id)];
     let response = world.connect(1).call(6, &DeleteTopicsRequest::default().with_topics(topics)).await;
-    let mut codes: Vec<i16> = response.responses.iter().map(|answer| answer.error_code).collect();
+    let mut codes: Vec<i16> = response.responses.iter().map(|result| result.error_code).collect();
     codes.sort_unstable();
     assert_eq!(codes, [0, 3, 42, 42]);
     let again = DeleteTopicsRequest::default().with_topics(vec![state(None, id)]);
@@ -144,7 +146,7 @@ async fn a_topic_is_deleted_by_name_or_by_id() {
 
 #[tokio::test]
 async fn partitions_are_added_and_never_taken_away() {
-    let world = World::new(2);
+    let world = TestCluster::new(2);
     world.topic("orders", 2, 2);
     let mut wire = world.connect(1);
     for (name, count, validate_only, code) in [
@@ -166,7 +168,7 @@ async fn partitions_are_added_and_never_taken_away() {
     assert_eq!((replicas, world.cluster.with(|state| state.partition("orders", 3).is_some())), (2, false));
 }
 
-async fn describe(world: &World, kind: i8, name: &str, keys: Option<&[&str]>) -> DescribeConfigsResult {
+async fn describe(world: &TestCluster, kind: i8, name: &str, keys: Option<&[&str]>) -> DescribeConfigsResult {
     let keys = keys.map(|keys| keys.iter().map(|key| text(key)).collect());
     let resource = DescribeConfigsResource::default()
         .with_resource_type(kind)
@@ -178,8 +180,8 @@ async fn describe(world: &World, kind: i8, name: &str, keys: Option<&[&str]>) ->
 }
 
 #[tokio::test]
-async fn configs_are_described_with_where_they_come_from() {
-    let world = World::with(2, |settings| settings.producer_id_expiration_ms = 5_000);
+async fn configs_are_described_with_their_sources() {
+    let world = TestCluster::with(2, |settings| settings.producer_id_expiration_ms = 5_000);
     world.topic("orders", 1, 1);
     assert_eq!(alter(&world, "orders", &[("max.message.bytes", 0, Some("5"))]).await, 0);
 
@@ -202,7 +204,7 @@ async fn configs_are_described_with_where_they_come_from() {
     }
 }
 
-async fn alter(world: &World, topic: &str, changes: &[(&str, i8, Option<&str>)]) -> i16 {
+async fn alter(world: &TestCluster, topic: &str, changes: &[(&str, i8, Option<&str>)]) -> i16 {
     let config = |(name, operation, value): &(&str, i8, Option<&str>)| {
         AlterableConfig::default()
             .with_name(text(name))
@@ -223,7 +225,7 @@ async fn configs_are_set_deleted_appended_and_refused() {
     const DELETE: i8 = 1;
     const APPEND: i8 = 2;
     const SUBTRACT: i8 = 3;
-    let world = World::new(1);
+    let world = TestCluster::new(1);
     world.topic("orders", 1, 1);
     let own = |name: &str| {
         world.cluster.with(|state| state.topic("orders").unwrap().configs.explicit(name).map(str::to_owned))
@@ -262,10 +264,10 @@ async fn configs_are_set_deleted_appended_and_refused() {
 
 #[tokio::test]
 async fn records_are_deleted_up_to_the_high_watermark_and_no_further() {
-    let world = World::new(1);
+    let world = TestCluster::new(1);
     world.topic("orders", 1, 1);
     let mut wire = world.connect(1);
-    wire.produce("orders", &BatchOf::plain(&["a", "b", "c"])).await;
+    wire.produce("orders", &TestBatch::plain(&["a", "b", "c"])).await;
     for (topic, offset, expected) in [
         ("orders", 2, (0, 2)),
         ("orders", 1, (0, 2)),
@@ -278,8 +280,8 @@ async fn records_are_deleted_up_to_the_high_watermark_and_no_further() {
         let topic =
             DeleteRecordsTopic::default().with_name(topic_name(topic)).with_partitions(vec![partition]);
         let response = wire.call(2, &DeleteRecordsRequest::default().with_topics(vec![topic])).await;
-        let answer = &response.topics[0].partitions[0];
-        assert_eq!((answer.error_code, answer.low_watermark), expected, "{offset}");
+        let result = &response.topics[0].partitions[0];
+        assert_eq!((result.error_code, result.low_watermark), expected, "{offset}");
     }
     alter(&world, "orders", &[("cleanup.policy", 0, Some("compact"))]).await;
     let partition = DeleteRecordsPartition::default().with_offset(3);
@@ -291,14 +293,14 @@ async fn records_are_deleted_up_to_the_high_watermark_and_no_further() {
 
 #[tokio::test]
 async fn the_end_of_a_leader_epoch_is_where_the_next_one_wrote() {
-    let world = World::new(2);
+    let world = TestCluster::new(2);
     world.topic("orders", 1, 2);
     let mut first = world.connect(world.leader("orders"));
-    first.produce("orders", &BatchOf::plain(&["a", "b"])).await;
+    first.produce("orders", &TestBatch::plain(&["a", "b"])).await;
     let other = 3 - world.leader("orders");
     assert!(world.cluster.with(|state| state.partition_mut("orders", 0).unwrap().lead(other)));
     let mut second = world.connect(other);
-    second.produce("orders", &BatchOf::plain(&["c"])).await;
+    second.produce("orders", &TestBatch::plain(&["c"])).await;
     let ask = |epoch, current| {
         let partition =
             OffsetForLeaderPartition::default().with_leader_epoch(epoch).with_current_leader_epoch(current);
@@ -323,7 +325,7 @@ async fn the_end_of_a_leader_epoch_is_where_the_next_one_wrote() {
 
 #[tokio::test]
 async fn the_cluster_is_described_by_its_brokers_that_are_up() {
-    let world = World::new(3);
+    let world = TestCluster::new(3);
     world.cluster.stop_broker(2, broker::Stop::Clean);
     let response = world.connect(3).call(1, &DescribeClusterRequest::default().with_endpoint_type(1)).await;
     let brokers: Vec<i32> = response.brokers.iter().map(|broker| broker.broker_id.0).collect();

@@ -1,4 +1,4 @@
-//! The product's client against a cluster in which one broker is stale, silent or down.
+//! Tests of Lockstep's Kafka client against a cluster in which one broker is stale, silent or down.
 #![allow(clippy::unwrap_used, reason = "a test ends at what it didn't expect")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -8,9 +8,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use broker::{Caller, Fault, Settings, Stop, TcpCluster, TopicConfigs, system_clock};
+use kafka::api::{coordinator, offsets, topics};
+use kafka::client::confirm::{self, ConfirmTimeouts};
 use kafka::client::{Client, TcpDial};
-use kafka::confirm::{self, Patience};
-use kafka::{ClientConfig, TopicMetadata, coordinator, offsets, topics};
+use kafka::{ClientConfig, TopicMetadata};
 use kafka_protocol::messages::MetadataRequest;
 
 const TOPIC: &str = "orders";
@@ -29,7 +30,7 @@ async fn start(brokers: usize, replicas: &[i32]) -> TcpCluster {
 /// Returns a client whose first bootstrap address is broker 1.
 fn client(east: &TcpCluster) -> Client {
     let configs = BTreeMap::from([("bootstrap.servers".to_owned(), east.bootstrap.clone())]);
-    Client::of_cluster(ClientConfig::from_configs(&configs).unwrap(), Arc::new(TcpDial), "east".into())
+    Client::for_cluster(ClientConfig::from_configs(&configs).unwrap(), Arc::new(TcpDial), "east".into())
 }
 
 async fn topic(client: &Client) -> TopicMetadata {
@@ -41,7 +42,9 @@ async fn leader(client: &Client) -> Option<i32> {
 }
 
 async fn confirm_leader(client: &Client, topic: &TopicMetadata) -> Result<(), String> {
-    confirm::leaders(client, TOPIC, topic, |_| true, Patience::FULL).await.map_err(|why| why.to_string())
+    confirm::leaders(client, TOPIC, topic, |_| true, ConfirmTimeouts::FULL)
+        .await
+        .map_err(|why| why.to_string())
 }
 
 /// From now on only broker 1 answers Metadata requests.
@@ -58,7 +61,9 @@ async fn running_and_new_clients_leave_a_stale_broker() {
     let running = client(&east);
     let before = topic(&running).await;
     let groups = ["a", "b", "c"];
-    assert!(coordinator::of_groups(&running, &groups).await.unwrap().values().any(|found| *found == Ok(1)));
+    assert!(
+        coordinator::find_for_groups(&running, &groups).await.unwrap().values().any(|found| *found == Ok(1))
+    );
     let stale = running.control(1).await.unwrap();
 
     east.cluster.cut_off_broker(1, EVERY_CLIENT);
@@ -72,14 +77,18 @@ async fn running_and_new_clients_leave_a_stale_broker() {
         assert_eq!(leader(&client).await, Some(2));
         topics::topic_configs(&client, "new").await.expect("configs come from a current broker");
         assert!(
-            coordinator::of_groups(&client, &groups).await.unwrap().values().all(|found| *found != Ok(1))
+            coordinator::find_for_groups(&client, &groups)
+                .await
+                .unwrap()
+                .values()
+                .all(|found| *found != Ok(1))
         );
         assert_eq!(confirm_leader(&client, &topic(&client).await).await, Ok(()));
     }
 }
 
 #[tokio::test]
-async fn a_stale_broker_that_answers_alone_takes_back_no_leader_and_confirms_nothing() {
+async fn stale_broker_alone_neither_reverts_nor_confirms_a_leader() {
     let east = start(3, &[1, 2, 3]).await;
     let informed = client(&east);
     east.cluster.cut_off_broker(1, EVERY_CLIENT);

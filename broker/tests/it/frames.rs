@@ -1,4 +1,5 @@
-//! What isn't quite a request: read as Kafka reads it, or refused by ending that connection and no other.
+//! Tests of malformed frames. The broker either reads them as Kafka does, or closes only the affected
+//! connection.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, FetchRequest};
 use kafka_protocol::protocol::Encodable;
 use tokio::time::{Instant, timeout};
 
-use crate::support::{World, text, topic_name};
+use crate::support::{TestCluster, text, topic_name};
 
 const CORRELATION_ID: i32 = 7;
 
@@ -20,15 +21,15 @@ fn frame(api: ApiKey, version: i16, body: &[u8]) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn bytes_behind_a_request_are_passed_over() {
-    let world = World::new(1);
-    let answer = world.connect(1).raw(&frame(ApiKey::ApiVersions, 0, &[1, 2, 3])).await;
-    assert_eq!(answer.expect("an answer")[..4], CORRELATION_ID.to_be_bytes());
+async fn trailing_bytes_after_a_request_are_ignored() {
+    let world = TestCluster::new(1);
+    let reply = world.connect(1).raw(&frame(ApiKey::ApiVersions, 0, &[1, 2, 3])).await;
+    assert_eq!(reply.expect("an answer")[..4], CORRELATION_ID.to_be_bytes());
 }
 
 #[tokio::test]
-async fn what_cannot_be_a_request_ends_its_connection_and_no_other() {
-    let world = World::new(1);
+async fn malformed_request_closes_only_its_connection() {
+    let world = TestCluster::new(1);
     let mut other = world.connect(1);
     let claims_many = i32::MAX.to_be_bytes();
     for rubbish in [
@@ -45,8 +46,8 @@ async fn what_cannot_be_a_request_ends_its_connection_and_no_other() {
 }
 
 #[tokio::test]
-async fn a_client_that_does_not_say_what_it_is_is_told_no_versions() {
-    let world = World::new(1);
+async fn api_versions_rejects_a_client_without_a_software_name() {
+    let world = TestCluster::new(1);
     let client = |name, version| {
         let request = ApiVersionsRequest::default().with_client_software_name(text(name));
         request.with_client_software_version(text(version))
@@ -75,8 +76,8 @@ fn fetch_for_ever(topic: &str) -> BytesMut {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_connection_that_stands_still_for_ten_minutes_is_ended() {
-    let world = World::new(1);
+async fn idle_connection_is_closed_after_ten_minutes() {
+    let world = TestCluster::new(1);
     world.topic("empty", 1, 1);
     let half = &frame(ApiKey::ApiVersions, 0, &[])[..6];
     for sent in [&[][..], half, &frame(ApiKey::Fetch, 4, &fetch_for_ever("empty"))] {

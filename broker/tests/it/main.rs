@@ -1,4 +1,4 @@
-//! The embedded cluster, over the wire.
+//! Tests of the in-memory cluster through the Kafka protocol.
 
 mod acls;
 mod admin;

@@ -1,4 +1,5 @@
-//! Markers and what stands before them: what brokers answer, replicate, list and lose.
+//! Tests of how brokers acknowledge, replicate and lose transaction markers, and how they list aborted
+//! transactions.
 #![allow(clippy::unwrap_used, reason = "a test ends at what it didn't expect")]
 
 use broker::Fault;
@@ -10,7 +11,7 @@ use kafka_protocol::messages::{
     BrokerId, FetchRequest, ProducerId, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 
-use crate::support::{BatchOf, Wire, World, topic_name};
+use crate::support::{TestBatch, TestCluster, TestConnection, topic_name};
 
 const TOPIC: &str = "orders";
 /// A producer id without a transactional id, as one that fills gaps has it.
@@ -27,19 +28,19 @@ fn markers(producer_id: i64, epoch: i16, count: usize) -> WriteTxnMarkersRequest
     WriteTxnMarkersRequest::default().with_markers(vec![marker; count])
 }
 
-fn code(answer: &WriteTxnMarkersResponse) -> i16 {
-    answer.markers[0].topics[0].partitions[0].error_code
+fn code(response: &WriteTxnMarkersResponse) -> i16 {
+    response.markers[0].topics[0].partitions[0].error_code
 }
 
 /// Last stable offset, high watermark and log end.
-fn ends(world: &World) -> (i64, i64, i64) {
+fn ends(world: &TestCluster) -> (i64, i64, i64) {
     world.cluster.with(|state| {
         let partition = state.partition(TOPIC, 0).unwrap();
         (partition.last_stable_offset(), partition.high_watermark(), partition.log.end())
     })
 }
 
-async fn fetch(wire: &mut Wire, offset: i64, isolation: i8) -> PartitionData {
+async fn fetch(wire: &mut TestConnection, offset: i64, isolation: i8) -> PartitionData {
     let partition = FetchPartition::default()
         .with_current_leader_epoch(-1)
         .with_fetch_offset(offset)
@@ -60,13 +61,13 @@ fn aborted(data: &PartitionData) -> Vec<(i64, i64)> {
     listed.map(|aborted| (aborted.producer_id.0, aborted.first_offset)).collect()
 }
 
-fn lead(world: &World, broker: i32) {
+fn lead(world: &TestCluster, broker: i32) {
     assert!(world.cluster.with(|state| state.partition_mut(TOPIC, 0).unwrap().lead(broker)));
 }
 
 #[tokio::test]
-async fn a_fetch_of_what_is_committed_ends_at_the_last_stable_offset_and_lists_what_was_aborted() {
-    let world = World::new(1);
+async fn read_committed_fetch_ends_at_the_last_stable_offset_and_lists_aborted_transactions() {
+    let world = TestCluster::new(1);
     world.topic(TOPIC, 1, 1);
     let mut producer = world.transactional().await;
     let mut sequence = 0;
@@ -76,7 +77,7 @@ async fn a_fetch_of_what_is_committed_ends_at_the_last_stable_offset_and_lists_w
         assert_eq!(producer.wire.produce(TOPIC, &batch).await.error_code, 0);
         sequence += 2;
         assert_eq!(producer.end(commit).await, 0);
-        world.pass(5);
+        world.advance(5);
     }
     producer.add(TOPIC).await;
     let open = producer.batch(sequence, &["c"]);
@@ -94,8 +95,8 @@ async fn a_fetch_of_what_is_committed_ends_at_the_last_stable_offset_and_lists_w
 }
 
 #[tokio::test]
-async fn markers_are_answered_once_they_are_replicated() {
-    let world = World::new(2);
+async fn markers_are_acknowledged_after_replication() {
+    let world = TestCluster::new(2);
     world.topic(TOPIC, 1, 2);
     world.cluster.with(|state| state.partition_mut(TOPIC, 0).unwrap().hold_followers());
     let mut wire = world.connect(world.leader(TOPIC));
@@ -110,8 +111,8 @@ async fn markers_are_answered_once_they_are_replicated() {
 }
 
 #[tokio::test]
-async fn a_leader_that_goes_may_leave_a_part_of_a_body_of_markers() {
-    let world = World::new(2);
+async fn leader_change_may_keep_only_some_markers_of_a_request() {
+    let world = TestCluster::new(2);
     world.topic(TOPIC, 1, 2);
     let leader = world.leader(TOPIC);
     world.cluster.with(|state| state.partition_mut(TOPIC, 0).unwrap().hold_followers_after(2));
@@ -126,10 +127,10 @@ async fn a_leader_that_goes_may_leave_a_part_of_a_body_of_markers() {
     assert_eq!(ends(&world), (2, 2, 2));
 }
 
-/// Found in review: what was aborted was read as committed, once its marker was written again.
+/// Aborted records must not be read as committed after their lost marker is written again.
 #[tokio::test]
-async fn a_marker_that_is_lost_with_its_leader_has_ended_nothing() {
-    let world = World::new(2);
+async fn marker_lost_with_its_leader_does_not_end_the_transaction() {
+    let world = TestCluster::new(2);
     world.topic(TOPIC, 1, 2);
     let mut producer = world.transactional().await;
     producer.add(TOPIC).await;
@@ -138,29 +139,29 @@ async fn a_marker_that_is_lost_with_its_leader_has_ended_nothing() {
     assert_eq!(world.connect(leader).produce(TOPIC, &batch).await.error_code, 0);
     world.cluster.with(|state| state.partition_mut(TOPIC, 0).unwrap().hold_followers());
     assert_eq!(producer.end(false).await, 0);
-    world.pass(5);
+    world.advance(5);
     assert_eq!(ends(&world), (0, 2, 3), "its marker isn't replicated");
     lead(&world, 3 - leader);
     assert_eq!(ends(&world), (0, 2, 2), "open again");
-    world.pass(100);
+    world.advance(100);
     assert_eq!(ends(&world), (3, 3, 3));
     let data = fetch(&mut world.connect(3 - leader), 0, 1).await;
     assert_eq!(aborted(&data), [(producer.producer_id, 0)]);
 }
 
 #[tokio::test]
-async fn a_marker_that_is_lost_with_its_leader_has_fenced_nobody() {
-    let world = World::new(2);
+async fn marker_lost_with_its_leader_does_not_fence_the_producer() {
+    let world = TestCluster::new(2);
     world.topic(TOPIC, 1, 2);
     let leader = world.leader(TOPIC);
     let mut wire = world.connect(leader);
-    assert_eq!(wire.produce(TOPIC, &BatchOf::of(FILLER, 3, 0, &["a"])).await.error_code, 0);
+    assert_eq!(wire.produce(TOPIC, &TestBatch::of(FILLER, 3, 0, &["a"])).await.error_code, 0);
     world.cluster.with(|state| state.partition_mut(TOPIC, 0).unwrap().hold_followers());
     let write = tokio::spawn(async move { code(&wire.call(1, &markers(FILLER, 4, 1)).await) });
     while ends(&world).2 < 2 {
         tokio::task::yield_now().await;
     }
-    let stale = BatchOf::of(FILLER, 3, 1, &["b"]);
+    let stale = TestBatch::of(FILLER, 3, 1, &["b"]);
     assert_eq!(world.connect(leader).produce(TOPIC, &stale).await.error_code, 47);
     lead(&world, 3 - leader);
     assert_ne!(write.await.unwrap(), 0);
@@ -171,16 +172,16 @@ async fn a_marker_that_is_lost_with_its_leader_has_fenced_nobody() {
 }
 
 #[tokio::test]
-async fn markers_may_be_written_though_the_answer_is_lost_or_says_otherwise_and_come_late() {
-    let world = World::new(1);
+async fn markers_may_be_written_late_or_despite_a_lost_or_failed_response() {
+    let world = TestCluster::new(1);
     world.topic(TOPIC, 1, 1);
     let lost = world.cluster.interceptors().add(|_, _: &WriteTxnMarkersRequest| Fault::ApplyThenDrop);
     assert!(world.connect(1).try_call(1, &markers(FILLER, 0, 2)).await.is_none());
     world.cluster.interceptors().remove(lost);
     let lied = world.cluster.interceptors().add(|_, _: &WriteTxnMarkersRequest| {
-        Fault::ApplyThenAnswer(Box::new(|mut answer: WriteTxnMarkersResponse| {
-            answer.markers[0].topics[0].partitions[0].error_code = Code::RequestTimedOut.code();
-            answer
+        Fault::ApplyThenAnswer(Box::new(|mut response: WriteTxnMarkersResponse| {
+            response.markers[0].topics[0].partitions[0].error_code = Code::RequestTimedOut.code();
+            response
         }))
     });
     let answer = world.connect(1).call(1, &markers(FILLER, 0, 2)).await;
@@ -201,7 +202,7 @@ async fn markers_may_be_written_though_the_answer_is_lost_or_says_otherwise_and_
 
 #[tokio::test]
 async fn a_marker_is_a_batch_of_its_own() {
-    let world = World::new(1);
+    let world = TestCluster::new(1);
     world.topic(TOPIC, 1, 1);
     assert_eq!(code(&world.connect(1).call(1, &markers(FILLER, 2, 3)).await), 0);
     world.cluster.with(|state| {

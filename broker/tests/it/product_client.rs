@@ -1,4 +1,4 @@
-//! The product's own client does against this cluster all that it does against Kafka.
+//! Runs the operations of Lockstep's Kafka client against the in-memory cluster.
 #![allow(clippy::unwrap_used, reason = "a test ends at what it didn't expect")]
 
 use std::collections::BTreeMap;
@@ -8,14 +8,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use broker::{Fault, Settings, TcpCluster, system_clock};
-use kafka::batch::{RawBatch, containing};
+use kafka::api::fetch::{FetchLimits, FetchPosition, FetchSession, Isolation, TopicPartition, fetch_once};
+use kafka::api::topics::TopicAdminError;
+use kafka::api::{create_topics, offsets, produce, producers, topics};
 use kafka::client::{Client, TcpDial};
-use kafka::fetch::{FetchLimits, Isolation, Position, Session, TopicPartition, fetch_once};
-use kafka::topics::CreateError;
-use kafka::{ClientConfig, Error, ErrorCode, creations, offsets, produce, producers, topics};
+use kafka::record::batch::{RawBatch, containing};
+use kafka::{ClientConfig, Error, ErrorCode};
 use kafka_protocol::messages::CreateTopicsRequest;
 
-use crate::support::BatchOf;
+use crate::support::TestBatch;
 
 const TOPIC: &str = "orders";
 
@@ -30,12 +31,12 @@ async fn cluster_and_client() -> (TcpCluster, Client) {
 
 async fn created(client: &Client, partitions: i32) -> uuid::Uuid {
     let configs = BTreeMap::from([("retention.ms".to_owned(), "-1".to_owned())]);
-    creations::create_topic(client, TOPIC, partitions, Some(2), &configs, false).await.unwrap()
+    create_topics::create_topic(client, TOPIC, partitions, Some(2), &configs, false).await.unwrap()
 }
 
-fn refusal<T: std::fmt::Debug>(result: Result<T, CreateError>) -> ErrorCode {
+fn refusal<T: std::fmt::Debug>(result: Result<T, TopicAdminError>) -> ErrorCode {
     match result {
-        Err(CreateError::Refused { code, .. }) => code,
+        Err(TopicAdminError::Refused { code, .. }) => code,
         other => panic!("not refused: {other:?}"),
     }
 }
@@ -44,19 +45,19 @@ fn refusal<T: std::fmt::Debug>(result: Result<T, CreateError>) -> ErrorCode {
 fn source_batch() -> RawBatch {
     let values = ["a", "b", "c"];
     let now_ms = (system_clock())();
-    let bytes = BatchOf { timestamp_ms: now_ms, ..BatchOf::plain(&values) }.bytes();
+    let bytes = TestBatch { timestamp_ms: now_ms, ..TestBatch::plain(&values) }.bytes();
     containing(&bytes, 0).unwrap()
 }
 
-/// Found by reading: where names led to another cluster, mirror topics were made there.
+/// If the bootstrap addresses lead to a cluster with another id, the client must not create topics there.
 #[tokio::test]
-async fn a_cluster_that_is_another_one_is_asked_for_nothing_else() {
+async fn wrong_cluster_id_blocks_further_requests() {
     let (there, _) = cluster_and_client().await;
     let configs = BTreeMap::from([("bootstrap.servers".to_owned(), there.bootstrap.clone())]);
     let config = ClientConfig::from_configs(&configs).unwrap();
-    let client = Client::of_cluster(config, Arc::new(TcpDial), "another".into());
-    let refused = creations::create_topic(&client, TOPIC, 1, None, &BTreeMap::new(), false).await;
-    assert!(matches!(refused, Err(CreateError::Failed(Error::WrongCluster { .. }))), "{refused:?}");
+    let client = Client::for_cluster(config, Arc::new(TcpDial), "another".into());
+    let refused = create_topics::create_topic(&client, TOPIC, 1, None, &BTreeMap::new(), false).await;
+    assert!(matches!(refused, Err(TopicAdminError::Failed(Error::WrongCluster { .. }))), "{refused:?}");
     assert!(there.cluster.with(|state| state.topic(TOPIC).is_none()));
 }
 
@@ -64,13 +65,13 @@ async fn a_cluster_that_is_another_one_is_asked_for_nothing_else() {
 async fn topics_are_created_described_widened_and_deleted() {
     let (_cluster, client) = cluster_and_client().await;
     let none = BTreeMap::new();
-    creations::create_topic(&client, TOPIC, 2, None, &none, true).await.unwrap();
+    create_topics::create_topic(&client, TOPIC, 2, None, &none, true).await.unwrap();
     assert!(client.metadata(Some(&[TOPIC])).await.unwrap().topics[TOPIC].is_err());
     let id = created(&client, 2).await;
-    let again = creations::create_topic(&client, TOPIC, 2, None, &none, false).await;
+    let again = create_topics::create_topic(&client, TOPIC, 2, None, &none, false).await;
     assert_eq!(refusal(again), ErrorCode::TOPIC_ALREADY_EXISTS);
     let wrong = BTreeMap::from([("retention.ms".to_owned(), "x".to_owned())]);
-    assert_eq!(refusal(creations::create_topic(&client, "other", 1, None, &wrong, true).await).0, 40);
+    assert_eq!(refusal(create_topics::create_topic(&client, "other", 1, None, &wrong, true).await).0, 40);
 
     topics::create_partitions(&client, TOPIC, 3, None).await.unwrap();
     assert_eq!(refusal(topics::create_partitions(&client, TOPIC, 3, None).await).0, 37);
@@ -82,11 +83,11 @@ async fn topics_are_created_described_widened_and_deleted() {
 
     let configs = topics::topic_configs(&client, TOPIC).await.unwrap();
     assert!(
-        configs["retention.ms"].source == kafka::topics::ConfigSource::Topic
+        configs["retention.ms"].source == kafka::api::topics::ConfigSource::Topic
             && configs["retention.ms"].value == "-1"
     );
     assert!(
-        configs["max.message.bytes"].source == kafka::topics::ConfigSource::Default
+        configs["max.message.bytes"].source == kafka::api::topics::ConfigSource::Default
             && configs["max.message.bytes"].value == "1048588"
     );
     let keys = ["producer.id.expiration.ms", "socket.request.max.bytes"];
@@ -98,9 +99,10 @@ async fn topics_are_created_described_widened_and_deleted() {
     assert_eq!(refusal(topics::delete_topic(&client, id, None).await), ErrorCode::UNKNOWN_TOPIC_ID);
 }
 
-/// Found on Kafka: each took 50 ms, and a hundred new topics were mirrored after 13 s.
+/// One CreateTopics request takes about 50 ms on Kafka, so a request per topic would delay the mirroring of a
+/// hundred new topics by seconds.
 #[tokio::test]
-async fn topics_that_are_wished_for_at_once_are_created_together() {
+async fn concurrent_topic_creations_are_batched() {
     let (cluster, client) = cluster_and_client().await;
     let requests = Arc::new(AtomicUsize::new(0));
     let counted = requests.clone();
@@ -113,7 +115,7 @@ async fn topics_that_are_wished_for_at_once_are_created_together() {
         let (client, wrong) = (client.clone(), wrong.clone());
         tokio::spawn(async move {
             let configs = if number == 7 { wrong } else { BTreeMap::new() };
-            creations::create_topic(&client, &format!("topic-{number}"), 1, None, &configs, false).await
+            create_topics::create_topic(&client, &format!("topic-{number}"), 1, None, &configs, false).await
         })
     });
     let created: Vec<_> = created.collect();
@@ -139,12 +141,12 @@ async fn a_batch_is_produced_once_remembered_fetched_and_deleted() {
     assert_eq!(producers::init_producer_id(&client, "mirror", None).await.unwrap(), (producer_id, epoch + 1));
 
     let source = source_batch();
-    let batch = source.readdress(producer_id, epoch, 0);
-    let part = produce::Part { topic: TOPIC.into(), partition: 0, batch };
+    let batch = source.rewrite_header(producer_id, epoch, 0);
+    let part = produce::PartitionBatch { topic: TOPIC.into(), partition: 0, batch };
     for _ in 0..2 {
         let parts = std::slice::from_ref(&part);
         let mut reply = produce::start(&connection, parts, Duration::from_secs(5), None).await.unwrap();
-        let (answers, _) = produce::answers(&connection, reply.wait().await.unwrap()).unwrap();
+        let (answers, _) = produce::decode_response(&connection, reply.wait().await.unwrap()).unwrap();
         assert_eq!(answers[0].base_offset, Ok(0));
     }
     let ends = offsets::log_ends(&connection, TOPIC, 0, partition.leader_epoch).await.unwrap();
@@ -155,7 +157,8 @@ async fn a_batch_is_produced_once_remembered_fetched_and_deleted() {
     assert_eq!((states[0].last_sequence, states[0].last_timestamp_ms), (2, source.header.max_timestamp));
 
     let key = TopicPartition { topic: TOPIC.into(), partition: 0 };
-    let at = |offset| Position { topic_id, offset, leader_epoch: partition.leader_epoch, bytes_max: None };
+    let at =
+        |offset| FetchPosition { topic_id, offset, leader_epoch: partition.leader_epoch, bytes_max: None };
     let share = fetch_once(&connection, &key, at(1), 1 << 20).await.unwrap();
     assert_eq!(containing(&share.records, 1).unwrap().payload(), source.payload());
 
@@ -169,7 +172,7 @@ async fn a_batch_is_produced_once_remembered_fetched_and_deleted() {
 }
 
 #[tokio::test]
-async fn a_fetch_session_brings_what_is_new() {
+async fn fetch_session_returns_only_changes() {
     let (_cluster, client) = cluster_and_client().await;
     let topic_id = created(&client, 1).await;
     let metadata = client.metadata(Some(&[TOPIC])).await.unwrap();
@@ -185,20 +188,24 @@ async fn a_fetch_session_brings_what_is_new() {
     };
     let key = TopicPartition { topic: TOPIC.into(), partition: 0 };
     let source = source_batch();
-    let mut session = Session::default();
+    let mut session = FetchSession::default();
     for round in 0..3 {
-        let position =
-            Position { topic_id, offset: round * 3, leader_epoch: partition.leader_epoch, bytes_max: None };
+        let position = FetchPosition {
+            topic_id,
+            offset: round * 3,
+            leader_epoch: partition.leader_epoch,
+            bytes_max: None,
+        };
         // Asked before it is there: the broker keeps the answer until it is.
         let wanted = BTreeMap::from([(key.clone(), position)]);
         let mut reply = session.start(&reader, &wanted, limits).await.unwrap();
-        let part = produce::Part {
+        let part = produce::PartitionBatch {
             topic: TOPIC.into(),
             partition: 0,
-            batch: source.readdress(7, 0, round as i32 * 3),
+            batch: source.rewrite_header(7, 0, round as i32 * 3),
         };
         let mut produced = produce::start(&writer, &[part], Duration::from_secs(5), None).await.unwrap();
-        let (answers, _) = produce::answers(&writer, produced.wait().await.unwrap()).unwrap();
+        let (answers, _) = produce::decode_response(&writer, produced.wait().await.unwrap()).unwrap();
         assert_eq!(answers[0].base_offset, Ok(round * 3));
         let shares = session.finish(&reader, reply.wait().await.unwrap()).unwrap();
         assert_eq!((shares.len(), shares[0].error, shares[0].high_watermark), (1, None, round * 3 + 3));

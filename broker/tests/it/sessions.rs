@@ -1,16 +1,16 @@
-//! Fetch sessions, over the wire.
+//! Tests of incremental fetch sessions.
 #![allow(clippy::unwrap_used, reason = "a test ends at what it didn't expect")]
 
 use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 
-use crate::support::{World, topic_name};
+use crate::support::{TestCluster, topic_name};
 
 const UNSUPPORTED_VERSION: i16 = 35;
 
 #[tokio::test]
-async fn an_old_version_that_goes_on_with_a_newer_ones_session_cannot_be_told_where_logs_part() {
-    let world = World::new(1);
+async fn old_fetch_version_in_a_newer_session_cannot_receive_a_diverging_epoch() {
+    let world = TestCluster::new(1);
     world.topic("orders", 1, 1);
     world.topic("clicks", 1, 1);
     let mut wire = world.connect(1);

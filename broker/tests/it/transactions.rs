@@ -1,4 +1,4 @@
-//! Producer ids and transactions, over the wire.
+//! Tests of producer ids and transactions.
 #![allow(clippy::unwrap_used, reason = "a test ends at what it didn't expect")]
 
 use broker::Stop;
@@ -14,27 +14,27 @@ use kafka_protocol::messages::{
 use uuid::Uuid;
 
 use crate::support::transactional::{ID, transactional_id};
-use crate::support::{BatchOf, START_MS, World, produce_request, text, topic_name};
+use crate::support::{START_MS, TestBatch, TestCluster, produce_request, text, topic_name};
 
 const CONCURRENT_TRANSACTIONS: i16 = 51;
 const OUT_OF_ORDER_SEQUENCE_NUMBER: i16 = 45;
 const UNKNOWN_TOPIC_ID: i16 = 100;
 const TRANSACTION_ABORTABLE: i16 = 120;
 
-fn ends(world: &World) -> (i64, i64, i64) {
+fn ends(world: &TestCluster) -> (i64, i64, i64) {
     world.cluster.with(|state| {
         let partition = state.partition("orders", 0).unwrap();
         (partition.last_stable_offset(), partition.high_watermark(), partition.log.end())
     })
 }
 
-fn status(world: &World) -> &'static str {
+fn status(world: &TestCluster) -> &'static str {
     world.cluster.with(|state| state.transactions.get(ID).unwrap().status.name())
 }
 
 #[tokio::test]
 async fn a_producer_without_a_transactional_id_gets_a_fresh_one_from_any_broker() {
-    let world = World::new(2);
+    let world = TestCluster::new(2);
     let request = InitProducerIdRequest::default().with_transactional_id(None);
     let request = request.with_producer_id(ProducerId(-1)).with_producer_epoch(-1);
     let mut given = Vec::new();
@@ -50,7 +50,7 @@ async fn a_producer_without_a_transactional_id_gets_a_fresh_one_from_any_broker(
 
 #[tokio::test]
 async fn only_the_coordinator_gives_a_transactional_producer_its_id() {
-    let world = World::new(2);
+    let world = TestCluster::new(2);
     let other = 3 - world.cluster.with(|state| state.coordinator(ID)).unwrap();
     let ask = |id: &str, timeout_ms, producer_id, epoch| {
         InitProducerIdRequest::default()
@@ -77,7 +77,7 @@ async fn only_the_coordinator_gives_a_transactional_producer_its_id() {
 
 #[tokio::test]
 async fn a_transaction_is_read_once_its_marker_is_there() {
-    let world = World::new(1);
+    let world = TestCluster::new(1);
     world.topic("orders", 1, 1);
     let mut producer = world.transactional().await;
     assert_eq!(producer.add("orders").await, 0);
@@ -87,7 +87,7 @@ async fn a_transaction_is_read_once_its_marker_is_there() {
     assert_eq!(producer.end(true).await, 0);
     assert_eq!((ends(&world), status(&world)), ((0, 2, 2), "PrepareCommit"));
     assert_eq!(world.init(1_000).await.error_code, CONCURRENT_TRANSACTIONS);
-    world.pass(5);
+    world.advance(5);
     assert_eq!((ends(&world), status(&world)), ((3, 3, 3), "CompleteCommit"));
     assert_eq!(producer.end(true).await, 0);
     assert_eq!(producer.end(false).await, 48);
@@ -96,10 +96,10 @@ async fn a_transaction_is_read_once_its_marker_is_there() {
     assert_eq!(producer.add("orders").await, 90);
 }
 
-/// Kafka 4.4.0, found by the comparison with it: seed 158836837, sequence 51.
+/// The expected last stable offset is the one that Kafka 4.4.0 returns.
 #[tokio::test]
-async fn an_open_transaction_whose_beginning_is_deleted_holds_readers_where_its_batch_begins() {
-    let world = World::new(1);
+async fn last_stable_offset_is_the_batch_start_if_an_open_transactions_start_is_deleted() {
+    let world = TestCluster::new(1);
     world.topic("orders", 1, 1);
     let mut producer = world.transactional().await;
     assert_eq!(producer.add("orders").await, 0);
@@ -115,26 +115,26 @@ async fn an_open_transaction_whose_beginning_is_deleted_holds_readers_where_its_
 
 #[tokio::test]
 async fn a_transactional_batch_needs_its_partition_in_the_transaction() {
-    let world = World::new(1);
+    let world = TestCluster::new(1);
     world.topic("orders", 1, 1);
     let mut producer = world.transactional().await;
     let batch = producer.batch(0, &["a"]);
     for (version, code) in [(9, 48), (11, 120)] {
-        let refused = producer.wire.produce("orders", &BatchOf { version, ..batch.clone() }).await;
+        let refused = producer.wire.produce("orders", &TestBatch { version, ..batch.clone() }).await;
         assert_eq!((refused.error_code, refused.base_offset), (code, -1), "Produce {version}");
     }
     assert_eq!(producer.add("gone").await, 3);
     assert_eq!(producer.add("orders").await, 0);
-    let stale = BatchOf { producer: (producer.producer_id, producer.epoch + 1, 0), ..batch.clone() };
+    let stale = TestBatch { producer: (producer.producer_id, producer.epoch + 1, 0), ..batch.clone() };
     assert_eq!(producer.wire.produce("orders", &stale).await.error_code, 47);
-    let foreign = BatchOf { producer: (producer.producer_id + 1, 0, 0), ..batch.clone() };
+    let foreign = TestBatch { producer: (producer.producer_id + 1, 0, 0), ..batch.clone() };
     assert_eq!(producer.wire.produce("orders", &foreign).await.error_code, 49);
     assert_eq!(producer.wire.produce("orders", &batch).await.error_code, 0);
     producer.end(true).await;
     // Its own transaction still stands open here, so nobody is asked.
     let late = producer.batch(1, &["b"]);
     assert_eq!(producer.wire.produce("orders", &late).await.error_code, 0);
-    world.pass(5);
+    world.advance(5);
     let (earlier, later) = (producer.batch(2, &["c"]), producer.batch(3, &["d"]));
     assert_eq!(producer.wire.produce("orders", &earlier).await.error_code, 48);
     // What was refused comes first, or nothing does.
@@ -146,7 +146,7 @@ async fn a_transactional_batch_needs_its_partition_in_the_transaction() {
 
 #[tokio::test]
 async fn a_transaction_open_for_too_long_is_aborted_and_its_producer_fenced() {
-    let world = World::new(1);
+    let world = TestCluster::new(1);
     world.topic("orders", 1, 1);
     let given = world.init(3_000).await;
     let mut producer = world.transactional().await;
@@ -154,11 +154,11 @@ async fn a_transaction_open_for_too_long_is_aborted_and_its_producer_fenced() {
     producer.add("orders").await;
     let batch = producer.batch(0, &["a"]);
     producer.wire.produce("orders", &batch).await;
-    world.pass(60_000);
+    world.advance(60_000);
     assert_eq!(status(&world), "Ongoing");
-    world.pass(10_000);
+    world.advance(10_000);
     assert_eq!(status(&world), "PrepareAbort");
-    world.pass(5);
+    world.advance(5);
     assert_eq!((ends(&world), status(&world)), ((2, 2, 2), "CompleteAbort"));
     let next = producer.batch(1, &["b"]);
     assert_eq!(producer.wire.produce("orders", &next).await.error_code, 47);
@@ -167,8 +167,8 @@ async fn a_transaction_open_for_too_long_is_aborted_and_its_producer_fenced() {
 }
 
 #[tokio::test]
-async fn what_was_prepared_is_ended_by_the_next_coordinator() {
-    let world = World::new(1);
+async fn next_coordinator_completes_a_prepared_transaction() {
+    let world = TestCluster::new(1);
     world.topic("orders", 1, 1);
     let mut producer = world.transactional().await;
     producer.add("orders").await;
@@ -176,15 +176,15 @@ async fn what_was_prepared_is_ended_by_the_next_coordinator() {
     producer.wire.produce("orders", &batch).await;
     assert_eq!(producer.end(true).await, 0);
     world.cluster.stop_broker(1, Stop::Clean);
-    world.pass(1_000);
+    world.advance(1_000);
     assert_eq!(status(&world), "PrepareCommit");
     world.cluster.start_broker(1);
-    world.pass(5);
+    world.advance(5);
     assert_eq!((ends(&world), status(&world)), ((2, 2, 2), "CompleteCommit"));
     assert_eq!(world.init(1_000).await.producer_id.0, producer.producer_id);
 }
 
-fn is_pending(world: &World) -> bool {
+fn is_pending(world: &TestCluster) -> bool {
     world
         .cluster
         .with(|state| state.groups.get("group").is_some_and(|group| group.offsets.is_pending("orders", 0)))
@@ -192,7 +192,7 @@ fn is_pending(world: &World) -> bool {
 
 #[tokio::test]
 async fn offsets_of_a_group_count_when_their_transaction_is_committed() {
-    let world = World::new(1);
+    let world = TestCluster::new(1);
     world.topic("orders", 1, 1);
     let mut producer = world.transactional().await;
     for (commit, expected) in [(false, None), (true, Some(7))] {
@@ -228,7 +228,7 @@ async fn offsets_of_a_group_count_when_their_transaction_is_committed() {
         assert_eq!(producer.wire.call(3, &offsets).await.topics[0].partitions[0].error_code, 0);
         assert!(is_pending(&world));
         assert_eq!(producer.end(commit).await, 0);
-        world.pass(5);
+        world.advance(5);
         let committed =
             world.cluster.with(|state| Some(state.groups.get("group")?.offsets.get("orders", 0)?.offset));
         assert_eq!(committed, expected, "commit {commit}");
@@ -238,7 +238,7 @@ async fn offsets_of_a_group_count_when_their_transaction_is_committed() {
 
 #[tokio::test]
 async fn transactions_are_listed_and_described_by_their_coordinator() {
-    let world = World::new(1);
+    let world = TestCluster::new(1);
     world.topic("orders", 1, 1);
     let mut producer = world.transactional().await;
     producer.add("orders").await;
@@ -270,7 +270,7 @@ fn marker(producer_id: i64, epoch: i16, topic: &str, coordinator_epoch: i32) -> 
 
 #[tokio::test]
 async fn markers_of_any_producer_take_one_offset_each() {
-    let world = World::new(2);
+    let world = TestCluster::new(2);
     world.topic("orders", 1, 1);
     let leader = world.leader("orders");
     let write = |markers| WriteTxnMarkersRequest::default().with_markers(markers);
@@ -290,14 +290,14 @@ async fn markers_of_any_producer_take_one_offset_each() {
     assert_eq!(code(world.connect(3 - leader).call(1, &write(vec![marker(77, 4, "orders", 5)])).await), 3);
     assert_eq!(ends(&world), (4, 4, 4));
     // A fenced producer can't write below the marker's epoch, and goes on above it.
-    let stale = wire.produce("orders", &BatchOf::of(77, 2, 0, &["a"])).await;
-    let fresh = wire.produce("orders", &BatchOf::of(77, 3, 0, &["a"])).await;
+    let stale = wire.produce("orders", &TestBatch::of(77, 2, 0, &["a"])).await;
+    let fresh = wire.produce("orders", &TestBatch::of(77, 3, 0, &["a"])).await;
     assert_eq!((stale.error_code, fresh.error_code, fresh.base_offset), (47, 0, 4));
 }
 
 #[tokio::test]
-async fn a_marker_of_no_producer_fails_the_request_and_all_that_is_not_written_by_then() {
-    let world = World::new(1);
+async fn marker_without_a_producer_id_fails_the_request_and_its_unwritten_markers() {
+    let world = TestCluster::new(1);
     world.topic("orders", 1, 1);
     let mut wire = world.connect(1);
     let mut codes = async |markers| {
@@ -315,8 +315,8 @@ async fn a_marker_of_no_producer_fails_the_request_and_all_that_is_not_written_b
 }
 
 #[tokio::test]
-async fn in_the_newest_versions_a_batch_names_its_topic_by_id_and_joins_the_transaction_by_itself() {
-    let world = World::new(1);
+async fn newest_produce_versions_use_topic_ids_and_add_the_partition_to_the_transaction() {
+    let world = TestCluster::new(1);
     world.topic("orders", 1, 1);
     world.topic("others", 1, 1);
     let mut producer = world.transactional().await;

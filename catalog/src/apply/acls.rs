@@ -1,15 +1,17 @@
-//! What is remembered of a link's ACLs, and of its mirrors that have stopped and were deleted.
+//! Applies changes to a link's ACL record, which includes the mirrors that were deleted after they had
+//! stopped.
 
 use std::sync::Arc;
 
-use super::Applied;
+use super::ApplyResult;
 use crate::acls::{ACL_CHANGES_MAX, ACL_NAME_BYTES_MAX, ACLS_MAX, AclChange, AclRecord, STOPPED_MAX};
-use crate::command::{Outcome, Refusal};
+use crate::command::{CommandError, Outcome};
 use crate::model::{Catalog, LinkId, MirrorKey};
 use crate::stop::StopKind;
 
-/// Members below it don't remember: `apply` does the same everywhere.
-const REMEMBERED_FROM_LEVEL: u32 = 5;
+/// The first command level at which stopped mirrors are recorded. Older members do not record them, and
+/// `apply` must have the same result on every member.
+const STOPPED_RECORDED_FROM_LEVEL: u32 = 5;
 
 impl Catalog {
     pub(super) fn record_acls(
@@ -17,22 +19,27 @@ impl Catalog {
         link: &LinkId,
         as_of_ms: Option<i64>,
         changes: Vec<AclChange>,
-    ) -> Applied {
-        let name = &self.links.get(link).ok_or_else(|| Refusal::not_found("link", &link.0))?.name;
-        let invalid = |message| Err(Refusal::Invalid { field: "acls".into(), message });
+    ) -> ApplyResult {
+        let name = &self.links.get(link).ok_or_else(|| CommandError::not_found("link", &link.0))?.name;
+        let invalid = |message| Err(CommandError::Invalid { field: "acls".into(), message });
         if changes.len() > ACL_CHANGES_MAX {
-            return invalid(format!("{} changes; at most {ACL_CHANGES_MAX} at once", changes.len()));
+            return invalid(format!(
+                "the command has {} changes, and the limit is {ACL_CHANGES_MAX}",
+                changes.len()
+            ));
         }
         if changes.iter().any(|change| !change.acl.is_bounded()) {
-            return invalid(format!("a name of more than {ACL_NAME_BYTES_MAX} bytes"));
+            return invalid(format!(
+                "a resource name, principal or host is longer than {ACL_NAME_BYTES_MAX} bytes"
+            ));
         }
         let before = self.acls.get(link);
         let mut record = before.map(|record| AclRecord::clone(record)).unwrap_or_default();
         for AclChange { acl, expected, state } in changes {
             let found = record.acls.get(&acl).copied();
-            // What is as it is to be was perhaps done by this very command, whose outcome was lost.
+            // The ACL may already have the new state if this command is a retry after a lost response.
             if found != expected && found != state {
-                return Err(Refusal::Stale(format!("what is recorded of the ACLs of link '{name}'")));
+                return Err(CommandError::Stale(format!("the ACL record of link '{name}'")));
             }
             match state {
                 Some(state) => drop(record.acls.insert(acl, state)),
@@ -40,7 +47,7 @@ impl Catalog {
             }
         }
         if record.acls.len() > ACLS_MAX {
-            return invalid(format!("more than {ACLS_MAX} ACLs of one link: filter them"));
+            return invalid(format!("a link can sync at most {ACLS_MAX} ACLs: narrow acl.filters"));
         }
         record.as_of_ms = as_of_ms.unwrap_or(record.as_of_ms);
         if before.is_some_and(|before| **before == record) || (before.is_none() && record.is_empty()) {
@@ -50,13 +57,14 @@ impl Catalog {
         Ok(Outcome::Done)
     }
 
-    /// A mirror that has stopped is about to be deleted: its topic stays the destination's.
+    /// Records a stopped mirror that is being deleted, so that the ACL sync keeps treating its topic as the
+    /// destination's own.
     pub(super) fn remember_stopped(&mut self, key: &MirrorKey, kind: StopKind) {
-        if self.level() < REMEMBERED_FROM_LEVEL {
+        if self.level() < STOPPED_RECORDED_FROM_LEVEL {
             return;
         }
         let mut record = self.acls.get(&key.link).map(|record| AclRecord::clone(record)).unwrap_or_default();
-        record.acls.retain(|acl, _| !acl.names(&key.topic));
+        record.acls.retain(|acl, _| !acl.is_literal_for(&key.topic));
         if record.stopped.contains_key(&key.topic) || record.stopped.len() < STOPPED_MAX {
             record.stopped.insert(key.topic.clone(), kind);
         } else {
@@ -65,7 +73,7 @@ impl Catalog {
         self.set_acls(&key.link, record);
     }
 
-    /// The topic is a mirror again.
+    /// Removes a topic from the stopped mirrors, because it is a mirror again.
     pub(super) fn forget_stopped(&mut self, key: &MirrorKey) {
         let Some(record) = self.acls.get(&key.link).filter(|record| record.stopped.contains_key(&key.topic))
         else {
@@ -76,7 +84,8 @@ impl Catalog {
         self.set_acls(&key.link, record);
     }
 
-    /// An empty one is none: a build that doesn't know of records reads a catalog without them.
+    /// Stores the record, or removes it if it is empty. A build that predates ACL records can read only a
+    /// catalog without them.
     fn set_acls(&mut self, link: &LinkId, record: AclRecord) {
         match record.is_empty() {
             true => drop(self.acls.remove(link)),

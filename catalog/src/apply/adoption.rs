@@ -1,74 +1,84 @@
-//! A topic that is there with records is to be a mirror.
+//! Applies the commands that turn an existing topic with records into a mirror.
 
 use std::sync::Arc;
 
-use super::Applied;
-use crate::adoption::FoundTopic;
-use crate::command::{NewMirror, Outcome, Refusal};
+use super::ApplyResult;
+use crate::adoption::ExistingTopicState;
+use crate::command::{CommandError, NewMirror, Outcome};
 use crate::model::{Catalog, Link, MirrorKey, MirrorStatus, ProducerIdentity, TopicId};
 
 impl Catalog {
-    pub(super) fn adopt(&mut self, new: NewMirror, topic_id: TopicId, ends: Vec<i64>, at_ms: i64) -> Applied {
+    pub(super) fn adopt(
+        &mut self,
+        new: NewMirror,
+        topic_id: TopicId,
+        ends: Vec<i64>,
+        at_ms: i64,
+    ) -> ApplyResult {
         if ends.len() != new.partitions as usize {
-            let message = format!("{} log ends for {} partitions", ends.len(), new.partitions);
-            return Err(Refusal::Invalid { field: "partitions".into(), message });
+            let message =
+                format!("the request has {} log ends for {} partitions", ends.len(), new.partitions);
+            return Err(CommandError::Invalid { field: "partitions".into(), message });
         }
-        if let Some(link) = self.feeds_its_source(&new) {
-            return Err(Refusal::Illegal(format!(
-                "topic '{}' is what its source is mirrored from, by link '{}'; 'mirror reverse-and-start' there has the two \
-                 change places",
+        if let Some(link) = self.find_mirror_cycle(&new) {
+            return Err(CommandError::Illegal(format!(
+                "cannot adopt topic '{}': it is itself mirrored to the requested source topic by link \
+                 '{}'; run 'mirror reverse-and-start' on that link to swap the two",
                 new.mirror.topic, link.name
             )));
         }
         let key = new.mirror.clone();
-        // That it has stopped being a mirror once stays known until it is one again.
+        // `create_mirror` removes the topic from the stopped mirrors. Keep that entry until the adoption is
+        // verified.
         let acls = self.acls.clone();
         self.create_mirror(new, at_ms)?;
         self.acls = acls;
-        let found = self.found_topic(topic_id, ends);
+        let found = self.existing_topic(topic_id, ends);
         self.mirror_mut(&key)?.adopted = Some(Arc::new(found));
         Ok(Outcome::Done)
     }
 
-    /// The link by which the topic is mirrored to its source to be, through any chain. The proof would find the two equal.
-    fn feeds_its_source(&self, new: &NewMirror) -> Option<&Link> {
+    /// Returns the link that mirrors the topic to its intended source, directly or through a chain of
+    /// mirrors. The adoption check cannot detect such a cycle, because it would find the two logs equal.
+    fn find_mirror_cycle(&self, new: &NewMirror) -> Option<&Link> {
         let upstream = |&(link, topic): &(&Link, &Arc<str>)| {
-            let mut there =
+            let mut upstream_link =
                 self.links.values().filter(|there| there.destination_cluster_id == link.source_cluster_id);
-            there.find_map(|there| {
+            upstream_link.find_map(|there| {
                 let mirror =
                     there.mirrors.get(topic).filter(|mirror| mirror.status != MirrorStatus::Stopped)?;
                 Some((&**there, &mirror.source_topic))
             })
         };
-        let own = self.links.get(&new.mirror.link)?;
-        // Empty topics can be mirrors of each other.
+        let own_link = self.links.get(&new.mirror.link)?;
+        // Bound the walk, because empty topics can be mirrors of each other.
         let longest = self.links.values().map(|link| link.mirrors.len()).sum();
-        let mut chain = std::iter::successors(upstream(&(own, &new.source_topic)), upstream).take(longest);
+        let mut chain =
+            std::iter::successors(upstream(&(own_link, &new.source_topic)), upstream).take(longest);
         let found = chain.find(|(link, topic)| {
-            link.source_cluster_id == own.destination_cluster_id && **topic == new.mirror.topic
+            link.source_cluster_id == own_link.destination_cluster_id && **topic == new.mirror.topic
         });
         found.map(|(link, _)| link)
     }
 
-    pub(super) fn adoption_proven(
+    pub(super) fn adoption_verified(
         &mut self,
         key: &MirrorKey,
         round: u64,
         producer: ProducerIdentity,
         at_ms: i64,
-    ) -> Applied {
+    ) -> ApplyResult {
         let adopted =
             self.mirror(key).and_then(|mirror| mirror.adopted.as_ref()).filter(|found| found.round == round);
         let topic_id =
-            adopted.ok_or_else(|| Refusal::Stale(format!("mirror topic '{}'", key.topic)))?.topic_id;
+            adopted.ok_or_else(|| CommandError::Stale(format!("mirror topic '{}'", key.topic)))?.topic_id;
         self.mirror_ready(key, topic_id, producer, at_ms)?;
         self.forget_stopped(key);
         Ok(Outcome::Done)
     }
 
-    pub(super) fn found_topic(&self, topic_id: TopicId, ends: Vec<i64>) -> FoundTopic {
-        // Whoever owned it as a mirror before had an assignment epoch up to this one.
-        FoundTopic { topic_id, ends, round: self.fleet.deleted_epoch_max }
+    pub(super) fn existing_topic(&self, topic_id: TopicId, ends: Vec<i64>) -> ExistingTopicState {
+        // Every owner of an earlier mirror of this topic had an assignment epoch of at most this value.
+        ExistingTopicState { topic_id, ends, round: self.fleet.deleted_epoch_max }
     }
 }

@@ -1,142 +1,148 @@
-//! What a command did, for the history. It compares before with after, so that no way to change a status can be
-//! forgotten here.
+//! Records the effect of each command in the event history. The module compares the status before and after
+//! the command, so it cannot miss a status change.
 //!
-//! Members of a build below [`KEPT_FROM_LEVEL`] keep no history. So it is kept only from the first command on that
-//! finds every member recorded with that level: by then each of them has said, in this same log, that it runs a build
-//! that keeps it. Level and history are both part of the catalog, so every node begins at the same command, and a
-//! build of before finds nothing in the catalog that it doesn't know. Once it is kept, no older build gets in:
-//! whoever starts or joins with a lower level is refused.
+//! Builds below [`EVENTS_FROM_LEVEL`] keep no history. Recording therefore starts with the first command that
+//! is applied after every member has recorded that level in the Raft log. Both the level and the history are
+//! part of the catalog, so every node starts at the same command, and an older build never finds unknown data
+//! in the catalog. From then on, a node that starts or joins with a lower level is rejected.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::Applied;
-use crate::command::{Action, NewLink, Outcome, Refusal};
+use super::ApplyResult;
+use crate::command::{Action, CommandError, NewLink, Outcome};
 use crate::events::{
-    AskedBy, Cause, KEPT_FROM_LEVEL, LinkChange, LinkName, LinkReport, LinkState, NodeChange, Step,
-    Transition, What, beginning, remember,
+    EVENTS_FROM_LEVEL, EventKind, Initiator, LinkChange, LinkName, LinkReport, LinkState, NodeChange,
+    StatusChange, Transition, TransitionCause, push_transition, truncate_message,
 };
-use crate::fail_back::Way;
-use crate::fleet::{Duty, PartitionKey};
+use crate::fail_back::FailbackMode;
+use crate::fleet::{NodeState, PartitionKey};
 use crate::model::{Catalog, Failure, Link, LinkId, MirrorKey, MirrorStatus, NodeId};
-use crate::stop::lost_of_all;
+use crate::stop::total_lost;
 
-/// What a command does if it is taken, as far as that is known before.
-pub(super) struct Watched {
-    asked_by: AskedBy,
-    what: Watch,
+/// The event to record if a command succeeds. It is captured before the command is applied.
+pub(super) struct PendingEvent {
+    initiator: Initiator,
+    change: PendingChange,
 }
 
-enum Watch {
-    Mirror { key: MirrorKey, from: Option<MirrorStatus>, cause: Cause },
+enum PendingChange {
+    Mirror { key: MirrorKey, from: Option<MirrorStatus>, cause: TransitionCause },
     Links(Vec<(LinkName, LinkChange)>),
     Nodes(Vec<(Arc<str>, NodeChange)>),
 }
 
-/// What is asked, and by a person through which node.
-pub(super) fn asked(action: Action) -> Result<(Option<NodeId>, Action), Refusal> {
+/// Returns the node whose API received an operator's request, if there is one, and the action inside the
+/// request.
+pub(super) fn unwrap_request(action: Action) -> Result<(Option<NodeId>, Action), CommandError> {
     match action {
-        Action::Asked { through, action } if !matches!(*action, Action::Asked { .. }) => {
-            Ok((Some(through), *action))
+        Action::OperatorRequest { via_node, action }
+            if !matches!(*action, Action::OperatorRequest { .. }) =>
+        {
+            Ok((Some(via_node), *action))
         }
-        Action::Asked { .. } => Err(asked_twice()),
+        Action::OperatorRequest { .. } => Err(nested_request_error()),
         action => Ok((None, action)),
     }
 }
 
-pub(super) fn asked_twice() -> Refusal {
-    Refusal::Illegal("a command says once who asked".into())
+pub(super) fn nested_request_error() -> CommandError {
+    CommandError::Illegal("an operator request cannot contain another operator request".into())
 }
 
 impl Catalog {
-    /// Before there is a member the level is this build's own, not what was agreed on.
+    /// Returns true if events are recorded. Without members, `level` returns this build's own level, which
+    /// the fleet has not agreed on.
     fn keeps_events(&self) -> bool {
-        !self.nodes.is_empty() && self.level() >= KEPT_FROM_LEVEL
+        !self.nodes.is_empty() && self.level() >= EVENTS_FROM_LEVEL
     }
 
-    /// To be asked before the command is applied; none when there is nothing to be told of it.
-    pub(super) fn watch(&self, through: Option<NodeId>, action: &Action) -> Option<Watched> {
+    /// Returns the event that `action` will cause, or `None` if it causes none. Call this before applying the
+    /// action.
+    pub(super) fn pending_event(&self, via_node: Option<NodeId>, action: &Action) -> Option<PendingEvent> {
         if !self.keeps_events() {
             return None;
         }
-        let what = self.watch_mirror(action).or_else(|| self.watch_others(action))?;
-        let asked_by = match through {
-            Some(node) => AskedBy::Operator { through: self.name(node) },
-            None => self.asked_by(action),
+        let what = self.pending_mirror_change(action).or_else(|| self.pending_link_or_node_change(action))?;
+        let initiator = match via_node {
+            Some(node) => Initiator::Operator { via_node: self.node_name(node) },
+            None => self.initiator(action),
         };
-        Some(Watched { asked_by, what })
+        Some(PendingEvent { initiator, change: what })
     }
 
-    fn watch_mirror(&self, action: &Action) -> Option<Watch> {
+    fn pending_mirror_change(&self, action: &Action) -> Option<PendingChange> {
         let (key, cause) = match action {
-            Action::CreateMirror(new) | Action::CreateMirrorByItself(new) => {
-                (&new.mirror, Cause::CreateAsked)
+            Action::CreateMirror(new) | Action::AutoCreateMirror(new) => {
+                (&new.mirror, TransitionCause::CreateRequested)
             }
-            Action::AdoptTopic { mirror: new, .. } => (&new.mirror, Cause::AdoptAsked),
-            Action::FailBack(asked) if self.promotes_first(asked) => (&asked.stopped, Cause::PromoteAsked),
+            Action::AdoptTopic { mirror: new, .. } => (&new.mirror, TransitionCause::AdoptRequested),
+            Action::FailBack(request) if self.promotes_first(request) => {
+                (&request.stopped, TransitionCause::PromoteRequested)
+            }
             Action::FailBack(asked) => {
-                let cause = match asked.way {
-                    Way::Reverse => Cause::ReverseAsked,
-                    Way::Restore => Cause::RestoreAsked,
+                let cause = match asked.mode {
+                    FailbackMode::Reverse => TransitionCause::ReverseRequested,
+                    FailbackMode::Restore => TransitionCause::RestoreRequested,
                 };
                 (&asked.mirror.mirror, cause)
             }
-            Action::MirrorReady { mirror, .. } | Action::AdoptionProven { mirror, .. } => {
-                (mirror, Cause::SetUp)
+            Action::MirrorReady { mirror, .. } | Action::AdoptionVerified { mirror, .. } => {
+                (mirror, TransitionCause::SetUp)
             }
             Action::FailPartition { mirror, partition, failure, .. } => {
                 (mirror, failed(Some(*partition), failure))
             }
             Action::FailMirror { mirror, failure } => (mirror, failed(None, failure)),
-            Action::PauseMirror { mirror } => (mirror, Cause::PauseAsked),
-            Action::ResumeMirror { mirror } => (mirror, Cause::ResumeAsked),
+            Action::PauseMirror { mirror } => (mirror, TransitionCause::PauseRequested),
+            Action::ResumeMirror { mirror } => (mirror, TransitionCause::ResumeRequested),
             Action::DeleteMirror { mirror } | Action::AbandonMirror { mirror } => {
-                (mirror, Cause::DeleteAsked)
+                (mirror, TransitionCause::DeleteRequested)
             }
-            Action::PromoteMirror { mirror } => (mirror, Cause::PromoteAsked),
-            Action::CancelPromotion { mirror } => (mirror, Cause::CancelAsked),
-            Action::FailOverMirror { mirror } => (mirror, Cause::FailOverAsked),
-            Action::FenceMirror { mirror, .. } => (mirror, Cause::CaughtUp),
+            Action::PromoteMirror { mirror } => (mirror, TransitionCause::PromoteRequested),
+            Action::CancelPromotion { mirror } => (mirror, TransitionCause::CancelRequested),
+            Action::FailOverMirror { mirror } => (mirror, TransitionCause::FailOverRequested),
+            Action::FenceMirror { mirror, .. } => (mirror, TransitionCause::CaughtUp),
             Action::MirrorStopped { mirror, ends, .. } => {
                 let kind = self.mirror(mirror)?.stop.as_ref()?.kind;
-                (mirror, Cause::Stopped { kind, lost: lost_of_all(ends) })
+                (mirror, TransitionCause::Stopped { kind, lost: total_lost(ends) })
             }
             _ => return None,
         };
         let from = self.mirror(key).map(|mirror| mirror.status);
-        Some(Watch::Mirror { key: key.clone(), from, cause })
+        Some(PendingChange::Mirror { key: key.clone(), from, cause })
     }
 
-    fn watch_others(&self, action: &Action) -> Option<Watch> {
-        let node = |id: &NodeId, change| Some((self.name(*id)?, change));
+    fn pending_link_or_node_change(&self, action: &Action) -> Option<PendingChange> {
+        let node = |id: &NodeId, change| Some((self.node_name(*id)?, change));
         let nodes = match action {
             Action::CreateLink(new) => {
-                return Some(Watch::Links(vec![created(new)]));
+                return Some(PendingChange::Links(vec![created(new)]));
             }
-            Action::CreateLinkBothWays { there, back } => {
-                return Some(Watch::Links(vec![created(there), created(back)]));
+            Action::CreateBidirectionalLink { forward, reverse } => {
+                return Some(PendingChange::Links(vec![created(forward), created(reverse)]));
             }
             Action::AlterLinkConfigs { link, configs, .. } => {
                 let link = self.links.get(link)?;
-                let change = match (link.is_paused(), Link::pauses(configs)) {
+                let change = match (link.is_paused(), Link::is_paused_by(configs)) {
                     (false, true) => LinkChange::Paused,
                     (true, false) => LinkChange::Resumed,
                     _ => return None,
                 };
-                return Some(Watch::Links(vec![(name_of(link), change)]));
+                return Some(PendingChange::Links(vec![(name_of(link), change)]));
             }
             Action::DeleteLink { link } => {
                 let link = name_of(self.links.get(link)?);
-                return Some(Watch::Links(vec![(link, LinkChange::Deleted)]));
+                return Some(PendingChange::Links(vec![(link, LinkChange::Deleted)]));
             }
             Action::ReportLink { link, report, .. } => {
                 let link = name_of(self.links.get(link)?);
                 let report = LinkReport {
                     state: report.state,
-                    error: beginning(&report.error),
-                    message: beginning(&report.message),
+                    error: truncate_message(&report.error),
+                    message: truncate_message(&report.message),
                 };
-                return Some(Watch::Links(vec![(link, LinkChange::Found(report))]));
+                return Some(PendingChange::Links(vec![(link, LinkChange::StateReported(report))]));
             }
             Action::AdmitNode { node, description, .. } if !self.nodes.contains_key(node) => {
                 Some((description.name.clone(), NodeChange::Joined))
@@ -144,12 +150,12 @@ impl Catalog {
             Action::RecordStart { description, .. } => {
                 Some((description.name.clone(), NodeChange::Started { version: description.version.clone() }))
             }
-            Action::SetDuty { node: id, duty } => node(
+            Action::SetNodeState { node: id, state } => node(
                 id,
-                match duty {
-                    Duty::Mirrors => NodeChange::Undrained,
-                    Duty::Drains => NodeChange::Drains,
-                    Duty::Stops => NodeChange::Stops,
+                match state {
+                    NodeState::Active => NodeChange::Undrained,
+                    NodeState::Draining => NodeChange::Draining,
+                    NodeState::Stopping => NodeChange::Stopping,
                 },
             ),
             Action::RemoveNode { node: id, lost } => node(id, NodeChange::Removed { lost: *lost }),
@@ -161,111 +167,122 @@ impl Catalog {
                         *lost.entry(owner).or_default() += 1;
                     }
                 }
-                // Of one that was removed that was told.
+                // `node` skips a removed owner, whose removal already has an event.
                 let lost =
                     lost.iter().filter_map(|(id, &partitions)| node(id, NodeChange::Lost { partitions }));
-                return Some(Watch::Nodes(lost.collect()));
+                return Some(PendingChange::Nodes(lost.collect()));
             }
             _ => None,
         };
-        Some(Watch::Nodes(vec![nodes?]))
+        Some(PendingChange::Nodes(vec![nodes?]))
     }
 
-    /// Of a command that doesn't say that a person asked for it through the API.
-    fn asked_by(&self, action: &Action) -> AskedBy {
+    /// Returns the initiator of an action that is not wrapped in an operator request.
+    fn initiator(&self, action: &Action) -> Initiator {
         let owner = |mirror: &MirrorKey, partition: u32| {
             let owner = self.owner(&PartitionKey { mirror: mirror.clone(), partition });
-            AskedBy::Node(owner.and_then(|owner| self.name(owner)))
+            Initiator::Node(owner.and_then(|owner| self.node_name(owner)))
         };
         match action {
             Action::FailPartition { mirror, partition, .. } => owner(mirror, *partition),
-            // The owner of partition 0 sees to the topic.
+            // The owner of partition 0 manages the topic.
             Action::MirrorReady { mirror, .. }
-            | Action::AdoptionProven { mirror, .. }
+            | Action::AdoptionVerified { mirror, .. }
             | Action::FailMirror { mirror, .. }
             | Action::FenceMirror { mirror, .. }
             | Action::MirrorStopped { mirror, .. } => owner(mirror, 0),
             Action::RecordStart { description, .. } | Action::AdmitNode { description, .. } => {
-                AskedBy::Node(Some(description.name.clone()))
+                Initiator::Node(Some(description.name.clone()))
             }
-            Action::SetDuty { node, duty: Duty::Stops } | Action::ReportLink { node, .. } => {
-                AskedBy::Node(self.name(*node))
+            Action::SetNodeState { node, state: NodeState::Stopping } | Action::ReportLink { node, .. } => {
+                Initiator::Node(self.node_name(*node))
             }
-            Action::Assign { .. } => AskedBy::Coordinator,
-            Action::CreateMirrorByItself(_) => AskedBy::Link,
-            _ => AskedBy::Operator { through: None },
+            Action::Assign { .. } => Initiator::Coordinator,
+            Action::AutoCreateMirror(_) => Initiator::Link,
+            _ => Initiator::Operator { via_node: None },
         }
     }
 
-    /// What was told of the link last. It is told again when so much has happened since that nobody knows.
-    pub fn reported(&self, link: &Link) -> LinkState {
-        let told = self.events.newest.iter().rev().find_map(|event| match &event.what {
-            What::Link { link: of, change: LinkChange::Found(report) } if *of == name_of(link) => {
+    /// Returns the last reported state of the link. Once that event has dropped out of the history, the
+    /// result is `Active`, so an ongoing outage is reported again.
+    pub fn reported_state(&self, link: &Link) -> LinkState {
+        let last_report = self.events.newest.iter().rev().find_map(|event| match &event.kind {
+            EventKind::Link { link: event_link, change: LinkChange::StateReported(report) }
+                if *event_link == name_of(link) =>
+            {
                 Some(report.state)
             }
-            // Of one that had the name before nothing counts.
-            What::Link { link: of, change: LinkChange::Created } if *of == name_of(link) => {
+            // Ignore the reports of an earlier link with the same name.
+            EventKind::Link { link: of, change: LinkChange::Created } if *of == name_of(link) => {
                 Some(LinkState::Active)
             }
             _ => None,
         });
-        told.unwrap_or(LinkState::Active)
+        last_report.unwrap_or(LinkState::Active)
     }
 
-    pub(super) fn report_link(&self, id: &LinkId, state: LinkState) -> Applied {
-        let link = self.links.get(id).ok_or_else(|| Refusal::not_found("link", &id.0))?;
-        Ok(if self.reported(link) == state { Outcome::Unchanged } else { Outcome::Done })
+    pub(super) fn report_link(&self, id: &LinkId, state: LinkState) -> ApplyResult {
+        let link = self.links.get(id).ok_or_else(|| CommandError::not_found("link", &id.0))?;
+        Ok(if self.reported_state(link) == state { Outcome::Unchanged } else { Outcome::Done })
     }
 
-    fn name(&self, id: NodeId) -> Option<Arc<str>> {
+    fn node_name(&self, id: NodeId) -> Option<Arc<str>> {
         self.nodes.get(&id).map(|node| node.name.clone())
     }
 
-    /// The command that was watched is applied.
-    pub(super) fn record(&mut self, watched: Watched, outcome: &Outcome, at_ms: i64) {
-        let Watched { asked_by, what } = watched;
+    /// Records the pending event after its command has been applied.
+    pub(super) fn record_event(&mut self, pending: PendingEvent, outcome: &Outcome, at_ms: i64) {
+        let PendingEvent { initiator, change: what } = pending;
         if *outcome == Outcome::Unchanged {
             return;
         }
         match what {
-            Watch::Mirror { key, from, cause } => self.record_step(key, from, cause, asked_by, at_ms),
-            Watch::Links(links) => {
+            PendingChange::Mirror { key, from, cause } => {
+                self.record_status_change(key, from, cause, initiator, at_ms)
+            }
+            PendingChange::Links(links) => {
                 for (link, change) in links {
-                    let what = What::Link { link, change };
-                    Arc::make_mut(&mut self.events).record(at_ms, asked_by.clone(), what);
+                    let what = EventKind::Link { link, change };
+                    Arc::make_mut(&mut self.events).record(at_ms, initiator.clone(), what);
                 }
             }
-            Watch::Nodes(nodes) => {
+            PendingChange::Nodes(nodes) => {
                 for (node, change) in nodes {
-                    let what = What::Node { node, change };
-                    Arc::make_mut(&mut self.events).record(at_ms, asked_by.clone(), what);
+                    let what = EventKind::Node { node, change };
+                    Arc::make_mut(&mut self.events).record(at_ms, initiator.clone(), what);
                 }
             }
         }
     }
 
-    fn record_step(
+    fn record_status_change(
         &mut self,
         key: MirrorKey,
         from: Option<MirrorStatus>,
-        cause: Cause,
-        asked_by: AskedBy,
+        cause: TransitionCause,
+        initiator: Initiator,
         at_ms: i64,
     ) {
         let to = self.mirror(&key).map(|mirror| mirror.status);
-        // Both leave it PENDING_STOPPED, and there is no way back from then on. The tenth partition that fails
-        // says nothing new of the topic.
-        let only_the_cause_tells = matches!(cause, Cause::CaughtUp | Cause::FailOverAsked);
-        let Some(link) = self.links.get(&key.link).filter(|_| from != to || only_the_cause_tells) else {
+        // These two causes can leave the status at PENDING_STOPPED, but they make the stop final, so they are
+        // always recorded. Other commands that keep the status are not, such as the failure of a further
+        // partition.
+        let makes_stop_final =
+            matches!(cause, TransitionCause::CaughtUp | TransitionCause::FailOverRequested);
+        let Some(link) = self.links.get(&key.link).filter(|_| from != to || makes_stop_final) else {
             return;
         };
-        let step = Step { from, to, cause };
-        let what = What::Mirror { link: name_of(link), topic: key.topic.clone(), step: step.clone() };
-        let number = Arc::make_mut(&mut self.events).record(at_ms, asked_by.clone(), what);
+        let step = StatusChange { from, to, cause };
+        let what = EventKind::Mirror { link: name_of(link), topic: key.topic.clone(), change: step.clone() };
+        let number = Arc::make_mut(&mut self.events).record(at_ms, initiator.clone(), what);
         let mirrors = self.links.values().map(|link| link.mirrors.len()).sum();
-        // Deleted, with its history.
+        // A deleted mirror has no history to update.
         if let Ok(mirror) = self.mirror_mut(&key) {
-            remember(&mut mirror.history, Transition { number, at_ms, asked_by, step }, mirrors);
+            push_transition(
+                &mut mirror.history,
+                Transition { number, at_ms, initiator, change: step },
+                mirrors,
+            );
         }
     }
 }
@@ -278,7 +295,7 @@ fn name_of(link: &Link) -> LinkName {
     LinkName { name: link.name.clone(), destination: link.destination.clone() }
 }
 
-fn failed(partition: Option<u32>, failure: &Failure) -> Cause {
+fn failed(partition: Option<u32>, failure: &Failure) -> TransitionCause {
     let Failure { error, offset, message, .. } = failure;
-    Cause::Failed { error: *error, partition, offset: *offset, message: beginning(message) }
+    TransitionCause::Failed { error: *error, partition, offset: *offset, message: truncate_message(message) }
 }

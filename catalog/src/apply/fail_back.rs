@@ -1,76 +1,84 @@
-//! A mirror and its source change places, once it has stopped.
+//! Applies a failback: a stopped mirror and its source topic swap roles.
 
 use std::sync::Arc;
 
-use super::Applied;
-use crate::command::{Action, Command, Outcome, Refusal};
-use crate::fail_back::{FailBack, FormerSource, Way};
+use super::ApplyResult;
+use crate::command::{Action, Command, CommandError, Outcome};
+use crate::fail_back::{FailBack, FailbackMode, FormerSource};
 use crate::model::{Catalog, MirrorKey, MirrorStatus, MirrorTopic};
 use crate::stop::{Stop, StopKind};
 
-/// Builds before it remember a failover also when its topic has come back.
-const SETTLED_FROM_LEVEL: u32 = 15;
-/// Builds before it reverse only a mirror that has stopped.
+/// The first command level at which a completed failback clears the record of the failover.
+const FAILOVER_CLEARED_FROM_LEVEL: u32 = 15;
+/// The first command level at which reversing a running mirror promotes it first. Older builds reverse only a
+/// stopped mirror.
 const PROMOTES_FROM_LEVEL: u32 = 16;
 
 impl MirrorTopic {
-    /// How it stopped.
+    /// Returns the details of the completed stop.
     ///
     /// # Errors
-    /// It hasn't.
-    pub fn stopped(&self) -> Result<&Stop, Refusal> {
+    /// Returns an error if the mirror is not STOPPED.
+    pub fn stopped(&self) -> Result<&Stop, CommandError> {
         let stop = self.stop.as_ref().filter(|_| self.status == MirrorStatus::Stopped);
-        stop.ok_or_else(|| self.illegal("hasn't stopped: promote it first, or fail it over"))
+        stop.ok_or_else(|| self.illegal("has not stopped: promote it first, or fail it over"))
     }
 }
 
 impl Catalog {
-    pub(super) fn fail_back(&mut self, asked: FailBack, at_ms: i64) -> Applied {
-        // Several changes, each of which may be refused. A copy is one of pointers.
+    pub(super) fn fail_back(&mut self, request: FailBack, at_ms: i64) -> ApplyResult {
+        // Work on a copy, because any of several changes may be rejected. The clone copies only pointers.
         let mut changed = self.clone();
-        match self.promotes_first(&asked) {
-            true => changed.promote_to_reverse(asked, at_ms)?,
-            false => changed.try_to_fail_back(asked, at_ms)?,
+        match self.promotes_first(&request) {
+            true => changed.promote_to_reverse(request, at_ms)?,
+            false => changed.try_to_fail_back(request, at_ms)?,
         }
         *self = changed;
         Ok(Outcome::Done)
     }
 
-    pub(super) fn promotes_first(&self, asked: &FailBack) -> bool {
-        let runs = self.mirror(&asked.stopped).is_some_and(|mirror| mirror.status != MirrorStatus::Stopped);
-        runs && asked.way == Way::Reverse && self.level() >= PROMOTES_FROM_LEVEL
+    pub(super) fn promotes_first(&self, request: &FailBack) -> bool {
+        let is_running =
+            self.mirror(&request.stopped).is_some_and(|mirror| mirror.status != MirrorStatus::Stopped);
+        is_running && request.mode == FailbackMode::Reverse && self.level() >= PROMOTES_FROM_LEVEL
     }
 
-    fn promote_to_reverse(&mut self, asked: FailBack, at_ms: i64) -> Result<(), Refusal> {
-        self.promote(&asked.stopped, at_ms)?;
-        // What is known to be in the way is told now, before anything is final.
-        self.check_leads_back(&asked)?;
-        if let Some(back) = self.links.get(&asked.mirror.mirror.link).filter(|back| back.is_paused()) {
+    fn promote_to_reverse(&mut self, request: FailBack, at_ms: i64) -> Result<(), CommandError> {
+        self.promote(&request.stopped, at_ms)?;
+        // Report known obstacles now, before the promotion becomes final.
+        self.check_is_reverse(&request)?;
+        if let Some(reverse_link) =
+            self.links.get(&request.mirror.mirror.link).filter(|back| back.is_paused())
+        {
             let message = format!(
-                "link '{}' on '{}', which leads back, is paused: resume it first",
-                back.name, back.destination
+                "the reverse link '{}' on '{}' is paused: resume it first",
+                reverse_link.name, reverse_link.destination
             );
-            return Err(Refusal::Illegal(message));
+            return Err(CommandError::Illegal(message));
         }
-        self.clone().create_mirror(asked.mirror.clone(), at_ms)?;
-        if let Some(stop) = &mut self.mirror_mut(&asked.stopped)?.stop {
-            stop.reversal = Some(Arc::new(asked));
+        self.clone().create_mirror(request.mirror.clone(), at_ms)?;
+        if let Some(stop) = &mut self.mirror_mut(&request.stopped)?.stop {
+            stop.reversal = Some(Arc::new(request));
         }
         Ok(())
     }
 
-    /// The mirror has stopped. Where it was to be reversed and can't be any more, it stays so, and says why.
-    pub(super) fn go_on_with_reversal(&mut self, key: &MirrorKey, at_ms: i64) {
+    /// Starts the reversal that was waiting for this mirror to stop. If the reversal is no longer possible,
+    /// the mirror stays STOPPED and a remark gives the reason.
+    pub(super) fn continue_reversal(&mut self, key: &MirrorKey, at_ms: i64) {
         let Some(stop) = self.stop_mut(key) else { return };
-        let Some(mut asked) = stop.reversal.take().map(Arc::unwrap_or_clone) else { return };
-        // The set-up looks whether the source ends there, also where that didn't answer now.
-        asked.ends = stop.ends.iter().map(|end| end.source_end.unwrap_or(end.records_end)).collect();
-        asked.mirror.partitions = asked.ends.len() as u32;
-        let (new, remarks) = (asked.mirror.mirror.clone(), stop.remarks.clone());
-        if let Err(refusal) = self.apply(Command { at_ms, action: Action::FailBack(asked) }) {
-            let remark = format!("it was promoted, but not reversed: {refusal}");
+        let Some(mut request) = stop.reversal.take().map(Arc::unwrap_or_clone) else { return };
+        // If the source did not respond during the stop, assume that it ends at the last mirrored record. The
+        // setup verifies the offsets in either case.
+        request.ends = stop.ends.iter().map(|end| end.source_end.unwrap_or(end.records_end)).collect();
+        request.mirror.partitions = request.ends.len() as u32;
+        let (new, remarks) = (request.mirror.mirror.clone(), stop.remarks.clone());
+        if let Err(error) = self.apply(Command { at_ms, action: Action::FailBack(request) }) {
+            let remark = format!("the mirror was promoted, but not reversed: {error}");
             self.stop_mut(key).into_iter().for_each(|stop| stop.remarks.push(remark.as_str().into()));
-        } else if let Some(former) = self.mirror_mut(&new).ok().and_then(|mirror| mirror.former.as_mut()) {
+        } else if let Some(former) =
+            self.mirror_mut(&new).ok().and_then(|mirror| mirror.former_source.as_mut())
+        {
             Arc::make_mut(former).remarks = remarks;
         }
     }
@@ -79,48 +87,54 @@ impl Catalog {
         self.mirror_mut(key).ok()?.stop.as_mut()
     }
 
-    /// It is the mirror that was looked at, and the new one would be its source.
-    fn check_leads_back(&self, asked: &FailBack) -> Result<(), Refusal> {
-        let FailBack { stopped: of, mirror: new, .. } = asked;
-        let changed = || Refusal::Stale(format!("mirror topic '{}'", of.topic));
+    /// Checks that the request refers to the current mirror, and that the new mirror is its exact reverse.
+    fn check_is_reverse(&self, request: &FailBack) -> Result<(), CommandError> {
+        let FailBack { stopped: of, mirror: new, .. } = request;
+        let changed = || CommandError::Stale(format!("mirror topic '{}'", of.topic));
         let mirror =
-            self.mirror(of).filter(|mirror| mirror.producer == asked.producer).ok_or_else(changed)?;
-        let there = self.links.get(&of.link).ok_or_else(changed)?;
-        let back = self.links.get(&new.mirror.link);
-        let back = back
-            .ok_or_else(|| mirror.illegal("has lost the link that leads back: create one, and ask again"))?;
-        let leads_back = back.source_cluster_id == there.destination_cluster_id
-            && back.destination_cluster_id == there.source_cluster_id;
-        if !leads_back || new.mirror.topic != mirror.source_topic || new.source_topic != of.topic {
-            return Err(mirror.illegal(&format!("isn't what link '{}' would bring back", back.name)));
+            self.mirror(of).filter(|mirror| mirror.producer == request.producer).ok_or_else(changed)?;
+        let forward_link = self.links.get(&of.link).ok_or_else(changed)?;
+        let reverse_link = self.links.get(&new.mirror.link);
+        let back = reverse_link.ok_or_else(|| {
+            mirror.illegal("has no reverse link any more: create one and repeat the request")
+        })?;
+        let is_reverse = back.source_cluster_id == forward_link.destination_cluster_id
+            && back.destination_cluster_id == forward_link.source_cluster_id;
+        if !is_reverse || new.mirror.topic != mirror.source_topic || new.source_topic != of.topic {
+            return Err(mirror.illegal(&format!(
+                "does not match the clusters or topic names of the requested mirror on link '{}'",
+                back.name
+            )));
         }
         Ok(())
     }
 
-    fn try_to_fail_back(&mut self, asked: FailBack, at_ms: i64) -> Result<(), Refusal> {
-        let stopped = self.mirror(&asked.stopped).cloned();
-        let stopped = stopped.ok_or_else(|| Refusal::not_found("mirror topic", &asked.stopped.topic))?;
+    fn try_to_fail_back(&mut self, request: FailBack, at_ms: i64) -> Result<(), CommandError> {
+        let stopped = self.mirror(&request.stopped).cloned();
+        let stopped =
+            stopped.ok_or_else(|| CommandError::not_found("mirror topic", &request.stopped.topic))?;
         let stop = stopped.stopped()?;
-        self.check_leads_back(&asked)?;
-        let FailBack { stopped: of, way, topic_id, ends, mirror: new, is_paused, .. } = asked;
-        if way == Way::Reverse
+        self.check_is_reverse(&request)?;
+        let FailBack { stopped: of, mode, topic_id, ends, mirror: new, is_paused, .. } = request;
+        if mode == FailbackMode::Reverse
             && let Some(difference) = stop.difference(&ends)
         {
             return Err(stopped.illegal(&format!(
-                "can't be reversed, its source has changed since: {difference}; truncate-and-restore shows them, \
-                 exports them, and mirrors the topic anew"
+                "cannot be reversed because its source has changed since the stop: {difference}; use \
+                 truncate-and-restore to list and export those records and mirror the topic again"
             )));
         }
         let key = new.mirror.clone();
-        if self.mirror(&key).is_some_and(|before| is_given_up(before, &of)) {
-            self.take_away(&key)?;
+        if self.mirror(&key).is_some_and(|before| is_failed_attempt(before, &of)) {
+            self.unassign_all(&key)?;
             self.link_mut(&key.link)?.mirrors.remove(&key.topic);
         }
-        self.forget(&of.link, stopped.source_topic.clone())?;
+        self.record_deleted_mirror(&of.link, stopped.source_topic.clone())?;
         self.create_mirror(new, at_ms)?;
-        let topic = self.found_topic(topic_id, ends);
+        let topic = self.existing_topic(topic_id, ends);
         let mirror = self.mirror_mut(&key)?;
-        mirror.former = Some(Arc::new(FormerSource { way, of, topic, remarks: Vec::new() }));
+        mirror.former_source =
+            Some(Arc::new(FormerSource { mode, stopped_mirror: of, topic, remarks: Vec::new() }));
         mirror.history = stopped.history.clone();
         if is_paused {
             mirror.status = MirrorStatus::Paused;
@@ -128,13 +142,14 @@ impl Catalog {
         Ok(())
     }
 
-    /// The topic is a mirror again: the one that it was the source of is none any more, nor has it stopped.
-    pub(super) fn change_places(&mut self, of: &MirrorKey) -> Result<(), Refusal> {
+    /// Removes the stopped mirror `of`, because its former source topic is now set up as its mirror.
+    pub(super) fn finish_failback(&mut self, of: &MirrorKey) -> Result<(), CommandError> {
         let Some(stopped) = self.mirror(of).filter(|mirror| mirror.status == MirrorStatus::Stopped) else {
             return Ok(());
         };
-        // Both ends agree again, as after a promotion: nothing is left of a failover that should keep ACLs from being deleted.
-        let kind = match self.level() >= SETTLED_FROM_LEVEL {
+        // The two topics match again, as after a promotion, so the failover must no longer block ACL
+        // deletions.
+        let kind = match self.level() >= FAILOVER_CLEARED_FROM_LEVEL {
             true => StopKind::Promote,
             false => stopped.stopped()?.kind,
         };
@@ -144,8 +159,8 @@ impl Catalog {
     }
 }
 
-/// An earlier try to bring the same topic back, which has failed.
-fn is_given_up(before: &MirrorTopic, of: &MirrorKey) -> bool {
-    let is_same = before.former.as_ref().is_some_and(|former| former.of == *of);
+/// Returns true if `before` is an earlier attempt at the same failback that failed during setup.
+fn is_failed_attempt(before: &MirrorTopic, of: &MirrorKey) -> bool {
+    let is_same = before.former_source.as_ref().is_some_and(|former| former.stopped_mirror == *of);
     is_same && before.producer.is_none() && before.status == MirrorStatus::Failed
 }

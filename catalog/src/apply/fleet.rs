@@ -1,62 +1,64 @@
-//! Members come, start, drain and go.
+//! Applies the commands that change fleet membership, node states, join tokens and certificate authorities.
 
 use std::sync::Arc;
 
-use super::{Applied, replace};
-use crate::command::{NodeDescription, Outcome, Refusal};
-use crate::fleet::{Authority, Duty, FleetId, JoinToken, Node};
+use super::{ApplyResult, replace};
+use crate::command::{CommandError, NodeDescription, Outcome};
+use crate::fleet::{Authority, FleetId, JoinToken, Node, NodeState};
 use crate::model::{Catalog, NodeId};
 
-/// Join tokens at once, at most; expired ones don't count.
+/// The maximum number of unexpired join tokens.
 pub const JOIN_TOKENS_MAX: usize = 100;
 
-/// Removed nodes that are remembered, at most: the earliest removed are forgotten. One that is
-/// forgotten has no certificate that is still valid.
+/// The maximum number of removed nodes that the catalog records. The oldest entries are dropped first. By
+/// then, such a node no longer has a valid certificate.
 pub const REMOVED_MAX: usize = 10_000;
 
-/// The level of a node that doesn't say one.
+/// The command level of a node that does not report one.
 const FIRST_LEVEL: u32 = 1;
 
 impl Catalog {
-    /// A start recorded by a build of the first level.
-    pub(super) fn start_node(&mut self, id: NodeId, name: Arc<str>) -> Applied {
-        self.not_removed(id)?;
-        // Before a fleet is founded, whoever starts is in it.
+    /// Applies a start that was recorded by a level 1 build.
+    pub(super) fn start_node(&mut self, id: NodeId, name: Arc<str>) -> ApplyResult {
+        self.check_not_removed(id)?;
+        // Until the fleet is created, every node that starts becomes a member.
         if self.fleet.id.is_some() {
-            self.may_start(id, &name)?;
+            self.check_may_start(id, &name)?;
         }
         let version = Arc::from("");
-        self.started(id, NodeDescription { name, address: None, level: FIRST_LEVEL, version });
+        self.register_start(id, NodeDescription { name, address: None, level: FIRST_LEVEL, version });
         Ok(Outcome::Done)
     }
 
-    pub(super) fn record_start(&mut self, id: NodeId, description: NodeDescription) -> Applied {
-        self.not_removed(id)?;
-        self.may_start(id, &description.name)?;
-        self.knows_enough(&description)?;
-        self.started(id, description);
+    pub(super) fn record_start(&mut self, id: NodeId, description: NodeDescription) -> ApplyResult {
+        self.check_not_removed(id)?;
+        self.check_may_start(id, &description.name)?;
+        self.check_level(&description)?;
+        self.register_start(id, description);
         Ok(Outcome::Done)
     }
 
-    /// Only the founder of a fleet starts without having been admitted.
-    fn may_start(&self, id: NodeId, name: &Arc<str>) -> Result<(), Refusal> {
+    /// Checks that the node is a member and that its name is unique. Only the first node of a fleet may start
+    /// without being admitted.
+    fn check_may_start(&self, id: NodeId, name: &Arc<str>) -> Result<(), CommandError> {
         if !self.nodes.is_empty() && !self.nodes.contains_key(&id) {
-            return Err(Refusal::not_found("node", &id.to_string()));
+            return Err(CommandError::not_found("node", &id.to_string()));
         }
-        self.name_is_free(id, name)
+        self.check_name_is_free(id, name)
     }
 
-    fn started(&mut self, id: NodeId, description: NodeDescription) {
+    fn register_start(&mut self, id: NodeId, description: NodeDescription) {
         let before = self.nodes.get(&id);
         let starts = before.map_or(0, |node| node.starts) + 1;
-        let was = before.map(|node| node.duty);
-        if was == Some(Duty::Stops) {
-            // What it hasn't given away yet it keeps.
+        let previous_state = before.map(|node| node.state);
+        if previous_state == Some(NodeState::Stopping) {
+            // The node restarted, so it keeps the partitions that it has not handed over yet.
             self.cancel_hand_overs(|owner, _| owner == Some(id));
         }
-        let duty = if was == Some(Duty::Drains) { Duty::Drains } else { Duty::Mirrors };
-        self.nodes.insert(id, node(description, starts, duty));
-        self.take_over_own(id);
+        let state =
+            if previous_state == Some(NodeState::Draining) { NodeState::Draining } else { NodeState::Active };
+        self.nodes.insert(id, node(description, starts, state));
+        self.reassign_after_restart(id);
     }
 
     pub(super) fn admit_node(
@@ -65,83 +67,91 @@ impl Catalog {
         description: NodeDescription,
         token: Option<Arc<str>>,
         at_ms: i64,
-    ) -> Applied {
-        self.not_removed(id)?;
-        self.knows_enough(&description)?;
-        let uses = match &token {
-            Some(token) => self.token_admits(token, id, at_ms)?,
+    ) -> ApplyResult {
+        self.check_not_removed(id)?;
+        self.check_level(&description)?;
+        let consumes_token = match &token {
+            Some(token) => self.check_join_token(token, id, at_ms)?,
             None => false,
         };
         let is_member = self.nodes.contains_key(&id);
         if !is_member {
-            self.name_is_free(id, &description.name)?;
-            self.nodes.insert(id, node(description, 0, Duty::Mirrors));
+            self.check_name_is_free(id, &description.name)?;
+            self.nodes.insert(id, node(description, 0, NodeState::Active));
         }
-        if uses && let Some(token) = token.and_then(|token| self.fleet.join_tokens.get_mut(&token)) {
+        if consumes_token && let Some(token) = token.and_then(|token| self.fleet.join_tokens.get_mut(&token))
+        {
             token.used_by = Some(id);
         }
-        Ok(if uses || !is_member { Outcome::Done } else { Outcome::Unchanged })
+        Ok(if consumes_token || !is_member { Outcome::Done } else { Outcome::Unchanged })
     }
 
-    /// Whether the node uses it up by that; else it is the one that it came in with.
-    fn token_admits(&self, token: &Arc<str>, id: NodeId, at_ms: i64) -> Result<bool, Refusal> {
-        let refused = |why: &str| {
-            Refusal::Illegal(format!("join token '{token}' {why}; make a new one with 'lockstep node token'"))
+    /// Validates a join token. Returns true if this request consumes the token, and false if the same node
+    /// has already used it.
+    fn check_join_token(&self, token: &Arc<str>, id: NodeId, at_ms: i64) -> Result<bool, CommandError> {
+        let token_error = |why: &str| {
+            CommandError::Illegal(format!(
+                "join token '{token}' {why}; create a new one with 'lockstep node token'"
+            ))
         };
-        let held = self.fleet.join_tokens.get(token).ok_or_else(|| refused("isn't known, or has expired"))?;
-        match held.used_by {
-            Some(user) if user != id => Err(refused("was used already")),
-            _ if held.expires_ms <= at_ms => Err(refused("has expired")),
+        let existing =
+            self.fleet.join_tokens.get(token).ok_or_else(|| token_error("is unknown or has expired"))?;
+        match existing.used_by {
+            Some(user) if user != id => Err(token_error("was already used")),
+            _ if existing.expires_ms <= at_ms => Err(token_error("has expired")),
             Some(_) => Ok(false),
-            // Whoever knows a token and a member's id isn't that member.
+            // A valid token must not let its holder impersonate an existing member.
             None if self.nodes.get(&id).is_some_and(|node| node.starts > 0) => {
-                Err(Refusal::Illegal(format!(
-                    "node {id} is a member already and has started; a node joins with an empty data directory"
+                Err(CommandError::Illegal(format!(
+                    "node {id} is already a member and has started; a new node must join with an empty \
+                     data directory"
                 )))
             }
             None => Ok(true),
         }
     }
 
-    /// An older build can't read a log with kinds of commands that it doesn't know.
-    fn knows_enough(&self, description: &NodeDescription) -> Result<(), Refusal> {
+    /// Rejects a node below the fleet's command level, because its build cannot read every command in the
+    /// Raft log.
+    fn check_level(&self, description: &NodeDescription) -> Result<(), CommandError> {
         let (level, needed) = (description.level, self.level());
-        // A founder says by its first start what it knows.
+        // The first node sets the fleet's level with its first start.
         if self.nodes.is_empty() || level >= needed {
             return Ok(());
         }
-        Err(Refusal::Illegal(format!(
-            "node '{}' runs a version of lockstep that is older than what the fleet's members run (level {level}, \
-             they are at {needed}): give it the version that they run",
+        Err(CommandError::Illegal(format!(
+            "node '{}' runs an older version of lockstep than the fleet's members (command level {level}, \
+             the fleet requires {needed}): upgrade it to the version that they run",
             description.name
         )))
     }
 
-    pub(super) fn set_duty(&mut self, id: NodeId, duty: Duty) -> Applied {
-        let node = self.nodes.get_mut(&id).ok_or_else(|| Refusal::not_found("node", &id.to_string()))?;
-        if replace(&mut node.duty, duty) == Outcome::Unchanged {
+    pub(super) fn set_node_state(&mut self, id: NodeId, state: NodeState) -> ApplyResult {
+        let node = self.nodes.get_mut(&id).ok_or_else(|| CommandError::not_found("node", &id.to_string()))?;
+        if replace(&mut node.state, state) == Outcome::Unchanged {
             return Ok(Outcome::Unchanged);
         }
-        // What was to come to it goes elsewhere; what it was to give away may stay.
-        match duty {
-            Duty::Mirrors => self.cancel_hand_overs(|owner, _| owner == Some(id)),
-            Duty::Drains | Duty::Stops => self.cancel_hand_overs(|_, to| to == id),
+        // A node that becomes active again keeps its partitions. A node that drains or stops receives no
+        // more.
+        match state {
+            NodeState::Active => self.cancel_hand_overs(|owner, _| owner == Some(id)),
+            NodeState::Draining | NodeState::Stopping => self.cancel_hand_overs(|_, to| to == id),
         }
         Ok(Outcome::Done)
     }
 
-    pub(super) fn remove_node(&mut self, id: NodeId, lost: bool, at_ms: i64) -> Applied {
-        let node = self.nodes.get(&id).ok_or_else(|| Refusal::not_found("node", &id.to_string()))?;
+    pub(super) fn remove_node(&mut self, id: NodeId, lost: bool, at_ms: i64) -> ApplyResult {
+        let node = self.nodes.get(&id).ok_or_else(|| CommandError::not_found("node", &id.to_string()))?;
         let name = node.name.clone();
         if self.nodes.len() == 1 {
             let message =
                 format!("node '{name}' is the last of its fleet; stop it and delete its data directory");
-            return Err(Refusal::Illegal(message));
+            return Err(CommandError::Illegal(message));
         }
         let owned = self.owned_by(id);
         if owned > 0 && !lost {
-            let by = format!("it owns {owned} mirror partition(s); drain it first, or say that it is lost");
-            return Err(Refusal::InUse { what: "node".into(), name: name.to_string(), by });
+            let by = format!("it owns {owned} mirror partition(s); drain it first, or remove it with --lost");
+            return Err(CommandError::InUse { what: "node".into(), name: name.to_string(), by });
         }
         self.nodes.remove(&id);
         self.remove_writer(id, &name, lost);
@@ -155,80 +165,85 @@ impl Catalog {
         Ok(Outcome::Done)
     }
 
-    pub(super) fn found_fleet(&mut self, id: FleetId, authority: Authority) -> Applied {
-        if let Some(held) = &self.fleet.id {
-            return Err(Refusal::exists("fleet", &held.0));
+    pub(super) fn create_fleet(&mut self, id: FleetId, authority: Authority) -> ApplyResult {
+        if let Some(existing) = &self.fleet.id {
+            return Err(CommandError::exists("fleet", &existing.0));
         }
         self.fleet.id = Some(id);
         self.fleet.authorities = vec![authority];
         Ok(Outcome::Done)
     }
 
-    pub(super) fn issue_token(&mut self, id: Arc<str>, token: JoinToken, at_ms: i64) -> Applied {
+    pub(super) fn issue_token(&mut self, id: Arc<str>, token: JoinToken, at_ms: i64) -> ApplyResult {
         if self.fleet.join_tokens.contains_key(&id) {
-            return Err(Refusal::exists("join token", &id));
+            return Err(CommandError::exists("join token", &id));
         }
         let fleet = &mut self.fleet;
         fleet.join_tokens.retain(|_, token| token.expires_ms > at_ms);
         if fleet.join_tokens.len() >= JOIN_TOKENS_MAX {
-            let message = format!("{JOIN_TOKENS_MAX} join tokens are open; wait until one expires");
-            return Err(Refusal::Illegal(message));
+            let message = format!(
+                "the fleet already has {JOIN_TOKENS_MAX} unexpired join tokens; wait until one expires"
+            );
+            return Err(CommandError::Illegal(message));
         }
         fleet.join_tokens.insert(id, token);
         Ok(Outcome::Done)
     }
 
-    pub(super) fn add_authority(&mut self, authority: Authority) -> Applied {
+    pub(super) fn add_authority(&mut self, authority: Authority) -> ApplyResult {
         if self.fleet.authorities.len() > 1 {
-            let message = "two authorities are trusted already: remove the old one first, with 'lockstep node authority \
-                           remove ID'"
-                .to_owned();
-            return Err(Refusal::Illegal(message));
+            let message =
+                "the fleet already trusts two authorities: remove the old one first, with 'lockstep node \
+                 authority remove ID'"
+                    .to_owned();
+            return Err(CommandError::Illegal(message));
         }
-        if self.fleet.authorities.iter().any(|held| held.certificate == authority.certificate) {
-            return Err(Refusal::exists("authority", "with that certificate"));
+        if self.fleet.authorities.iter().any(|existing| existing.certificate == authority.certificate) {
+            return Err(CommandError::exists("authority", "with that certificate"));
         }
         self.fleet.authorities.push(authority);
         Ok(Outcome::Done)
     }
 
-    pub(super) fn remove_authority(&mut self, certificate: &Arc<[u8]>) -> Applied {
+    pub(super) fn remove_authority(&mut self, certificate: &Arc<[u8]>) -> ApplyResult {
         let authorities = &mut self.fleet.authorities;
         let Some(index) = authorities.iter().position(|a| a.certificate == *certificate) else {
-            return Err(Refusal::not_found("authority", "with that certificate"));
+            return Err(CommandError::not_found("authority", "with that certificate"));
         };
         if index + 1 == authorities.len() {
             let message =
                 "this authority signs the fleet's certificates: make a new one first, with 'lockstep node \
                            authority rotate'"
                     .to_owned();
-            return Err(Refusal::Illegal(message));
+            return Err(CommandError::Illegal(message));
         }
         authorities.remove(index);
         Ok(Outcome::Done)
     }
 
-    fn not_removed(&self, id: NodeId) -> Result<(), Refusal> {
+    fn check_not_removed(&self, id: NodeId) -> Result<(), CommandError> {
         if !self.fleet.removed.contains_key(&id) {
             return Ok(());
         }
-        Err(Refusal::Illegal(format!(
-            "node {id} was removed from this fleet; let it join again as a new node, with an empty data directory"
+        Err(CommandError::Illegal(format!(
+            "node {id} was removed from this fleet; let it join again as a new node, with an empty data \
+             directory"
         )))
     }
 
-    fn name_is_free(&self, id: NodeId, name: &Arc<str>) -> Result<(), Refusal> {
+    fn check_name_is_free(&self, id: NodeId, name: &Arc<str>) -> Result<(), CommandError> {
         match self.nodes.iter().find(|(other, node)| **other != id && node.name == *name) {
-            Some((other, _)) => Err(Refusal::Illegal(format!(
-                "a node named '{name}' is a member already ({other}): give this one another --node-name; or, \
-                 if that one is lost for good, remove it with 'lockstep node remove {name} --lost'"
+            Some((other, _)) => Err(CommandError::Illegal(format!(
+                "a node named '{name}' is already a member ({other}): start this node with a different \
+                 --node-name or, if the existing node is permanently lost, remove it with 'lockstep node \
+                 remove {name} --lost'"
             ))),
             None => Ok(()),
         }
     }
 }
 
-fn node(description: NodeDescription, starts: u64, duty: Duty) -> Node {
+fn node(description: NodeDescription, starts: u64, state: NodeState) -> Node {
     let NodeDescription { name, address, level, version } = description;
-    Node { name, starts, address, duty, level, version }
+    Node { name, starts, address, state, level, version }
 }

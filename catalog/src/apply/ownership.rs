@@ -1,20 +1,20 @@
-//! Mirror partitions get owners and change hands. Assignment epochs only rise (CT-2).
+//! Applies the commands that assign partitions and hand them over. Assignment epochs only rise (CT-2).
 
 use std::sync::Arc;
 
-use super::{Applied, replace};
-use crate::command::{LongLag, Move, ObservedEnd, Outcome, Refusal, Released};
+use super::{ApplyResult, replace};
+use crate::command::{CommandError, LagSamples, Move, ObservedEnd, Outcome, ReleasedPartition};
 use crate::fleet::PartitionKey;
 use crate::model::{Assignment, Catalog, MirrorPartition, NodeId};
 
 impl Catalog {
-    pub(super) fn assign(&mut self, moves: &[Move]) -> Applied {
+    pub(super) fn assign(&mut self, moves: &[Move]) -> ApplyResult {
         self.check_moves(moves)?;
         let first = self.fleet.deleted_epoch_max + 1;
         for m in moves {
             let partition = &mut self.mirror_mut(&m.mirror)?.partitions[m.partition as usize];
             let (epoch, unclean) = match &partition.assignment {
-                // The former owner was not seen to stop.
+                // The previous owner has not confirmed that it stopped.
                 Some(before) => (before.epoch + 1, true),
                 None => (first, false),
             };
@@ -25,11 +25,11 @@ impl Catalog {
         Ok(if moves.is_empty() { Outcome::Unchanged } else { Outcome::Done })
     }
 
-    pub(super) fn hand_over(&mut self, moves: &[Move]) -> Applied {
+    pub(super) fn hand_over(&mut self, moves: &[Move]) -> ApplyResult {
         self.check_moves(moves)?;
         if let Some(m) = moves.iter().find(|m| m.expected_epoch.is_none()) {
             let message = format!("mirror topic '{}' partition {} has no owner", m.mirror.topic, m.partition);
-            return Err(Refusal::Illegal(message));
+            return Err(CommandError::Illegal(message));
         }
         let mut outcome = Outcome::Unchanged;
         for m in moves {
@@ -39,7 +39,7 @@ impl Catalog {
             } else {
                 let cancelled = self.fleet.hand_overs.remove(&key(m)).is_some();
                 if cancelled {
-                    self.outdate_release(&key(m));
+                    self.invalidate_release(&key(m));
                 }
                 cancelled
             };
@@ -50,10 +50,11 @@ impl Catalog {
         Ok(outcome)
     }
 
-    /// What no longer is as the owner saw it is left out: another command has overtaken it.
-    pub(super) fn release(&mut self, node: NodeId, released: &[Released]) -> Applied {
+    /// Completes the handovers of the released partitions. Entries that another command has made obsolete are
+    /// skipped.
+    pub(super) fn release(&mut self, node: NodeId, released: &[ReleasedPartition]) -> ApplyResult {
         let mut outcome = Outcome::Unchanged;
-        for Released { key, assignment_epoch, in_doubt } in released {
+        for ReleasedPartition { key, assignment_epoch, in_doubt } in released {
             let Some(&to) = self.fleet.hand_overs.get(key) else { continue };
             let is_member = self.nodes.contains_key(&to);
             let Ok(mirror) = self.mirror_mut(&key.mirror) else { continue };
@@ -64,27 +65,28 @@ impl Catalog {
                 continue;
             };
             if is_member {
-                // A doubt of the owner before this one, if it hasn't waited it out, is among its own.
+                // `in_doubt` also covers the requests of an earlier owner that have not expired yet.
                 *assignment = Assignment { node: to, epoch: assignment.epoch + 1, unclean: *in_doubt };
                 self.add_writer(&key.mirror, to, in_doubt.then_some(node));
             }
             self.fleet.hand_overs.remove(key);
             if !is_member {
-                self.outdate_release(key);
+                self.invalidate_release(key);
             }
             outcome = Outcome::Done;
         }
         Ok(outcome)
     }
 
-    /// Of partitions that are this node's, as the others' owners know better.
-    pub(super) fn record_lags(&mut self, node: NodeId, lags: Vec<LongLag>) -> Outcome {
+    /// Stores the reported lags of the partitions that `node` still owns. Other partitions are skipped,
+    /// because their current owners have newer data.
+    pub(super) fn record_lags(&mut self, node: NodeId, lags: Vec<LagSamples>) -> Outcome {
         let mut outcome = Outcome::Unchanged;
-        for LongLag { key, assignment_epoch, steps } in lags {
-            let is_ours = |a: &Assignment| a.node == node && a.epoch == assignment_epoch;
+        for LagSamples { key, assignment_epoch, samples: steps } in lags {
+            let is_current = |a: &Assignment| a.node == node && a.epoch == assignment_epoch;
             if let Ok(partition) = self.owned_partition(&key.mirror, key.partition, assignment_epoch)
-                && partition.assignment.as_ref().is_some_and(is_ours)
-                && replace(&mut partition.behind, Some(steps)) == Outcome::Done
+                && partition.assignment.as_ref().is_some_and(is_current)
+                && replace(&mut partition.lag_history, Some(steps)) == Outcome::Done
             {
                 outcome = Outcome::Done;
             }
@@ -100,12 +102,12 @@ impl Catalog {
             let Ok(partition) = self.owned_partition(&key.mirror, key.partition, assignment_epoch) else {
                 continue;
             };
-            let is_news = match (seen, partition.last_seen) {
+            let is_update = match (seen, partition.last_seen) {
                 (Some(seen), known) => known.is_none_or(|known| seen.supersedes(&known)),
                 // A stop keeps the observation as its result.
                 (None, known) => known.is_some() && !is_stopping,
             };
-            if is_news {
+            if is_update {
                 partition.last_seen = seen;
                 outcome = Outcome::Done;
             }
@@ -113,9 +115,9 @@ impl Catalog {
         outcome
     }
 
-    /// After a hand-over that is off: the owner goes on under another assignment epoch, so that a release
-    /// of before, still on its way to the Raft leader, can't give away what runs again.
-    fn outdate_release(&mut self, key: &PartitionKey) {
+    /// Raises the assignment epoch after a cancelled handover. Otherwise a release that is still on its way
+    /// to the Raft leader could give away a partition that is running again.
+    fn invalidate_release(&mut self, key: &PartitionKey) {
         let Ok(mirror) = self.mirror_mut(&key.mirror) else { return };
         let partition = mirror.partitions.get_mut(key.partition as usize);
         if let Some(assignment) = partition.and_then(|p| p.assignment.as_mut()) {
@@ -123,8 +125,9 @@ impl Catalog {
         }
     }
 
-    /// A node that starts takes over from the process before it, which may have requests under way.
-    pub(super) fn take_over_own(&mut self, id: NodeId) {
+    /// Raises the epochs of a starting node's assignments and marks them unclean, because its previous
+    /// process may still have requests in flight.
+    pub(super) fn reassign_after_restart(&mut self, id: NodeId) {
         for link in self.links.values_mut() {
             for mirror in Arc::make_mut(link).mirrors.values_mut() {
                 if !mirror.partitions.iter().any(|p| owner(p) == Some(id)) {
@@ -140,18 +143,18 @@ impl Catalog {
         }
     }
 
-    /// Forgets the hand-overs (by owner and by receiver) for which `which` is true.
+    /// Cancels each handover for which `which(owner, receiver)` returns true.
     pub(super) fn cancel_hand_overs(&mut self, which: impl Fn(Option<NodeId>, NodeId) -> bool) {
         let hand_overs = self.fleet.hand_overs.iter();
-        let off: Vec<PartitionKey> =
+        let cancelled_keys: Vec<PartitionKey> =
             hand_overs.filter(|(key, to)| which(self.owner(key), **to)).map(|(key, _)| key.clone()).collect();
-        for key in off {
+        for key in cancelled_keys {
             self.fleet.hand_overs.remove(&key);
-            self.outdate_release(&key);
+            self.invalidate_release(&key);
         }
     }
 
-    /// Mirror partitions that the node owns.
+    /// Returns the number of mirror partitions that the node owns.
     pub fn owned_by(&self, node: NodeId) -> usize {
         let mirrors = self.links.values().flat_map(|link| link.mirrors.values());
         mirrors.flat_map(|mirror| &mirror.partitions).filter(|p| owner(p) == Some(node)).count()
@@ -161,11 +164,12 @@ impl Catalog {
         owner(self.mirror(&key.mirror)?.partitions.get(key.partition as usize)?)
     }
 
-    /// A plan is taken or refused as a whole, never half of it.
-    fn check_moves(&self, moves: &[Move]) -> Result<(), Refusal> {
+    /// Validates all moves before any is applied, so that a plan is accepted or rejected as a whole.
+    fn check_moves(&self, moves: &[Move]) -> Result<(), CommandError> {
         for m in moves {
-            let stale =
-                || Refusal::Stale(format!("mirror topic '{}' partition {}", m.mirror.topic, m.partition));
+            let stale = || {
+                CommandError::Stale(format!("mirror topic '{}' partition {}", m.mirror.topic, m.partition))
+            };
             let mirror = self.mirror(&m.mirror).ok_or_else(stale)?;
             let partition = mirror.partitions.get(m.partition as usize).ok_or_else(stale)?;
             if partition.assignment.as_ref().map(|a| a.epoch) != m.expected_epoch

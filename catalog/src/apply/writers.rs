@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use super::Applied;
-use crate::command::{Outcome, Refusal};
+use super::ApplyResult;
+use crate::command::{CommandError, Outcome};
 use crate::model::{Catalog, MirrorKey, MirrorTopic, NodeId, ProducerIdentity};
 use crate::writers::{FenceDecision, FenceReason, StopAcknowledgement, WRITERS_FROM_LEVEL, Writers};
 
@@ -56,7 +56,7 @@ impl Catalog {
         let name = self.node_label(node);
         let mut outcome = Outcome::Unchanged;
         for StopAcknowledgement { mirror, producer, in_doubt } in stops {
-            let Ok(mirror) = self.same_mirror(mirror, *producer) else { continue };
+            let Ok(mirror) = self.mirror_with_producer(mirror, *producer) else { continue };
             let mut awaited = mirror.unacknowledged();
             if !awaited.remove(&node) {
                 continue;
@@ -75,10 +75,10 @@ impl Catalog {
     }
 
     /// Decides the fence without waiting for further acknowledgements.
-    pub(super) fn decide_fence(&mut self, key: &MirrorKey, producer: ProducerIdentity) -> Applied {
-        let mirror = self.same_mirror(key, producer)?;
+    pub(super) fn decide_fence(&mut self, key: &MirrorKey, producer: ProducerIdentity) -> ApplyResult {
+        let mirror = self.mirror_with_producer(key, producer)?;
         if !mirror.is_fenced() {
-            return Err(Refusal::Stale(format!("mirror topic '{}'", key.topic)));
+            return Err(CommandError::Stale(format!("mirror topic '{}'", key.topic)));
         }
         if !mirror.writers.is_undecided() {
             return Ok(Outcome::Unchanged);

@@ -1,21 +1,22 @@
-use super::older::{FleetV2, LinkV3, MirrorTopicV3, NodeV1};
+use super::legacy::{FleetV2, LinkV3, MirrorTopicV3, NodeV1};
 use super::*;
 use crate::acls::{AclBinding, AclRecord, AclState};
 use crate::command::{Action, Command};
 use crate::events::{
-    AskedBy, Cause, Event, Events, LinkChange, LinkName, NodeChange, Step, Transition, What,
+    Event, EventKind, Events, Initiator, LinkChange, LinkName, NodeChange, StatusChange, Transition,
+    TransitionCause,
 };
-use crate::fail_back::{FormerSource, Way};
+use crate::fail_back::{FailbackMode, FormerSource};
 use crate::fill::Fill;
 use crate::fleet::{Fleet, FleetId, Node};
 use crate::model::{
-    LostOffsets, MirrorError, MirrorStatus, MirrorTopic, MissedDeletions, NodeId, Parted, ProducerIdentity,
-    SourceStep, TopicId,
+    Divergence, LostOffsets, MirrorError, MirrorStatus, MirrorTopic, MissedDeletions, NodeId,
+    ProducerIdentity, TopicId, WatermarkSample,
 };
 use crate::stop::StopKind;
 
 #[test]
-fn a_catalog_of_the_sixth_version_is_written_and_read() {
+fn acl_records_round_trip_as_version_6() {
     let acl = AclBinding {
         resource_type: 2,
         pattern_type: 3,
@@ -42,11 +43,11 @@ fn a_catalog_of_the_sixth_version_is_written_and_read() {
 }
 
 #[test]
-fn a_catalog_of_the_seventh_version_is_written_and_read() {
-    let step = Step {
+fn events_round_trip_as_version_7() {
+    let step = StatusChange {
         from: Some(MirrorStatus::Active),
         to: Some(MirrorStatus::Failed),
-        cause: Cause::Failed {
+        cause: TransitionCause::Failed {
             error: MirrorError::ForeignWrite,
             partition: Some(2),
             offset: 3,
@@ -54,22 +55,23 @@ fn a_catalog_of_the_seventh_version_is_written_and_read() {
         },
     };
     let link = LinkName { name: "n".into(), destination: "d".into() };
-    let event = |number, asked_by, what| Arc::new(Event { number, at_ms: 5, asked_by, what });
-    let by_node = || AskedBy::Node(Some("m".into()));
+    let event =
+        |number, asked_by, what| Arc::new(Event { number, at_ms: 5, initiator: asked_by, kind: what });
+    let by_node = || Initiator::Node(Some("m".into()));
     let newest = [
         event(
             1,
-            AskedBy::Operator { through: None },
-            What::Link { link: link.clone(), change: LinkChange::Paused },
+            Initiator::Operator { via_node: None },
+            EventKind::Link { link: link.clone(), change: LinkChange::Paused },
         ),
-        event(2, by_node(), What::Mirror { link, topic: "t".into(), step: step.clone() }),
+        event(2, by_node(), EventKind::Mirror { link, topic: "t".into(), change: step.clone() }),
         event(
             3,
-            AskedBy::Coordinator,
-            What::Node { node: "m".into(), change: NodeChange::Lost { partitions: 4 } },
+            Initiator::Coordinator,
+            EventKind::Node { node: "m".into(), change: NodeChange::Lost { partitions: 4 } },
         ),
     ];
-    let transition = Transition { number: 2, at_ms: 5, asked_by: by_node(), step };
+    let transition = Transition { number: 2, at_ms: 5, initiator: by_node(), change: step };
     let events = Arc::new(Events { count: 3, newest: newest.into() });
     let mut catalog = Catalog::from(CatalogV3 {
         nodes: BTreeMap::new(),
@@ -99,9 +101,10 @@ fn a_catalog_of_the_seventh_version_is_written_and_read() {
     assert_eq!(decode_catalog(&bytes).expect("readable"), catalog);
 }
 
-/// A catalog whose mirror topic was changed so is written as this version: as one without, and `behind`.
+/// Asserts that after `change` the catalog is encoded as `version`, with `suffix` appended to the bytes of
+/// the unchanged catalog, and that it decodes again.
 #[track_caller]
-fn is_written_behind(version: u8, behind: &[u8], change: impl FnOnce(&mut MirrorTopic)) {
+fn assert_encoded_with_suffix(version: u8, suffix: &[u8], change: impl FnOnce(&mut MirrorTopic)) {
     let mut catalog = Catalog::from(CatalogV3 {
         nodes: BTreeMap::new(),
         clusters: BTreeMap::new(),
@@ -113,107 +116,114 @@ fn is_written_behind(version: u8, behind: &[u8], change: impl FnOnce(&mut Mirror
     change(link.mirrors.get_mut("t").map(Arc::make_mut).expect("the mirror"));
     let bytes = encode_catalog(&catalog);
     written[0] = version;
-    written.extend(behind);
+    written.extend(suffix);
     assert_eq!(bytes, written);
     assert_eq!(decode_catalog(&bytes).expect("readable"), catalog);
 }
 
 #[test]
-fn a_catalog_that_fills_gaps_is_written_as_the_eighth_version_and_read() {
-    // Nothing is forgotten, no ACLs, no events; then the mirror's one partition.
-    let behind = [0, 0, 0, 0, 0, 1, 1, b'l', 1, b't', 1, 0, 8, 6, 1, 4];
-    is_written_behind(8, &behind, |mirror| {
+fn fill_identities_round_trip_as_version_8() {
+    // No deleted mirrors, ACLs or events, followed by the entry of the one partition.
+    let suffix = [0, 0, 0, 0, 0, 1, 1, b'l', 1, b't', 1, 0, 8, 6, 1, 4];
+    assert_encoded_with_suffix(8, &suffix, |mirror| {
         mirror.partitions[0].fill = Some(Fill { producer_id: 4, next_epoch: 3, earlier: vec![2] });
     });
 }
 
 #[test]
-fn a_catalog_with_a_former_source_is_written_as_the_ninth_version_and_read() {
-    // Nothing is forgotten, no ACLs, no events, no gaps; then the topic that was a source.
+fn a_former_source_round_trips_as_version_9() {
+    // No deleted mirrors, ACLs, events or fills, followed by the former source.
     let name = [0, 0, 0, 0, 0, 0, 1, 1, b'l', 1, b't', 1, 1, b'k', 1, b's'];
-    is_written_behind(9, &[&name[..], &[3; 16], &[2, 10, 12, 7]].concat(), |mirror| {
+    assert_encoded_with_suffix(9, &[&name[..], &[3; 16], &[2, 10, 12, 7]].concat(), |mirror| {
         let of = MirrorKey { link: LinkId("k".into()), topic: "s".into() };
-        let former = FormerSource { way: Way::Restore, of, topic: found_topic(), remarks: vec![] };
-        mirror.former = Some(Arc::new(former));
+        let former = FormerSource {
+            mode: FailbackMode::Restore,
+            stopped_mirror: of,
+            topic: existing_topic(),
+            remarks: vec![],
+        };
+        mirror.former_source = Some(Arc::new(former));
     });
 }
 
 #[test]
-fn a_catalog_with_missed_deletions_is_written_as_the_tenth_version_and_read() {
-    // Nothing is forgotten, no ACLs, no events, no gaps, no former source; then the mirror's one partition.
-    let behind = [0, 0, 0, 0, 0, 0, 0, 1, 1, b'l', 1, b't', 1, 0, 2, 4, 6, 8];
-    is_written_behind(10, &behind, |mirror| {
-        let missed = MissedDeletions { offset: 1, behind_ms: 2, kept_ms: 3, at_ms: 4 };
-        mirror.partitions[0].missed = Some(missed);
+fn missed_deletions_round_trip_as_version_10() {
+    // The empty fields of version 9, followed by the entry of the one partition.
+    let suffix = [0, 0, 0, 0, 0, 0, 0, 1, 1, b'l', 1, b't', 1, 0, 2, 4, 6, 8];
+    assert_encoded_with_suffix(10, &suffix, |mirror| {
+        let missed = MissedDeletions { offset: 1, behind_ms: 2, delete_retention_ms: 3, at_ms: 4 };
+        mirror.partitions[0].missed_deletions = Some(missed);
     });
 }
 
 #[test]
-fn a_catalog_with_lost_offsets_is_written_as_the_eleventh_version_and_read() {
-    // As the tenth, without missed deletions; then the mirror's one partition.
-    let behind = [0, 0, 0, 0, 0, 0, 0, 0, 1, 1, b'l', 1, b't', 1, 0, 1, 4, 6];
-    is_written_behind(11, &behind, |mirror| {
+fn lost_offsets_round_trip_as_version_11() {
+    // The empty fields of version 10, followed by the entry of the one partition.
+    let suffix = [0, 0, 0, 0, 0, 0, 0, 0, 1, 1, b'l', 1, b't', 1, 0, 1, 4, 6];
+    assert_encoded_with_suffix(11, &suffix, |mirror| {
         mirror.partitions[0].lost = Some(LostOffsets { count: 1, last: 2, at_ms: 3 });
     });
 }
 
 #[test]
-fn a_catalog_with_a_mirror_that_differs_is_written_as_the_twelfth_version_and_read() {
-    // As the eleventh, without lost offsets; then the mirror's one partition.
-    let behind = [0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 1, b'l', 1, b't', 1, 0, 8, 10];
-    is_written_behind(12, &behind, |mirror| {
-        mirror.partitions[0].parted = Some(Parted { error: MirrorError::DestinationLogDiverged, offset: 5 });
+fn a_divergence_round_trips_as_version_12() {
+    // The empty fields of version 11, followed by the entry of the one partition.
+    let suffix = [0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 1, b'l', 1, b't', 1, 0, 8, 10];
+    assert_encoded_with_suffix(12, &suffix, |mirror| {
+        mirror.partitions[0].divergence =
+            Some(Divergence { error: MirrorError::DestinationLogDiverged, offset: 5 });
     });
 }
 
 #[test]
-fn a_catalog_that_knows_what_a_source_has_for_held_configs_is_written_as_the_thirteenth_version_and_read() {
-    // As the twelfth, without mirrors that differ; then what the one mirror's source has.
-    let behind = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 1, b'l', 1, b't', 1, 1, b'k', 1, b'v'];
-    is_written_behind(13, &behind, |mirror| {
-        mirror.held_at_source = BTreeMap::from([("k".to_owned(), "v".to_owned())]);
+fn source_configs_round_trip_as_version_13() {
+    // The empty fields of version 12, followed by the source configs of the one mirror.
+    let suffix = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 1, b'l', 1, b't', 1, 1, b'k', 1, b'v'];
+    assert_encoded_with_suffix(13, &suffix, |mirror| {
+        mirror.overridden_source_configs = BTreeMap::from([("k".to_owned(), "v".to_owned())]);
     });
 }
 
 #[test]
-fn a_catalog_that_knows_since_when_a_mirror_is_behind_is_written_as_the_fourteenth_version_and_read() {
-    // As the thirteenth, without configs that are held; then one step of the one mirror's first partition.
-    let behind = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 1, b'l', 1, b't', 1, 0, 1, 8, 10];
-    is_written_behind(14, &behind, |mirror| {
-        mirror.partitions[0].behind = Some([SourceStep { end: 4, at_ms: 5 }].into());
+fn lag_history_round_trips_as_version_14() {
+    // The empty fields of version 13, followed by one sample for the mirror's first partition.
+    let suffix = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 1, b'l', 1, b't', 1, 0, 1, 8, 10];
+    assert_encoded_with_suffix(14, &suffix, |mirror| {
+        mirror.partitions[0].lag_history = Some([WatermarkSample { end: 4, at_ms: 5 }].into());
     });
 }
 
-fn found_topic() -> FoundTopic {
-    FoundTopic { topic_id: TopicId([3; 16]), ends: vec![5, 6], round: 7 }
+fn existing_topic() -> ExistingTopicState {
+    ExistingTopicState { topic_id: TopicId([3; 16]), ends: vec![5, 6], round: 7 }
 }
 
 #[test]
-fn a_catalog_with_an_adopted_topic_is_written_as_the_fifteenth_version_and_read() {
-    // As the fourteenth, where nothing is behind; then the one mirror's topic as it was found, no reversal, no remarks.
-    let behind = [&[0; 12][..], &[1, 1, b'l', 1, b't'], &[3; 16], &[2, 10, 12, 7, 0, 0]].concat();
-    is_written_behind(15, &behind, |mirror| mirror.adopted = Some(Arc::new(found_topic())));
+fn an_adopted_topic_round_trips_as_version_15() {
+    // The empty fields of version 14, followed by the adopted topic, no reversals and no remarks.
+    let suffix = [&[0; 12][..], &[1, 1, b'l', 1, b't'], &[3; 16], &[2, 10, 12, 7, 0, 0]].concat();
+    assert_encoded_with_suffix(15, &suffix, |mirror| mirror.adopted = Some(Arc::new(existing_topic())));
 }
 
-/// A build before this one, which stops at it: it would apply what is in it without keeping it.
+/// An older build must fail to decode an operator request. Otherwise it would apply the inner action without
+/// recording the event.
 #[test]
-fn a_command_that_somebody_asked_for_is_of_a_newer_kind() {
+fn an_operator_request_is_a_new_variant_and_cannot_be_nested() {
     let deletion = Action::DeleteCluster { name: "c".into() };
     let bytes = encode(&Command { at_ms: 5, action: deletion.clone() });
     assert_eq!(bytes, [1, 10, 3, 1, b'c']);
-    let asked = Action::Asked { through: NodeId(7), action: Box::new(deletion) };
-    let asked = Command { at_ms: 5, action: asked };
+    let request = Action::OperatorRequest { via_node: NodeId(7), action: Box::new(deletion) };
+    let asked = Command { at_ms: 5, action: request };
     let bytes = encode(&asked);
     assert_eq!(bytes, [1, 10, 35, 7, 3, 1, b'c']);
     assert_eq!(decode::<Command>(&bytes).expect("readable"), asked);
     let nested = [vec![1, 10], [35, 7].repeat(1_000_000)].concat();
-    decode::<Command>(&nested).expect_err("one within another");
-    assert_eq!(decode::<Command>(&bytes).expect("readable still"), asked);
+    decode::<Command>(&nested).expect_err("nested requests are rejected");
+    assert_eq!(decode::<Command>(&bytes).expect("decoding still works after the error"), asked);
 }
 
-/// A build before this one follows in a rolling upgrade.
+/// An older build must be able to read the catalog during a rolling upgrade.
 #[test]
-fn a_catalog_without_acls_is_written_as_the_fifth_version_wrote_it_and_read() {
+fn a_catalog_without_acls_round_trips_as_version_5() {
     let forgotten = BTreeMap::from([(LinkId("l".into()), Arc::new(["orders".into()].into()))]);
     let (nodes, clusters, links) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
     let fleet = Fleet::default();
@@ -222,21 +232,21 @@ fn a_catalog_without_acls_is_written_as_the_fifth_version_wrote_it_and_read() {
     written.extend(b"orders");
     assert_eq!(bytes, written, "as the fifth version wrote it");
     let read = decode_catalog(&bytes).expect("readable");
-    assert_eq!((&read.forgotten, read.acls.len()), (&forgotten, 0));
+    assert_eq!((&read.deleted_mirrors, read.acls.len()), (&forgotten, 0));
     assert_eq!(encode_catalog(&read), written);
 }
 
 #[test]
-fn a_catalog_without_anything_new_is_written_as_the_fourth_version_wrote_it() {
+fn a_catalog_without_newer_fields_is_encoded_as_version_4() {
     let nodes = BTreeMap::from([(NodeId(7), Node::of_level_1("n".into(), 3))]);
     let (clusters, links) = (BTreeMap::new(), BTreeMap::new());
     let bytes = encode_as(4, &CatalogV4 { nodes, clusters, links, fleet: Fleet::default() });
     let written = [4, 1, 7, 1, b'n', 3, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0];
     assert_eq!(bytes, written, "as the fourth version wrote it");
     let mut read = decode_catalog(&bytes).expect("readable");
-    assert_eq!((read.nodes[&NodeId(7)].starts, read.forgotten.len()), (3, 0));
+    assert_eq!((read.nodes[&NodeId(7)].starts, read.deleted_mirrors.len()), (3, 0));
     assert_eq!(encode_catalog(&read), bytes);
-    read.forgotten.insert(LinkId("l".into()), Arc::new(["orders".into()].into()));
+    read.deleted_mirrors.insert(LinkId("l".into()), Arc::new(["orders".into()].into()));
     let newer = encode_catalog(&read);
     assert_eq!((newer[0], &newer[newer.len() - 11..]), (5, &b"\x01\x01l\x01\x06orders"[..]));
     assert_eq!(decode_catalog(&newer).expect("readable"), read);
@@ -321,6 +331,6 @@ fn a_newer_version_is_refused_with_its_number() {
     let newer = [CATALOG_VERSION + 1, 0];
     check_catalog_version(&newer).expect_err("newer");
     check_catalog_version(&encode_catalog(&Catalog::default())[..1]).expect("this build's own");
-    let refused = decode_catalog(&newer).expect_err("newer");
-    assert_eq!(refused.to_string(), "written in format 17, this build reads up to 16: use a newer lockstep");
+    let error = decode_catalog(&newer).expect_err("newer");
+    assert_eq!(error.to_string(), "written in format 17, this build reads up to 16: use a newer lockstep");
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{CatalogV15, of_mirrors, of_partitions, older};
+use super::{CatalogV15, collect_by_mirror, collect_by_partition, legacy};
 use crate::model::{Catalog, EarlyDeletion, KeylessRecords, MirrorKey, SourceObservation};
 use crate::positions::SavedPositions;
 use crate::writers::Writers;
@@ -27,13 +27,13 @@ impl Additions {
     pub(super) fn of(catalog: &Catalog) -> Option<Self> {
         let links = &catalog.links;
         let writers =
-            of_mirrors(links, |m| Some(&m.writers).filter(|writers| **writers != Writers::default()));
+            collect_by_mirror(links, |m| Some(&m.writers).filter(|writers| **writers != Writers::default()));
         let additions = Self {
             writers: cloned(writers),
-            last_seen: cloned_by_partition(of_partitions(links, |p| p.last_seen.as_ref())),
-            keyless: cloned_by_partition(of_partitions(links, |p| p.keyless.as_ref())),
+            last_seen: cloned_by_partition(collect_by_partition(links, |p| p.last_seen.as_ref())),
+            keyless: cloned_by_partition(collect_by_partition(links, |p| p.keyless.as_ref())),
             positions: catalog.positions.clone(),
-            deleted_early: cloned_by_partition(of_partitions(links, |p| p.deleted_early.as_ref())),
+            deleted_early: cloned_by_partition(collect_by_partition(links, |p| p.deleted_early.as_ref())),
         };
         (additions != Self::default()).then_some(additions)
     }
@@ -44,7 +44,7 @@ fn cloned<K: Ord, T: Clone>(values: BTreeMap<K, &T>) -> BTreeMap<K, T> {
 }
 
 fn cloned_by_partition<T: Clone>(values: ByPartition<&T>) -> ByPartition<T> {
-    values.into_iter().map(|(key, of_mirror)| (key, cloned(of_mirror))).collect()
+    values.into_iter().map(|(key, by_partition)| (key, cloned(by_partition))).collect()
 }
 
 #[derive(Deserialize)]
@@ -57,10 +57,12 @@ impl From<CatalogV16> for Catalog {
     fn from(CatalogV16 { before, additions }: CatalogV16) -> Self {
         let Additions { writers, last_seen, keyless, positions, deleted_early } = additions;
         let mut catalog = Self { positions, ..Self::from(before) };
-        older::of_mirrors(&mut catalog, writers, |mirror, writers| mirror.writers = writers);
-        older::of_partitions(&mut catalog, last_seen, |partition, seen| partition.last_seen = Some(seen));
-        older::of_partitions(&mut catalog, keyless, |partition, keyless| partition.keyless = Some(keyless));
-        older::of_partitions(&mut catalog, deleted_early, |p, deleted| p.deleted_early = Some(deleted));
+        legacy::set_by_mirror(&mut catalog, writers, |mirror, writers| mirror.writers = writers);
+        legacy::set_by_partition(&mut catalog, last_seen, |partition, seen| partition.last_seen = Some(seen));
+        legacy::set_by_partition(&mut catalog, keyless, |partition, keyless| {
+            partition.keyless = Some(keyless)
+        });
+        legacy::set_by_partition(&mut catalog, deleted_early, |p, deleted| p.deleted_early = Some(deleted));
         catalog
     }
 }

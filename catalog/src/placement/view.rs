@@ -1,38 +1,38 @@
-//! The fleet as the planner sees it: members with their load, partitions with what they need.
+//! The planner's view of the fleet: the load of each member, and the action that each partition needs.
 
 use std::collections::{BTreeMap, btree_map};
 use std::iter::Peekable;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::pace::{self, HAND_OVER_MAX, REST};
-use super::{Presence, Reason, Situation, Unreached};
+use super::limits::{self, HAND_OVER_MAX, MOVE_COOLDOWN};
+use super::{CutOffNodes, MoveReason, NodeLiveness, PlacementInput};
 use crate::command::Move;
-use crate::fleet::{Duty, PartitionKey};
+use crate::fleet::{NodeState, PartitionKey};
 use crate::model::{Assignment, Catalog, Link, LinkId, MirrorStatus, MirrorTopic, NodeId};
 
-pub(super) struct View<'a> {
-    /// In the order of their keys.
+pub(super) struct FleetView<'a> {
+    /// The partitions, ordered by key.
     pub partitions: Vec<Partition<'a>>,
-    pub seats: BTreeMap<NodeId, Seat>,
-    /// Hand-overs under way.
-    pub under_way: usize,
-    /// Some were a moment ago, or are.
-    pub goes_on: bool,
+    pub nodes: BTreeMap<NodeId, NodeLoad>,
+    /// The number of handovers in progress.
+    pub in_flight: usize,
+    /// True if a handover is in progress or has just ended.
+    pub is_rebalancing: bool,
     pub now: Duration,
-    unreached: &'a BTreeMap<LinkId, Unreached>,
+    unreachable: &'a BTreeMap<LinkId, CutOffNodes>,
 }
 
-/// A member, and what it has once all hand-overs under way are done.
-pub(super) struct Seat {
-    pub duty: Duty,
-    pub presence: Presence,
+/// A member and the load that it will have once all handovers in progress are complete.
+pub(super) struct NodeLoad {
+    pub state: NodeState,
+    pub liveness: NodeLiveness,
     pub count: usize,
     pub rate: u64,
-    /// How many more hand-overs to it may begin.
+    /// The number of further handovers to this node that may start.
     pub room: usize,
-    /// Hand-overs to it that are under way.
-    pub coming: usize,
+    /// The number of handovers to this node that are in progress.
+    pub incoming: usize,
 }
 
 pub(super) struct Partition<'a> {
@@ -40,68 +40,68 @@ pub(super) struct Partition<'a> {
     topic: &'a MirrorTopic,
     index: u32,
     pub assignment: Option<&'a Assignment>,
-    /// Who gets it by a hand-over under way.
-    pub heading: Option<NodeId>,
-    /// It should have been released long ago.
-    late: bool,
+    /// The receiver of the handover in progress.
+    pub receiver: Option<NodeId>,
+    /// True if the owner has not released the partition in time.
+    is_overdue: bool,
     pub rate: u64,
-    /// Failed or paused: nobody waits for it.
+    /// True if the partition is failed, paused or fenced, so that moving it is not urgent.
     pub idle: bool,
-    /// When it came to its owner, if that was lately.
-    came: Option<Duration>,
-    /// When it may move again without need; none: at once.
-    pub rests_until: Option<Duration>,
-    /// A promotion, or the first record, waits until its cut has lasted for a while, which another owner would begin to
-    /// watch anew.
-    pub is_waited_for: bool,
+    /// The time at which the partition got its owner, if that was recent.
+    assigned_at: Option<Duration>,
+    /// The time from which the partition may be moved for balance again. `None` if it may move now.
+    pub cooldown_until: Option<Duration>,
+    /// True if a promotion or the first record is waiting for the prefix trim to become durable. A new owner
+    /// would restart that wait.
+    pub awaits_trim: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Need {
-    Assign(Reason),
-    HandOver(Reason),
-    /// Its owner, to whom this falls back, is to go on.
-    Keep(Reason),
+pub(super) enum Repair {
+    Assign(MoveReason),
+    HandOver(MoveReason),
+    /// Cancel the handover, so that the current owner continues.
+    Keep(MoveReason),
 }
 
-impl Seat {
-    /// Whether it may be given partitions.
-    pub fn takes(&self) -> bool {
-        self.duty == Duty::Mirrors && self.is_live()
+impl NodeLoad {
+    /// Returns true if the node may be given partitions.
+    pub fn accepts_partitions(&self) -> bool {
+        self.state == NodeState::Active && self.is_live()
     }
 
     pub fn is_live(&self) -> bool {
-        matches!(self.presence, Presence::Live { .. })
+        matches!(self.liveness, NodeLiveness::Live { .. })
     }
 
     fn is_lost(&self) -> bool {
-        matches!(self.presence, Presence::Lost { .. })
+        matches!(self.liveness, NodeLiveness::Lost { .. })
     }
 
     pub fn age(&self, now: Duration) -> Duration {
-        match self.presence {
-            Presence::Live { since } => now.saturating_sub(since),
+        match self.liveness {
+            NodeLiveness::Live { since } => now.saturating_sub(since),
             _ => Duration::ZERO,
         }
     }
 
-    pub fn is_young(&self, now: Duration) -> bool {
-        self.age(now) < pace::SLOW_START
+    pub fn is_in_slow_start(&self, now: Duration) -> bool {
+        self.age(now) < limits::SLOW_START
     }
 
-    pub fn put(&mut self, rate: u64) {
+    pub fn add(&mut self, rate: u64) {
         self.count += 1;
         self.rate = self.rate.saturating_add(rate);
     }
 
-    /// A partition is to come.
-    pub fn expect(&mut self, rate: u64) {
-        self.put(rate);
+    /// Counts a partition that is being moved to this node.
+    pub fn add_incoming(&mut self, rate: u64) {
+        self.add(rate);
         self.room = self.room.saturating_sub(1);
-        self.coming += 1;
+        self.incoming += 1;
     }
 
-    pub fn take_out(&mut self, rate: u64) {
+    pub fn remove(&mut self, rate: u64) {
         self.count -= 1;
         self.rate = self.rate.saturating_sub(rate);
     }
@@ -112,7 +112,7 @@ impl Partition<'_> {
         self.assignment.map(|a| a.node)
     }
 
-    pub fn to(&self, node: NodeId) -> Move {
+    pub fn move_to(&self, node: NodeId) -> Move {
         Move {
             mirror: self.link.key(&self.topic.name),
             partition: self.index,
@@ -122,151 +122,163 @@ impl Partition<'_> {
     }
 }
 
-impl<'a> View<'a> {
-    pub fn of(catalog: &'a Catalog, situation: &'a Situation) -> Self {
-        let now = situation.now;
-        let seat = |(id, node): (&NodeId, &crate::Node)| {
-            let presence = situation.presence(*id);
-            let mut seat = Seat { duty: node.duty, presence, count: 0, rate: 0, room: 0, coming: 0 };
-            seat.room = pace::receiver_max(seat.age(now));
-            (*id, seat)
+impl<'a> FleetView<'a> {
+    pub fn of(catalog: &'a Catalog, input: &'a PlacementInput) -> Self {
+        let now = input.now;
+        let new_load = |(id, node): (&NodeId, &crate::Node)| {
+            let liveness = input.liveness(*id);
+            let mut load = NodeLoad { state: node.state, liveness, count: 0, rate: 0, room: 0, incoming: 0 };
+            load.room = limits::receiver_max(load.age(now));
+            (*id, load)
         };
-        let seats = catalog.nodes.iter().map(seat).collect();
-        let under_way = catalog.fleet.hand_overs.len();
-        let unreached = &situation.unreached;
-        let lately = situation.handed_over.is_some_and(|at| now < at + pace::GOES_ON);
-        let goes_on = under_way > 0 || lately;
-        let mut view = Self { partitions: Vec::new(), seats, under_way, goes_on, now, unreached };
-        view.read_partitions(catalog, situation);
+        let nodes = catalog.nodes.iter().map(new_load).collect();
+        let in_flight = catalog.fleet.hand_overs.len();
+        let reachability = &input.unreachable;
+        let is_recent = input.handed_over.is_some_and(|at| now < at + limits::REBALANCE_LINGER);
+        let is_rebalancing = in_flight > 0 || is_recent;
+        let mut view =
+            Self { partitions: Vec::new(), nodes, in_flight, is_rebalancing, now, unreachable: reachability };
+        view.read_partitions(catalog, input);
         view.count_load();
         view
     }
 
-    fn read_partitions(&mut self, catalog: &'a Catalog, situation: &'a Situation) {
+    fn read_partitions(&mut self, catalog: &'a Catalog, input: &'a PlacementInput) {
         let all =
             || catalog.links.values().flat_map(|link| link.mirrors.values().map(move |topic| (link, topic)));
         let mirrors = || all().filter(|(_, topic)| topic.status != MirrorStatus::Stopped);
         self.partitions.reserve_exact(mirrors().map(|(_, topic)| topic.partitions.len()).sum());
-        let mut headings = Beside::new(&catalog.fleet.hand_overs);
-        let mut rates = Beside::new(&situation.rates);
-        let mut handing_over = Beside::new(&situation.handing_over);
-        let mut changed = Beside::new(&situation.changed);
+        let mut receivers = SortedCursor::new(&catalog.fleet.hand_overs);
+        let mut rates = SortedCursor::new(&input.rates);
+        let mut handing_over = SortedCursor::new(&input.handing_over);
+        let mut changed = SortedCursor::new(&input.changed);
         for (link, topic) in mirrors() {
             let is_paused = topic.status == MirrorStatus::Paused || link.is_paused();
             for (index, partition) in (0u32..).zip(&topic.partitions) {
                 let at = (&link.id, &topic.name, index);
                 let assignment = partition.assignment.as_ref();
-                let came = changed.at(at).copied();
-                // Nothing moved when it got its first owner.
-                let moved = came.filter(|_| assignment.is_some_and(|a| a.epoch > 1));
-                let rests_until = moved.map(|at| at.saturating_add(REST)).filter(|end| *end > self.now);
+                let assigned_at = changed.at(at).copied();
+                // The first assignment is not a move, so it starts no cooldown.
+                let moved = assigned_at.filter(|_| assignment.is_some_and(|a| a.epoch > 1));
+                let cooldown_until =
+                    moved.map(|at| at.saturating_add(MOVE_COOLDOWN)).filter(|end| *end > self.now);
                 self.partitions.push(Partition {
                     link,
                     topic,
                     index,
                     assignment,
-                    heading: headings.at(at).copied(),
-                    late: handing_over.at(at).is_some_and(|since| self.now >= *since + HAND_OVER_MAX),
+                    receiver: receivers.at(at).copied(),
+                    is_overdue: handing_over.at(at).is_some_and(|since| self.now >= *since + HAND_OVER_MAX),
                     rate: rates.at(at).copied().unwrap_or(0),
                     idle: partition.failure.is_some() || is_paused || topic.is_fenced(),
-                    came,
-                    rests_until,
-                    is_waited_for: (topic.stop.is_some() || topic.keeps_all())
+                    assigned_at,
+                    cooldown_until,
+                    awaits_trim: (topic.stop.is_some() || topic.is_compact_only())
                         && partition.prefix.is_some_and(|p| !p.settled),
                 });
             }
         }
     }
 
-    /// What has to be assigned or handed over counts nowhere yet.
+    /// Adds up each node's load. A partition that still needs a new owner is not counted for any node.
     fn count_load(&mut self) {
         for partition in &self.partitions {
-            let home = match self.need(partition) {
-                Some(Need::Assign(_) | Need::HandOver(_)) => None,
-                Some(Need::Keep(_)) => partition.owner(),
-                None => partition.heading.or(partition.owner()),
+            let node = match self.needed_repair(partition) {
+                Some(Repair::Assign(_) | Repair::HandOver(_)) => None,
+                Some(Repair::Keep(_)) => partition.owner(),
+                None => partition.receiver.or(partition.owner()),
             };
-            let Some(seat) = home.and_then(|home| self.seats.get_mut(&home)) else { continue };
-            let just_came = |at| self.now.saturating_sub(at) < pace::SLOW_START_STEP;
-            if partition.heading.is_some() {
-                seat.expect(partition.rate);
+            let Some(load) = node.and_then(|home| self.nodes.get_mut(&home)) else { continue };
+            let is_new = |at| self.now.saturating_sub(at) < limits::SLOW_START_STEP;
+            if partition.receiver.is_some() {
+                load.add_incoming(partition.rate);
             } else {
-                seat.put(partition.rate);
-                seat.room = seat.room.saturating_sub(usize::from(partition.came.is_some_and(just_came)));
+                load.add(partition.rate);
+                load.room = load.room.saturating_sub(usize::from(partition.assigned_at.is_some_and(is_new)));
             }
         }
     }
 
-    pub fn need(&self, partition: &Partition<'_>) -> Option<Need> {
-        let Some(owner) = partition.owner() else { return Some(Need::Assign(Reason::New)) };
-        let Some(owner) = self.seats.get(&owner) else { return Some(Need::Assign(Reason::OwnerRemoved)) };
-        if owner.is_lost() {
-            return Some(Need::Assign(Reason::OwnerLost));
-        }
-        let leaves = owner.is_live() && owner.duty != Duty::Mirrors;
-        let fits = |to: &NodeId| {
-            self.seats.get(to).is_some_and(|seat| seat.duty == Duty::Mirrors && !seat.is_lost())
+    pub fn needed_repair(&self, partition: &Partition<'_>) -> Option<Repair> {
+        let Some(owner) = partition.owner() else { return Some(Repair::Assign(MoveReason::New)) };
+        let Some(owner) = self.nodes.get(&owner) else {
+            return Some(Repair::Assign(MoveReason::OwnerRemoved));
         };
-        match (partition.heading, owner.duty) {
-            // Only its owner could stop it: another one would begin beside it.
-            (Some(_), _) if partition.late => Some(Need::Keep(Reason::NotReleased)),
+        if owner.is_lost() {
+            return Some(Repair::Assign(MoveReason::OwnerLost));
+        }
+        let leaves = owner.is_live() && owner.state != NodeState::Active;
+        let fits = |to: &NodeId| {
+            self.nodes.get(to).is_some_and(|load| load.state == NodeState::Active && !load.is_lost())
+        };
+        match (partition.receiver, owner.state) {
+            // Only the owner can stop the partition. Reassigning it would leave two nodes running it.
+            (Some(_), _) if partition.is_overdue => Some(Repair::Keep(MoveReason::NotReleased)),
             (Some(to), _) if fits(&to) => None,
-            (Some(_), _) if leaves => Some(Need::HandOver(Reason::ReceiverGone)),
-            (Some(_), _) => Some(Need::Keep(Reason::ReceiverGone)),
-            (None, Duty::Stops) if leaves => Some(Need::HandOver(Reason::OwnerStops)),
-            (None, Duty::Drains) if leaves => Some(Need::HandOver(Reason::OwnerDrains)),
-            (None, _) if owner.takes() && self.leaves(partition) => Some(Need::HandOver(Reason::OwnerCutOff)),
+            (Some(_), _) if leaves => Some(Repair::HandOver(MoveReason::ReceiverGone)),
+            (Some(_), _) => Some(Repair::Keep(MoveReason::ReceiverGone)),
+            (None, NodeState::Stopping) if leaves => Some(Repair::HandOver(MoveReason::OwnerStops)),
+            (None, NodeState::Draining) if leaves => Some(Repair::HandOver(MoveReason::OwnerDrains)),
+            (None, _) if owner.accepts_partitions() && self.must_leave_owner(partition) => {
+                Some(Repair::HandOver(MoveReason::OwnerCutOff))
+            }
             (None, _) => None,
         }
     }
 
-    fn leaves(&self, partition: &Partition<'_>) -> bool {
-        let unreached = self.unreached.get(&partition.link.id);
-        unreached.zip(partition.owner()).is_some_and(|(unreached, owner)| unreached.leave.contains(&owner))
+    fn must_leave_owner(&self, partition: &Partition<'_>) -> bool {
+        let reachability = self.unreachable.get(&partition.link.id);
+        reachability
+            .zip(partition.owner())
+            .is_some_and(|(unreached, owner)| unreached.must_hand_over.contains(&owner))
     }
 
-    /// Whom the clusters of the partition's link answer, as far as is known; everybody where they answer nobody.
+    /// Returns a predicate for the nodes that can reach the clusters of the partition's link, as far as is
+    /// known. If no node can, the predicate accepts all nodes.
     pub fn reaches(&self, partition: &Partition<'_>) -> impl Fn(NodeId) -> bool + use<'a> {
-        let unreached =
-            self.unreached.get(&partition.link.id).filter(|unreached| self.answers_some(unreached));
-        move |node| !unreached.is_some_and(|unreached| unreached.by.contains(&node))
+        let reachability =
+            self.unreachable.get(&partition.link.id).filter(|unreached| self.is_reachable_by_any(unreached));
+        move |node| !reachability.is_some_and(|unreached| unreached.nodes.contains(&node))
     }
 
-    fn answers_some(&self, unreached: &Unreached) -> bool {
-        self.takers().any(|(id, _)| !unreached.by.contains(&id))
+    fn is_reachable_by_any(&self, reachability: &CutOffNodes) -> bool {
+        self.receivers().any(|(id, _)| !reachability.nodes.contains(&id))
     }
 
-    /// Its clusters are away: where it is makes no difference.
-    pub fn is_away(&self, partition: &Partition<'_>) -> bool {
-        self.unreached.get(&partition.link.id).is_some_and(|unreached| !self.answers_some(unreached))
+    /// Returns true if no node can reach the partition's clusters, so that moving it would not help.
+    pub fn is_unreachable(&self, partition: &Partition<'_>) -> bool {
+        self.unreachable
+            .get(&partition.link.id)
+            .is_some_and(|reachability| !self.is_reachable_by_any(reachability))
     }
 
-    /// Who may be given partitions.
-    pub fn takers(&self) -> impl Iterator<Item = (NodeId, &Seat)> {
-        self.seats.iter().filter(|(_, seat)| seat.takes()).map(|(id, seat)| (*id, seat))
+    /// Returns the nodes that may be given partitions.
+    pub fn receivers(&self) -> impl Iterator<Item = (NodeId, &NodeLoad)> {
+        self.nodes.iter().filter(|(_, load)| load.accepts_partitions()).map(|(id, seat)| (*id, seat))
     }
 
-    /// Those among whom partitions move for the sake of balance: not those that a cluster doesn't answer which
-    /// answers others.
-    pub fn balanced(&self) -> Vec<NodeId> {
-        let partly = self.unreached.values().filter(|unreached| self.answers_some(unreached));
-        let partly: Vec<&Unreached> = partly.collect();
-        let ids = self.takers().map(|(id, _)| id);
-        ids.filter(|id| !partly.iter().any(|unreached| unreached.by.contains(id))).collect()
+    /// Returns the nodes that take part in balancing. A node is left out if it cannot reach a cluster that
+    /// other nodes can reach.
+    pub fn balanced_nodes(&self) -> Vec<NodeId> {
+        let partly = self.unreachable.values().filter(|reachability| self.is_reachable_by_any(reachability));
+        let partly: Vec<&CutOffNodes> = partly.collect();
+        let ids = self.receivers().map(|(id, _)| id);
+        ids.filter(|id| !partly.iter().any(|unreached| unreached.nodes.contains(id))).collect()
     }
 }
 
-/// Walks a map beside the catalog, which is in the same order: no key is built or copied.
-struct Beside<'a, V> {
+/// Iterates over a map in step with the catalog, which has the same order. This avoids building or copying
+/// keys for lookups.
+struct SortedCursor<'a, V> {
     rest: Peekable<btree_map::Iter<'a, PartitionKey, V>>,
 }
 
-impl<'a, V> Beside<'a, V> {
+impl<'a, V> SortedCursor<'a, V> {
     fn new(map: &'a BTreeMap<PartitionKey, V>) -> Self {
         Self { rest: map.iter().peekable() }
     }
 
-    /// The value at a partition behind all that were asked for before.
+    /// Returns the value for a partition. Partitions must be requested in ascending order.
     fn at(&mut self, partition: (&LinkId, &Arc<str>, u32)) -> Option<&'a V> {
         let before =
             |(key, _): &(&PartitionKey, &V)| (&key.mirror.link, &key.mirror.topic, key.partition) < partition;

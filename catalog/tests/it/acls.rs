@@ -1,4 +1,4 @@
-//! What is remembered of a link's ACLs, and of its stopped mirrors, a sentence a test.
+//! Tests of the catalog's record of a link's synced ACLs and stopped mirrors.
 
 use catalog::acls::{
     ACL_CHANGES_MAX, ACL_NAME_BYTES_MAX, ACLS_MAX, AclBinding, AclChange, AclRecord, AclState, STOPPED_MAX,
@@ -32,7 +32,7 @@ fn acl(name: &str) -> AclBinding {
     }
 }
 
-fn does(catalog: &mut Catalog, action: Action) {
+fn apply_ok(catalog: &mut Catalog, action: Action) {
     catalog.apply(Command { at_ms: 1, action }).expect("taken");
 }
 
@@ -58,7 +58,7 @@ fn with_a_link_at_level(level: u32) -> Catalog {
     let description = NodeDescription { name: "n".into(), address: None, level, version: "".into() };
     let start = Action::RecordStart { node: NODE, description };
     for action in [start, cluster("east"), cluster("west"), link] {
-        does(&mut catalog, action);
+        apply_ok(&mut catalog, action);
     }
     catalog
 }
@@ -67,7 +67,7 @@ fn change(acl: &AclBinding, expected: Option<AclState>, state: Option<AclState>)
     AclChange { acl: acl.clone(), expected, state }
 }
 
-fn record(catalog: &mut Catalog, changes: Vec<AclChange>) -> Result<Outcome, Refusal> {
+fn record(catalog: &mut Catalog, changes: Vec<AclChange>) -> Result<Outcome, CommandError> {
     let action = Action::RecordAcls { link: link(), as_of_ms: None, changes };
     catalog.apply(Command { at_ms: 2, action })
 }
@@ -77,7 +77,7 @@ fn create(catalog: &mut Catalog, topic: &str) {
     let (mirror, source_topic, partitions) = (key(topic), topic.into(), 1);
     let (replication_factor, configs) = (None, Default::default());
     let mirror = NewMirror { mirror, source_topic, source_topic_id, partitions, replication_factor, configs };
-    does(catalog, Action::CreateMirror(mirror));
+    apply_ok(catalog, Action::CreateMirror(mirror));
 }
 
 /// A mirror that has stopped.
@@ -85,25 +85,31 @@ fn stop(catalog: &mut Catalog, topic: &str, kind: StopKind) {
     create(catalog, topic);
     let mirror = key(topic);
     let to = Move { mirror: mirror.clone(), partition: 0, node: NODE, expected_epoch: None };
-    does(catalog, Action::Assign { moves: vec![to] });
+    apply_ok(catalog, Action::Assign { moves: vec![to] });
     let destination_topic_id = TopicId([2; 16]);
-    does(catalog, Action::MirrorReady { mirror: mirror.clone(), destination_topic_id, producer: PRODUCER });
+    apply_ok(
+        catalog,
+        Action::MirrorReady { mirror: mirror.clone(), destination_topic_id, producer: PRODUCER },
+    );
     match kind {
-        StopKind::FailOver => does(catalog, Action::FailOverMirror { mirror: mirror.clone() }),
+        StopKind::FailOver => apply_ok(catalog, Action::FailOverMirror { mirror: mirror.clone() }),
         StopKind::Promote => {
-            does(catalog, Action::PromoteMirror { mirror: mirror.clone() });
-            does(catalog, Action::FenceMirror { mirror: mirror.clone(), producer: PRODUCER, asked_at_ms: 1 });
+            apply_ok(catalog, Action::PromoteMirror { mirror: mirror.clone() });
+            apply_ok(
+                catalog,
+                Action::FenceMirror { mirror: mirror.clone(), producer: PRODUCER, requested_at_ms: 1 },
+            );
         }
     }
     let assignment = catalog.mirror(&mirror).and_then(|mirror| mirror.first_assignment()).expect("assigned");
     let assignment_epoch = assignment.epoch;
     let ends = vec![StoppedPartition { records_end: 1, log_end: 2, source_end: None }];
     let (producer, remarks) = (PRODUCER, Vec::new());
-    does(catalog, Action::MirrorStopped { mirror, producer, assignment_epoch, ends, remarks });
+    apply_ok(catalog, Action::MirrorStopped { mirror, producer, assignment_epoch, ends, remarks });
 }
 
 fn delete(catalog: &mut Catalog, topic: &str) {
-    does(catalog, Action::DeleteMirror { mirror: key(topic) });
+    apply_ok(catalog, Action::DeleteMirror { mirror: key(topic) });
 }
 
 fn recorded(catalog: &Catalog) -> &AclRecord {
@@ -111,7 +117,7 @@ fn recorded(catalog: &Catalog) -> &AclRecord {
 }
 
 #[test]
-fn what_was_written_is_remembered_until_it_is_forgotten_or_its_link_is_gone() {
+fn written_acls_are_recorded_until_removed_or_their_link_is_deleted() {
     let mut catalog = with_a_link();
     let (a, b) = (acl("a"), acl("b"));
     let changes = vec![change(&a, None, Some(Written)), change(&b, None, Some(Withheld))];
@@ -124,13 +130,13 @@ fn what_was_written_is_remembered_until_it_is_forgotten_or_its_link_is_gone() {
     assert_eq!(record(&mut catalog, vec![change(&b, Some(Withheld), None)]), Ok(Outcome::Done));
     assert!(catalog.acls.is_empty(), "nothing is left, and a build before this one may follow");
     record(&mut catalog, vec![change(&a, None, Some(Intended))]).expect("taken");
-    does(&mut catalog, Action::DeleteLink { link: link() });
+    apply_ok(&mut catalog, Action::DeleteLink { link: link() });
     assert!(catalog.acls.is_empty());
-    assert!(matches!(record(&mut catalog, Vec::new()), Err(Refusal::NotFound { .. })));
+    assert!(matches!(record(&mut catalog, Vec::new()), Err(CommandError::NotFound { .. })));
 }
 
 #[test]
-fn whoever_decided_on_another_state_of_an_acl_is_refused_whole_and_nobody_else_is() {
+fn acl_changes_are_rejected_together_only_if_an_expected_state_is_stale() {
     let mut catalog = with_a_link();
     record(&mut catalog, vec![change(&acl("a"), None, Some(Written))]).expect("taken");
     let before = catalog.clone();
@@ -139,7 +145,7 @@ fn whoever_decided_on_another_state_of_an_acl_is_refused_whole_and_nobody_else_i
             vec![change(&acl("b"), None, Some(Intended)), change(&acl("a"), expected, Some(Withheld))];
         let refused = record(&mut catalog, changes);
         // It is as was to be expected, or as it is to be.
-        assert!(matches!(refused, Err(Refusal::Stale(_))), "{expected:?}: {refused:?}");
+        assert!(matches!(refused, Err(CommandError::Stale(_))), "{expected:?}: {refused:?}");
     }
     assert_eq!(catalog, before);
     record(&mut catalog, vec![change(&acl("b"), None, Some(Intended))]).expect("of another ACL");
@@ -147,12 +153,12 @@ fn whoever_decided_on_another_state_of_an_acl_is_refused_whole_and_nobody_else_i
 }
 
 #[test]
-fn a_record_is_bounded_in_all_directions() {
+fn acl_record_limits_are_enforced() {
     let mut catalog = with_a_link();
     let written = |range: std::ops::Range<usize>| {
         range.map(|i| change(&acl(&format!("{i}")), None, Some(Written))).collect::<Vec<_>>()
     };
-    let refused = |outcome| matches!(outcome, Err(Refusal::Invalid { .. }));
+    let refused = |outcome| matches!(outcome, Err(CommandError::Invalid { .. }));
     assert!(refused(record(&mut catalog, written(0..ACL_CHANGES_MAX + 1))));
     let long = acl(&"x".repeat(ACL_NAME_BYTES_MAX + 1));
     assert!(refused(record(&mut catalog, vec![change(&long, None, Some(Written))])));
@@ -166,10 +172,10 @@ fn a_record_is_bounded_in_all_directions() {
 }
 
 #[test]
-fn it_is_remembered_when_the_source_was_read() {
+fn time_of_the_source_read_is_recorded() {
     let mut catalog = with_a_link();
     let at = |catalog: &mut Catalog, as_of_ms, changes| {
-        does(catalog, Action::RecordAcls { link: link(), as_of_ms, changes });
+        apply_ok(catalog, Action::RecordAcls { link: link(), as_of_ms, changes });
     };
     at(&mut catalog, Some(5), Vec::new());
     assert!(catalog.acls.is_empty(), "there is nothing that it would be the age of");
@@ -181,7 +187,7 @@ fn it_is_remembered_when_the_source_was_read() {
 }
 
 #[test]
-fn a_stopped_mirror_that_is_deleted_stays_known_and_its_acls_are_the_destinations() {
+fn deleted_stopped_mirror_stays_recorded_and_its_acls_belong_to_the_destination() {
     let mut catalog = with_a_link();
     stop(&mut catalog, "promoted", StopKind::Promote);
     stop(&mut catalog, "failed", StopKind::FailOver);
@@ -203,7 +209,7 @@ fn a_stopped_mirror_that_is_deleted_stays_known_and_its_acls_are_the_destination
 }
 
 #[test]
-fn a_topic_that_becomes_a_mirror_again_isnt_a_stopped_one_any_more() {
+fn topic_that_is_mirrored_again_is_no_longer_recorded_as_stopped() {
     let mut catalog = with_a_link();
     stop(&mut catalog, "orders", StopKind::FailOver);
     delete(&mut catalog, "orders");
@@ -226,7 +232,7 @@ fn names_of_stopped_mirrors_are_bounded_and_the_others_counted() {
 }
 
 #[test]
-fn nothing_is_remembered_as_long_as_a_member_doesnt_know_how() {
+fn nothing_is_recorded_while_a_member_runs_an_older_build() {
     let mut catalog = with_a_link_at_level(4);
     stop(&mut catalog, "orders", StopKind::Promote);
     delete(&mut catalog, "orders");

@@ -1,10 +1,10 @@
-//! What `apply` promises, a sentence a test.
+//! Tests of `apply` for clusters, links, mirrors and assignments, and of the command encoding.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::command::{Move, NewLink, NodeDescription, Released};
+use catalog::command::{Move, NewLink, NodeDescription, ReleasedPartition};
 use catalog::fleet::{Authority, JoinToken};
 use catalog::*;
 use proptest::prelude::*;
@@ -12,10 +12,10 @@ use proptest::prelude::*;
 use crate::support::{NODE, key, new_link, new_mirror};
 
 /// What [`placement`] would have done when every member is live.
-fn placed(catalog: &Catalog) -> placement::Plan {
-    let live = placement::Presence::Live { since: Duration::ZERO };
+fn placed(catalog: &Catalog) -> placement::PlacementPlan {
+    let live = placement::NodeLiveness::Live { since: Duration::ZERO };
     let nodes = catalog.nodes.keys().map(|id| (*id, live)).collect();
-    placement::plan(catalog, &placement::Situation { nodes, ..Default::default() })
+    placement::plan(catalog, &placement::PlacementInput { nodes, ..Default::default() })
 }
 
 fn assign(catalog: &mut Catalog) {
@@ -78,7 +78,7 @@ fn a_mirror_is_active_once_its_topic_and_producer_are_there() {
 #[test]
 fn the_producer_identity_never_changes() {
     let mut catalog = running();
-    assert!(matches!(catalog.apply(at(3, ready(1001))), Err(Refusal::Stale(_))));
+    assert!(matches!(catalog.apply(at(3, ready(1001))), Err(CommandError::Stale(_))));
     assert_eq!(orders(&catalog).producer.map(|p| p.producer_id), Some(1000));
 }
 
@@ -101,7 +101,7 @@ fn a_failure_reported_under_an_old_epoch_is_refused() {
         assignment_epoch: 1,
         failure: failure(5),
     };
-    assert!(matches!(catalog.apply(at(4, late)), Err(Refusal::Stale(_))));
+    assert!(matches!(catalog.apply(at(4, late)), Err(CommandError::Stale(_))));
     assert_eq!(orders(&catalog).status, MirrorStatus::Active);
 }
 
@@ -109,7 +109,7 @@ fn a_failure_reported_under_an_old_epoch_is_refused() {
 fn a_setup_that_fails_late_leaves_a_mirror_that_another_node_has_set_up() {
     let fail = |at_ms| at(at_ms, Action::FailMirror { mirror: key("orders"), failure: failure(0) });
     let mut catalog = running();
-    assert!(matches!(catalog.apply(fail(4)), Err(Refusal::Stale(_))));
+    assert!(matches!(catalog.apply(fail(4)), Err(CommandError::Stale(_))));
     assert_eq!(orders(&catalog).status, MirrorStatus::Active);
     catalog.apply(at(5, mirror("events", 1))).expect("another");
     let fail = at(6, Action::FailMirror { mirror: key("events"), failure: failure(0) });
@@ -117,7 +117,7 @@ fn a_setup_that_fails_late_leaves_a_mirror_that_another_node_has_set_up() {
 }
 
 #[test]
-fn what_is_said_of_a_deleted_mirror_is_refused_of_one_with_its_name() {
+fn command_for_a_deleted_mirror_is_rejected_for_its_successor() {
     let mut catalog = running();
     catalog.apply(at(4, Action::DeleteMirror { mirror: key("orders") })).expect("delete");
     for action in [mirror("orders", 2), ready(1001)] {
@@ -131,7 +131,7 @@ fn what_is_said_of_a_deleted_mirror_is_refused_of_one_with_its_name() {
         assignment_epoch: 1,
         failure: failure(5),
     };
-    assert!(matches!(catalog.apply(at(6, late)), Err(Refusal::Stale(_))));
+    assert!(matches!(catalog.apply(at(6, late)), Err(CommandError::Stale(_))));
 }
 
 #[test]
@@ -154,7 +154,7 @@ fn one_failed_partition_marks_the_topic_and_leaves_the_other_running() {
 }
 
 #[test]
-fn a_plan_is_taken_whole_or_not_at_all() {
+fn plan_is_applied_atomically() {
     let mut catalog = running();
     catalog.apply(at(3, mirror("clicks", 1))).expect("mirror");
     let plan = placed(&catalog);
@@ -162,20 +162,20 @@ fn a_plan_is_taken_whole_or_not_at_all() {
     let mut moves: Vec<_> = plan.assign.into_iter().map(|planned| planned.step).collect();
     moves.push(Move { mirror: key("orders"), partition: 0, node: NODE, expected_epoch: None });
     let before = catalog.clone();
-    assert!(matches!(catalog.apply(at(4, Action::Assign { moves })), Err(Refusal::Stale(_))));
+    assert!(matches!(catalog.apply(at(4, Action::Assign { moves })), Err(CommandError::Stale(_))));
     assert_eq!(catalog, before);
 }
 
 #[test]
-fn what_is_in_use_is_not_deleted() {
+fn objects_in_use_cannot_be_deleted() {
     let mut catalog = running();
     let link_id = LinkId("link-1".into());
     assert!(matches!(
         catalog.apply(at(3, Action::DeleteCluster { name: "east".into() })),
-        Err(Refusal::InUse { .. })
+        Err(CommandError::InUse { .. })
     ));
     let delete_link = Action::DeleteLink { link: link_id };
-    assert!(matches!(catalog.apply(at(3, delete_link.clone())), Err(Refusal::InUse { .. })));
+    assert!(matches!(catalog.apply(at(3, delete_link.clone())), Err(CommandError::InUse { .. })));
     for action in [Action::DeleteMirror { mirror: key("orders") }, delete_link] {
         assert_eq!(catalog.apply(at(4, action)), Ok(Outcome::Done));
     }
@@ -183,7 +183,7 @@ fn what_is_in_use_is_not_deleted() {
 }
 
 #[test]
-fn a_change_of_configs_decided_on_others_is_refused() {
+fn config_change_based_on_stale_configs_is_rejected() {
     let mut catalog = running();
     let configs = |value: &str| BTreeMap::from([("client.id".to_owned(), value.to_owned())]);
     let cluster = |expected, configs| Action::UpdateCluster { name: "east".into(), expected, configs };
@@ -193,7 +193,7 @@ fn a_change_of_configs_decided_on_others_is_refused() {
         assert_eq!(catalog.apply(at(3, change(BTreeMap::new(), configs("a")))), Ok(Outcome::Done));
         let before = catalog.clone();
         let late = catalog.apply(at(4, change(BTreeMap::new(), configs("b"))));
-        assert!(matches!(late, Err(Refusal::Stale(_))), "{late:?}");
+        assert!(matches!(late, Err(CommandError::Stale(_))), "{late:?}");
         assert_eq!(catalog, before);
         assert_eq!(catalog.apply(at(5, change(configs("a"), configs("a")))), Ok(Outcome::Unchanged));
     }
@@ -216,7 +216,7 @@ fn two_links_into_one_destination_never_share_a_mirror_topic() {
     catalog.apply(at(3, Action::CreateLink(second))).expect("link");
     let Action::CreateMirror(mut clash) = mirror("orders", 1) else { unreachable!() };
     clash.mirror.link = LinkId("link-2".into());
-    assert!(matches!(catalog.apply(at(3, Action::CreateMirror(clash))), Err(Refusal::Exists { .. })));
+    assert!(matches!(catalog.apply(at(3, Action::CreateMirror(clash))), Err(CommandError::Exists { .. })));
 }
 
 #[test]
@@ -226,7 +226,7 @@ fn a_cluster_is_not_linked_to_itself() {
     let Action::CreateLink(mut new) = link() else { unreachable!() };
     new.source = Some("west".into());
     new.source_cluster_id = "id-west".into();
-    assert!(matches!(catalog.apply(at(1, Action::CreateLink(new))), Err(Refusal::Invalid { .. })));
+    assert!(matches!(catalog.apply(at(1, Action::CreateLink(new))), Err(CommandError::Invalid { .. })));
 }
 
 #[test]
@@ -247,7 +247,7 @@ fn a_failure_reported_late_leaves_a_paused_mirror_paused() {
 }
 
 #[test]
-fn a_prefix_only_rises_and_shows_until_its_cut_is_settled() {
+fn prefix_only_rises_and_is_shown_until_it_is_trimmed() {
     let mut catalog = running();
     let set = |log_start, assignment_epoch| Action::SetPrefix {
         mirror: key("orders"),
@@ -256,20 +256,20 @@ fn a_prefix_only_rises_and_shows_until_its_cut_is_settled() {
         log_start,
     };
     let settle = |log_start| Action::SettlePrefix { mirror: key("orders"), partition: 1, log_start };
-    assert!(matches!(catalog.apply(at(3, set(500, 9))), Err(Refusal::Stale(_))), "another epoch");
+    assert!(matches!(catalog.apply(at(3, set(500, 9))), Err(CommandError::Stale(_))), "another epoch");
     assert_eq!(catalog.apply(at(3, set(500, 1))), Ok(Outcome::Done));
-    assert_eq!(orders(&catalog).shown_status(), "PENDING_SYNCHRONIZE");
-    assert!(matches!(catalog.apply(at(3, set(499, 1))), Err(Refusal::Stale(_))));
+    assert_eq!(orders(&catalog).display_status(), "PENDING_SYNCHRONIZE");
+    assert!(matches!(catalog.apply(at(3, set(499, 1))), Err(CommandError::Stale(_))));
     assert_eq!(catalog.apply(at(3, set(600, 1))), Ok(Outcome::Done));
-    assert!(matches!(catalog.apply(at(3, settle(500))), Err(Refusal::Stale(_))), "an earlier cut");
+    assert!(matches!(catalog.apply(at(3, settle(500))), Err(CommandError::Stale(_))), "an earlier cut");
     assert_eq!(catalog.apply(at(3, settle(600))), Ok(Outcome::Done));
-    assert_eq!(orders(&catalog).shown_status(), "ACTIVE");
+    assert_eq!(orders(&catalog).display_status(), "ACTIVE");
 }
 
 fn any_action() -> impl Strategy<Value = Action> {
     let action = prop_oneof![2 => any_action_of_level_1(), 3 => any_action_of_level_2()];
     (action, prop::option::of((1u64..5).prop_map(NodeId))).prop_map(|(action, through)| match through {
-        Some(through) => Action::Asked { through, action: Box::new(action) },
+        Some(through) => Action::OperatorRequest { via_node: through, action: Box::new(action) },
         None => action,
     })
 }
@@ -307,14 +307,14 @@ fn any_action_of_level_2() -> impl Strategy<Value = Action> {
     let description = move || (1u64..5, level()).prop_map(describe);
     let token = || (0u8..3).prop_map(|n| Arc::<str>::from(format!("t{n}")));
     let authority = |n: u8| Authority { certificate: Arc::from([n]), key: Arc::from([n]) };
-    let duty = prop_oneof![Just(Duty::Mirrors), Just(Duty::Drains), Just(Duty::Stops)];
+    let duty = prop_oneof![Just(NodeState::Active), Just(NodeState::Draining), Just(NodeState::Stopping)];
     prop_oneof![
-        1 => (0u8..3).prop_map(move |n| Action::FoundFleet { fleet: FleetId("f".into()), authority: authority(n) }),
+        1 => (0u8..3).prop_map(move |n| Action::CreateFleet { fleet: FleetId("f".into()), authority: authority(n) }),
         4 => (node(), description()).prop_map(|(node, description)| Action::RecordStart { node, description }),
         4 => (node(), description(), prop::option::of(token())).prop_map(|(node, description, token)| {
             Action::AdmitNode { node, description, token }
         }),
-        4 => (node(), duty).prop_map(|(node, duty)| Action::SetDuty { node, duty }),
+        4 => (node(), duty).prop_map(|(node, duty)| Action::SetNodeState { node, state: duty }),
         2 => (node(), any::<bool>()).prop_map(|(node, lost)| Action::RemoveNode { node, lost }),
         2 => (token(), -2i64..2).prop_map(|(id, in_ms)| {
             let token = JoinToken { secret: Arc::from([1]), expires_ms: 1 + in_ms, used_by: None };
@@ -327,7 +327,7 @@ fn any_action_of_level_2() -> impl Strategy<Value = Action> {
         8 => (node(), any_partition(), 0u64..4, any::<bool>()).prop_map(
             |(node, (mirror, partition), assignment_epoch, in_doubt)| {
                 let key = PartitionKey { mirror, partition };
-                Action::Release { node, released: vec![Released { key, assignment_epoch, in_doubt }] }
+                Action::Release { node, released: vec![ReleasedPartition { key, assignment_epoch, in_doubt }] }
             }
         ),
     ]
@@ -392,7 +392,7 @@ proptest! {
             }
             if place {
                 assign(&mut catalog);
-                let takes = |node: &Node| node.duty == Duty::Mirrors;
+                let takes = |node: &Node| node.state == NodeState::Active;
                 prop_assert!(placed(&catalog).assign.is_empty() || !catalog.nodes.values().any(takes));
             }
             let after = epochs(&catalog);
@@ -410,7 +410,7 @@ proptest! {
     }
 
     #[test]
-    fn rubbish_is_refused_or_read_but_never_panics(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn arbitrary_bytes_never_panic_the_decoder(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         let _ = codec::decode_catalog(&bytes);
         let _ = codec::decode::<Command>(&bytes);
     }

@@ -1,8 +1,9 @@
-//! Markers are written under identities that nobody has used, whoever owns a partition and whatever becomes of a command.
+//! Tests of the per-partition state for gaps, losses and divergence. Gap markers always get an unused
+//! producer identity, regardless of owner changes and repeated commands.
 
 use std::collections::BTreeMap;
 
-use catalog::command::{LongLag, Move};
+use catalog::command::{LagSamples, Move};
 use catalog::fill::FILL_EPOCHS_MAX;
 use catalog::*;
 
@@ -30,7 +31,7 @@ fn fill(catalog: &Catalog) -> Option<Fill> {
     catalog.mirror(&key("orders")).expect("the mirror").partitions[0].fill.clone()
 }
 
-fn take(catalog: &mut Catalog, producer_id: i64, producer_epoch: i16) -> Result<Outcome, Refusal> {
+fn take(catalog: &mut Catalog, producer_id: i64, producer_epoch: i16) -> Result<Outcome, CommandError> {
     let action = Action::BeginFill {
         mirror: key("orders"),
         partition: 0,
@@ -45,22 +46,22 @@ fn an_identity_is_taken_once_and_epochs_only_rise() {
     let mut catalog = with_owner();
     assert_eq!(fill(&catalog), None);
     assert_eq!(take(&mut catalog, 40, 0), Ok(Outcome::Done));
-    assert!(matches!(take(&mut catalog, 40, 0), Err(Refusal::Stale(_))), "taken");
+    assert!(matches!(take(&mut catalog, 40, 0), Err(CommandError::Stale(_))), "taken");
     assert_eq!(
         fill(&catalog).and_then(|f| f.next()),
         Some(FillIdentity { producer_id: 40, producer_epoch: 1 })
     );
     assert_eq!(take(&mut catalog, 40, 3), Ok(Outcome::Done));
-    assert!(matches!(take(&mut catalog, 40, 2), Err(Refusal::Stale(_))), "another took a newer one");
+    assert!(matches!(take(&mut catalog, 40, 2), Err(CommandError::Stale(_))), "another took a newer one");
     assert!(
-        matches!(take(&mut catalog, 41, 0), Err(Refusal::Stale(_))),
+        matches!(take(&mut catalog, 41, 0), Err(CommandError::Stale(_))),
         "another id while this one has epochs"
     );
-    assert!(matches!(take(&mut catalog, 40, -1), Err(Refusal::Stale(_))));
+    assert!(matches!(take(&mut catalog, 40, -1), Err(CommandError::Stale(_))));
 }
 
 #[test]
-fn an_owner_that_is_none_any_more_gets_no_identity() {
+fn former_owner_gets_no_identity() {
     let mut catalog = with_owner();
     let action = |assignment_epoch, partition| Action::BeginFill {
         mirror: key("orders"),
@@ -69,13 +70,16 @@ fn an_owner_that_is_none_any_more_gets_no_identity() {
         identity: FillIdentity { producer_id: 40, producer_epoch: 0 },
     };
     let epoch = assignment_epoch(&catalog);
-    assert!(matches!(apply(&mut catalog, action(epoch + 1, 0)), Err(Refusal::Stale(_))));
-    assert!(matches!(apply(&mut catalog, action(epoch, 1)), Err(Refusal::Stale(_))), "no such partition");
+    assert!(matches!(apply(&mut catalog, action(epoch + 1, 0)), Err(CommandError::Stale(_))));
+    assert!(
+        matches!(apply(&mut catalog, action(epoch, 1)), Err(CommandError::Stale(_))),
+        "no such partition"
+    );
     assert_eq!(apply(&mut catalog, action(epoch, 0)), Ok(Outcome::Done));
 }
 
 #[test]
-fn an_id_without_epochs_gives_way_to_another_and_is_remembered() {
+fn producer_id_with_exhausted_epochs_is_replaced_and_recorded() {
     let mut catalog = with_owner();
     assert_eq!(take(&mut catalog, 40, FILL_EPOCHS_MAX - 1), Ok(Outcome::Done));
     assert_eq!(fill(&catalog).expect("begun").next(), None);
@@ -89,18 +93,21 @@ fn an_id_without_epochs_gives_way_to_another_and_is_remembered() {
 #[test]
 fn the_first_gap_that_may_have_held_deletions_stays_known_whoever_owns_the_partition() {
     let mut catalog = with_owner();
-    let missed = |offset| MissedDeletions { offset, behind_ms: 7, kept_ms: 5, at_ms: 1 };
-    let tell = |assignment_epoch, offset| Action::MissDeletions {
+    let missed = |offset| MissedDeletions { offset, behind_ms: 7, delete_retention_ms: 5, at_ms: 1 };
+    let report = |assignment_epoch, offset| Action::RecordMissedDeletions {
         mirror: key("orders"),
         partition: 0,
         assignment_epoch,
         missed: missed(offset),
     };
     let epoch = assignment_epoch(&catalog);
-    assert!(matches!(apply(&mut catalog, tell(epoch + 1, 3)), Err(Refusal::Stale(_))));
-    assert_eq!(apply(&mut catalog, tell(epoch, 4)), Ok(Outcome::Done));
-    assert_eq!(apply(&mut catalog, tell(epoch, 9)), Ok(Outcome::Unchanged));
-    assert_eq!(catalog.mirror(&key("orders")).expect("the mirror").partitions[0].missed, Some(missed(4)));
+    assert!(matches!(apply(&mut catalog, report(epoch + 1, 3)), Err(CommandError::Stale(_))));
+    assert_eq!(apply(&mut catalog, report(epoch, 4)), Ok(Outcome::Done));
+    assert_eq!(apply(&mut catalog, report(epoch, 9)), Ok(Outcome::Unchanged));
+    assert_eq!(
+        catalog.mirror(&key("orders")).expect("the mirror").partitions[0].missed_deletions,
+        Some(missed(4))
+    );
 }
 
 #[test]
@@ -137,7 +144,7 @@ fn an_early_deletion_is_stored_for_the_same_mirror_until_it_is_cleared() {
     };
     let stored =
         |catalog: &Catalog| catalog.mirror(&key("orders")).expect("the mirror").partitions[0].deleted_early;
-    assert!(matches!(apply(&mut catalog, record(deleted)), Err(Refusal::Stale(_))));
+    assert!(matches!(apply(&mut catalog, record(deleted)), Err(CommandError::Stale(_))));
     let ready =
         Action::MirrorReady { mirror: key("orders"), destination_topic_id: TopicId([2; 16]), producer };
     assert_eq!(apply(&mut catalog, ready), Ok(Outcome::Done));
@@ -149,64 +156,65 @@ fn an_early_deletion_is_stored_for_the_same_mirror_until_it_is_cleared() {
 }
 
 #[test]
-fn what_a_source_has_for_held_configs_is_known_as_its_owner_saw_it_last() {
+fn source_values_of_held_configs_follow_the_owners_last_report() {
     let mut catalog = with_owner();
     let epoch = assignment_epoch(&catalog);
     let has = |codec: &str| BTreeMap::from([("compression.type".to_owned(), codec.to_owned())]);
-    let tell = |assignment_epoch, codec| Action::RecordHeld {
+    let report = |assignment_epoch, codec| Action::RecordOverriddenConfigs {
         mirror: key("orders"),
         assignment_epoch,
         at_source: has(codec),
     };
-    assert!(matches!(apply(&mut catalog, tell(epoch + 1, "lz4")), Err(Refusal::Stale(_))));
-    assert_eq!(apply(&mut catalog, tell(epoch, "lz4")), Ok(Outcome::Done));
-    assert_eq!(apply(&mut catalog, tell(epoch, "lz4")), Ok(Outcome::Unchanged));
-    assert_eq!(apply(&mut catalog, tell(epoch, "zstd")), Ok(Outcome::Done));
-    assert_eq!(catalog.mirror(&key("orders")).expect("the mirror").held_at_source, has("zstd"));
+    assert!(matches!(apply(&mut catalog, report(epoch + 1, "lz4")), Err(CommandError::Stale(_))));
+    assert_eq!(apply(&mut catalog, report(epoch, "lz4")), Ok(Outcome::Done));
+    assert_eq!(apply(&mut catalog, report(epoch, "lz4")), Ok(Outcome::Unchanged));
+    assert_eq!(apply(&mut catalog, report(epoch, "zstd")), Ok(Outcome::Done));
+    assert_eq!(catalog.mirror(&key("orders")).expect("the mirror").overridden_source_configs, has("zstd"));
 }
 
 #[test]
-fn since_when_a_mirror_is_behind_is_known_as_its_owner_says_and_by_the_next_one() {
+fn lag_start_time_follows_the_owner_and_survives_an_owner_change() {
     let mut catalog = with_owner();
     let epoch = assignment_epoch(&catalog);
-    let tell = |node, assignment_epoch, at_ms| {
+    let report = |node, assignment_epoch, at_ms| {
         let key = PartitionKey { mirror: key("orders"), partition: 0 };
-        let steps = [SourceStep { end: 70, at_ms }].into();
-        Action::RecordLags { node, lags: vec![LongLag { key, assignment_epoch, steps }] }
+        let steps = [WatermarkSample { end: 70, at_ms }].into();
+        Action::RecordLags { node, lags: vec![LagSamples { key, assignment_epoch, samples: steps }] }
     };
     let owner = catalog.owner(&PartitionKey { mirror: key("orders"), partition: 0 }).expect("an owner");
-    for of_another in [tell(NodeId(99), epoch, 1), tell(owner, epoch + 1, 1)] {
+    for of_another in [report(NodeId(99), epoch, 1), report(owner, epoch + 1, 1)] {
         assert_eq!(apply(&mut catalog, of_another), Ok(Outcome::Unchanged));
     }
-    assert_eq!(apply(&mut catalog, tell(owner, epoch, 5)), Ok(Outcome::Done));
-    assert_eq!(apply(&mut catalog, tell(owner, epoch, 5)), Ok(Outcome::Unchanged));
-    let known = catalog.mirror(&key("orders")).expect("the mirror").partitions[0].behind.clone();
-    assert_eq!(known.as_deref(), Some(&[SourceStep { end: 70, at_ms: 5 }][..]));
+    assert_eq!(apply(&mut catalog, report(owner, epoch, 5)), Ok(Outcome::Done));
+    assert_eq!(apply(&mut catalog, report(owner, epoch, 5)), Ok(Outcome::Unchanged));
+    let known = catalog.mirror(&key("orders")).expect("the mirror").partitions[0].lag_history.clone();
+    assert_eq!(known.as_deref(), Some(&[WatermarkSample { end: 70, at_ms: 5 }][..]));
 }
 
 #[test]
-fn offsets_that_were_lost_are_counted_once_whoever_tells() {
+fn lost_offsets_are_counted_once_across_reporters() {
     let mut catalog = with_owner();
     let epoch = assignment_epoch(&catalog);
-    let tell = |assignment_epoch, offsets| Action::LoseOffsets {
+    let report = |assignment_epoch, offsets| Action::RecordLostOffsets {
         mirror: key("orders"),
         partition: 0,
         assignment_epoch,
         offsets,
     };
-    assert!(matches!(apply(&mut catalog, tell(epoch + 1, 3..5)), Err(Refusal::Stale(_))));
-    assert_eq!(apply(&mut catalog, tell(epoch, 3..5)), Ok(Outcome::Done));
-    assert_eq!(apply(&mut catalog, tell(epoch, 3..5)), Ok(Outcome::Unchanged));
-    assert_eq!(apply(&mut catalog, tell(epoch, 4..9)), Ok(Outcome::Done));
+    assert!(matches!(apply(&mut catalog, report(epoch + 1, 3..5)), Err(CommandError::Stale(_))));
+    assert_eq!(apply(&mut catalog, report(epoch, 3..5)), Ok(Outcome::Done));
+    assert_eq!(apply(&mut catalog, report(epoch, 3..5)), Ok(Outcome::Unchanged));
+    assert_eq!(apply(&mut catalog, report(epoch, 4..9)), Ok(Outcome::Done));
     let lost = catalog.mirror(&key("orders")).expect("the mirror").partitions[0].lost.expect("told");
     assert_eq!((lost.count, lost.last), (6, 8));
 }
 
-/// Found by reading: only the first partition of a topic that failed was known to differ once its mirror was resumed.
+/// The divergence of every partition must survive a resume, not only that of the first partition that failed.
 #[test]
-fn where_a_partition_differs_stays_known_until_it_is_mended() {
+fn divergence_is_kept_until_it_is_cleared() {
     let mut catalog = with_owner();
-    let parted = |catalog: &Catalog| catalog.mirror(&key("orders")).expect("the mirror").partitions[0].parted;
+    let divergence =
+        |catalog: &Catalog| catalog.mirror(&key("orders")).expect("the mirror").partitions[0].divergence;
     let fail = |catalog: &Catalog, error| Action::FailPartition {
         mirror: key("orders"),
         partition: 0,
@@ -216,26 +224,33 @@ fn where_a_partition_differs_stays_known_until_it_is_mended() {
     let resume = || Action::ResumeMirror { mirror: key("orders") };
     let other = fail(&catalog, MirrorError::RetentionGap);
     assert_eq!(apply(&mut catalog, other), Ok(Outcome::Done));
-    assert_eq!((apply(&mut catalog, resume()), parted(&catalog)), (Ok(Outcome::Done), None));
+    assert_eq!((apply(&mut catalog, resume()), divergence(&catalog)), (Ok(Outcome::Done), None));
     let differs = fail(&catalog, MirrorError::UnexpectedTruncation);
     assert_eq!(apply(&mut catalog, differs), Ok(Outcome::Done));
     assert_eq!(apply(&mut catalog, resume()), Ok(Outcome::Done));
-    assert_eq!(parted(&catalog), Some(Parted { error: MirrorError::UnexpectedTruncation, offset: 7 }));
-    let mend =
-        |assignment_epoch| Action::MendPartition { mirror: key("orders"), partition: 0, assignment_epoch };
+    assert_eq!(
+        divergence(&catalog),
+        Some(Divergence { error: MirrorError::UnexpectedTruncation, offset: 7 })
+    );
+    let clear =
+        |assignment_epoch| Action::ClearDivergence { mirror: key("orders"), partition: 0, assignment_epoch };
     let epoch = assignment_epoch(&catalog);
-    assert!(matches!(apply(&mut catalog, mend(epoch - 1)), Err(Refusal::Stale(_))), "by who owned it before");
+    assert!(
+        matches!(apply(&mut catalog, clear(epoch - 1)), Err(CommandError::Stale(_))),
+        "by who owned it before"
+    );
     let again = fail(&catalog, MirrorError::DestinationLogDiverged);
     assert_eq!(apply(&mut catalog, again), Ok(Outcome::Done));
-    assert_eq!(apply(&mut catalog, mend(epoch)), Ok(Outcome::Unchanged), "told late, of the failure before");
+    assert_eq!(apply(&mut catalog, clear(epoch)), Ok(Outcome::Unchanged), "told late, of the failure before");
     assert_eq!(apply(&mut catalog, resume()), Ok(Outcome::Done));
-    let mended = mend(assignment_epoch(&catalog));
-    assert_eq!((apply(&mut catalog, mended), parted(&catalog)), (Ok(Outcome::Done), None));
+    let cleared = clear(assignment_epoch(&catalog));
+    assert_eq!((apply(&mut catalog, cleared), divergence(&catalog)), (Ok(Outcome::Done), None));
 }
 
-/// Found by simulation (seed 6074): its stop had fenced none, and the markers would have come behind it.
+/// The stop has not fenced a filler identity that is taken later, so its markers could be written after the
+/// fence.
 #[test]
-fn behind_its_fence_a_mirror_gets_no_identity() {
+fn fenced_mirror_gets_no_filler_identity() {
     let mut catalog = with_owner();
     let producer = ProducerIdentity { producer_id: 1, producer_epoch: 0 };
     let (mirror, destination_topic_id) = (key("orders"), TopicId::NONE);
@@ -245,5 +260,5 @@ fn behind_its_fence_a_mirror_gets_no_identity() {
     ] {
         assert_eq!(apply(&mut catalog, action), Ok(Outcome::Done));
     }
-    assert!(matches!(take(&mut catalog, 40, 0), Err(Refusal::Stale(_))));
+    assert!(matches!(take(&mut catalog, 40, 0), Err(CommandError::Stale(_))));
 }

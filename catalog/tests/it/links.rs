@@ -1,4 +1,4 @@
-//! How many links may lead to one cluster.
+//! Tests of the limit on links per destination cluster.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ fn catalog(level: u32) -> Catalog {
     founded(level, &["east", "west", "south"])
 }
 
-fn link(catalog: &mut Catalog, number: usize, destination: &str) -> Result<Outcome, Refusal> {
+fn link(catalog: &mut Catalog, number: usize, destination: &str) -> Result<Outcome, CommandError> {
     let id = format!("{destination}-{number}");
     let new = NewLink {
         id: LinkId(id.as_str().into()),
@@ -25,16 +25,16 @@ fn link(catalog: &mut Catalog, number: usize, destination: &str) -> Result<Outco
 }
 
 #[test]
-fn ten_links_lead_to_a_cluster_and_the_eleventh_when_its_limit_is_raised() {
+fn eleventh_link_to_a_cluster_needs_a_raised_limit() {
     let mut catalog = catalog(fleet::LEVEL);
     for number in 1..=10 {
         assert_eq!(link(&mut catalog, number, "west"), Ok(Outcome::Done));
     }
-    let told = link(&mut catalog, 11, "west").expect_err("too many").to_string();
+    let message = link(&mut catalog, 11, "west").expect_err("too many").to_string();
     assert_eq!(
-        told,
-        "cluster 'west' is the destination of 10 links already, and 10 are allowed: raise its cluster.links.max \
-         (lockstep cluster update west --config cluster.links.max=N)"
+        message,
+        "cluster 'west' is already the destination of 10 links, and the limit is 10: raise its \
+         cluster.links.max (lockstep cluster update west --config cluster.links.max=N)"
     );
     assert_eq!(link(&mut catalog, 1, "south"), Ok(Outcome::Done), "each cluster counts its own");
     let configs = BTreeMap::from([(Cluster::LINKS_MAX_KEY.to_owned(), "11".to_owned())]);
@@ -45,7 +45,7 @@ fn ten_links_lead_to_a_cluster_and_the_eleventh_when_its_limit_is_raised() {
 }
 
 #[test]
-fn a_link_that_leads_both_ways_is_made_whole_or_not_at_all() {
+fn bidirectional_link_is_created_atomically() {
     let mut catalog = catalog(fleet::LEVEL);
     let one = |name: &str, source: &str, destination: &str| NewLink {
         id: LinkId(format!("{name}-{destination}").into()),
@@ -55,8 +55,10 @@ fn a_link_that_leads_both_ways_is_made_whole_or_not_at_all() {
         source_cluster_id: format!("id-{source}").into(),
         configs: BTreeMap::new(),
     };
-    let both =
-        |name: &str, back: NewLink| Action::CreateLinkBothWays { there: one(name, "east", "west"), back };
+    let both = |name: &str, back: NewLink| Action::CreateBidirectionalLink {
+        forward: one(name, "east", "west"),
+        reverse: back,
+    };
     assert_eq!(apply(&mut catalog, both("a", one("a", "west", "east"))), Ok(Outcome::Done));
     assert_eq!(catalog.links.len(), 2);
     let before = catalog.clone();
@@ -70,7 +72,7 @@ fn a_link_that_leads_both_ways_is_made_whole_or_not_at_all() {
 }
 
 #[test]
-fn a_fleet_with_members_that_do_not_count_takes_any_number() {
+fn link_limit_is_not_enforced_while_members_run_an_older_build() {
     let mut catalog = catalog(3);
     for number in 1..=12 {
         assert_eq!(link(&mut catalog, number, "west"), Ok(Outcome::Done));

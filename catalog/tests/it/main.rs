@@ -1,13 +1,13 @@
-//! What `apply` and the planners promise.
+//! Tests of `apply` and of the placement and voter planners.
 
 mod acls;
 mod apply;
+mod auto_create;
 mod events;
 mod fail_back;
 mod fills;
 mod fleet;
-mod itself;
-mod life;
+mod lifecycle;
 mod links;
 mod placement;
 mod positions;

@@ -1,4 +1,4 @@
-//! The catalog's record of the group positions that count as Lockstep's own.
+//! Tests of the catalog's record of the group offsets that count as committed by Lockstep.
 
 use catalog::command::Move;
 use catalog::positions::{Fingerprint, POSITIONS_MAX, PositionUpdate, UPDATES_MAX};
@@ -62,7 +62,7 @@ fn commands_and_the_catalog_are_bounded() {
     let (mut catalog, _) = running();
     for updates in [vec![update("app", 1, None); UPDATES_MAX + 1], vec![update(&"g".repeat(2_000), 1, None)]]
     {
-        assert!(matches!(apply(&mut catalog, save(updates)), Err(Refusal::Invalid { .. })));
+        assert!(matches!(apply(&mut catalog, save(updates)), Err(CommandError::Invalid { .. })));
     }
     let commands = POSITIONS_MAX / UPDATES_MAX;
     for number in 0..=commands {

@@ -1,11 +1,12 @@
-//! Commands as earlier builds wrote them are read: a fleet is upgraded node by node, and its log outlives each build.
+//! Checks that commands written by earlier builds still decode. A fleet is upgraded node by node, and its log
+//! outlives each build.
 
 use std::collections::BTreeMap;
 
 use catalog::acls::{AclBinding, AclChange, AclState};
-use catalog::command::{LongLag, NewLink, NewMirror, NodeDescription, Released};
+use catalog::command::{LagSamples, NewLink, NewMirror, NodeDescription, ReleasedPartition};
 use catalog::events::{LinkReport, LinkState};
-use catalog::fail_back::{FailBack, Way};
+use catalog::fail_back::{FailBack, FailbackMode};
 use catalog::fill::FillIdentity;
 use catalog::fleet::{Authority, JoinToken};
 use catalog::stop::StoppedPartition;
@@ -106,10 +107,10 @@ fn one_of_each_kind() -> Vec<Action> {
         Action::AddPartitions { mirror: mirror(), partitions: 301 },
         Action::SetPrefix { mirror: mirror(), partition, assignment_epoch, log_start: 1 << 33 },
         Action::SettlePrefix { mirror: mirror(), partition, log_start: 1 << 33 },
-        Action::FoundFleet { fleet: FleetId("fleet".into()), authority: authority() },
+        Action::CreateFleet { fleet: FleetId("fleet".into()), authority: authority() },
         Action::RecordStart { node, description: description() },
         Action::AdmitNode { node, description: description(), token: Some("t1".into()) },
-        Action::SetDuty { node, duty: Duty::Drains },
+        Action::SetNodeState { node, state: NodeState::Draining },
         Action::RemoveNode { node, lost: true },
         Action::IssueToken {
             id: "t1".into(),
@@ -120,12 +121,12 @@ fn one_of_each_kind() -> Vec<Action> {
         Action::HandOver { moves: moves() },
         Action::Release {
             node,
-            released: vec![Released { key: PartitionKey { mirror: mirror(), partition }, assignment_epoch, in_doubt: true }],
+            released: vec![ReleasedPartition { key: PartitionKey { mirror: mirror(), partition }, assignment_epoch, in_doubt: true }],
         },
         Action::PromoteMirror { mirror: mirror() },
         Action::CancelPromotion { mirror: mirror() },
         Action::FailOverMirror { mirror: mirror() },
-        Action::FenceMirror { mirror: mirror(), producer, asked_at_ms: 1_700_000_000_000 },
+        Action::FenceMirror { mirror: mirror(), producer, requested_at_ms: 1_700_000_000_000 },
         Action::MirrorStopped {
             mirror: mirror(),
             producer,
@@ -133,48 +134,48 @@ fn one_of_each_kind() -> Vec<Action> {
             ends: vec![StoppedPartition { records_end: 10, log_end: 11, source_end: Some(12) }],
             remarks: vec!["an ACL stays".into()],
         },
-        Action::CreateMirrorByItself(new_mirror()),
+        Action::AutoCreateMirror(new_mirror()),
         Action::RecordAcls { link, as_of_ms: Some(3), changes: vec![acl_change()] },
-        Action::Asked { through: node, action: Box::new(Action::PauseMirror { mirror: mirror() }) },
+        Action::OperatorRequest { via_node: node, action: Box::new(Action::PauseMirror { mirror: mirror() }) },
         Action::BeginFill { mirror: mirror(), partition, assignment_epoch, identity },
         Action::FailBack(FailBack {
             stopped: mirror(),
             producer: Some(producer),
-            way: Way::Reverse,
+            mode: FailbackMode::Reverse,
             topic_id: TopicId([7; 16]),
             ends: vec![10, 0],
             mirror: new_mirror(),
             is_paused: true,
         }),
-        Action::MissDeletions {
+        Action::RecordMissedDeletions {
             mirror: mirror(),
             partition,
             assignment_epoch,
-            missed: MissedDeletions { offset: 1, behind_ms: 2, kept_ms: 3, at_ms: 4 },
+            missed: MissedDeletions { offset: 1, behind_ms: 2, delete_retention_ms: 3, at_ms: 4 },
         },
         Action::ReportLink {
             node,
             link: LinkId("link-1".into()),
             report: LinkReport { state: LinkState::Unavailable, error: "UNKNOWN".into(), message: "gone".into() },
         },
-        Action::CreateLinkBothWays { there: new_link("east"), back: new_link("west") },
-        Action::LoseOffsets { mirror: mirror(), partition, assignment_epoch, offsets: 3..5 },
-        Action::MendPartition { mirror: mirror(), partition, assignment_epoch },
-        Action::RecordHeld {
+        Action::CreateBidirectionalLink { forward: new_link("east"), reverse: new_link("west") },
+        Action::RecordLostOffsets { mirror: mirror(), partition, assignment_epoch, offsets: 3..5 },
+        Action::ClearDivergence { mirror: mirror(), partition, assignment_epoch },
+        Action::RecordOverriddenConfigs {
             mirror: mirror(),
             assignment_epoch,
             at_source: BTreeMap::from([("compression.type".into(), "zstd".into())]),
         },
         Action::RecordLags {
             node: NodeId(70_000),
-            lags: vec![LongLag {
+            lags: vec![LagSamples {
                 key: PartitionKey { mirror: mirror(), partition },
                 assignment_epoch,
-                steps: [SourceStep { end: 6, at_ms: 7 }].into(),
+                samples: [WatermarkSample { end: 6, at_ms: 7 }].into(),
             }],
         },
         Action::AdoptTopic { mirror: new_mirror(), topic_id: TopicId([8; 16]), ends: vec![3, 5] },
-        Action::AdoptionProven { mirror: mirror(), round: 4, producer: ProducerIdentity { producer_id: 5, producer_epoch: 6 } },
+        Action::AdoptionVerified { mirror: mirror(), round: 4, producer: ProducerIdentity { producer_id: 5, producer_epoch: 6 } },
         Action::AbandonMirror { mirror: mirror() },
         Action::AcknowledgeStops {
             node,
@@ -207,7 +208,7 @@ fn one_of_each_kind() -> Vec<Action> {
 /// When this fails for a line that was there before, logs of earlier builds can't be read any more: give the new
 /// shape a kind of its own, at the end. A new kind gets a line at the end.
 #[test]
-fn commands_of_every_kind_have_the_bytes_that_they_always_had() {
+fn encoding_of_every_command_kind_is_unchanged() {
     let commands: Vec<Command> =
         one_of_each_kind().into_iter().map(|action| Command { at_ms: 1_700_000_000_000, action }).collect();
     let hex = |command: &Command| -> String {

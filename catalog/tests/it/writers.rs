@@ -1,6 +1,7 @@
-//! A stop needs no fence only when every node that ever owned a partition has acknowledged it with nothing in doubt.
+//! Tests of the fence decision. A stop needs no fence only if every node that ever owned a partition has
+//! acknowledged the stop with no request in doubt.
 
-use catalog::command::{Move, NodeDescription, ObservedEnd, Released};
+use catalog::command::{Move, NodeDescription, ObservedEnd, ReleasedPartition};
 use catalog::model::SourceObservation;
 use catalog::writers::{FenceDecision, FenceReason, StopAcknowledgement, WRITERS_FROM_LEVEL};
 use catalog::*;
@@ -11,7 +12,7 @@ const OTHER: NodeId = NodeId(8);
 const IDLE: NodeId = NodeId(9);
 const PRODUCER: ProducerIdentity = ProducerIdentity { producer_id: 4, producer_epoch: 0 };
 
-fn done(catalog: &mut Catalog, action: Action) {
+fn apply_ok(catalog: &mut Catalog, action: Action) {
     assert_eq!(apply(catalog, action), Ok(Outcome::Done));
 }
 
@@ -23,13 +24,16 @@ fn description(name: &str, level: u32) -> NodeDescription {
 fn fleet_of(level: u32) -> Catalog {
     let mut catalog = founded(level, &["east", "west"]);
     for (node, name) in [(OTHER, "other"), (IDLE, "idle")] {
-        done(&mut catalog, Action::AdmitNode { node, description: description(name, level), token: None });
+        apply_ok(
+            &mut catalog,
+            Action::AdmitNode { node, description: description(name, level), token: None },
+        );
     }
-    done(&mut catalog, Action::CreateLink(new_link()));
-    done(&mut catalog, Action::CreateMirror(new_mirror("orders", 1)));
-    done(&mut catalog, Action::Assign { moves: moves(NODE, None) });
+    apply_ok(&mut catalog, Action::CreateLink(new_link()));
+    apply_ok(&mut catalog, Action::CreateMirror(new_mirror("orders", 1)));
+    apply_ok(&mut catalog, Action::Assign { moves: moves(NODE, None) });
     let destination_topic_id = TopicId([2; 16]);
-    done(
+    apply_ok(
         &mut catalog,
         Action::MirrorReady { mirror: key("orders"), destination_topic_id, producer: PRODUCER },
     );
@@ -45,13 +49,13 @@ fn partition() -> PartitionKey {
 }
 
 fn hand_over(catalog: &mut Catalog, in_doubt: bool) {
-    done(catalog, Action::HandOver { moves: moves(OTHER, Some(1)) });
-    let released = vec![Released { key: partition(), assignment_epoch: 1, in_doubt }];
-    done(catalog, Action::Release { node: NODE, released });
+    apply_ok(catalog, Action::HandOver { moves: moves(OTHER, Some(1)) });
+    let released = vec![ReleasedPartition { key: partition(), assignment_epoch: 1, in_doubt }];
+    apply_ok(catalog, Action::Release { node: NODE, released });
 }
 
 fn fail_over(catalog: &mut Catalog) {
-    done(catalog, Action::FailOverMirror { mirror: key("orders") });
+    apply_ok(catalog, Action::FailOverMirror { mirror: key("orders") });
 }
 
 fn acknowledge(catalog: &mut Catalog, node: NodeId, in_doubt: bool) -> Outcome {
@@ -59,7 +63,7 @@ fn acknowledge(catalog: &mut Catalog, node: NodeId, in_doubt: bool) -> Outcome {
     apply(catalog, Action::AcknowledgeStops { node, stops }).expect("an acknowledgement is never refused")
 }
 
-fn decide(catalog: &mut Catalog) -> Result<Outcome, Refusal> {
+fn decide(catalog: &mut Catalog) -> Result<Outcome, CommandError> {
     apply(catalog, Action::DecideFence { mirror: key("orders"), producer: PRODUCER })
 }
 
@@ -122,7 +126,7 @@ fn an_unclean_move_during_the_stop_needs_a_fence() {
     let mut lost = fleet_of(fleet::LEVEL);
     fail_over(&mut lost);
     let mut in_doubt = lost.clone();
-    done(&mut lost, Action::Assign { moves: moves(OTHER, Some(1)) });
+    apply_ok(&mut lost, Action::Assign { moves: moves(OTHER, Some(1)) });
     hand_over(&mut in_doubt, true);
     assert_eq!([fence(&lost), fence(&in_doubt)], [not_acknowledged("n"), not_acknowledged("n")]);
 }
@@ -130,7 +134,7 @@ fn an_unclean_move_during_the_stop_needs_a_fence() {
 #[test]
 fn a_node_that_was_replaced_before_the_stop_is_marked() {
     let mut catalog = fleet_of(fleet::LEVEL);
-    done(&mut catalog, Action::Assign { moves: moves(OTHER, Some(1)) });
+    apply_ok(&mut catalog, Action::Assign { moves: moves(OTHER, Some(1)) });
     let nodes = &catalog.mirror(&key("orders")).unwrap().writers.nodes;
     assert_eq!((nodes[&NODE].was_replaced, nodes[&OTHER].was_replaced), (true, false));
     assert_eq!(fence(&catalog), FenceDecision::Undecided);
@@ -141,7 +145,7 @@ fn a_removed_owner_needs_a_fence_and_so_does_any_lost_node() {
     let after_removal = |node, lost| {
         let mut catalog = fleet_of(fleet::LEVEL);
         hand_over(&mut catalog, false);
-        done(&mut catalog, Action::RemoveNode { node, lost });
+        apply_ok(&mut catalog, Action::RemoveNode { node, lost });
         fence(&catalog)
     };
     let removed = |node: &str| FenceDecision::Needed(FenceReason::Removed { node: node.into() });
@@ -155,7 +159,7 @@ fn a_mirror_of_the_released_version_is_fenced_after_the_upgrade() {
     let mut catalog = fleet_of(WRITERS_FROM_LEVEL - 1);
     assert!(codec::encode_catalog(&catalog)[0] <= 15, "released nodes must read the snapshot");
     for (node, name) in [(NODE, "n"), (OTHER, "other"), (IDLE, "idle")] {
-        done(&mut catalog, Action::RecordStart { node, description: description(name, fleet::LEVEL) });
+        apply_ok(&mut catalog, Action::RecordStart { node, description: description(name, fleet::LEVEL) });
     }
     fail_over(&mut catalog);
     acknowledge(&mut catalog, NODE, false);

@@ -1,14 +1,14 @@
-//! Calls between the members of the group.
+//! Raft requests between the members of the group.
 //!
-//! - `wire`: what is sent, as values of our own: openraft's errors never travel.
-//! - `way`: openraft's calls to one member, over [`peers::Call`].
-//! - `serve`: the other side of them.
+//! - `wire`: the message types. They belong to this crate, and openraft's errors are never sent.
+//! - `client`: sends openraft's requests to one member over [`peers::Call`].
+//! - `server`: serves the requests of other members.
 //!
-//! It knows no address and no connection (that is `peers`), and never retries: openraft does.
+//! The `peers` crate manages addresses and connections. This module never retries, because openraft does.
 
-mod alone;
-mod serve;
-mod way;
+mod client;
+mod no_peers;
+mod server;
 pub(crate) mod wire;
 
 use std::collections::BTreeMap;
@@ -22,103 +22,103 @@ use peers::{Call, CallError, Service};
 use tokio::time::Instant;
 
 use crate::raft::Vote;
-use wire::{Answer, Failure, Request};
+use wire::{RaftRequest, RaftResponse, RemoteFailure};
 
-pub(crate) use alone::Alone;
-pub(crate) use serve::Assembly;
-pub(crate) use way::Ways;
+pub(crate) use client::RaftClientFactory;
+pub(crate) use no_peers::NoTransport;
+pub(crate) use server::AppendAssembler;
 
-/// One call's bytes, at most: the transport carries 8 MiB, and entries must pass within
-/// [`crate::Options::append_timeout`] even where a link carries 10 Mbit/s.
+/// The maximum payload of one call. The transport allows 8 MiB, but entries must arrive within
+/// [`crate::Options::append_timeout`] even on a 10 Mbit/s network.
 pub(crate) const CALL_BYTES_MAX: usize = 512 * 1024;
 
-/// The calls of this node, and what they showed of the others.
+/// Sends this node's requests, and tracks what it has learned from contact with other members.
 #[derive(Clone)]
-pub(crate) struct Calls {
+pub(crate) struct Rpc {
     peers: Arc<dyn Call>,
-    seen: Arc<Mutex<Seen>>,
+    contacts: Arc<Mutex<MemberContacts>>,
 }
 
 #[derive(Default)]
-struct Seen {
-    /// When a member last answered or called.
-    heard: BTreeMap<u64, Instant>,
-    /// A member says that this node was removed from the fleet.
+struct MemberContacts {
+    /// The time of the last request or response from each member.
+    last_seen: BTreeMap<u64, Instant>,
+    /// True once a member has reported that this node was removed from the fleet.
     removed: bool,
-    /// The Raft leader of that vote told this node to take over.
-    handed_over: Option<Vote>,
+    /// The vote of the leader that asked this node to take over.
+    transfer_from: Option<Vote>,
 }
 
-/// Why a call has no answer to go on with.
+/// An error from a request to another member.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NoAnswer {
+pub(crate) enum RpcError {
     #[error(transparent)]
     Call(#[from] CallError),
-    #[error("node {0} answered in a way that this build doesn't understand")]
+    #[error("node {0} sent a response that this build cannot decode")]
     Unreadable(NodeId, #[source] Option<codec::CodecError>),
     #[error("node {0}: {1}")]
-    Failed(NodeId, Failure),
+    Failed(NodeId, RemoteFailure),
 }
 
-impl Calls {
+impl Rpc {
     pub(crate) fn new(peers: Arc<dyn Call>) -> Self {
-        Self { peers, seen: Arc::default() }
+        Self { peers, contacts: Arc::default() }
     }
 
     pub(crate) async fn call(
         &self,
         to: u64,
-        request: &Request,
+        request: &RaftRequest,
         within: Duration,
-    ) -> Result<Answer, NoAnswer> {
+    ) -> Result<RaftResponse, RpcError> {
         self.send(to, codec::encode(request).into(), within).await
     }
 
-    /// Whom an address is known of.
+    /// Returns the members whose address is known.
     pub(crate) fn members(&self) -> Vec<NodeId> {
         self.peers.members()
     }
 
-    async fn send(&self, to: u64, request: Bytes, within: Duration) -> Result<Answer, NoAnswer> {
+    async fn send(&self, to: u64, request: Bytes, within: Duration) -> Result<RaftResponse, RpcError> {
         let node = NodeId(to);
-        let answer = self.peers.call(node, Service::Raft, request, within).await?;
-        self.hear(to);
-        match codec::decode(&answer) {
-            Ok(Answer::Failed(failure)) => {
-                if failure == Failure::Removed {
-                    self.seen().removed = true;
+        let response = self.peers.call(node, Service::Raft, request, within).await?;
+        self.mark_seen(to);
+        match codec::decode(&response) {
+            Ok(RaftResponse::Failed(failure)) => {
+                if failure == RemoteFailure::Removed {
+                    self.contacts().removed = true;
                 }
-                Err(NoAnswer::Failed(node, failure))
+                Err(RpcError::Failed(node, failure))
             }
             Ok(answer) => Ok(answer),
-            Err(e) => Err(NoAnswer::Unreadable(node, Some(e))),
+            Err(e) => Err(RpcError::Unreadable(node, Some(e))),
         }
     }
 
-    pub(crate) fn hear(&self, from: u64) {
-        self.seen().heard.insert(from, Instant::now());
+    pub(crate) fn mark_seen(&self, from: u64) {
+        self.contacts().last_seen.insert(from, Instant::now());
     }
 
-    pub(crate) fn heard_within(&self, node: u64, age: Duration) -> bool {
-        self.seen().heard.get(&node).is_some_and(|at| at.elapsed() <= age)
+    pub(crate) fn seen_within(&self, node: u64, age: Duration) -> bool {
+        self.contacts().last_seen.get(&node).is_some_and(|at| at.elapsed() <= age)
     }
 
     pub(crate) fn removed(&self) -> bool {
-        self.seen().removed
+        self.contacts().removed
     }
 
-    pub(crate) fn hand_over(&self, by: Option<Vote>) {
-        self.seen().handed_over = by;
+    pub(crate) fn set_transfer_from(&self, leader_vote: Option<Vote>) {
+        self.contacts().transfer_from = leader_vote;
     }
 
-    /// The Raft leader that wished for the campaign of that vote, if one did.
-    fn handed_over_for(&self, campaign: &Vote) -> Option<Vote> {
-        let term = campaign.leader_id().term;
-        self.seen().handed_over.filter(|by| by.leader_id().term + 1 == term)
+    /// Returns the vote of the leader that requested this election, if the election is a leadership transfer.
+    fn transfer_for(&self, candidate_vote: &Vote) -> Option<Vote> {
+        let term = candidate_vote.leader_id().term;
+        self.contacts().transfer_from.filter(|leader_vote| leader_vote.leader_id().term + 1 == term)
     }
 
-    fn seen(&self) -> MutexGuard<'_, Seen> {
-        // Nothing panics while it is held, and all fields are plain values.
-        self.seen.lock().unwrap_or_else(PoisonError::into_inner)
+    fn contacts(&self) -> MutexGuard<'_, MemberContacts> {
+        // No code panics while it holds the lock, and all fields are plain values.
+        self.contacts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,20 +1,20 @@
-//! What members say to each other.
+//! The messages that members exchange.
 //!
-//! Encoded by [`catalog::codec`]: positional, so new kinds go to the end and a kind's fields never
-//! change. Whoever doesn't know a kind answers [`Failure::Unreadable`].
+//! [`catalog::codec`] encodes them by position, so new variants go at the end and the fields of a variant
+//! never change. A node responds to an unknown variant with [`RemoteFailure::Unreadable`].
 
 use std::fmt;
 
-use catalog::{Action, Outcome, Refusal};
+use catalog::{Action, CommandError, Outcome};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::raft::{Entry, LogId, Reply, SnapshotMeta, Vote};
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Request {
+pub(crate) enum RaftRequest {
     Append(Append),
-    /// A piece of an [`Append`] too large for one call, from `offset` of `total` bytes on. The last
-    /// one is answered as the whole.
+    /// One part of an [`Append`] that is too large for one call. It starts at `offset` of `total` bytes. The
+    /// response to the last part is the response to the whole append.
     Part {
         vote: Vote,
         offset: u64,
@@ -24,8 +24,8 @@ pub(crate) enum Request {
     Vote {
         vote: Vote,
         last: Option<LogId>,
-        /// The Raft leader of that vote wishes the candidate to take over.
-        handed_over: Option<Vote>,
+        /// The vote of the leader that asked the candidate to take over, if this is a leadership transfer.
+        transfer_from: Option<Vote>,
     },
     Snapshot {
         vote: Vote,
@@ -34,20 +34,21 @@ pub(crate) enum Request {
         data: Blob,
         done: bool,
     },
-    /// Whether a vote for a node with that log would be granted. Changes nothing.
-    WouldVote {
+    /// A pre-vote: asks whether the receiver would vote for a node with this last log id. It changes no
+    /// state.
+    PreVote {
         last: Option<LogId>,
     },
-    /// The Raft leader of that vote wishes the called node to take over.
+    /// Sent by the leader with this vote, to ask the receiver to take over the leadership.
     TakeOver {
         vote: Vote,
     },
-    /// Asks the Raft leader to propose this, and to wait for at most `within_ms`.
+    /// Asks the leader to propose the action and to wait at most `within_ms` for the outcome.
     Submit {
         action: Action,
         within_ms: u64,
     },
-    /// Asks the Raft leader up to where a reader must have applied.
+    /// Asks the leader for the index that a linearizable read must wait for.
     ReadIndex,
 }
 
@@ -60,13 +61,13 @@ pub(crate) struct Append {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Answer {
-    Failed(Failure),
+pub(crate) enum RaftResponse {
+    Failed(RemoteFailure),
     Appended,
     AppendedUpTo(Option<LogId>),
     Conflict,
     HigherVote(Vote),
-    /// How many bytes of the pieces are there.
+    /// The number of bytes of a multi-part append that have arrived.
     PartsUpTo(u64),
     Voted {
         vote: Vote,
@@ -76,51 +77,51 @@ pub(crate) enum Answer {
     SnapshotUpTo {
         vote: Vote,
     },
-    /// The pieces don't follow those that arrived: begin again.
-    SnapshotAgain,
-    WouldVote(bool),
+    /// The chunk does not follow the chunks received so far. The leader must restart the snapshot.
+    RestartSnapshot,
+    PreVote(bool),
     TakesOver(bool),
-    Submitted(Submitted),
+    Submitted(SubmitOutcome),
     ReadIndex(u64),
-    /// And who leads, if that is known. Nothing was done.
+    /// The receiver is not the leader and did nothing. Contains the leader's id, if it is known.
     NotLeader(Option<u64>),
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(crate) enum Submitted {
+pub(crate) enum SubmitOutcome {
     Applied {
         index: u64,
-        reply: Result<Outcome, Refusal>,
+        reply: Result<Outcome, CommandError>,
     },
-    /// Before it was proposed.
-    Refused(Refusal),
-    /// Surely not proposed.
+    /// The command was rejected before it was proposed.
+    Refused(CommandError),
+    /// The command was definitely not proposed.
     NotProposed(Option<u64>),
     InDoubt,
 }
 
-impl Submitted {
+impl SubmitOutcome {
     pub(crate) fn applied(index: u64, reply: Reply) -> Self {
         Self::Applied { index, reply }
     }
 }
 
-/// Why a member didn't do what it was asked.
+/// The reason why a member did not complete a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub(crate) enum Failure {
-    #[error("consensus has stopped there: {0}")]
+pub(crate) enum RemoteFailure {
+    #[error("consensus has stopped on that node: {0}")]
     Stopped(String),
     #[error("this node was removed from the fleet")]
     Removed,
-    #[error("the request was not understood: {0}")]
+    #[error("that node cannot decode the request: {0}")]
     Unreadable(String),
-    #[error("no quorum confirms it as Raft leader")]
+    #[error("no quorum confirms that node as the Raft leader")]
     NoQuorum,
-    #[error("no answer in time from consensus there")]
+    #[error("the request timed out on that node")]
     Deadline,
 }
 
-/// Bytes that are copied as a whole.
+/// A byte string that serde copies in one step instead of byte by byte.
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Blob(pub(crate) Vec<u8>);
 
@@ -158,7 +159,7 @@ impl<'de> Deserialize<'de> for Blob {
     }
 }
 
-/// The bytes between nodes of different builds. A change here is one that they can't talk through.
+/// These tests pin the wire format. If the bytes change, nodes that run different builds cannot communicate.
 #[cfg(test)]
 mod tests {
     use catalog::codec;
@@ -178,55 +179,63 @@ mod tests {
     fn requests_keep_their_bytes() {
         let vote = Vote::new_committed(3, 7);
         let append = Append { vote, prev: Some(log_id()), commit: None, entries: vec![] };
-        check(&Request::Append(append), &[1, 0, 3, 7, 1, 1, 3, 7, 9, 0, 0]);
+        check(&RaftRequest::Append(append), &[1, 0, 3, 7, 1, 1, 3, 7, 9, 0, 0]);
         let data = || Blob(vec![5, 6]);
-        check(&Request::Part { vote, offset: 1, total: 3, data: data() }, &[1, 1, 3, 7, 1, 1, 3, 2, 5, 6]);
+        check(
+            &RaftRequest::Part { vote, offset: 1, total: 3, data: data() },
+            &[1, 1, 3, 7, 1, 1, 3, 2, 5, 6],
+        );
         let last = Some(log_id());
-        check(&Request::Vote { vote, last, handed_over: None }, &[1, 2, 3, 7, 1, 1, 3, 7, 9, 0]);
-        let snapshot =
-            Request::Snapshot { vote, meta: SnapshotMeta::default(), offset: 0, data: data(), done: true };
+        check(&RaftRequest::Vote { vote, last, transfer_from: None }, &[1, 2, 3, 7, 1, 1, 3, 7, 9, 0]);
+        let snapshot = RaftRequest::Snapshot {
+            vote,
+            meta: SnapshotMeta::default(),
+            offset: 0,
+            data: data(),
+            done: true,
+        };
         check(&snapshot, &[1, 3, 3, 7, 1, 0, 0, 0, 0, 0, 0, 2, 5, 6, 1]);
-        check(&Request::WouldVote { last }, &[1, 4, 1, 3, 7, 9]);
-        check(&Request::TakeOver { vote }, &[1, 5, 3, 7, 1]);
+        check(&RaftRequest::PreVote { last }, &[1, 4, 1, 3, 7, 9]);
+        check(&RaftRequest::TakeOver { vote }, &[1, 5, 3, 7, 1]);
         let action = Action::DeleteCluster { name: "c".into() };
-        check(&Request::Submit { action, within_ms: 9 }, &[1, 6, 3, 1, b'c', 9]);
-        check(&Request::ReadIndex, &[1, 7]);
+        check(&RaftRequest::Submit { action, within_ms: 9 }, &[1, 6, 3, 1, b'c', 9]);
+        check(&RaftRequest::ReadIndex, &[1, 7]);
     }
 
     #[test]
-    fn answers_keep_their_bytes() {
+    fn responses_keep_their_bytes() {
         let vote = Vote::new(3, 7);
-        check(&Answer::Failed(Failure::Stopped("s".into())), &[1, 0, 0, 1, b's']);
-        check(&Answer::Failed(Failure::Removed), &[1, 0, 1]);
-        check(&Answer::Failed(Failure::Unreadable("u".into())), &[1, 0, 2, 1, b'u']);
-        check(&Answer::Failed(Failure::NoQuorum), &[1, 0, 3]);
-        check(&Answer::Failed(Failure::Deadline), &[1, 0, 4]);
-        check(&Answer::Appended, &[1, 1]);
-        check(&Answer::AppendedUpTo(Some(log_id())), &[1, 2, 1, 3, 7, 9]);
-        check(&Answer::Conflict, &[1, 3]);
-        check(&Answer::HigherVote(vote), &[1, 4, 3, 7, 0]);
-        check(&Answer::PartsUpTo(9), &[1, 5, 9]);
-        check(&Answer::Voted { vote, last: None, granted: true }, &[1, 6, 3, 7, 0, 0, 1]);
-        check(&Answer::SnapshotUpTo { vote }, &[1, 7, 3, 7, 0]);
-        check(&Answer::SnapshotAgain, &[1, 8]);
-        check(&Answer::WouldVote(true), &[1, 9, 1]);
-        check(&Answer::TakesOver(false), &[1, 10, 0]);
-        let done = Submitted::Applied { index: 9, reply: Ok(Outcome::Done) };
-        check(&Answer::Submitted(done), &[1, 11, 0, 9, 0, 0]);
-        let refusal = || Refusal::Stale("s".into());
-        check(&Answer::Submitted(Submitted::Refused(refusal())), &[1, 11, 1, 3, 1, b's']);
-        check(&Answer::Submitted(Submitted::NotProposed(Some(7))), &[1, 11, 2, 1, 7]);
-        check(&Answer::Submitted(Submitted::InDoubt), &[1, 11, 3]);
-        check(&Answer::ReadIndex(9), &[1, 12, 9]);
-        check(&Answer::NotLeader(None), &[1, 13, 0]);
+        check(&RaftResponse::Failed(RemoteFailure::Stopped("s".into())), &[1, 0, 0, 1, b's']);
+        check(&RaftResponse::Failed(RemoteFailure::Removed), &[1, 0, 1]);
+        check(&RaftResponse::Failed(RemoteFailure::Unreadable("u".into())), &[1, 0, 2, 1, b'u']);
+        check(&RaftResponse::Failed(RemoteFailure::NoQuorum), &[1, 0, 3]);
+        check(&RaftResponse::Failed(RemoteFailure::Deadline), &[1, 0, 4]);
+        check(&RaftResponse::Appended, &[1, 1]);
+        check(&RaftResponse::AppendedUpTo(Some(log_id())), &[1, 2, 1, 3, 7, 9]);
+        check(&RaftResponse::Conflict, &[1, 3]);
+        check(&RaftResponse::HigherVote(vote), &[1, 4, 3, 7, 0]);
+        check(&RaftResponse::PartsUpTo(9), &[1, 5, 9]);
+        check(&RaftResponse::Voted { vote, last: None, granted: true }, &[1, 6, 3, 7, 0, 0, 1]);
+        check(&RaftResponse::SnapshotUpTo { vote }, &[1, 7, 3, 7, 0]);
+        check(&RaftResponse::RestartSnapshot, &[1, 8]);
+        check(&RaftResponse::PreVote(true), &[1, 9, 1]);
+        check(&RaftResponse::TakesOver(false), &[1, 10, 0]);
+        let done = SubmitOutcome::Applied { index: 9, reply: Ok(Outcome::Done) };
+        check(&RaftResponse::Submitted(done), &[1, 11, 0, 9, 0, 0]);
+        let refusal = || CommandError::Stale("s".into());
+        check(&RaftResponse::Submitted(SubmitOutcome::Refused(refusal())), &[1, 11, 1, 3, 1, b's']);
+        check(&RaftResponse::Submitted(SubmitOutcome::NotProposed(Some(7))), &[1, 11, 2, 1, 7]);
+        check(&RaftResponse::Submitted(SubmitOutcome::InDoubt), &[1, 11, 3]);
+        check(&RaftResponse::ReadIndex(9), &[1, 12, 9]);
+        check(&RaftResponse::NotLeader(None), &[1, 13, 0]);
     }
 
     #[test]
-    fn what_is_not_known_is_told_apart_from_what_is() {
-        assert!(codec::decode::<Request>(&[1, 200]).is_err());
-        assert!(codec::decode::<Request>(&[2, 7]).is_err(), "another version of the codec");
-        let Ok(Request::Part { data, .. }) = codec::decode(&[1, 1, 3, 7, 1, 1, 3, 2, 5, 6]) else {
-            panic!("not a piece")
+    fn unknown_variants_and_codec_versions_fail_to_decode() {
+        assert!(codec::decode::<RaftRequest>(&[1, 200]).is_err());
+        assert!(codec::decode::<RaftRequest>(&[2, 7]).is_err(), "another version of the codec");
+        let Ok(RaftRequest::Part { data, .. }) = codec::decode(&[1, 1, 3, 7, 1, 1, 3, 2, 5, 6]) else {
+            panic!("expected a `Part` request")
         };
         assert_eq!(data, Blob(vec![5, 6]));
     }

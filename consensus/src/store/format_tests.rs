@@ -1,5 +1,5 @@
-//! The bytes on disk. A change here is a new store format: it must come with a way to read the
-//! old one, whether it came from us or with a new openraft.
+//! Pins the on-disk format. Any change to these bytes, including one caused by an openraft upgrade, is a new
+//! store format and needs a way to read the old one.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -9,7 +9,7 @@ use openraft::{BasicNode, CommittedLeaderId, EntryPayload};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::Identity;
+use super::StoreIdentity;
 use crate::raft::{Entry, LogId, Membership, SnapshotMeta, Vote};
 
 fn check<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T, bytes: &[u8]) {
@@ -26,12 +26,12 @@ fn members() -> openraft::Membership<u64, BasicNode> {
 }
 
 #[test]
-fn identity_vote_and_positions_keep_their_bytes() {
-    check(&Identity { node_id: 7, node_name: "ab".into() }, &[1, 7, 2, b'a', b'b']);
-    // Term, node, committed.
+fn identity_vote_and_log_ids_keep_their_bytes() {
+    check(&StoreIdentity { node_id: 7, node_name: "ab".into() }, &[1, 7, 2, b'a', b'b']);
+    // The fields are the term, the node and the committed flag.
     check(&Vote::new(3, 7), &[1, 3, 7, 0]);
     check(&Vote::new_committed(3, 7), &[1, 3, 7, 1]);
-    // Term, node, index (251 begins a two-byte integer).
+    // The fields are the term, the node and the index. The byte 251 starts a two-byte integer.
     check(&log_id(), &[1, 3, 7, 251, 44, 1]);
     check(&Some(log_id()), &[1, 1, 3, 7, 251, 44, 1]);
     check(&None::<LogId>, &[1, 0]);
@@ -45,12 +45,12 @@ fn entries_keep_their_bytes() {
     check(&entry(EntryPayload::Blank), &bytes(&[0]));
     let command = Command { at_ms: 5, action: Action::DeleteCluster { name: "c".into() } };
     check(&entry(EntryPayload::Normal(command)), &bytes(&[1, 10, 3, 1, b'c']));
-    // One set of voters: 7. One node: 7, at address "a".
+    // There is one set of voters, {7}, and one node, 7, with the address "a".
     check(&entry(EntryPayload::Membership(members())), &bytes(&[2, 1, 1, 7, 1, 7, 1, b'a']));
 }
 
 #[test]
-fn a_snapshots_description_keeps_its_bytes() {
+fn snapshot_metadata_keeps_its_bytes() {
     let meta = SnapshotMeta {
         last_log_id: Some(log_id()),
         last_membership: Membership::new(Some(log_id()), members()),

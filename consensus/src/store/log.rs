@@ -1,4 +1,4 @@
-//! The Raft log and vote, as openraft asks for them.
+//! Implements openraft's storage interface for the log and the vote.
 
 use std::fmt::Debug;
 use std::ops::RangeBounds;
@@ -9,20 +9,21 @@ use openraft::storage::{LogFlushed, RaftLogStorage};
 use openraft::{LogState, OptionalSend, RaftLogReader};
 use redb::ReadableTable;
 
-use super::{LOG, PURGED_KEY, RAFT, Store, StoreError, VOTE_KEY, decode, seal};
+use super::{LOG, PURGED_KEY, RAFT, Store, StoreError, VOTE_KEY, checksum, decode};
 use crate::raft::{Entry, LogId, StorageError, StorageIoError, Types, Vote};
 
-/// A snapshot is a few MB and saved in one commit; a disk that is slower than this has failed.
-const SNAPSHOT_MAX: Duration = Duration::from_secs(30);
+/// How long a purge waits for a snapshot to be saved. A snapshot is a few MB and takes one commit, so a
+/// slower disk has failed.
+const SNAPSHOT_SAVE_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Store {
     pub(super) fn entries(&self, range: impl RangeBounds<u64>) -> Result<Vec<Entry>, StoreError> {
-        self.read(|txn| txn.open_table(LOG)?.range(range)?.map(|row| entry(row?)).collect())
+        self.read(|txn| txn.open_table(LOG)?.range(range)?.map(|row| decode_entry(row?)).collect())
     }
 
     fn log_state(&self) -> Result<LogState<Types>, StoreError> {
         let purged: Option<LogId> = self.read_raft(PURGED_KEY)?;
-        let last = self.read(|txn| txn.open_table(LOG)?.last()?.map(entry).transpose())?;
+        let last = self.read(|txn| txn.open_table(LOG)?.last()?.map(decode_entry).transpose())?;
         let last = last.map(|entry| entry.log_id);
         Ok(LogState { last_purged_log_id: purged, last_log_id: last.or(purged) })
     }
@@ -31,7 +32,7 @@ impl Store {
         self.write(|txn| {
             let mut log = txn.open_table(LOG)?;
             for entry in entries {
-                log.insert(entry.log_id.index, bytes(&entry).as_slice())?;
+                log.insert(entry.log_id.index, encode_entry(&entry).as_slice())?;
             }
             Ok(())
         })
@@ -56,19 +57,19 @@ impl Store {
     }
 }
 
-pub(super) fn bytes(entry: &Entry) -> Vec<u8> {
-    seal::seal(codec::encode(entry))
+pub(super) fn encode_entry(entry: &Entry) -> Vec<u8> {
+    checksum::add(codec::encode(entry))
 }
 
-pub(super) fn entry(
+pub(super) fn decode_entry(
     (index, value): (redb::AccessGuard<'_, u64>, redb::AccessGuard<'_, &[u8]>),
 ) -> Result<Entry, StoreError> {
     let index = index.value();
     let what = || format!("log entry {index}");
-    let entry: Entry = decode(&what(), seal::open(&what(), value.value())?)?;
+    let entry: Entry = decode(&what(), checksum::verify(&what(), value.value())?)?;
     if entry.log_id.index != index {
         let found = entry.log_id.index;
-        return Err(StoreError::Inconsistent(format!("log entry {index} says that it is entry {found}")));
+        return Err(StoreError::Inconsistent(format!("log entry {index} contains the index {found}")));
     }
     Ok(entry)
 }
@@ -104,7 +105,7 @@ impl RaftLogStorage<Types> for Store {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), StorageError> {
-        self.0.pace.wait().await;
+        self.0.disk_delay.wait().await;
         self.write_vote(vote).map_err(|e| StorageIoError::write_vote(self.failed(e)).into())
     }
 
@@ -126,27 +127,29 @@ impl RaftLogStorage<Types> for Store {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        self.0.pace.wait().await;
+        self.0.disk_delay.wait().await;
         self.append_entries(entries).map_err(|e| self.write_failed(e))?;
         flushed.log_io_completed(Ok(()));
         Ok(())
     }
 
     async fn truncate(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        self.0.pace.wait().await;
+        self.0.disk_delay.wait().await;
         self.truncate_from(log_id.index).map_err(|e| self.write_failed(e))
     }
 
-    /// openraft lets its state machine install a snapshot while it purges what that holds: whichever comes
-    /// first must not leave a hole after a crash.
+    /// Purges entries once a durable snapshot includes them. openraft installs a snapshot and purges the log
+    /// concurrently. If the purge came first, a crash could leave a hole in the log.
     async fn purge(&mut self, log_id: LogId) -> Result<(), StorageError> {
-        let mut held = self.0.held.subscribe();
-        let is_held = held.wait_for(|held| *held >= Some(log_id.index));
-        if tokio::time::timeout(SNAPSHOT_MAX, is_held).await.is_err() {
-            let message = format!("no snapshot that holds entry {log_id} was saved within {SNAPSHOT_MAX:?}");
+        let mut snapshot_index = self.0.snapshot_index.subscribe();
+        let snapshot_saved = snapshot_index.wait_for(|held| *held >= Some(log_id.index));
+        if tokio::time::timeout(SNAPSHOT_SAVE_TIMEOUT, snapshot_saved).await.is_err() {
+            let message = format!(
+                "no snapshot that includes entry {log_id} was saved within {SNAPSHOT_SAVE_TIMEOUT:?}"
+            );
             return Err(self.write_failed(StoreError::Inconsistent(message)));
         }
-        self.0.pace.wait().await;
+        self.0.disk_delay.wait().await;
         self.purge_to(log_id).map_err(|e| self.write_failed(e))
     }
 }

@@ -1,26 +1,26 @@
-//! Log, vote and snapshots of one node, in one redb database.
+//! Stores one node's log, vote and snapshots in one redb database.
 //!
-//! openraft is the only caller, through `log` (the Raft log and vote) and `machine` (the catalog
-//! and its snapshots); `load` reads and checks everything once, when the node starts.
+//! openraft calls the store through `log` (the Raft log and the vote) and `state_machine` (the catalog and
+//! its snapshots). `load` reads and validates everything when the node starts.
 //!
-//! - Vote, append, truncate, purge and snapshot are each one durable commit: when the call
-//!   returns, a power cut doesn't take it back. The catalog itself is kept in memory only and
-//!   rebuilt at start: last snapshot, then the log.
-//! - How far the log is committed is a hint and costs no commit of its own: it is written along
-//!   with whatever is written next. What it misses, the next leader commits again.
-//! - redb is called directly, not through `spawn_blocking`: a commit takes some tenths of a ms, consensus has
-//!   a runtime of its own, and the simulator must see no real threads.
+//! - Each vote, append, truncate, purge and snapshot is one durable commit, which survives a power failure
+//!   once the call returns. The catalog is kept only in memory, and is rebuilt at startup from the last
+//!   snapshot and the log.
+//! - The commit index is a hint. It is saved with the next write instead of in its own commit. If the saved
+//!   value is stale, the next leader commits the remaining entries again.
+//! - redb is called directly, not through `spawn_blocking`. A commit takes less than a millisecond, consensus
+//!   has its own runtime, and the simulation must not use real threads.
 //!
-//! It never interprets a command, and never deletes an entry that no snapshot holds.
+//! The store never interprets a command, and never purges an entry that is not in a snapshot.
 
+mod checksum;
 #[cfg(test)]
 mod format_tests;
-mod held;
 mod load;
 mod log;
-mod machine;
-mod open;
-mod seal;
+mod open_database;
+mod recovery;
+mod state_machine;
 #[cfg(test)]
 mod suite_tests;
 
@@ -39,60 +39,60 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
-use crate::directory::DataDir;
+use crate::data_dir::DataDir;
 use crate::error::OpenError;
-use crate::options::Pace;
+use crate::options::DiskDelay;
 use crate::raft::LogId;
 
-pub(crate) use held::Held;
-pub use machine::Applied;
-pub(crate) use machine::Machine;
-use open::OpenDatabase;
+use open_database::OpenDatabase;
+pub(crate) use recovery::StoredState;
+pub use state_machine::Applied;
+pub(crate) use state_machine::CatalogStateMachine;
 
-/// Layout of the tables below. Their values have a version of their own ([`codec::VERSION`]).
+/// The version of the table layout below. The values have their own version ([`codec::VERSION`]).
 const FORMAT: u32 = 1;
 
-/// The whole store is a few MB; redb's default is a GiB.
+/// The size of redb's cache. The default is 1 GiB, but the whole store is only a few MB.
 const CACHE_BYTES: usize = 16 * 1024 * 1024;
 
-/// `format` (four bytes, little endian, readable by any version) and `identity`.
+/// The table with `format` (four bytes, little endian, readable by any version) and `identity`.
 const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta");
 const FORMAT_KEY: &str = "format";
 const IDENTITY_KEY: &str = "identity";
-/// There, and empty, in a store that was made to be added to a group.
+/// A key with an empty value, present if the store was created to join an existing group.
 const WAITING_KEY: &str = "waiting";
 
-/// `vote`, `committed` and `purged`.
+/// The table with `vote`, `committed` and `purged`.
 const RAFT: TableDefinition<&str, &[u8]> = TableDefinition::new("raft");
 const VOTE_KEY: &str = "vote";
 const COMMITTED_KEY: &str = "committed";
 const PURGED_KEY: &str = "purged";
 
-/// Entries by index.
+/// The table of log entries, keyed by index.
 const LOG: TableDefinition<u64, &[u8]> = TableDefinition::new("log");
 
-/// The last snapshot: `meta` and `catalog`, both or neither.
+/// The table with the last snapshot. It contains both `meta` and `catalog`, or neither.
 const SNAPSHOT: TableDefinition<&str, &[u8]> = TableDefinition::new("snapshot");
 const SNAPSHOT_META_KEY: &str = "meta";
 const SNAPSHOT_CATALOG_KEY: &str = "catalog";
 
-/// Who the node of this store is. Written once; a lost store is a lost node, whose id must never
-/// vote again.
+/// The identity of the node that owns this store. The id is written once. If the store is lost, that id must
+/// never vote again.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Identity {
+pub(crate) struct StoreIdentity {
     pub(crate) node_id: u64,
     pub(crate) node_name: String,
 }
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StoreError {
-    #[error("the store can't be read or written")]
+    #[error("cannot read or write the store")]
     Redb(#[source] Box<redb::Error>),
-    #[error("{what} can't be decoded")]
+    #[error("cannot decode {what}")]
     Codec { what: String, source: CodecError },
     #[error("{0}")]
     Inconsistent(String),
-    #[error("the store is in format {found}, this build reads up to {reads}")]
+    #[error("the store is in format {found}, but this build reads only formats up to {reads}")]
     NewerFormat { found: u32, reads: u32 },
 }
 
@@ -114,32 +114,33 @@ from_redb!(
     redb::TransactionError
 );
 
-/// Why the store can't be used any more: which file, the cause, the way out. Outlives the store.
+/// The message of the store's first fatal error, with the file, the cause and the next step. It outlives the
+/// store.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Failure(Arc<OnceLock<String>>);
+pub(crate) struct StoreFailure(Arc<OnceLock<String>>);
 
-impl Failure {
+impl StoreFailure {
     pub(crate) fn text(&self) -> Option<String> {
         self.0.get().cloned()
     }
 }
 
-/// A cheap handle; the database closes with the last one.
+/// A cheap handle to the store. Dropping the last handle closes the database.
 #[derive(Clone, Debug)]
 pub(crate) struct Store(Arc<Inner>);
 
-/// Fields are dropped in this order: the database first, then the directory's lock, then the
-/// signal that both are free.
+/// The field order is the drop order: first the database, then the directory lock, then the signal that both
+/// are released.
 #[derive(Debug)]
 struct Inner {
     db: OpenDatabase,
-    /// For messages.
+    /// The path of the store, for error messages.
     path: PathBuf,
-    failure: Failure,
+    failure: StoreFailure,
     committed: Mutex<Committed>,
-    /// The last entry that a durable snapshot holds.
-    held: watch::Sender<Option<u64>>,
-    pace: Pace,
+    /// The index of the last entry that a durable snapshot includes.
+    snapshot_index: watch::Sender<Option<u64>>,
+    disk_delay: DiskDelay,
     _dir: Option<DataDir>,
     _closed: watch::Sender<()>,
 }
@@ -147,43 +148,49 @@ struct Inner {
 #[derive(Debug, Default)]
 struct Committed {
     last: Option<LogId>,
-    /// What the database holds.
+    /// The value that is saved in the database.
     saved: Option<LogId>,
 }
 
-/// Opens what the backend holds, or makes an empty database of an empty backend. Every page's
-/// checksum is verified: redb may panic later on a page that it trusted.
+/// Opens the database in the backend, or creates one if the backend is empty. Verifies the checksum of every
+/// page, because redb may panic later on a damaged page.
 pub(crate) fn database(backend: impl StorageBackend) -> Result<Database, StoreError> {
     let mut builder = Database::builder();
     builder.set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true);
     Ok(builder.create_with_backend(backend)?)
 }
 
-/// In two phases: with one, redb can't tell a commit that a power cut tore from one that the disk damaged
-/// since, and takes both back. What was acknowledged would be gone, and nobody told.
+/// Begins a write transaction with two-phase commit.
+///
+/// With one phase, redb cannot distinguish a commit torn by a power failure from a commit that the disk
+/// damaged later, and rolls back both. Acknowledged entries would be lost silently.
 fn begin(db: &Database) -> Result<WriteTransaction, redb::TransactionError> {
     let mut txn = db.begin_write()?;
     txn.set_two_phase_commit(true);
     Ok(txn)
 }
 
-/// What a new store is for.
+/// The purpose of a new store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Founding {
-    /// A group of its own.
-    Group,
-    /// Waiting to be added to a group that exists.
-    Waiting,
+pub(crate) enum CreateMode {
+    /// The node starts a new group.
+    NewGroup,
+    /// The node waits to be added to an existing group.
+    JoinGroup,
 }
 
-/// Makes an empty database the store of a new node, in one durable commit.
-pub(crate) fn found(db: &Database, identity: &Identity, founding: Founding) -> Result<(), StoreError> {
+/// Initializes an empty database as the store of a new node, in one durable commit.
+pub(crate) fn initialize(
+    db: &Database,
+    identity: &StoreIdentity,
+    mode: CreateMode,
+) -> Result<(), StoreError> {
     let txn = begin(db)?;
     {
         let mut meta = txn.open_table(META)?;
         meta.insert(FORMAT_KEY, FORMAT.to_le_bytes().as_slice())?;
         meta.insert(IDENTITY_KEY, codec::encode(identity).as_slice())?;
-        if founding == Founding::Waiting {
+        if mode == CreateMode::JoinGroup {
             meta.insert(WAITING_KEY, [].as_slice())?;
         }
         txn.open_table(RAFT)?;
@@ -193,8 +200,8 @@ pub(crate) fn found(db: &Database, identity: &Identity, founding: Founding) -> R
     Ok(txn.commit()?)
 }
 
-/// None in a database in which no node was founded.
-pub(crate) fn identity(db: &Database) -> Result<Option<Identity>, StoreError> {
+/// Returns the node's identity, or `None` if the database was never initialized.
+pub(crate) fn identity(db: &Database) -> Result<Option<StoreIdentity>, StoreError> {
     let txn = db.begin_read()?;
     let meta = match txn.open_table(META) {
         Ok(meta) => meta,
@@ -211,47 +218,60 @@ pub(crate) fn identity(db: &Database) -> Result<Option<Identity>, StoreError> {
     decode("the node's identity", identity.value()).map(Some)
 }
 
-/// Whether the store was made for a node that waits to be added to a group.
-pub(crate) fn waiting(db: &Database) -> Result<bool, StoreError> {
+/// Returns true if the store was created to join an existing group.
+pub(crate) fn was_created_to_join(db: &Database) -> Result<bool, StoreError> {
     let txn = db.begin_read()?;
     Ok(txn.open_table(META)?.get(WAITING_KEY)?.is_some())
 }
 
-/// The name is a label that may change between starts.
-pub(crate) fn rename(db: &Database, identity: &Identity) -> Result<(), StoreError> {
+/// Saves the identity with a new name. The name is only a label and may change between starts.
+pub(crate) fn rename(db: &Database, identity: &StoreIdentity) -> Result<(), StoreError> {
     let txn = begin(db)?;
     txn.open_table(META)?.insert(IDENTITY_KEY, codec::encode(identity).as_slice())?;
     Ok(txn.commit()?)
 }
 
 impl Store {
-    /// The receiver's channel closes when the database is closed and the directory is free.
+    /// Returns the store, and a receiver whose channel closes once the database is closed and the directory
+    /// is unlocked.
     pub(crate) fn new(
         db: Database,
         dir: Option<DataDir>,
         path: &Path,
-        pace: Pace,
+        disk_delay: DiskDelay,
     ) -> Result<(Self, watch::Receiver<()>), StoreError> {
         let (closed, receiver) = watch::channel(());
-        let (path, failure, committed) = (path.to_owned(), Failure::default(), Mutex::default());
-        let held = watch::Sender::default();
+        let (path, failure, committed) = (path.to_owned(), StoreFailure::default(), Mutex::default());
+        let snapshot_index = watch::Sender::default();
         let db = OpenDatabase::new(db);
-        let store =
-            Self(Arc::new(Inner { db, path, failure, committed, held, pace, _dir: dir, _closed: closed }));
-        // One that can't be read is told of by `load`.
+        let store = Self(Arc::new(Inner {
+            db,
+            path,
+            failure,
+            committed,
+            snapshot_index,
+            disk_delay,
+            _dir: dir,
+            _closed: closed,
+        }));
+        // `load` reports an unreadable snapshot.
         let snapshot = store.snapshot().ok().flatten();
-        store.0.held.send_replace(snapshot.and_then(|(meta, _)| meta.last_log_id).map(|id| id.index));
+        store
+            .0
+            .snapshot_index
+            .send_replace(snapshot.and_then(|(meta, _)| meta.last_log_id).map(|id| id.index));
         let saved = store.read_raft(COMMITTED_KEY)?.flatten();
         *store.committed() = Committed { last: saved, saved };
         Ok((store, receiver))
     }
 
-    /// What stopped the node, if its store did.
-    pub(crate) fn failure(&self) -> Failure {
+    /// Returns a handle to the store's first fatal error.
+    pub(crate) fn failure(&self) -> StoreFailure {
         self.0.failure.clone()
     }
 
-    /// Remembers the first error, which openraft then stops at; what follows is its echo.
+    /// Logs an error and converts it for openraft. Only the first error is recorded, because it stops
+    /// openraft and later errors are its consequences.
     fn failed(&self, error: StoreError) -> AnyError {
         let error = OpenError::store(&self.0.path, error);
         let any = AnyError::new(&error);
@@ -266,7 +286,7 @@ impl Store {
         any
     }
 
-    /// One durable commit, or nothing. Takes an unsaved committed position along.
+    /// Runs `change` as one atomic, durable commit. Also saves the commit index if it has changed.
     fn write<T>(
         &self,
         change: impl FnOnce(&WriteTransaction) -> Result<T, StoreError>,
@@ -286,8 +306,11 @@ impl Store {
         Ok(value)
     }
 
-    fn read<T>(&self, look: impl FnOnce(&ReadTransaction) -> Result<T, StoreError>) -> Result<T, StoreError> {
-        without_panic(|| look(&self.0.db.begin_read()?))
+    fn read<T>(
+        &self,
+        query: impl FnOnce(&ReadTransaction) -> Result<T, StoreError>,
+    ) -> Result<T, StoreError> {
+        without_panic(|| query(&self.0.db.begin_read()?))
     }
 
     fn read_raft<T: DeserializeOwned>(&self, key: &'static str) -> Result<Option<T>, StoreError> {
@@ -298,17 +321,18 @@ impl Store {
     }
 
     fn committed(&self) -> MutexGuard<'_, Committed> {
-        // Nothing panics while it is held, and both fields are plain values.
+        // No code panics while it holds the lock, and both fields are plain values.
         self.0.committed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// redb panics on a page that isn't what it wrote. openraft would lose the task that the panic ends, and
-/// go on without it; an error stops it.
+/// Converts a panic in `work` into an error. redb panics on a damaged page. openraft would keep running
+/// without the task that panicked, but it stops on an error.
 fn without_panic<T>(work: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
-    // What redb leaves behind half done is locked and stays so: each later use is an error, too.
-    catch_unwind(AssertUnwindSafe(work))
-        .unwrap_or_else(|_| Err(StoreError::Inconsistent("a page isn't what was written".to_owned())))
+    // Any state that redb leaves half updated stays locked, so every later use also fails.
+    catch_unwind(AssertUnwindSafe(work)).unwrap_or_else(|_| {
+        Err(StoreError::Inconsistent("a database page differs from what was written".to_owned()))
+    })
 }
 
 fn decode<T: DeserializeOwned>(what: &str, bytes: &[u8]) -> Result<T, StoreError> {

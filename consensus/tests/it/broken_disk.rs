@@ -1,5 +1,5 @@
-//! A disk that fails at runtime stops its node, which says so; the others go on, and nothing that was
-//! acknowledged is lost or changed.
+//! Tests of disk failures at runtime. The affected node stops and reports the cause, the other nodes
+//! continue, and no acknowledged command is lost or changed.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use crate::support::disk::Disk;
 use crate::support::fleet::Fleet;
-use crate::support::{SECOND, action, catalog, held, model, options};
+use crate::support::{SECOND, action, catalog, commands_held, model, options};
 
 fn create(name: &str, bytes: usize) -> Action {
     let configs = BTreeMap::from([("client.id".to_owned(), "x".repeat(bytes))]);
@@ -35,11 +35,11 @@ async fn a_full_disk_stops_that_node_only() {
         fleet.until("it has stopped", |_| full.status().stopped.is_some()).await;
         let status = full.status();
         let why = status.stopped.expect("a reason");
-        assert!(why.contains("no space left for memory: free some and start again"), "{why}");
+        assert!(why.contains("no space left for memory: free disk space and restart the node"), "{why}");
         assert_eq!((status.is_leader, status.leader), (false, None));
         assert!(matches!(full.read().await, Err(SubmitError::Stopped)));
-        let answer = full.serve(NodeId(1), bytes::Bytes::from_static(&[])).await;
-        assert!(String::from_utf8_lossy(&answer).contains("no space left for memory"), "{answer:?}");
+        let result = full.serve(NodeId(1), bytes::Bytes::from_static(&[])).await;
+        assert!(String::from_utf8_lossy(&result).contains("no space left for memory"), "{result:?}");
 
         fleet.leader().await.submit(action(4)).await.expect("the others go on");
         fleet.nodes[number].disk.fail(None);
@@ -61,18 +61,18 @@ async fn a_disk_that_fails_in_the_middle_of_a_commit_loses_nothing_acknowledged(
             acknowledged += 1;
         }
         let why = node.status().stopped.expect("a reason");
-        assert!(why.starts_with("can't read or write memory"), "{why}");
+        assert!(why.starts_with("cannot read or write memory"), "{why}");
         assert_eq!(catalog(&node), model(acknowledged), "what it shows is what it acknowledged");
         node.shutdown().await;
         let disk = disk.after_power_cut(operations);
         let again = Consensus::open_on(disk, options()).await.expect("open");
-        let held = held(&catalog(&again));
+        let held = commands_held(&catalog(&again));
         assert!(held == acknowledged || held == acknowledged + 1, "{operations}: {held}, {acknowledged}");
     }
 }
 
 /// The Raft leader has to read again what it has written; its disk was changed meanwhile.
-async fn passed_on_by(change: impl FnOnce(&Disk)) -> String {
+async fn error_after_disk_change(change: impl FnOnce(&Disk)) -> String {
     let fleet = Fleet::of(3, 1).await;
     let leader = fleet.leader().await.clone();
     let away = fleet.a_follower().await;
@@ -97,22 +97,22 @@ async fn passed_on_by(change: impl FnOnce(&Disk)) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn entries_that_the_disk_changed_are_never_passed_on() {
-    let why = passed_on_by(|disk| disk.corrupt_bytes(b'x')).await;
+async fn corrupted_entries_are_never_replicated() {
+    let why = error_after_disk_change(|disk| disk.corrupt_bytes(b'x')).await;
     assert!(why.starts_with("memory is damaged (log entry "), "{why}");
-    assert!(why.contains("doesn't have its checksum") && why.contains("join again as a new one"), "{why}");
+    assert!(why.contains("does not match its checksum") && why.contains("join again as a new node"), "{why}");
 }
 
 #[tokio::test(start_paused = true)]
-async fn pages_that_redb_can_not_make_sense_of_stop_the_node_and_not_a_task_of_it() {
-    let why = passed_on_by(|disk| disk.corrupt_pages(64 * 1024)).await;
+async fn unreadable_redb_pages_stop_the_whole_node() {
+    let why = error_after_disk_change(|disk| disk.corrupt_pages(64 * 1024)).await;
     assert!(why.starts_with("memory is damaged ("), "{why}");
 }
 
-/// Found by the simulation: a page that only the last commit had was taken for a commit that a power cut tore,
-/// and what was acknowledged in it was gone without a word.
+/// Damage to a page of the last commit must not be mistaken for a commit torn by a power cut, because that
+/// would silently drop acknowledged commands.
 #[tokio::test(start_paused = true)]
-async fn a_page_that_is_damaged_while_the_node_is_down_costs_nothing_acknowledged_or_is_told() {
+async fn page_damaged_while_down_loses_nothing_or_is_reported() {
     let disk = Disk::default();
     let options = || options("memory".as_ref());
     let node = Consensus::bootstrap_on(disk.clone(), options()).await.expect("bootstrap");
@@ -124,10 +124,10 @@ async fn a_page_that_is_damaged_while_the_node_is_down_costs_nothing_acknowledge
     let disk = disk.after_power_cut(1);
     let (mut told, mut opened) = (0, 0);
     for page in 0..disk.pages() {
-        for damaged in [disk.without(page), disk.with_a_wrong_bit(page, page * 997 % (8 * 4096))] {
+        for damaged in [disk.with_zeroed_page(page), disk.with_a_wrong_bit(page, page * 997 % (8 * 4096))] {
             match Consensus::open_on(damaged, options()).await {
                 Ok(node) => {
-                    assert_eq!(held(&catalog(&node)), COMMANDS, "page {page}");
+                    assert_eq!(commands_held(&catalog(&node)), COMMANDS, "page {page}");
                     node.shutdown().await;
                     opened += 1;
                 }

@@ -1,16 +1,16 @@
-//! Submitting, reading, watching, stopping: what the handle promises while it runs.
+//! Tests of the `Consensus` handle: submitting, reading, watching and stopping.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Instant;
 
-use catalog::{Action, Outcome, Refusal};
+use catalog::{Action, CommandError, Outcome};
 use consensus::{Consensus, Options, SubmitError};
 use tempfile::TempDir;
 
 use crate::support::disk::Disk;
 use crate::support::fleet::Fleet;
-use crate::support::{SECOND, action, catalog, held, options, submit_range};
+use crate::support::{SECOND, action, catalog, commands_held, options, submit_range};
 
 async fn founded() -> (TempDir, Consensus) {
     let dir = TempDir::new().expect("a directory");
@@ -39,7 +39,7 @@ async fn a_group_of_one_leads_within_a_second_of_founding_and_of_opening() {
 
 /// It hears of no majority, and needs none.
 #[tokio::test(start_paused = true)]
-async fn a_group_of_one_answers_at_once_however_long_it_was_quiet() {
+async fn group_of_one_responds_at_once_after_a_long_idle_time() {
     let node = Consensus::bootstrap_on(Disk::default(), options("memory".as_ref())).await.expect("bootstrap");
     for n in 0..20 {
         tokio::time::sleep(SECOND * 137 / 100).await;
@@ -51,13 +51,13 @@ async fn a_group_of_one_answers_at_once_however_long_it_was_quiet() {
 }
 
 #[tokio::test]
-async fn a_submitted_command_is_applied_when_it_is_answered() {
+async fn command_is_applied_before_submit_returns() {
     let (_dir, consensus) = founded().await;
     let watch = consensus.watch();
     let before = watch.borrow().index;
     assert_eq!(consensus.submit(action(0)).await.expect("submit"), Outcome::Done);
     assert_eq!(watch.borrow().index, before + 1);
-    assert_eq!(held(&watch.borrow().catalog), 1);
+    assert_eq!(commands_held(&watch.borrow().catalog), 1);
     assert_eq!(*consensus.read().await.expect("read"), *watch.borrow().clone());
     assert_eq!(consensus.status().last_applied, before + 1);
 }
@@ -68,9 +68,9 @@ async fn a_refused_command_changes_nothing() {
     submit_range(&consensus, 0..5).await;
     let before = catalog(&consensus);
     let refused = consensus.submit(action(1)).await;
-    assert!(matches!(refused, Err(SubmitError::Refused(Refusal::Exists { .. }))), "{refused:?}");
+    assert!(matches!(refused, Err(SubmitError::Refused(CommandError::Exists { .. }))), "{refused:?}");
     let missing = consensus.submit(Action::DeleteCluster { name: "nobody".into() }).await;
-    assert!(matches!(missing, Err(SubmitError::Refused(Refusal::NotFound { .. }))), "{missing:?}");
+    assert!(matches!(missing, Err(SubmitError::Refused(CommandError::NotFound { .. }))), "{missing:?}");
     assert_eq!(catalog(&consensus), before);
 }
 
@@ -126,7 +126,7 @@ async fn concurrent_submits_are_all_applied_once() {
 }
 
 #[tokio::test]
-async fn after_shutdown_commands_and_reads_are_answered_stopped() {
+async fn commands_and_reads_return_stopped_after_shutdown() {
     let (_dir, consensus) = founded().await;
     submit_range(&consensus, 0..2).await;
     let other = consensus.clone();
@@ -136,7 +136,7 @@ async fn after_shutdown_commands_and_reads_are_answered_stopped() {
     let status = other.status();
     assert_eq!((status.is_leader, status.leader, status.millis_since_quorum_ack), (false, None, None));
     assert_eq!(status.stopped.as_deref(), Some("shut down"));
-    assert_eq!(held(&catalog(&other)), 2, "what was applied can still be seen");
+    assert_eq!(commands_held(&catalog(&other)), 2, "what was applied can still be seen");
     other.shutdown().await;
 }
 

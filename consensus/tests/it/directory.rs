@@ -1,4 +1,4 @@
-//! Every way in which a data directory can't be opened has its own error, which names the way out.
+//! Tests of opening a data directory. Each failure has its own error, which names the next step.
 
 use std::error::Error;
 use std::fs;
@@ -11,7 +11,7 @@ use redb::{Database, TableDefinition};
 use tempfile::TempDir;
 
 use crate::support::disk::Disk;
-use crate::support::{SECOND, action, catalog, held, options, submit_range};
+use crate::support::{SECOND, action, catalog, commands_held, options, submit_range};
 
 const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta");
 const RAFT: TableDefinition<&str, &[u8]> = TableDefinition::new("raft");
@@ -30,7 +30,7 @@ fn store(dir: &TempDir) -> PathBuf {
     dir.path().join("raft.redb")
 }
 
-async fn refusal(dir: &Path) -> OpenError {
+async fn open_error(dir: &Path) -> OpenError {
     Consensus::open(options(dir)).await.err().expect("refused")
 }
 
@@ -45,7 +45,7 @@ fn alter(dir: &TempDir, change: impl FnOnce(&redb::WriteTransaction)) {
 async fn an_empty_or_missing_directory_asks_for_bootstrap() {
     let dir = TempDir::new().expect("a directory");
     for path in [dir.path().to_owned(), dir.path().join("missing")] {
-        let error = refusal(&path).await;
+        let error = open_error(&path).await;
         assert!(matches!(error, OpenError::NotBootstrapped { .. }), "{error:?}");
         assert!(error.to_string().contains("--bootstrap"), "{error}");
         assert!(error.to_string().contains(path.to_str().expect("text")), "{error}");
@@ -54,7 +54,7 @@ async fn an_empty_or_missing_directory_asks_for_bootstrap() {
 }
 
 #[tokio::test]
-async fn bootstrap_opens_what_is_there() {
+async fn bootstrap_opens_an_existing_store() {
     let dir = stopped_node().await;
     let first = Consensus::open(options(dir.path())).await.expect("open");
     let id = first.node_id();
@@ -62,7 +62,7 @@ async fn bootstrap_opens_what_is_there() {
     let renamed = Options { node_name: "node-b".into(), ..options(dir.path()) };
     let again = Consensus::bootstrap(renamed).await.expect("bootstrap");
     assert_eq!((again.node_id(), again.status().node_name.as_str()), (id, "node-b"));
-    assert_eq!(held(&catalog(&again)), 50);
+    assert_eq!(commands_held(&catalog(&again)), 50);
     again.shutdown().await;
     let unnamed = Options { node_name: "host".into(), renames: false, ..options(dir.path()) };
     let again = Consensus::open(unnamed).await.expect("open");
@@ -73,7 +73,7 @@ async fn bootstrap_opens_what_is_there() {
 async fn a_founding_that_was_interrupted_is_done_again() {
     let dir = TempDir::new().expect("a directory");
     fs::write(dir.path().join("raft.redb.new"), "half").expect("written");
-    assert!(matches!(refusal(dir.path()).await, OpenError::NotBootstrapped { .. }));
+    assert!(matches!(open_error(dir.path()).await, OpenError::NotBootstrapped { .. }));
     let consensus = Consensus::bootstrap(options(dir.path())).await.expect("bootstrap");
     submit_range(&consensus, 0..1).await;
     let names: Vec<_> =
@@ -82,7 +82,7 @@ async fn a_founding_that_was_interrupted_is_done_again() {
 }
 
 #[tokio::test]
-async fn the_directory_and_its_files_are_the_owners_alone() {
+async fn only_the_owner_can_access_the_directory_and_its_files() {
     let parent = TempDir::new().expect("a directory");
     let dir = parent.path().join("data");
     let _consensus = Consensus::bootstrap(options(&dir)).await.expect("bootstrap");
@@ -96,9 +96,10 @@ async fn the_directory_and_its_files_are_the_owners_alone() {
 async fn a_directory_in_use_is_refused_and_the_holder_named() {
     let dir = TempDir::new().expect("a directory");
     let holder = Consensus::bootstrap(options(dir.path())).await.expect("bootstrap");
-    for error in
-        [refusal(dir.path()).await, Consensus::bootstrap(options(dir.path())).await.err().expect("refused")]
-    {
+    for error in [
+        open_error(dir.path()).await,
+        Consensus::bootstrap(options(dir.path())).await.err().expect("refused"),
+    ] {
         assert!(matches!(error, OpenError::Locked { .. }), "{error:?}");
         assert!(error.to_string().contains(&format!("(pid {})", std::process::id())), "{error}");
     }
@@ -111,7 +112,7 @@ async fn a_store_of_a_newer_format_is_refused() {
     alter(&dir, |txn| {
         txn.open_table(META).expect("meta").insert("format", 2_u32.to_le_bytes().as_slice()).expect("set");
     });
-    let error = refusal(dir.path()).await;
+    let error = open_error(dir.path()).await;
     assert!(matches!(error, OpenError::NewerFormat { found: 2, reads: 1, .. }), "{error:?}");
     assert!(
         error.to_string().contains("raft.redb is in format 2") && error.to_string().contains("newer"),
@@ -125,7 +126,7 @@ async fn a_value_of_a_newer_codec_is_refused_as_newer_not_as_damage() {
     alter(&dir, |txn| {
         txn.open_table(RAFT).expect("raft").insert("vote", [9_u8, 1, 1].as_slice()).expect("set");
     });
-    let error = refusal(dir.path()).await;
+    let error = open_error(dir.path()).await;
     assert!(matches!(error, OpenError::NewerFormat { found: 9, .. }), "{error:?}");
 }
 
@@ -164,7 +165,7 @@ async fn a_damaged_store_is_refused_and_named() {
         let dir = stopped_node().await;
         damage(&dir);
         let before = fs::read(store(&dir)).expect("readable");
-        let error = refusal(dir.path()).await;
+        let error = open_error(dir.path()).await;
         assert!(matches!(error, OpenError::Corrupt { .. }), "{name}: {error:?}");
         assert!(error.to_string().contains("raft.redb is damaged"), "{name}: {error}");
         let refused = Consensus::bootstrap(options(dir.path())).await.err();
@@ -190,7 +191,7 @@ async fn a_store_with_rotten_bytes_never_opens_with_a_wrong_catalog() {
         fs::write(store(&dir), &image).expect("written");
         match Consensus::open(options(dir.path())).await {
             Ok(consensus) => {
-                assert_eq!(held(&catalog(&consensus)), 50, "rot at {at}");
+                assert_eq!(commands_held(&catalog(&consensus)), 50, "rot at {at}");
                 consensus.shutdown().await;
             }
             Err(OpenError::Corrupt { .. }) => refused += 1,
@@ -205,7 +206,8 @@ async fn a_data_directory_that_is_a_file_is_an_io_error_with_its_path() {
     let dir = TempDir::new().expect("a directory");
     let file = dir.path().join("file");
     fs::write(&file, "").expect("written");
-    for error in [refusal(&file).await, Consensus::bootstrap(options(&file)).await.err().expect("refused")] {
+    for error in [open_error(&file).await, Consensus::bootstrap(options(&file)).await.err().expect("refused")]
+    {
         assert!(matches!(error, OpenError::Io { .. }), "{error:?}");
         assert!(
             error.to_string().contains(file.to_str().expect("text")) && error.source().is_some(),
@@ -215,7 +217,7 @@ async fn a_data_directory_that_is_a_file_is_an_io_error_with_its_path() {
 }
 
 #[tokio::test]
-async fn a_full_disk_and_a_forbidden_file_are_told_apart() {
+async fn full_disk_and_denied_permission_give_different_errors() {
     let full = Disk::default();
     full.fail(Some(ErrorKind::StorageFull));
     let error = Consensus::bootstrap_on(full, options(Path::new("d"))).await.err().expect("refused");
@@ -235,8 +237,8 @@ async fn a_disk_that_fills_up_stops_consensus_and_status_says_why() {
     let consensus = Consensus::bootstrap_on(disk.clone(), options(Path::new("d"))).await.expect("bootstrap");
     submit_range(&consensus, 0..3).await;
     disk.fail(Some(ErrorKind::StorageFull));
-    let answer = consensus.submit(action(3)).await;
-    assert!(matches!(answer, Err(SubmitError::Stopped)), "{answer:?}");
+    let result = consensus.submit(action(3)).await;
+    assert!(matches!(result, Err(SubmitError::Stopped)), "{result:?}");
     let status = consensus.status();
     assert!(!status.is_leader);
     let why = status.stopped.expect("a reason");

@@ -1,8 +1,8 @@
-//! Who leads, and what it takes to change that.
+//! Tests of Raft elections and leadership transfer.
 
 use std::time::Duration;
 
-use catalog::{Action, Duty};
+use catalog::{Action, NodeState};
 use consensus::SubmitError;
 use tokio::time::{Instant, sleep};
 
@@ -31,7 +31,7 @@ async fn a_follower_that_was_cut_off_comes_back_without_an_election() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_follower_that_hears_nothing_of_the_raft_leader_but_is_heard_unseats_nobody() {
+async fn follower_that_can_send_but_not_receive_does_not_unseat_the_leader() {
     for seed in SEEDS {
         let fleet = Fleet::of(3, seed).await;
         let before = fleet.leader().await.status();
@@ -55,7 +55,7 @@ async fn a_dead_raft_leader_is_replaced_within_two_seconds() {
             let old = fleet.leader().await.node_id();
             let died = Instant::now();
             fleet.kill(fleet.number_of(old)).await;
-            fleet.until("another leads", |fleet| fleet.led().is_some()).await;
+            fleet.until("another leads", |fleet| fleet.current_leader().is_some()).await;
             fleet.leader().await.submit(action(1)).await.expect("submit");
             slowest = slowest.max(died.elapsed());
             assert!(died.elapsed() < 2 * SECOND, "seed {seed}: {:?}", died.elapsed());
@@ -67,7 +67,7 @@ async fn a_dead_raft_leader_is_replaced_within_two_seconds() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_isolated_raft_leader_knows_that_it_is_and_takes_no_command_and_no_read() {
+async fn isolated_leader_detects_it_and_rejects_commands_and_reads() {
     for seed in SEEDS {
         let fleet = Fleet::of(3, seed).await;
         let old = fleet.leader().await.clone();
@@ -123,14 +123,17 @@ async fn leadership_goes_to_a_node_that_is_not_about_to_stop_too() {
         let fleet = Fleet::of(3, seed).await;
         let leader = fleet.leader().await;
         let stops = fleet.nodes[fleet.a_follower().await].id;
-        leader.submit(Action::SetDuty { node: stops, duty: Duty::Stops }).await.expect("submit");
+        leader
+            .submit(Action::SetNodeState { node: stops, state: NodeState::Stopping })
+            .await
+            .expect("submit");
         let new = leader.yield_leadership().await.expect("another takes it");
         assert!(new != stops && new != leader.node_id(), "seed {seed}");
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn leadership_stays_where_nobody_can_take_it() {
+async fn leader_stays_if_no_node_can_take_over() {
     let alone = Fleet::founded(1).await;
     assert_eq!(alone.nodes[0].get().yield_leadership().await, None);
     alone.nodes[0].get().submit(action(1)).await.expect("it goes on");

@@ -1,15 +1,16 @@
-//! Any node takes commands and reads; the Raft leader proposes them, once or not at all.
+//! Tests of forwarding. Any node accepts commands and reads, and the Raft leader proposes each command at
+//! most once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 
-use catalog::{Action, Outcome, Refusal};
+use catalog::{Action, CommandError, Outcome};
 use consensus::{Consensus, SubmitError};
 use tokio::time::{Instant, sleep};
 
 use crate::support::SECOND;
-use crate::support::chance::Chance;
 use crate::support::fleet::{Fleet, MS};
+use crate::support::rng::SeededRng;
 
 fn create(name: &str) -> Action {
     Action::CreateCluster { name: name.into(), cluster_id: name.into(), configs: BTreeMap::new() }
@@ -20,14 +21,14 @@ fn holds(consensus: &Consensus, name: &str) -> bool {
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_submits_on_any_node_reads_it_there_at_once() {
+async fn submitted_command_is_readable_at_once_on_the_submitting_node() {
     let fleet = Fleet::of(3, 1).await;
     for (number, node) in fleet.running().enumerate() {
         let name = format!("c{number}");
         assert_eq!(node.submit(create(&name)).await.expect("submit"), Outcome::Done);
         assert!(holds(node, &name), "applied where it was asked");
         let refused = node.submit(create(&name)).await;
-        assert!(matches!(refused, Err(SubmitError::Refused(Refusal::Exists { .. }))), "{refused:?}");
+        assert!(matches!(refused, Err(SubmitError::Refused(CommandError::Exists { .. }))), "{refused:?}");
         for reader in fleet.running() {
             assert!(reader.read().await.expect("read").catalog.clusters.contains_key(&*name));
         }
@@ -46,14 +47,14 @@ async fn a_learner_takes_commands_too() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_raft_leader_proposes_nothing_that_a_member_does_not_know() {
+async fn leader_rejects_commands_above_a_members_level() {
     let fleet = Fleet::of(3, 1).await;
     // Of the first level, as before a fleet is founded.
     let admit = Action::StartNode { node: catalog::NodeId(7), name: "node-7".into() };
     fleet.leader().await.submit(admit).await.expect("admitted");
     let follower = fleet.nodes[fleet.a_follower().await].get();
     let before = fleet.leader().await.status().last_applied;
-    let of_level_2 = Action::SetDuty { node: follower.node_id(), duty: catalog::Duty::Drains };
+    let of_level_2 = Action::SetNodeState { node: follower.node_id(), state: catalog::NodeState::Draining };
     let refused = follower.submit(of_level_2).await.expect_err("refused").to_string();
     assert!(refused.contains("'node-7'") && refused.contains("upgrade it first"), "{refused}");
     assert_eq!(fleet.leader().await.status().last_applied, before, "nothing was proposed");
@@ -81,32 +82,32 @@ async fn a_follower_without_a_raft_leader_says_that_nothing_was_proposed() {
 
 /// What a client was told about a command: only these three.
 #[derive(Default)]
-struct Told {
+struct SubmitOutcomes {
     acknowledged: BTreeSet<String>,
-    surely_not: BTreeSet<String>,
+    not_applied: BTreeSet<String>,
     in_doubt: BTreeSet<String>,
 }
 
-impl Told {
+impl SubmitOutcomes {
     /// Whether the node goes on.
-    fn note(&mut self, name: String, outcome: Result<Outcome, SubmitError>) -> bool {
-        let goes_on = !matches!(outcome, Err(SubmitError::Stopped));
+    fn record(&mut self, name: String, outcome: Result<Outcome, SubmitError>) -> bool {
+        let continues = !matches!(outcome, Err(SubmitError::Stopped));
         match outcome {
             Ok(Outcome::Done) => self.acknowledged.insert(name),
-            Err(SubmitError::NoLeader { .. }) => self.surely_not.insert(name),
+            Err(SubmitError::NoLeader { .. }) => self.not_applied.insert(name),
             Err(SubmitError::Deadline | SubmitError::Stopped) => self.in_doubt.insert(name),
             // Each name is used once: a second application would be refused.
             other => panic!("{name}: {other:?}"),
         };
-        goes_on
+        continues
     }
 }
 
-async fn client(node: Consensus, number: usize, told: Arc<Mutex<Told>>) {
+async fn client(node: Consensus, number: usize, outcomes: Arc<Mutex<SubmitOutcomes>>) {
     for n in 0.. {
         let name = format!("n{number}-{n}");
         let outcome = node.submit(create(&name)).await;
-        if !told.lock().expect("no panic while held").note(name, outcome) {
+        if !outcomes.lock().expect("no panic while held").record(name, outcome) {
             return;
         }
         sleep(3 * MS).await;
@@ -115,33 +116,33 @@ async fn client(node: Consensus, number: usize, told: Arc<Mutex<Told>>) {
 
 /// Clients on all nodes while Raft leaders are killed, cut off and told to hand over, and messages
 /// get lost. Nothing acknowledged is missing (CT-6), nothing refused is there, nothing is there twice.
-async fn under_fire(size: usize, seed: u64) {
+async fn run_with_faults(size: usize, seed: u64) {
     let mut fleet = Fleet::with(size, seed, 60, 20).await;
-    let mut chance = Chance::new(seed ^ 0xf1e1d);
-    let told = Arc::new(Mutex::new(Told::default()));
-    let spawn = |fleet: &Fleet, number: usize, told: &Arc<Mutex<Told>>, round: usize| {
+    let mut rng = SeededRng::new(seed ^ 0xf1e1d);
+    let outcomes = Arc::new(Mutex::new(SubmitOutcomes::default()));
+    let spawn = |fleet: &Fleet, number: usize, told: &Arc<Mutex<SubmitOutcomes>>, round: usize| {
         let name = number + round * 100;
         tokio::spawn(client(fleet.nodes[number].get().clone(), name, told.clone()))
     };
-    let mut clients: Vec<_> = (0..size).map(|number| spawn(&fleet, number, &told, 0)).collect();
+    let mut clients: Vec<_> = (0..size).map(|number| spawn(&fleet, number, &outcomes, 0)).collect();
     fleet.net.lose(2);
     for round in 1..=6 {
-        sleep((200 + u32::try_from(chance.below(1_500)).expect("small")) * MS).await;
+        sleep((200 + u32::try_from(rng.below(1_500)).expect("small")) * MS).await;
         let leader = fleet.leader().await.clone();
-        let victim = match chance.below(3) {
+        let victim = match rng.below(3) {
             0 => fleet.a_follower().await,
             _ => fleet.number_of(leader.node_id()),
         };
-        match chance.below(3) {
+        match rng.below(3) {
             0 => {
                 fleet.kill(victim).await;
-                sleep(u32::try_from(chance.below(3_000)).expect("small") * MS).await;
+                sleep(u32::try_from(rng.below(3_000)).expect("small") * MS).await;
                 fleet.start(victim).await;
-                clients.push(spawn(&fleet, victim, &told, round));
+                clients.push(spawn(&fleet, victim, &outcomes, round));
             }
             1 => {
                 fleet.net.isolate(fleet.nodes[victim].id);
-                sleep(u32::try_from(chance.below(4_000)).expect("small") * MS).await;
+                sleep(u32::try_from(rng.below(4_000)).expect("small") * MS).await;
                 fleet.net.heal();
             }
             _ => drop(leader.yield_leadership().await),
@@ -161,16 +162,16 @@ async fn under_fire(size: usize, seed: u64) {
         let watch = fleet.leader().await.watch();
         watch.borrow().catalog.clusters.keys().map(ToString::to_string).collect()
     };
-    let told = told.lock().expect("no panic while held");
+    let told = outcomes.lock().expect("no panic while held");
     let missing: Vec<_> = told.acknowledged.difference(&applied).collect();
     assert!(missing.is_empty(), "seed {seed}: acknowledged and lost: {missing:?}");
-    let lied: Vec<_> = told.surely_not.intersection(&applied).collect();
+    let lied: Vec<_> = told.not_applied.intersection(&applied).collect();
     assert!(lied.is_empty(), "seed {seed}: applied though surely not proposed: {lied:?}");
     assert!(told.acknowledged.len() > 200, "seed {seed}: {} acknowledged", told.acknowledged.len());
     println!(
         "seed {seed}, {size} nodes: {} acknowledged, {} surely not proposed, {} in doubt of which {} applied",
         told.acknowledged.len(),
-        told.surely_not.len(),
+        told.not_applied.len(),
         told.in_doubt.len(),
         told.in_doubt.intersection(&applied).count()
     );
@@ -179,19 +180,19 @@ async fn under_fire(size: usize, seed: u64) {
 #[tokio::test(start_paused = true)]
 async fn commands_are_applied_once_or_reported_in_doubt_whatever_happens_to_raft_leaders_of_three() {
     for seed in 0..2 {
-        under_fire(3, seed).await;
+        run_with_faults(3, seed).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn commands_are_applied_once_or_reported_in_doubt_whatever_happens_to_raft_leaders_of_five() {
     for seed in 0..1 {
-        under_fire(5, seed).await;
+        run_with_faults(5, seed).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_acknowledged_before_all_nodes_died_at_once_is_read_as_soon_as_anything_is() {
+async fn acknowledged_commands_are_in_the_first_read_after_all_nodes_crash() {
     for seed in 1..=10 {
         let mut fleet = Fleet::of(3, seed).await;
         fleet.leader().await.submit(create("acknowledged")).await.expect("submit");

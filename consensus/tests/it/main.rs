@@ -1,6 +1,7 @@
-//! A Raft group as the node uses it. One binary: each would have openraft and redb compiled anew.
+//! Tests of the Raft group as the node uses it. They share one binary, so that openraft and redb code is
+//! compiled only once.
 
-mod book;
+mod address_book;
 mod broken_disk;
 mod commands;
 mod directory;

@@ -1,9 +1,9 @@
-//! Coming in, voting, leaving; a node that waits; one that was removed.
+//! Tests of membership: waiting to join, joining, voting and removal.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use catalog::{Action, NodeId, Refusal};
+use catalog::{Action, CommandError, NodeId};
 use consensus::{Consensus, MemberError, OpenError, Options, SubmitError};
 use tempfile::TempDir;
 use tokio::time::sleep;
@@ -19,12 +19,12 @@ fn ids(nodes: impl IntoIterator<Item = NodeId>) -> BTreeSet<NodeId> {
 #[tokio::test]
 async fn a_node_that_waits_keeps_its_identity_however_often_it_starts() {
     let dir = TempDir::new().expect("a directory");
-    let first = Consensus::enter(options(dir.path())).await.expect("it waits");
+    let first = Consensus::join(options(dir.path())).await.expect("it waits");
     let (id, status) = (first.node_id(), first.status());
     assert_eq!((status.leader, status.voters, status.stopped), (None, vec![], None));
     first.shutdown().await;
     for _ in 0..2 {
-        let again = Consensus::enter(options(dir.path())).await.expect("it waits");
+        let again = Consensus::join(options(dir.path())).await.expect("it waits");
         assert_eq!(again.node_id(), id);
         again.shutdown().await;
         let opened = Consensus::open(options(dir.path())).await.expect("it waits");
@@ -39,8 +39,8 @@ async fn a_node_that_waits_keeps_its_identity_however_often_it_starts() {
 #[tokio::test(start_paused = true)]
 async fn a_node_that_lost_its_disk_is_another_node() {
     let options = || Options::new(Path::new("memory"), "same-name");
-    let one = Consensus::enter_on(Disk::default(), options()).await.expect("it waits");
-    let other = Consensus::enter_on(Disk::default(), options()).await.expect("it waits");
+    let one = Consensus::join_on(Disk::default(), options()).await.expect("it waits");
+    let other = Consensus::join_on(Disk::default(), options()).await.expect("it waits");
     assert_ne!(one.node_id(), other.node_id(), "so the lost one's votes are never given again");
 }
 
@@ -59,14 +59,14 @@ async fn a_node_that_waits_starts_no_election_and_disturbs_nobody() {
     leader.add_learner(waiting).await.expect("added");
     fleet
         .until("it has caught up", |fleet| {
-            fleet.led().is_some_and(|leader| leader.members().caught_up.contains(&waiting))
+            fleet.current_leader().is_some_and(|leader| leader.members().caught_up.contains(&waiting))
         })
         .await;
     fleet.until_equal().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_learner_is_told_apart_until_it_votes() {
+async fn node_is_reported_as_a_learner_until_it_votes() {
     let mut fleet = Fleet::founded(1).await;
     let founder = fleet.nodes[0].id;
     let learner = fleet.admit().await;
@@ -96,17 +96,19 @@ async fn once_a_node_says_that_three_vote_any_of_them_may_be_lost() {
         let old = fleet.leader().await.clone();
         let ordered = old.clone();
         let change = tokio::spawn(async move { ordered.set_voters(all).await });
-        let is_said = |fleet: &Fleet| fleet.statuses().iter().any(|status| status.settled_voters.len() == 3);
-        fleet.until("one says that three vote", is_said).await;
+        let is_reported =
+            |fleet: &Fleet| fleet.statuses().iter().any(|status| status.settled_voters.len() == 3);
+        fleet.until("one says that three vote", is_reported).await;
         fleet.net.isolate(old.node_id());
-        let is_replaced = |fleet: &Fleet| fleet.led().is_some_and(|new| new.node_id() != old.node_id());
+        let is_replaced =
+            |fleet: &Fleet| fleet.current_leader().is_some_and(|new| new.node_id() != old.node_id());
         fleet.until("another leads", is_replaced).await;
         change.abort();
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn changes_that_would_harm_are_refused() {
+async fn unsafe_membership_changes_are_rejected() {
     let mut fleet = Fleet::of(3, 1).await;
     let waiting = fleet.wait_to_join().await;
     let leader = fleet.leader().await;
@@ -123,8 +125,8 @@ async fn changes_that_would_harm_are_refused() {
     assert_eq!(leader.set_voters(with_waiting).await, Err(MemberError::NotCaughtUp(waiting)));
     assert_eq!(leader.set_voters(BTreeSet::new()).await, Err(MemberError::NoVoters));
     let without_me = all.iter().copied().filter(|id| *id != me).collect();
-    assert_eq!(leader.set_voters(without_me).await, Err(MemberError::Leads));
-    assert_eq!(leader.remove(me).await, Err(MemberError::Leads));
+    assert_eq!(leader.set_voters(without_me).await, Err(MemberError::IsLeader));
+    assert_eq!(leader.remove(me).await, Err(MemberError::IsLeader));
     assert_eq!(leader.members().voters, all);
 }
 
@@ -140,7 +142,7 @@ async fn of_two_changes_at_once_one_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_without_a_quorum_ends_in_doubt_and_in_time() {
+async fn change_without_a_quorum_times_out_as_in_doubt() {
     let mut fleet = Fleet::of(3, 1).await;
     let waiting = fleet.wait_to_join().await;
     let leader = fleet.leader().await.clone();
@@ -180,7 +182,7 @@ async fn a_change_of_voters_that_its_raft_leader_did_not_finish_is_finished_by_t
 }
 
 fn is_refused(removed: &Result<catalog::Outcome, SubmitError>) -> bool {
-    matches!(removed, Err(SubmitError::Refused(Refusal::Illegal(words))) if words.contains("node-0' votes"))
+    matches!(removed, Err(SubmitError::Refused(CommandError::Illegal(words))) if words.contains("node-0' is a voter"))
 }
 
 /// As the coordinator does it; the sets are the planner's.
@@ -192,12 +194,12 @@ async fn the_only_voter_is_removed_once_the_other_votes() {
     let leader = fleet.leader().await.clone();
     let remove = Action::RemoveNode { node: founder, lost: false };
     assert!(is_refused(&leader.submit(remove.clone()).await), "it alone votes");
-    let asked = Action::Asked { through: other, action: Box::new(remove.clone()) };
+    let asked = Action::OperatorRequest { via_node: other, action: Box::new(remove.clone()) };
     assert!(is_refused(&leader.submit(asked).await), "whoever asks for it");
     assert!(is_refused(&fleet.nodes[1].get().submit(remove.clone()).await), "whoever is asked");
     leader.set_voters(ids([founder, other])).await.expect("set");
     assert!(is_refused(&leader.submit(remove.clone()).await), "of two both are needed");
-    assert_eq!(leader.set_voters(ids([other])).await, Err(MemberError::Leads));
+    assert_eq!(leader.set_voters(ids([other])).await, Err(MemberError::IsLeader));
     assert_eq!(leader.yield_leadership().await, Some(other));
     let next = fleet.nodes[1].get().clone();
     next.set_voters(ids([other])).await.expect("set");
@@ -218,7 +220,7 @@ async fn a_voter_is_not_removed_while_the_others_are_no_majority() {
     fleet.kill(down).await;
     sleep(2 * SECOND).await;
     let refused = leader.submit(drained.clone()).await;
-    assert!(matches!(refused, Err(SubmitError::Refused(Refusal::Illegal(_)))), "{refused:?}");
+    assert!(matches!(refused, Err(SubmitError::Refused(CommandError::Illegal(_)))), "{refused:?}");
     fleet.start(down).await;
     sleep(2 * SECOND).await;
     fleet.leader().await.submit(drained).await.expect("now it may");
@@ -244,7 +246,7 @@ async fn a_removed_node_is_refused_and_knows_it() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_learner_that_was_removed_while_it_was_away_is_told_when_it_is_back() {
+async fn learner_removed_while_down_is_notified_on_return() {
     let mut fleet = Fleet::of(3, 1).await;
     let gone = fleet.admit().await;
     let number = fleet.number_of(gone);
@@ -259,7 +261,7 @@ async fn a_learner_that_was_removed_while_it_was_away_is_told_when_it_is_back() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_was_removed_before_it_heard_of_any_voter_asks_the_members_that_it_knows() {
+async fn node_removed_before_it_knows_a_voter_asks_its_known_members() {
     let mut fleet = Fleet::of(3, 1).await;
     let gone = fleet.wait_to_join().await;
     let number = fleet.number_of(gone);

@@ -1,4 +1,4 @@
-//! Stores that earlier builds wrote are read, and gone on with.
+//! Tests that stores written by earlier builds can be opened and written to.
 
 use std::io::Read;
 
@@ -7,27 +7,27 @@ use consensus::Consensus;
 use flate2::read::GzDecoder;
 
 use crate::support::disk::Disk;
-use crate::support::{catalog, held, options, submit_range};
+use crate::support::{catalog, commands_held, options, submit_range};
 
 /// A fleet of one after 50 commands, with a snapshot and entries behind it; its values have no
 /// checksums.
 const WITHOUT_CHECKSUMS: &[u8] = include_bytes!("recorded/store-without-checksums.redb.gz");
-const ITS_NODE: NodeId = NodeId(15_317_215_761_880_227_201);
+const RECORDED_NODE: NodeId = NodeId(15_317_215_761_880_227_201);
 
 fn recorded(gz: &[u8]) -> Disk {
     let mut image = Vec::new();
     GzDecoder::new(gz).read_to_end(&mut image).expect("a recorded store");
-    Disk::holding(image)
+    Disk::from_image(image)
 }
 
 #[tokio::test]
-async fn a_store_without_checksums_opens_and_goes_on() {
+async fn store_without_checksums_opens_and_accepts_commands() {
     let disk = recorded(WITHOUT_CHECKSUMS);
     let node = Consensus::open_on(disk.clone(), options("memory".as_ref())).await.expect("readable");
-    assert_eq!((node.node_id(), node.status().node_name.as_str()), (ITS_NODE, "node-a"));
-    assert_eq!(held(&catalog(&node)), 50);
+    assert_eq!((node.node_id(), node.status().node_name.as_str()), (RECORDED_NODE, "node-a"));
+    assert_eq!(commands_held(&catalog(&node)), 50);
     submit_range(&node, 50..120).await;
     node.shutdown().await;
     let again = Consensus::open_on(disk, options("memory".as_ref())).await.expect("readable");
-    assert_eq!(held(&catalog(&again)), 120);
+    assert_eq!(commands_held(&catalog(&again)), 120);
 }

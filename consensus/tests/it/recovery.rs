@@ -1,4 +1,4 @@
-//! One node goes on alone after the majority is lost for good.
+//! Tests of recovery, in which one node continues alone after the majority is permanently lost.
 
 use catalog::{Action, NodeId, Outcome};
 use consensus::{Consensus, OpenError, RecoverError, recover, recover_on};
@@ -7,10 +7,10 @@ use tokio::time::sleep;
 
 use crate::support::disk::Disk;
 use crate::support::fleet::Fleet;
-use crate::support::{SECOND, action, catalog, held, options, submit_range};
+use crate::support::{SECOND, action, catalog, commands_held, options, submit_range};
 
 #[tokio::test(start_paused = true)]
-async fn the_recovered_node_keeps_what_it_held_and_the_others_are_strangers() {
+async fn recovered_node_keeps_its_catalog_and_rejects_former_members() {
     for seed in 0..5 {
         let mut fleet = Fleet::with(3, seed, 20, 5).await;
         for n in 0..50 {
@@ -25,7 +25,7 @@ async fn the_recovered_node_keeps_what_it_held_and_the_others_are_strangers() {
         }
         let report =
             recover_on(fleet.nodes[survivor].disk.clone(), &fleet.options(survivor)).expect("recovered");
-        assert!(report.changed && report.voted);
+        assert!(report.changed && report.was_voter);
         assert_eq!(report.node_id, fleet.nodes[survivor].id);
         assert_eq!(report.removed.len(), 2);
         assert!(report.not_known_committed <= 3, "{report:?}");
@@ -80,7 +80,7 @@ async fn a_recovered_node_takes_new_members() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_may_never_have_been_acknowledged_is_kept_and_counted() {
+async fn possibly_unacknowledged_entries_are_kept_and_counted() {
     let mut fleet = Fleet::of(3, 1).await;
     let leader = fleet.leader().await.clone();
     fleet.net.isolate(leader.node_id());
@@ -131,7 +131,7 @@ async fn a_learner_may_be_recovered_if_it_holds_the_catalog() {
         fleet.kill(number).await;
     }
     let report = recover_on(fleet.nodes[number].disk.clone(), &fleet.options(number)).expect("recovered");
-    assert!(!report.voted && report.changed);
+    assert!(!report.was_voter && report.changed);
     fleet.start(number).await;
     let node = fleet.nodes[number].get();
     node.submit(action(2)).await.expect("it leads");
@@ -178,7 +178,7 @@ async fn a_node_without_a_name_in_its_catalog_is_refused() {
     let disk = Disk::default();
     let node = Consensus::bootstrap_on(disk.clone(), options("memory".as_ref())).await.expect("bootstrap");
     submit_range(&node, 0..4).await;
-    assert_eq!(held(&catalog(&node)), 4);
+    assert_eq!(commands_held(&catalog(&node)), 4);
     node.shutdown().await;
     let refused = recover_on(disk, &options("memory".as_ref())).expect_err("refused");
     assert!(matches!(refused, RecoverError::NoCatalog(_)), "{refused:?}");

@@ -1,4 +1,4 @@
-//! What reaches the others: snapshots while commands flow, large commands, bounded calls.
+//! Tests of replication: snapshots during writes, large commands and bounded call sizes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -85,7 +85,7 @@ async fn one_huge_command_reaches_all_without_unseating_the_raft_leader() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn members_far_apart_agree() {
+async fn members_agree_despite_high_latency() {
     let fleet = Fleet::of(3, 1).await;
     fleet.net.latency_max(150 * MS);
     let before = fleet.leader().await.status();
@@ -100,7 +100,7 @@ async fn members_far_apart_agree() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn at_rest_members_say_little() {
+async fn idle_members_make_few_calls() {
     let fleet = Fleet::of(3, 1).await;
     sleep(5 * SECOND).await;
     let count = |fleet: &Fleet| fleet.net.calls().values().sum::<u64>();

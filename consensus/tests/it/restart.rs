@@ -1,4 +1,4 @@
-//! What a restart brings back: everything acknowledged, exactly once, in order (CT-1, CT-6).
+//! Tests that a restart restores every acknowledged command exactly once and in order (CT-1, CT-6).
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use consensus::{Consensus, OpenError};
 use tempfile::TempDir;
 
 use crate::support::disk::Disk;
-use crate::support::{action, catalog, held, model, options, still_clock, submit_range};
+use crate::support::{action, catalog, commands_held, fixed_clock, model, options, submit_range};
 
 const CHILD_DIR: &str = "LOCKSTEP_TEST_CHILD_DIR";
 const KILLS: u64 = 12;
@@ -19,7 +19,7 @@ const KILLS: u64 = 12;
 async fn child_that_submits_until_it_is_killed() {
     let Some(dir) = std::env::var_os(CHILD_DIR).map(PathBuf::from) else { return };
     let consensus = Consensus::bootstrap(options(&dir)).await.expect("bootstrap");
-    let mut n = held(&catalog(&consensus));
+    let mut n = commands_held(&catalog(&consensus));
     loop {
         consensus.submit(action(n)).await.expect("submit");
         n += 1;
@@ -66,7 +66,7 @@ async fn acknowledged_commands_survive_kill_9() {
             acknowledged = parse(&line.expect("text"), acknowledged);
         }
         let consensus = Consensus::open(options(dir.path())).await.expect("open after the kill");
-        let held = held(&catalog(&consensus));
+        let held = commands_held(&catalog(&consensus));
         assert!(held >= acknowledged, "round {round}: {acknowledged} acknowledged, {held} held");
         assert!(held <= acknowledged + 1, "one command is under way at a time");
         acknowledged = held;
@@ -108,7 +108,7 @@ async fn reopening_after_many_snapshots_and_purges_gives_an_equal_catalog() {
         assert_eq!(after.catalog, before.catalog);
         assert!(after.index >= before.index);
     }
-    assert_eq!(held(&catalog(&consensus)), 480);
+    assert_eq!(commands_held(&catalog(&consensus)), 480);
 }
 
 #[tokio::test]
@@ -132,21 +132,21 @@ async fn acknowledged_commands_survive_a_power_cut_at_any_write() {
     for seed in 0..3 {
         let disk = Disk::default();
         let dir = PathBuf::from(format!("seed {seed}"));
-        let options = || consensus::Options { clock: still_clock(), ..options(&dir) };
+        let options = || consensus::Options { clock: fixed_clock(), ..options(&dir) };
         let consensus = Consensus::bootstrap_on(disk.clone(), options()).await.expect("bootstrap");
-        disk.start_pictures(seed);
+        disk.start_crash_images(seed);
         for n in 0..150 {
             consensus.submit(action(n)).await.expect("submit");
             disk.set_label(n + 1);
         }
         consensus.shutdown().await;
-        let pictures = disk.pictures();
+        let pictures = disk.crash_images();
         assert!(pictures.len() > 20, "{} pictures", pictures.len());
         for (i, (picture, acknowledged)) in pictures.into_iter().enumerate() {
             let place = format!("seed {seed}, picture {i}, {acknowledged} acknowledged");
             let after =
                 Consensus::open_on(picture, options()).await.unwrap_or_else(|e| panic!("{place}: {e:?}"));
-            let held = held(&catalog(&after));
+            let held = commands_held(&catalog(&after));
             assert!(held >= acknowledged && held <= acknowledged + 1, "{place}: {held} held");
             assert_eq!(catalog(&after), model(held), "{place}");
             after.shutdown().await;

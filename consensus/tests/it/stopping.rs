@@ -1,4 +1,4 @@
-//! A node that is told to stop does so without a word of trouble.
+//! Tests that a node logs no error when it shuts down.
 
 use std::fmt::Write;
 use std::sync::{Arc, Mutex};
@@ -12,15 +12,15 @@ use crate::support::{SECOND, action};
 
 /// Keeps what is logged as an error, but for what nodes say that still run: that another can't be reached.
 #[derive(Clone, Default)]
-struct Errors(Arc<Mutex<Vec<String>>>);
+struct ErrorCollector(Arc<Mutex<Vec<String>>>);
 
-impl Subscriber for Errors {
+impl Subscriber for ErrorCollector {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         *metadata.level() == Level::ERROR && !metadata.target().starts_with("openraft::replication")
     }
 
     fn event(&self, event: &Event<'_>) {
-        let mut line = Line(event.metadata().target().to_owned());
+        let mut line = LogLine(event.metadata().target().to_owned());
         event.record(&mut line);
         if !line.0.contains("error=Unreachable node") {
             self.0.lock().expect("no panic while held").push(line.0);
@@ -37,9 +37,9 @@ impl Subscriber for Errors {
     fn exit(&self, _: &span::Id) {}
 }
 
-struct Line(String);
+struct LogLine(String);
 
-impl Visit for Line {
+impl Visit for LogLine {
     fn record_debug(&mut self, field: &Field, value: &dyn std::fmt::Debug) {
         write!(self.0, " {field}={value:?}").expect("memory");
     }
@@ -48,7 +48,7 @@ impl Visit for Line {
 /// Also the last ones, which have no majority any more, and with commands under way.
 #[tokio::test(start_paused = true)]
 async fn a_stop_logs_no_error() {
-    let errors = Errors::default();
+    let errors = ErrorCollector::default();
     let _log = tracing::subscriber::set_default(errors.clone());
     for seed in 0..10 {
         let fleet = Fleet::of(3, seed).await;

@@ -1,58 +1,61 @@
-//! The one line of `sasl.jaas.config` that Java clients take:
-//! `org.apache.kafka.common.security.plain.PlainLoginModule required username="u" password="p";`
+//! Parses the value of `sasl.jaas.config`, such as `org.apache.kafka.common.security.plain.PlainLoginModule
+//! required username="u" password="p";`.
 //!
-//! Read as Java's tokenizer reads it: values in quotes with backslash escapes, or bare words.
-//! Messages never repeat a part of the line: any of it may be a password in the wrong place.
+//! The syntax follows Java's tokenizer. A value is either a bare word or a quoted string with backslash
+//! escapes. Error messages never include any part of the line, because any part could be a misplaced
+//! password.
 
 use std::iter::Peekable;
 use std::str::Chars;
 
 use super::Mechanism;
-use crate::secret::Secret;
+use crate::config::secret::Secret;
 
-const SHAPE: &str = "must be one line: org.apache.kafka.common.security.scram.ScramLoginModule required \
+const SYNTAX_ERROR: &str = "must be one line: org.apache.kafka.common.security.scram.ScramLoginModule required \
                      username=\"…\" password=\"…\"; (or …plain.PlainLoginModule)";
 
-/// User name and password of the line, for use with `mechanism`.
+/// Returns the user name and the password in `line`, whose login module must match `mechanism`.
 ///
 /// # Errors
-/// What is wrong with it, without its text.
+/// Returns a description of the problem that does not quote the line.
 pub fn parse(line: &str, mechanism: Mechanism) -> Result<(Secret, Secret), String> {
     let mut tokens = Tokens { rest: line.chars().peekable() };
-    let module = tokens.word().ok_or(SHAPE)?;
+    let module = tokens.word().ok_or(SYNTAX_ERROR)?;
     check_module(&module, mechanism)?;
-    let flag = tokens.word().ok_or(SHAPE)?;
+    let flag = tokens.word().ok_or(SYNTAX_ERROR)?;
     if !["required", "requisite", "sufficient", "optional"].iter().any(|f| flag.eq_ignore_ascii_case(f)) {
-        return Err(SHAPE.into());
+        return Err(SYNTAX_ERROR.into());
     }
     let (mut username, mut password) = (None, None);
     while let Some(name) = tokens.word() {
-        if !tokens.takes('=') {
-            return Err(SHAPE.into());
+        if !tokens.consume('=') {
+            return Err(SYNTAX_ERROR.into());
         }
         let value = tokens.value()?;
         match &*name {
             "username" => username = Some(value),
             "password" => password = Some(value),
             "tokenauth" if value.eq_ignore_ascii_case("true") => {
-                return Err("tokenauth (delegation tokens) isn't supported; use a user's own password".into());
+                return Err(
+                    "tokenauth (delegation tokens) is not supported; use the password of a user".into()
+                );
             }
-            // Java passes others to the module, which ignores them.
+            // The Java client passes other options to the login module, which ignores them.
             _ => {}
         }
     }
-    let ended = tokens.takes(';');
-    if tokens.next_is_something() {
+    let ended = tokens.consume(';');
+    if tokens.skip_whitespace_and_peek() {
         return Err(if ended {
-            "must hold one login module, with nothing behind its ';'".into()
+            "must contain one login module and nothing after its ';'".into()
         } else {
-            SHAPE.into()
+            SYNTAX_ERROR.into()
         });
     }
     match (username, password) {
         (Some(username), Some(password)) => Ok((username.as_str().into(), password.as_str().into())),
-        (None, _) => Err("lacks username=\"…\"".into()),
-        (_, None) => Err("lacks password=\"…\"".into()),
+        (None, _) => Err("username=\"…\" is missing".into()),
+        (_, None) => Err("password=\"…\" is missing".into()),
     }
 }
 
@@ -60,9 +63,9 @@ fn check_module(module: &str, mechanism: Mechanism) -> Result<(), String> {
     let fits = match module.rsplit('.').next() {
         Some("PlainLoginModule") => mechanism == Mechanism::Plain,
         Some("ScramLoginModule") => mechanism != Mechanism::Plain,
-        Some("OAuthBearerLoginModule") => return Err("OAUTHBEARER isn't in this version yet".into()),
-        Some("Krb5LoginModule") => return Err("Kerberos (GSSAPI) isn't supported".into()),
-        _ => return Err("its login module must be PlainLoginModule or ScramLoginModule".into()),
+        Some("OAuthBearerLoginModule") => return Err("OAUTHBEARER is not supported in this version".into()),
+        Some("Krb5LoginModule") => return Err("Kerberos (GSSAPI) is not supported".into()),
+        _ => return Err("the login module must be PlainLoginModule or ScramLoginModule".into()),
     };
     match (fits, mechanism) {
         (true, _) => Ok(()),
@@ -76,17 +79,17 @@ struct Tokens<'a> {
 }
 
 impl Tokens<'_> {
-    fn next_is_something(&mut self) -> bool {
+    fn skip_whitespace_and_peek(&mut self) -> bool {
         while self.rest.next_if(|c| c.is_whitespace()).is_some() {}
         self.rest.peek().is_some()
     }
 
-    fn takes(&mut self, wanted: char) -> bool {
-        self.next_is_something() && self.rest.next_if_eq(&wanted).is_some()
+    fn consume(&mut self, wanted: char) -> bool {
+        self.skip_whitespace_and_peek() && self.rest.next_if_eq(&wanted).is_some()
     }
 
     fn word(&mut self) -> Option<String> {
-        self.next_is_something();
+        self.skip_whitespace_and_peek();
         let mut word = String::new();
         while let Some(c) = self.rest.next_if(|c| !c.is_whitespace() && !"=;\"'".contains(*c)) {
             word.push(c);
@@ -95,17 +98,21 @@ impl Tokens<'_> {
     }
 
     fn value(&mut self) -> Result<String, String> {
-        self.next_is_something();
+        self.skip_whitespace_and_peek();
         match self.rest.next_if(|c| "\"'".contains(*c)) {
             Some(quote) => self.quoted(quote),
-            None => self.word().ok_or_else(|| SHAPE.into()),
+            None => self.word().ok_or_else(|| SYNTAX_ERROR.into()),
         }
     }
 
     fn quoted(&mut self, quote: char) -> Result<String, String> {
         let mut text = String::new();
         loop {
-            match self.rest.next().ok_or("a quoted value doesn't end; write a quote inside it as \\\"")? {
+            match self
+                .rest
+                .next()
+                .ok_or("a quoted value has no closing quote; write a quote inside a value as \\\"")?
+            {
                 c if c == quote => return Ok(text),
                 '\\' => text.push(self.escaped()?),
                 c => text.push(c),
@@ -113,7 +120,8 @@ impl Tokens<'_> {
         }
     }
 
-    /// Escapes of `java.io.StreamTokenizer`; any other character stands for itself.
+    /// Reads an escape sequence of `java.io.StreamTokenizer`. Any other character after a backslash is taken
+    /// literally.
     fn escaped(&mut self) -> Result<char, String> {
         let first = self.rest.next().ok_or("a quoted value ends with a backslash; write it as \\\\")?;
         Ok(match first {
@@ -126,7 +134,8 @@ impl Tokens<'_> {
             'v' => '\u{b}',
             '0'..='7' => {
                 let mut code = first.to_digit(8).unwrap_or(0);
-                // Three digits up to \377, two beyond.
+                // An octal escape has up to three digits if it starts with 0 to 3 (at most \377), and up to
+                // two digits otherwise.
                 let more = if first <= '3' { 2 } else { 1 };
                 for _ in 0..more {
                     let Some(digit) = self.rest.next_if(|c| c.is_digit(8)) else { break };
@@ -150,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_that_java_takes_are_taken() {
+    fn lines_that_java_accepts_are_accepted() {
         let plain = "org.apache.kafka.common.security.plain.PlainLoginModule required ";
         for (options, username, password) in [
             (r#"username="alice" password="secret";"#, "alice", "secret"),
@@ -165,26 +174,26 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_told_without_repeating_the_line() {
+    fn errors_do_not_quote_the_line() {
         let plain = "a.PlainLoginModule required";
         for (line, message) in [
-            ("hunter2", "its login module must be PlainLoginModule or ScramLoginModule"),
-            ("PlainLoginModule hunter2", SHAPE),
-            (&format!("{plain} username=\"a\";"), "lacks password=\"…\""),
-            (&format!("{plain} password=\"hunter2\";"), "lacks username=\"…\""),
+            ("hunter2", "the login module must be PlainLoginModule or ScramLoginModule"),
+            ("PlainLoginModule hunter2", SYNTAX_ERROR),
+            (&format!("{plain} username=\"a\";"), "password=\"…\" is missing"),
+            (&format!("{plain} password=\"hunter2\";"), "username=\"…\" is missing"),
             (
                 &format!("{plain} username=\"a\" password=\"hunter2"),
-                "a quoted value doesn't end; write a quote inside it as \\\"",
+                "a quoted value has no closing quote; write a quote inside a value as \\\"",
             ),
-            (&format!("{plain} username=\"a\" password=hunter2 hunter2;"), SHAPE),
+            (&format!("{plain} username=\"a\" password=hunter2 hunter2;"), SYNTAX_ERROR),
             (
                 &format!("{plain} username=\"a\" password=\"hunter2\"; {plain};"),
-                "must hold one login module, with nothing behind its ';'",
+                "must contain one login module and nothing after its ';'",
             ),
             ("a.ScramLoginModule required;", "sasl.mechanism PLAIN needs PlainLoginModule"),
-            ("com.sun.security.auth.module.Krb5LoginModule required;", "Kerberos (GSSAPI) isn't supported"),
-            ("a.OAuthBearerLoginModule required;", "OAUTHBEARER isn't in this version yet"),
-            ("", SHAPE),
+            ("com.sun.security.auth.module.Krb5LoginModule required;", "Kerberos (GSSAPI) is not supported"),
+            ("a.OAuthBearerLoginModule required;", "OAUTHBEARER is not supported in this version"),
+            ("", SYNTAX_ERROR),
         ] {
             let error = read(line, Mechanism::Plain).expect_err(line);
             assert_eq!(error, message, "{line}");
@@ -196,7 +205,7 @@ mod tests {
         assert_eq!(wrong, "sasl.mechanism SCRAM-SHA-512 needs ScramLoginModule");
     }
 
-    /// As Java's tokenizer would have it written: what could end the value is escaped.
+    /// Quotes the text for Java's tokenizer, and escapes every character that could end the value.
     fn quoted(text: &str) -> String {
         let escaped: String = text
             .chars()
@@ -209,7 +218,7 @@ mod tests {
         format!("\"{escaped}\"")
     }
 
-    /// Any text, with what means something to the tokenizer more often than chance has it.
+    /// Generates arbitrary text in which the tokenizer's special characters are frequent.
     fn texts() -> impl Strategy<Value = String> {
         let special = prop::sample::select(vec!['"', '\'', '\\', '\n', ';', '=', ' ', '0', 't']);
         let char = prop_oneof![2 => special, 1 => any::<char>()];
@@ -218,7 +227,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_line_that_was_written_is_read_back(username in texts(), password in texts()) {
+        fn quoted_credentials_round_trip(username in texts(), password in texts()) {
             let (u, p) = (quoted(&username), quoted(&password));
             for line in [
                 format!("a.ScramLoginModule required username={u} password={p};"),
@@ -228,9 +237,9 @@ mod tests {
             }
         }
 
-        /// Neither does a message repeat what may be a password in the wrong place.
+        /// An error message must not include text that could be a misplaced password.
         #[test]
-        fn rubbish_is_an_error_without_the_line(
+        fn errors_for_random_input_do_not_quote_the_line(
             parts in prop::collection::vec(
                 prop_oneof![
                     Just("a.PlainLoginModule".to_owned()),

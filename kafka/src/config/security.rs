@@ -1,13 +1,13 @@
-//! The keys about security: which protocol, who we are, whom we trust.
+//! Parses the security keys of a client config: the protocol, the client's credentials and the trusted CAs.
 //!
-//! Contradictions are errors rather than one key silently winning: a forgotten
-//! `security.protocol` must not send a password to nowhere or records over a readable line.
+//! Keys that contradict each other are an error. If one key silently won, a forgotten `security.protocol`
+//! could leave a password unused or send records unencrypted.
 
 use std::collections::BTreeMap;
 
 use super::{ConfigError, NO_REFERENCE, is_reference};
-use crate::secret::Value;
-use crate::{sasl, tls};
+use crate::config::secret::SecretValue;
+use crate::net::{sasl, tls};
 
 const SASL_KEYS: [&str; 4] = ["sasl.mechanism", "sasl.jaas.config", "sasl.username", "sasl.password"];
 const TLS_KEYS: [&str; 10] = [
@@ -23,7 +23,7 @@ const TLS_KEYS: [&str; 10] = [
     "ssl.key.password",
 ];
 
-/// How connections are made safe. PLAINTEXT is neither TLS nor SASL.
+/// The TLS and SASL settings of a client. With the protocol PLAINTEXT, both are `None`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Security {
     pub tls: Option<TlsSettings>,
@@ -32,19 +32,19 @@ pub struct Security {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsSettings {
-    /// PEM certificates of the CAs that are trusted; the system's without.
-    pub trust: Option<Value>,
-    /// What we show to brokers that ask for a certificate.
-    pub identity: Option<Identity>,
-    /// False: any name is taken, the chain of trust is verified all the same.
+    /// The trusted CA certificates in PEM. If this is `None`, the system's CAs are trusted.
+    pub trust: Option<SecretValue>,
+    /// The client certificate and key for brokers that request a certificate.
+    pub identity: Option<ClientIdentity>,
+    /// If this is false, any host name is accepted. The certificate chain is still verified.
     pub verify_host_name: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Identity {
-    pub key: Value,
-    /// Leaf first. Without: in the file that holds the key.
-    pub chain: Option<Value>,
+pub struct ClientIdentity {
+    pub key: SecretValue,
+    /// The certificate chain, leaf first. If this is `None`, the chain is in the same file as the key.
+    pub chain: Option<SecretValue>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,12 +62,12 @@ pub struct SaslSettings {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Credentials {
-    Jaas(Value),
-    Pair { username: Value, password: Value },
+    Jaas(SecretValue),
+    Pair { username: SecretValue, password: SecretValue },
 }
 
 impl Mechanism {
-    /// As brokers and configurations spell it.
+    /// Returns the name of the mechanism as Kafka spells it.
     pub fn name(self) -> &'static str {
         match self {
             Self::Plain => "PLAIN",
@@ -83,10 +83,12 @@ impl Mechanism {
         }
         let instead = "use SCRAM-SHA-512, SCRAM-SHA-256 or PLAIN";
         Err(match text.to_ascii_uppercase().as_str() {
-            "OAUTHBEARER" => format!("OAUTHBEARER isn't in this version yet; {instead}"),
-            "GSSAPI" => format!("GSSAPI (Kerberos) isn't supported; {instead}"),
-            "AWS_MSK_IAM" => format!("AWS_MSK_IAM is a vendor's mechanism and isn't supported; {instead}"),
-            _ => format!("isn't a mechanism that lockstep knows; {instead}"),
+            "OAUTHBEARER" => format!("OAUTHBEARER is not supported in this version; {instead}"),
+            "GSSAPI" => format!("GSSAPI (Kerberos) is not supported; {instead}"),
+            "AWS_MSK_IAM" => {
+                format!("AWS_MSK_IAM is a vendor-specific mechanism and is not supported; {instead}")
+            }
+            _ => format!("unknown mechanism; {instead}"),
         })
     }
 }
@@ -94,7 +96,7 @@ impl Mechanism {
 impl Security {
     pub(super) fn from_configs(configs: &BTreeMap<String, String>) -> Result<Self, ConfigError> {
         let keys = Keys(configs);
-        let protocol = keys.word("security.protocol")?.unwrap_or("PLAINTEXT").to_ascii_uppercase();
+        let protocol = keys.keyword("security.protocol")?.unwrap_or("PLAINTEXT").to_ascii_uppercase();
         let (uses_tls, uses_sasl) = match &*protocol {
             "PLAINTEXT" => (false, false),
             "SSL" => (true, false),
@@ -108,17 +110,17 @@ impl Security {
         let unused = |given: &[&'static str], what: &str, instead: &str| {
             let key = given.iter().find(|key| keys.get(key).is_some())?;
             let message = format!(
-                "has no effect: security.protocol {protocol} uses no {what}; set that to {instead}, or \
-                    leave this out"
+                "has no effect because security.protocol {protocol} does not use {what}; set \
+                 security.protocol to {instead}, or remove this key"
             );
             Some(ConfigError::new(key, message))
         };
-        let wrong = if !uses_sasl {
+        let unused_key_error = if !uses_sasl {
             unused(&SASL_KEYS, "SASL", if uses_tls { "SASL_SSL" } else { "SASL_SSL or SASL_PLAINTEXT" })
         } else {
             None
         };
-        let wrong = wrong.or_else(|| {
+        let wrong = unused_key_error.or_else(|| {
             let instead = if uses_sasl { "SASL_SSL" } else { "SSL or SASL_SSL" };
             if uses_tls { None } else { unused(&TLS_KEYS, "TLS", instead) }
         });
@@ -133,39 +135,40 @@ impl Security {
     }
 }
 
-/// `https`, or nothing as in Java and `none` as in librdkafka for no check.
+/// Returns true if host names must be verified. The value `https` enables the check. An empty value (Java
+/// client) or `none` (librdkafka) disables it.
 fn verify_host_name(keys: &Keys<'_>) -> Result<bool, ConfigError> {
     let key = "ssl.endpoint.identification.algorithm";
     match keys.0.get(key).map(|text| text.trim().to_ascii_lowercase()).as_deref() {
         None | Some("https") => Ok(true),
         Some("" | "none") => Ok(false),
-        Some(_) => Err(ConfigError::new(key, "must be https, or none (or empty) to take any host name")),
+        Some(_) => Err(ConfigError::new(key, "must be https, or none (or empty) to accept any host name")),
     }
 }
 
 impl TlsSettings {
     fn from_keys(keys: &Keys<'_>, verify_host_name: bool) -> Result<Self, ConfigError> {
-        check_store(keys, "ssl.truststore.type", "ssl.truststore.location", &tls::convert_trust)?;
-        check_store(keys, "ssl.keystore.type", "ssl.keystore.location", &tls::convert_identity)?;
+        check_store(keys, "ssl.truststore.type", "ssl.truststore.location", &tls::trust_store_error)?;
+        check_store(keys, "ssl.keystore.type", "ssl.keystore.location", &tls::key_store_error)?;
         for key in ["ssl.truststore.password", "ssl.keystore.password"] {
             if keys.get(key).is_some() {
-                return Err(ConfigError::new(key, "PEM has no store password; leave it out"));
+                return Err(ConfigError::new(key, "PEM files have no store password; remove this key"));
             }
         }
         if keys.get("ssl.key.password").is_some() {
-            return Err(ConfigError::new("ssl.key.password", tls::DECRYPT));
+            return Err(ConfigError::new("ssl.key.password", tls::ENCRYPTED_KEY_ERROR));
         }
-        let trust = either(keys, "ssl.truststore.certificates", "ssl.truststore.location")?;
-        let settings = Self { trust, identity: Identity::from_keys(keys)?, verify_host_name };
+        let trust = text_or_location(keys, "ssl.truststore.certificates", "ssl.truststore.location")?;
+        let settings = Self { trust, identity: ClientIdentity::from_keys(keys)?, verify_host_name };
         tls::check_literals(&settings)?;
         Ok(settings)
     }
 }
 
-impl Identity {
+impl ClientIdentity {
     fn from_keys(keys: &Keys<'_>) -> Result<Option<Self>, ConfigError> {
         let (key, chain) = ("ssl.keystore.key", "ssl.keystore.certificate.chain");
-        let key_value = either(keys, key, "ssl.keystore.location")?;
+        let key_value = text_or_location(keys, key, "ssl.keystore.location")?;
         let chain_value = keys.value(chain)?;
         match (key_value, chain_value) {
             (None, None) => Ok(None),
@@ -174,7 +177,10 @@ impl Identity {
                 Ok(Some(Self { key: value, chain: Some(chain) }))
             }
             (Some(file), Some(_)) => {
-                let message = format!("the file of {} holds the chain too; leave one out", file.key());
+                let message = format!(
+                    "the file in {} already contains the chain; remove one of the two keys",
+                    file.key()
+                );
                 Err(ConfigError::new(chain, message))
             }
             (Some(_), None) => {
@@ -190,8 +196,11 @@ impl Identity {
 impl SaslSettings {
     fn from_keys(keys: &Keys<'_>) -> Result<Self, ConfigError> {
         let required = |key: &str, what: &str| ConfigError::new(key, format!("required: {what}"));
-        let mechanism = keys.word("sasl.mechanism")?.ok_or_else(|| {
-            required("sasl.mechanism", "SCRAM-SHA-512, SCRAM-SHA-256 or PLAIN, as the listener offers")
+        let mechanism = keys.keyword("sasl.mechanism")?.ok_or_else(|| {
+            required(
+                "sasl.mechanism",
+                "SCRAM-SHA-512, SCRAM-SHA-256 or PLAIN, whichever the listener supports",
+            )
         })?;
         let mechanism = Mechanism::parse(mechanism).map_err(|m| ConfigError::new("sasl.mechanism", m))?;
         let pair = (keys.value("sasl.username")?, keys.value("sasl.password")?);
@@ -199,7 +208,7 @@ impl SaslSettings {
             (Some(jaas), (None, None)) => Credentials::Jaas(jaas),
             (None, (Some(username), Some(password))) => Credentials::Pair { username, password },
             (Some(_), _) => {
-                let message = "give either it or sasl.username and sasl.password";
+                let message = "set either this key or sasl.username and sasl.password, not both";
                 return Err(ConfigError::new("sasl.jaas.config", message));
             }
             (None, (Some(_), None)) => {
@@ -207,7 +216,10 @@ impl SaslSettings {
             }
             (None, (None, Some(_))) => return Err(required("sasl.username", "the user of sasl.password")),
             (None, (None, None)) => {
-                return Err(required("sasl.username", "with sasl.password, or a sasl.jaas.config line"));
+                return Err(required(
+                    "sasl.username",
+                    "set it together with sasl.password, or set sasl.jaas.config",
+                ));
             }
         };
         let settings = Self { mechanism, credentials };
@@ -216,41 +228,49 @@ impl SaslSettings {
     }
 }
 
-/// A PEM text or reference under one key, or a file's path under the other.
-fn either(keys: &Keys<'_>, text: &'static str, location: &'static str) -> Result<Option<Value>, ConfigError> {
+/// Returns the PEM text or reference under the key `text`, or the file under the key `location`. At most one
+/// of the two keys may be set.
+fn text_or_location(
+    keys: &Keys<'_>,
+    text: &'static str,
+    location: &'static str,
+) -> Result<Option<SecretValue>, ConfigError> {
     match (keys.value(text)?, keys.get(location)) {
-        (Some(_), Some(_)) => Err(ConfigError::new(location, format!("give either it or {text}"))),
+        (Some(_), Some(_)) => {
+            Err(ConfigError::new(location, format!("set either this key or {text}, not both")))
+        }
         (Some(value), None) => Ok(Some(value)),
-        // It is a reference to a file with or without saying so.
+        // A location is always a file, so the `file:` prefix is optional.
         (None, Some(path)) => {
             let path = path.trim();
-            Value::at(location, path.strip_prefix("file:").unwrap_or(path)).map(Some)
+            SecretValue::from_file(location, path.strip_prefix("file:").unwrap_or(path)).map(Some)
         }
         (None, None) => Ok(None),
     }
 }
 
-/// Refuses the Java store formats by their type or file name, with the command that converts them.
+/// Rejects Java's store formats, which it recognizes by the type key or the file extension. The error
+/// includes the command that converts the store to PEM.
 fn check_store(
     keys: &Keys<'_>,
     type_key: &'static str,
     location: &'static str,
-    convert: &dyn Fn(tls::Store, &str) -> String,
+    convert: &dyn Fn(tls::StoreFormat, &str) -> String,
 ) -> Result<(), ConfigError> {
     let path = keys.get(location).map(str::trim);
     let by_name = || {
         let name = path?.to_ascii_lowercase();
         match name.rsplit_once('.')?.1 {
-            "jks" => Some((location, tls::Store::Jks)),
-            "p12" | "pfx" | "pkcs12" => Some((location, tls::Store::Pkcs12)),
+            "jks" => Some((location, tls::StoreFormat::Jks)),
+            "p12" | "pfx" | "pkcs12" => Some((location, tls::StoreFormat::Pkcs12)),
             _ => None,
         }
     };
-    let found = match keys.word(type_key)?.map(str::to_ascii_uppercase).as_deref() {
+    let found = match keys.keyword(type_key)?.map(str::to_ascii_uppercase).as_deref() {
         None => by_name(),
         Some("PEM") => None,
-        Some("JKS") => Some((type_key, tls::Store::Jks)),
-        Some("PKCS12") => Some((type_key, tls::Store::Pkcs12)),
+        Some("JKS") => Some((type_key, tls::StoreFormat::Jks)),
+        Some("PKCS12") => Some((type_key, tls::StoreFormat::Pkcs12)),
         Some(_) => return Err(ConfigError::new(type_key, "must be PEM")),
     };
     match found {
@@ -262,23 +282,24 @@ fn check_store(
 struct Keys<'a>(&'a BTreeMap<String, String>);
 
 impl Keys<'_> {
-    /// As given: blanks may belong to a password.
+    /// Returns the value unless it is blank. The value is not trimmed, because spaces can be part of a
+    /// password.
     fn get(&self, key: &str) -> Option<&str> {
         self.0.get(key).map(String::as_str).filter(|text| !text.trim().is_empty())
     }
 
-    /// A value out of a small set, which must not be a reference.
-    fn word(&self, key: &'static str) -> Result<Option<&str>, ConfigError> {
+    /// Returns the trimmed value of a key that has a fixed set of values. A reference is an error.
+    fn keyword(&self, key: &'static str) -> Result<Option<&str>, ConfigError> {
         match self.get(key).map(str::trim) {
             Some(text) if is_reference(text) => Err(ConfigError::new(key, NO_REFERENCE)),
             text => Ok(text),
         }
     }
 
-    fn value(&self, key: &'static str) -> Result<Option<Value>, ConfigError> {
+    fn value(&self, key: &'static str) -> Result<Option<SecretValue>, ConfigError> {
         let value = self.get(key).map(|text| {
             let trimmed = text.trim();
-            Value::new(key, if is_reference(trimmed) { trimmed } else { text })
+            SecretValue::new(key, if is_reference(trimmed) { trimmed } else { text })
         });
         value.transpose()
     }

@@ -1,38 +1,39 @@
-//! Whatever error code a broker answers with, in whichever response: it reaches the caller as that
-//! code, and is never taken for success. What the caller does about it is decided in `actors`.
+//! Tests that every error code in every response reaches the caller unchanged and is never treated as
+//! success. The `actors` crate decides how to react to each code.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI16, Ordering};
 
 use bytes::Bytes;
+use kafka::api::fetch::{FetchLimits, FetchPosition, FetchSession, Isolation, TopicPartition};
+use kafka::api::produce::{self, PartitionBatch};
+use kafka::api::topics::{self, TopicAdminError};
+use kafka::api::transactions::{self, TransactionalIdentity};
+use kafka::api::{create_topics, offsets, producers};
 use kafka::client::{Client, Dial, DialFuture};
-use kafka::connection::BoxedStream;
-use kafka::cut;
-use kafka::fetch::{FetchLimits, Isolation, Position, Session, TopicPartition};
-use kafka::filler::filler_batch;
-use kafka::produce::{self, Part};
-use kafka::topics::{self, CreateError};
-use kafka::transactions::{self, Transactional};
-use kafka::{ClientConfig, Error, ErrorCode, creations, offsets, producers};
+use kafka::net::connection::BoxedStream;
+use kafka::record::filler::filler_batch;
+use kafka::record::split;
+use kafka::{ClientConfig, Error, ErrorCode};
 use kafka_protocol::messages::{self as m, ApiKey, BrokerId, TopicName};
 use kafka_protocol::protocol::{Encodable, StrBytes};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
 const TOPIC: &str = "orders";
-/// Added to a code that a fetch response is to carry for the whole request, not for a partition.
-const WHOLE: i16 = 10_000;
-/// What is never an error here.
+/// This is added to a code to put it at the top level of a fetch response instead of in a partition.
+const TOP_LEVEL: i16 = 10_000;
+/// An API whose response never has an error here. Selecting it disables the injected error.
 const NONE: ApiKey = ApiKey::ApiVersions;
 
-/// Which response carries which error code; all others are of success.
+/// The error code to inject and the API whose response carries it. All other responses are successful.
 #[derive(Default)]
-struct Refusal {
+struct InjectedError {
     key: AtomicI16,
     code: AtomicI16,
 }
 
-impl Refusal {
+impl InjectedError {
     fn set(&self, key: ApiKey, code: i16) {
         self.key.store(key as i16, Ordering::Relaxed);
         self.code.store(code, Ordering::Relaxed);
@@ -43,7 +44,7 @@ impl Refusal {
     }
 }
 
-struct Broker(Arc<Refusal>);
+struct Broker(Arc<InjectedError>);
 
 impl Dial for Broker {
     fn dial(&self, _: Arc<str>) -> DialFuture {
@@ -53,13 +54,13 @@ impl Dial for Broker {
     }
 }
 
-/// Answers until the client closes.
-async fn serve(mut stream: DuplexStream, refusal: Arc<Refusal>) {
+/// Serves requests until the client closes the connection.
+async fn serve(mut stream: DuplexStream, injected: Arc<InjectedError>) {
     while let Ok(length) = stream.read_i32().await {
         let mut request = vec![0; length as usize];
         stream.read_exact(&mut request).await.expect("the whole request");
         let key = ApiKey::try_from(i16::from_be_bytes([request[0], request[1]])).expect("a known request");
-        let (body, flexible) = answer(key, refusal.code_in(key));
+        let (body, flexible) = response_body(key, injected.code_in(key));
         let mut frame = ((4 + usize::from(flexible) + body.len()) as i32).to_be_bytes().to_vec();
         frame.extend_from_slice(&request[4..8]);
         if flexible {
@@ -80,12 +81,12 @@ fn topic() -> TopicName {
 
 fn encode(response: &impl Encodable, version: i16) -> Vec<u8> {
     let mut out = Vec::new();
-    response.encode(&mut out, version).expect("a response of ours");
+    response.encode(&mut out, version).expect("an encodable response");
     out
 }
 
-/// Body and whether its header has tags.
-fn answer(key: ApiKey, code: i16) -> (Vec<u8>, bool) {
+/// Returns the response body, and whether its header is flexible.
+fn response_body(key: ApiKey, code: i16) -> (Vec<u8>, bool) {
     match key {
         ApiKey::ApiVersions => (api_versions(), false),
         ApiKey::Metadata => (metadata(code), true),
@@ -119,12 +120,12 @@ fn answer(key: ApiKey, code: i16) -> (Vec<u8>, bool) {
             (encode(&m::IncrementalAlterConfigsResponse::default().with_responses(vec![result]), 0), false)
         }
         ApiKey::EndTxn => (encode(&m::EndTxnResponse::default().with_error_code(code), 1), false),
-        _ => of_partition(key, code),
+        _ => partition_response_body(key, code),
     }
 }
 
-/// Responses with an error code for each partition.
-fn of_partition(key: ApiKey, code: i16) -> (Vec<u8>, bool) {
+/// Returns the body of a response that has an error code for each partition.
+fn partition_response_body(key: ApiKey, code: i16) -> (Vec<u8>, bool) {
     match key {
         ApiKey::ListOffsets => {
             use m::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
@@ -187,11 +188,11 @@ fn of_partition(key: ApiKey, code: i16) -> (Vec<u8>, bool) {
             let partition = PartitionData::default().with_error_code(code).with_records(Some(Bytes::new()));
             let topic =
                 FetchableTopicResponse::default().with_topic(topic()).with_partitions(vec![partition]);
-            let whole = if code > WHOLE { code - WHOLE } else { 0 };
-            let response = m::FetchResponse::default().with_error_code(whole).with_responses(vec![topic]);
+            let top_level = if code > TOP_LEVEL { code - TOP_LEVEL } else { 0 };
+            let response = m::FetchResponse::default().with_error_code(top_level).with_responses(vec![topic]);
             (encode(&response, 11), false)
         }
-        other => panic!("{other:?} was not to be asked"),
+        other => panic!("unexpected request {other:?}"),
     }
 }
 
@@ -233,16 +234,16 @@ fn metadata(code: i16) -> Vec<u8> {
     encode(&response, 12)
 }
 
-fn client(refusal: &Arc<Refusal>) -> Client {
+fn client(injected: &Arc<InjectedError>) -> Client {
     let configs = BTreeMap::from([("bootstrap.servers".to_owned(), "b:9092".to_owned())]);
-    Client::new(ClientConfig::from_configs(&configs).expect("configs"), Arc::new(Broker(refusal.clone())))
+    Client::new(ClientConfig::from_configs(&configs).expect("configs"), Arc::new(Broker(injected.clone())))
 }
 
-fn transactional() -> Transactional {
-    Transactional { id: "id".into(), producer_id: 7, producer_epoch: 1 }
+fn transactional() -> TransactionalIdentity {
+    TransactionalIdentity { id: "id".into(), producer_id: 7, producer_epoch: 1 }
 }
 
-/// The code that a call ended with; 0 when it succeeded.
+/// Returns the error code of a call, or 0 if the call succeeded.
 fn code_of<T>(result: Result<T, Error>) -> i16 {
     match result {
         Ok(_) => 0,
@@ -251,16 +252,16 @@ fn code_of<T>(result: Result<T, Error>) -> i16 {
     }
 }
 
-fn created<T>(result: Result<T, CreateError>) -> i16 {
+fn admin_code_of<T>(result: Result<T, TopicAdminError>) -> i16 {
     match result {
         Ok(_) => 0,
-        Err(CreateError::Refused { code, .. }) => code.0,
-        Err(CreateError::Failed(other)) => panic!("no code: {other}"),
+        Err(TopicAdminError::Refused { code, .. }) => code.0,
+        Err(TopicAdminError::Failed(other)) => panic!("no code: {other}"),
     }
 }
 
-/// Asks so that the response of this kind is awaited, and returns the code it gave.
-async fn ask(client: &Client, key: ApiKey) -> i16 {
+/// Makes a call that sends a request of this type, and returns the resulting error code.
+async fn call_api(client: &Client, key: ApiKey) -> i16 {
     let connection = client.control(1).await.expect("a connection");
     match key {
         ApiKey::Metadata => match &client.metadata(Some(&[TOPIC])).await.expect("metadata").topics[TOPIC] {
@@ -271,13 +272,13 @@ async fn ask(client: &Client, key: ApiKey) -> i16 {
             code_of(producers::init_producer_id(client, "id", None).await)
         }
         ApiKey::CreateTopics => {
-            created(creations::create_topic(client, TOPIC, 1, None, &BTreeMap::new(), false).await)
+            admin_code_of(create_topics::create_topic(client, TOPIC, 1, None, &BTreeMap::new(), false).await)
         }
-        ApiKey::CreatePartitions => created(topics::create_partitions(client, TOPIC, 2, None).await),
+        ApiKey::CreatePartitions => admin_code_of(topics::create_partitions(client, TOPIC, 2, None).await),
         ApiKey::DescribeConfigs => code_of(topics::topic_configs(client, TOPIC).await),
         ApiKey::IncrementalAlterConfigs => {
             let configs = BTreeMap::from([("compression.type".to_owned(), None)]);
-            created(topics::alter_topic_configs(client, TOPIC, &configs, None).await)
+            admin_code_of(topics::alter_topic_configs(client, TOPIC, &configs, None).await)
         }
         ApiKey::AddPartitionsToTxn => {
             code_of(transactions::add_partitions(client, &transactional(), TOPIC, &[0], None).await)
@@ -289,28 +290,28 @@ async fn ask(client: &Client, key: ApiKey) -> i16 {
         ApiKey::ListOffsets => code_of(offsets::log_ends(&connection, TOPIC, 0, 3).await),
         ApiKey::OffsetForLeaderEpoch => {
             let partition = TopicPartition { topic: TOPIC.into(), partition: 0 };
-            code_of(offsets::agreed_end(&connection, &partition, 3, 2).await)
+            code_of(offsets::epoch_end(&connection, &partition, 3, 2).await)
         }
         ApiKey::DescribeProducers => code_of(producers::describe_producers(&connection, TOPIC, 0).await),
         ApiKey::DeleteRecords => code_of(offsets::delete_records(&connection, TOPIC, 0, 5).await),
         ApiKey::Produce => {
-            let batch = filler_batch(0, 1, false).readdress(7, 0, 0);
-            let parts = [Part { topic: TOPIC.into(), partition: 0, batch }];
+            let batch = filler_batch(0, 1, false).rewrite_header(7, 0, 0);
+            let parts = [PartitionBatch { topic: TOPIC.into(), partition: 0, batch }];
             let timeout = client.request_timeout();
             let mut reply = produce::start(&connection, &parts, timeout, None).await.expect("sent");
-            let (answers, _) =
-                produce::answers(&connection, reply.wait().await.expect("answer")).expect("decoded");
-            answers[0].base_offset.as_ref().err().map_or(0, |(code, _)| code.0)
+            let (responses, _) =
+                produce::decode_response(&connection, reply.wait().await.expect("answer")).expect("decoded");
+            responses[0].base_offset.as_ref().err().map_or(0, |(code, _)| code.0)
         }
         ApiKey::Fetch => match fetch(client).await {
-            Ok(shares) => shares[0].error.map_or(0, |code| code.0),
+            Ok(fetched) => fetched[0].error.map_or(0, |code| code.0),
             Err(error) => panic!("{error}"),
         },
-        other => panic!("{other:?} isn't asked"),
+        other => panic!("the test has no call for {other:?}"),
     }
 }
 
-async fn fetch(client: &Client) -> Result<Vec<kafka::fetch::Share>, Error> {
+async fn fetch(client: &Client) -> Result<Vec<kafka::api::fetch::FetchedPartition>, Error> {
     let connection = client.control(1).await.expect("a connection");
     let limits = FetchLimits {
         wait_max_ms: 0,
@@ -320,19 +321,22 @@ async fn fetch(client: &Client) -> Result<Vec<kafka::fetch::Share>, Error> {
         partition_bytes_max: 1024,
     };
     let partition = TopicPartition { topic: TOPIC.into(), partition: 0 };
-    let position = Position { topic_id: uuid::Uuid::nil(), offset: 0, leader_epoch: -1, bytes_max: None };
-    let mut session = Session::default();
+    let position =
+        FetchPosition { topic_id: uuid::Uuid::nil(), offset: 0, leader_epoch: -1, bytes_max: None };
+    let mut session = FetchSession::default();
     let wanted = BTreeMap::from([(partition, position)]);
     let body = session.start(&connection, &wanted, limits).await?.wait().await?;
-    let shares = session.finish(&connection, body)?;
-    shares.iter().for_each(|share| assert!(cut::cut(&share.records, 0, Vec::new()).pieces.is_empty()));
-    Ok(shares)
+    let fetched = session.finish(&connection, body)?;
+    fetched.iter().for_each(|partition_data| {
+        assert!(split::split(&partition_data.records, 0, Vec::new()).pieces.is_empty())
+    });
+    Ok(fetched)
 }
 
 #[tokio::test]
 async fn every_error_code_of_every_response_reaches_the_caller() {
-    let refusal = Arc::new(Refusal::default());
-    let client = client(&refusal);
+    let injected = Arc::new(InjectedError::default());
+    let client = client(&injected);
     for key in [
         ApiKey::Metadata,
         ApiKey::FindCoordinator,
@@ -351,29 +355,30 @@ async fn every_error_code_of_every_response_reaches_the_caller() {
         ApiKey::Produce,
         ApiKey::Fetch,
     ] {
-        refusal.set(NONE, 0);
-        assert_eq!(ask(&client, key).await, 0, "{key:?} without an error");
+        injected.set(NONE, 0);
+        assert_eq!(call_api(&client, key).await, 0, "{key:?} without an error");
         for code in ErrorCode::every() {
-            refusal.set(key, code.0);
-            assert_eq!(ask(&client, key).await, code.0, "{key:?}");
+            injected.set(key, code.0);
+            assert_eq!(call_api(&client, key).await, code.0, "{key:?}");
         }
     }
 }
 
-/// A session that the broker has lost begins anew; anything else ends the fetcher's connection.
+/// A session error starts a new session. Any other code is an error, which makes the fetcher close its
+/// connection.
 #[tokio::test]
 async fn every_error_code_of_a_whole_fetch_response_is_an_error_or_a_new_session() {
-    let refusal = Arc::new(Refusal::default());
-    let client = client(&refusal);
+    let injected = Arc::new(InjectedError::default());
+    let client = client(&injected);
     for code in ErrorCode::every().filter(|code| code.0 > 0) {
-        refusal.set(ApiKey::Fetch, WHOLE + code.0);
+        injected.set(ApiKey::Fetch, TOP_LEVEL + code.0);
         match fetch(&client).await {
-            Ok(shares) => {
+            Ok(fetched) => {
                 assert!([70, 71, 106].contains(&code.0), "{code} begins a new session");
-                assert!(shares.is_empty(), "{code}: nothing of it counts");
+                assert!(fetched.is_empty(), "{code}: the response must be ignored");
             }
-            Err(Error::Broker { code: told, .. }) => {
-                assert_eq!(told, code);
+            Err(Error::Broker { code: returned, .. }) => {
+                assert_eq!(returned, code);
                 assert!(![70, 71, 106].contains(&code.0), "{code} is an error");
             }
             Err(other) => panic!("{code}: {other}"),

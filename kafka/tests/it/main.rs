@@ -1,4 +1,5 @@
-//! The client against what brokers may send. What counts allocations is a binary of its own.
+//! Integration tests of the client against mock brokers and one real broker. Tests that count allocations are
+//! in separate binaries.
 
 mod error_codes;
 mod gates;

@@ -1,14 +1,15 @@
-//! A connection writes nothing while a quota has muted it, and it keeps waiting for a write that is already there.
+//! Tests that a connection writes nothing while a quota has muted it, and keeps waiting for a write that is
+//! already in the socket.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use kafka::connection::{Api, Connection, ConnectionOptions, Reply};
-use kafka::frame::FramePool;
+use kafka::net::connection::{Api, Connection, ConnectionOptions, PendingResponse};
+use kafka::net::frame::FramePool;
 use tokio::io::DuplexStream;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::gates::{answer, read_request};
+use crate::gates::{read_request, write_response};
 
 static COMMIT: Api = Api { key: 8, name: "OffsetCommit", versions: &[(4, false, &[])] };
 /// An ApiVersions v0 response that offers only OffsetCommit 4.
@@ -22,21 +23,21 @@ async fn connect() -> (Connection, DuplexStream) {
     let options = ConnectionOptions { client_id: "test".into(), request_timeout: TIMEOUT, frames };
     let versions = async {
         let (id, _) = read_request(&mut far).await.expect("a request");
-        answer(&mut far, id, &VERSIONS).await;
+        write_response(&mut far, id, &VERSIONS).await;
     };
     let (connection, ()) =
         tokio::join!(Connection::open(Box::new(near), "broker:9092".into(), &options), versions);
     (connection.expect("open"), far)
 }
 
-async fn commit(connection: &Connection, byte: u8) -> Reply {
+async fn commit(connection: &Connection, byte: u8) -> PendingResponse {
     connection.start(&COMMIT, vec![Bytes::from(vec![byte])], 1024, TIMEOUT).await.expect("start")
 }
 
-/// Answers the next request and returns its body.
+/// Responds to the next request and returns the body of that request.
 async fn respond(far: &mut DuplexStream, throttle: Duration) -> Vec<u8> {
     let (id, body) = read_request(far).await.expect("a request");
-    answer(far, id, &(throttle.as_millis() as i32).to_be_bytes()).await;
+    write_response(far, id, &(throttle.as_millis() as i32).to_be_bytes()).await;
     body
 }
 

@@ -4,8 +4,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use kafka::connection::{Connection, ConnectionOptions};
-use kafka::frame::FramePool;
+use kafka::net::connection::{Connection, ConnectionOptions};
+use kafka::net::frame::FramePool;
 use tokio::io::{AsyncRead, ReadBuf};
 
 struct PanickingReader;
@@ -29,6 +29,6 @@ async fn a_request_fails_with_the_cause_when_the_reader_panics() {
     };
     let stream = Box::new(tokio::io::join(PanickingReader, tokio::io::sink()));
     let error =
-        Connection::open(stream, "broker:9092".into(), &options).await.map(drop).expect_err("no answer");
+        Connection::open(stream, "broker:9092".into(), &options).await.map(drop).expect_err("no response");
     assert!(error.to_string().contains("panicked"), "{error}");
 }

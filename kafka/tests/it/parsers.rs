@@ -1,12 +1,14 @@
-//! Parsers of what comes from outside: valid input goes through and back unchanged, and damaged
-//! input is an error or less. What it costs is measured in `parser_memory.rs`.
+//! Property tests of the parsers for external input. Valid input must round-trip unchanged. Damaged input
+//! must give an error or a subset of the original data. `parser_memory.rs` measures the memory use.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kafka::cut::{self, Path, Piece};
-use kafka::filler::filler_batch;
-use kafka::{ClientConfig, batch, shape};
+use kafka::ClientConfig;
+use kafka::net::bounds_check;
+use kafka::record::batch;
+use kafka::record::filler::filler_batch;
+use kafka::record::split::{self, AppendPath, Piece};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
@@ -15,21 +17,21 @@ use crate::support::{PARSERS, any_response, damage, damaged, parse};
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
-    /// So a shape is what the codec believes it is, field for field.
+    /// This shows that each schema matches the codec field for field.
     #[test]
-    fn a_valid_response_goes_through_and_back_unchanged((index, body) in any_response()) {
+    fn a_valid_response_round_trips((index, body) in any_response()) {
         let parser = &PARSERS[index];
-        prop_assert_eq!(shape::check(&body, parser.shape), Ok(()), "{}", parser.name);
+        prop_assert_eq!(bounds_check::check(&body, parser.shape), Ok(()), "{}", parser.name);
         let recoded = parse(parser, &body).expect("checked");
         prop_assert_eq!(recoded.as_ref(), Ok(&body), "{}", parser.name);
     }
 }
 
-/// Batches without a hole from `base` on, as a broker would send them.
+/// Builds consecutive batches from offset `base` on, as a broker would send them.
 fn log(base: i64, counts: &[i32]) -> (Vec<u8>, Vec<(i64, Bytes)>) {
     let (mut bytes, mut batches, mut next) = (Vec::new(), Vec::new(), base);
     for count in counts {
-        let out = filler_batch(next, *count, false).readdress(7, 1, 0);
+        let out = filler_batch(next, *count, false).rewrite_header(7, 1, 0);
         let mut whole = [out.head, out.payload.clone()].concat();
         whole[0..8].copy_from_slice(&next.to_be_bytes());
         bytes.extend(whole);
@@ -39,17 +41,17 @@ fn log(base: i64, counts: &[i32]) -> (Vec<u8>, Vec<(i64, Bytes)>) {
     (bytes, batches)
 }
 
-fn cut_at(bytes: Vec<u8>, position: i64) -> Vec<(i64, Bytes)> {
+fn raw_batches_from(bytes: Vec<u8>, position: i64) -> Vec<(i64, Bytes)> {
     let raw = |piece: Piece| match piece {
-        Piece::Batch(batch, Path::Raw) => Some((batch.header.base_offset, batch.payload())),
+        Piece::Batch(batch, AppendPath::Raw) => Some((batch.header.base_offset, batch.payload())),
         Piece::Batch(..) | Piece::Gap(_) => None,
     };
-    cut::cut(&bytes.into(), position, Vec::new()).pieces.into_iter().filter_map(raw).collect()
+    split::split(&bytes.into(), position, Vec::new()).pieces.into_iter().filter_map(raw).collect()
 }
 
 proptest! {
     #[test]
-    fn what_is_cut_is_every_whole_batch_from_the_position_on(
+    fn splitting_returns_every_complete_batch_from_the_position_on(
         base in 0i64..1 << 40,
         counts in vec(1i32..50, 1..6),
         first in any::<prop::sample::Index>(),
@@ -64,33 +66,33 @@ proptest! {
         let whole = ends.iter().filter(|end| **end <= bytes.len()).count();
         let first = first.index(batches.len());
         let wanted = if first < whole { batches[first..whole].to_vec() } else { Vec::new() };
-        prop_assert_eq!(cut_at(bytes, batches[first].0), wanted);
+        prop_assert_eq!(raw_batches_from(bytes, batches[first].0), wanted);
     }
 
-    /// Whatever a bit is in: no batch with other records than it was written with is handed on. Where it stands,
-    /// no CRC covers.
+    /// Wherever the damage is, no batch with changed records is returned. A damaged base offset can go
+    /// unnoticed, because the CRC does not cover it.
     #[test]
-    fn no_damaged_batch_is_handed_on(
+    fn no_damaged_batch_is_returned(
         base in 0i64..1 << 40,
         counts in vec(1i32..50, 1..6),
         damages in vec(damage(), 1..3),
     ) {
         let (bytes, batches) = log(base, &counts);
-        let places: Vec<usize> = batches.iter().scan(0, |at, (_, payload)| {
+        let starts: Vec<usize> = batches.iter().scan(0, |at, (_, payload)| {
             Some(std::mem::replace(at, *at + batch::HEADER_BYTES + payload.len()))
         }).collect();
         let damaged = damaged(bytes.clone(), &damages);
         let is_in_place = |at: &usize| damaged.get(*at..at + 8) == bytes.get(*at..at + 8);
-        let in_place = places.iter().all(is_in_place);
-        for found in cut_at(damaged.clone(), base) {
+        let in_place = starts.iter().all(is_in_place);
+        for found in raw_batches_from(damaged.clone(), base) {
             let is_one = |written: &(i64, Bytes)| written.1 == found.1 && (!in_place || written.0 == found.0);
             prop_assert!(batches.iter().any(is_one), "a batch at {}", found.0);
         }
     }
 
     #[test]
-    fn rubbish_is_no_batch(bytes in vec(any::<u8>(), 0..400), position in any::<i64>()) {
-        let _ = cut::cut(&bytes.clone().into(), position, Vec::new());
+    fn random_bytes_never_panic(bytes in vec(any::<u8>(), 0..400), position in any::<i64>()) {
+        let _ = split::split(&bytes.clone().into(), position, Vec::new());
         let _ = batch::containing(&bytes.into(), position);
     }
 }
@@ -111,7 +113,7 @@ const KEYS: [&str; 14] = [
     "ssl.key.password",
     "ssl.endpoint.identification.algorithm",
 ];
-/// In every value that is a secret; in no message.
+/// Every secret value contains this text. It must not appear in any message.
 const SECRET: &str = "hunter2";
 
 fn value_of(key: &'static str) -> BoxedStrategy<String> {
@@ -142,7 +144,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(2_000))]
 
     #[test]
-    fn client_keys_of_any_kind_are_taken_or_refused_by_name_without_a_secret(
+    fn any_client_config_is_accepted_or_rejected_by_key_without_leaking_a_secret(
         configs in vec((0..KEYS.len()).prop_flat_map(|at| (Just(KEYS[at]), value_of(KEYS[at]))), 0..8),
     ) {
         let configs: BTreeMap<String, String> = configs.into_iter().map(|(k, v)| (k.to_owned(), v)).collect();

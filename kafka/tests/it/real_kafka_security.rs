@@ -1,6 +1,6 @@
-//! TLS and SASL against a real broker: every protocol with every mechanism, and what a wrong
-//! password, an unknown CA and a wrong listener look like when Apache Kafka answers.
-#![allow(clippy::unwrap_used, reason = "a test ends at what it didn't expect")]
+//! Tests TLS and SASL against a real Apache Kafka broker. It covers every protocol with every mechanism, and
+//! the errors for a wrong password, an unknown CA and a wrong listener.
+#![allow(clippy::unwrap_used, reason = "a test should panic on an unexpected result")]
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -8,12 +8,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use kafka::api::fetch::{FetchPosition, TopicPartition};
+use kafka::api::produce::{self, PartitionBatch};
+use kafka::api::{create_topics, fetch};
 use kafka::client::TcpDial;
-use kafka::cut::{self, Path, Piece};
-use kafka::fetch::{Position, TopicPartition};
-use kafka::produce::{self, Part};
-use kafka::{Client, ClientConfig, Error, creations, fetch, filler};
-use tests::secured::{
+use kafka::record::filler;
+use kafka::record::split::{self, AppendPath, Piece};
+use kafka::{Client, ClientConfig, Error};
+use tests::kafka::secured::{
     Authority, BRIEF_SESSION_MS, MECHANISMS, PLAIN_USER, SCRAM_USER, SecuredKafka, User, jaas, quoted,
 };
 
@@ -55,14 +57,14 @@ fn login(mechanism: &str) -> [(&str, &str); 3] {
 #[test]
 #[ignore = "starts a real broker; `cargo xtask test` runs it"]
 fn a_real_broker_is_reached_over_every_protocol_with_every_mechanism() {
-    // Tests that measure time hold this lock alone.
+    // Tests that measure time take this lock exclusively.
     let machine = File::create(std::env::temp_dir().join("lockstep-tests.lock")).unwrap();
     machine.lock_shared().unwrap();
     let directory = tempfile::tempdir().unwrap();
     let kafka = Kafka(SecuredKafka::start("secured", directory.path()).unwrap());
     let runtime = tokio::runtime::Runtime::new().unwrap();
     runtime.block_on(async {
-        good_ways_in(&kafka).await;
+        valid_configs_connect(&kafka).await;
         refused_logins(&kafka).await;
         refused_tls(&kafka).await;
         wrong_listeners(&kafka).await;
@@ -73,27 +75,27 @@ fn a_real_broker_is_reached_over_every_protocol_with_every_mechanism() {
     kafka.0.cluster.stop().unwrap();
 }
 
-async fn good_ways_in(kafka: &Kafka) {
-    let mut ways: Vec<(&str, Vec<(&str, &str)>)> =
+async fn valid_configs_connect(kafka: &Kafka) {
+    let mut cases: Vec<(&str, Vec<(&str, &str)>)> =
         vec![("TLS", vec![]), ("TLS", kafka.identity().to_vec()), ("MUTUAL", kafka.identity().to_vec())];
     for mechanism in MECHANISMS {
         for listener in ["LOGIN", "BOTH"] {
-            ways.push((listener, login(mechanism).to_vec()));
+            cases.push((listener, login(mechanism).to_vec()));
         }
     }
     let plain_jaas = jaas("plain.PlainLoginModule", &credentials(PLAIN_USER));
     let scram_jaas = jaas("scram.ScramLoginModule", &credentials(SCRAM_USER));
-    ways.push(("BOTH", vec![("sasl.mechanism", "PLAIN"), ("sasl.jaas.config", &plain_jaas)]));
-    ways.push(("BOTH", vec![("sasl.mechanism", "SCRAM-SHA-512"), ("sasl.jaas.config", &scram_jaas)]));
-    for (listener, keys) in ways {
+    cases.push(("BOTH", vec![("sasl.mechanism", "PLAIN"), ("sasl.jaas.config", &plain_jaas)]));
+    cases.push(("BOTH", vec![("sasl.mechanism", "SCRAM-SHA-512"), ("sasl.jaas.config", &scram_jaas)]));
+    for (listener, keys) in cases {
         let client = kafka.client(listener, "localhost", &keys);
-        let told = format!("{listener} {:?}", keys.iter().map(|(key, _)| key).collect::<Vec<_>>());
-        let begun = Instant::now();
-        let metadata = client.metadata(None).await.unwrap_or_else(|e| panic!("{told}: {e}"));
-        eprintln!("{told}: {:?}", begun.elapsed());
-        assert!(metadata.brokers[&1].ends_with(&kafka.0.port(listener).to_string()), "{told}");
-        // The addresses of metadata lead through the same listener.
-        client.control(1).await.unwrap_or_else(|e| panic!("{told}: {e}"));
+        let label = format!("{listener} {:?}", keys.iter().map(|(key, _)| key).collect::<Vec<_>>());
+        let started = Instant::now();
+        let metadata = client.metadata(None).await.unwrap_or_else(|e| panic!("{label}: {e}"));
+        eprintln!("{label}: {:?}", started.elapsed());
+        assert!(metadata.brokers[&1].ends_with(&kafka.0.port(listener).to_string()), "{label}");
+        // The addresses in the metadata belong to the same listener.
+        client.control(1).await.unwrap_or_else(|e| panic!("{label}: {e}"));
     }
 }
 
@@ -124,10 +126,10 @@ async fn refused_tls(kafka: &Kafka) {
     let other = other.pem();
     let wrong_ca = [("ssl.truststore.certificates", &*other)];
     for (listener, host, keys, expected) in [
-        ("TLS", "localhost", &wrong_ca[..], "isn't signed by a CA that is trusted"),
+        ("TLS", "localhost", &wrong_ca[..], "is not signed by a trusted CA"),
         ("TLS", "127.0.0.1", &[], "is for localhost, not for '127.0.0.1'"),
         ("MUTUAL", "localhost", &[], "client certificate"),
-        ("MUTUAL", "localhost", &stranger, "refuses the client certificate"),
+        ("MUTUAL", "localhost", &stranger, "rejected the client certificate"),
     ] {
         let error = kafka.refused(listener, host, keys).await;
         eprintln!("{error}");
@@ -138,16 +140,16 @@ async fn refused_tls(kafka: &Kafka) {
     kafka.client("TLS", "127.0.0.1", &any_name).metadata(None).await.unwrap();
 }
 
-/// The right keys for another listener.
+/// Connects with valid settings to a listener that uses another protocol.
 async fn wrong_listeners(kafka: &Kafka) {
     let plain = login("PLAIN");
     for (listener, protocol, keys, expected) in [
         ("TLS", "PLAINTEXT", &[][..], "TLS"),
         ("BOTH", "SASL_PLAINTEXT", &plain[..], "TLS"),
-        ("LOGIN", "SSL", &[], "a listener that doesn't speak TLS does that"),
-        ("LOGIN", "PLAINTEXT", &[], "a listener that wants SASL does that"),
-        ("BOTH", "SSL", &[], "a listener that wants SASL does that"),
-        ("TLS", "SASL_SSL", &plain, "this listener takes no SASL"),
+        ("LOGIN", "SSL", &[], "closed the connection during the handshake; the listener may not use TLS"),
+        ("LOGIN", "PLAINTEXT", &[], "the listener may require SASL"),
+        ("BOTH", "SSL", &[], "the listener may require SASL"),
+        ("TLS", "SASL_SSL", &plain, "the listener does not use SASL"),
     ] {
         let client = kafka.client_with(protocol, listener, "localhost", keys);
         let error = client.metadata(None).await.map(drop).unwrap_err();
@@ -156,46 +158,51 @@ async fn wrong_listeners(kafka: &Kafka) {
     }
 }
 
-/// The broker drops a session at its end; ours is gone before, and the next one works.
+/// The broker closes a connection when its session expires. The client must close it earlier, and the next
+/// connection must work.
 async fn a_limited_session(kafka: &Kafka) {
     let client = kafka.client("BRIEF", "localhost", &login("PLAIN"));
-    let begun = Instant::now();
+    let started = Instant::now();
     let connection = client.any_broker().await.unwrap();
     client.metadata(None).await.unwrap();
     let error = connection.wait_closed().await;
-    let lived = begun.elapsed();
+    let lived = started.elapsed();
     eprintln!("{error} after {lived:?}");
-    assert!(error.to_string().contains("its SASL session is about to end"), "{error}");
+    assert!(error.to_string().contains("its SASL session is about to expire"), "{error}");
     assert!(lived < Duration::from_millis(BRIEF_SESSION_MS), "{lived:?}");
     client.metadata(None).await.unwrap();
 }
 
-/// Megabytes in one request and one response come back as they were.
+/// Several megabytes are produced in one request and fetched back unchanged.
 async fn batches_over_tls(kafka: &Kafka) {
     let client = kafka.client("BOTH", "localhost", &login("SCRAM-SHA-256"));
     let topic: Arc<str> = "over-tls".into();
     let topic_id =
-        creations::create_topic(&client, &topic, 8, Some(1), &BTreeMap::new(), false).await.unwrap();
+        create_topics::create_topic(&client, &topic, 8, Some(1), &BTreeMap::new(), false).await.unwrap();
     let sent = filler::filler_batch(0, filler::RECORDS_MAX, false);
-    let part = |partition| Part { topic: topic.clone(), partition, batch: sent.readdress(-1, -1, -1) };
-    let parts: Vec<Part> = (0..8).map(part).collect();
-    // The topic's partitions come to their partition leader a moment after the answer.
+    let part = |partition| PartitionBatch {
+        topic: topic.clone(),
+        partition,
+        batch: sent.rewrite_header(-1, -1, -1),
+    };
+    let parts: Vec<PartitionBatch> = (0..8).map(part).collect();
+    // The leader learns of the new partitions shortly after the CreateTopics response.
     let deadline = Instant::now() + Duration::from_secs(30);
     while client.metadata(Some(&[&*topic])).await.unwrap().topics.values().any(|topic| topic.is_err()) {
-        assert!(Instant::now() < deadline, "the topic doesn't appear");
+        assert!(Instant::now() < deadline, "the topic did not appear");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let connection = client.dial_broker(1).await.unwrap();
     let mut reply = produce::start(&connection, &parts, Duration::from_secs(30), None).await.unwrap();
-    let (answers, _) = produce::answers(&connection, reply.wait().await.unwrap()).unwrap();
-    assert_eq!(answers.len(), 8);
-    for answer in answers {
-        assert_eq!(answer.base_offset, Ok(0));
-        let partition = TopicPartition { topic: topic.clone(), partition: answer.partition };
-        let position = Position { topic_id, offset: 0, leader_epoch: -1, bytes_max: None };
-        let share = fetch::fetch_once(&connection, &partition, position, 4 << 20).await.unwrap();
-        let cut = cut::cut(&share.records, 0, share.aborted);
-        let [Piece::Batch(found, Path::Raw)] = cut.pieces.as_slice() else { panic!("{cut:?}") };
+    let (responses, _) = produce::decode_response(&connection, reply.wait().await.unwrap()).unwrap();
+    assert_eq!(responses.len(), 8);
+    for response in responses {
+        assert_eq!(response.base_offset, Ok(0));
+        let partition = TopicPartition { topic: topic.clone(), partition: response.partition };
+        let position = FetchPosition { topic_id, offset: 0, leader_epoch: -1, bytes_max: None };
+        let fetched = fetch::fetch_once(&connection, &partition, position, 4 << 20).await.unwrap();
+        let cut = split::split(&fetched.records, 0, fetched.aborted);
+        let [Piece::Batch(found, AppendPath::Raw)] = cut.pieces.as_slice() else { panic!("{cut:?}") };
         let payloads: (Bytes, Bytes) = (found.payload(), sent.payload());
         assert!(payloads.0 == payloads.1, "the payload differs");
     }

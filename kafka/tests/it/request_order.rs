@@ -1,21 +1,22 @@
-//! Requests of one caller reach the broker whole and in the order in which they were started,
-//! whether written at once or by the writer task.
+//! Tests that the requests of one caller reach the broker intact and in the order in which they were started.
+//! This must hold both for direct writes and for writes by the writer task.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use kafka::connection::{Api, Connection, ConnectionOptions};
-use kafka::frame::FramePool;
+use kafka::net::connection::{Api, Connection, ConnectionOptions};
+use kafka::net::frame::FramePool;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
 /// No Kafka request has this key, so the responses are not searched for a throttle time.
 static PROBE: Api = Api { key: 255, name: "Probe", versions: &[(8, false, &[])] };
 const REQUESTS: u32 = 30_000;
-/// Less than most requests: they are written in several steps.
+/// The stream buffers less than many requests need, so those requests are written in several steps.
 const STREAM_BYTES: usize = 400;
-const UNDER_WAY: usize = 60;
+const IN_FLIGHT: usize = 60;
 
-/// Length, then key, version, correlation id, client id: what stands before the body.
+/// Reads a request and returns its correlation id and its body. The body follows the length, API key,
+/// version, correlation id and client id.
 async fn read_request(stream: &mut DuplexStream) -> (i32, Vec<u8>) {
     let length = stream.read_i32().await.expect("a request");
     let mut request = vec![0; length as usize];
@@ -25,17 +26,17 @@ async fn read_request(stream: &mut DuplexStream) -> (i32, Vec<u8>) {
     (correlation_id, request.split_off(10 + client_id_bytes))
 }
 
-async fn answer(stream: &mut DuplexStream, correlation_id: i32, body: &[u8]) {
+async fn write_response(stream: &mut DuplexStream, correlation_id: i32, body: &[u8]) {
     let mut frame = (4 + body.len() as i32).to_be_bytes().to_vec();
     frame.extend_from_slice(&correlation_id.to_be_bytes());
     frame.extend_from_slice(body);
     stream.write_all(&frame).await.expect("answer");
 }
 
-/// ApiVersions v0: only version 8 of the probe.
+/// An ApiVersions v0 response that offers only version 8 of the probe.
 const VERSIONS: [u8; 12] = [0, 0, 0, 0, 0, 1, 0, 255, 0, 8, 0, 8];
 
-/// Sizes from nothing to several times what the stream holds, in an irregular order.
+/// Returns a body whose size varies irregularly, from almost empty to more than the stream buffers.
 fn body(number: u32) -> Vec<Bytes> {
     let size = (number.wrapping_mul(2_654_435_761) >> 23) as usize;
     let filler = Bytes::from(vec![number as u8; size]);
@@ -47,12 +48,15 @@ async fn requests_arrive_whole_and_in_the_order_of_their_start() {
     let (near, mut far) = tokio::io::duplex(STREAM_BYTES);
     let broker = tokio::spawn(async move {
         let (id, _) = read_request(&mut far).await;
-        answer(&mut far, id, &VERSIONS).await;
+        write_response(&mut far, id, &VERSIONS).await;
         for number in 0..REQUESTS {
             let (id, body) = read_request(&mut far).await;
-            assert_eq!(body[..4], number.to_be_bytes(), "request {number} is another");
-            assert!(body[4..].iter().all(|byte| *byte == number as u8), "request {number} is mixed");
-            answer(&mut far, id, &number.to_be_bytes()).await;
+            assert_eq!(body[..4], number.to_be_bytes(), "request {number} is out of order");
+            assert!(
+                body[4..].iter().all(|byte| *byte == number as u8),
+                "request {number} is interleaved with another request"
+            );
+            write_response(&mut far, id, &number.to_be_bytes()).await;
         }
     });
     let options = ConnectionOptions {
@@ -61,34 +65,36 @@ async fn requests_arrive_whole_and_in_the_order_of_their_start() {
         frames: FramePool::new(1 << 20),
     };
     let connection = Connection::open(Box::new(near), "broker:9092".into(), &options).await.expect("open");
-    let mut under_way = std::collections::VecDeque::new();
+    let mut in_flight = std::collections::VecDeque::new();
     for number in 0..REQUESTS {
-        if under_way.len() == UNDER_WAY {
-            take_answer(&mut under_way).await;
+        if in_flight.len() == IN_FLIGHT {
+            await_oldest_response(&mut in_flight).await;
         }
         let reply = connection.start(&PROBE, body(number), 1024, Duration::from_secs(20)).await;
-        under_way.push_back((number, reply.expect("start")));
+        in_flight.push_back((number, reply.expect("start")));
     }
-    while !under_way.is_empty() {
-        take_answer(&mut under_way).await;
+    while !in_flight.is_empty() {
+        await_oldest_response(&mut in_flight).await;
     }
     broker.await.expect("the broker saw all in order");
 }
 
-async fn take_answer(under_way: &mut std::collections::VecDeque<(u32, kafka::connection::Reply)>) {
-    let (number, mut reply) = under_way.pop_front().expect("a request under way");
+async fn await_oldest_response(
+    in_flight: &mut std::collections::VecDeque<(u32, kafka::net::connection::PendingResponse)>,
+) {
+    let (number, mut reply) = in_flight.pop_front().expect("a request in flight");
     assert_eq!(reply.wait().await.expect("answer")[..], number.to_be_bytes());
 }
 
-/// The stream must not live on in what callers still hold.
+/// Handles that callers still hold must not keep the stream open.
 #[tokio::test]
-async fn an_ended_connection_closes_its_stream_though_a_handle_is_left() {
+async fn a_closed_connection_releases_its_stream_while_a_handle_exists() {
     let (near, mut far) = tokio::io::duplex(STREAM_BYTES);
     let broker = tokio::spawn(async move {
         let (id, _) = read_request(&mut far).await;
-        answer(&mut far, id, &VERSIONS).await;
+        write_response(&mut far, id, &VERSIONS).await;
         let (id, _) = read_request(&mut far).await;
-        answer(&mut far, id + 1, &[]).await;
+        write_response(&mut far, id + 1, &[]).await;
         far.read_u8().await.expect_err("the stream is closed").kind()
     });
     let options = ConnectionOptions {

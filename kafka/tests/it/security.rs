@@ -1,7 +1,7 @@
-//! TLS and SASL against servers in this process: who is trusted, what is told when something is
-//! wrong, and that rotated secrets are used by the next connection.
+//! Tests TLS and SASL against servers in this process. The tests cover which certificates are trusted, the
+//! error messages, and that the next connection uses rotated secrets.
 
-#![allow(clippy::unwrap_used, reason = "a test ends at what it didn't expect")]
+#![allow(clippy::unwrap_used, reason = "a test should panic on an unexpected result")]
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,18 +9,18 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use kafka::client::TcpDial;
-use kafka::connection::BoxedStream;
+use kafka::net::connection::BoxedStream;
 use kafka::{Client, ClientConfig, Error};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use tests::secured::{Authority, Issued};
+use tests::kafka::secured::{Authority, IssuedCertificate};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
 const MARKER: &str = "MaRkEr";
 
-/// What a broker answers to SaslHandshake and SaslAuthenticate, as response bodies.
+/// The bodies of the mock broker's SaslHandshake and SaslAuthenticate responses.
 #[derive(Clone, Default)]
 struct Sasl {
     handshake: Vec<u8>,
@@ -63,7 +63,7 @@ impl Broker {
         Client::new(ClientConfig::from_configs(&configs).unwrap(), Arc::new(TcpDial))
     }
 
-    /// Connects once; the error is checked not to show a secret.
+    /// Connects once, and checks that an error does not reveal a secret.
     async fn connect(&self, host: &str, pairs: &[(&str, &str)]) -> Result<(), Error> {
         let result = self.client(host, pairs).any_broker().await.map(drop);
         if let Err(error) = &result {
@@ -79,11 +79,11 @@ async fn serve(mut stream: BoxedStream, sasl: Sasl) -> std::io::Result<()> {
         let mut request = vec![0; length as usize];
         stream.read_exact(&mut request).await?;
         let body = match i16::from_be_bytes([request[0], request[1]]) {
-            // SaslHandshake 1 and SaslAuthenticate 0 to 1.
+            // The ApiVersions response offers versions 0 and 1 of SaslHandshake and SaslAuthenticate.
             18 => vec![0, 0, 0, 0, 0, 2, 0, 17, 0, 0, 0, 1, 0, 36, 0, 0, 0, 1],
             17 => sasl.handshake.clone(),
             36 => sasl.authenticate.clone(),
-            other => panic!("request {other} wasn't expected"),
+            other => panic!("unexpected request {other}"),
         };
         stream.write_i32(body.len() as i32 + 4).await?;
         stream.write_all(&request[4..8]).await?;
@@ -92,7 +92,7 @@ async fn serve(mut stream: BoxedStream, sasl: Sasl) -> std::io::Result<()> {
     }
 }
 
-fn acceptor(issued: &Issued, clients: Option<&Authority>) -> TlsAcceptor {
+fn acceptor(issued: &IssuedCertificate, clients: Option<&Authority>) -> TlsAcceptor {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let builder = rustls::ServerConfig::builder_with_provider(provider.clone())
         .with_safe_default_protocol_versions()
@@ -120,7 +120,7 @@ fn tls_reason(result: Result<(), Error>) -> String {
 }
 
 #[tokio::test]
-async fn a_chain_that_is_trusted_under_the_right_name_is_taken() {
+async fn a_trusted_chain_with_the_right_host_name_is_accepted() {
     let authority = Authority::new("CA").unwrap();
     let ca = authority.pem();
     let broker = Broker::start(
@@ -149,13 +149,10 @@ async fn a_chain_that_is_not_trusted_is_refused_under_any_name() {
     let issued = authority.issue("broker", &["localhost", "127.0.0.1"]).unwrap();
     let broker = Broker::start(Some(acceptor(&issued, None)), Sasl::default()).await;
     for (other, expected) in [
-        (
-            Authority::new("another").unwrap(),
-            "the broker's certificate isn't signed by a CA that is trusted; ",
-        ),
+        (Authority::new("another").unwrap(), "the broker's certificate is not signed by a trusted CA; "),
         (
             Authority::new("CA").unwrap(),
-            "the broker's certificate isn't signed by the CA that is trusted, only by one of",
+            "the broker's certificate is not signed by the trusted CA, but by another CA with the same name",
         ),
     ] {
         for algorithm in ["https", "none"] {
@@ -169,23 +166,26 @@ async fn a_chain_that_is_not_trusted_is_refused_under_any_name() {
             assert!(reason.starts_with(expected), "{reason}");
         }
     }
-    // The system's CAs don't know it either.
+    // The system's CAs do not trust the certificate either.
     let error = broker.connect("localhost", &[("security.protocol", "SSL")]).await.unwrap_err();
     let text = error.to_string();
-    assert!(text.contains("isn't signed by a CA") || text.contains("has no CA certificates"), "{text}");
+    assert!(
+        text.contains("is not signed by a trusted CA") || text.contains("has no CA certificates"),
+        "{text}"
+    );
 }
 
 #[tokio::test]
 async fn a_self_signed_certificate_is_trusted_when_it_is_named() {
     let made = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()]).unwrap();
-    let issued = Issued { chain: made.cert.pem(), key: made.signing_key.serialize_pem() };
+    let issued = IssuedCertificate { chain: made.cert.pem(), key: made.signing_key.serialize_pem() };
     let broker = Broker::start(Some(acceptor(&issued, None)), Sasl::default()).await;
     let keys = [("security.protocol", "SSL"), ("ssl.truststore.certificates", &*issued.chain)];
     broker.connect("localhost", &keys).await.unwrap();
 }
 
 #[tokio::test]
-async fn the_broker_sees_who_we_are() {
+async fn the_client_certificate_is_presented_to_the_broker() {
     let (authority, strangers) = (Authority::new("CA").unwrap(), Authority::new("strangers").unwrap());
     let broker = acceptor(&authority.issue("broker", &["localhost"]).unwrap(), Some(&authority));
     let broker = Broker::start(Some(broker), Sasl::default()).await;
@@ -194,31 +194,37 @@ async fn the_broker_sees_who_we_are() {
 
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("client.pem").display().to_string();
-    let ours = authority.issue("lockstep", &[]).unwrap();
-    std::fs::write(&path, format!("a comment\n{}{}", ours.chain, ours.key)).unwrap();
+    let client_certificate = authority.issue("lockstep", &[]).unwrap();
+    std::fs::write(&path, format!("a comment\n{}{}", client_certificate.chain, client_certificate.key))
+        .unwrap();
     for identity in [
-        &[("ssl.keystore.key", &*ours.key), ("ssl.keystore.certificate.chain", &*ours.chain)][..],
+        &[
+            ("ssl.keystore.key", &*client_certificate.key),
+            ("ssl.keystore.certificate.chain", &*client_certificate.chain),
+        ][..],
         &[("ssl.keystore.location", &*path)],
     ] {
         broker.connect("localhost", &[&base, identity].concat()).await.unwrap();
     }
 
     let reason = tls_reason(broker.connect("localhost", &base).await);
-    assert!(reason.starts_with("the broker asks for a client certificate; give ssl.keystore"), "{reason}");
+    assert!(reason.starts_with("the broker requires a client certificate; set ssl.keystore"), "{reason}");
     let stranger = strangers.issue("stranger", &[]).unwrap();
     let identity =
         [("ssl.keystore.key", &*stranger.key), ("ssl.keystore.certificate.chain", &*stranger.chain)];
     let reason = tls_reason(broker.connect("localhost", &[&base[..], &identity].concat()).await);
-    assert!(reason.starts_with("the broker refuses the client certificate"), "{reason}");
+    assert!(reason.starts_with("the broker rejected the client certificate"), "{reason}");
 }
 
-/// What a broker makes of a certificate isn't known here, and so isn't guessed.
+/// The client cannot know which principal a broker derives from a certificate, so it does not guess.
 #[tokio::test]
-async fn a_client_knows_as_whom_it_logs_in_and_not_what_its_certificate_is_called() {
+async fn the_principal_is_known_unless_it_comes_from_a_certificate() {
     let broker = Broker::start(None, Sasl::default()).await;
-    let ours = Authority::new("ours").unwrap().issue("lockstep", &[]).unwrap();
-    let certificate =
-        [("ssl.keystore.key", ours.key.as_str()), ("ssl.keystore.certificate.chain", ours.chain.as_str())];
+    let client_certificate = Authority::new("ours").unwrap().issue("lockstep", &[]).unwrap();
+    let certificate = [
+        ("ssl.keystore.key", client_certificate.key.as_str()),
+        ("ssl.keystore.certificate.chain", client_certificate.chain.as_str()),
+    ];
     let login = [("sasl.mechanism", "PLAIN"), ("sasl.username", "mirror"), ("sasl.password", "p")];
     let protocol = |name| [("security.protocol", name)];
     for (pairs, expected) in [
@@ -245,9 +251,9 @@ async fn a_rotated_certificate_is_used_by_the_next_connection() {
 
     let error = client.any_broker().await.map(drop).unwrap_err();
     let expected =
-        format!("ssl.truststore.location: no value from {path}: No such file or directory (os error 2)");
+        format!("ssl.truststore.location: cannot read {path}: No such file or directory (os error 2)");
     assert_eq!(error.to_string(), expected);
-    assert_eq!(broker.connections.load(Ordering::Relaxed), 0, "nothing is dialled without");
+    assert_eq!(broker.connections.load(Ordering::Relaxed), 0, "nothing is dialled without the trust store");
 
     std::fs::write(&path, Authority::new("another").unwrap().pem()).unwrap();
     assert!(matches!(client.any_broker().await, Err(Error::Tls { .. })));
@@ -256,16 +262,16 @@ async fn a_rotated_certificate_is_used_by_the_next_connection() {
 }
 
 #[tokio::test]
-async fn speaking_past_each_other_is_told() {
+async fn a_protocol_mismatch_is_explained() {
     let authority = Authority::new("CA").unwrap();
     let tls = acceptor(&authority.issue("broker", &["localhost"]).unwrap(), None);
     let broker = Broker::start(Some(tls), Sasl::default()).await;
     let error = broker.connect("localhost", &[]).await.unwrap_err().to_string();
-    assert!(error.contains("this listener speaks TLS; set security.protocol to SSL or SASL_SSL"), "{error}");
+    assert!(error.contains("this listener uses TLS; set security.protocol to SSL or SASL_SSL"), "{error}");
 
     for (greeting, expected) in [
-        (&b"HTTP/1.1 400 Bad Request\r\n\r\n"[..], "the peer answered with something that isn't TLS"),
-        (b"", "the peer closed the connection in the handshake; a listener that doesn't speak TLS does that"),
+        (&b"HTTP/1.1 400 Bad Request\r\n\r\n"[..], "the peer's response is not TLS"),
+        (b"", "the peer closed the connection during the handshake; the listener may not use TLS"),
     ] {
         let port = greets_and_closes(greeting).await;
         let other = Broker { port, connections: Arc::default() };
@@ -273,12 +279,12 @@ async fn speaking_past_each_other_is_told() {
         let reason = tls_reason(other.connect("localhost", &keys).await);
         assert!(reason.starts_with(expected), "{reason}");
         let plain = other.connect("localhost", &[]).await.unwrap_err().to_string();
-        let expected = if greeting.is_empty() { "a listener that speaks TLS" } else { "an HTTP server" };
+        let expected = if greeting.is_empty() { "the listener may require TLS" } else { "an HTTP server" };
         assert!(plain.contains(expected), "{plain}");
     }
 }
 
-/// Reads the first bytes of each connection, answers and closes.
+/// Starts a server that reads the first bytes of each connection, sends `greeting` and closes the connection.
 async fn greets_and_closes(greeting: &'static [u8]) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
@@ -300,8 +306,8 @@ const PLAIN: [(&str, &str); 4] = [
     ("sasl.password", MARKER),
 ];
 
-/// Error 58 with its message.
-fn refusal(message: &str) -> Vec<u8> {
+/// Returns a SaslAuthenticate response with `SASL_AUTHENTICATION_FAILED` and this message.
+fn rejected(message: &str) -> Vec<u8> {
     let mut body = vec![0, 58];
     body.extend_from_slice(&(message.len() as i16).to_be_bytes());
     body.extend_from_slice(message.as_bytes());
@@ -316,18 +322,21 @@ fn accepted(lifetime_ms: i64) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn a_refusal_carries_the_brokers_words_and_is_tried_once() {
+async fn a_rejected_login_reports_the_broker_message_and_is_not_retried() {
     let one_mechanism = [&[0, 33, 0, 0, 0, 1, 0, 5][..], b"OTHER"].concat();
     for (sasl, expected) in [
-        (Sasl { handshake: HANDSHAKE_OK.into(), authenticate: refusal("no such user") }, "no such user"),
-        (Sasl { handshake: HANDSHAKE_OK.into(), authenticate: refusal("") }, "SaslAuthenticationFailed (58)"),
+        (Sasl { handshake: HANDSHAKE_OK.into(), authenticate: rejected("no such user") }, "no such user"),
+        (
+            Sasl { handshake: HANDSHAKE_OK.into(), authenticate: rejected("") },
+            "SaslAuthenticationFailed (58)",
+        ),
         (
             Sasl { handshake: one_mechanism, ..Sasl::default() },
-            "this listener doesn't offer it, but OTHER; see sasl.mechanism",
+            "the listener does not support this mechanism, only OTHER; see sasl.mechanism",
         ),
         (
             Sasl { handshake: vec![0, 34, 0, 0, 0, 0], ..Sasl::default() },
-            "this listener takes no SASL; see security.protocol",
+            "the listener does not use SASL; see security.protocol",
         ),
     ] {
         let broker = Broker::start(None, sasl).await;
@@ -337,14 +346,14 @@ async fn a_refusal_carries_the_brokers_words_and_is_tried_once() {
         assert!(matches!(error, Error::Authentication { .. }), "{error:?}");
         let expected = format!("authentication with localhost:{} failed: PLAIN: {expected}", broker.port);
         assert_eq!(error.to_string(), expected);
-        assert_eq!(broker.connections.load(Ordering::Relaxed), 1, "no second broker is bothered");
+        assert_eq!(broker.connections.load(Ordering::Relaxed), 1, "no second address is tried");
         keys.clear();
     }
 }
 
 #[tokio::test]
 async fn a_scram_broker_without_proof_is_refused() {
-    // Answers a challenge with an empty message: PLAIN's success isn't SCRAM's.
+    // The broker sends an empty challenge. That means success for PLAIN, but is invalid for SCRAM.
     let sasl = Sasl { handshake: HANDSHAKE_OK.into(), authenticate: accepted(0) };
     let broker = Broker::start(None, sasl).await;
     let mut keys = PLAIN;
@@ -360,30 +369,30 @@ async fn a_connection_is_closed_before_its_session_ends() {
     let sasl = Sasl { handshake: HANDSHAKE_OK.into(), authenticate: accepted(lifetime.as_millis() as i64) };
     let broker = Broker::start(None, sasl).await;
     let client = broker.client("localhost", &PLAIN);
-    let begun = Instant::now();
+    let started = Instant::now();
     let connection = client.any_broker().await.unwrap();
     let error = connection.wait_closed().await.to_string();
-    assert!(error.ends_with("its SASL session is about to end"), "{error}");
-    let lived = begun.elapsed();
+    assert!(error.ends_with("its SASL session is about to expire"), "{error}");
+    let lived = started.elapsed();
     assert!(lived >= lifetime * 85 / 100 && lived < lifetime * 2, "{lived:?}");
     client.any_broker().await.unwrap();
     assert_eq!(broker.connections.load(Ordering::Relaxed), 2);
 }
 
 #[tokio::test]
-async fn a_listener_that_wants_sasl_is_told_by_how_it_closes() {
+async fn a_sasl_listener_is_recognized_by_when_it_closes() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     tokio::spawn(async move {
         let (mut stream, _) = listener.accept().await.unwrap();
         let mut request = vec![0; 4096];
         let _ = stream.read(&mut request).await.unwrap();
-        // Metadata 12 is all it knows.
+        // The broker supports only Metadata 12.
         let body = [0, 0, 0, 0, 0, 1, 0, 3, 0, 12, 0, 12];
         stream.write_all(&[&[0, 0, 0, 16], &request[8..12], &body].concat()).await.unwrap();
         let _ = stream.read(&mut request).await.unwrap();
     });
     let broker = Broker { port, connections: Arc::default() };
     let error = broker.client("localhost", &[]).metadata(None).await.map(drop).unwrap_err().to_string();
-    assert!(error.contains("a listener that wants SASL does that to a client without it"), "{error}");
+    assert!(error.contains("closed it at the first request; the listener may require SASL"), "{error}");
 }

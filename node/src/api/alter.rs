@@ -1,80 +1,85 @@
-//! Changes to a configuration that stands: what it becomes, or what is wrong with them. Pure; the
-//! outcome is checked like a configuration that is given anew.
+//! Applies `SET` and `DELETE` changes to an existing configuration.
+//!
+//! The functions are pure. The result is validated in the same way as a new configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::{Cluster, Link};
 
 use super::error::{ApiError, ApiResult};
-use super::keys::{self, Checked, Key, SOURCE_CLUSTER};
+use super::keys::{self, Key, SOURCE_CLUSTER, ValidatedConfigs};
 use super::types::{ConfigChange, ConfigEntry, ConfigOperation};
 
 const BOOTSTRAP: &str = "bootstrap.servers";
 
-/// A link's configs after these changes.
+/// Returns a link's configs after `changes`.
 ///
 /// # Errors
-/// 400, naming the key: unknown, immutable, or with a value that isn't taken.
-pub fn link(link: &Link, changes: &[ConfigChange]) -> ApiResult<Checked> {
-    let mut standing = link.configs.clone();
-    standing.extend(link.source.as_ref().map(|source| (SOURCE_CLUSTER.to_owned(), source.to_string())));
+/// Returns 400 with the key's name if a key is unknown or immutable, or if its value is invalid.
+pub fn link(link: &Link, changes: &[ConfigChange]) -> ApiResult<ValidatedConfigs> {
+    let mut configs = link.configs.clone();
+    configs.extend(link.source.as_ref().map(|source| (SOURCE_CLUSTER.to_owned(), source.to_string())));
     for change in changes.iter().filter(|change| keys::is_immutable(&change.name)) {
         let default = keys::link_key(&change.name)?.and_then(keys::Key::default);
-        let now = standing.get(&change.name).map(String::as_str).or(default.as_deref());
-        let wanted = change.value.as_deref().map(str::trim);
+        let current = configs.get(&change.name).map(String::as_str).or(default.as_deref());
+        let requested = change.value.as_deref().map(str::trim);
         if change.operation == ConfigOperation::Delete
-            || now.zip(wanted).is_none_or(|(a, b)| !a.eq_ignore_ascii_case(b))
+            || current.zip(requested).is_none_or(|(a, b)| !a.eq_ignore_ascii_case(b))
         {
-            let message = "can't be changed on a link that exists; create another link";
+            let message = "cannot be changed on an existing link; create a new link";
             return Err(ApiError::invalid(&change.name, message));
         }
     }
-    let merged = merge(standing, changes, keys::link_key)?;
+    let merged = merge(configs, changes, keys::link_key)?;
     if link.source.is_none() && !merged.iter().any(|entry| entry.name == BOOTSTRAP) {
-        let message = "the link's source is reached there; set it to other brokers instead";
+        let message = "cannot be deleted, because the link needs it to reach its source; set it to other brokers \
+             instead";
         return Err(ApiError::invalid(BOOTSTRAP, message));
     }
     keys::check_link(&merged).map(|(checked, _)| checked)
 }
 
-/// A registered cluster's configs after these changes.
+/// Returns a registered cluster's configs after `changes`.
 ///
 /// # Errors
-/// 400, naming the key.
-pub fn cluster(cluster: &Cluster, changes: &[ConfigChange]) -> ApiResult<Checked> {
+/// Returns 400 with the key's name if a key is unknown or its value is invalid.
+pub fn cluster(cluster: &Cluster, changes: &[ConfigChange]) -> ApiResult<ValidatedConfigs> {
     keys::check_cluster(&merge(cluster.configs.clone(), changes, keys::cluster_key)?)
 }
 
 fn merge(
-    mut standing: BTreeMap<String, String>,
+    mut configs: BTreeMap<String, String>,
     changes: &[ConfigChange],
     key: impl Fn(&str) -> ApiResult<Option<&'static Key>>,
 ) -> ApiResult<Vec<ConfigEntry>> {
     if changes.is_empty() {
-        return Err(ApiError::bad_request("the body: names no key to change"));
+        return Err(ApiError::bad_request("request body: must contain at least one config change"));
     }
     let mut seen = BTreeSet::new();
     for ConfigChange { name, value, operation } in changes {
         key(name)?;
         if !seen.insert(name) {
-            return Err(ApiError::invalid(name, "given twice; give it once"));
+            return Err(ApiError::invalid(name, "appears more than once; specify it once"));
         }
         match (operation, value) {
             (ConfigOperation::Set, Some(value)) => {
-                standing.insert(name.clone(), value.clone());
+                configs.insert(name.clone(), value.clone());
             }
             (ConfigOperation::Set, None) => {
-                return Err(ApiError::invalid(name, "SET needs a value; DELETE goes back to the default"));
+                return Err(ApiError::invalid(
+                    name,
+                    "SET requires a value; use DELETE to restore the default",
+                ));
             }
             (ConfigOperation::Delete, None) => {
-                standing.remove(name);
+                configs.remove(name);
             }
             (ConfigOperation::Delete, Some(_)) => {
-                return Err(ApiError::invalid(name, "DELETE takes no value; leave it out"));
+                return Err(ApiError::invalid(name, "DELETE does not take a value; omit the value"));
             }
         }
     }
-    Ok(standing.into_iter().map(|(name, value)| ConfigEntry { name, value }).collect())
+    Ok(configs.into_iter().map(|(name, value)| ConfigEntry { name, value }).collect())
 }
 
 #[cfg(test)]
@@ -90,8 +95,9 @@ mod tests {
         ConfigChange { name: name.into(), value: None, operation: ConfigOperation::Delete }
     }
 
-    /// A link whose source is the registered cluster east, or stands in its own configs.
-    fn standing(source: Option<&str>) -> Link {
+    /// Returns a link whose source is the registered cluster `source` or, for `None`, is defined by the
+    /// link's own configs.
+    fn existing_link(source: Option<&str>) -> Link {
         let bootstrap = source.is_none().then(|| (BOOTSTRAP.to_owned(), "east:9092".to_owned()));
         let wait = ("replica.fetch.wait.max.ms".to_owned(), "100".to_owned());
         Link {
@@ -107,12 +113,12 @@ mod tests {
     }
 
     fn altered(source: Option<&str>, changes: &[ConfigChange]) -> Result<Vec<String>, String> {
-        let checked = link(&standing(source), changes).map_err(|error| error.message)?;
+        let checked = link(&existing_link(source), changes).map_err(|error| error.message)?;
         Ok(checked.configs.iter().map(|(name, value)| format!("{name}={value}")).collect())
     }
 
     #[test]
-    fn what_isnt_named_stays() {
+    fn keys_that_are_not_changed_keep_their_values() {
         let changes = [set("metadata.max.age.ms", " 1000 "), delete("replica.fetch.wait.max.ms")];
         assert_eq!(altered(Some("east"), &changes), Ok(vec!["metadata.max.age.ms=1000".into()]));
         let changes =
@@ -127,15 +133,15 @@ mod tests {
     }
 
     #[test]
-    fn a_key_without_effect_is_left_out_with_a_warning() {
-        let checked = link(&standing(None), &[set("acks", "all")]).expect("taken");
-        assert_eq!(checked.warnings, ["acks: has no effect here and was left out"]);
-        assert_eq!(checked.configs, standing(None).configs);
+    fn a_key_without_effect_is_ignored_with_a_warning() {
+        let checked = link(&existing_link(None), &[set("acks", "all")]).expect("a valid change");
+        assert_eq!(checked.warnings, ["acks: has no effect in Lockstep and was ignored"]);
+        assert_eq!(checked.configs, existing_link(None).configs);
     }
 
     #[test]
-    fn what_cant_be_changed_is_named() {
-        let immutable = "can't be changed on a link that exists; create another link";
+    fn an_invalid_change_is_rejected_with_the_name_of_its_key() {
+        let immutable = "cannot be changed on an existing link; create a new link";
         for (source, changes, message) in [
             (Some("east"), vec![set("source.cluster", "north")], format!("source.cluster: {immutable}")),
             (Some("east"), vec![delete("source.cluster")], format!("source.cluster: {immutable}")),
@@ -152,35 +158,38 @@ mod tests {
             (
                 None,
                 vec![set("replica.fetch.wait.max.ms", "soon")],
-                "replica.fetch.wait.max.ms: must be a whole number, 0 to 30000".into(),
+                "replica.fetch.wait.max.ms: must be an integer from 0 to 30000".into(),
             ),
             (
                 Some("east"),
                 vec![set("client.id", "x")],
-                "client.id: belongs to cluster 'east'; set it there, or give no source.cluster".into(),
+                "client.id: belongs to the registered cluster 'east'; set it on that cluster, or omit \
+                 source.cluster"
+                    .into(),
             ),
             (
                 None,
                 vec![delete("bootstrap.servers")],
-                "bootstrap.servers: the link's source is reached there; set it to other brokers instead"
+                "bootstrap.servers: cannot be deleted, because the link needs it to reach its source; set \
+                 it to other brokers instead"
                     .into(),
             ),
             (
                 None,
                 vec![set("client.id", "x"), delete("client.id")],
-                "client.id: given twice; give it once".into(),
+                "client.id: appears more than once; specify it once".into(),
             ),
             (
                 None,
                 vec![ConfigChange { value: None, ..set("client.id", "") }],
-                "client.id: SET needs a value; DELETE goes back to the default".into(),
+                "client.id: SET requires a value; use DELETE to restore the default".into(),
             ),
             (
                 None,
                 vec![ConfigChange { value: Some("x".into()), ..delete("client.id") }],
-                "client.id: DELETE takes no value; leave it out".into(),
+                "client.id: DELETE does not take a value; omit the value".into(),
             ),
-            (None, vec![], "the body: names no key to change".into()),
+            (None, vec![], "request body: must contain at least one config change".into()),
         ] {
             assert_eq!(altered(source, &changes), Err(message));
         }

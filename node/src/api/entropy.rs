@@ -1,4 +1,6 @@
-//! Chance as a seam; simulation decides what is drawn. In production it is fit for secrets.
+//! The API's source of random bytes.
+//!
+//! The simulation injects a seeded source. The production source is cryptographically secure.
 
 use std::sync::Arc;
 
@@ -14,7 +16,7 @@ impl Entropy {
         Self(Arc::new(fill))
     }
 
-    #[expect(clippy::disallowed_methods, reason = "production's source")]
+    #[expect(clippy::disallowed_methods, reason = "this is the production source of randomness")]
     pub fn system() -> Self {
         Self::new(|bytes| rand::rng().fill_bytes(bytes))
     }

@@ -1,13 +1,13 @@
-//! Every answer that isn't a success: one body, `{error_code, message}`.
+//! API errors. Every error response has the body `{error_code, message}`.
 //!
-//! A message names the field or the thing and the way out. It never repeats a configuration's
-//! value, which may be a secret.
+//! A message names the field or object and the next step. It never repeats a config value, because the value
+//! may be a secret.
 
-use actors::preflight::PreflightError;
+use actors::lifecycle::preflight::PreflightError;
 use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use catalog::Refusal;
+use catalog::CommandError;
 use consensus::SubmitError;
 
 use super::types::ErrorBody;
@@ -16,14 +16,14 @@ pub const INVALID: u32 = 40_002;
 pub const NO_TOPIC: u32 = 40_403;
 pub const NO_LINK: u32 = 40_404;
 pub const EXISTS: u32 = 40_902;
-/// What is to be deleted is on its way there: the call may be repeated.
+/// The object to delete is still stopping. The caller can repeat the request.
 pub const STILL_STOPPING: u32 = 40_903;
-/// It may have been done, or may be done yet. After any other 503 nothing was done.
+/// The change may have been applied, or may still be applied. Any other 503 means that nothing was changed.
 pub const IN_DOUBT: u32 = 50_301;
 
-/// An election takes about a second.
+/// A Raft election takes about one second.
 const RETRY_AFTER_ELECTION: HeaderValue = HeaderValue::from_static("1");
-/// A broker that is away seldom returns within a second.
+/// An unreachable broker rarely recovers within one second.
 const RETRY_AFTER_BROKER: HeaderValue = HeaderValue::from_static("5");
 
 #[derive(Clone, Debug)]
@@ -41,7 +41,7 @@ impl ApiError {
         Self { status, code: status.as_u16().into(), message: message.into(), retry_after: None }
     }
 
-    /// A request that can't be taken as it is.
+    /// Returns a 400 error about one field of the request.
     pub fn invalid(field: &str, message: impl std::fmt::Display) -> Self {
         Self::bad_request(format!("{field}: {message}"))
     }
@@ -51,7 +51,7 @@ impl ApiError {
     }
 
     pub fn no_link(name: &str, cluster: &str) -> Self {
-        let message = format!("there is no link '{name}' on cluster '{cluster}'");
+        let message = format!("link '{name}' was not found on cluster '{cluster}'");
         Self { code: NO_LINK, ..Self::new(StatusCode::NOT_FOUND, message) }
     }
 
@@ -62,27 +62,30 @@ impl ApiError {
 
     pub fn no_cluster(name: &str) -> Self {
         let message =
-            format!("there is no cluster '{name}'; register it with POST /lockstep/v1/clusters first");
+            format!("cluster '{name}' is not registered; register it with POST /lockstep/v1/clusters first");
         Self::new(StatusCode::NOT_FOUND, message)
     }
 
-    /// What was asked for has begun and goes on; asked again, it is waited for again.
+    /// Returns a 409 error for a stop that has begun and is still in progress. A repeated request waits for
+    /// the stop again.
     pub fn still_stopping(message: String) -> Self {
         Self { code: STILL_STOPPING, ..Self::new(StatusCode::CONFLICT, message) }
     }
 
-    /// Something the node needs is away for now.
+    /// Returns a 503 error for a dependency that is temporarily unavailable.
     fn unavailable(message: String, retry_after: HeaderValue) -> Self {
         let error = Self::new(StatusCode::SERVICE_UNAVAILABLE, message);
         Self { retry_after: Some(retry_after), ..error }
     }
 
-    /// Some of what was asked for may have been done, or may be done yet.
+    /// Marks the outcome as unknown: some of the requested changes may have been applied, or may still be
+    /// applied.
     pub fn in_doubt(self) -> Self {
         Self { code: IN_DOUBT, ..self }
     }
 
-    /// A cluster that a request describes can't be used as described.
+    /// Converts the error from probing a cluster that the request defines. An unreachable cluster is a 400
+    /// error here, not a 503.
     pub fn from_probe(error: PreflightError) -> Self {
         match error {
             PreflightError::Unreachable { .. } => Self::invalid("bootstrap.servers", error),
@@ -99,7 +102,7 @@ impl From<PreflightError> for ApiError {
             PreflightError::TopicNotFound { .. } => {
                 Self { code: NO_TOPIC, ..Self::new(StatusCode::NOT_FOUND, message) }
             }
-            PreflightError::TopicStays { .. }
+            PreflightError::TopicNotDeleted { .. }
             | PreflightError::NotFenced { .. }
             | PreflightError::NotQuiet { .. }
             | PreflightError::GroupInUse { .. }
@@ -112,12 +115,12 @@ impl From<PreflightError> for ApiError {
     }
 }
 
-impl From<Refusal> for ApiError {
-    fn from(refusal: Refusal) -> Self {
-        let message = refusal.to_string();
-        match refusal {
-            Refusal::Exists { .. } => Self { code: EXISTS, ..Self::new(StatusCode::CONFLICT, message) },
-            Refusal::NotFound { what, .. } => {
+impl From<CommandError> for ApiError {
+    fn from(error: CommandError) -> Self {
+        let message = error.to_string();
+        match error {
+            CommandError::Exists { .. } => Self { code: EXISTS, ..Self::new(StatusCode::CONFLICT, message) },
+            CommandError::NotFound { what, .. } => {
                 let code = match what.as_str() {
                     "link" => NO_LINK,
                     "mirror topic" => NO_TOPIC,
@@ -125,10 +128,10 @@ impl From<Refusal> for ApiError {
                 };
                 Self { code, ..Self::new(StatusCode::NOT_FOUND, message) }
             }
-            Refusal::InUse { .. } | Refusal::Stale(_) | Refusal::Illegal(_) => {
+            CommandError::InUse { .. } | CommandError::Stale(_) | CommandError::Illegal(_) => {
                 Self::new(StatusCode::CONFLICT, message)
             }
-            Refusal::Invalid { .. } => Self::bad_request(message),
+            CommandError::Invalid { .. } => Self::bad_request(message),
         }
     }
 }
@@ -138,7 +141,8 @@ impl From<SubmitError> for ApiError {
         match error {
             SubmitError::Refused(refusal) => refusal.into(),
             SubmitError::NoLeader { .. } => Self::unavailable(error.to_string(), RETRY_AFTER_ELECTION),
-            // Deadline and end of consensus; of what isn't known yet, the worst is assumed.
+            // The deadline passed or consensus stopped, so the outcome is unknown. Any error variant that is
+            // added later is treated in the same way.
             other => Self::unavailable(other.to_string(), RETRY_AFTER_ELECTION).in_doubt(),
         }
     }

@@ -1,5 +1,6 @@
-//! Reads path, query and body of a request; whatever doesn't fit is answered with an error body
-//! that names the field. Nothing is guessed and nothing unknown is passed over.
+//! Extractors for a request's path, query and body.
+//!
+//! Invalid input gets an error response that names the field. Unknown fields and parameters are rejected.
 
 use axum::body::Bytes;
 use axum::extract::rejection::BytesRejection;
@@ -12,7 +13,7 @@ use utoipa::IntoParams;
 
 use super::error::ApiError;
 
-/// A request body, at most: a link with its filters is some KiB.
+/// The maximum size of a request body. A link with its filters needs a few KiB.
 pub const BODY_BYTES_MAX: usize = 1024 * 1024;
 
 /// A JSON body.
@@ -37,34 +38,35 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for ApiJson<T> {
 
 fn body_error(rejection: BytesRejection) -> ApiError {
     if rejection.status() == StatusCode::PAYLOAD_TOO_LARGE {
-        let message = format!("the body is larger than {BODY_BYTES_MAX} bytes; send less at a time");
+        let message =
+            format!("the request body is larger than {BODY_BYTES_MAX} bytes; send a smaller request");
         return ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, message);
     }
-    ApiError::new(rejection.status(), format!("the body can't be read: {}", rejection.body_text()))
+    ApiError::new(rejection.status(), format!("cannot read the request body: {}", rejection.body_text()))
 }
 
 fn read_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, ApiError> {
     if bytes.is_empty() {
-        return Err(ApiError::bad_request("the body is empty; send a JSON object"));
+        return Err(ApiError::bad_request("the request body is empty; send a JSON object"));
     }
-    // serde would take an array for an object, its elements as fields in order.
+    // serde would accept an array in place of an object and read its elements as the fields, in order.
     if bytes.trim_ascii_start().first().is_some_and(|first| *first != b'{') {
-        return Err(ApiError::bad_request("the body: must be a JSON object"));
+        return Err(ApiError::bad_request("request body: must be a JSON object"));
     }
     let mut reader = serde_json::Deserializer::from_slice(bytes);
     let value = serde_path_to_error::deserialize(&mut reader).map_err(|error| {
         let path = error.path().to_string();
         let message = without_value(&error.inner().to_string());
         match path.as_str() {
-            "." => ApiError::bad_request(format!("the body: {message}")),
+            "." => ApiError::bad_request(format!("request body: {message}")),
             field => ApiError::invalid(field, message),
         }
     })?;
-    reader.end().map_err(|error| ApiError::bad_request(format!("the body: {error}")))?;
+    reader.end().map_err(|error| ApiError::bad_request(format!("request body: {error}")))?;
     Ok(value)
 }
 
-/// serde quotes the value it found; it may be a secret.
+/// Removes the offending value from a serde error message, because the value may be a secret.
 fn without_value(message: &str) -> String {
     let quotes = message.starts_with("invalid type:") || message.starts_with("invalid value:");
     match message.rsplit_once(", expected ") {
@@ -89,61 +91,61 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequestParts<S> for ApiQuery<T> {
     }
 }
 
-/// For calls without query parameters.
+/// The query type of operations that take no query parameters.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NoParameters {}
 
-/// Parts of the path.
+/// Path parameters.
 pub struct ApiPath<T>(pub T);
 
-/// Of a registered cluster.
+/// The path parameters of a registered cluster.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Path)]
 pub struct ClusterPath {
-    /// Registered name, or Kafka cluster id.
+    /// The cluster's registered name or Kafka cluster id.
     pub cluster: String,
 }
 
-/// Of a member of the fleet.
+/// The path parameters of a node.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Path)]
 pub struct NodePath {
-    /// Its name, or its id.
+    /// The node's name or id.
     pub node: String,
 }
 
-/// Of a certificate authority of the fleet.
+/// The path parameters of a certificate authority.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Path)]
 pub struct AuthorityPath {
-    /// The SHA-256 fingerprint of its certificate, in hexadecimal.
+    /// The SHA-256 fingerprint of the authority's certificate, in hexadecimal.
     pub authority: String,
 }
 
-/// Of what is on a destination cluster.
+/// The path parameters of a collection on a destination cluster.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Path)]
 pub struct DestinationPath {
-    /// The destination: registered name, or Kafka cluster id; in lists `-` for all.
+    /// The destination's registered name or Kafka cluster id. List operations accept `-` for all clusters.
     pub cluster: String,
 }
 
-/// Of one link.
+/// The path parameters of a link.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Path)]
 pub struct LinkPath {
-    /// The destination: registered name, or Kafka cluster id; in lists `-` for all.
+    /// The destination's registered name or Kafka cluster id. List operations accept `-` for all clusters.
     pub cluster: String,
-    /// The link's name; in lists of mirrors `-` for all.
+    /// The link's name. The list of mirror topics accepts `-` for all links.
     pub link: String,
 }
 
-/// Of one key of a link.
+/// The path parameters of one config key of a link.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Path)]
 pub struct LinkConfigPath {
-    /// The destination: registered name, or Kafka cluster id.
+    /// The destination's registered name or Kafka cluster id.
     pub cluster: String,
     /// The link's name.
     pub link: String,
@@ -151,11 +153,11 @@ pub struct LinkConfigPath {
     pub name: String,
 }
 
-/// Of one mirror topic.
+/// The path parameters of a mirror topic.
 #[derive(Debug, Deserialize, IntoParams)]
 #[into_params(parameter_in = Path)]
 pub struct MirrorPath {
-    /// The destination: registered name, or Kafka cluster id.
+    /// The destination's registered name or Kafka cluster id.
     pub cluster: String,
     /// The link's name.
     pub link: String,

@@ -1,58 +1,40 @@
-//! The HTTP API: routes, and what every handler shares.
+//! The HTTP API: the router and the state that all handlers share.
 //!
-//! - [`types`]: bodies, shared with the CLI. [`error`]: every answer that isn't a success. [`entropy`]: chance, as
-//!   a seam.
-//! - [`extract`], [`names`], [`keys`], [`alter`], [`paging`]: what a request may say. [`secrets`]: what an
-//!   answer may show.
-//! - [`clusters`], [`links`], [`link_configs`], [`link_deletion`], [`group_offsets`], [`mirrors`], [`mirror_actions`], [`fail_back`], [`restore`], [`mirror_deletion`], [`fleet`], [`assignments`], [`events`], [`nodes`], [`authorities`], [`health`]: one file a
-//!   resource. [`rows`]: catalog and observed state as rows. [`openapi`]: the description of it all.
+//! The API validates requests and translates them into catalog commands. The catalog decides whether a
+//! command is allowed, and the handler returns its error to the client. Handlers contact brokers only through
+//! [`preflight`].
 //!
-//! It checks and translates. What may happen is decided by the catalog: a handler proposes a
-//! command and passes the refusal on. It never talks to a broker but through [`preflight`].
+//! - `documented_routes` contains the handlers, and `openapi` generates their description.
+//! - `types` defines the request and response bodies, which the CLI shares. `error` defines error responses.
+//! - `extract`, `names`, `keys`, `alter` and `paging` parse and validate requests.
+//! - `views` builds response rows from the catalog and the observed state. `secrets` hides sensitive values.
+//! - [`entropy`] provides random bytes.
 
-// Simulation runs this: chance and time come through its seams.
+// The simulation runs this module, so randomness and time must come from injected dependencies.
 #![warn(clippy::disallowed_methods)]
 
 pub(crate) mod alter;
-pub(crate) mod assignments;
-pub(crate) mod authorities;
-pub(crate) mod clusters;
 pub mod entropy;
 pub(crate) mod error;
-pub(crate) mod events;
 pub(crate) mod extract;
-pub(crate) mod fail_back;
-pub(crate) mod fleet;
-pub(crate) mod gauges;
-pub(crate) mod group_offsets;
-pub(crate) mod health;
 pub(crate) mod keys;
-pub(crate) mod link_configs;
-pub(crate) mod link_deletion;
-pub(crate) mod links;
-pub(crate) mod mirror_actions;
-pub(crate) mod mirror_deletion;
-pub(crate) mod mirrors;
 pub(crate) mod names;
-pub(crate) mod nodes;
-pub(crate) mod omissions;
 pub(crate) mod openapi;
 pub(crate) mod paging;
 pub mod preflight;
-pub(crate) mod restore;
-pub(crate) mod rows;
+pub(crate) mod routes;
 pub(crate) mod secrets;
-mod stop_result;
 #[cfg(test)]
 mod tests;
 pub(crate) mod types;
+pub(crate) mod views;
 
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actors::clock::WallClock;
-use actors::observe::Observatory;
+use actors::status::registry::StatusRegistry;
+use actors::support::clock::WallClock;
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Request, State};
 use axum::http::{Method, StatusCode, Uri};
@@ -70,63 +52,65 @@ use entropy::Entropy;
 use error::{ApiError, ApiResult};
 use preflight::Preflight;
 
-use crate::status::Fleet;
+use crate::status::StatusCollector;
 
-/// Stands for all clusters or all links in a path.
+/// The path segment that selects all clusters or all links.
 pub(crate) const ALL: &str = "-";
 
-/// A round trip to the Raft leader and one from there to a majority.
-const IN_STEP_WITHIN: Duration = Duration::from_millis(300);
+/// The timeout for one round trip to the Raft leader and one from the leader to a majority.
+const READ_BARRIER_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// What handlers work with. Cheap to clone.
+/// The state that all handlers share. It is cheap to clone.
 #[derive(Clone)]
 pub struct Api {
     pub consensus: Consensus,
     pub preflight: Arc<dyn Preflight>,
     pub metrics: PrometheusHandle,
-    /// Every node's view of what it runs.
-    pub fleet: Fleet,
+    /// Collects the runtime status from the fleet's nodes.
+    pub fleet: StatusCollector,
     pub clock: WallClock,
     pub entropy: Entropy,
 }
 
 impl Api {
-    /// The catalog as applied here: it holds every change that was acknowledged before the request came, if a Raft leader
-    /// said in time which that is; anyway every change that was acknowledged here.
+    /// Returns the catalog as applied on this node.
+    ///
+    /// It contains every change that this node has acknowledged. If the read barrier succeeded, it also
+    /// contains every change that any node acknowledged before the request arrived.
     fn catalog(&self) -> Arc<consensus::Applied> {
         self.consensus.watch().borrow().clone()
     }
 
-    /// What runs on this node alone.
-    fn observatory(&self) -> Option<&Observatory> {
-        self.fleet.observatory.get().map(|observatory| &**observatory)
+    /// Returns this node's own status registry, or `None` until its data plane has started.
+    fn status_registry(&self) -> Option<&StatusRegistry> {
+        self.fleet.registry.get().map(|registry| &**registry)
     }
 
-    /// Proposes a change; with `validate_only` asks a copy of the catalog instead.
+    /// Proposes a change. With `validate_only`, applies the change to a copy of the catalog instead.
     async fn submit(&self, action: Action, validate_only: bool) -> ApiResult<()> {
-        // A Raft leader of an older build doesn't know what it lets pass.
+        // Check the command here, because a Raft leader that runs an older version cannot validate it.
         self.catalog().catalog.may_propose(&action)?;
         if validate_only {
-            return self.would_apply(&self.catalog().catalog, action);
+            return self.dry_run(&self.catalog().catalog, action);
         }
         self.propose(action).await?;
         Ok(())
     }
 
-    /// Proposes a change, with the word that a person asked for it here.
+    /// Proposes a change and records that an operator requested it through this node.
     async fn propose(&self, action: Action) -> Result<Outcome, SubmitError> {
-        let action = self.catalog().catalog.asked(self.consensus.node_id(), action);
+        let action = self.catalog().catalog.operator_request(self.consensus.node_id(), action);
         self.consensus.submit(action).await
     }
 
-    /// Whether this catalog would take it; changes nothing.
-    fn would_apply(&self, catalog: &Catalog, action: Action) -> ApiResult<()> {
-        would_apply(catalog, self.clock.now_ms(), action)
+    /// Checks that `catalog` would accept `action`, without changing anything.
+    fn dry_run(&self, catalog: &Catalog, action: Action) -> ApiResult<()> {
+        dry_run(catalog, self.clock.now_ms(), action)
     }
 }
 
-fn would_apply(catalog: &Catalog, at_ms: i64, action: Action) -> ApiResult<()> {
-    // Copies maps of pointers, not what they point to.
+fn dry_run(catalog: &Catalog, at_ms: i64, action: Action) -> ApiResult<()> {
+    // The clone copies only maps of pointers.
     catalog.clone().apply(Command { at_ms, action })?;
     Ok(())
 }
@@ -135,13 +119,13 @@ fn find_cluster<'a>(catalog: &'a Catalog, name_or_id: &str) -> ApiResult<&'a Arc
     catalog.cluster(name_or_id).ok_or_else(|| ApiError::no_cluster(name_or_id))
 }
 
-/// A link on a destination given by registered name or Kafka cluster id.
+/// Finds a link on a destination cluster, which is given by registered name or Kafka cluster id.
 fn find_link<'a>(catalog: &'a Catalog, cluster: &str, link: &str) -> ApiResult<&'a Arc<Link>> {
     let cluster = find_cluster(catalog, cluster)?;
     catalog.link_on(&cluster.name, link).ok_or_else(|| ApiError::no_link(link, &cluster.name))
 }
 
-/// Links on one cluster, or on all of them.
+/// Returns the links on one destination cluster, or on all clusters for [`ALL`].
 fn links_on<'a>(catalog: &'a Catalog, cluster: &str) -> ApiResult<Vec<&'a Arc<Link>>> {
     if cluster == ALL {
         return Ok(catalog.links.values().collect());
@@ -150,27 +134,30 @@ fn links_on<'a>(catalog: &'a Catalog, cluster: &str) -> ApiResult<Vec<&'a Arc<Li
     Ok(catalog.links.values().filter(|link| link.destination == cluster.name).collect())
 }
 
-/// Probes only: safe to show where the API must not be reached.
+/// Returns a router with only the probe and metrics endpoints. It is safe to expose on networks that must not
+/// reach the API.
 pub(crate) fn probes(api: Api) -> Router {
     finish(probe_routes().into(), api)
 }
 
 pub fn router(api: Api) -> Router {
-    let in_step = middleware::from_fn_with_state(api.clone(), in_step);
-    finish(Router::from(routes()).route_layer(in_step), api)
+    let barrier = middleware::from_fn_with_state(api.clone(), read_barrier);
+    finish(Router::from(documented_routes()).route_layer(barrier), api)
 }
 
-/// Whoever asks one node after another finds everywhere what they were told is done: also through a balancer. Without a
-/// Raft leader a node answers by what it has.
-async fn in_step(State(api): State<Api>, request: Request, next: Next) -> Response {
+/// Waits until this node has applied all committed changes before it handles an API request.
+///
+/// A client therefore reads its own writes on any node, also through a load balancer. If no Raft leader
+/// responds in time, the node uses its local catalog.
+async fn read_barrier(State(api): State<Api>, request: Request, next: Next) -> Response {
     let is_probe = !["/kafka/", "/lockstep/"].iter().any(|root| request.uri().path().starts_with(root));
     if !is_probe {
-        let _ = tokio::time::timeout(IN_STEP_WITHIN, api.consensus.read()).await;
+        let _ = tokio::time::timeout(READ_BARRIER_TIMEOUT, api.consensus.read()).await;
     }
     next.run(request).await
 }
 
-/// Serves until `stopping` is true, and then what is under way.
+/// Serves requests until `stopping` becomes true, then completes the requests in flight.
 pub async fn serve<L>(listener: L, router: Router, mut stopping: watch::Receiver<bool>)
 where
     L: Listener,
@@ -180,49 +167,49 @@ where
         let _ = stopping.wait_for(|stopping| *stopping).await;
     };
     if let Err(error) = axum::serve(listener, router).with_graceful_shutdown(stopped).await {
-        tracing::error!(%error, "the API stopped");
+        tracing::error!(%error, "the API server stopped with an error");
     }
 }
 
 fn probe_routes() -> OpenApiRouter<Api> {
     OpenApiRouter::new()
-        .routes(routes!(health::healthz))
-        .routes(routes!(health::readyz))
-        .routes(routes!(health::metrics))
+        .routes(routes!(routes::health::healthz))
+        .routes(routes!(routes::health::readyz))
+        .routes(routes!(routes::health::metrics))
 }
 
-/// Every route with its description: what isn't described isn't routed.
-fn routes() -> OpenApiRouter<Api> {
-    OpenApiRouter::with_openapi(openapi::general())
+/// Returns all routes together with their OpenAPI description, so that no route can be undocumented.
+fn documented_routes() -> OpenApiRouter<Api> {
+    OpenApiRouter::with_openapi(openapi::base())
         .merge(probe_routes())
         .routes(routes!(openapi::show))
-        .routes(routes!(fleet::show))
-        .routes(routes!(assignments::list))
-        .routes(routes!(events::list))
-        .routes(routes!(nodes::list))
-        .routes(routes!(nodes::show, nodes::change, nodes::remove))
-        .routes(routes!(nodes::create_token))
-        .routes(routes!(authorities::list, authorities::rotate))
-        .routes(routes!(authorities::remove))
-        .routes(routes!(clusters::list, clusters::create))
-        .routes(routes!(clusters::show, clusters::update, clusters::delete))
-        .routes(routes!(links::list, links::create))
-        .routes(routes!(links::show, link_deletion::delete))
-        .routes(routes!(link_configs::list))
-        .routes(routes!(link_configs::show, link_configs::set, link_configs::delete))
-        .routes(routes!(link_configs::alter))
-        .routes(routes!(group_offsets::show))
-        .routes(routes!(group_offsets::reset))
-        .routes(routes!(mirrors::list, mirrors::create))
-        .routes(routes!(mirrors::show, mirror_deletion::delete))
-        .routes(routes!(mirror_actions::pause))
-        .routes(routes!(mirror_actions::resume))
-        .routes(routes!(mirror_actions::promote))
-        .routes(routes!(mirror_actions::failover))
-        .routes(routes!(fail_back::reverse_and_start))
-        .routes(routes!(fail_back::reverse_and_pause))
-        .routes(routes!(restore::truncate_and_restore))
-        .routes(routes!(restore::divergent_records))
+        .routes(routes!(routes::fleet::show))
+        .routes(routes!(routes::assignments::list))
+        .routes(routes!(routes::events::list))
+        .routes(routes!(routes::nodes::list))
+        .routes(routes!(routes::nodes::show, routes::nodes::change, routes::nodes::remove))
+        .routes(routes!(routes::nodes::create_token))
+        .routes(routes!(routes::authorities::list, routes::authorities::rotate))
+        .routes(routes!(routes::authorities::remove))
+        .routes(routes!(routes::clusters::list, routes::clusters::create))
+        .routes(routes!(routes::clusters::show, routes::clusters::update, routes::clusters::delete))
+        .routes(routes!(routes::links::list, routes::links::create))
+        .routes(routes!(routes::links::show, routes::link_deletion::delete))
+        .routes(routes!(routes::link_configs::list))
+        .routes(routes!(routes::link_configs::show, routes::link_configs::set, routes::link_configs::delete))
+        .routes(routes!(routes::link_configs::alter))
+        .routes(routes!(routes::group_offsets::show))
+        .routes(routes!(routes::group_offsets::reset))
+        .routes(routes!(routes::mirrors::list, routes::mirrors::create))
+        .routes(routes!(routes::mirrors::show, routes::mirror_deletion::delete))
+        .routes(routes!(routes::mirror_actions::pause))
+        .routes(routes!(routes::mirror_actions::resume))
+        .routes(routes!(routes::mirror_actions::promote))
+        .routes(routes!(routes::mirror_actions::failover))
+        .routes(routes!(routes::fail_back::reverse_and_start))
+        .routes(routes!(routes::fail_back::reverse_and_pause))
+        .routes(routes!(routes::restore::truncate_and_restore))
+        .routes(routes!(routes::restore::divergent_records))
 }
 
 fn finish(routes: Router<Api>, api: Api) -> Router {
@@ -234,11 +221,14 @@ fn finish(routes: Router<Api>, api: Api) -> Router {
 }
 
 async fn no_such_path(uri: Uri) -> ApiError {
-    let message = format!("nothing is at {}; check the path against the API's description", uri.path());
+    let message = format!("unknown path {}; see /openapi.json for the available paths", uri.path());
     ApiError::new(StatusCode::NOT_FOUND, message)
 }
 
 async fn no_such_method(method: Method, uri: Uri) -> ApiError {
-    let message = format!("{method} is not a method of {}; the Allow header lists them", uri.path());
+    let message = format!(
+        "method {method} is not allowed for {}; the Allow header lists the allowed methods",
+        uri.path()
+    );
     ApiError::new(StatusCode::METHOD_NOT_ALLOWED, message)
 }

@@ -1,32 +1,34 @@
-//! Which names may be given. A name ends up in paths, metrics and topic names, so it is checked
-//! before anything is asked of the catalog.
+//! Validates the names of clusters, links and topics.
+//!
+//! Names appear in URL paths, metric labels and topic names, so they are validated before they reach the
+//! catalog.
 
 use super::error::{ApiError, ApiResult};
 
 const NAME_CHARS_MAX: usize = 200;
-/// Kafka's own limit.
+/// Kafka's limit on the length of a topic name.
 const TOPIC_CHARS_MAX: usize = 249;
 
-fn is_plain(name: &str) -> bool {
+fn has_only_legal_chars(name: &str) -> bool {
     name.bytes().all(|b| b.is_ascii_alphanumeric() || b"._-".contains(&b))
 }
 
-/// Names of links and registered clusters.
+/// Validates the name of a link or a registered cluster.
 pub fn check_name(field: &str, name: &str) -> ApiResult<()> {
-    // `-` stands for all in paths; HTTP clients resolve the other two away.
+    // In a path, `-` selects all objects. HTTP clients remove `.` and `..` when they normalize a path.
     if ["-", ".", ".."].contains(&name) {
         return Err(ApiError::invalid(field, format!("'{name}' is reserved; choose another name")));
     }
-    if name.is_empty() || name.len() > NAME_CHARS_MAX || !is_plain(name) {
+    if name.is_empty() || name.len() > NAME_CHARS_MAX || !has_only_legal_chars(name) {
         let rule = format!("must be 1 to {NAME_CHARS_MAX} of the characters a-z A-Z 0-9 . _ -");
         return Err(ApiError::invalid(field, rule));
     }
     Ok(())
 }
 
-/// What the names of topics begin with.
+/// Validates a prefix for topic names.
 pub fn check_prefix(field: &str, prefix: &str) -> ApiResult<()> {
-    if prefix.is_empty() || prefix.len() > NAME_CHARS_MAX || !is_plain(prefix) {
+    if prefix.is_empty() || prefix.len() > NAME_CHARS_MAX || !has_only_legal_chars(prefix) {
         let rule = format!("must be 1 to {NAME_CHARS_MAX} of the characters a-z A-Z 0-9 . _ -");
         return Err(ApiError::invalid(field, rule));
     }
@@ -34,7 +36,11 @@ pub fn check_prefix(field: &str, prefix: &str) -> ApiResult<()> {
 }
 
 pub fn check_topic(field: &str, name: &str) -> ApiResult<()> {
-    if name.is_empty() || name.len() > TOPIC_CHARS_MAX || !is_plain(name) || [".", ".."].contains(&name) {
+    if name.is_empty()
+        || name.len() > TOPIC_CHARS_MAX
+        || !has_only_legal_chars(name)
+        || [".", ".."].contains(&name)
+    {
         let rule = format!(
             "must be a Kafka topic name: 1 to {TOPIC_CHARS_MAX} of the characters a-z A-Z 0-9 . _ -, \
              and neither '.' nor '..'"

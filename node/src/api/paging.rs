@@ -1,5 +1,7 @@
-//! Lists, a page at a time. The token of the next page is the last key of this one, so a list that
-//! changes meanwhile neither repeats nor skips what stays.
+//! Splits lists into pages.
+//!
+//! The page token encodes the last key of the previous page. If the list changes between requests, the
+//! remaining items are neither repeated nor skipped.
 
 use axum::http::Uri;
 use base64::Engine as _;
@@ -11,34 +13,34 @@ use super::error::{ApiError, ApiResult};
 use super::types::{Page, PageMetadata, Resource};
 
 const PAGE_SIZE_DEFAULT: usize = 200;
-/// Bounds an answer: a mirror topic with 100 partitions is some 30 KB of JSON.
+/// Limits the response size. A mirror topic with 100 partitions takes about 30 KB of JSON.
 const PAGE_SIZE_MAX: usize = 1_000;
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct PageQuery {
-    /// Rows in an answer, 1 to 1000; 200 by default.
+    /// The number of rows per page, from 1 to 1000. The default is 200.
     pub page_size: Option<usize>,
-    /// As `metadata.next` has it.
+    /// The page token from `metadata.next` of the previous page.
     pub page_token: Option<String>,
 }
 
-/// The part of a list that was asked for, and how to ask for the next one.
-pub struct Selected<T> {
+/// The items of the requested page, and the token for the next page.
+pub struct SelectedPage<T> {
     pub items: Vec<T>,
     next_token: Option<String>,
 }
 
-/// Picks a page out of `items`, in the order of their keys.
+/// Sorts `items` by key and selects the requested page.
 pub fn select<T>(
     items: impl Iterator<Item = (String, T)>,
     page_size: Option<usize>,
     page_token: Option<&str>,
-) -> ApiResult<Selected<T>> {
+) -> ApiResult<SelectedPage<T>> {
     let size = page_size.unwrap_or(PAGE_SIZE_DEFAULT);
     if !(1..=PAGE_SIZE_MAX).contains(&size) {
-        return Err(ApiError::invalid("page_size", format!("must be 1 to {PAGE_SIZE_MAX}")));
+        return Err(ApiError::invalid("page_size", format!("must be from 1 to {PAGE_SIZE_MAX}")));
     }
     let after = page_token.map(read_token).transpose()?;
     let is_after = |key: &String| after.as_ref().is_none_or(|after| key > after);
@@ -53,17 +55,17 @@ pub fn select<T>(
     }
     let more = items.next().is_some();
     let next_token = last_key.filter(|_| more).map(|key| URL_SAFE_NO_PAD.encode(key));
-    Ok(Selected { items: page, next_token })
+    Ok(SelectedPage { items: page, next_token })
 }
 
 fn read_token(token: &str) -> ApiResult<String> {
     let bytes = URL_SAFE_NO_PAD.decode(token).ok();
-    bytes
-        .and_then(|b| String::from_utf8(b).ok())
-        .ok_or_else(|| ApiError::invalid("page_token", "is none of this list's; take it from metadata.next"))
+    bytes.and_then(|b| String::from_utf8(b).ok()).ok_or_else(|| {
+        ApiError::invalid("page_token", "is not a valid page token; use the token from metadata.next")
+    })
 }
 
-impl<T> Selected<T> {
+impl<T> SelectedPage<T> {
     pub fn items(&self) -> &[T] {
         &self.items
     }
@@ -118,8 +120,8 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_size_or_token_is_named() {
-        assert_eq!(page(Some(0), "/things").expect_err("size").message, "page_size: must be 1 to 1000");
+    fn an_invalid_page_size_or_token_is_rejected() {
+        assert_eq!(page(Some(0), "/things").expect_err("size").message, "page_size: must be from 1 to 1000");
         let error = page(None, "/things?page_token=%").expect_err("token");
         assert!(error.message.starts_with("page_token: "), "{}", error.message);
     }

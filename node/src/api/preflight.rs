@@ -1,107 +1,131 @@
-//! What the API asks of Kafka clusters, mostly before it asks the catalog to change: a seam, so that
-//! the API is tested without brokers.
+//! The API's access to Kafka clusters, mostly for checks that precede a catalog change.
+//!
+//! Handlers use the [`Preflight`] trait, so that the API can be tested without brokers.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use actors::preflight::divergent::{self, KeptRecords};
-use actors::preflight::fail_back::{self, Planned, Sides, Wish};
-use actors::preflight::forgotten;
-use actors::preflight::{self, ClusterFacts, MirrorPlan, MirrorRequest, PreflightError};
+use actors::lifecycle::preflight::after_delete;
+use actors::lifecycle::preflight::divergent::{self, ExportedRecordPage};
+use actors::lifecycle::preflight::fail_back::{self, FailbackOptions, FailbackPlan, FailbackRoute};
+use actors::lifecycle::preflight::{self, MirrorPlan, MirrorRequest, PreflightError, ProbedCluster};
 use actors::sync::acls::preview::preview;
-use actors::sync::offsets::reset;
-use actors::sync::offsets::standings::{self, Standings};
+use actors::sync::group_offsets::report::{self, OffsetReport};
+use actors::sync::group_offsets::reset;
 use catalog::positions::PositionUpdate;
 use catalog::{Catalog, Link, MirrorTopic, TopicId};
 use futures_util::{StreamExt, stream};
 use kafka::client::Dial;
-use kafka::connection::Gate;
+use kafka::net::connection::Gate;
 use tokio::time::Instant;
 
-/// Shorter than what the CLI waits for an answer, so that the reason arrives.
-const LIMIT: Duration = Duration::from_secs(20);
+/// The timeout of one operation. It is shorter than the CLI's timeout, so that the CLI receives the cause of
+/// a failure.
+const TIMEOUT: Duration = Duration::from_secs(20);
 
-/// A thousand topics take some seconds, of clusters that are a tenth of a second away.
-const PLANS_AT_ONCE: usize = 64;
-/// For all of them: as [`LIMIT`], but they are many.
-const PLANS_LIMIT: Duration = Duration::from_secs(40);
+/// The maximum number of concurrent failback plans. At this limit, 1000 topics take a few seconds with 100 ms
+/// of latency to the clusters.
+const CONCURRENT_PLANS_MAX: usize = 64;
+/// The timeout for all failback plans of one request. It is also shorter than the CLI's timeout.
+const ALL_PLANS_TIMEOUT: Duration = Duration::from_secs(40);
 
-/// A destination that is away for longer keeps out nobody.
-pub const FENCE_LIMIT: Duration = Duration::from_secs(60);
+/// The time for which fencing is retried. If the destination is unreachable for longer, the topic stays
+/// unfenced.
+pub const FENCE_TIMEOUT: Duration = Duration::from_secs(60);
 
-pub type Answer<'a, T> = Pin<Box<dyn Future<Output = Result<T, PreflightError>> + Send + 'a>>;
+pub type PreflightFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, PreflightError>> + Send + 'a>>;
 
-pub type Plans<'a> = Pin<Box<dyn Future<Output = Vec<Result<Planned, PreflightError>>> + Send + 'a>>;
+pub type PlansFuture<'a> =
+    Pin<Box<dyn Future<Output = Vec<Result<FailbackPlan, PreflightError>>> + Send + 'a>>;
 
-pub type Lines<'a> = Pin<Box<dyn Future<Output = Vec<String>> + Send + 'a>>;
+pub type AclPreviewFuture<'a> = Pin<Box<dyn Future<Output = Vec<String>> + Send + 'a>>;
 
 pub trait Preflight: Send + Sync {
-    /// Asks the cluster with these client keys who it is.
-    fn probe<'a>(&'a self, name: &'a str, configs: &'a BTreeMap<String, String>) -> Answer<'a, ClusterFacts>;
+    /// Connects to a cluster with these client configs and returns its identity.
+    fn probe<'a>(
+        &'a self,
+        name: &'a str,
+        configs: &'a BTreeMap<String, String>,
+    ) -> PreflightFuture<'a, ProbedCluster>;
 
-    /// What creating this mirror topic would do.
+    /// Returns the plan for creating a mirror topic.
     fn plan<'a>(
         &'a self,
         catalog: &'a Catalog,
         link: &'a Link,
         request: &'a MirrorRequest,
-    ) -> Answer<'a, MirrorPlan>;
+    ) -> PreflightFuture<'a, MirrorPlan>;
 
-    /// What would be asked of the catalog, for mirrors that have stopped and their sources to change places; of each in
-    /// its place.
-    fn fail_back<'a>(&'a self, catalog: &'a Catalog, mirrors: Vec<Sides<'a>>, wish: Wish) -> Plans<'a>;
-
-    /// Records of a partition of the former source, from an offset on.
-    fn divergent<'a>(
+    /// Plans the catalog commands that swap the roles of mirror topics and their sources. The results are in
+    /// the order of `mirrors`.
+    fn fail_back<'a>(
         &'a self,
         catalog: &'a Catalog,
-        sides: Sides<'a>,
+        mirrors: Vec<FailbackRoute<'a>>,
+        options: FailbackOptions,
+    ) -> PlansFuture<'a>;
+
+    /// Reads records from a partition of the former source, starting at `offset`.
+    fn read_divergent_records<'a>(
+        &'a self,
+        catalog: &'a Catalog,
+        sides: FailbackRoute<'a>,
         partition: u32,
         offset: i64,
-    ) -> Answer<'a, KeptRecords>;
+    ) -> PreflightFuture<'a, ExportedRecordPage>;
 
-    /// Deletes the destination topic of a mirror that was forgotten.
+    /// Deletes the destination topic of a deleted mirror.
     fn delete_topic<'a>(
         &'a self,
         catalog: &'a Catalog,
         link: &'a Link,
         topic: &'a str,
         topic_id: TopicId,
-    ) -> Answer<'a, ()>;
+    ) -> PreflightFuture<'a, ()>;
 
-    /// Fences the topic of a mirror that was forgotten, each request only while the gate is open.
+    /// Fences the destination topic of a deleted mirror. Each request is sent only while `gate` returns true.
     fn fence<'a>(
         &'a self,
         catalog: &'a Catalog,
         link: &'a Link,
         mirror: &'a MirrorTopic,
         gate: Gate,
-    ) -> Answer<'a, ()>;
+    ) -> PreflightFuture<'a, ()>;
 
-    /// Where the groups that the link syncs stand at both ends.
-    fn groups<'a>(&'a self, catalog: &'a Catalog, link: &'a Link) -> Answer<'a, Standings>;
+    /// Compares the committed offsets of the link's synced groups at the source and the destination.
+    fn compare_group_offsets<'a>(
+        &'a self,
+        catalog: &'a Catalog,
+        link: &'a Link,
+    ) -> PreflightFuture<'a, OffsetReport>;
 
-    /// Returns the positions to save in the catalog, so that a group that is ahead follows the source again.
-    fn give_back<'a>(
+    /// Returns the offset updates to save in the catalog, so that a group that is ahead follows the source
+    /// again.
+    fn reset_group<'a>(
         &'a self,
         catalog: &'a Catalog,
         link: &'a Link,
         group: &'a str,
-    ) -> Answer<'a, Vec<PositionUpdate>>;
+    ) -> PreflightFuture<'a, Vec<PositionUpdate>>;
 
-    /// What the ACL sync would do with these configs of a link, a line each; also why that isn't known.
-    fn acls<'a>(&'a self, catalog: &'a Catalog, link: &'a Link) -> Lines<'a>;
+    /// Returns one line for each change that ACL sync would make with the link's configs, or a line that
+    /// explains why the preview failed.
+    fn preview_acl_sync<'a>(&'a self, catalog: &'a Catalog, link: &'a Link) -> AclPreviewFuture<'a>;
 }
 
-/// Asks the clusters themselves, over connections that this makes.
+/// The [`Preflight`] implementation that connects to real clusters through the given dialer.
 pub struct LivePreflight(pub Arc<dyn Dial>);
 
 impl Preflight for LivePreflight {
-    fn probe<'a>(&'a self, name: &'a str, configs: &'a BTreeMap<String, String>) -> Answer<'a, ClusterFacts> {
+    fn probe<'a>(
+        &'a self,
+        name: &'a str,
+        configs: &'a BTreeMap<String, String>,
+    ) -> PreflightFuture<'a, ProbedCluster> {
         let cluster = format!("cluster '{name}'");
-        Box::pin(limited(cluster, preflight::probe_cluster(self.0.clone(), name, configs)))
+        Box::pin(with_default_timeout(cluster, preflight::probe_cluster(self.0.clone(), name, configs)))
     }
 
     fn plan<'a>(
@@ -109,52 +133,65 @@ impl Preflight for LivePreflight {
         catalog: &'a Catalog,
         link: &'a Link,
         request: &'a MirrorRequest,
-    ) -> Answer<'a, MirrorPlan> {
+    ) -> PreflightFuture<'a, MirrorPlan> {
         let clusters = format!("source or destination of link '{}'", link.name);
-        Box::pin(limited(clusters, preflight::plan_mirror(self.0.clone(), catalog, link, request)))
+        Box::pin(with_default_timeout(
+            clusters,
+            preflight::plan_mirror(self.0.clone(), catalog, link, request),
+        ))
     }
 
-    fn fail_back<'a>(&'a self, catalog: &'a Catalog, mirrors: Vec<Sides<'a>>, wish: Wish) -> Plans<'a> {
-        let mut links_back = BTreeMap::new();
-        for Sides { back, .. } in &mirrors {
-            let clusters = || Arc::new(fail_back::Clusters::new(self.0.clone(), catalog, back));
-            links_back.entry(&back.id).or_insert_with(clusters);
+    fn fail_back<'a>(
+        &'a self,
+        catalog: &'a Catalog,
+        mirrors: Vec<FailbackRoute<'a>>,
+        options: FailbackOptions,
+    ) -> PlansFuture<'a> {
+        let mut clusters_by_link = BTreeMap::new();
+        for FailbackRoute { back, .. } in &mirrors {
+            let clusters = || Arc::new(fail_back::FailbackClients::new(self.0.clone(), catalog, back));
+            clusters_by_link.entry(&back.id).or_insert_with(clusters);
         }
-        let deadline = Instant::now() + PLANS_LIMIT;
-        let plan = |(place, sides): (usize, Sides<'a>)| {
-            let clusters = links_back[&sides.back.id].clone();
+        let deadline = Instant::now() + ALL_PLANS_TIMEOUT;
+        let plan = |(index, sides): (usize, FailbackRoute<'a>)| {
+            let clusters = clusters_by_link[&sides.back.id].clone();
             async move {
                 let names = format!("source or destination of link '{}'", sides.back.name);
-                let limit = LIMIT.min(deadline.saturating_duration_since(Instant::now()));
+                let limit = TIMEOUT.min(deadline.saturating_duration_since(Instant::now()));
                 let planned = match &*clusters {
                     Err(error) => Err(error.clone().into()),
                     Ok(_) if limit.is_zero() => {
                         let message =
-                            "it took too long for the topics before this one: ask for fewer at once";
+                            "the preceding topics used up the time limit; request fewer topics at once";
                         Err(PreflightError::Unreachable { cluster: names, message: message.into() })
                     }
-                    Ok(clusters) => within(limit, names, fail_back::plan(clusters, sides, wish)).await,
+                    Ok(clusters) => {
+                        with_timeout(limit, names, fail_back::plan(clusters, sides, options)).await
+                    }
                 };
-                (place, planned)
+                (index, planned)
             }
         };
         let plans: Vec<_> = mirrors.into_iter().enumerate().map(plan).collect();
         Box::pin(async {
-            // As they end: one that waits for its cluster holds up no other.
-            let plans = stream::iter(plans).buffer_unordered(PLANS_AT_ONCE);
+            // Plans complete in any order, so that a slow plan does not delay the others.
+            let plans = stream::iter(plans).buffer_unordered(CONCURRENT_PLANS_MAX);
             plans.collect::<Vec<_>>().await.into_iter().collect::<BTreeMap<_, _>>().into_values().collect()
         })
     }
 
-    fn divergent<'a>(
+    fn read_divergent_records<'a>(
         &'a self,
         catalog: &'a Catalog,
-        sides: Sides<'a>,
+        sides: FailbackRoute<'a>,
         partition: u32,
         offset: i64,
-    ) -> Answer<'a, KeptRecords> {
+    ) -> PreflightFuture<'a, ExportedRecordPage> {
         let cluster = format!("cluster '{}'", sides.back.destination);
-        Box::pin(limited(cluster, divergent::read(self.0.clone(), catalog, sides, partition, offset)))
+        Box::pin(with_default_timeout(
+            cluster,
+            divergent::read(self.0.clone(), catalog, sides, partition, offset),
+        ))
     }
 
     fn delete_topic<'a>(
@@ -163,9 +200,12 @@ impl Preflight for LivePreflight {
         link: &'a Link,
         topic: &'a str,
         topic_id: TopicId,
-    ) -> Answer<'a, ()> {
+    ) -> PreflightFuture<'a, ()> {
         let cluster = format!("cluster '{}'", link.destination);
-        Box::pin(limited(cluster, forgotten::delete_topic(self.0.clone(), catalog, link, topic, topic_id)))
+        Box::pin(with_default_timeout(
+            cluster,
+            after_delete::delete_topic(self.0.clone(), catalog, link, topic, topic_id),
+        ))
     }
 
     fn fence<'a>(
@@ -174,48 +214,52 @@ impl Preflight for LivePreflight {
         link: &'a Link,
         mirror: &'a MirrorTopic,
         gate: Gate,
-    ) -> Answer<'a, ()> {
-        Box::pin(forgotten::fence(self.0.clone(), catalog, link, mirror, (gate, FENCE_LIMIT)))
+    ) -> PreflightFuture<'a, ()> {
+        Box::pin(after_delete::fence(self.0.clone(), catalog, link, mirror, (gate, FENCE_TIMEOUT)))
     }
 
-    fn groups<'a>(&'a self, catalog: &'a Catalog, link: &'a Link) -> Answer<'a, Standings> {
+    fn compare_group_offsets<'a>(
+        &'a self,
+        catalog: &'a Catalog,
+        link: &'a Link,
+    ) -> PreflightFuture<'a, OffsetReport> {
         let clusters = format!("source or destination of link '{}'", link.name);
-        Box::pin(limited(clusters, standings::look(self.0.clone(), catalog, link)))
+        Box::pin(with_default_timeout(clusters, report::compare(self.0.clone(), catalog, link)))
     }
 
-    fn give_back<'a>(
+    fn reset_group<'a>(
         &'a self,
         catalog: &'a Catalog,
         link: &'a Link,
         group: &'a str,
-    ) -> Answer<'a, Vec<PositionUpdate>> {
+    ) -> PreflightFuture<'a, Vec<PositionUpdate>> {
         let cluster = format!("cluster '{}'", link.destination);
-        Box::pin(limited(cluster, reset::reset(self.0.clone(), catalog, link, group)))
+        Box::pin(with_default_timeout(cluster, reset::reset(self.0.clone(), catalog, link, group)))
     }
 
-    fn acls<'a>(&'a self, catalog: &'a Catalog, link: &'a Link) -> Lines<'a> {
+    fn preview_acl_sync<'a>(&'a self, catalog: &'a Catalog, link: &'a Link) -> AclPreviewFuture<'a> {
         Box::pin(async move {
-            let told = tokio::time::timeout(LIMIT, preview(self.0.clone(), catalog, link)).await;
-            let told = told.unwrap_or_else(|_| Err(format!("no answer within {} s", LIMIT.as_secs())));
-            told.unwrap_or_else(|why| vec![format!("what AclSync would do isn't known: {why}")])
+            let result = tokio::time::timeout(TIMEOUT, preview(self.0.clone(), catalog, link)).await;
+            let told = result.unwrap_or_else(|_| Err(format!("no response within {} s", TIMEOUT.as_secs())));
+            told.unwrap_or_else(|error| vec![format!("cannot preview the changes of AclSync: {error}")])
         })
     }
 }
 
-async fn limited<T>(
+async fn with_default_timeout<T>(
     cluster: String,
-    question: impl Future<Output = Result<T, PreflightError>>,
+    operation: impl Future<Output = Result<T, PreflightError>>,
 ) -> Result<T, PreflightError> {
-    within(LIMIT, cluster, question).await
+    with_timeout(TIMEOUT, cluster, operation).await
 }
 
-async fn within<T>(
+async fn with_timeout<T>(
     limit: Duration,
     cluster: String,
-    question: impl Future<Output = Result<T, PreflightError>>,
+    operation: impl Future<Output = Result<T, PreflightError>>,
 ) -> Result<T, PreflightError> {
-    tokio::time::timeout(limit, question).await.unwrap_or_else(|_| {
-        let message = format!("no answer within {} s", limit.as_secs());
+    tokio::time::timeout(limit, operation).await.unwrap_or_else(|_| {
+        let message = format!("no response within {} s", limit.as_secs());
         Err(PreflightError::Unreachable { cluster, message })
     })
 }

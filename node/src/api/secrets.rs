@@ -1,5 +1,7 @@
-//! What may be shown of a configuration. A secret that was given is never shown again; a
-//! reference to one is, because it says where the secret is, not what.
+//! Hides secret config values in responses.
+//!
+//! A literal secret is never returned. A `file:` or `env:` reference is returned, because it reveals only
+//! where the secret is stored.
 
 pub const HIDDEN: &str = "[hidden]";
 
@@ -10,8 +12,8 @@ pub fn is_sensitive(key: &str) -> bool {
     key.contains("secret") || key.contains("password") || SENSITIVE.contains(&key.as_str())
 }
 
-/// The value as it may be shown.
-pub fn shown(key: &str, value: &str) -> String {
+/// Returns [`HIDDEN`] if the value is a literal secret, and the value otherwise.
+pub fn redact(key: &str, value: &str) -> String {
     let is_reference = value.starts_with("file:") || value.starts_with("env:");
     if is_sensitive(key) && !is_reference { HIDDEN.to_owned() } else { value.to_owned() }
 }
@@ -33,7 +35,7 @@ mod tests {
             ("ssl.keystore.key", "file:/run/secrets/key.pem", "file:/run/secrets/key.pem"),
             ("bootstrap.servers", "a:9092", "a:9092"),
         ] {
-            assert_eq!(shown(key, value), expected, "{key}");
+            assert_eq!(redact(key, value), expected, "{key}");
         }
     }
 }

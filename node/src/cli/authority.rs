@@ -1,4 +1,5 @@
-//! `lockstep node authority …`: who signs the certificates with which members trust each other.
+//! `lockstep node authority`: manages the certificate authorities (CAs) that sign the nodes' peer
+//! certificates.
 
 use std::time::{Duration, Instant};
 
@@ -7,19 +8,16 @@ use serde_json::Value;
 
 use super::client::{Client, escaped, typed, typed_all};
 use super::failure::Failure;
-use super::output::{self, Format, known};
+use super::output::{self, Format, or_unknown};
 use crate::api::types::AuthorityRow;
 
 const AUTHORITIES: &str = "/lockstep/v1/authorities";
 
-/// Between two looks at members that renew their certificates.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
+/// The interval between polls while nodes renew their certificates.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-pub const EXAMPLE: &str = "\
-Examples:
-  lockstep node authority list
-  lockstep node authority rotate --wait       a new one; each member renews its certificate
-  lockstep node authority remove ID           then: the old one is trusted no more";
+pub const EXAMPLE: &str = "Examples:\n  lockstep node authority list\n  lockstep node authority rotate --wait    create a CA and \
+     wait for all nodes to use it\n  lockstep node authority remove ID        then stop trusting the old CA";
 
 const REMOVE_EXAMPLE: &str = "\
 Example:
@@ -27,27 +25,27 @@ Example:
 
 #[derive(Debug, Subcommand)]
 pub enum AuthorityVerb {
-    /// Authorities that members trust, and whose certificates each has signed
+    /// List the trusted certificate authorities and the nodes that use each
     #[command(after_help = "Example:\n  lockstep node authority list")]
     List,
-    /// Make a new authority that signs from now on; the one before stays trusted until it is removed
+    /// Create a new certificate authority. The previous authority stays trusted until you remove it
     #[command(
         after_help = "Examples:\n  lockstep node authority rotate\n  lockstep node authority rotate --wait=60s --yes"
     )]
     Rotate {
-        /// Wait until each member has a certificate of it, 60s unless told otherwise
+        /// Wait until every node has a certificate from the new authority (60s if no time is given)
         #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "60s", value_name = "TIME")]
         wait: Option<humantime::Duration>,
-        /// Don't ask; required without a terminal
+        /// Skip the confirmation prompt (required without a terminal)
         #[arg(long)]
         yes: bool,
     },
-    /// Trust an authority no more, once no member has a certificate of it
+    /// Stop trusting a certificate authority that no node uses
     #[command(after_help = REMOVE_EXAMPLE)]
     Remove {
-        /// As 'lockstep node authority list' shows it
+        /// Authority id, as shown by 'lockstep node authority list'
         id: String,
-        /// Don't ask; required without a terminal
+        /// Skip the confirmation prompt (required without a terminal)
         #[arg(long)]
         yes: bool,
     },
@@ -57,71 +55,80 @@ impl AuthorityVerb {
     pub(super) fn run(self, client: &Client, format: Format) -> Result<(), Failure> {
         match self {
             Self::List => {
-                let found = client.list(AUTHORITIES)?;
-                let rows: Vec<AuthorityRow> = typed_all(&found)?;
-                output::show(format, &Value::Array(found), || table(&rows))
+                let response = client.list(AUTHORITIES)?;
+                let rows: Vec<AuthorityRow> = typed_all(&response)?;
+                output::show(format, &Value::Array(response), || table(&rows))
             }
             Self::Rotate { wait, yes } => {
-                output::confirm(ROTATE_QUESTION, yes)?;
+                output::confirm(ROTATE_PROMPT, yes)?;
                 let found = client.post(AUTHORITIES, &Value::Null)?;
-                let made: AuthorityRow = typed(&found)?;
-                output::say(
-                    "the new authority signs from now on; members renew their certificates as soon as all of \
-                     them trust it",
+                let created: AuthorityRow = typed(&found)?;
+                output::print_message(
+                    "Created a new certificate authority. Nodes renew their certificates as soon as all \
+                     nodes trust it.",
                 );
-                output::show(format, &found, || made.authority_id.clone())?;
+                output::show(format, &found, || created.authority_id.clone())?;
                 if let Some(wait) = wait {
-                    wait_until_held(client, &made.authority_id, *wait)?;
-                    output::say("each member has a certificate of it: the old authority can be removed");
+                    wait_for_renewal(client, &created.authority_id, *wait)?;
+                    output::print_message(
+                        "Every node has a certificate from the new authority. You can now remove the old \
+                         authority.",
+                    );
                 }
                 Ok(())
             }
             Self::Remove { id, yes } => {
-                output::confirm(&remove_question(&id), yes)?;
+                output::confirm(&remove_prompt(&id), yes)?;
                 let found = client.delete(&format!("{AUTHORITIES}/{}", escaped(&id)))?;
-                output::say(&format!("authority {id} is trusted no more"));
+                output::print_message(&format!("Removed certificate authority {id}."));
                 output::show(format, &found, String::new)
             }
         }
     }
 }
 
-const ROTATE_QUESTION: &str = "A new authority is made, which signs the certificates of all members from now on. \
-     The one before stays trusted until you remove it. This can't be undone, only done again.";
+const ROTATE_PROMPT: &str = "The new authority will sign all node certificates. The previous authority stays trusted until you \
+     remove it. You cannot undo a rotation, but you can rotate again. Create a new certificate authority?";
 
-fn remove_question(id: &str) -> String {
+fn remove_prompt(id: &str) -> String {
     format!(
-        "Authority {id} is to be trusted no more, for good. It is refused while a member has a certificate of it, \
-         or doesn't say. Members close their connections and make them again."
+        "Nodes will stop trusting the authority and will reconnect to each other. The removal is rejected \
+         if a node still uses the authority or does not respond. Permanently remove certificate authority \
+         {id}?"
     )
 }
 
-/// Waits until no member has, or may have, a certificate of another authority.
-fn wait_until_held(client: &Client, id: &str, limit: Duration) -> Result<(), Failure> {
-    let end = Instant::now() + limit;
+/// Waits until every node is known to have a certificate from the authority `id`.
+fn wait_for_renewal(client: &Client, id: &str, limit: Duration) -> Result<(), Failure> {
+    let deadline = Instant::now() + limit;
     loop {
         let rows: Vec<AuthorityRow> = typed_all(&client.list(AUTHORITIES)?)?;
-        let late = late(&rows, id);
-        if late.is_empty() {
+        let pending = nodes_not_renewed(&rows, id);
+        if pending.is_empty() {
             return Ok(());
         }
-        if Instant::now() >= end {
-            let message = format!("no certificate of the new authority yet: {}", late.join(", "));
+        if Instant::now() >= deadline {
+            let message = format!(
+                "timed out waiting for these nodes to get a certificate from the new authority: {}",
+                pending.join(", ")
+            );
             return Err(Failure::new(message).hint(
-                "members go on trying; who doesn't answer keeps all from renewing: 'lockstep node list' says why, \
-                 'lockstep node remove NAME --lost' goes on without it",
+                "the nodes keep retrying, but one unresponsive node blocks renewal for all of them. Run \
+                 'lockstep node list' to find it. If it is permanently lost, run 'lockstep node remove NAME \
+                 --lost'",
             ));
         }
-        std::thread::sleep(LOOK_AGAIN);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
-/// Members that have, or may have, a certificate of another authority.
-pub(super) fn late(rows: &[AuthorityRow], id: &str) -> Vec<String> {
+/// Returns the nodes that have a certificate from an authority other than `id`, and the nodes that did not
+/// respond.
+pub(super) fn nodes_not_renewed(rows: &[AuthorityRow], id: &str) -> Vec<String> {
     let others = rows.iter().filter(|row| row.authority_id != id).flat_map(|row| row.held_by.clone());
-    // The same in each row.
+    // Every row lists the same unresponsive nodes.
     let unknown = rows.iter().take(1).flat_map(|row| &row.not_known_of);
-    others.chain(unknown.map(|name| format!("{name} (doesn't say)"))).collect()
+    others.chain(unknown.map(|name| format!("{name} (not responding)"))).collect()
 }
 
 pub(super) fn table(rows: &[AuthorityRow]) -> String {
@@ -129,14 +136,14 @@ pub(super) fn table(rows: &[AuthorityRow]) -> String {
         vec![
             row.authority_id.clone(),
             if row.signs { "yes" } else { "no" }.to_owned(),
-            known(row.not_before.as_ref()),
-            known(row.not_after.as_ref()),
+            or_unknown(row.not_before.as_ref()),
+            or_unknown(row.not_after.as_ref()),
             names(&row.held_by),
             names(&row.not_known_of),
         ]
     };
     output::table(
-        &["AUTHORITY", "SIGNS", "VALID FROM", "VALID UNTIL", "SIGNED FOR", "NOT KNOWN OF"],
+        &["AUTHORITY", "SIGNING", "VALID FROM", "VALID UNTIL", "USED BY", "NOT RESPONDING"],
         rows.iter().map(row),
     )
 }

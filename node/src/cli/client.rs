@@ -1,4 +1,4 @@
-//! Calls to the API of the first node that can do what is asked.
+//! The CLI's HTTP client. It sends each request to the first node that can serve it.
 
 use std::time::Duration;
 
@@ -10,17 +10,18 @@ use ureq::Agent;
 use super::failure::Failure;
 use crate::api::types::ErrorBody;
 
-/// Where a node listens unless told otherwise.
+/// The default address of a node's API.
 pub const URL_DEFAULT: &str = "http://127.0.0.1:7780";
 
-/// A node that doesn't accept by then is taken for unreachable.
-const CONNECT_LIMIT: Duration = Duration::from_secs(5);
-/// Longer than a node waits for clusters and for a Raft leader, so that its reason arrives.
-const CALL_LIMIT: Duration = Duration::from_secs(60);
-/// What only reads is asked of the next node after so long, if there is one.
-const READ_ELSEWHERE_AFTER: Duration = Duration::from_secs(10);
-/// Far above the largest page.
-const ANSWER_BYTES_MAX: u64 = 256 * 1024 * 1024;
+/// A node that does not accept the connection within this time counts as unreachable.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// Longer than a node waits for Kafka clusters or for a Raft leader, so that the CLI receives the node's own
+/// error.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
+/// A read request moves on to the next node, if there is one, after this time.
+const READ_FAILOVER_TIMEOUT: Duration = Duration::from_secs(10);
+/// The maximum size of a response body. It is far above the size of the largest page.
+const RESPONSE_BYTES_MAX: u64 = 256 * 1024 * 1024;
 
 pub struct Client {
     agent: Agent,
@@ -38,23 +39,23 @@ enum Method {
 
 impl Client {
     pub fn new(urls: &[String]) -> Self {
-        Self::within(urls, CALL_LIMIT)
+        Self::with_timeout(urls, REQUEST_TIMEOUT)
     }
 
-    /// A client whose calls take no longer than `limit`.
-    pub fn within(urls: &[String], limit: Duration) -> Self {
+    /// Creates a client whose requests time out after `limit`.
+    pub fn with_timeout(urls: &[String], limit: Duration) -> Self {
         let config = Agent::config_builder()
-            .timeout_connect(Some(CONNECT_LIMIT))
+            .timeout_connect(Some(CONNECT_TIMEOUT))
             .timeout_global(Some(limit))
             .http_status_as_error(false)
-            // A node is named, not looked for: no proxy comes between.
+            // Always connect to the node directly, and ignore proxy settings in the environment.
             .proxy(None)
             .user_agent(concat!("lockstep/", env!("CARGO_PKG_VERSION")))
             .build();
         let given = urls.iter().map(|url| url.trim()).filter(|url| !url.is_empty());
         let mut urls: Vec<String> = given.map(with_scheme).collect();
         if urls.is_empty() {
-            // The variable is there and empty.
+            // `LOCKSTEP_URL` is set but empty.
             urls.push(URL_DEFAULT.to_owned());
         }
         Self { agent: config.into(), limit, urls }
@@ -80,12 +81,12 @@ impl Client {
         self.call(&Method::Delete, path)
     }
 
-    /// Every row of a list, over all its pages.
+    /// Returns all rows of a list, from all of its pages.
     pub fn list(&self, path: &str) -> Result<Vec<Value>, Failure> {
         self.first(path, usize::MAX)
     }
 
-    /// So many rows of a list, at most.
+    /// Returns the first `rows_max` rows of a list.
     pub fn first(&self, path: &str, rows_max: usize) -> Result<Vec<Value>, Failure> {
         let mut rows = Vec::new();
         let mut next = Some(path.to_owned());
@@ -93,7 +94,7 @@ impl Client {
             let mut page = self.get(&path)?;
             match page["data"].take() {
                 Value::Array(data) => rows.extend(data),
-                _ => return Err(Failure::new(format!("the node's answer to {path} is not a list"))),
+                _ => return Err(Failure::new(format!("the node's response to {path} is not a list"))),
             }
             next = page["metadata"]["next"].as_str().map(str::to_owned);
         }
@@ -102,17 +103,18 @@ impl Client {
     }
 
     fn call(&self, method: &Method, path: &str) -> Result<Value, Failure> {
-        let reads = matches!(method, Method::Get);
+        let is_read = matches!(method, Method::Get);
         let (mut reasons, mut refused, mut slow) = (Vec::new(), None, None);
-        for (rest, url) in (0..self.urls.len()).rev().zip(&self.urls) {
-            let limit = if reads && rest > 0 { self.limit.min(READ_ELSEWHERE_AFTER) } else { self.limit };
-            match self.ask(url, method, path, limit)? {
-                Asked::Done(done) => return Ok(done),
-                // What this node lacks, be it only a Raft leader, another one may have.
-                Asked::NotDone(failure) if rest > 0 => refused = Some(failure),
-                Asked::NotDone(failure) => return Err(failure),
-                Asked::Nothing { why, is_slow } => {
-                    reasons.push(format!("{url}: {why}"));
+        for (remaining, url) in (0..self.urls.len()).rev().zip(&self.urls) {
+            let limit =
+                if is_read && remaining > 0 { self.limit.min(READ_FAILOVER_TIMEOUT) } else { self.limit };
+            match self.send(url, method, path, limit)? {
+                RequestOutcome::Success(done) => return Ok(done),
+                // Another node may have what this node lacks, such as a connection to the Raft leader.
+                RequestOutcome::Unavailable(failure) if remaining > 0 => refused = Some(failure),
+                RequestOutcome::Unavailable(failure) => return Err(failure),
+                RequestOutcome::NoResponse { why: reason, is_slow } => {
+                    reasons.push(format!("{url}: {reason}"));
                     slow = slow.or(Some(url).filter(|_| is_slow));
                 }
             }
@@ -120,64 +122,78 @@ impl Client {
         if let Some(failure) = refused {
             return Err(failure);
         }
-        // Nobody else answers: then it may take its time.
+        // No other node responded, so retry the slow node with the full timeout.
         if let Some(url) = slow.filter(|_| self.urls.len() > 1) {
-            match self.ask(url, method, path, self.limit)? {
-                Asked::Done(done) => return Ok(done),
-                Asked::NotDone(failure) => return Err(failure),
-                Asked::Nothing { why, .. } => reasons.push(format!("{url}, asked again: {why}")),
+            match self.send(url, method, path, self.limit)? {
+                RequestOutcome::Success(done) => return Ok(done),
+                RequestOutcome::Unavailable(failure) => return Err(failure),
+                RequestOutcome::NoResponse { why, .. } => {
+                    reasons.push(format!("{url} (second attempt): {why}"))
+                }
             }
         }
-        Err(Failure::new(format!("no node can be reached: {}", reasons.join("; "))).hint(
-            "start one with 'lockstep server --data-dir DIR --bootstrap', or name one with --url or LOCKSTEP_URL",
-        ).passing())
+        Err(Failure::new(format!("cannot reach any node: {}", reasons.join("; ")))
+            .hint(
+                "set the node's address with --url or LOCKSTEP_URL, or start a node with 'lockstep server \
+             --data-dir DIR --bootstrap'",
+            )
+            .transient())
     }
 
+    /// Sends one request to one node.
+    ///
     /// # Errors
-    /// What no other node would do better, or may have been done.
-    fn ask(&self, url: &str, method: &Method, path: &str, limit: Duration) -> Result<Asked, Failure> {
+    /// Fails if the request must not go to another node: either that node would fail too, or the request may
+    /// have been applied.
+    fn send(
+        &self,
+        url: &str,
+        method: &Method,
+        path: &str,
+        limit: Duration,
+    ) -> Result<RequestOutcome, Failure> {
         if !url.starts_with("http://") {
-            return Err(Failure::usage(format!("--url {url}: this version speaks http only")));
+            return Err(Failure::usage(format!("--url {url}: this version supports only http:// URLs")));
         }
         let target = format!("{url}{path}");
-        let answer = match method {
+        let response = match method {
             Method::Get => self.agent.get(&target).config().timeout_global(Some(limit)).build().call(),
             Method::Post(body) => self.agent.post(&target).send_json(body),
             Method::Put(body) => self.agent.put(&target).send_json(body),
             Method::Patch(body) => self.agent.patch(&target).send_json(body),
             Method::Delete => self.agent.delete(&target).call(),
         };
-        let answer = answer.and_then(|answer| {
+        let answer = response.and_then(|answer| {
             let (parts, mut body) = answer.into_parts();
-            Ok((parts.status, body.with_config().limit(ANSWER_BYTES_MAX).read_to_string()?))
+            Ok((parts.status, body.with_config().limit(RESPONSE_BYTES_MAX).read_to_string()?))
         });
         match answer {
-            Ok((status, text)) => understood(status, &text),
-            // Nothing was sent, or nothing can have been changed.
+            Ok((status, text)) => parse_response(status, &text),
+            // Trying another node is safe, because the request was not sent or is read-only.
             Err(error) if is_unreachable(&error) || matches!(method, Method::Get) => {
                 let is_slow = matches!(error, ureq::Error::Timeout(_)) && !is_unreachable(&error);
-                Ok(Asked::Nothing { why: error.to_string(), is_slow })
+                Ok(RequestOutcome::NoResponse { why: error.to_string(), is_slow })
             }
             Err(error) => Err(Failure::new(format!("{target}: {error}"))
-                .hint("it may have been done all the same: look before trying again")),
+                .hint("the request may have been applied. Check the current state before you retry")),
         }
     }
 }
 
-/// What came of asking one node.
-enum Asked {
-    Done(Value),
-    /// Surely: something that this node needs is away.
-    NotDone(Failure),
-    Nothing {
+/// The outcome of sending a request to one node.
+enum RequestOutcome {
+    Success(Value),
+    /// The node did not apply the request, because something that the node depends on is unavailable.
+    Unavailable(Failure),
+    NoResponse {
         why: String,
-        /// It took the connection.
+        /// True if the node accepted the connection and the request then timed out.
         is_slow: bool,
     },
 }
 
 fn json(body: &impl Serialize) -> Result<Value, Failure> {
-    serde_json::to_value(body).map_err(|e| Failure::new(format!("can't write JSON: {e}")))
+    serde_json::to_value(body).map_err(|e| Failure::new(format!("cannot serialize JSON: {e}")))
 }
 
 fn with_scheme(url: &str) -> String {
@@ -199,20 +215,22 @@ fn is_unreachable(error: &ureq::Error) -> bool {
     }
 }
 
-fn understood(status: ureq::http::StatusCode, text: &str) -> Result<Asked, Failure> {
+fn parse_response(status: ureq::http::StatusCode, text: &str) -> Result<RequestOutcome, Failure> {
     if status.is_success() {
         if text.is_empty() {
-            return Ok(Asked::Done(Value::Null));
+            return Ok(RequestOutcome::Success(Value::Null));
         }
         let value = serde_json::from_str(text);
         return value
-            .map(Asked::Done)
-            .map_err(|e| Failure::new(format!("the node's answer is not JSON: {e}")));
+            .map(RequestOutcome::Success)
+            .map_err(|e| Failure::new(format!("the node's response is not valid JSON: {e}")));
     }
     let Ok(error) = serde_json::from_str::<ErrorBody>(text) else {
-        let failure = Failure::new(format!("the answer is {status}; is this a lockstep node?"));
-        // Of a balancer, while the node behind it is away.
-        return Err(if matches!(status.as_u16(), 502..=504) { failure.passing() } else { failure });
+        let failure = Failure::new(format!(
+            "unexpected HTTP response {status}; check that the URL points to a Lockstep node"
+        ));
+        // A load balancer returns these statuses while the node behind it is down.
+        return Err(if matches!(status.as_u16(), 502..=504) { failure.transient() } else { failure });
     };
     let failure = Failure::new(error.message);
     let failure = match hint(error.error_code) {
@@ -220,7 +238,7 @@ fn understood(status: ureq::http::StatusCode, text: &str) -> Result<Asked, Failu
         None => failure,
     };
     match status.as_u16() == 503 && error.error_code != crate::api::error::IN_DOUBT {
-        true => Ok(Asked::NotDone(failure.passing())),
+        true => Ok(RequestOutcome::Unavailable(failure.transient())),
         false => Err(failure),
     }
 }
@@ -228,29 +246,35 @@ fn understood(status: ureq::http::StatusCode, text: &str) -> Result<Asked, Failu
 fn hint(code: u32) -> Option<&'static str> {
     use crate::api::error;
     Some(match code {
-        error::NO_LINK => "'lockstep link list' shows the links there are",
-        // Of the source's, or of a mirror: the message says which.
-        error::NO_TOPIC => "check the name; 'lockstep mirror list' shows the topics that are mirrored",
-        error::STILL_STOPPING => "repeat the command: it goes on from where it stands",
-        error::EXISTS => "describe shows what is there; another name is free",
-        error::IN_DOUBT => "look first: describe shows what is there; 'lockstep status' shows the fleet",
-        503 => "this usually passes: try again in a moment; 'lockstep status' shows the fleet",
+        error::NO_LINK => "run 'lockstep link list' to see the existing links",
+        // The missing topic is a source topic or a mirror topic. The error message says which.
+        error::NO_TOPIC => "check the topic name. Run 'lockstep mirror list' to see the mirror topics",
+        error::STILL_STOPPING => "run the command again to continue from where it stopped",
+        error::EXISTS => {
+            "choose another name, or use the 'describe' subcommand to inspect the existing resource"
+        }
+        error::IN_DOUBT => {
+            "before you retry, use the 'describe' subcommand to check whether the change was applied. Run \
+             'lockstep status' to check the fleet"
+        }
+        503 => {
+            "this error is usually temporary, so retry in a moment. Run 'lockstep status' to check the fleet"
+        }
         _ => return None,
     })
 }
 
-/// A row of an answer, as its type.
+/// Deserializes a JSON value from a response.
 pub fn typed<T: DeserializeOwned>(value: &Value) -> Result<T, Failure> {
-    T::deserialize(value).map_err(|e| {
-        Failure::new(format!("the node's answer is not what this version of the CLI knows: {e}"))
-    })
+    T::deserialize(value)
+        .map_err(|e| Failure::new(format!("this version of the CLI cannot parse the node's response: {e}")))
 }
 
 pub fn typed_all<T: DeserializeOwned>(values: &[Value]) -> Result<Vec<T>, Failure> {
     values.iter().map(typed).collect()
 }
 
-/// One part of a path or query, whatever it holds.
+/// Percent-encodes `text` for use as one path segment or query value.
 pub fn escaped(text: &str) -> String {
     let plain = |b: u8| b.is_ascii_alphanumeric() || b"-._~".contains(&b);
     text.bytes().map(|b| if plain(b) { char::from(b).to_string() } else { format!("%{b:02X}") }).collect()
@@ -263,7 +287,7 @@ mod tests {
 
     use super::*;
 
-    /// A node that answers every call with this, as often as it is asked.
+    /// Starts a fake node that returns this response to every request, and returns its address.
     fn node(status: &'static str, body: &'static str) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let url = listener.local_addr().expect("an address").to_string();
@@ -276,7 +300,8 @@ mod tests {
                     stream,
                     "HTTP/1.1 {status}\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n{body}"
                 );
-                // A body may come after its head. Closing a connection with bytes that nobody read resets it, and the answer is lost.
+                // The request body may arrive after the headers. Closing a connection with unread bytes
+                // resets it, and the client then loses the response.
                 let _ = stream.shutdown(Shutdown::Write);
                 let _ = std::io::copy(&mut stream, &mut std::io::sink());
             }
@@ -285,24 +310,28 @@ mod tests {
     }
 
     #[test]
-    fn what_one_node_surely_did_not_do_the_next_one_is_asked_for() {
+    fn request_goes_to_next_node_only_if_it_was_not_applied() {
         let no_leader = node("503 Service Unavailable", r#"{"error_code":503,"message":"no Raft leader"}"#);
         let in_doubt = node("503 Service Unavailable", r#"{"error_code":50301,"message":"in doubt"}"#);
-        let well = node("200 OK", r#"{"done":true}"#);
-        let asked = |urls: &[&String]| {
+        let healthy = node("200 OK", r#"{"done":true}"#);
+        let send_to = |urls: &[&String]| {
             let urls: Vec<String> = urls.iter().map(|url| (*url).clone()).collect();
             let client = Client::new(&urls);
-            let told = |answer: Result<Value, Failure>| match answer {
+            let text_of = |response: Result<Value, Failure>| match response {
                 Ok(value) => value.to_string(),
                 Err(failure) => failure.message,
             };
-            [told(client.get("/")), told(client.post("/", &()))]
+            [text_of(client.get("/")), text_of(client.post("/", &()))]
         };
-        assert_eq!(asked(&[&no_leader, &well]), [r#"{"done":true}"#; 2]);
-        assert_eq!(asked(&[&in_doubt, &well])[1], "in doubt", "it may have been done");
-        assert_eq!(asked(&[&no_leader]), ["no Raft leader"; 2]);
-        let nobody = "127.0.0.1:1".to_owned();
-        assert_eq!(asked(&[&no_leader, &nobody]), ["no Raft leader"; 2]);
-        assert!(asked(&[&nobody])[0].starts_with("no node can be reached"), "{:?}", asked(&[&nobody]));
+        assert_eq!(send_to(&[&no_leader, &healthy]), [r#"{"done":true}"#; 2]);
+        assert_eq!(send_to(&[&in_doubt, &healthy])[1], "in doubt", "the request may have been applied");
+        assert_eq!(send_to(&[&no_leader]), ["no Raft leader"; 2]);
+        let unreachable = "127.0.0.1:1".to_owned();
+        assert_eq!(send_to(&[&no_leader, &unreachable]), ["no Raft leader"; 2]);
+        assert!(
+            send_to(&[&unreachable])[0].starts_with("cannot reach any node"),
+            "{:?}",
+            send_to(&[&unreachable])
+        );
     }
 }

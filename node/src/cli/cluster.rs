@@ -1,11 +1,11 @@
-//! `lockstep cluster`: the Kafka clusters that links connect.
+//! `lockstep cluster`: registers and manages the Kafka clusters that links connect.
 
 use clap::{Args, Subcommand};
 
 use super::client::{escaped, typed, typed_all};
 use super::configs::Changes;
 use super::failure::Failure;
-use super::output::{self, or_dash, say};
+use super::output::{self, or_dash, print_message};
 use super::{Remote, configs};
 use crate::api::types::{ClusterRow, ConfigEntry, CreateCluster, UpdateCluster};
 
@@ -35,17 +35,17 @@ enum Verb {
     /// List the registered clusters
     #[command(after_help = "Example:\n  lockstep cluster list -o json")]
     List,
-    /// Show one cluster
+    /// Show a cluster and its client configuration
     #[command(after_help = "Example:\n  lockstep cluster describe east")]
     Describe { name: String },
-    /// Change how a cluster is reached; links that use it go on with that at once
+    /// Change a cluster's client configuration. Links that use the cluster apply the change immediately
     #[command(after_help = UPDATE_EXAMPLE)]
     Update(Update),
-    /// Forget a cluster that no link uses
+    /// Unregister a cluster that no link uses
     #[command(after_help = "Example:\n  lockstep cluster delete east")]
     Delete {
         name: String,
-        /// Only say whether it could be done
+        /// Validate the request without applying it
         #[arg(long)]
         dry_run: bool,
     },
@@ -54,19 +54,19 @@ enum Verb {
 #[derive(Debug, Args)]
 struct Create {
     name: String,
-    /// Brokers to begin with
+    /// Bootstrap servers of the cluster
     #[arg(long, value_name = "HOST:PORT,…")]
     bootstrap_server: Option<String>,
-    /// Kafka client keys: k=v,… or a properties file, - for stdin; may be repeated
+    /// Kafka client configuration: key=value pairs, a properties file, or - for stdin (repeatable)
     #[arg(long, value_name = "K=V,…|FILE")]
     config: Vec<String>,
-    /// Kafka cluster id that the brokers must answer; required with --no-validate
+    /// Expected Kafka cluster id (required with --no-validate)
     #[arg(long, value_name = "ID")]
     cluster_id: Option<String>,
-    /// Don't ask the brokers
+    /// Do not connect to the brokers to validate the configuration
     #[arg(long)]
     no_validate: bool,
-    /// Only say whether it could be done
+    /// Validate the request without applying it
     #[arg(long)]
     dry_run: bool,
 }
@@ -74,15 +74,15 @@ struct Create {
 #[derive(Debug, Args)]
 struct Update {
     name: String,
-    /// Brokers to begin with
+    /// New bootstrap servers of the cluster
     #[arg(long, value_name = "HOST:PORT,…")]
     bootstrap_server: Option<String>,
     #[command(flatten)]
     changes: Changes,
-    /// Don't ask the brokers first
+    /// Do not connect to the brokers to validate the configuration
     #[arg(long)]
     no_validate: bool,
-    /// Only say whether it could be done
+    /// Validate the request without applying it
     #[arg(long)]
     dry_run: bool,
 }
@@ -104,7 +104,10 @@ impl ClusterCommand {
             Verb::Delete { name, dry_run } => {
                 let path = format!("{PATH}/{}?validate_only={dry_run}", escaped(&name));
                 let found = remote.client().delete(&path)?;
-                say(&format!("{} cluster '{name}'.", if dry_run { "Would delete" } else { "Deleted" }));
+                print_message(&format!(
+                    "{} cluster '{name}'.",
+                    if dry_run { "Would delete" } else { "Deleted" }
+                ));
                 output::show(remote.output, &found, String::new)
             }
         }
@@ -119,12 +122,12 @@ impl Create {
         }
         let body = CreateCluster { name: self.name, configs: entries, cluster_id: self.cluster_id };
         let path = format!("{PATH}?validate_only={}&validate_cluster={}", self.dry_run, !self.no_validate);
-        let made = remote.client().post(&path, &body)?;
-        let row: ClusterRow = typed(&made)?;
+        let created = remote.client().post(&path, &body)?;
+        let row: ClusterRow = typed(&created)?;
         output::warn(&row.warnings);
-        let did = if self.dry_run { "Would register" } else { "Registered" };
-        say(&format!("{did} cluster '{}' (Kafka cluster id {}).", row.name, row.cluster_id));
-        output::show(remote.output, &made, String::new)
+        let action = if self.dry_run { "Would register" } else { "Registered" };
+        print_message(&format!("{action} cluster '{}' (Kafka cluster id {}).", row.name, row.cluster_id));
+        output::show(remote.output, &created, String::new)
     }
 }
 
@@ -142,7 +145,11 @@ impl Update {
         let found = remote.client().patch(&path, &body)?;
         let row: ClusterRow = typed(&found)?;
         output::warn(&row.warnings);
-        say(&format!("{} cluster '{}'.", if self.dry_run { "Would update" } else { "Updated" }, row.name));
+        print_message(&format!(
+            "{} cluster '{}'.",
+            if self.dry_run { "Would update" } else { "Updated" },
+            row.name
+        ));
         output::show(remote.output, &found, String::new)
     }
 }

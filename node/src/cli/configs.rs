@@ -1,4 +1,4 @@
-//! `--config`: pairs on the command line, or a properties file.
+//! Parses `--config`, which takes key=value pairs or a properties file.
 
 use std::io::Read as _;
 use std::path::Path;
@@ -9,19 +9,19 @@ use super::failure::Failure;
 use super::properties;
 use crate::api::types::{ConfigChange, ConfigEntry, ConfigOperation};
 
-/// Changes to a configuration that stands.
+/// Flags that change an existing configuration.
 #[derive(Debug, Args)]
 pub struct Changes {
-    /// Keys to set: k=v,… or a properties file, - for stdin; may be repeated
+    /// Configuration to set: key=value pairs, a properties file, or - for stdin (repeatable)
     #[arg(long, value_name = "K=V,…|FILE")]
     config: Vec<String>,
-    /// Keys to set back to their defaults
+    /// Configuration keys to reset to their defaults
     #[arg(long, value_name = "KEY,…", value_delimiter = ',')]
     delete_config: Vec<String>,
 }
 
 impl Changes {
-    /// With what other flags set beside them.
+    /// Returns the requested changes. `more` is an additional entry that comes from another flag.
     pub fn read(&self, more: Option<ConfigEntry>) -> Result<Vec<ConfigChange>, Failure> {
         let sets = read_all(&self.config)?.into_iter().chain(more).map(|ConfigEntry { name, value }| {
             ConfigChange { name, value: Some(value), operation: ConfigOperation::Set }
@@ -33,13 +33,13 @@ impl Changes {
         });
         let changes: Vec<ConfigChange> = sets.chain(deletes).collect();
         if changes.is_empty() {
-            return Err(Failure::usage("nothing to change: give --config or --delete-config"));
+            return Err(Failure::usage("nothing to change: specify --config or --delete-config"));
         }
         Ok(changes)
     }
 }
 
-/// Reads `k=v,k2=v2`, the path of a properties file, or `-` for one on stdin.
+/// Reads one `--config` argument: `k=v,k2=v2`, the path of a properties file, or `-` for properties on stdin.
 pub fn read(argument: &str) -> Result<Vec<ConfigEntry>, Failure> {
     let failed = |e: std::io::Error| Failure::new(format!("--config {argument}: {e}"));
     if argument == "-" {
@@ -51,7 +51,9 @@ pub fn read(argument: &str) -> Result<Vec<ConfigEntry>, Failure> {
         return properties(&std::fs::read_to_string(argument).map_err(failed)?);
     }
     if !argument.contains('=') {
-        return Err(Failure::usage(format!("--config {argument}: neither a file nor key=value pairs")));
+        return Err(Failure::usage(format!(
+            "--config {argument}: expected an existing file or key=value pairs"
+        )));
     }
     pairs(argument)
 }
@@ -61,14 +63,17 @@ pub fn read_all(arguments: &[String]) -> Result<Vec<ConfigEntry>, Failure> {
     Ok(all.into_iter().flatten().collect())
 }
 
-/// A part without `=` belongs to the value before it: `bootstrap.servers=a:1,b:2`.
+/// Parses comma-separated pairs. A part without `=` continues the previous value, as in
+/// `bootstrap.servers=a:1,b:2`.
 fn pairs(text: &str) -> Result<Vec<ConfigEntry>, Failure> {
     let mut entries: Vec<ConfigEntry> = Vec::new();
     for part in text.split(',') {
         match (part.split_once('='), entries.last_mut()) {
             (Some((name, value)), _) => entries.push(entry(name, value)?),
             (None, Some(last)) => last.value = format!("{},{part}", last.value),
-            (None, None) => return Err(Failure::usage(format!("--config: '{part}' is not key=value"))),
+            (None, None) => {
+                return Err(Failure::usage(format!("--config: '{part}' is not a key=value pair")));
+            }
         }
     }
     Ok(entries)
@@ -82,7 +87,7 @@ fn properties(text: &str) -> Result<Vec<ConfigEntry>, Failure> {
 fn entry(name: &str, value: &str) -> Result<ConfigEntry, Failure> {
     let name = name.trim();
     if name.is_empty() {
-        return Err(Failure::usage("--config: a value without a key"));
+        return Err(Failure::usage("--config: a value has no key"));
     }
     Ok(ConfigEntry { name: name.to_owned(), value: value.trim().to_owned() })
 }
@@ -104,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_properties_file_is_read_as_java_reads_it() {
+    fn properties_file_uses_java_syntax() {
         let dir = tempfile::tempdir().expect("directory");
         let file = dir.path().join("client.properties");
         let text = "# east\n\n! too\nbootstrap.servers = a:1,\\\n    b:2\nclient.id: x\nkey=v=w";
@@ -116,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_are_what_is_set_then_what_is_set_back() {
+    fn changes_list_sets_before_deletes() {
         let changes = |config: &[&str], delete_config: &[&str]| Changes {
             config: config.iter().map(ToString::to_string).collect(),
             delete_config: delete_config.iter().map(ToString::to_string).collect(),
@@ -131,12 +136,12 @@ mod tests {
         ]);
         assert_eq!(shown, expected);
         let failure = changes(&[], &[]).read(None).expect_err("nothing");
-        assert_eq!(failure, Failure::usage("nothing to change: give --config or --delete-config"));
+        assert_eq!(failure, Failure::usage("nothing to change: specify --config or --delete-config"));
     }
 
     #[test]
-    fn what_is_neither_file_nor_pairs_is_named() {
+    fn error_names_an_argument_that_is_neither_file_nor_pairs() {
         let failure = read("no-such-file").expect_err("neither");
-        assert_eq!(failure.message, "--config no-such-file: neither a file nor key=value pairs");
+        assert_eq!(failure.message, "--config no-such-file: expected an existing file or key=value pairs");
     }
 }

@@ -1,4 +1,4 @@
-//! `lockstep events`: what has happened, when, why and who asked.
+//! `lockstep events`: lists past events with their time, cause and initiator.
 
 use clap::Args;
 
@@ -14,7 +14,7 @@ Examples:
   lockstep events --link east-west --topic orders
   lockstep events --node node-2 --last 10 -o json";
 
-/// As many as the API answers at once, at most.
+/// The largest page size that the API accepts.
 const PAGE_MAX: usize = 1_000;
 
 #[derive(Debug, Args)]
@@ -24,23 +24,23 @@ pub struct EventsCommand {
     remote: Remote,
     #[command(flatten)]
     scope: Scope,
-    /// Of this link
+    /// Show only events of this link
     #[arg(long, value_name = "LINK")]
     link: Option<String>,
-    /// Of this mirror topic; its own newest 20 are kept whatever else happens
+    /// Show only events of this mirror topic (each topic's latest 20 events are always retained)
     #[arg(long, value_name = "TOPIC")]
     topic: Option<String>,
-    /// About this node, or decided by it
+    /// Show only events that concern this node or that it initiated
     #[arg(long, value_name = "NODE")]
     node: Option<String>,
-    /// So many of the newest
+    /// Number of most recent events to show
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = at_least_one)]
     last: usize,
 }
 
 fn at_least_one(text: &str) -> Result<usize, String> {
     match text.parse() {
-        Ok(0) | Err(_) => Err("must be a whole number from 1 on".into()),
+        Ok(0) | Err(_) => Err("must be a positive integer".into()),
         Ok(number) => Ok(number),
     }
 }
@@ -48,7 +48,7 @@ fn at_least_one(text: &str) -> Result<usize, String> {
 impl EventsCommand {
     pub fn run(self) -> Result<(), Failure> {
         let Self { remote, scope, link, topic, node, last } = self;
-        // The variable is for links: it doesn't hide what nodes do.
+        // `LOCKSTEP_CLUSTER` only selects among links. It must not filter out node events.
         let cluster = scope.cluster().filter(|_| link.is_some() || topic.is_some());
         let filters = [
             ("cluster", cluster),
@@ -65,22 +65,22 @@ impl EventsCommand {
     }
 }
 
-/// Oldest first: the newest stands where the eye is.
+/// Formats the events oldest first, so that the newest event is next to the shell prompt.
 pub fn table(rows: &[EventRow]) -> String {
     let cells = rows.iter().rev().map(|row| {
-        let words = [row.cause.clone(), row.cause_message.clone()];
-        let words: Vec<String> = words.into_iter().flatten().collect();
+        let cause = [row.cause.clone(), row.cause_message.clone()];
+        let words: Vec<String> = cause.into_iter().flatten().collect();
         vec![
             output::time(row.time_ms),
             row.kind.clone(),
             subject(row),
             or_dash(row.from.as_ref()),
             or_dash(row.to.as_ref()),
-            asked_by(row),
+            initiator(row),
             or_dash(Some(words.join(": ")).filter(|words| !words.is_empty())),
         ]
     });
-    output::table(&["TIME", "EVENT", "OF", "FROM", "TO", "ASKED BY", "CAUSE"], cells)
+    output::table(&["TIME", "EVENT", "SUBJECT", "FROM", "TO", "INITIATED BY", "CAUSE"], cells)
 }
 
 fn subject(row: &EventRow) -> String {
@@ -88,13 +88,13 @@ fn subject(row: &EventRow) -> String {
     parts.into_iter().flatten().collect::<Vec<_>>().join("/")
 }
 
-fn asked_by(row: &EventRow) -> String {
+fn initiator(row: &EventRow) -> String {
     match (row.asked_by.as_str(), &row.asked_at) {
         ("OPERATOR", Some(node)) => format!("operator at {node}"),
         ("OPERATOR", None) => "operator".into(),
         ("NODE", Some(node)) => node.clone(),
         ("NODE", None) => "a node".into(),
-        ("LINK", _) => "the link itself".into(),
+        ("LINK", _) => "the link".into(),
         (other, _) => other.to_lowercase(),
     }
 }

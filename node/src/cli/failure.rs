@@ -1,4 +1,4 @@
-//! Why a command failed: the reason, a hint, the exit code.
+//! The error of a failed command: a message, an optional hint and an exit code.
 
 use std::process::ExitCode;
 
@@ -11,23 +11,23 @@ const USAGE: u8 = 2;
 pub struct Failure {
     pub message: String,
     pub hint: Option<String>,
-    /// No node answered for now: what is asked again later may be answered.
-    pub passes: bool,
+    /// True if no node could serve the request for now, so that a retry may succeed.
+    pub is_transient: bool,
     code: u8,
 }
 
 impl Failure {
     pub fn new(message: impl Into<String>) -> Self {
-        Self { message: message.into(), hint: None, passes: false, code: FAILED }
+        Self { message: message.into(), hint: None, is_transient: false, code: FAILED }
     }
 
-    /// The command line itself is wrong.
+    /// Creates a usage error, which means that the command line is invalid.
     pub fn usage(message: impl Into<String>) -> Self {
         Self { code: USAGE, ..Self::new(message) }
     }
 
-    pub fn passing(self) -> Self {
-        Self { passes: true, ..self }
+    pub fn transient(self) -> Self {
+        Self { is_transient: true, ..self }
     }
 
     #[cfg(test)]
@@ -39,10 +39,10 @@ impl Failure {
         Self { hint: Some(hint.into()), ..self }
     }
 
-    pub fn tell(self) -> ExitCode {
-        output::say(&format!("error: {}", self.message));
+    pub fn report(self) -> ExitCode {
+        output::print_message(&format!("error: {}", self.message));
         if let Some(hint) = self.hint {
-            output::say(&format!("hint: {hint}"));
+            output::print_message(&format!("hint: {hint}"));
         }
         ExitCode::from(self.code)
     }

@@ -1,7 +1,8 @@
-//! The command line. One file a noun; each verb is a call or two of the API and how to show them.
+//! The command-line interface. Each top-level command has its own module. A subcommand makes one or two API
+//! calls and prints the result. The API makes all decisions.
 //!
-//! Data goes to stdout, words to stderr. Exit code 0: done; 1: failed, with the reason and a hint;
-//! 2: the command line itself is wrong. It decides nothing that the API hasn't decided.
+//! Data goes to stdout, and messages go to stderr. The exit code is 0 on success, 1 on failure and 2 if the
+//! command line is invalid.
 
 mod authority;
 mod client;
@@ -9,6 +10,7 @@ mod cluster;
 mod configs;
 mod events;
 mod failure;
+mod hints;
 mod link;
 mod mirror;
 mod node;
@@ -19,7 +21,6 @@ mod status;
 #[cfg(test)]
 mod tests;
 mod verify;
-mod way_on;
 
 use std::process::ExitCode;
 
@@ -32,20 +33,15 @@ pub use client::{Client, typed, typed_all};
 pub use failure::Failure;
 use output::Format;
 
-const EXAMPLE: &str = "\
-Example, a mirror of topic 'orders' from cluster east to cluster west:
-  lockstep server --data-dir /var/lib/lockstep --bootstrap &
-  lockstep cluster create east --bootstrap-server east-1:9092
-  lockstep cluster create west --bootstrap-server west-1:9092
-  lockstep link create east-west --source east --destination west
-  lockstep mirror create orders --link east-west
-  lockstep mirror describe orders --link east-west";
+const EXAMPLE: &str = "Example: mirror topic 'orders' from cluster east to cluster west:\n  lockstep server --data-dir \
+     /var/lib/lockstep --bootstrap &\n  lockstep cluster create east --bootstrap-server east-1:9092\n  \
+     lockstep cluster create west --bootstrap-server west-1:9092\n  lockstep link create east-west --source \
+     east --destination west\n  lockstep mirror create orders --link east-west\n  lockstep mirror describe \
+     orders --link east-west";
 
-const SERVER_EXAMPLE: &str = "\
-Examples:
-  lockstep server --data-dir /var/lib/lockstep --bootstrap   the first start
-  lockstep server --data-dir /var/lib/lockstep               every other one
-  lockstep server --config /etc/lockstep.toml                keys as the flags, _ for -";
+const SERVER_EXAMPLE: &str = "Examples:\n  lockstep server --data-dir /var/lib/lockstep --bootstrap   first start of a new fleet\n  \
+     lockstep server --data-dir /var/lib/lockstep               later starts\n  lockstep server --config \
+     /etc/lockstep.toml                settings from a file";
 
 const DEMO_EXAMPLE: &str = "\
 Examples:
@@ -62,32 +58,32 @@ pub struct Cli {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// See all of it prove itself on this machine, with nothing to install
+    /// Run a self-contained demo on this machine that mirrors a topic and verifies every record
     #[command(after_help = DEMO_EXAMPLE)]
     Demo(DemoCommand),
     /// Run a node
     #[command(after_help = SERVER_EXAMPLE)]
     Server(ServerArgs),
-    /// Kafka clusters and how to reach them
+    /// Register and manage Kafka clusters
     Cluster(cluster::ClusterCommand),
-    /// Bridges from a source cluster to a destination cluster
+    /// Manage links from a source cluster to a destination cluster
     Link(link::LinkCommand),
-    /// Mirror topics
+    /// Manage mirror topics
     Mirror(mirror::MirrorCommand),
-    /// Members of the fleet
+    /// Manage the nodes of the fleet
     Node(node::NodeCommand),
-    /// The fleet, its nodes and what they run
+    /// Show the status of the fleet, its nodes and its links
     Status(status::StatusCommand),
-    /// What has happened: when, why, and who asked
+    /// List recent events with their time, cause and initiator
     Events(events::EventsCommand),
-    /// Compare both ends of mirror topics, record by record, with a client that isn't ours
+    /// Compare mirror topics with their sources record by record, using an independent Kafka client
     Verify(verify::VerifyCommand),
 }
 
-/// Which node to ask, and how to show what it answers.
+/// Flags that select the node and the output format.
 #[derive(Clone, Debug, Args)]
 pub struct Remote {
-    /// Nodes to ask: the first that can be reached
+    /// API addresses of the nodes. The first reachable node is used
     #[arg(
         long,
         env = "LOCKSTEP_URL",
@@ -97,7 +93,7 @@ pub struct Remote {
         global = true
     )]
     url: Vec<String>,
-    /// How to show data
+    /// Output format
     #[arg(short, long, value_enum, default_value_t, value_name = "FORMAT", global = true)]
     output: Format,
 }
@@ -109,23 +105,23 @@ impl Remote {
 }
 
 impl Scope {
-    /// An empty variable names nothing.
+    /// Returns the selected cluster. An empty `LOCKSTEP_CLUSTER` counts as unset.
     fn cluster(&self) -> Option<&str> {
         self.cluster.as_deref().filter(|cluster| !cluster.is_empty())
     }
 }
 
-/// Which cluster a link is on.
+/// The flag that selects a link's destination cluster.
 #[derive(Clone, Debug, Args)]
 pub struct Scope {
-    /// Destination cluster, needed only when the link's name is ambiguous
+    /// Destination cluster of the link (needed only if the link name is ambiguous)
     #[arg(long, env = "LOCKSTEP_CLUSTER", value_name = "CLUSTER")]
     cluster: Option<String>,
 }
 
 pub fn run() -> ExitCode {
-    let done = match Cli::parse().command {
-        Command::Demo(command) => return command.run().unwrap_or_else(Failure::tell),
+    let result = match Cli::parse().command {
+        Command::Demo(command) => return command.run().unwrap_or_else(Failure::report),
         Command::Server(args) => serve(args),
         Command::Cluster(command) => command.run(),
         Command::Link(command) => command.run(),
@@ -135,9 +131,9 @@ pub fn run() -> ExitCode {
         Command::Events(command) => command.run(),
         Command::Verify(command) => command.run(),
     };
-    match done {
+    match result {
         Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => failure.tell(),
+        Err(failure) => failure.report(),
     }
 }
 

@@ -1,4 +1,4 @@
-//! `lockstep node …`: the members of the fleet.
+//! `lockstep node`: manages the nodes of the fleet.
 
 use std::time::{Duration, Instant};
 
@@ -16,8 +16,8 @@ use crate::api::types::{CreateJoinToken, JoinTokenBody, NodeRow};
 const NODES: &str = "/lockstep/v1/nodes";
 const TOKENS: &str = "/lockstep/v1/join-tokens";
 
-/// Between two looks at a node that drains.
-const LOOK_AGAIN: Duration = Duration::from_millis(500);
+/// The interval between polls of a draining node.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 const EXAMPLE: &str = "\
 Examples:
@@ -36,51 +36,53 @@ pub struct NodeCommand {
 
 #[derive(Debug, Subcommand)]
 enum Verb {
-    /// Members of the fleet, and whether each answers
+    /// List the nodes of the fleet and their state
     #[command(after_help = "Example:\n  lockstep node list")]
     List,
-    /// One member
+    /// Show one node
     #[command(after_help = "Example:\n  lockstep node describe node-2")]
     Describe { name: String },
-    /// Have a member hand its partitions over to the others, and take none
+    /// Move a node's partitions to other nodes and stop assigning partitions to it
     #[command(after_help = "Example:\n  lockstep node drain node-2 --wait=60s")]
     Drain {
         name: String,
-        /// Let it take part again
+        /// Cancel the drain, so that the node is assigned partitions again
         #[arg(long)]
         undo: bool,
-        /// Wait until it owns nothing, 60s unless told otherwise
+        /// Wait until the node owns no partitions (60s if no time is given)
         #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "60s", value_name = "TIME", conflicts_with = "undo")]
         wait: Option<humantime::Duration>,
     },
-    /// Take a member out of the fleet, for good
+    /// Permanently remove a node from the fleet
     #[command(
-        after_help = "Examples:\n  lockstep node remove node-2           after it was drained\n  lockstep node remove node-2 --lost    it never comes back"
+        after_help = "Examples:\n  lockstep node remove node-2           remove a drained node\n  lockstep node \
+             remove node-2 --lost    remove a node that is permanently lost"
     )]
     Remove {
         name: String,
-        /// It is lost for good: its partitions are taken over as from a node that failed
+        /// Remove a permanently lost node. Other nodes take over its partitions as after a crash
         #[arg(long)]
         lost: bool,
-        /// Don't ask
+        /// Skip the confirmation prompt (required without a terminal)
         #[arg(long)]
         yes: bool,
     },
-    /// Who signs the certificates with which members trust each other
+    /// Manage the certificate authorities that sign the nodes' peer certificates
     #[command(after_help = authority::EXAMPLE)]
     Authority {
         #[command(subcommand)]
         verb: AuthorityVerb,
     },
-    /// Make this machine's node the only one of its fleet, after a majority is lost for good
+    /// Make the local node the only member of its fleet, after a majority of nodes is permanently lost
     #[command(after_help = recover::EXAMPLE)]
     Recover(RecoverArgs),
-    /// Print a token that lets one node in, once
+    /// Create a single-use token that lets a new node join the fleet
     #[command(
-        after_help = "Example:\n  lockstep node token > token\n  lockstep server --data-dir DIR --join node-1:7781 --join-token file:token \\\n    --peer-listen 0.0.0.0:7781 --advertise HOST:7781"
+        after_help = "Example:\n  lockstep node token > token\n  lockstep server --data-dir DIR --join node-1:7781 \
+             --join-token file:token \\\n    --peer-listen 0.0.0.0:7781 --advertise HOST:7781"
     )]
     Token {
-        /// How long it may be used
+        /// How long the token is valid
         #[arg(long, default_value = "1h", value_name = "TIME")]
         expires_in: humantime::Duration,
     },
@@ -110,22 +112,24 @@ impl NodeCommand {
                 if let Some(wait) = wait {
                     row = wait_until_empty(&client, &name, row, *wait)?;
                 }
-                output::say(&drained(&row, undo));
+                output::print_message(&drain_message(&row, undo));
                 Ok(())
             }
             Verb::Remove { name, lost, yes } => {
                 let row: NodeRow = typed(&client.get(&path(&name))?)?;
-                output::confirm(&question(&row, lost), yes)?;
+                output::confirm(&remove_prompt(&row, lost), yes)?;
                 client.delete(&format!("{}?lost={lost}", path(&name)))?;
-                output::say(&format!("node {name} is no longer a member; its data directory may be deleted"));
+                output::print_message(&format!(
+                    "Removed node {name} from the fleet. You can delete its data directory."
+                ));
                 Ok(())
             }
             Verb::Token { expires_in } => {
                 let body = CreateJoinToken { expires_in_seconds: Some(expires_in.as_secs()) };
                 let found = client.post(TOKENS, &body)?;
                 let token: JoinTokenBody = typed(&found)?;
-                output::say(&format!(
-                    "lets one node in until {}; it joins at any of: {}",
+                output::print_message(&format!(
+                    "The token admits one node and expires at {}. Pass any of these addresses to --join: {}",
                     token.expires_at,
                     token.addresses.join(", ")
                 ));
@@ -145,35 +149,35 @@ fn wait_until_empty(
     mut row: NodeRow,
     limit: Duration,
 ) -> Result<NodeRow, Failure> {
-    let end = Instant::now() + limit;
+    let deadline = Instant::now() + limit;
     while row.assignments > 0 {
-        if Instant::now() >= end {
-            let message = format!("node {name} still owns {} mirror partitions", row.assignments);
-            return Err(
-                Failure::new(message).hint("it goes on draining; 'lockstep node list' shows how far it is")
-            );
+        if Instant::now() >= deadline {
+            let message = format!("timed out: node {name} still owns {} mirror partitions", row.assignments);
+            return Err(Failure::new(message).hint(
+                "the drain continues in the background. Run 'lockstep node list' to follow its progress",
+            ));
         }
-        std::thread::sleep(LOOK_AGAIN);
+        std::thread::sleep(POLL_INTERVAL);
         row = typed(&client.get(&path(name))?)?;
     }
     Ok(row)
 }
 
-fn drained(row: &NodeRow, undone: bool) -> String {
+fn drain_message(row: &NodeRow, undone: bool) -> String {
     match (undone, row.assignments) {
-        (true, _) => format!("node {} takes part again", row.name),
-        (false, 0) => format!("node {} owns no mirror partition and takes none", row.name),
+        (true, _) => format!("Node {} can be assigned mirror partitions again.", row.name),
+        (false, 0) => format!("Node {} is drained and owns no mirror partitions.", row.name),
         (false, owned) => {
-            format!("node {} is handing {owned} mirror partition(s) over and takes none", row.name)
+            format!("Node {} is draining and is handing over {owned} mirror partition(s).", row.name)
         }
     }
 }
 
-fn question(row: &NodeRow, lost: bool) -> String {
-    let lost = if lost { ", as lost," } else { "" };
+fn remove_prompt(row: &NodeRow, lost: bool) -> String {
+    let lost = if lost { " as lost" } else { "" };
     format!(
-        "Node {} ({}) is {}, owns {} mirror partition(s), and is to be removed{lost} for good: it can only come \
-         back as a new node, with an empty data directory.",
+        "Node {} ({}) is {} and owns {} mirror partition(s). After removal it can only rejoin as a new \
+         node, with an empty data directory. Permanently remove it{lost}?",
         row.name, row.node_id, row.state, row.assignments
     )
 }
@@ -212,11 +216,11 @@ fn description(node: &NodeRow) -> String {
         ("State", state),
         ("Duty", node.duty.clone()),
         ("Raft", node.raft_role.clone()),
-        ("Peers reach it at", or_dash(node.address.as_ref())),
+        ("Peer address", or_dash(node.address.as_ref())),
         ("Version", node.version.clone()),
         ("Starts", node.starts.to_string()),
         ("Mirror partitions", node.assignments.to_string()),
-        ("Leaving it", node.leaving.to_string()),
-        ("Coming to it", node.coming.to_string()),
+        ("Partitions moving out", node.leaving.to_string()),
+        ("Partitions moving in", node.coming.to_string()),
     ])
 }

@@ -1,17 +1,17 @@
-//! Java's properties files, read as `java.util.Properties.load` does.
+//! Parses Java properties files in the same way as `java.util.Properties.load`.
 //!
-//! Messages name the line by its number and never repeat it: any of it may be a secret.
+//! Error messages give the line number but never the line's content, which may be a secret.
 
 use std::iter::Peekable;
 use std::str::Chars;
 
-/// What Java takes for blank in these files.
+/// The characters that Java treats as whitespace in a properties file.
 const BLANK: [char; 3] = [' ', '\t', '\u{c}'];
 
-/// Keys with their values, in the file's order.
+/// Returns the keys and values in file order.
 ///
 /// # Errors
-/// What is wrong, with the line's number.
+/// Returns a message with the number of the invalid line.
 pub fn parse(text: &str) -> Result<Vec<(String, String)>, String> {
     let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let mut pairs = Vec::new();
@@ -32,12 +32,13 @@ pub fn parse(text: &str) -> Result<Vec<(String, String)>, String> {
     Ok(pairs)
 }
 
-/// By a backslash at its end that isn't itself escaped.
+/// Returns true if the line ends with an unescaped backslash.
 fn is_continued(line: &str) -> bool {
     line.chars().rev().take_while(|c| *c == '\\').count() % 2 == 1
 }
 
-/// A key ends at the first `=`, `:` or blank; blanks and one `=` or `:` stand before the value.
+/// Splits a logical line. The key ends at the first `=`, `:` or whitespace. Whitespace and at most one `=` or
+/// `:` precede the value.
 fn pair(line: &str) -> Result<(String, String), String> {
     let mut rest = line.chars().peekable();
     let mut key = String::new();
@@ -46,9 +47,10 @@ fn pair(line: &str) -> Result<(String, String), String> {
     }
     while rest.next_if(|c| BLANK.contains(c)).is_some() {}
     if rest.next_if(|c| ['=', ':'].contains(c)).is_none() {
-        // Java takes the key alone, with an empty value; no key of ours has one.
+        // Java accepts a bare key and gives it an empty value. Lockstep has no key for which that makes
+        // sense.
         if rest.peek().is_none() {
-            return Err("is not key=value".into());
+            return Err("expected key=value".into());
         }
     }
     while rest.next_if(|c| BLANK.contains(c)).is_some() {}
@@ -56,10 +58,10 @@ fn pair(line: &str) -> Result<(String, String), String> {
     while let Some(c) = rest.next() {
         value.push(unescaped(c, &mut rest)?);
     }
-    if key.is_empty() { Err("has a value without a key".into()) } else { Ok((key, value)) }
+    if key.is_empty() { Err("a value has no key".into()) } else { Ok((key, value)) }
 }
 
-/// `c`, or what it and what follows stand for when it is a backslash.
+/// Returns `c` or, if `c` is a backslash, the character that the escape sequence encodes.
 fn unescaped(c: char, rest: &mut Peekable<Chars<'_>>) -> Result<char, String> {
     if c != '\\' {
         return Ok(c);
@@ -71,7 +73,7 @@ fn unescaped(c: char, rest: &mut Peekable<Chars<'_>>) -> Result<char, String> {
         Some('f') => Ok('\u{c}'),
         Some('u') => unicode(rest),
         Some(other) => Ok(other),
-        None => Err("ends in a backslash".into()),
+        None => Err("unexpected backslash at the end".into()),
     }
 }
 
@@ -83,13 +85,13 @@ fn unicode(rest: &mut Peekable<Chars<'_>>) -> Result<char, String> {
         }
         unit => char::decode_utf16([unit]).next(),
     };
-    pair.and_then(Result::ok).ok_or_else(|| "has half a character in \\u escapes".into())
+    pair.and_then(Result::ok).ok_or_else(|| "a \\u escape has an unpaired surrogate".into())
 }
 
 fn utf16(rest: &mut Peekable<Chars<'_>>) -> Result<u16, String> {
     let mut unit = 0;
     for _ in 0..4 {
-        let digit = rest.next().and_then(|c| c.to_digit(16)).ok_or("has a \\u without four hex digits")?;
+        let digit = rest.next().and_then(|c| c.to_digit(16)).ok_or("a \\u escape needs four hex digits")?;
         unit = unit * 16 + digit as u16;
     }
     Ok(unit)
@@ -105,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_and_values_are_what_java_makes_of_them() {
+    fn keys_and_values_are_parsed_as_in_java() {
         for (text, key, value) in [
             ("a=b", "a", "b"),
             ("  a : b", "a", "b"),
@@ -125,18 +127,19 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_told_by_its_line_without_the_line() {
+    fn errors_give_the_line_number_but_not_the_content() {
         for (text, message) in [
-            ("a=b\nhunter2", "line 2: is not key=value"),
-            ("\n\n=hunter2", "line 3: has a value without a key"),
-            ("a=hunter2\\u12", "line 1: has a \\u without four hex digits"),
-            ("a=hunter2\\ud83d", "line 1: has half a character in \\u escapes"),
+            ("a=b\nhunter2", "line 2: expected key=value"),
+            ("\n\n=hunter2", "line 3: a value has no key"),
+            ("a=hunter2\\u12", "line 1: a \\u escape needs four hex digits"),
+            ("a=hunter2\\ud83d", "line 1: a \\u escape has an unpaired surrogate"),
         ] {
             assert_eq!(parse(text), Err(message.to_owned()), "{text:?}");
         }
     }
 
-    /// As `Properties.store` would write it, with a blank line end here and there.
+    /// Escapes `text` as `Properties.store` does, and inserts a line continuation after every `folded_every`
+    /// characters.
     fn written(text: &str, folded_every: usize) -> String {
         let mut out = String::new();
         for (at, c) in text.chars().enumerate() {
@@ -163,7 +166,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_was_written_is_read_back(
+        fn escaped_pairs_round_trip(
             pairs in prop::collection::vec((texts(1), texts(0)), 0..5),
             folded_every in 1usize..30,
             between in prop::sample::select(vec!["=", ":", " = ", "\t:  "]),
@@ -177,7 +180,7 @@ mod tests {
         }
 
         #[test]
-        fn rubbish_is_read_or_told_without_itself(text in "(hunter2|[\\\\u=: \n\r#0-9]|\\PC){0,40}") {
+        fn errors_never_quote_arbitrary_input(text in "(hunter2|[\\\\u=: \n\r#0-9]|\\PC){0,40}") {
             if let Err(message) = parse(&text) {
                 prop_assert!(!message.contains("hunter2"), "{message}");
             }

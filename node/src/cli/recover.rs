@@ -1,8 +1,9 @@
-//! `lockstep node recover`: a node goes on alone after the majority is lost for good.
+//! `lockstep node recover`: makes one node the only member of its fleet after a majority of nodes is
+//! permanently lost.
 //!
-//! Works on the data directory of a node that isn't running. Before anything is written it asks the other
-//! members whether they live: whoever is removed by mistake ends itself as soon as it hears of it, and what
-//! it held beyond this node is lost.
+//! The command works on the data directory of a stopped node. Before it writes anything, it probes the other
+//! nodes. A node that is removed by mistake exits as soon as it learns of its removal, and the Raft entries
+//! that only it had are lost.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -12,9 +13,11 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use catalog::{Catalog, NodeId};
 use clap::Args;
-use consensus::{Prospect, Recovered};
+use consensus::{Recovered, RecoveryPreview};
 use peers::dial::TcpDial;
-use peers::{Book, Call as _, CallError, Refusal, Security, Service, Tls, Transport, transport};
+use peers::{
+    AddressBook, Call as _, CallError, HandshakeError, Security, Service, Tls, Transport, transport,
+};
 use tokio::runtime::Builder;
 use tokio::sync::watch;
 
@@ -22,23 +25,21 @@ use super::failure::Failure;
 use super::output;
 use crate::peering::trust;
 
-pub const EXAMPLE: &str = "\
-Example, on the machine of a node that is left, and stopped:
-  lockstep node recover --data-dir /var/lib/lockstep
-  lockstep server --data-dir /var/lib/lockstep";
+pub const EXAMPLE: &str = "Example: stop a surviving node, then run on its machine:\n  lockstep node recover --data-dir \
+     /var/lib/lockstep\n  lockstep server --data-dir /var/lib/lockstep";
 
-/// A member that lives answers within milliseconds; one far away, or busy, within some seconds.
-const ASK_WITHIN: Duration = Duration::from_secs(5);
+/// A running node responds within milliseconds, or within a few seconds if it is distant or busy.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Args)]
 pub struct RecoverArgs {
-    /// Data directory of a node that isn't running
+    /// Data directory of a stopped node
     #[arg(long, value_name = "DIR")]
     data_dir: PathBuf,
-    /// Give up other members though some of them answer
+    /// Remove the other nodes even if some of them respond
     #[arg(long)]
     although_others_answer: bool,
-    /// Don't ask
+    /// Skip the confirmation prompt (required without a terminal)
     #[arg(long)]
     yes: bool,
 }
@@ -47,56 +48,57 @@ impl RecoverArgs {
     pub fn run(self) -> Result<(), Failure> {
         let options = consensus::Options::new(&self.data_dir, "");
         let failed = |error| Failure::from(anyhow::Error::new(error));
-        let Prospect { recovered, catalog } = consensus::would_recover(&options).map_err(failed)?;
-        let heard = ask_others(&self.data_dir, recovered.node_id, &catalog)?;
-        heard.iter().for_each(|heard| output::say(&heard.to_string()));
-        let answering = heard.iter().filter(|heard| heard.lives).count();
-        if answering > 0 && !self.although_others_answer {
+        let RecoveryPreview { recovered, catalog } = consensus::preview_recovery(&options).map_err(failed)?;
+        let probes = probe_other_nodes(&self.data_dir, recovered.node_id, &catalog)?;
+        probes.iter().for_each(|probe| output::print_message(&probe.to_string()));
+        let responding = probes.iter().filter(|heard| heard.is_alive).count();
+        if responding > 0 && !self.although_others_answer {
             let message =
-                format!("{answering} of {} other members answered; nothing was changed", heard.len());
+                format!("{responding} of {} other nodes responded; nothing was changed", probes.len());
             return Err(Failure::new(message).hint(
-                "they go on as the fleet if they are a majority; if they aren't, stop them first; if they are to be \
-                 given up all the same: --although-others-answer",
+                "if the running nodes are a majority, the fleet needs no recovery. Otherwise stop them \
+                 first. To remove them anyway, use --although-others-answer",
             ));
         }
         if recovered.changed {
-            output::confirm(&question(&recovered), self.yes)?;
+            output::confirm(&prompt(&recovered), self.yes)?;
         }
         let recovered = consensus::recover(&options).map_err(failed)?;
-        output::say(&told(&recovered));
+        output::print_message(&recovery_report(&recovered));
         Ok(())
     }
 }
 
-/// What came of asking one member.
-struct Heard {
-    who: String,
+/// The result of probing one other node.
+struct NodeProbe {
+    node: String,
     address: Option<Arc<str>>,
-    answer: String,
-    /// It is, or may be, a member of this fleet that runs.
-    lives: bool,
+    outcome: String,
+    /// True if the address has, or may have, a running member of this fleet.
+    is_alive: bool,
 }
 
-impl std::fmt::Display for Heard {
+impl std::fmt::Display for NodeProbe {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { who, address, answer, .. } = self;
+        let Self { node: who, address, outcome: answer, .. } = self;
         match address {
-            Some(address) => write!(f, "asked {who} at {address}: {answer}"),
-            None => write!(f, "{who} wasn't asked: {answer}"),
+            Some(address) => write!(f, "probed {who} at {address}: {answer}"),
+            None => write!(f, "{who} was not probed: {answer}"),
         }
     }
 }
 
-/// Calls all other members at once, where this node last knew them to be.
-fn ask_others(data_dir: &Path, me: NodeId, catalog: &Catalog) -> Result<Vec<Heard>, Failure> {
+/// Probes all other nodes concurrently, at their last known addresses.
+fn probe_other_nodes(data_dir: &Path, me: NodeId, catalog: &Catalog) -> Result<Vec<NodeProbe>, Failure> {
     let fleet = catalog.fleet.id.clone().filter(|_| catalog.nodes.keys().any(|id| *id != me));
     let Some(fleet) = fleet else { return Ok(Vec::new()) };
-    let material = trust::of_fleet(data_dir, &catalog.fleet, me, false)?;
-    let material = material.context("this node has no certificate to ask the others with")?;
-    let security = Security::Tls(Tls::new(material).context("use this node's certificate")?);
-    let runtime = Builder::new_current_thread().enable_all().build().context("start a runtime")?;
+    let material = trust::refresh_certificate(data_dir, &catalog.fleet, me, false)?;
+    let material = material.context("cannot probe the other nodes: this node has no peer certificate")?;
+    let security = Security::Tls(Tls::new(material).context("cannot load this node's peer certificate")?);
+    let runtime =
+        Builder::new_current_thread().enable_all().build().context("cannot start the async runtime")?;
     runtime.block_on(async {
-        let (_book, book) = watch::channel(Arc::new(Book::of(catalog)));
+        let (_book, book) = watch::channel(Arc::new(AddressBook::from_catalog(catalog)));
         let transport = Transport::new(transport::Options {
             node: me,
             fleet,
@@ -108,73 +110,77 @@ fn ask_others(data_dir: &Path, me: NodeId, catalog: &Catalog) -> Result<Vec<Hear
             book,
         });
         let others = catalog.nodes.iter().filter(|(id, _)| **id != me).map(|(id, node)| {
-            let call = transport.call(*id, Service::Status, Bytes::new(), ASK_WITHIN);
+            let call = transport.call(*id, Service::Status, Bytes::new(), PROBE_TIMEOUT);
             let (who, address) = (format!("node {} ({id})", node.name), node.address.clone());
-            tokio::spawn(async move { heard(who, address, call.await) })
+            tokio::spawn(async move { classify_probe(who, address, call.await) })
         });
         let mut all = Vec::new();
-        for asked in others.collect::<Vec<_>>() {
-            // Whoever couldn't be asked isn't known to be gone.
-            all.push(asked.await.context("ask a member")?);
+        for task in others.collect::<Vec<_>>() {
+            // Fail if a probe could not run, because that node may still be alive.
+            all.push(task.await.context("cannot probe a node")?);
         }
         Ok(all)
     })
 }
 
-fn heard(who: String, address: Option<Arc<str>>, answer: Result<Bytes, CallError>) -> Heard {
+fn classify_probe(who: String, address: Option<Arc<str>>, answer: Result<Bytes, CallError>) -> NodeProbe {
     let (lives, answer) = match answer {
-        Ok(_) | Err(CallError::Busy(_) | CallError::Unanswered { .. }) => (true, "it runs".to_owned()),
-        Err(CallError::Refused { why: why @ (Refusal::Fleet(_) | Refusal::Garbage(_)), .. }) => {
-            (false, format!("no member stands there: {why}"))
-        }
-        Err(CallError::Refused { why, .. }) => {
-            (true, format!("it answers, and doesn't talk to this node: {why}"))
-        }
-        Err(CallError::Unreachable { why, .. }) => (false, format!("no answer: {why}")),
-        Err(error) => (false, format!("no answer: {error}")),
+        Ok(_) | Err(CallError::Busy(_) | CallError::NotServed { .. }) => (true, "running".to_owned()),
+        Err(CallError::Refused {
+            why: why @ (HandshakeError::Fleet(_) | HandshakeError::Malformed(_)),
+            ..
+        }) => (false, format!("the address does not belong to a node of this fleet: {why}")),
+        Err(CallError::Refused { why, .. }) => (true, format!("responded, but rejected this node: {why}")),
+        Err(CallError::Unreachable { why, .. }) => (false, format!("no response: {why}")),
+        Err(error) => (false, format!("no response: {error}")),
     };
-    Heard { who, address, answer, lives }
+    NodeProbe { node: who, address, outcome: answer, is_alive: lives }
 }
 
-fn question(found: &Recovered) -> String {
+fn prompt(recovered: &Recovered) -> String {
     format!(
-        "Node {} {}. It is to become the only one of its fleet; all other nodes are removed from it for good, and \
-         commands that only they had are lost. Do this only when a majority of voters never comes back.",
-        found.node_name,
-        holds(found)
+        "Node {} {}. All other nodes will be removed permanently, and changes that only they stored will \
+         be lost. Continue only if a majority of the voters will never return. Make this node the only \
+         member of its fleet?",
+        recovered.node_name,
+        log_summary(recovered)
     )
 }
 
-fn holds(found: &Recovered) -> String {
-    let last = found.last_command_ms.and_then(|ms| u64::try_from(ms).ok()).map(Duration::from_millis);
-    let entries = found.last_index;
+fn log_summary(recovered: &Recovered) -> String {
+    let last = recovered.last_command_ms.and_then(|ms| u64::try_from(ms).ok()).map(Duration::from_millis);
+    let entries = recovered.last_index;
     match last.and_then(|since| UNIX_EPOCH.checked_add(since)) {
         Some(at) => {
-            format!("holds {entries} entries, the last command of {}", humantime::format_rfc3339_seconds(at))
+            format!(
+                "has {entries} Raft log entries, and its last command is from {}",
+                humantime::format_rfc3339_seconds(at)
+            )
         }
-        None => format!("holds {entries} entries"),
+        None => format!("has {entries} Raft log entries"),
     }
 }
 
-fn told(found: &Recovered) -> String {
-    let name = &found.node_name;
-    if !found.changed {
-        return format!("node {name} is the only one of its fleet already; nothing was changed");
+fn recovery_report(recovered: &Recovered) -> String {
+    let name = &recovered.node_name;
+    if !recovered.changed {
+        return format!("Node {name} is already the only member of its fleet. Nothing was changed.");
     }
-    let mut lines = vec![format!("node {name} ({}) is now the only one of its fleet", found.node_id)];
-    lines.extend(found.removed.iter().map(|(id, name)| format!("removed: node {name} ({id})")));
-    lines.push(format!("it {}: what was changed later is missing", holds(found)));
-    if found.not_known_committed > 0 {
+    let mut lines = vec![format!("Node {name} ({}) is now the only member of its fleet.", recovered.node_id)];
+    lines.extend(recovered.removed.iter().map(|(id, name)| format!("Removed node {name} ({id}).")));
+    lines.push(format!("The node {}. Any later changes are lost.", log_summary(recovered)));
+    if recovered.not_known_committed > 0 {
         lines.push(format!(
-            "the last {} of them may never have been acknowledged; they count from now on",
-            found.not_known_committed
+            "The last {} entries may never have been acknowledged. They now count as committed.",
+            recovered.not_known_committed
         ));
     }
-    if !found.voted {
-        lines.push("it was a learner, which may have been further behind than a voter".to_owned());
+    if !recovered.was_voter {
+        lines.push("The node was a learner, so it may have been further behind than a voter.".to_owned());
     }
     lines.push(
-        "start it, let new nodes join, and compare clusters, links and mirrors with what you expect"
+        "Next step: start the node, add new nodes, and check that the clusters, links and mirrors are as \
+         you expect."
             .to_owned(),
     );
     lines.join("\n")
@@ -185,21 +191,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_speaks_as_a_member_lives_though_it_refuses_this_node() {
+    fn member_that_rejects_this_node_counts_as_alive() {
         let node = NodeId(7);
         let refused = |why| Err(CallError::Refused { node, address: "b:1".into(), why });
-        let lives = |answer| heard("node b".into(), Some("b:1".into()), answer).lives;
+        let lives = |answer| classify_probe("node b".into(), Some("b:1".into()), answer).is_alive;
         assert!(lives(Ok(Bytes::new())));
         assert!(lives(Err(CallError::Busy(node))));
-        assert!(lives(refused(Refusal::Removed("removed".into()))));
-        assert!(lives(refused(Refusal::Certificate("expired".into()))), "it may be one");
-        assert!(lives(refused(Refusal::Node("it is node 9".into()))), "another member");
-        assert!(!lives(refused(Refusal::Fleet("of another".into()))));
-        assert!(!lives(refused(Refusal::Garbage("not this protocol".into()))));
+        assert!(lives(refused(HandshakeError::Removed("removed".into()))));
+        assert!(lives(refused(HandshakeError::Certificate("expired".into()))), "it may be a member");
+        assert!(lives(refused(HandshakeError::Node("it is node 9".into()))), "another member");
+        assert!(!lives(refused(HandshakeError::Fleet("of another".into()))));
+        assert!(!lives(refused(HandshakeError::Malformed("not this protocol".into()))));
         let unreachable = CallError::Unreachable { node, address: "b:1".into(), why: "refused".into() };
         assert!(!lives(Err(unreachable)));
         assert!(!lives(Err(CallError::NoAddress(node))));
-        let told = heard("node b".into(), None, Err(CallError::NoAddress(node))).to_string();
-        assert!(told.starts_with("node b wasn't asked"), "{told}");
+        let text = classify_probe("node b".into(), None, Err(CallError::NoAddress(node))).to_string();
+        assert!(text.starts_with("node b was not probed"), "{text}");
     }
 }

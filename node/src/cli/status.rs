@@ -1,4 +1,4 @@
-//! `lockstep status`: the fleet at a glance.
+//! `lockstep status`: prints a summary of the fleet, its nodes and its links.
 
 use clap::Args;
 
@@ -6,7 +6,7 @@ use super::Remote;
 use super::client::{typed, typed_all};
 use super::failure::Failure;
 use super::link::health_counts;
-use super::output::{self, known};
+use super::output::{self, or_unknown};
 use crate::api::types::{FleetBody, LinkRow};
 
 #[derive(Debug, Args)]
@@ -30,8 +30,8 @@ impl StatusCommand {
 
 fn show(fleet: &FleetBody, links: &[LinkRow]) -> String {
     let mut fields = vec![
-        ("Asked", format!("{} ({}), version {}", fleet.node_name, fleet.node_id, fleet.version)),
-        ("Raft leader", known(fleet.raft_leader.as_ref())),
+        ("Reported by", format!("{} ({}), version {}", fleet.node_name, fleet.node_id, fleet.version)),
+        ("Raft leader", or_unknown(fleet.raft_leader.as_ref())),
         ("Raft term", fleet.raft_term.to_string()),
         ("Applied index", fleet.applied_index.to_string()),
         ("Clusters", fleet.clusters.to_string()),

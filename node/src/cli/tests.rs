@@ -1,4 +1,4 @@
-//! The command line: what is taken, what is shown.
+//! Tests of command-line parsing and output formatting.
 
 use clap::{CommandFactory, Parser};
 
@@ -17,7 +17,7 @@ fn the_commands_are_well_formed() {
 }
 
 #[test]
-fn what_the_documentation_says_is_taken() {
+fn documented_command_lines_parse() {
     for line in [
         "lockstep server --data-dir d --bootstrap --listen 127.0.0.1:7780 --peer-listen 127.0.0.1:7781",
         "lockstep server --config node.toml --metrics-listen 127.0.0.1:9000 --node-name n --insecure",
@@ -36,7 +36,8 @@ fn what_the_documentation_says_is_taken() {
         "lockstep link configuration update l --config l.properties --no-validate",
         "lockstep link delete l --yes",
         "lockstep link sync-offsets l --reset app --cluster west -o json",
-        "lockstep mirror create t --link l --source-topic s --replication-factor 3 --config retention.ms=1 --dry-run",
+        "lockstep mirror create t --link l --source-topic s --replication-factor 3 --config retention.ms=1 \
+         --dry-run",
         "lockstep mirror list --link l --mirror-status failed",
         "lockstep mirror describe t --link l --cluster west -o json",
         "lockstep mirror pause a b c --link l",
@@ -53,7 +54,8 @@ fn what_the_documentation_says_is_taken() {
         "lockstep node recover --data-dir d --although-others-answer --yes",
         "lockstep status -o json",
         "lockstep verify --link l",
-        "lockstep verify a b --link l --cluster west --last 10 --max-bytes-per-second 1000 --timeout 2min -o yaml",
+        "lockstep verify a b --link l --cluster west --last 10 --max-bytes-per-second 1000 --timeout 2min \
+         -o yaml",
         "lockstep verify a --link l --all",
     ] {
         match parse(line) {
@@ -64,7 +66,7 @@ fn what_the_documentation_says_is_taken() {
 }
 
 #[test]
-fn what_is_missing_or_contradictory_is_refused() {
+fn missing_or_conflicting_arguments_are_rejected() {
     for line in [
         "lockstep",
         "lockstep mirror describe t",
@@ -110,7 +112,7 @@ fn every_level_has_help_with_an_example() {
 }
 
 #[test]
-fn a_name_stays_one_part_of_a_path() {
+fn names_are_escaped_as_one_path_segment() {
     assert_eq!(escaped("a/../b?c d"), "a%2F..%2Fb%3Fc%20d");
 }
 
@@ -187,7 +189,7 @@ fn a_mirror() -> MirrorRow {
 }
 
 #[test]
-fn describe_says_unknown_where_nothing_is_known() {
+fn describe_prints_unknown_for_missing_values() {
     let lag = |partition, state: &str, lag: Option<i64>| LagRow {
         partition,
         lag,
@@ -202,36 +204,29 @@ fn describe_says_unknown_where_nothing_is_known() {
         ..lag(1, "PARKED", None)
     };
     let row = MirrorRow { mirror_lags: vec![lag(0, "RUNNING", Some(0)), parked], ..a_mirror() };
-    let expected = "\
-Mirror topic  orders on west
-Source topic  orders
-Link          east-west
-Status        ACTIVE
-Since         1970-01-01T00:00:00.000Z
-Health        unknown
-Lag           unknown
-Gaps          filled with control batches, which no consumer sees
-
-PARTITION  STATE    SOURCE END  MIRROR END  LAG      GUARDED  NODE  ERROR, RETRY
-0          RUNNING  10          10          0        yes      n1    -
-1          PARKED   unknown     10          unknown  yes      n1    RECORD_TOO_LARGE: raise max.message.bytes, again at 2026-01-01T00:00:00.000Z";
+    let expected = "Mirror topic  orders on west\nSource topic  orders\nLink          east-west\nStatus        \
+         ACTIVE\nSince         1970-01-01T00:00:00.000Z\nHealth        unknown\nLag           \
+         unknown\nGaps          filled with control batches, which consumers do not see\n\nPARTITION  \
+         STATE    SOURCE END  MIRROR END  LAG      GUARDED  NODE  DETAILS\n0          RUNNING  10          \
+         10          0        yes      n1    -\n1          PARKED   unknown     10          unknown  \
+         yes      n1    RECORD_TOO_LARGE: raise max.message.bytes, next retry at 2026-01-01T00:00:00.000Z";
     assert_eq!(mirror::describe(&row), expected);
 }
 
 #[test]
-fn describe_says_what_fills_gaps_and_what_follows_from_it() {
+fn describe_shows_gap_fill_and_its_effect_on_timestamp_lookups() {
     let filled = FilledOffsets { prefix: 500, control: 20, record: 0 };
     let differ = "differ near gaps".to_owned();
     let row = MirrorRow { gap_offsets_filled: Some(filled), timestamp_lookups: Some(differ), ..a_mirror() };
-    let told = mirror::describe(&row);
-    let gaps = "Gaps              filled with control batches, which no consumer sees; offsets filled since its nodes started: 500 before the \
-                first record, 20 by control batches\n";
-    assert!(told.contains(gaps), "{told}");
-    assert!(told.contains("Look-ups by time  differ near gaps\n"), "{told}");
+    let text = mirror::describe(&row);
+    let gaps = "Gaps               filled with control batches, which consumers do not see; offsets filled since \
+         the nodes started: 500 before the first record, 20 with control batches\n";
+    assert!(text.contains(gaps), "{text}");
+    assert!(text.contains("Timestamp lookups  differ near gaps\n"), "{text}");
 }
 
 #[test]
-fn events_are_shown_oldest_first_with_who_asked() {
+fn events_are_shown_oldest_first_with_their_initiator() {
     let row = EventRow {
         number: 7,
         time_ms: 1_000,
@@ -260,11 +255,11 @@ fn events_are_shown_oldest_first_with_who_asked() {
     };
     let joined =
         EventRow { link: None, node: Some("n1".into()), asked_by: "COORDINATOR".into(), ..paused.clone() };
-    let expected = "\
-TIME                      EVENT           OF                FROM    TO      ASKED BY        CAUSE
-1970-01-01T00:00:01.000Z  LINK_PAUSED     n1                -       -       coordinator     -
-1970-01-01T00:00:01.000Z  LINK_PAUSED     east-west         -       -       operator at n1  -
-1970-01-01T00:00:01.000Z  MIRROR_CHANGED  east-west/orders  ACTIVE  FAILED  n1              FOREIGN_WRITE: partition 0 at offset 5: another wrote";
+    let expected = "TIME                      EVENT           SUBJECT           FROM    TO      INITIATED BY    \
+         CAUSE\n1970-01-01T00:00:01.000Z  LINK_PAUSED     n1                -       -       coordinator     \
+         -\n1970-01-01T00:00:01.000Z  LINK_PAUSED     east-west         -       -       operator at n1  \
+         -\n1970-01-01T00:00:01.000Z  MIRROR_CHANGED  east-west/orders  ACTIVE  FAILED  n1              \
+         FOREIGN_WRITE: partition 0 at offset 5: another wrote";
     assert_eq!(events::table(&[row, paused, joined]), expected);
 }
 
@@ -287,23 +282,26 @@ fn deleting_a_link_with_its_mirrors_names_them_and_the_loss() {
     };
     for not_set_up in ["PENDING_MIRROR", "PENDING_RESTORE", "PENDING_SETUP_FOR_RESTORE"] {
         let rows = [row("a", "ACTIVE", Some(3)), row("b", "PAUSED", None), row("c", not_set_up, None)];
-        let question = link::delete::question("l", &rows.iter().collect::<Vec<_>>());
-        let expected = "Delete link 'l', and before that fail over a (3 offsets to lose), fail over b (unknown offsets to lose), \
-                    forget c, which isn't set up? This is final: mirrors that have stopped can't be reversed or restored any more.";
-        assert_eq!(question, expected);
+        let prompt = link::delete::prompt("l", &rows.iter().collect::<Vec<_>>());
+        let expected = "Delete link 'l'? This will first fail over a (3 offsets will be lost), fail over b (unknown \
+             offsets will be lost), remove c (not set up yet). This cannot be undone, and stopped mirrors \
+             can no longer be reversed or restored.";
+        assert_eq!(prompt, expected);
     }
     let known = LagRow { last_known_lag: Some(7), last_known_at: Some("then".into()), ..a_lag() };
-    let away = MirrorRow { mirror_lags: vec![known.clone(), known], ..row("d", "SOURCE_UNAVAILABLE", None) };
-    let told = "fail over d (unknown offsets to lose; 14 when the source answered last, at then)";
-    assert!(link::delete::question("l", &[&away]).contains(told));
+    let unavailable =
+        MirrorRow { mirror_lags: vec![known.clone(), known], ..row("d", "SOURCE_UNAVAILABLE", None) };
+    let text = "fail over d (an unknown number of offsets will be lost; the last known lag was 14 at then)";
+    assert!(link::delete::prompt("l", &[&unavailable]).contains(text));
     assert!(
-        link::delete::question("l", &[]).starts_with("Delete link 'l'? Its mirrors that have stopped can't")
+        link::delete::prompt("l", &[])
+            .starts_with("Delete link 'l'? Afterwards, its stopped mirrors can no longer")
     );
     assert!(parse("lockstep link delete l --failover-mirrors --yes").is_ok());
 }
 
 #[test]
-fn authorities_are_shown_with_who_is_late() {
+fn authority_table_shows_nodes_that_have_not_renewed() {
     let row = |id: &str, signs, held_by: &[&str]| AuthorityRow {
         authority_id: id.into(),
         not_before: Some("2026-01-01T00:00:00Z".into()),
@@ -313,20 +311,19 @@ fn authorities_are_shown_with_who_is_late() {
         not_known_of: vec!["n3".into()],
     };
     let rows = [row("0a", false, &["n1", "n2"]), row("0b", true, &[])];
-    let expected = "\
-AUTHORITY  SIGNS  VALID FROM            VALID UNTIL  SIGNED FOR  NOT KNOWN OF
-0a         no     2026-01-01T00:00:00Z  unknown      n1,n2       n3
-0b         yes    2026-01-01T00:00:00Z  unknown      -           n3";
+    let expected = "AUTHORITY  SIGNING  VALID FROM            VALID UNTIL  USED BY  NOT RESPONDING\n0a         \
+         no       2026-01-01T00:00:00Z  unknown      n1,n2    n3\n0b         yes      2026-01-01T00:00:00Z  \
+         unknown      -        n3";
     assert_eq!(authority::table(&rows), expected);
-    assert_eq!(authority::late(&rows, "0b"), ["n1", "n2", "n3 (doesn't say)"]);
+    assert_eq!(authority::nodes_not_renewed(&rows, "0b"), ["n1", "n2", "n3 (not responding)"]);
     let done = [AuthorityRow { not_known_of: vec![], ..row("0b", true, &["n1"]) }];
-    assert_eq!(authority::late(&done, "0b"), [""; 0]);
+    assert_eq!(authority::nodes_not_renewed(&done, "0b"), [""; 0]);
 }
 
 #[test]
-fn an_acl_sync_that_deletes_what_others_wrote_is_asked_for_however_it_comes_about() {
+fn deletion_of_foreign_acls_is_detected_from_the_last_value_of_each_key() {
     let deletes = |configs: &[(&str, &str)]| {
-        link::deletes_acls_of_others(configs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())))
+        link::deletes_foreign_acls(configs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())))
     };
     let (on, off, mirror) =
         (("acl.sync.enable", "TRUE"), ("acl.sync.enable", "false"), ("acl.sync.mode", "mirror"));

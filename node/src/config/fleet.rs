@@ -1,5 +1,7 @@
-//! What the settings say of a node's peers: checked at once, but secrets of joining are read only by a
-//! node that joins, because a member's `--join` and its token are passed over.
+//! The settings for peer connections and for joining a fleet.
+//!
+//! These settings are validated at startup. The join token is read only when the node joins, because an
+//! existing member ignores `--join` and its token.
 
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
@@ -8,38 +10,38 @@ use peers::Token;
 use peers::token::TokenError;
 
 use super::{ConfigError, Settings};
-use crate::peering::Setup;
+use crate::peering::PeeringConfig;
 
-/// Before the file of a token given as a reference.
+/// The prefix of a `--join-token` value that names a file.
 const FILE_REFERENCE: &str = "file:";
 
 impl Settings {
-    /// What the node is to know of its peers; `listens` is where it listens for them.
+    /// Returns the node's peering settings. `listens` is the address that the peer listener is bound to.
     ///
     /// # Errors
-    /// A shared secret that can't be read or is none.
-    pub fn peering(&self, listens: SocketAddr) -> Result<Setup, ConfigError> {
-        let shared = self
-            .join_token_file
-            .as_deref()
-            .map(|file| Token::shared(&read(file)?).map_err(|error| wrong("--join-token-file", &error)));
+    /// Fails if the shared join secret cannot be read or is invalid.
+    pub fn peering(&self, listens: SocketAddr) -> Result<PeeringConfig, ConfigError> {
+        let shared = self.join_token_file.as_deref().map(|file| {
+            Token::shared(&read(file)?).map_err(|error| token_error("--join-token-file", &error))
+        });
         let address = self.advertise.clone().unwrap_or_else(|| listens.to_string());
-        Ok(Setup {
+        Ok(PeeringConfig {
             data_dir: self.data_dir.clone(),
             address: address.into(),
             join: self.join.clone(),
             token: self.join_token.clone(),
             shared: shared.transpose()?,
             own: self.own_certificates.clone(),
-            out_of_reach: self.out_of_reach(listens),
+            unreachable_error: self.unreachable_error(listens),
         })
     }
 
-    /// A member elsewhere that couldn't reach this node where it listens.
-    fn out_of_reach(&self, listens: SocketAddr) -> Option<String> {
-        let is_told = self.advertise.is_some() || !listens.ip().is_loopback();
-        let join = self.join.iter().find(|address| !is_told && !is_on_this_machine(address))?.clone();
-        Some(ConfigError::OutOfReach { join, listens }.to_string())
+    /// Returns an error message if `--join` names a remote node, but this node listens only on loopback and
+    /// advertises no address.
+    fn unreachable_error(&self, listens: SocketAddr) -> Option<String> {
+        let is_reachable = self.advertise.is_some() || !listens.ip().is_loopback();
+        let join = self.join.iter().find(|address| !is_reachable && !is_on_this_machine(address))?.clone();
+        Some(ConfigError::Unreachable { join, listens }.to_string())
     }
 
     pub(super) fn check_fleet(&self) -> Result<(), ConfigError> {
@@ -62,23 +64,23 @@ impl Settings {
     }
 }
 
-/// The one-time token that `--join-token` gives, or that the file holds which it names.
+/// Parses the value of `--join-token`, which is a single-use token or `file:PATH`.
 ///
 /// # Errors
-/// A file that can't be read, or a text that is no token.
+/// Fails if the file cannot be read or the token is invalid.
 pub fn join_token(text: &str) -> Result<Token, ConfigError> {
     let text = match text.strip_prefix(FILE_REFERENCE) {
         Some(file) => String::from_utf8_lossy(&read(Path::new(file))?).into_owned(),
         None => text.to_owned(),
     };
-    Token::parse(&text).map_err(|error| wrong("--join-token", &error))
+    Token::parse(&text).map_err(|error| token_error("--join-token", &error))
 }
 
 fn read(file: &Path) -> Result<Vec<u8>, ConfigError> {
     std::fs::read(file).map_err(|source| ConfigError::Read { file: file.to_owned(), source })
 }
 
-fn wrong(flag: &'static str, error: &TokenError) -> ConfigError {
+fn token_error(flag: &'static str, error: &TokenError) -> ConfigError {
     ConfigError::Token { flag, message: error.to_string() }
 }
 
@@ -102,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn joining_needs_addresses_and_a_token_and_excludes_founding() {
+    fn join_needs_addresses_and_a_token_and_excludes_bootstrap() {
         let of = |flags: &[&str]| settings(&[&["--data-dir", "d"], flags].concat(), &[], None);
         let joining = of(&["--join", "localhost:1,[::1]:2", "--join-token", "t"]).expect("settings");
         assert_eq!(joining.join, ["localhost:1", "[::1]:2"]);
@@ -122,31 +124,32 @@ mod tests {
     }
 
     #[test]
-    fn who_joins_another_machine_must_be_reached_from_there() {
+    fn joining_a_remote_node_needs_a_reachable_address() {
         let found = |flags: &[&str]| {
             let joins = ["--data-dir", "d", "--join", "node-1:7781", "--join-token", "t"];
-            let found = settings(&[&joins, flags].concat(), &[], None).expect("a member starts all the same");
-            found.peering(found.peer_listen).expect("no secret to read").out_of_reach
+            let found =
+                settings(&[&joins, flags].concat(), &[], None).expect("an existing member still starts");
+            found.peering(found.peer_listen).expect("no secret to read").unreachable_error
         };
         assert_eq!(
             found(&[]).as_deref(),
             Some(
-                "--join node-1:7781: nodes there can't reach this one at 127.0.0.1:7781, where it listens for them; \
-                 give --peer-listen 0.0.0.0:7781 and --advertise HOST:7781"
+                "--join node-1:7781: remote nodes cannot reach this node at its peer listen address \
+                 127.0.0.1:7781; set --peer-listen 0.0.0.0:7781 and --advertise HOST:7781"
             )
         );
         assert_eq!(found(&["--peer-listen", "0.0.0.0:7781", "--advertise", "node-2:7781"]), None);
         assert_eq!(found(&["--peer-listen", "192.0.2.2:7781"]), None);
-        assert_eq!(found(&["--advertise", "127.0.0.1:7781"]), None, "whoever says so knows");
+        assert_eq!(found(&["--advertise", "127.0.0.1:7781"]), None, "an explicit --advertise is trusted");
     }
 
     #[test]
-    fn a_members_token_may_be_gone_and_a_joiners_may_not() {
+    fn token_file_is_needed_only_when_joining() {
         let flags = ["--data-dir", "d", "--join", "localhost:1", "--join-token", "file:/nowhere/token"];
         let found = settings(&flags, &[], None).expect("settings");
         let setup = found.peering(found.peer_listen).expect("a member starts without it");
         let missing = join_token(&setup.token.expect("given")).expect_err("no such file");
-        assert_eq!(missing.to_string(), "can't read /nowhere/token");
+        assert_eq!(missing.to_string(), "cannot read /nowhere/token");
         let cut = join_token("abc").expect_err("no token");
         assert!(cut.to_string().starts_with("--join-token: a join token is written ID.SECRET"), "{cut}");
     }

@@ -1,4 +1,4 @@
-//! One node, as a process of its own with files of its own, so that it can be killed.
+//! Runs one node as a child process with its own data directory and log, so that the demo can kill it.
 
 use std::fs::{self, File, OpenOptions};
 use std::net::SocketAddr;
@@ -9,24 +9,24 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::operator::answers;
+use super::operator::is_responding;
 use crate::cli::Failure;
 
 const START_MAX: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(20);
-/// Of a node that didn't start.
+/// The number of log lines to print if a node fails to start.
 const LOG_LINES_SHOWN: usize = 5;
 
-pub struct Child {
+pub struct NodeProcess {
     name: String,
     log: PathBuf,
     listen: SocketAddr,
-    /// Of `lockstep server`, at each start the same.
+    /// The arguments of `lockstep server`. They are the same for every start.
     arguments: Vec<String>,
     running: Option<process::Child>,
 }
 
-impl Child {
+impl NodeProcess {
     pub fn new(name: String, directory: &Path, listen: SocketAddr, peer_listen: SocketAddr) -> Self {
         let data = directory.join(&name).display().to_string();
         let (api, peers) = (listen.to_string(), peer_listen.to_string());
@@ -35,7 +35,7 @@ impl Child {
         Self { log: directory.join(format!("{name}.log")), name, listen, arguments, running: None }
     }
 
-    pub fn with(mut self, flags: &[&str]) -> Self {
+    pub fn with_flags(mut self, flags: &[&str]) -> Self {
         self.arguments.extend(flags.iter().map(|&flag| flag.to_owned()));
         self
     }
@@ -48,40 +48,42 @@ impl Child {
         format!("http://{}", self.listen)
     }
 
-    pub fn runs(&self) -> bool {
+    pub fn is_running(&self) -> bool {
         self.running.is_some()
     }
 
-    /// Starts the node. Its standard input is a pipe from here: a demo that is killed takes its nodes with
-    /// it.
+    /// Starts the node. Its standard input is a pipe from this process, so the node exits even if the demo is
+    /// killed.
     pub fn start(&mut self) -> Result<(), Failure> {
         let failed = |what: &str, error: &dyn std::fmt::Display| {
-            Failure::new(format!("can't start a node: {what}: {error}"))
+            Failure::new(format!("cannot start a node: failed to {what}: {error}"))
         };
-        let binary = std::env::current_exe().map_err(|error| failed("find this program", &error))?;
+        let binary = std::env::current_exe().map_err(|error| failed("locate the lockstep binary", &error))?;
         let log = OpenOptions::new().create(true).append(true).open(&self.log);
-        let log: File = log.map_err(|error| failed("open its log", &error))?;
+        let log: File = log.map_err(|error| failed("open its log file", &error))?;
         let mut command = Command::new(binary);
         command.args(["server", "--until-stdin-ends"]).args(&self.arguments);
-        // What the caller's environment says to a node is not for this one.
+        // The user's `LOCKSTEP_*` variables must not configure the demo's nodes.
         for (name, _) in
             std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("LOCKSTEP_"))
         {
             command.env_remove(name);
         }
-        // Ctrl-C is for the demo, which then stops the node.
+        // A separate process group keeps Ctrl-C from reaching the node. The demo handles it and stops the
+        // node.
         command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(log);
-        self.running = Some(command.spawn().map_err(|error| failed("spawn", &error))?);
+        self.running = Some(command.spawn().map_err(|error| failed("spawn the process", &error))?);
         Ok(())
     }
 
-    /// Waits until the node's API answers.
+    /// Waits until the node's API responds.
     pub async fn ready(&mut self) -> Result<(), Failure> {
         let deadline = Instant::now() + START_MAX;
-        while !answers(&self.url()).await {
-            let ended = self.ended();
-            if ended.is_some() || Instant::now() >= deadline {
-                let what = ended.map_or("isn't ready".to_owned(), |status| format!("ended ({status})"));
+        while !is_responding(&self.url()).await {
+            let exit_status = self.take_exit_status();
+            if exit_status.is_some() || Instant::now() >= deadline {
+                let what = exit_status
+                    .map_or("did not become ready".to_owned(), |status| format!("exited ({status})"));
                 return Err(not_ready(&self.name, &what, &self.last_lines(LOG_LINES_SHOWN)));
             }
             tokio::time::sleep(POLL).await;
@@ -89,8 +91,9 @@ impl Child {
         Ok(())
     }
 
-    /// How it ended, told once, when nobody here has ended it.
-    pub fn ended(&mut self) -> Option<ExitStatus> {
+    /// Returns the exit status if the node has exited without being killed by the demo. Each exit is reported
+    /// once.
+    pub fn take_exit_status(&mut self) -> Option<ExitStatus> {
         let status = self.running.as_mut()?.try_wait().ok().flatten()?;
         self.running = None;
         Some(status)
@@ -102,43 +105,43 @@ impl Child {
         lines[lines.len().saturating_sub(count)..].join("\n")
     }
 
-    /// SIGKILL.
+    /// Kills the node with SIGKILL.
     pub fn kill(&mut self) {
         if let Some(child) = &mut self.running {
-            // Already gone is as good.
+            // Ignore errors, because the process may have exited already.
             let _ = child.kill();
             let _ = child.wait();
         }
         self.running = None;
     }
 
-    /// Asks the node to end, as an operator would: it takes the end of its standard input for SIGTERM.
-    pub fn tell_to_stop(&mut self) {
+    /// Starts a graceful shutdown by closing the node's standard input, which the node treats like SIGTERM.
+    pub fn request_stop(&mut self) {
         if let Some(child) = &mut self.running {
             drop(child.stdin.take());
         }
     }
 
-    /// By force when it hasn't ended by then.
+    /// Waits for the node to exit, and kills it if it is still running at `deadline`.
     pub async fn stopped(&mut self, deadline: Instant) {
-        while self.runs() && self.ended().is_none() && Instant::now() < deadline {
+        while self.is_running() && self.take_exit_status().is_none() && Instant::now() < deadline {
             tokio::time::sleep(POLL).await;
         }
         self.kill();
     }
 }
 
-/// A log without a line is what a full disk leaves.
-fn not_ready(name: &str, what: &str, said: &str) -> Failure {
-    if !said.is_empty() {
-        return Failure::new(format!("{name} {what}:\n{said}"));
+/// Builds the error for a node that failed to start. An empty log suggests a full disk.
+fn not_ready(name: &str, what: &str, log_tail: &str) -> Failure {
+    if !log_tail.is_empty() {
+        return Failure::new(format!("{name} {what}:\n{log_tail}"));
     }
-    let place = std::env::temp_dir();
+    let temp_dir = std::env::temp_dir();
     Failure::new(format!("{name} {what} and wrote no log"))
-        .hint(format!("is there room in {}? TMPDIR=DIR chooses another directory", place.display()))
+        .hint(format!("check that {} has free space, or set TMPDIR to another directory", temp_dir.display()))
 }
 
-impl Drop for Child {
+impl Drop for NodeProcess {
     fn drop(&mut self) {
         self.kill();
     }
@@ -149,9 +152,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_that_could_not_even_log_points_to_the_disk() {
+    fn empty_log_suggests_a_full_disk() {
         assert_eq!(not_ready("node-2", "ended", "a\nb"), Failure::new("node-2 ended:\na\nb"));
         let silent = not_ready("node-2", "ended", "");
-        assert!(silent.message.contains("wrote no log") && silent.hint.unwrap().contains("room"));
+        assert!(silent.message.contains("wrote no log") && silent.hint.unwrap().contains("free space"));
     }
 }

@@ -1,4 +1,4 @@
-//! The two clusters, in this process.
+//! The demo's two in-memory Kafka clusters, which run in this process.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -13,16 +13,17 @@ pub struct Clusters {
 }
 
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
-/// Of each.
+/// The number of brokers in each cluster.
 pub const BROKERS: u16 = 3;
-/// Kafka's default is a week; memory is bounded here, and the proof follows within seconds.
+/// Retention runs often, because the logs are in memory and the verifier reads each record within seconds.
 const RETENTION_CHECK_MS: i64 = 1_000;
-/// Of each partition and cluster.
+/// The size limit of each partition in each cluster.
 const RETENTION_BYTES: &str = "33554432";
 const SEGMENT_BYTES: &str = "4194304";
 
 impl Clusters {
-    /// Starts both, with the source topic. `port` is the first of all; the brokers' follow the nodes'.
+    /// Starts both clusters and creates the source topic. `port` is the demo's first port. The brokers use
+    /// the ports after those of the nodes.
     pub async fn start(port: Option<u16>) -> Result<Self, Failure> {
         let east = listen("east", port.map(|port| port + 2 * NODES)).await?;
         let west = listen("west", port.map(|port| port + 2 * NODES + BROKERS)).await?;
@@ -41,7 +42,7 @@ async fn listen(name: &str, first: Option<u16>) -> Result<TcpCluster, Failure> {
         retention_check_ms: RETENTION_CHECK_MS,
         ..Settings::new(&format!("demo-{name}"), brokers, rand::random())
     };
-    TcpCluster::listen(LOOPBACK, &ports, settings, system_clock())
-        .await
-        .map_err(|error| Failure::new(format!("can't listen for cluster {name}: {error}")).hint(OTHER_PORTS))
+    TcpCluster::listen(LOOPBACK, &ports, settings, system_clock()).await.map_err(|error| {
+        Failure::new(format!("cannot open a listener for cluster {name}: {error}")).hint(OTHER_PORTS)
+    })
 }

@@ -1,4 +1,4 @@
-//! Live load: orders, each with key, value and header, at a steady rate.
+//! Produces the demo's load: order records with a key, a value and a header, at a steady rate.
 
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,20 +17,20 @@ use rand::{Rng, SeedableRng};
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::TOPIC;
-use super::wire::Partition;
+use super::kafka_client::PartitionClient;
 
-/// One batch a partition in this time.
-const PACE: Duration = Duration::from_millis(20);
+/// The interval between two batches to the same partition.
+const BATCH_INTERVAL: Duration = Duration::from_millis(20);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 const POLL: Duration = Duration::from_millis(20);
 
-/// What was produced so far.
+/// The shared state of the producer tasks.
 pub struct Load {
     stopping: AtomicBool,
     running: AtomicUsize,
-    /// Log end of each partition after the last acknowledged batch.
+    /// The log end offset of each partition after its last acknowledged batch.
     ends: Vec<AtomicI64>,
-    trouble: Mutex<Option<String>>,
+    last_error: Mutex<Option<String>>,
 }
 
 impl Load {
@@ -39,7 +39,7 @@ impl Load {
             stopping: AtomicBool::new(false),
             running: AtomicUsize::new(0),
             ends: (0..partitions).map(|_| AtomicI64::new(0)).collect(),
-            trouble: Mutex::default(),
+            last_error: Mutex::default(),
         }
     }
 
@@ -51,51 +51,55 @@ impl Load {
         self.ends.iter().map(|end| end.load(Ordering::Relaxed)).collect()
     }
 
-    /// A partition without records proves nothing.
+    /// Fails if a partition received no records, because comparing an empty partition verifies nothing.
     pub fn check_all_produced(&self) -> Result<(), String> {
         let Some(empty) = self.ends().iter().position(|end| *end == 0) else { return Ok(()) };
-        let trouble = self.trouble.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let why = trouble.map(|why| format!(": {why}")).unwrap_or_default();
+        let last_error = self.last_error.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let why = last_error.map(|why| format!(": {why}")).unwrap_or_default();
         Err(format!("nothing was produced to {TOPIC}-{empty}{why}"))
     }
 
-    /// Waits for the batches that are on their way.
-    pub async fn settled(&self, deadline: Instant) -> Result<(), String> {
+    /// Waits until all producer tasks have finished their in-flight batches and exited.
+    pub async fn wait_until_stopped(&self, deadline: Instant) -> Result<(), String> {
         while self.running.load(Ordering::Relaxed) > 0 {
             if Instant::now() >= deadline {
-                let trouble = self.trouble.lock().unwrap_or_else(PoisonError::into_inner).clone();
-                return Err(format!("the load doesn't end: {}", trouble.unwrap_or_default()));
+                let last_error = self.last_error.lock().unwrap_or_else(PoisonError::into_inner).clone();
+                return Err(format!(
+                    "the producers did not stop in time: {}",
+                    last_error.unwrap_or_default()
+                ));
             }
             tokio::time::sleep(POLL).await;
         }
         Ok(())
     }
 
-    /// Produces to one partition until it is told to stop.
+    /// Produces to one partition until [`Load::stop`] is called.
     pub async fn run(self: Arc<Self>, bootstrap: String, partition: i32, records_per_second: f64) {
         self.running.fetch_add(1, Ordering::Relaxed);
         while let Err(error) = self.produce(&bootstrap, partition, records_per_second).await {
-            *self.trouble.lock().unwrap_or_else(PoisonError::into_inner) = Some(format!("{error:#}"));
+            *self.last_error.lock().unwrap_or_else(PoisonError::into_inner) = Some(format!("{error:#}"));
             tokio::time::sleep(RETRY_PAUSE).await;
         }
         self.running.fetch_sub(1, Ordering::Relaxed);
     }
 
     async fn produce(&self, bootstrap: &str, index: i32, records_per_second: f64) -> Result<()> {
-        let mut partition = Partition::open(bootstrap, TOPIC, index).await?;
+        let mut partition = PartitionClient::open(bootstrap, TOPIC, index).await?;
         let mut random = SmallRng::from_os_rng();
-        let mut ticks = tokio::time::interval(PACE);
+        let mut ticks = tokio::time::interval(BATCH_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        // The first record at once: at a low rate it would otherwise come late, or after the end.
-        let mut owed = 1.0;
+        // Send the first record immediately. At a low rate it could otherwise be due only after the demo
+        // ends.
+        let mut records_due = 1.0;
         while !self.stopping.load(Ordering::Relaxed) {
             ticks.tick().await;
-            owed += records_per_second * PACE.as_secs_f64();
-            let count = owed as i32;
+            records_due += records_per_second * BATCH_INTERVAL.as_secs_f64();
+            let count = records_due as i32;
             if count == 0 {
                 continue;
             }
-            owed -= f64::from(count);
+            records_due -= f64::from(count);
             let base = partition.produce(batch(count, &mut random)?).await?;
             self.ends[index as usize].store(base + i64::from(count), Ordering::Relaxed);
         }
@@ -133,7 +137,7 @@ fn order(index: i32, now_ms: i64, random: &mut SmallRng) -> Record {
         producer_epoch: NO_PRODUCER_EPOCH,
         timestamp_type: TimestampType::Creation,
         offset: i64::from(index),
-        // The encoder begins a batch wherever this and the offset part.
+        // The encoder starts a new batch wherever the sequence and the offset do not advance together.
         sequence: index,
         timestamp: now_ms,
         key: Some(format!("order-{number}").into()),
@@ -148,7 +152,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn at_the_lowest_rate_a_record_comes_at_once() {
+    async fn first_record_is_sent_immediately_at_a_low_rate() {
         let clusters = Clusters::start(None).await.unwrap();
         let load = Arc::new(Load::new(1));
         tokio::spawn(load.clone().run(clusters.east.bootstrap.clone(), 0, 0.01));
@@ -161,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_that_got_nothing_is_named() {
+    fn error_names_the_empty_partition() {
         let load = Load::new(2);
         load.ends[0].store(5, Ordering::Relaxed);
         assert_eq!(load.check_all_produced(), Err("nothing was produced to orders-1".to_owned()));

@@ -1,19 +1,20 @@
-//! `lockstep demo`: the product on one machine, proving itself. Two Kafka clusters in memory, a fleet of
-//! three nodes as child processes, a link, live load; a node is killed on the way, and at the end a client
-//! that shares nothing with the product reads both clusters and compares them, record by record. Then the
-//! mirror is promoted.
+//! `lockstep demo`: runs and verifies Lockstep on one machine.
 //!
-//! Everything here is for show: nothing of it runs in a node.
+//! The demo starts two in-memory Kafka clusters and three nodes as child processes. It mirrors a topic under
+//! load, and kills and restarts one node. A client that shares no code with the product reads both clusters
+//! and compares them record by record. Finally, the demo promotes the mirror.
+//!
+//! None of this code runs in a node.
 
 mod child;
 mod clusters;
+mod kafka_client;
 mod load;
 mod nodes;
 mod operator;
-mod proof;
+mod scenario;
 mod screen;
-mod story;
-mod wire;
+mod verifier;
 
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -28,183 +29,186 @@ use clusters::{BROKERS, Clusters};
 use load::Load;
 use nodes::Nodes;
 use operator::Operator;
-use proof::Proof;
+use scenario::{DemoScenario, Event, ScenarioInput};
 use screen::Screen;
-use story::{Event, Look, Story};
+use verifier::Verifier;
 
-/// What is mirrored.
+/// The topic that the demo mirrors.
 const TOPIC: &str = "orders";
-/// Two a node: with one node lost, each of the others has three, and that is uneven enough for it to get
-/// some back.
+/// Two partitions per node. After one node is lost, the other two own three each. That is uneven enough for
+/// the restarted node to get partitions back.
 const PARTITIONS: i32 = 6;
 const NODES: u16 = 3;
-/// Of each node two, for API and peers; of each broker one.
+/// Each node needs two ports, for its API and for its peers. Each broker needs one.
 const PORTS: u16 = 2 * NODES + 2 * BROKERS;
-const OTHER_PORTS: &str =
-    "choose other ports with --port N (twelve from there on), or leave it out for free ones";
+const OTHER_PORTS: &str = "choose other ports with --port N (the demo uses twelve ports starting at N), or omit --port to use \
+     any free ports";
 
 const FOR_MIN: Duration = Duration::from_secs(5);
 const FOR_MAX: Duration = Duration::from_secs(24 * 3600);
-/// As much as two clusters, the nodes, the load and the proof do together on two cores.
+/// The highest rate that the clusters, nodes, producers and verifier can sustain together on two cores.
 const RECORDS_PER_SECOND_MAX: i64 = 50_000;
-/// What is shown is this old at most.
+/// The refresh interval of the display.
 const TICK: Duration = Duration::from_millis(100);
-/// After the last record, both ends must be equal within this.
+/// The mirror must equal the source within this time after the last record.
 const CATCH_UP_MAX: Duration = Duration::from_secs(30);
-/// The comparison looks several times in it whether the copy goes on where the source ends.
+/// The time to keep verifying after the mirror has caught up, in order to detect extra records beyond the
+/// source's end.
 const SURPLUS_WAIT: Duration = Duration::from_secs(1);
-/// A shell shows a command that SIGINT ended with this.
+/// The exit code that shells use for a command ended by SIGINT.
 const INTERRUPTED: u8 = 130;
 
 #[derive(Debug, Args)]
 pub struct DemoCommand {
-    /// How long records are produced, such as 30s or 5m; longer when a killed node isn't back by then
+    /// How long to produce records, such as 30s or 5m. The demo runs longer if the killed node has not
+    /// recovered by then
     #[arg(long = "for", default_value = "30s", value_name = "TIME", value_parser = duration)]
     lasts: Duration,
-    /// First of twelve ports, three each: the nodes' APIs, the nodes for each other, brokers of east, of west;
-    /// any free ones by default
+    /// First of twelve consecutive ports: three each for node APIs, node peers, east brokers and west brokers
+    /// (default: any free ports)
     #[arg(long, value_name = "N",
           value_parser = clap::value_parser!(u16).range(1..=i64::from(u16::MAX - PORTS + 1)))]
     port: Option<u16>,
-    /// How fast records are produced
+    /// Number of records to produce per second
     #[arg(long, default_value_t = 2_000, value_name = "N",
           value_parser = clap::value_parser!(u32).range(1..=RECORDS_PER_SECOND_MAX))]
     records_per_second: u32,
 }
 
 fn duration(text: &str) -> Result<Duration, String> {
-    let parsed = humantime::parse_duration(text).map_err(|error| format!("{error}; such as 30s or 5m"))?;
+    let parsed = humantime::parse_duration(text)
+        .map_err(|error| format!("{error}; use a duration such as 30s or 5m"))?;
     if (FOR_MIN..=FOR_MAX).contains(&parsed) {
         Ok(parsed)
     } else {
-        Err("must be 5s at least and 24h at most".to_owned())
+        Err("must be between 5s and 24h".to_owned())
     }
 }
 
 impl DemoCommand {
-    /// Runs the demo to its end.
+    /// Runs the demo to completion.
     ///
     /// # Errors
-    /// When it can't be started, and when the proof fails.
+    /// Fails if the demo cannot start or the verification fails.
     pub fn run(self) -> Result<ExitCode, Failure> {
         let runtime = tokio::runtime::Runtime::new()
-            .map_err(|error| Failure::new(format!("start a runtime: {error}")))?;
-        let done = runtime.block_on(self.play());
+            .map_err(|error| Failure::new(format!("cannot start the async runtime: {error}")))?;
+        let done = runtime.block_on(self.run_until_interrupted());
         runtime.shutdown_timeout(Duration::from_secs(1));
         done
     }
 
-    async fn play(self) -> Result<ExitCode, Failure> {
-        let listen =
-            |kind| signal(kind).map_err(|error| Failure::new(format!("listen for signals: {error}")));
+    async fn run_until_interrupted(self) -> Result<ExitCode, Failure> {
+        let listen = |kind| {
+            signal(kind).map_err(|error| Failure::new(format!("cannot install the signal handlers: {error}")))
+        };
         let mut interrupts = listen(SignalKind::interrupt())?;
         let mut terminations = listen(SignalKind::terminate())?;
-        // The terminal was closed.
+        // SIGHUP means that the terminal was closed.
         let mut hangups = listen(SignalKind::hangup())?;
         let clusters = Clusters::start(self.port).await?;
-        let mut stage = Stage::new(clusters, Nodes::prepare(self.port)?);
+        let mut demo = Demo::new(clusters, Nodes::prepare(self.port)?);
         let done = tokio::select! {
             biased;
             _ = interrupts.recv() => None,
             _ = terminations.recv() => None,
             _ = hangups.recv() => None,
-            done = stage.play(self.lasts, self.records_per_second) => Some(done),
+            done = demo.run(self.lasts, self.records_per_second) => Some(done),
         };
-        stage.nodes.stop().await;
+        demo.nodes.stop().await;
         match done {
             Some(done) => done,
             None => {
-                stage.screen.say("interrupted: nodes and clusters are stopped, nothing is left behind");
+                demo.screen.print_message("interrupted: stopped all nodes and clusters and cleaned up");
                 Ok(ExitCode::from(INTERRUPTED))
             }
         }
     }
 }
 
-/// Everything that takes part.
-struct Stage {
+/// The components of a running demo.
+struct Demo {
     clusters: Clusters,
     nodes: Nodes,
     operator: Operator,
     screen: Screen,
 }
 
-impl Stage {
+impl Demo {
     fn new(clusters: Clusters, nodes: Nodes) -> Self {
         let operator = Operator::new(nodes.urls());
         Self { clusters, nodes, operator, screen: Screen::new() }
     }
 
-    async fn play(&mut self, lasts: Duration, records_per_second: u32) -> Result<ExitCode, Failure> {
-        self.screen.say(&self.programme());
+    async fn run(&mut self, lasts: Duration, records_per_second: u32) -> Result<ExitCode, Failure> {
+        self.screen.print_message(&self.introduction());
         self.nodes.start_all().await?;
-        let formed = self.operator.fleet().await;
+        let formed = self.operator.wait_for_voters().await;
         formed.map_err(|failure| failure.hint(self.nodes.keep_logs()))?;
         self.operator.link(&self.clusters).await?;
         let load = Arc::new(Load::new(PARTITIONS));
-        let proof = Arc::new(Proof::new(PARTITIONS));
+        let verifier = Arc::new(Verifier::new(PARTITIONS));
         let mut tasks = JoinSet::new();
         for partition in 0..PARTITIONS {
             let rate = f64::from(records_per_second) / f64::from(PARTITIONS);
             tasks.spawn(load.clone().run(self.clusters.east.bootstrap.clone(), partition, rate));
             let (east, west) = (self.clusters.east.bootstrap.clone(), self.clusters.west.bootstrap.clone());
-            tasks.spawn(proof.clone().run(east, west, partition));
+            tasks.spawn(verifier.clone().run(east, west, partition));
         }
-        self.watch(lasts, &load, &proof).await?;
+        self.watch(lasts, &load, &verifier).await?;
         load.stop();
-        let equal = self.catch_up(&load, &proof).await;
+        let equal = self.catch_up(&load, &verifier).await;
         tasks.abort_all();
         self.screen.finish();
-        let proved = match equal {
+        let verified = match equal {
             Ok(()) => self.promote(&load.ends()).await,
             Err(why) => Err(Failure::new(why)),
         };
-        proved.map_err(|failure| failure.hint(self.nodes.keep_logs()))?;
-        self.screen.show(&proof.certificate(&load.ends()))?;
+        verified.map_err(|failure| failure.hint(self.nodes.keep_logs()))?;
+        self.screen.show(&verifier.summary(&load.ends()))?;
         Ok(ExitCode::SUCCESS)
     }
 
-    /// What was mirrored becomes an ordinary topic, with as many records as were produced.
+    /// Promotes the mirror, and checks that its end offsets equal those of the produced records.
     async fn promote(&mut self, ends: &[i64]) -> Result<(), Failure> {
-        self.screen.say(&format!("\nAll records are at both ends: '{TOPIC}' is promoted."));
-        self.screen.say("  waits until east has been quiet for 10 s");
+        self.screen.print_message(&format!("\nAll records are in both clusters. Promoting '{TOPIC}'."));
+        self.screen.print_message("  waiting until east has been idle for 10 s");
         let stopped = self.operator.promote().await?;
         let found: Vec<Option<i64>> = stopped.mirror_lags.iter().map(|row| row.mirror_end_offset).collect();
         if found != ends.iter().copied().map(Some).collect::<Vec<_>>() {
             return Err(Failure::new(format!(
-                "promoted with records up to {found:?}, produced were {ends:?}"
+                "the promoted topic has end offsets {found:?}, but expected {ends:?}"
             )));
         }
-        self.screen.say(&format!("  STOPPED: '{TOPIC}' in west is an ordinary topic from now on"));
+        self.screen.print_message(&format!("  STOPPED: '{TOPIC}' in west is an ordinary topic now"));
         Ok(())
     }
 
-    /// Lets the story happen, and shows what comes of it.
-    async fn watch(&mut self, lasts: Duration, load: &Load, proof: &Proof) -> Result<(), Failure> {
-        let mut story = Story::new(lasts);
-        let began = tokio::time::Instant::now();
+    /// Drives the scenario to its end and displays the progress.
+    async fn watch(&mut self, lasts: Duration, load: &Load, verifier: &Verifier) -> Result<(), Failure> {
+        let mut scenario = DemoScenario::new(lasts);
+        let started_at = tokio::time::Instant::now();
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
-            let mirror = self.operator.look().await;
-            let elapsed = began.elapsed();
-            if let Some(difference) = proof.difference() {
+            let mirror = self.operator.get_mirror().await;
+            let elapsed = started_at.elapsed();
+            if let Some(difference) = verifier.difference() {
                 return Err(Failure::new(difference).hint(self.nodes.keep_logs()));
             }
-            for node in self.lost_otherwise(elapsed) {
-                story.lost(&node, elapsed, load.ends());
+            for node in self.unexpected_exits(elapsed) {
+                scenario.lost(&node, elapsed, load.ends());
             }
-            let verified = proof.ends();
-            for event in story.next(Look { elapsed, mirror: &mirror, verified: &verified }) {
+            let verified = verifier.ends();
+            for event in scenario.next(ScenarioInput { elapsed, mirror: &mirror, verified: &verified }) {
                 match &event {
                     Event::Kill => {
                         let Some(node) = self.operator.raft_leader().await else { continue };
                         self.nodes.kill(&node);
-                        let elapsed = began.elapsed();
-                        story.lost(&node, elapsed, load.ends());
-                        self.screen
-                            .event(elapsed, &format!("{node}, which leads the fleet, is killed (SIGKILL)"));
+                        let elapsed = started_at.elapsed();
+                        scenario.lost(&node, elapsed, load.ends());
+                        self.screen.event(elapsed, &format!("{node}, the Raft leader, was killed (SIGKILL)"));
                         continue;
                     }
                     Event::Restart { node } => self.nodes.start(node)?,
@@ -216,66 +220,66 @@ impl Stage {
                 }
             }
             let nodes = self.nodes.running();
-            self.screen.update(elapsed, lasts, nodes, &mirror, load, proof);
+            self.screen.update(elapsed, lasts, nodes, &mirror, load, verifier);
         }
     }
 
-    /// Nodes that ended without this demo having ended them: told, and not the end of it.
-    fn lost_otherwise(&mut self, elapsed: Duration) -> Vec<String> {
-        let ended = self.nodes.ended();
-        for (node, status, said) in &ended {
-            self.screen.event(elapsed, &format!("{node} ended, not by this demo: {status}"));
+    /// Reports and returns the nodes that exited without being killed by the demo. The demo continues without
+    /// them.
+    fn unexpected_exits(&mut self, elapsed: Duration) -> Vec<String> {
+        let ended = self.nodes.take_exited();
+        for (node, status, last_log_line) in &ended {
+            self.screen.event(elapsed, &format!("{node} exited unexpectedly: {status}"));
             if status.code().is_some() {
-                self.screen.say(said);
+                self.screen.print_message(last_log_line);
             }
         }
         ended.into_iter().map(|(node, _, _)| node).collect()
     }
 
-    /// Waits until all that was produced is at both ends and compared.
-    async fn catch_up(&mut self, load: &Load, proof: &Proof) -> Result<(), String> {
+    /// Waits until every produced record has been mirrored and verified.
+    async fn catch_up(&mut self, load: &Load, verifier: &Verifier) -> Result<(), String> {
         let deadline = tokio::time::Instant::now() + CATCH_UP_MAX;
-        load.settled(deadline).await?;
+        load.wait_until_stopped(deadline).await?;
         load.check_all_produced()?;
-        let mut quiet = false;
+        let mut has_waited = false;
         loop {
-            if let Some(difference) = proof.difference() {
+            if let Some(difference) = verifier.difference() {
                 return Err(difference);
             }
-            let missing = proof.missing(&load.ends());
-            if missing == 0 && quiet {
+            let missing = verifier.missing(&load.ends());
+            if missing == 0 && has_waited {
                 return Ok(());
             }
             if missing == 0 {
-                // Time for what shouldn't be there to be seen.
-                quiet = true;
+                // Give the verifier time to find extra records in the mirror.
+                has_waited = true;
                 tokio::time::sleep(SURPLUS_WAIT).await;
                 continue;
             }
             if tokio::time::Instant::now() >= deadline {
-                let trouble = proof.trouble().map(|why| format!(" ({why})")).unwrap_or_default();
+                let cause = verifier.last_error().map(|why| format!(" ({why})")).unwrap_or_default();
                 return Err(format!(
-                    "{missing} records weren't found equal at both ends within {CATCH_UP_MAX:?}{trouble}"
+                    "{missing} records could not be verified within {CATCH_UP_MAX:?}{cause}"
                 ));
             }
             tokio::time::sleep(TICK).await;
         }
     }
 
-    fn programme(&self) -> String {
+    fn introduction(&self) -> String {
         let urls = self.nodes.urls();
         format!(
-            "Two Kafka clusters in memory, and three nodes that mirror\n\
-             topic '{TOPIC}' from east to west while records are produced.\n\
-             \n  east  {}\n  west  {}\n  API   {}\n  log   {}/*.log\n\
-             \nAny Kafka client can look, such as\n  kcat -b {} -t {TOPIC} -C -o beginning\n\
-             and so can\n  export LOCKSTEP_URL={}\n  lockstep mirror describe {TOPIC} --link east-west\n",
+            "Three Lockstep nodes mirror topic '{TOPIC}' under live load\nbetween two in-memory Kafka \
+             clusters, from east to west.\n\n  east  {}\n  west  {}\n  API   {}\n  log   {}/*.log\n\nRead \
+             the mirror with any Kafka client:\n  kcat -b {} -t {TOPIC} -C -o beginning\nInspect it with \
+             the CLI:\n  export LOCKSTEP_URL={}\n  lockstep mirror describe {TOPIC} --link east-west\n",
             self.clusters.east.bootstrap.replace(',', "\n        "),
             self.clusters.west.bootstrap.replace(',', "\n        "),
             urls.join("\n        "),
             self.nodes.directory().display(),
             first(&self.clusters.west.bootstrap),
-            // Short enough for a narrow terminal: without the scheme, two of the three.
+            // Omit the scheme and the third node, so that the line fits a narrow terminal.
             urls[..2].join(",").replace("http://", ""),
         )
     }

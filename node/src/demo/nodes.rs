@@ -1,4 +1,5 @@
-//! The fleet: three nodes, the first of which founds it and lets the others in by a shared secret.
+//! The demo's fleet of three nodes. The first node creates the fleet, and the others join it with a shared
+//! secret.
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -8,57 +9,57 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::child::Child;
+use super::child::NodeProcess;
 use super::{NODES, OTHER_PORTS};
 use crate::cli::Failure;
 
-/// A node exits within 10 seconds of being told.
+/// A node exits within 10 seconds of a stop request.
 const STOP_MAX: Duration = Duration::from_secs(10);
 
 pub struct Nodes {
-    all: Vec<Child>,
-    /// Behind the nodes, because it goes after them.
+    all: Vec<NodeProcess>,
+    /// Declared after the nodes, so that it is dropped after them.
     directory: Directory,
 }
 
 impl Nodes {
-    /// Chooses ports and a directory. `port` is the first node's API's; the others' follow, then as many
-    /// for peers.
+    /// Chooses the ports and creates the directory. The API ports start at `port`, and the peer ports follow
+    /// them.
     pub fn prepare(port: Option<u16>) -> Result<Self, Failure> {
         let addresses = addresses(port)?;
         let (apis, peers) = addresses.split_at(usize::from(NODES));
-        let directory = Directory::make()?;
+        let directory = Directory::create()?;
         let path = directory.path();
         let secret = path.join("secret");
         fs::write(&secret, format!("{:032x}{:032x}", rand::random::<u128>(), rand::random::<u128>()))
-            .map_err(|error| Failure::new(format!("can't write {}: {error}", secret.display())))?;
+            .map_err(|error| Failure::new(format!("cannot write {}: {error}", secret.display())))?;
         let (secret, first) = (secret.display().to_string(), peers[0].to_string());
         let all = (1..).zip(apis).zip(peers).map(|((number, api), peer): ((u16, _), _)| {
-            let node = Child::new(format!("node-{number}"), path, *api, *peer);
-            let node = node.with(&["--join-token-file", &secret]);
-            if number == 1 { node.with(&["--bootstrap"]) } else { node.with(&["--join", &first]) }
+            let node = NodeProcess::new(format!("node-{number}"), path, *api, *peer);
+            let node = node.with_flags(&["--join-token-file", &secret]);
+            if number == 1 { node.with_flags(&["--bootstrap"]) } else { node.with_flags(&["--join", &first]) }
         });
         Ok(Self { all: all.collect(), directory })
     }
 
     pub fn urls(&self) -> Vec<String> {
-        self.all.iter().map(Child::url).collect()
+        self.all.iter().map(NodeProcess::url).collect()
     }
 
-    /// Where logs and data are.
+    /// Returns the directory that holds the nodes' logs and data.
     pub fn directory(&self) -> &Path {
         self.directory.path()
     }
 
     pub fn running(&self) -> usize {
-        self.all.iter().filter(|node| node.runs()).count()
+        self.all.iter().filter(|node| node.is_running()).count()
     }
 
-    /// Starts the first, then the others; returns when all answer.
+    /// Starts the first node and then the others. Returns when all of them respond.
     pub async fn start_all(&mut self) -> Result<(), Failure> {
         let (first, others) = self.all.split_at_mut(1);
         for group in [first, others] {
-            group.iter_mut().try_for_each(Child::start)?;
+            group.iter_mut().try_for_each(NodeProcess::start)?;
             for node in group {
                 node.ready().await?;
             }
@@ -67,7 +68,7 @@ impl Nodes {
     }
 
     pub fn start(&mut self, name: &str) -> Result<(), Failure> {
-        self.named(name).map_or(Ok(()), Child::start)
+        self.named(name).map_or(Ok(()), NodeProcess::start)
     }
 
     pub fn kill(&mut self, name: &str) {
@@ -76,59 +77,60 @@ impl Nodes {
         }
     }
 
-    fn named(&mut self, name: &str) -> Option<&mut Child> {
+    fn named(&mut self, name: &str) -> Option<&mut NodeProcess> {
         self.all.iter_mut().find(|node| node.name() == name)
     }
 
-    /// Which nodes have ended by another's hand or their own, each told once, with what the log says last.
-    pub fn ended(&mut self) -> Vec<(String, ExitStatus, String)> {
+    /// Returns the name, exit status and last log line of each node that exited without being killed by the
+    /// demo. Each exit is reported once.
+    pub fn take_exited(&mut self) -> Vec<(String, ExitStatus, String)> {
         let ended = self.all.iter_mut().filter_map(|node| {
-            let status = node.ended()?;
+            let status = node.take_exit_status()?;
             Some((node.name().to_owned(), status, node.last_lines(1)))
         });
         ended.collect()
     }
 
-    /// Ends all as an operator would, and by force what doesn't end.
+    /// Stops all nodes gracefully, and kills those that do not exit in time.
     pub async fn stop(&mut self) {
         let deadline = Instant::now() + STOP_MAX;
-        self.all.iter_mut().for_each(Child::tell_to_stop);
+        self.all.iter_mut().for_each(NodeProcess::request_stop);
         for node in &mut self.all {
             node.stopped(deadline).await;
         }
     }
 
-    /// From now on the directory stays; where the logs are.
+    /// Keeps the directory after the demo ends, and returns a hint with the location of the logs.
     pub fn keep_logs(&mut self) -> String {
         self.directory.kept = true;
-        format!("the nodes' logs: {}/*.log", self.directory.path().display())
+        format!("see the node logs in {}/*.log", self.directory.path().display())
     }
 }
 
-/// All are held until all are found, so that they differ.
+/// Finds the nodes' addresses. All listeners stay open until the last one is bound, so that the ports differ.
 fn addresses(port: Option<u16>) -> Result<Vec<SocketAddr>, Failure> {
     let listen = |index: u16| {
         let wanted = SocketAddr::from((Ipv4Addr::LOCALHOST, port.map_or(0, |port| port + index)));
         TcpListener::bind(wanted)
             .and_then(|listener| Ok((listener.local_addr()?, listener)))
-            .map_err(|error| Failure::new(format!("can't listen on {wanted}: {error}")).hint(OTHER_PORTS))
+            .map_err(|error| Failure::new(format!("cannot listen on {wanted}: {error}")).hint(OTHER_PORTS))
     };
     let held: Vec<_> = (0..2 * NODES).map(listen).collect::<Result<_, _>>()?;
     Ok(held.into_iter().map(|(address, _)| address).collect())
 }
 
-/// Goes with this value, unless it is kept.
+/// A temporary directory that is deleted on drop, unless `kept` is set.
 struct Directory {
     path: PathBuf,
     kept: bool,
 }
 
 impl Directory {
-    fn make() -> Result<Self, Failure> {
+    fn create() -> Result<Self, Failure> {
         let name = format!("lockstep-demo-{}-{:08x}", process::id(), rand::random::<u32>());
         let path = std::env::temp_dir().join(name);
         fs::create_dir(&path)
-            .map_err(|error| Failure::new(format!("can't make {}: {error}", path.display())))?;
+            .map_err(|error| Failure::new(format!("cannot create {}: {error}", path.display())))?;
         Ok(Self { path, kept: false })
     }
 
@@ -140,7 +142,7 @@ impl Directory {
 impl Drop for Directory {
     fn drop(&mut self) {
         if !self.kept {
-            // A temporary directory that can't be removed is the system's to clean.
+            // If the removal fails, leave the temporary directory for the system to clean up.
             let _ = fs::remove_dir_all(&self.path);
         }
     }

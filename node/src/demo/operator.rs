@@ -1,4 +1,4 @@
-//! What an operator does and sees, through the API of whichever node answers.
+//! Performs the demo's operator actions through the REST API of any node that responds.
 
 use std::time::Duration;
 
@@ -13,21 +13,22 @@ use super::clusters::Clusters;
 use super::{NODES, TOPIC};
 
 const LINK: &str = "/kafka/v3/clusters/west/links/east-west";
-/// Longer than a node waits for others whose partitions it is asked about.
-const LOOK_MAX: Duration = Duration::from_secs(2);
+/// Longer than a node waits for other nodes to report the status of their partitions.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(100);
-/// Until three nodes vote, from their start on.
+/// The time that the three nodes have to become voters after they start.
 const FLEET_MAX: Duration = Duration::from_secs(60);
 
-/// Ten seconds of it are those in which a source has to be quiet.
+/// The time limit of the promotion. It includes the ten seconds for which the source must be idle.
 const PROMOTE_MAX: Duration = Duration::from_secs(60);
 
-/// The mirror as the API shows it; None when nobody answers.
+/// The mirror topic as the API reports it, or `None` if no node responds.
 pub type Mirror = Option<MirrorRow>;
 
 pub struct Operator {
     urls: Vec<String>,
-    /// Who answered last is asked first: a node that has just come may not know yet what others know.
+    /// The index of the node that responded last. It is tried first, because a node that has just started may
+    /// have stale state.
     first: usize,
 }
 
@@ -36,8 +37,8 @@ impl Operator {
         Self { urls, first: 0 }
     }
 
-    /// Waits until every node has a vote, so that any of them can be lost.
-    pub async fn fleet(&mut self) -> Result<(), Failure> {
+    /// Waits until every node is a voter, so that the fleet survives the loss of any one node.
+    pub async fn wait_for_voters(&mut self) -> Result<(), Failure> {
         let deadline = Instant::now() + FLEET_MAX;
         loop {
             let nodes = self.nodes().await;
@@ -46,14 +47,14 @@ impl Operator {
                 return Ok(());
             }
             if Instant::now() >= deadline {
-                let message = format!("{voters} of {NODES} nodes vote after {FLEET_MAX:?}");
+                let message = format!("only {voters} of {NODES} nodes became voters within {FLEET_MAX:?}");
                 return Err(Failure::new(message));
             }
             tokio::time::sleep(POLL).await;
         }
     }
 
-    /// Registers both clusters, links them, mirrors the topic.
+    /// Registers both clusters, and creates the link and the mirror topic.
     pub async fn link(&self, clusters: &Clusters) -> Result<(), Failure> {
         let (east, west) = (clusters.east.bootstrap.clone(), clusters.west.bootstrap.clone());
         let client = Client::new(&self.urls);
@@ -74,78 +75,78 @@ impl Operator {
         .map(drop)
     }
 
-    /// Promotes the mirror, and waits until it has STOPPED.
+    /// Promotes the mirror and waits until it is STOPPED.
     ///
     /// # Errors
-    /// When nobody takes the promotion, or it doesn't end in time.
+    /// Fails if no node accepts the promotion, or if the promotion does not finish in time.
     pub async fn promote(&mut self) -> Result<MirrorRow, Failure> {
         let deadline = Instant::now() + PROMOTE_MAX;
-        let (mut asked, mut why) = (false, String::new());
+        let (mut accepted, mut why) = (false, String::new());
         while Instant::now() < deadline {
-            if !asked {
-                // Given again it is the same promotion: an answer may have been lost.
-                match self.ask(ask_to_promote).await.map(|row| row.error_message) {
-                    Some(None) => asked = true,
+            if !accepted {
+                // Retry in case a response was lost. Repeating a promotion has no further effect.
+                match self.request_any(request_promotion).await.map(|row| row.error_message) {
+                    Some(None) => accepted = true,
                     Some(Some(message)) => why = message,
-                    None => "no node answers".clone_into(&mut why),
+                    None => "no node responds".clone_into(&mut why),
                 }
             }
-            match self.look().await {
+            match self.get_mirror().await {
                 Some(row) if row.mirror_status == "STOPPED" => return Ok(row),
                 Some(MirrorRow { waiting_for: Some(waits_for), .. }) => {
-                    why = format!("it waits for {waits_for}")
+                    why = format!("it is waiting for {waits_for}")
                 }
                 _ => {}
             }
             tokio::time::sleep(POLL).await;
         }
-        Err(Failure::new(format!("the promotion hasn't ended after {PROMOTE_MAX:?}: {why}")))
+        Err(Failure::new(format!("the promotion did not finish within {PROMOTE_MAX:?}: {why}")))
     }
 
-    pub async fn look(&mut self) -> Mirror {
-        self.ask(|client| typed(&client.get(&format!("{LINK}/mirrors/{TOPIC}"))?)).await
+    pub async fn get_mirror(&mut self) -> Mirror {
+        self.request_any(|client| typed(&client.get(&format!("{LINK}/mirrors/{TOPIC}"))?)).await
     }
 
-    /// Who leads the fleet, by name.
+    /// Returns the name of the Raft leader.
     pub async fn raft_leader(&mut self) -> Option<String> {
         self.nodes().await.into_iter().find(|node| node.raft_role == "LEADER").map(|node| node.name)
     }
 
     async fn nodes(&mut self) -> Vec<NodeRow> {
-        let asked = self.ask(|client| typed_all(&client.list("/lockstep/v1/nodes")?)).await;
-        asked.unwrap_or_default()
+        let response = self.request_any(|client| typed_all(&client.list("/lockstep/v1/nodes")?)).await;
+        response.unwrap_or_default()
     }
 
-    /// One node after the other, until one answers in time.
-    async fn ask<T: Send + 'static>(
+    /// Sends a request to each node in turn, until one succeeds in time.
+    async fn request_any<T: Send + 'static>(
         &mut self,
-        question: impl Fn(&Client) -> Result<T, Failure> + Clone + Send + 'static,
+        request: impl Fn(&Client) -> Result<T, Failure> + Clone + Send + 'static,
     ) -> Option<T> {
         for step in 0..self.urls.len() {
-            let asked = (self.first + step) % self.urls.len();
-            let (client, question) = (quick(&self.urls[asked]), question.clone());
-            if let Ok(answer) = call(move || question(&client)).await {
-                self.first = asked;
-                return Some(answer);
+            let index = (self.first + step) % self.urls.len();
+            let (client, question) = (short_timeout_client(&self.urls[index]), request.clone());
+            if let Ok(response) = call(move || question(&client)).await {
+                self.first = index;
+                return Some(response);
             }
         }
         None
     }
 }
 
-fn ask_to_promote(client: &Client) -> Result<AlterMirrorRow, Failure> {
+fn request_promotion(client: &Client) -> Result<AlterMirrorRow, Failure> {
     let names =
         AlterMirrors { mirror_topic_names: Some(vec![TOPIC.into()]), mirror_topic_name_pattern: None };
     typed(&client.post(&format!("{LINK}/mirrors:promote"), &names)?["data"][0])
 }
 
-pub async fn answers(url: &str) -> bool {
-    let client = quick(url);
+pub async fn is_responding(url: &str) -> bool {
+    let client = short_timeout_client(url);
     call(move || client.get("/lockstep/v1/clusters")).await.is_ok()
 }
 
-fn quick(url: &str) -> Client {
-    Client::within(&[url.to_owned()], LOOK_MAX)
+fn short_timeout_client(url: &str) -> Client {
+    Client::with_timeout(&[url.to_owned()], REQUEST_TIMEOUT)
 }
 
 async fn call<T: Send + 'static>(

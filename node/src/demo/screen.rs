@@ -1,27 +1,27 @@
-//! What is seen: on a terminal a table that is drawn over itself, elsewhere (and where it doesn't fit) a
-//! line now and then.
+//! The demo's display. On a terminal that is large enough, it redraws a table in place. Otherwise it prints a
+//! progress line periodically.
 
 use std::io::{self, IsTerminal, Write};
 use std::time::Duration;
 
 use super::load::Load;
 use super::operator::Mirror;
-use super::proof::Proof;
+use super::verifier::Verifier;
 use super::{NODES, TOPIC};
 use crate::cli::{Failure, output};
 
-/// What the table takes.
+/// The terminal size that the table needs.
 const COLUMNS_MIN: u16 = 60;
 const ROWS_MIN: u16 = 13;
-/// Without a table.
+/// The interval between progress lines when no table is shown.
 const LINE_EVERY: Duration = Duration::from_secs(5);
 
 pub struct Screen {
     live: bool,
-    /// Lines of the table that is on the screen.
+    /// The number of table lines currently on the screen.
     drawn: usize,
     last_line: Duration,
-    /// Records at the last update, for rates.
+    /// The time and the produced and verified record counts when the rates were last computed.
     before: Option<(Duration, i64, i64)>,
     rates: (f64, f64),
 }
@@ -31,26 +31,26 @@ impl Screen {
         Self { live: has_room(), drawn: 0, last_line: Duration::ZERO, before: None, rates: (0.0, 0.0) }
     }
 
-    /// Words, above the table.
-    pub fn say(&mut self, words: &str) {
+    /// Prints a message above the table.
+    pub fn print_message(&mut self, message: &str) {
         self.erase();
-        // Nobody is left to tell that nobody listens.
-        let _ = write(&format!("{words}\n"));
+        // A progress message that cannot be written is not worth failing the demo.
+        let _ = write(&format!("{message}\n"));
     }
 
-    pub fn event(&mut self, elapsed: Duration, words: &str) {
-        self.say(&format!("{:>5.1} s  {words}", elapsed.as_secs_f64()));
+    pub fn event(&mut self, elapsed: Duration, message: &str) {
+        self.print_message(&format!("{:>5.1} s  {message}", elapsed.as_secs_f64()));
     }
 
-    /// Data: what stays when the demo is over.
+    /// Prints the demo's final result.
     ///
     /// # Errors
-    /// When it can't be written, unless the reader has seen enough.
+    /// Fails if stdout cannot be written, unless the reader has closed the pipe.
     pub fn show(&mut self, text: &str) -> Result<(), Failure> {
         self.erase();
         match write(&format!("\n{text}\n")) {
             Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
-                Err(Failure::new(format!("can't write to stdout: {error}")))
+                Err(Failure::new(format!("cannot write to stdout: {error}")))
             }
             _ => Ok(()),
         }
@@ -67,12 +67,13 @@ impl Screen {
         nodes: usize,
         mirror: &Mirror,
         load: &Load,
-        proof: &Proof,
+        verifier: &Verifier,
     ) {
-        let (produced, verified) = (load.ends(), proof.ends());
+        let (produced, verified) = (load.ends(), verifier.ends());
         self.measure(elapsed, produced.iter().sum(), verified.iter().sum());
         if !has_room() {
-            // Terminals are resized; what stands there is wrapped in ways that can't be drawn over.
+            // The terminal is too small, possibly after a resize. Its lines may have wrapped, so the table
+            // cannot be redrawn in place.
             (self.live, self.drawn) = (false, 0);
         }
         if self.live {
@@ -84,9 +85,9 @@ impl Screen {
             self.last_line = elapsed;
             let sum = |numbers: &[i64]| numbers.iter().sum::<i64>();
             let (produced, verified) = (sum(&produced), sum(&verified));
-            let words =
+            let message =
                 format!("{produced} produced, {verified} verified, lag {}", (produced - verified).max(0));
-            self.event(elapsed, &words);
+            self.event(elapsed, &message);
         }
     }
 
@@ -112,7 +113,8 @@ impl Screen {
     ) -> String {
         let (made, equal) = self.rates;
         let head = format!(
-            "{} of {} s, {nodes} of {NODES} nodes run,\n{made:.0} records/s produced, {equal:.0} records/s verified\n",
+            "{} of {} s, {nodes} of {NODES} nodes running,\n{made:.0} records/s produced, {equal:.0} \
+             records/s verified\n",
             elapsed.as_secs(),
             lasts.as_secs()
         );
@@ -120,7 +122,7 @@ impl Screen {
             let row = mirror.as_ref().and_then(|mirror| mirror.mirror_lags.get(index));
             let node = output::or_dash(row.and_then(|row| row.node.as_ref()));
             let state = row.map_or("-", |row| row.state.as_str()).to_owned();
-            // While nobody mirrors it no node tells a lag, and it grows.
+            // Compute the lag here, because no node reports the growing lag of a partition without an owner.
             let lag = (produced - verified).max(0).to_string();
             vec![format!("{TOPIC}-{index}"), node, state, lag, verified.to_string()]
         });
@@ -129,7 +131,7 @@ impl Screen {
 
     fn erase(&mut self) {
         if self.drawn > 0 {
-            // Up to the table's first line, and clear from there.
+            // Move the cursor up to the table's first line, and clear the screen from there.
             let _ = write(&format!("\x1b[{}A\x1b[0J", self.drawn));
             self.drawn = 0;
         }
@@ -141,7 +143,7 @@ fn has_room() -> bool {
     if dumb || !io::stdout().is_terminal() {
         return false;
     }
-    // A terminal that doesn't tell its size says zero.
+    // A terminal of unknown size reports zero.
     let fits = |size: u16, least: u16| size == 0 || size >= least;
     rustix::termios::tcgetwinsize(io::stdout())
         .is_ok_and(|size| fits(size.ws_col, COLUMNS_MIN) && fits(size.ws_row, ROWS_MIN))
@@ -157,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_nobody_mirrors_lags() {
+    fn partition_without_an_owner_shows_its_lag() {
         let times = (Duration::from_secs(9), Duration::from_secs(20));
         let table = Screen::new().table(times.0, times.1, 2, &None, (&[70, 5], &[40, 6]));
         let rows: Vec<Vec<&str>> = table.lines().map(|line| line.split_whitespace().collect()).collect();

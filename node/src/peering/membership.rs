@@ -1,5 +1,5 @@
-//! From a data directory to a fleet's certificate: held already, made of what the catalog holds, or
-//! brought home by joining.
+//! Obtains the node's fleet id and peer certificate: from the data directory, by signing one with an
+//! authority from the catalog, or by joining a fleet.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,53 +10,54 @@ use anyhow::{Context as _, anyhow, bail};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use catalog::fleet::{Authority, Fleet};
-use catalog::{Action, FleetId, NodeId, Refusal};
+use catalog::{Action, CommandError, FleetId, NodeId};
 use consensus::{Consensus, SubmitError};
-use peers::authority;
-use peers::book::Addresses;
+use peers::address_book::Addresses;
 use peers::dial::TcpDial;
-use peers::identity::{Identity, NodeKey};
 use peers::join::{Admitted, Channel, Joiner, join};
-use peers::tls::Material;
+use peers::pki::authority;
+use peers::pki::identity::{Identity, NodeKey};
+use peers::tls::TlsMaterial;
 use rustls::pki_types::CertificateDer;
 
-use super::{OwnCertificates, Setup, now_ms};
+use super::{OwnCertificates, PeeringConfig, now_ms};
 use crate::config::join_token;
 
-/// Between two rounds through the addresses: members may still be starting.
-const JOIN_AGAIN: Duration = Duration::from_secs(1);
-/// When one of them refused, and others, which may not, couldn't be asked.
-const JOIN_AGAIN_REFUSED: Duration = Duration::from_secs(10);
+/// The pause between two rounds of join attempts. The other nodes may still be starting.
+const JOIN_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause if one node rejected the join, and others that might accept it could not be reached.
+const JOIN_RETRY_INTERVAL_AFTER_REJECTION: Duration = Duration::from_secs(10);
 
-/// What a node needs to talk to its peers.
+/// The identity and addresses that a node needs to connect to its peers.
 pub struct Membership {
     pub fleet: FleetId,
-    pub material: Material,
-    /// Where members are, for as long as the catalog doesn't say.
+    pub material: TlsMaterial,
+    /// The members' addresses, used until the catalog provides them.
     pub members: Addresses,
 }
 
 impl Membership {
-    /// What needs nobody's help; none for a node that is to join or to found first.
+    /// Loads the membership from local state. Returns `None` if the node must first join or create a fleet.
     ///
     /// # Errors
-    /// Files that can't be read, or aren't what they should be.
-    pub fn held(setup: &Setup, consensus: &Consensus) -> anyhow::Result<Option<Self>> {
+    /// Fails if a certificate or key file is unreadable or invalid.
+    pub fn load(setup: &PeeringConfig, consensus: &Consensus) -> anyhow::Result<Option<Self>> {
         let applied = consensus.watch().borrow().clone();
         let fleet = &applied.catalog.fleet;
-        // A hint: the catalog may know them all.
-        let members = peers::book::kept(&setup.data_dir).unwrap_or_else(|error| {
-            tracing::warn!("where members were isn't known: {error:#}");
+        // The saved addresses are only a fallback, because the catalog may have all of them.
+        let members = peers::address_book::load(&setup.data_dir).unwrap_or_else(|error| {
+            tracing::warn!("cannot read the saved peer addresses: {error:#}");
             Addresses::new()
         });
         if let Some(own) = &setup.own {
             let Some(id) = fleet.id.clone() else { return Ok(None) };
             return Ok(Some(Self { fleet: id, material: material(own)?, members }));
         }
-        let held = Identity::load(&setup.data_dir)?.filter(|held| held.node == consensus.node_id());
-        let identity = match held {
+        let stored = Identity::load(&setup.data_dir)?.filter(|held| held.node == consensus.node_id());
+        let identity = match stored {
             Some(identity) => Some(identity),
-            // Deleted, or from before there were fleets: any member can sign for itself.
+            // The certificate was deleted, or the data directory predates fleets. Any member can sign its own
+            // certificate.
             None if fleet.id.is_some() => {
                 Some(sign_own(&setup.data_dir, fleet, &fleet.authorities, consensus.node_id())?)
             }
@@ -64,32 +65,32 @@ impl Membership {
         };
         Ok(identity.map(|identity| Self {
             fleet: identity.fleet.clone(),
-            material: Material::of_fleet(&identity),
+            material: TlsMaterial::from_identity(&identity),
             members,
         }))
     }
 
-    /// Founds the fleet of this node, which has recorded its start.
+    /// Creates a fleet for this node, which must have recorded its start.
     ///
     /// # Errors
-    /// When consensus doesn't take it, or a file can't be written.
-    pub async fn found(setup: &Setup, consensus: &Consensus) -> anyhow::Result<Self> {
+    /// Fails if consensus rejects the command or a file cannot be written.
+    pub async fn create_fleet(setup: &PeeringConfig, consensus: &Consensus) -> anyhow::Result<Self> {
         let id = FleetId(URL_SAFE_NO_PAD.encode(rand::random::<[u8; 16]>()).into());
-        let authority = authority::found(&id, now_ms())?;
-        match consensus.submit(Action::FoundFleet { fleet: id, authority }).await {
-            // The answer of an earlier try was lost.
-            Ok(_) | Err(SubmitError::Refused(Refusal::Exists { .. })) => {}
-            Err(error) => return Err(error).context("found the fleet"),
+        let authority = authority::create(&id, now_ms())?;
+        match consensus.submit(Action::CreateFleet { fleet: id, authority }).await {
+            // `Exists` means that an earlier attempt succeeded and its response was lost.
+            Ok(_) | Err(SubmitError::Refused(CommandError::Exists { .. })) => {}
+            Err(error) => return Err(error).context("cannot create the fleet"),
         }
-        Self::held(setup, consensus)?.context("the fleet was founded, but isn't in the catalog")
+        Self::load(setup, consensus)?.context("the fleet was created, but it is missing from the catalog")
     }
 
-    /// Asks the members that were named, until one lets this node in.
+    /// Sends join requests to the `--join` addresses until one node admits this node.
     ///
     /// # Errors
-    /// When each of them refuses it: then asking again is of no use.
-    pub async fn join(setup: &Setup, consensus: &Consensus) -> anyhow::Result<Self> {
-        if let Some(why) = &setup.out_of_reach {
+    /// Fails if every address rejects this node permanently.
+    pub async fn join(setup: &PeeringConfig, consensus: &Consensus) -> anyhow::Result<Self> {
+        if let Some(why) = &setup.unreachable_error {
             bail!("{why}");
         }
         let (node, name) = (consensus.node_id(), consensus.status().node_name);
@@ -102,7 +103,7 @@ impl Membership {
             None => Some(Arc::new(NodeKey::open_or_create(&setup.data_dir)?)),
         };
         let joiner = Joiner { node, description: setup.description(&name), key, channel: Channel::Tls };
-        let mut told = BTreeMap::new();
+        let mut last_errors = BTreeMap::new();
         loop {
             let mut refusals = Vec::new();
             for address in &setup.join {
@@ -111,47 +112,57 @@ impl Membership {
                     Err(error) => error,
                 };
                 let why = error.to_string();
-                // A line whenever an address's reason changes, not with each try.
-                if told.insert(address, why.clone()).as_ref() != Some(&why) {
+                // Log only when the error for an address changes, instead of on every attempt.
+                if last_errors.insert(address, why.clone()).as_ref() != Some(&why) {
                     tracing::warn!("{why}");
                 }
-                if !error.may_pass() {
+                if !error.is_retriable() {
                     refusals.push(why);
                 }
             }
             if refusals.len() == setup.join.len() {
-                bail!("this node can't join: {}", refusals.join("; "));
+                bail!("cannot join the fleet: {}", refusals.join("; "));
             }
-            // Each refusal may have been a command of the fleet's.
-            tokio::time::sleep(if refusals.is_empty() { JOIN_AGAIN } else { JOIN_AGAIN_REFUSED }).await;
+            // Back off after a rejection, because each rejected request may have added a command to the Raft
+            // log.
+            tokio::time::sleep(if refusals.is_empty() {
+                JOIN_RETRY_INTERVAL
+            } else {
+                JOIN_RETRY_INTERVAL_AFTER_REJECTION
+            })
+            .await;
         }
     }
 
-    fn admitted(setup: &Setup, node: NodeId, admitted: Admitted) -> anyhow::Result<Self> {
+    fn admitted(setup: &PeeringConfig, node: NodeId, admitted: Admitted) -> anyhow::Result<Self> {
         let Admitted { fleet, certificate, authorities, members } = admitted;
         let material = match (&setup.own, certificate) {
             (Some(own), _) => material(own)?,
             (None, Some(certificate)) => {
                 let identity = identity(&setup.data_dir, &certificate, &authorities)?;
                 if identity.node != node {
-                    bail!("the fleet signed a certificate for node {}, not for {node}", identity.node);
+                    bail!(
+                        "the fleet signed a certificate for node {}, but this is node {node}",
+                        identity.node
+                    );
                 }
                 identity.save(&setup.data_dir)?;
-                Material::of_fleet(&identity)
+                TlsMaterial::from_identity(&identity)
             }
             (None, None) => bail!(
-                "nodes of this fleet have certificates of an authority of their own: give this one its with \
-                 --peer-certificate, --peer-key and --peer-authority"
+                "this fleet uses operator-provided certificates; start this node with --peer-certificate, \
+                 --peer-key and --peer-authority"
             ),
         };
         let members: Addresses = members.into_iter().collect();
-        peers::book::keep(&setup.data_dir, &members)?;
-        tracing::info!(%fleet, "this node was let into the fleet");
+        peers::address_book::save(&setup.data_dir, &members)?;
+        tracing::info!(%fleet, "this node joined the fleet");
         Ok(Self { fleet, material, members })
     }
 }
 
-/// A new certificate for this node, by the last of these authorities, durable with all that are trusted.
+/// Signs a new certificate for this node with the last authority in `signing`. Saves it to disk together with
+/// all trusted authorities.
 pub fn sign_own(
     data_dir: &Path,
     fleet: &Fleet,
@@ -167,13 +178,13 @@ pub fn sign_own(
     Ok(identity)
 }
 
-pub fn material(own: &OwnCertificates) -> anyhow::Result<Material> {
-    Ok(Material::own(&own.certificate, &own.key, &own.authority)?)
+pub fn material(own: &OwnCertificates) -> anyhow::Result<TlsMaterial> {
+    Ok(TlsMaterial::from_pem_files(&own.certificate, &own.key, &own.authority)?)
 }
 
 fn identity(data_dir: &Path, certificate: &[u8], authorities: &[Arc<[u8]>]) -> anyhow::Result<Identity> {
     let der = |bytes: &[u8]| CertificateDer::from(bytes.to_vec());
     let key = NodeKey::open_or_create(data_dir)?;
     let authorities = authorities.iter().map(|authority| der(authority)).collect();
-    Identity::of(key, der(certificate), authorities).map_err(|why| anyhow!(why))
+    Identity::new(key, der(certificate), authorities).map_err(|why| anyhow!(why))
 }

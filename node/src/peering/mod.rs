@@ -1,10 +1,11 @@
-//! This node among the others of its fleet: how it becomes a member, whom it trusts, what it answers.
+//! Connects this node to the other nodes of its fleet.
 //!
-//! - [`membership`]: from a data directory to a fleet's certificate: founded, joined, or held already.
-//! - [`door`]: who may join at this node. [`services`]: who answers a member's calls.
-//! - [`trust`]: certificates renewed, authorities followed.
+//! - `membership` creates a fleet, joins one, or loads an existing membership.
+//! - `join_handler` admits new nodes.
+//! - `services` dispatches requests from other members.
+//! - `trust` renews this node's certificate and tracks the trusted authorities.
 
-pub mod door;
+pub mod join_handler;
 pub(crate) mod membership;
 pub mod services;
 pub(crate) mod trust;
@@ -17,23 +18,23 @@ use catalog::command::NodeDescription;
 use catalog::fleet::LEVEL;
 use peers::Token;
 
-/// What a node was told about its peers.
+/// A node's settings for peer connections and for joining a fleet.
 #[derive(Clone, Debug)]
-pub(crate) struct Setup {
+pub(crate) struct PeeringConfig {
     pub data_dir: PathBuf,
-    /// `host:port` where others reach this node.
+    /// The `host:port` at which other nodes reach this node.
     pub address: Arc<str>,
     pub join: Vec<String>,
-    /// A one-time token, or the reference to its file: read when the node joins.
+    /// A single-use join token, or a `file:` reference to one. It is read only when the node joins.
     pub token: Option<String>,
-    /// The secret that all nodes were given.
+    /// The join secret that all nodes share.
     pub shared: Option<Token>,
     pub own: Option<OwnCertificates>,
-    /// Why this node could join, and not be reached then.
-    pub out_of_reach: Option<String>,
+    /// An error message if the fleet could not reach this node after it joined.
+    pub unreachable_error: Option<String>,
 }
 
-/// PEM files of an operator's own authority, in place of the fleet's.
+/// The PEM files of operator-provided certificates, which replace those from the fleet's built-in authority.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct OwnCertificates {
     pub certificate: PathBuf,
@@ -41,7 +42,7 @@ pub(crate) struct OwnCertificates {
     pub authority: PathBuf,
 }
 
-impl Setup {
+impl PeeringConfig {
     pub fn description(&self, name: &str) -> NodeDescription {
         NodeDescription {
             name: name.into(),
@@ -52,7 +53,7 @@ impl Setup {
     }
 }
 
-/// Milliseconds since 1970.
+/// Returns the milliseconds since the Unix epoch.
 pub(crate) fn now_ms() -> i64 {
     let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since_1970.as_millis()).unwrap_or(i64::MAX)

@@ -1,20 +1,20 @@
-//! Who answers a member's calls.
+//! Dispatches requests from other members to consensus, the data plane or the status service.
 
 use std::sync::{Arc, OnceLock};
 
-use actors::engine::Engine;
+use actors::supervisor::engine::Engine;
 use bytes::Bytes;
 use catalog::NodeId;
 use consensus::Consensus;
 use peers::{Serve, ServeFuture, Service};
 
-use crate::status::Fleet;
+use crate::status::StatusCollector;
 
 pub struct Services {
     pub consensus: Consensus,
-    /// Set when the data plane has started; until then the empty answer says that nothing runs.
+    /// Set when the data plane has started. Until then, an empty response means that nothing is running.
     pub engine: Arc<OnceLock<Engine>>,
-    pub fleet: Fleet,
+    pub fleet: StatusCollector,
 }
 
 impl Serve for Services {
@@ -25,8 +25,9 @@ impl Serve for Services {
                 Box::pin(async move { consensus.serve(from, request).await })
             }
             Service::Fleet => {
-                let answer = self.engine.get().map(|engine| engine.serve(from, request)).unwrap_or_default();
-                Box::pin(std::future::ready(answer))
+                let response =
+                    self.engine.get().map(|engine| engine.serve(from, request)).unwrap_or_default();
+                Box::pin(std::future::ready(response))
             }
             Service::Status => Box::pin(std::future::ready(self.fleet.serve(&request))),
         }

@@ -1,4 +1,5 @@
-//! While the node runs: where members are, and whom to trust.
+//! Keeps the peer addresses, this node's certificate and the trusted authorities up to date while the node
+//! runs.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -6,38 +7,46 @@ use std::time::Duration;
 
 use catalog::{Catalog, NodeId, fleet};
 use consensus::Consensus;
-use peers::book::Addresses;
-use peers::identity::Identity;
-use peers::tls::{Material, Trust};
-use peers::validity::Validity;
-use peers::{Book, Tls, authority};
+use peers::address_book::Addresses;
+use peers::pki::authority;
+use peers::pki::identity::Identity;
+use peers::pki::validity::Validity;
+use peers::tls::{TlsMaterial, Trust};
+use peers::{AddressBook, Tls};
 use rustls::pki_types::CertificateDer;
 use tokio::sync::watch;
 
 use super::membership::{material, sign_own};
 use super::{OwnCertificates, now_ms};
-use crate::status::{self, Seen};
+use crate::status::{self, FleetSnapshot};
 
-/// A certificate has a month left when it is renewed, and files are replaced by people.
-const LOOK_AGAIN: Duration = Duration::from_secs(60);
+/// The interval between certificate checks. A minute is enough, because a certificate is renewed a month
+/// before it expires and operators replace certificate files rarely.
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 
-/// While this node's certificate is of an authority that is being replaced: an operator waits.
-const ASK_AGAIN: Duration = Duration::from_secs(1);
+/// The interval between checks during an authority rotation. It is short because an operator is waiting.
+const ROTATION_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Where members are. What the directory keeps of it is for a start at which the catalog doesn't say.
-pub fn book(consensus: &Consensus, kept: Addresses, data_dir: PathBuf) -> watch::Receiver<Arc<Book>> {
-    consensus::book(consensus, kept, move |addresses| {
-        if let Err(error) = peers::book::keep(&data_dir, addresses) {
-            tracing::warn!("where members are can't be kept for the next start: {error:#}");
+/// Returns a watch of the members' addresses. The addresses are also saved in the data directory, for a start
+/// at which the catalog does not have them.
+pub fn address_book(
+    consensus: &Consensus,
+    kept: Addresses,
+    data_dir: PathBuf,
+) -> watch::Receiver<Arc<AddressBook>> {
+    consensus::watch_address_book(consensus, kept, move |addresses| {
+        if let Err(error) = peers::address_book::save(&data_dir, addresses) {
+            tracing::warn!("cannot save the peer addresses for the next start: {error:#}");
         }
     })
 }
 
-/// Keeps certificate and trust as they should be. Never ends; an error is logged and tried again.
-pub async fn keep(
+/// Keeps this node's certificate and its trusted authorities up to date. Never returns. Errors are logged and
+/// retried.
+pub async fn maintain_certificates(
     tls: Tls,
     consensus: Consensus,
-    members: status::Fleet,
+    members: status::StatusCollector,
     data_dir: PathBuf,
     own: Option<OwnCertificates>,
 ) {
@@ -46,28 +55,31 @@ pub async fn keep(
     loop {
         let now = applied.borrow_and_update().clone();
         let fleet = &now.catalog.fleet;
-        let waits = || own.is_none() && changes_over(fleet, &tls.trust());
-        let all_trust = waits() && everyone_trusts(&now.catalog, &members.trust(&now.catalog).await);
+        let is_pending = || own.is_none() && is_rotation_pending(fleet, &tls.trust());
+        let all_trust = is_pending() && everyone_trusts(&now.catalog, &members.trust(&now.catalog).await);
         let authorities_change = known.as_ref() != Some(&fleet.authorities);
         known = Some(fleet.authorities.clone());
-        let looked = match &own {
+        let refreshed = match &own {
             Some(own) => material(own).map(Some),
-            None => of_fleet(&data_dir, fleet, consensus.node_id(), all_trust),
+            None => refresh_certificate(&data_dir, fleet, consensus.node_id(), all_trust),
         };
-        let replaced = looked.and_then(|material| match material {
+        let replaced = refreshed.and_then(|material| match material {
             Some(material) => Ok(tls.replace(material)?),
             None => Ok(()),
         });
         if let Err(error) = replaced {
-            tracing::error!("this node's certificate can't be renewed: {error:#}");
+            tracing::error!("cannot renew this node's certificate: {error:#}");
         } else if authorities_change {
-            tracing::debug!(authorities = fleet.authorities.len(), "authorities as the catalog has them");
+            tracing::debug!(
+                authorities = fleet.authorities.len(),
+                "loaded the certificate authorities from the catalog"
+            );
         }
-        tls.measure(now_ms());
+        tls.update_expiry_metric(now_ms());
         let changes = applied.wait_for(|now| known.as_ref() != Some(&now.catalog.fleet.authorities));
-        let look_again = if waits() { ASK_AGAIN } else { LOOK_AGAIN };
-        // An end of consensus is noticed elsewhere.
-        let _ = tokio::time::timeout(look_again, async {
+        let interval = if is_pending() { ROTATION_CHECK_INTERVAL } else { CHECK_INTERVAL };
+        // Another task handles the case that consensus has stopped.
+        let _ = tokio::time::timeout(interval, async {
             if changes.await.is_err() {
                 std::future::pending::<()>().await;
             }
@@ -76,30 +88,33 @@ pub async fn keep(
     }
 }
 
-/// Whether this node's certificate is to be replaced by one of another authority.
-fn changes_over(fleet: &fleet::Fleet, trust: &Trust) -> bool {
+/// Returns true if this node's certificate is not from the newest authority.
+fn is_rotation_pending(fleet: &fleet::Fleet, trust: &Trust) -> bool {
     let signs = fleet.authorities.last().map(|last| authority::fingerprint(&last.certificate));
     signs.is_some() && signs != trust.signed_by
 }
 
-/// Whether each member trusts the authority that signs, and has said so. A member that is away knows nothing
-/// of it: if all others showed its certificates, that member could never be told.
-fn everyone_trusts(catalog: &Catalog, seen: &Seen) -> bool {
+/// Returns true if every member has reported that it trusts the newest authority. An unreachable member does
+/// not know that authority. If all other nodes switched to it, that member would reject their certificates
+/// and could never learn of it.
+fn everyone_trusts(catalog: &Catalog, seen: &FleetSnapshot) -> bool {
     let Some(last) = catalog.fleet.authorities.last() else { return false };
     let signs = authority::fingerprint(&last.certificate);
     let trusts = |node| seen.trust.get(node).is_some_and(|trust| trust.authorities.contains(&signs));
     catalog.nodes.keys().all(trusts)
 }
 
-/// The certificate that the directory holds under the authorities of the catalog, renewed when it is due.
-/// Which is when another authority signs only if all members are known to trust that; before, the one that
-/// all have trusted so far goes on signing.
-pub fn of_fleet(
+/// Returns this node's stored certificate with the catalog's authorities, and renews the certificate if it is
+/// due.
+///
+/// The node switches to a new authority only if `all_trust` is set, which means that all members trust it.
+/// Until then, the previous authority keeps signing.
+pub fn refresh_certificate(
     data_dir: &Path,
     fleet: &fleet::Fleet,
     node: NodeId,
     all_trust: bool,
-) -> anyhow::Result<Option<Material>> {
+) -> anyhow::Result<Option<TlsMaterial>> {
     let (Some(first), Some(last)) = (fleet.authorities.first(), fleet.authorities.last()) else {
         return Ok(None);
     };
@@ -107,11 +122,11 @@ pub fn of_fleet(
     let trusted: Vec<_> =
         fleet.authorities.iter().map(|a| CertificateDer::from(a.certificate.to_vec())).collect();
     if let Some(held) = held.as_ref().filter(|held| is_ahead(held, &trusted)) {
-        return Ok(Some(Material::of_fleet(held)));
+        return Ok(Some(TlsMaterial::from_identity(held)));
     }
     let is_of_last = |held: &Identity| authority::has_signed(&last.certificate, &held.certificate);
-    let stays = !all_trust && held.as_ref().is_some_and(|held| !is_of_last(held));
-    let signs = if stays { first } else { last };
+    let keeps_old_authority = !all_trust && held.as_ref().is_some_and(|held| !is_of_last(held));
+    let signs = if keeps_old_authority { first } else { last };
     let signing = std::slice::from_ref(signs);
     let is_good = |held: &Identity| !authority::renewal_is_due(&held.certificate, signing, now_ms());
     let identity = match held.filter(is_good) {
@@ -124,16 +139,18 @@ pub fn of_fleet(
         None => {
             let renewed = sign_own(data_dir, fleet, signing, node)?;
             let signed_by = authority::fingerprint(&signs.certificate);
-            tracing::info!(%signed_by, "this node has a new certificate");
+            tracing::info!(%signed_by, "renewed this node's certificate");
             renewed
         }
     };
-    Ok(Some(Material::of_fleet(&identity)))
+    Ok(Some(TlsMaterial::from_identity(&identity)))
 }
 
-/// Whether the catalog here is behind what this node knew already, as that of one that starts or has just
-/// joined may be: it follows no further back. An authority isn't removed before each member has a
-/// certificate of the next one, so the newest that is held stays in any later catalog.
+/// Returns true if the stored identity is newer than the local catalog, which can happen just after a start
+/// or a join. The node must not return to an older authority.
+///
+/// An authority is removed only after every member has a certificate from the next one. Every later catalog
+/// therefore contains the newest stored authority.
 fn is_ahead(held: &Identity, trusted: &[CertificateDer<'static>]) -> bool {
     let ends_ms = Validity::of(&held.certificate).map(|validity| validity.not_after_ms);
     ends_ms.is_some_and(|ends_ms| now_ms() < ends_ms)
@@ -146,12 +163,12 @@ mod tests {
     use catalog::{FleetId, Node};
 
     use super::*;
-    use crate::status::seen::SeenTrust;
+    use crate::status::snapshot::ObservedTrust;
 
     const ME: NodeId = NodeId(1);
 
     fn authority() -> Authority {
-        authority::found(&FleetId("aB_-xyzXYZ0123456789ab".into()), now_ms()).expect("an authority")
+        authority::create(&FleetId("aB_-xyzXYZ0123456789ab".into()), now_ms()).expect("an authority")
     }
 
     fn fleet(authorities: &[&Authority]) -> Fleet {
@@ -163,9 +180,11 @@ mod tests {
         authorities.iter().map(|held| authority::fingerprint(&held.certificate)).collect()
     }
 
-    /// Who signed for the node and whom it trusts, once it has seen this catalog.
+    /// Applies a catalog with these authorities. Returns the authority that signed the node's certificate,
+    /// and the authorities that the node trusts.
     fn follow(dir: &Path, authorities: &[&Authority], all_trust: bool) -> (Option<String>, Vec<String>) {
-        let material = of_fleet(dir, &fleet(authorities), ME, all_trust).expect("followed").expect("some");
+        let material =
+            refresh_certificate(dir, &fleet(authorities), ME, all_trust).expect("followed").expect("some");
         let trust = Tls::new(material).expect("usable").trust();
         (trust.signed_by, trust.authorities)
     }
@@ -190,21 +209,21 @@ mod tests {
         let ends_ms = || Validity::of(&held().certificate).expect("a certificate").not_after_ms;
         let authority = authority();
         let fleet = fleet(&[&authority]);
-        let look = || of_fleet(dir.path(), &fleet, ME, false).expect("looked at");
+        let refresh = || refresh_certificate(dir.path(), &fleet, ME, false).expect("refreshed");
         for (age, is_renewed) in [(59 * DAY_MS, false), (61 * DAY_MS, true)] {
-            look();
+            refresh();
             let (id, key) = (fleet.id.as_ref().expect("an id"), held().key);
             let signing = std::slice::from_ref(&authority);
             let aged = authority::sign(signing, id, ME, key.public(), now_ms() - age).expect("signed");
             Identity { certificate: aged.to_vec().into(), ..held() }.save(dir.path()).expect("saved");
             let before = ends_ms();
-            look();
+            refresh();
             assert_eq!(ends_ms() > before, is_renewed, "{} days", age / DAY_MS);
         }
     }
 
     #[test]
-    fn a_catalog_that_is_behind_takes_nothing_back() {
+    fn stale_catalog_does_not_revert_the_authorities() {
         let dir = tempfile::tempdir().expect("a directory");
         let (old, new) = (authority(), authority());
         let new_id = ids(&[&new]).pop();
@@ -216,19 +235,19 @@ mod tests {
     }
 
     #[test]
-    fn who_doesnt_say_that_it_trusts_the_new_one_is_waited_for() {
+    fn rotation_waits_until_every_member_reports_trust() {
         let (old, new, other) = (authority(), authority(), NodeId(2));
         let mut catalog = Catalog { fleet: fleet(&[&old, &new]), ..Catalog::default() };
         for node in [ME, other] {
             catalog.nodes.insert(node, Node::of_level_1(node.to_string().into(), 1));
         }
-        let mut seen = Seen::default();
-        let says = |ids| SeenTrust { authorities: ids, ..SeenTrust::default() };
-        seen.trust.insert(ME, says(ids(&[&old, &new])));
-        assert!(!everyone_trusts(&catalog, &seen), "the other is silent");
-        seen.trust.insert(other, says(ids(&[&old])));
-        assert!(!everyone_trusts(&catalog, &seen), "the other hasn't heard of it");
-        seen.trust.insert(other, says(ids(&[&old, &new])));
+        let mut seen = FleetSnapshot::default();
+        let reports = |ids| ObservedTrust { authorities: ids, ..ObservedTrust::default() };
+        seen.trust.insert(ME, reports(ids(&[&old, &new])));
+        assert!(!everyone_trusts(&catalog, &seen), "the other node has not responded");
+        seen.trust.insert(other, reports(ids(&[&old])));
+        assert!(!everyone_trusts(&catalog, &seen), "the other node does not know the new authority");
+        seen.trust.insert(other, reports(ids(&[&old, &new])));
         assert!(everyone_trusts(&catalog, &seen));
     }
 }

@@ -1,11 +1,11 @@
-//! A whole node in this process, whose clocks panic on request.
+//! Tests that run a whole node in this process, with clocks that inject panics.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use actors::clock::Uptime;
-use actors::supervision::current_task;
+use actors::support::clock::Uptime;
+use actors::support::supervision::current_task;
 use catalog::command::NewLink;
 use catalog::{Action, LinkId};
 use metrics_exporter_prometheus::PrometheusBuilder;

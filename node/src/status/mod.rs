@@ -1,15 +1,17 @@
-//! What runs anywhere in the fleet, as any node can tell it: each member is asked for what it sees of
-//! its own partitions, and who doesn't answer in time is named.
+//! The runtime status of the whole fleet, available on any node.
 //!
-//! - [`seen`]: what one node sees, and everything that was seen.
-//! - [`gather`]: asks the members.
-//! - [`health`]: derives the health of partitions, mirror topics and links from the answers.
+//! A node asks every node for the status of its own partitions, and reports the nodes that do not respond in
+//! time.
 //!
-//! JSON between nodes: members of two versions understand each other.
+//! - `snapshot` defines the status messages and merges the responses.
+//! - `collector` sends and serves status requests.
+//! - `health` derives the health of partitions, mirror topics and links from the merged responses.
+//!
+//! The messages are JSON, so that nodes of different versions can exchange them.
 
-pub(crate) mod gather;
+pub(crate) mod collector;
 pub(crate) mod health;
-pub(crate) mod seen;
+pub(crate) mod snapshot;
 
-pub use gather::Fleet;
-pub(crate) use seen::Seen;
+pub use collector::StatusCollector;
+pub(crate) use snapshot::FleetSnapshot;

@@ -1,24 +1,25 @@
-//! Both ends of a link's mirror topics, partition by partition.
+//! Compares a link's mirror topics with their sources, one partition at a time.
 //!
-//! One partition at a time, one record an end: memory is librdkafka's two bounded queues.
+//! The audit holds one record from each cluster at a time, so librdkafka's two bounded queues determine its
+//! memory use.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use super::Side;
 use super::comparison::{Comparison, Step};
-use super::extent::{self, Limit, Log, Note};
-use super::pace::Pace;
-use super::reader::{Reader, Trouble, record};
+use super::extent::{self, Limit, LogRange, Note};
+use super::rate_limiter::ReadRateLimiter;
+use super::reader::{Reader, VerifyReadError, record};
 use super::report::{PartitionReport, TopicReport};
 
-/// Upper bound of what a record takes beside key, value and headers: a batch of its own has a header
-/// of 61 bytes. Counting it keeps floods of tiny records below the rate.
+/// An upper bound on a record's size beyond its key, value and headers. A record in its own batch has a
+/// 61-byte batch header. Counting this overhead keeps many tiny records within the rate limit.
 const RECORD_OVERHEAD_BYTES: u64 = 70;
-/// Records between two looks at the progress.
+/// The number of records between two progress reports.
 const PROGRESS_RECORDS: u64 = 256;
 
-/// A topic under its name at each end.
+/// A mirror topic and its source topic.
 #[derive(Clone, Debug)]
 pub struct MirrorTopic {
     pub source_name: String,
@@ -27,7 +28,7 @@ pub struct MirrorTopic {
     pub last_keyless: BTreeMap<i32, i64>,
 }
 
-/// Where the audit is.
+/// The current position of the audit.
 #[derive(Clone, Debug)]
 pub struct Progress<'a> {
     pub topic: &'a str,
@@ -36,22 +37,22 @@ pub struct Progress<'a> {
     pub to: i64,
 }
 
-/// Two connected ends and how they are read.
+/// The readers of both clusters and the limits on reading.
 pub struct Audit<'a> {
     pub source: &'a Reader,
     pub mirror: &'a Reader,
     pub limit: Limit,
-    pub pace: Pace,
-    pub watch: &'a mut dyn FnMut(&Progress<'_>),
+    pub rate_limiter: ReadRateLimiter,
+    pub on_progress: &'a mut dyn FnMut(&Progress<'_>),
 }
 
-/// An end that no longer answers, in words: the audit is over.
+/// The reason why the audit ended early: a cluster stopped responding.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Over(pub String);
+pub struct AuditAborted(pub String);
 
 impl Audit<'_> {
-    /// Compares topic by topic; what was found so far, and why it ended early if it did.
-    pub fn run(&mut self, topics: &[MirrorTopic]) -> (Vec<TopicReport>, Option<Over>) {
+    /// Compares the topics in order. Returns the reports so far and, if the audit ended early, the reason.
+    pub fn run(&mut self, topics: &[MirrorTopic]) -> (Vec<TopicReport>, Option<AuditAborted>) {
         let mut reports = Vec::new();
         for topic in topics {
             let mut report = TopicReport {
@@ -60,19 +61,19 @@ impl Audit<'_> {
                 partitions: Vec::new(),
                 error: None,
             };
-            let done = self.topic(topic, &mut report);
+            let result = self.compare_topic(topic, &mut report);
             reports.push(report);
-            if let Err(over) = done {
-                return (reports, Some(over));
+            if let Err(aborted) = result {
+                return (reports, Some(aborted));
             }
         }
         (reports, None)
     }
 
-    fn topic(&mut self, topic: &MirrorTopic, report: &mut TopicReport) -> Result<(), Over> {
+    fn compare_topic(&mut self, topic: &MirrorTopic, report: &mut TopicReport) -> Result<(), AuditAborted> {
         let (source, mirror) = match self.partitions(topic) {
             Ok(both) => both,
-            Err(trouble) => return settle(Err(trouble), &mut report.error),
+            Err(read_error) => return record_error(Err(read_error), &mut report.error),
         };
         for partition in source.union(&mirror) {
             let at = (source.contains(partition), mirror.contains(partition));
@@ -81,18 +82,19 @@ impl Audit<'_> {
                 (false, true) => PartitionReport::only_at(Side::Mirror, *partition),
                 _ => PartitionReport::new(*partition),
             };
-            let done = if at == (true, true) { self.partition(topic, &mut row) } else { Ok(()) };
-            let ended = settle(done, &mut row.error);
+            let result = if at == (true, true) { self.compare_partition(topic, &mut row) } else { Ok(()) };
+            let ended = record_error(result, &mut row.error);
             report.partitions.push(row);
             ended?;
         }
         Ok(())
     }
 
-    /// Of the topic at the source, and of its mirror.
-    fn partitions(&self, topic: &MirrorTopic) -> Result<(BTreeSet<i32>, BTreeSet<i32>), Trouble> {
-        let missing =
-            |end: &str, name: &str| Trouble::Unreadable(format!("the {end} cluster has no topic '{name}'"));
+    /// Returns the partitions of the source topic and of the mirror topic.
+    fn partitions(&self, topic: &MirrorTopic) -> Result<(BTreeSet<i32>, BTreeSet<i32>), VerifyReadError> {
+        let missing = |end: &str, name: &str| {
+            VerifyReadError::Unreadable(format!("the {end} cluster has no topic '{name}'"))
+        };
         let source = self.source.partitions(&topic.source_name)?;
         let mirror = self.mirror.partitions(&topic.mirror_name)?;
         let source = source.ok_or_else(|| missing("source", &topic.source_name))?;
@@ -100,7 +102,11 @@ impl Audit<'_> {
         Ok((source, mirror))
     }
 
-    fn partition(&mut self, topic: &MirrorTopic, row: &mut PartitionReport) -> Result<(), Trouble> {
+    fn compare_partition(
+        &mut self,
+        topic: &MirrorTopic,
+        row: &mut PartitionReport,
+    ) -> Result<(), VerifyReadError> {
         let (source, mirror) = self.logs(topic, row.partition)?;
         (row.source_log, row.mirror_log) = (Some(source), Some(mirror));
         let extent = extent::extent(source, mirror, self.limit);
@@ -123,30 +129,34 @@ impl Audit<'_> {
         Ok(())
     }
 
-    /// The mirror's first: see [`extent::extent`].
-    fn logs(&self, topic: &MirrorTopic, partition: i32) -> Result<(Log, Log), Trouble> {
+    /// Returns the offset ranges of the source and the mirror. The mirror is read first, as
+    /// [`extent::extent`] requires.
+    fn logs(&self, topic: &MirrorTopic, partition: i32) -> Result<(LogRange, LogRange), VerifyReadError> {
         let mirror = self.mirror.log(&topic.mirror_name, partition)?;
         Ok((self.source.log(&topic.source_name, partition)?, mirror))
     }
 
-    /// Until a difference or the end; past what is deleted meanwhile.
+    /// Compares up to the first difference or the end of the range. Skips offsets that are deleted during the
+    /// comparison.
     fn compare(
         &mut self,
         topic: &MirrorTopic,
         row: &mut PartitionReport,
         comparison: &mut Comparison,
-    ) -> Result<Step, Trouble> {
+    ) -> Result<Step, VerifyReadError> {
         while !comparison.is_done() {
-            let done = self.read(topic, row.partition, comparison);
-            match done {
-                Err(Trouble::Deleted) => {}
+            let result = self.read(topic, row.partition, comparison);
+            match result {
+                Err(VerifyReadError::Deleted) => {}
                 other => return other,
             }
             let position = comparison.position();
             let (source, mirror) = self.logs(topic, row.partition)?;
             let Some(start) = extent::deleted_to(position, source, mirror) else {
-                let message = format!("offset {position} was refused as out of range, and both logs hold it");
-                return Err(Trouble::Unreadable(message));
+                let message = format!(
+                    "the broker rejected offset {position} as out of range, although both logs contain it"
+                );
+                return Err(VerifyReadError::Unreadable(message));
             };
             comparison.skip_to(start);
             row.notes.push(Note::DeletedMeanwhile(position..comparison.position()).to_string());
@@ -159,7 +169,7 @@ impl Audit<'_> {
         topic: &MirrorTopic,
         partition: i32,
         comparison: &mut Comparison,
-    ) -> Result<Step, Trouble> {
+    ) -> Result<Step, VerifyReadError> {
         let (at_source, at_mirror) = ((&*topic.source_name, partition), (&*topic.mirror_name, partition));
         self.source.start(at_source.0, partition, comparison.position())?;
         self.mirror.start(at_mirror.0, partition, comparison.position())?;
@@ -168,7 +178,7 @@ impl Audit<'_> {
         loop {
             if (comparison.records + comparison.keyless_left_out).is_multiple_of(PROGRESS_RECORDS) {
                 let (position, to) = (comparison.position(), comparison.to());
-                (self.watch)(&Progress { topic: at_mirror.0, partition, position, to });
+                (self.on_progress)(&Progress { topic: at_mirror.0, partition, position, to });
             }
             let (position, to) = (comparison.position(), comparison.to());
             let source = self.source.next(at_source, position, to)?;
@@ -190,29 +200,29 @@ impl Audit<'_> {
                 mirror = self.mirror.next(at_mirror, found.offset + 1, to)?;
             }
             let found = mirror.as_ref().map(record).transpose()?;
-            if source.as_ref().is_some_and(|source| comparison.pass_keyless(source, found.as_ref())) {
+            if source.as_ref().is_some_and(|source| comparison.skip_keyless(source, found.as_ref())) {
                 if comparison.is_done() {
                     return Ok(Step::Equal);
                 }
                 read_ahead = Some(mirror);
             } else {
-                match comparison.judge(source.as_ref(), found.as_ref()) {
+                match comparison.compare_next(source.as_ref(), found.as_ref()) {
                     Step::Next => {}
                     step => return Ok(step),
                 }
             }
             let bytes = source.map_or(0, |record| record.bytes()) + RECORD_OVERHEAD_BYTES;
-            if let Some(wait) = self.pace.book(bytes, Instant::now()) {
+            if let Some(wait) = self.rate_limiter.consume(bytes, Instant::now()) {
                 std::thread::sleep(wait);
             }
         }
     }
 }
 
-/// Writes down why something is unfinished. An end that is silent ends the audit.
-fn settle(done: Result<(), Trouble>, error: &mut Option<String>) -> Result<(), Over> {
-    let Err(trouble) = done else { return Ok(()) };
-    let message = trouble.to_string();
+/// Stores the error of an unfinished step in `error`. Aborts the audit if a cluster has stopped responding.
+fn record_error(result: Result<(), VerifyReadError>, error: &mut Option<String>) -> Result<(), AuditAborted> {
+    let Err(read_error) = result else { return Ok(()) };
+    let message = read_error.to_string();
     *error = Some(message.clone());
-    if matches!(trouble, Trouble::Silent(_)) { Err(Over(message)) } else { Ok(()) }
+    if matches!(read_error, VerifyReadError::Unavailable(_)) { Err(AuditAborted(message)) } else { Ok(()) }
 }

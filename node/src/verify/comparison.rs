@@ -1,32 +1,32 @@
-//! Two streams of records over one range of offsets, judged pair by pair. Ends at the first
-//! difference: behind it nothing follows from the one before.
+//! Compares two streams of records pair by pair over a range of offsets. The comparison ends at the first
+//! difference, because the records after it may no longer line up.
 
 use std::ops::Range;
 
 use super::Side;
 use super::record::{Record, differences};
-use super::report::{Difference, Kind};
+use super::report::{Difference, DifferenceKind};
 
-/// How far both ends were found equal.
+/// The progress of comparing one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Comparison {
     position: i64,
     to: i64,
     pub records: u64,
-    /// Of keys, values and headers, at one end.
+    /// The total size of the compared keys, values and headers, counted on one side.
     pub bytes: u64,
     /// The offset of the last record without a key that the mirror reports as left out.
     pub last_keyless: Option<i64>,
-    /// The number of such records that were passed over.
+    /// The number of records without a key that were skipped.
     pub keyless_left_out: u64,
 }
 
-/// What to do next.
+/// The result of comparing one pair of records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// Read the next record at both ends.
+    /// Read the next record from both sides.
     Next,
-    /// Equal to the end of the range.
+    /// Both sides are equal up to the end of the range.
     Equal,
     Differs(Difference),
 }
@@ -42,9 +42,9 @@ impl Comparison {
         source.key.is_none() && self.last_keyless.is_some_and(|last| source.offset <= last)
     }
 
-    /// Passes over the source's next record if the mirror left it out for having no key. Returns whether it did.
-    /// `mirror` is the mirror's next record that is not a filler.
-    pub fn pass_keyless(&mut self, source: &Record<'_>, mirror: Option<&Record<'_>>) -> bool {
+    /// Skips the source's next record if the mirror left it out because it has no key. Returns true if the
+    /// record was skipped. `mirror` is the mirror's next record that is not a filler.
+    pub fn skip_keyless(&mut self, source: &Record<'_>, mirror: Option<&Record<'_>>) -> bool {
         let is_left_out =
             self.may_be_left_out(source) && mirror.is_none_or(|mirror| mirror.offset > source.offset);
         if is_left_out {
@@ -54,12 +54,12 @@ impl Comparison {
         is_left_out
     }
 
-    /// The first offset of which nothing is known yet.
+    /// Returns the first offset that has not been compared yet.
     pub fn position(&self) -> i64 {
         self.position
     }
 
-    /// The end of the range.
+    /// Returns the exclusive end of the range.
     pub fn to(&self) -> i64 {
         self.to
     }
@@ -68,18 +68,17 @@ impl Comparison {
         self.position == self.to
     }
 
-    /// Leaves out what isn't there any more, at most to the end of the range.
+    /// Skips deleted offsets, at most up to the end of the range.
     pub fn skip_to(&mut self, offset: i64) {
         self.position = offset.clamp(self.position, self.to);
     }
 
-    /// Judges the next record at each end; none where the rest of the range holds no record.
-    /// Offsets that have no record at either end are equal in that.
+    /// Compares the next record of each side. `None` means that the side has no more records in the range. An
+    /// offset without a record on both sides counts as equal.
     ///
     /// # Panics
-    /// For a record outside of what is left of the range: that would be compared twice or for
-    /// nothing.
-    pub fn judge(&mut self, source: Option<&Record<'_>>, mirror: Option<&Record<'_>>) -> Step {
+    /// Panics if a record is outside the remaining range, because it would be compared twice or needlessly.
+    pub fn compare_next(&mut self, source: Option<&Record<'_>>, mirror: Option<&Record<'_>>) -> Step {
         for record in [source, mirror].into_iter().flatten() {
             let left = self.position..self.to;
             assert!(left.contains(&record.offset), "offset {} is not in {left:?}", record.offset);
@@ -102,7 +101,11 @@ impl Comparison {
         if source != mirror {
             self.position = source.offset;
             let fields = differences(source, mirror);
-            return Step::Differs(Difference { kind: Kind::Record, offset: Some(source.offset), fields });
+            return Step::Differs(Difference {
+                kind: DifferenceKind::Record,
+                offset: Some(source.offset),
+                fields,
+            });
         }
         self.records += 1;
         self.bytes += source.bytes();
@@ -113,8 +116,8 @@ impl Comparison {
     fn only_at(&mut self, side: Side, offset: i64) -> Step {
         self.position = offset;
         let kind = match side {
-            Side::Source => Kind::OnlyAtSource,
-            Side::Mirror => Kind::OnlyAtMirror,
+            Side::Source => DifferenceKind::OnlyAtSource,
+            Side::Mirror => DifferenceKind::OnlyAtMirror,
         };
         Step::Differs(Difference { kind, offset: Some(offset), fields: Vec::new() })
     }
@@ -124,7 +127,7 @@ impl Comparison {
 mod tests {
     use super::*;
 
-    /// Records at these offsets, all of the same content.
+    /// Returns identical records at these offsets.
     fn at(offsets: &[i64]) -> Vec<Record<'static>> {
         let record = |offset: &i64| Record {
             offset: *offset,
@@ -136,12 +139,12 @@ mod tests {
         offsets.iter().map(record).collect()
     }
 
-    /// Runs to the end as the reader does: one record an end at a time.
+    /// Runs a comparison to its end as the audit does, with one record from each side at a time.
     fn run(range: Range<i64>, source: &[Record<'_>], mirror: &[Record<'_>]) -> (Comparison, String) {
         let mut comparison = Comparison::new(range);
         let (mut source, mut mirror) = (source.iter(), mirror.iter());
         while !comparison.is_done() {
-            match comparison.judge(source.next(), mirror.next()) {
+            match comparison.compare_next(source.next(), mirror.next()) {
                 Step::Next => {}
                 Step::Equal => break,
                 Step::Differs(difference) => return (comparison, difference.to_string()),
@@ -152,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn equal_ends_are_counted() {
+    fn equal_records_are_counted() {
         let records = at(&[5, 6, 7]);
         let (comparison, end) = run(5..8, &records, &records);
         assert_eq!((comparison.records, comparison.bytes, &*end), (3, 15, "equal to 8"));
@@ -166,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn the_same_holes_at_both_ends_are_equal() {
+    fn same_gaps_on_both_sides_are_equal() {
         for offsets in [&[5, 9][..], &[6, 7], &[], &[9]] {
             let records = at(offsets);
             let (comparison, end) = run(5..10, &records, &records);
@@ -175,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hole_at_one_end_is_a_difference_at_its_offset() {
+    fn gap_on_one_side_is_a_difference_at_its_offset() {
         for (source, mirror, expected, position) in [
             (&[5, 6, 7][..], &[5, 7][..], "offset 6: only the source has a record", 6),
             (&[5, 7], &[5, 6, 7], "offset 6: only the mirror has a record", 6),
@@ -188,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_of_several_differences_ends_it() {
+    fn comparison_ends_at_the_first_difference() {
         let (source, mut mirror) = (at(&[5, 6, 7]), at(&[5, 6, 7]));
         mirror[1].value = Some(b"valve");
         mirror[2].value = None;
@@ -200,28 +203,28 @@ mod tests {
     #[test]
     fn only_reported_records_without_a_key_may_be_missing() {
         let [five, six, seven] = [5, 6, 7].map(|offset| at(&[offset]).remove(0));
-        assert!(!Comparison::new(5..8).pass_keyless(&five, None), "the mirror reports none");
+        assert!(!Comparison::new(5..8).skip_keyless(&five, None), "the mirror reports none");
         let mut comparison = Comparison { last_keyless: Some(6), ..Comparison::new(5..8) };
-        assert!(!comparison.pass_keyless(&Record { key: Some(b"key"), ..five.clone() }, None));
-        assert!(!comparison.pass_keyless(&five, Some(&five)), "the mirror has a record to compare");
-        assert!(comparison.pass_keyless(&five, Some(&seven)) && comparison.pass_keyless(&six, None));
-        assert!(!comparison.pass_keyless(&seven, None), "it lies above the reported offsets");
+        assert!(!comparison.skip_keyless(&Record { key: Some(b"key"), ..five.clone() }, None));
+        assert!(!comparison.skip_keyless(&five, Some(&five)), "the mirror has a record to compare");
+        assert!(comparison.skip_keyless(&five, Some(&seven)) && comparison.skip_keyless(&six, None));
+        assert!(!comparison.skip_keyless(&seven, None), "it lies above the reported offsets");
         assert_eq!((comparison.keyless_left_out, comparison.position()), (2, 7));
     }
 
     #[test]
-    fn what_was_deleted_meanwhile_is_left_out() {
+    fn deleted_offsets_are_skipped() {
         let mut comparison = Comparison::new(0..10);
         comparison.skip_to(4);
         comparison.skip_to(2);
-        assert_eq!(comparison.position(), 4, "never back");
+        assert_eq!(comparison.position(), 4, "the position never moves backwards");
         comparison.skip_to(99);
         assert!(comparison.is_done());
     }
 
     #[test]
     #[should_panic(expected = "offset 8 is not in 5..8")]
-    fn a_record_outside_the_range_is_not_judged() {
-        Comparison::new(5..8).judge(at(&[8]).first(), None);
+    fn record_outside_the_range_panics() {
+        Comparison::new(5..8).compare_next(at(&[8]).first(), None);
     }
 }

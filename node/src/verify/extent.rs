@@ -1,4 +1,4 @@
-//! Which offsets of a partition are compared, and why others aren't.
+//! Determines which offsets of a partition are compared, and explains why others are not.
 
 use std::fmt;
 use std::ops::Range;
@@ -6,53 +6,53 @@ use std::ops::Range;
 use serde::Serialize;
 
 use super::Side;
-use super::report::{Difference, Kind};
+use super::report::{Difference, DifferenceKind};
 
-/// What one end of a partition holds.
+/// The offset range of a partition in one cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-pub struct Log {
+pub struct LogRange {
     pub start_offset: i64,
-    /// The last stable offset, which is the high watermark where there are no transactions.
+    /// The last stable offset. It equals the high watermark if no transaction is open.
     pub end_offset: i64,
 }
 
-/// How much of each partition is compared.
+/// The part of each partition to compare.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Limit {
     All,
-    /// The last so many offsets.
+    /// The last N offsets.
     Last(u64),
 }
 
-/// A partition's part in the audit.
+/// The offsets of one partition that the audit compares.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Extent {
     pub range: Range<i64>,
     pub notes: Vec<Note>,
-    /// What is wrong even if the whole range is equal.
+    /// A difference that applies even if the whole range is equal: the mirror ends after the source.
     pub beyond: Option<Difference>,
 }
 
-/// Something to know about a range.
+/// A remark about offsets that were not compared.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Note {
-    /// This end's log starts above the other's.
+    /// The log on `side` starts at a higher offset than the other log.
     StartsAbove { side: Side, start: i64, other: i64 },
-    /// Left out by the limit.
+    /// These offsets were excluded by `--last`.
     Earlier(Range<i64>),
-    /// No offset is at both ends.
-    NothingInCommon { source: Log, mirror: Log },
-    /// The source goes on above the mirror's end.
+    /// The two logs have no offset in common.
+    NothingInCommon { source: LogRange, mirror: LogRange },
+    /// The source ends this many offsets after the mirror.
     Behind(i64),
-    /// Retention was faster than we.
+    /// These offsets were deleted before the audit could read them.
     DeletedMeanwhile(Range<i64>),
     /// The mirror lacks this many records without a key, and reports that it left them out.
     KeylessLeftOut(u64),
 }
 
-/// The end of the mirror must have been read before the source's: then a mirror that is further is
-/// further indeed.
-pub fn extent(source: Log, mirror: Log, limit: Limit) -> Extent {
+/// Returns the range to compare. The caller must read the mirror's end offset before the source's. Otherwise
+/// a live mirror could appear to be ahead of its source.
+pub fn extent(source: LogRange, mirror: LogRange, limit: Limit) -> Extent {
     let start = source.start_offset.max(mirror.start_offset);
     let end = source.end_offset.min(mirror.end_offset);
     let mut notes = Vec::new();
@@ -76,15 +76,16 @@ pub fn extent(source: Log, mirror: Log, limit: Limit) -> Extent {
         notes.push(Note::Behind(source.end_offset - mirror.end_offset));
     }
     let beyond = (mirror.end_offset > source.end_offset).then(|| Difference {
-        kind: Kind::BeyondSource,
+        kind: DifferenceKind::BeyondSource,
         offset: Some(source.end_offset),
         fields: Vec::new(),
     });
     Extent { range: from..end.max(from), notes, beyond }
 }
 
-/// Where to go on when a log no longer holds `position`; none when both logs still do.
-pub fn deleted_to(position: i64, source: Log, mirror: Log) -> Option<i64> {
+/// Returns the offset at which to continue if a log no longer contains `position`, or `None` if both logs
+/// still do.
+pub fn deleted_to(position: i64, source: LogRange, mirror: LogRange) -> Option<i64> {
     let start = source.start_offset.max(mirror.start_offset);
     (start > position).then_some(start)
 }
@@ -94,14 +95,15 @@ impl fmt::Display for Note {
         match self {
             Self::StartsAbove { side, start, other } => write!(
                 f,
-                "the {side}'s log starts at {start}, the other's at {other}: what is below {start} isn't at both"
+                "the {side}'s log starts at {start} and the other log at {other}; offsets below {start} \
+                 were not compared"
             ),
             Self::Earlier(range) => {
                 write!(f, "offsets {} to {} were left out (see --last)", range.start, range.end - 1)
             }
             Self::NothingInCommon { source, mirror } => write!(
                 f,
-                "nothing in common: the source's log is {} to {}, the mirror's {} to {}",
+                "the logs do not overlap: the source has offsets {} to {}, and the mirror has {} to {}",
                 source.start_offset, source.end_offset, mirror.start_offset, mirror.end_offset
             ),
             Self::Behind(offsets) => {
@@ -124,11 +126,11 @@ impl fmt::Display for Note {
 mod tests {
     use super::*;
 
-    fn log(start_offset: i64, end_offset: i64) -> Log {
-        Log { start_offset, end_offset }
+    fn log(start_offset: i64, end_offset: i64) -> LogRange {
+        LogRange { start_offset, end_offset }
     }
 
-    fn check(source: Log, mirror: Log, limit: Limit, range: Range<i64>, notes: &[&str]) {
+    fn check(source: LogRange, mirror: LogRange, limit: Limit, range: Range<i64>, notes: &[&str]) {
         let found = extent(source, mirror, limit);
         assert_eq!(found.range, range, "{source:?}, {mirror:?}");
         let shown: Vec<String> = found.notes.iter().map(ToString::to_string).collect();
@@ -153,19 +155,19 @@ mod tests {
 
     #[test]
     fn the_common_range_is_compared_where_log_starts_differ() {
-        let note = "the source's log starts at 4, the other's at 0: what is below 4 isn't at both";
+        let note = "the source's log starts at 4 and the other log at 0; offsets below 4 were not compared";
         check(log(4, 10), log(0, 10), Limit::All, 4..10, &[note]);
-        let note = "the mirror's log starts at 6, the other's at 0: what is below 6 isn't at both";
+        let note = "the mirror's log starts at 6 and the other log at 0; offsets below 6 were not compared";
         check(log(0, 10), log(6, 10), Limit::All, 6..10, &[note]);
-        // Deleted to its end at one side.
-        let note = "the source's log starts at 10, the other's at 0: what is below 10 isn't at both";
+        // All records were deleted on one side.
+        let note = "the source's log starts at 10 and the other log at 0; offsets below 10 were not compared";
         check(log(10, 10), log(0, 10), Limit::All, 10..10, &[note]);
     }
 
     #[test]
     fn a_prefix_that_is_still_being_filled_has_nothing_to_compare() {
         let notes = [
-            "nothing in common: the source's log is 100 to 120, the mirror's 0 to 50",
+            "the logs do not overlap: the source has offsets 100 to 120, and the mirror has 0 to 50",
             "the mirror was 70 offsets behind; compared up to its log end",
         ];
         check(log(100, 120), log(0, 50), Limit::All, 100..100, &notes);
@@ -180,17 +182,20 @@ mod tests {
     }
 
     #[test]
-    fn a_mirror_that_goes_on_beyond_its_source_differs_there() {
+    fn mirror_longer_than_its_source_differs_at_the_source_end() {
         let found = extent(log(0, 10), log(0, 12), Limit::All);
         assert_eq!(found.range, 0..10);
         let beyond = found.beyond.expect("a difference");
-        assert_eq!(beyond.to_string(), "offset 10: the source's log ends there, the mirror's goes on");
-        // A source that was created anew.
+        assert_eq!(
+            beyond.to_string(),
+            "offset 10: the source's log ends here, but the mirror's log continues"
+        );
+        // The source topic was recreated.
         assert!(extent(log(0, 3), log(50, 60), Limit::All).beyond.is_some());
     }
 
     #[test]
-    fn deleted_offsets_are_passed_and_never_gone_back_for() {
+    fn deleted_offsets_are_skipped_forward_only() {
         assert_eq!(deleted_to(5, log(9, 20), log(0, 20)), Some(9));
         assert_eq!(deleted_to(5, log(0, 20), log(7, 20)), Some(7));
         assert_eq!(deleted_to(5, log(5, 20), log(0, 20)), None);

@@ -1,26 +1,28 @@
-//! `lockstep verify`: do both ends of a mirror hold the same records at the same offsets?
+//! The implementation of `lockstep verify`, which checks that a mirror has the same records at the same
+//! offsets as its source.
 //!
-//! An audit must not share the product's mistakes. Records are read by librdkafka, a client that
-//! most of the world's consumers run on, as consumers see them (`read_committed`); of the product
-//! it takes names and client keys, no position and no byte.
+//! An audit must not share the product's bugs. It therefore reads records with librdkafka, a widely used
+//! client, as a `read_committed` consumer sees them. It takes topic names and client configurations from
+//! Lockstep, but no log positions and no record data.
 //!
-//! - [`record`]: two records, and what differs between them.
-//! - [`comparison`]: two streams of records over a range of offsets.
-//! - [`extent`]: which offsets are compared, and why others aren't.
-//! - [`pace`]: how long to wait so that reading stays below a rate.
-//! - [`report`]: what was found, as it is shown.
-//! - [`settings`], [`pem`]: a cluster's client keys in librdkafka's words.
-//! - [`reader`]: one end, through librdkafka. [`audit`]: both, partition by partition.
+//! - `record` compares two records.
+//! - `comparison` compares two streams of records over a range of offsets.
+//! - `extent` determines which offsets are compared.
+//! - `rate_limiter` limits the read rate.
+//! - `report` holds the results.
+//! - `settings` and `pem` convert a cluster's client configuration to librdkafka properties.
+//! - `reader` reads one cluster with librdkafka.
+//! - `audit` compares both clusters, one partition at a time.
 //!
-//! Only [`reader`] touches the network and only [`audit`] reads the clock; both hold nothing but one
-//! record an end and librdkafka's bounded queue. What librdkafka doesn't hand out isn't compared: a
-//! header's name behind a NUL character, and how records were cut into batches.
+//! Only `reader` uses the network. The audit holds one record from each cluster, plus librdkafka's bounded
+//! queues. It cannot compare what librdkafka does not expose: batch boundaries, and the part of a header name
+//! after a NUL character.
 
 pub mod audit;
 pub mod comparison;
 pub mod extent;
-pub mod pace;
 mod pem;
+pub mod rate_limiter;
 pub mod reader;
 pub mod record;
 pub mod report;
@@ -30,7 +32,7 @@ use std::fmt;
 
 use serde::Serialize;
 
-/// One end of a mirror.
+/// The source side or the mirror side of a comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Side {
@@ -39,7 +41,7 @@ pub enum Side {
 }
 
 impl Side {
-    /// The cluster it is on.
+    /// Returns the role of this side's cluster, for use in messages.
     fn cluster(self) -> &'static str {
         match self {
             Self::Source => "source",

@@ -1,17 +1,17 @@
-//! PEM as OpenSSL reads it, out of PEM as it survives properties files and web forms: line ends may
-//! have become blanks or the two characters `\n`.
+//! Normalizes PEM text so that OpenSSL can read it. Properties files and web forms may have turned its line
+//! breaks into spaces or into the two characters `\n`.
 
-/// What PEM lines are long.
+/// The length of a line of base64 in PEM.
 const LINE_CHARS: usize = 64;
 
-/// The sections whose label is wanted, in their order; empty when there is none. Encrypted keys are
-/// left out: `lockstep` reads none.
+/// Returns the sections whose label `wanted` accepts, in their original order, or an empty string. Encrypted
+/// keys are skipped, because Lockstep does not support them.
 pub fn select(text: &str, wanted: impl Fn(&str) -> bool) -> String {
     let mut found = String::new();
     let mut rest = text;
-    while let Some((label, body, behind)) = next_section(rest) {
-        rest = behind;
-        // A colon is the header of a key that was encrypted the old way.
+    while let Some((label, body, after)) = next_section(rest) {
+        rest = after;
+        // A colon indicates the headers of a key in the legacy encrypted format.
         if wanted(label) && !body.contains(':') {
             push(&mut found, label, body);
         }
@@ -27,12 +27,12 @@ pub fn is_key(label: &str) -> bool {
     matches!(label, "PRIVATE KEY" | "RSA PRIVATE KEY" | "EC PRIVATE KEY")
 }
 
-/// Label, body and what follows.
+/// Returns the label and body of the next section, and the text after the section.
 fn next_section(text: &str) -> Option<(&str, &str, &str)> {
     let (_, section) = text.split_once("-----BEGIN ")?;
     let (label, section) = section.split_once("-----")?;
-    let (body, behind) = section.split_once("-----END ")?;
-    Some((label, body, behind))
+    let (body, after) = section.split_once("-----END ")?;
+    Some((label, body, after))
 }
 
 fn push(found: &mut String, label: &str, body: &str) {
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lost_line_ends_come_back() {
+    fn line_breaks_are_restored() {
         let body = "A".repeat(100);
         let expected = format!(
             "-----BEGIN CERTIFICATE-----\n{}\n{}\n-----END CERTIFICATE-----\n",
@@ -71,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_wanted_is_taken() {
+    fn only_requested_sections_are_selected() {
         let text = "-----BEGIN PRIVATE KEY-----\nKK\n-----END PRIVATE KEY-----\n\
                     -----BEGIN CERTIFICATE-----\nC1\n-----END CERTIFICATE-----\n\
                     -----BEGIN CERTIFICATE-----\nC2\n-----END CERTIFICATE-----\n\

@@ -1,6 +1,6 @@
-//! One end of a mirror, read by librdkafka: what a partition holds, and its records one by one.
+//! Reads partition offsets and records from one cluster with librdkafka.
 //!
-//! Never joins a group, commits nothing. Every wait ends: [`Trouble`] says what that means.
+//! The reader never joins a consumer group and never commits offsets. Every wait has a timeout.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -17,103 +17,104 @@ use rdkafka::message::{BorrowedMessage, Headers, Message};
 use rdkafka::{Offset, TopicPartitionList};
 
 use super::Side;
-use super::extent::Log;
+use super::extent::LogRange;
 use super::record::Record;
 use super::settings::Properties;
 
-/// How a record is read, and what is kept ready of those to come.
+/// The consumer properties that control how records are read and prefetched.
 const CONSUMER: [(&str, &str); 14] = [
-    // Needed by librdkafka, used for nothing.
+    // librdkafka requires a group id, but the reader does not use it.
     ("group.id", "lockstep-verify"),
     ("enable.auto.commit", "false"),
     ("enable.auto.offset.store", "false"),
     ("enable.partition.eof", "true"),
-    // Deleted offsets must be noticed, not passed.
+    // Deleted offsets must cause an error instead of being skipped.
     ("auto.offset.reset", "error"),
     ("check.crcs", "true"),
     ("isolation.level", "read_committed"),
-    // The next partition waits for the last one's fetch.
+    // Keep fetches short, because the next partition waits for the previous partition's last fetch.
     ("fetch.wait.max.ms", "50"),
-    // Together a few MiB an end: more makes nothing faster. A single larger batch is read all the same.
+    // These limits allow a few MiB per cluster, and more does not increase throughput. A single larger batch
+    // is still read.
     ("queued.max.messages.kbytes", "8192"),
     ("queued.min.messages", "20000"),
     ("fetch.max.bytes", "4194304"),
-    // A full queue is looked at again soon, not after a second.
+    // Recheck a full queue sooner than after the default of one second.
     ("fetch.queue.backoff.ms", "10"),
-    // A broker that restarts is found again soon.
+    // Reconnect quickly after a broker restarts.
     ("reconnect.backoff.max.ms", "1000"),
     ("allow.auto.create.topics", "false"),
 ];
 
-/// Between two looks at a deadline.
+/// The interval between deadline checks.
 const POLL: Duration = Duration::from_millis(100);
-/// One of several tries within a deadline.
-const TRY: Duration = Duration::from_secs(5);
-const TRY_PAUSE: Duration = Duration::from_millis(100);
-/// While connecting, between two looks at whether we were refused.
-const REFUSAL_POLL: Duration = Duration::from_millis(500);
-/// Closing is a courtesy.
+/// The timeout of one attempt. Several attempts may fit within the deadline.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// The interval between checks for an authentication or TLS failure while connecting.
+const AUTH_FAILURE_POLL: Duration = Duration::from_millis(500);
+/// The time to wait for the consumer to close. A clean close is optional.
 const CLOSE_LIMIT: Duration = Duration::from_secs(3);
 
-/// Why there is no answer.
+/// The reason why a read failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Trouble {
-    /// None came in time: nothing else at this end can be expected to answer.
-    Silent(String),
-    /// This topic or partition can't be read; others may be.
+pub enum VerifyReadError {
+    /// The cluster did not respond in time or rejected the client, so further requests to it would fail too.
+    Unavailable(String),
+    /// This topic or partition cannot be read, but others may be readable.
     Unreadable(String),
-    /// The log no longer holds the offset that was to be read.
+    /// The log no longer contains the requested offset.
     Deleted,
 }
 
-/// One end.
+/// A consumer of the source or the destination cluster.
 pub struct Reader {
     side: Side,
-    consumer: BaseConsumer<Heard>,
+    consumer: BaseConsumer<LastErrorContext>,
     timeout: Duration,
-    /// That the assigned partition ended was asked for again and is certain.
+    /// True once a second request has confirmed the end offset of the assigned partition.
     end_confirmed: Cell<bool>,
 }
 
-/// What librdkafka last complained of, for whoever waited in vain. Nothing is printed.
+/// A client context that stores librdkafka's last error, for use in timeout messages. It prints nothing.
 #[derive(Default)]
-struct Heard(Mutex<Option<(RDKafkaErrorCode, String)>>);
+struct LastErrorContext(Mutex<Option<(RDKafkaErrorCode, String)>>);
 
-impl ClientContext for Heard {
+impl ClientContext for LastErrorContext {
     fn log(&self, _: RDKafkaLogLevel, _: &str, _: &str) {}
 
     fn error(&self, error: KafkaError, reason: &str) {
         use RDKafkaErrorCode::{AllBrokersDown, AutoOffsetReset, GroupAuthorizationFailed, PartitionEOF};
         match error.rdkafka_error_code() {
-            // No trouble, or it says less than the one before.
+            // These codes are harmless, or less informative than the previous error.
             None | Some(PartitionEOF | AutoOffsetReset | AllBrokersDown | GroupAuthorizationFailed) => {}
             Some(code) => *self.lock() = Some((code, reason.to_owned())),
         }
     }
 }
 
-impl ConsumerContext for Heard {}
+impl ConsumerContext for LastErrorContext {}
 
-impl Heard {
+impl LastErrorContext {
     fn lock(&self) -> std::sync::MutexGuard<'_, Option<(RDKafkaErrorCode, String)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Reader {
-    /// Begins to connect.
+    /// Creates the consumer, which starts to connect in the background.
     ///
     /// # Errors
-    /// What librdkafka doesn't take.
-    pub fn open(side: Side, properties: &Properties, timeout: Duration) -> Result<Self, Trouble> {
+    /// Fails if librdkafka rejects the configuration.
+    pub fn open(side: Side, properties: &Properties, timeout: Duration) -> Result<Self, VerifyReadError> {
         let mut config = ClientConfig::new();
         let all = properties.iter().map(|(key, value)| (*key, value.as_str())).chain(CONSUMER);
         for (key, value) in all {
             config.set(key, value);
         }
-        let consumer = config.create_with_context(Heard::default()).map_err(|error| {
-            Trouble::Silent(match error {
-                // Its own words would repeat the value, which may be a secret.
+        let consumer = config.create_with_context(LastErrorContext::default()).map_err(|error| {
+            VerifyReadError::Unavailable(match error {
+                // librdkafka's own message would include the value, which may be a secret.
                 KafkaError::ClientConfig(_, description, key, _) => format!("{key}: {description}"),
                 other => other.to_string(),
             })
@@ -121,22 +122,22 @@ impl Reader {
         Ok(Self { side, consumer, timeout, end_confirmed: Cell::new(false) })
     }
 
-    /// The Kafka cluster id, the first thing to ask for.
+    /// Returns the Kafka cluster id. Call this before any other request.
     ///
     /// # Errors
-    /// What kept the cluster from answering; at once when it refuses who we are.
-    pub fn cluster_id(&self) -> Result<String, Trouble> {
-        let answer = self.ask("its Kafka cluster id", |limit| {
-            match self.consumer.client().fetch_cluster_id(limit.min(REFUSAL_POLL)) {
+    /// Fails on a timeout, or immediately if authentication or the TLS handshake fails.
+    pub fn cluster_id(&self) -> Result<String, VerifyReadError> {
+        let response = self.retry("its Kafka cluster id", |limit| {
+            match self.consumer.client().fetch_cluster_id(limit.min(AUTH_FAILURE_POLL)) {
                 Some(id) => Ok(Ok(id)),
-                None => self.refused().map_or(Err(None), |reason| Ok(Err(reason))),
+                None => self.auth_failure().map_or(Err(None), |reason| Ok(Err(reason))),
             }
         })?;
-        answer.map_err(Trouble::Silent)
+        response.map_err(VerifyReadError::Unavailable)
     }
 
-    /// Trouble that passes by nobody's waiting.
-    fn refused(&self) -> Option<String> {
+    /// Returns the reason for an authentication or TLS failure, which waiting cannot fix.
+    fn auth_failure(&self) -> Option<String> {
         use RDKafkaErrorCode::{Authentication, SSL, SaslAuthenticationFailed};
         while self.consumer.poll(POLL).is_some() {}
         match &*self.consumer.context().lock() {
@@ -145,24 +146,24 @@ impl Reader {
         }
     }
 
-    /// Ends librdkafka's threads, if they end soon: it doesn't promise to.
+    /// Closes the consumer. The wait is limited, because librdkafka's threads are not guaranteed to exit.
     pub fn close(self) {
-        let (told, closed) = mpsc::channel();
+        let (closed_sender, closed) = mpsc::channel();
         std::thread::spawn(move || {
             drop(self);
-            // Nobody may be waiting any more.
-            let _ = told.send(());
+            // The receiver may have timed out already.
+            let _ = closed_sender.send(());
         });
-        // Either way the process ends next.
+        // The process exits next, whether or not the consumer has closed.
         let _ = closed.recv_timeout(CLOSE_LIMIT);
     }
 
-    /// The topic's partitions; none when there is no such topic.
+    /// Returns the topic's partitions, or `None` if the topic does not exist.
     ///
     /// # Errors
-    /// [`Trouble`].
-    pub fn partitions(&self, topic: &str) -> Result<Option<BTreeSet<i32>>, Trouble> {
-        let found = self.ask(&format!("topic {topic}"), |limit| {
+    /// Fails on a timeout, or if the broker returns an error for the topic.
+    pub fn partitions(&self, topic: &str) -> Result<Option<BTreeSet<i32>>, VerifyReadError> {
+        let found = self.retry(&format!("topic {topic}"), |limit| {
             self.consumer.fetch_metadata(Some(topic), limit).map_err(Some)
         })?;
         let Some(found) = found.topics().first() else { return Ok(None) };
@@ -171,56 +172,56 @@ impl Reader {
             Some(RDKafkaErrorCode::UnknownTopic | RDKafkaErrorCode::UnknownTopicOrPartition) => {
                 return Ok(None);
             }
-            Some(code) => return Err(Trouble::Unreadable(format!("topic {topic}: {code}"))),
+            Some(code) => return Err(VerifyReadError::Unreadable(format!("topic {topic}: {code}"))),
         }
         Ok(Some(found.partitions().iter().map(|partition| partition.id()).collect()))
     }
 
-    /// What the partition holds now.
+    /// Returns the partition's current start and end offsets.
     ///
     /// # Errors
-    /// [`Trouble`].
-    pub fn log(&self, topic: &str, partition: i32) -> Result<Log, Trouble> {
+    /// Fails on a timeout or a non-retriable error.
+    pub fn log(&self, topic: &str, partition: i32) -> Result<LogRange, VerifyReadError> {
         let (start_offset, end_offset) = self
-            .ask(&format!("the offsets of {topic}-{partition}"), |limit| {
+            .retry(&format!("the offsets of {topic}-{partition}"), |limit| {
                 self.consumer.fetch_watermarks(topic, partition, limit).map_err(Some)
             })?;
-        Ok(Log { start_offset, end_offset })
+        Ok(LogRange { start_offset, end_offset })
     }
 
-    /// Begins to read a partition, and ends the one before.
+    /// Starts reading a partition at `offset`, and stops reading the previous partition.
     ///
     /// # Errors
-    /// [`Trouble`].
-    pub fn start(&self, topic: &str, partition: i32, offset: i64) -> Result<(), Trouble> {
+    /// Fails if librdkafka rejects the assignment.
+    pub fn start(&self, topic: &str, partition: i32, offset: i64) -> Result<(), VerifyReadError> {
         self.end_confirmed.set(false);
         self.assign(topic, partition, offset)
     }
 
-    fn assign(&self, topic: &str, partition: i32, offset: i64) -> Result<(), Trouble> {
-        let failed = |error: KafkaError| Trouble::Unreadable(format!("{topic}-{partition}: {error}"));
+    fn assign(&self, topic: &str, partition: i32, offset: i64) -> Result<(), VerifyReadError> {
+        let failed = |error: KafkaError| VerifyReadError::Unreadable(format!("{topic}-{partition}: {error}"));
         let mut list = TopicPartitionList::new();
         list.add_partition_offset(topic, partition, Offset::Offset(offset)).map_err(failed)?;
         self.consumer.assign(&list).map_err(failed)
     }
 
-    /// Ends reading.
+    /// Stops reading.
     pub fn stop(&self) {
-        // What it would fail on is gone as well.
+        // An error can be ignored, because the assignment is no longer needed.
         let _ = self.consumer.unassign();
     }
 
-    /// The next record of the started partition; none when offsets from `position` to `to` hold no
-    /// more. The log must have reached `to` when reading began.
+    /// Returns the next record of the assigned partition, or `None` if `position..to` has no more records.
+    /// The log must have reached `to` when reading started.
     ///
     /// # Errors
-    /// [`Trouble`].
+    /// Fails on a timeout or a non-retriable error, or if the offset was deleted.
     pub fn next(
         &self,
         (topic, partition): (&str, i32),
         position: i64,
         to: i64,
-    ) -> Result<Option<BorrowedMessage<'_>>, Trouble> {
+    ) -> Result<Option<BorrowedMessage<'_>>, VerifyReadError> {
         let deadline = Instant::now() + self.timeout;
         loop {
             match self.consumer.poll(POLL) {
@@ -228,8 +229,10 @@ impl Reader {
                     let place = (message.topic(), message.partition(), message.offset() >= position);
                     if place != (topic, partition, true) {
                         let found = format!("{}-{} offset {}", place.0, place.1, message.offset());
-                        let wanted = format!("{topic}-{partition} from {position} on");
-                        return Err(Trouble::Unreadable(format!("asked for {wanted}, got {found}")));
+                        let wanted = format!("{topic}-{partition} offset {position} or later");
+                        return Err(VerifyReadError::Unreadable(format!(
+                            "expected {wanted}, but received {found}"
+                        )));
                     }
                     return Ok(Some(message).filter(|message| message.offset() < to));
                 }
@@ -239,69 +242,77 @@ impl Reader {
                     }
                     self.confirm_end((topic, partition), position, to)?;
                 }
-                Some(Err(error)) => check(&error)
-                    .map_err(|trouble| trouble.at(format!("{topic}-{partition} offset {position}")))?,
+                Some(Err(error)) => check(&error).map_err(|read_error| {
+                    read_error.with_context(format!("{topic}-{partition} offset {position}"))
+                })?,
                 None => {}
             }
             if Instant::now() >= deadline {
                 let what = format!("{topic}-{partition} offset {position}");
-                return Err(self.silent(&what));
+                return Err(self.timeout_error(&what));
             }
         }
     }
 
-    /// A broker that has just become partition leader may take its log for shorter than it is. One
-    /// that tells offsets again knows better; what it then shows as the end is the end.
-    fn confirm_end(&self, (topic, partition): (&str, i32), position: i64, to: i64) -> Result<(), Trouble> {
+    /// Confirms an end-of-partition event. A newly elected leader may treat its log as shorter than it is.
+    /// Once the leader serves offset requests again, its end offset is reliable, so the reader fetches again
+    /// and trusts the next event.
+    fn confirm_end(
+        &self,
+        (topic, partition): (&str, i32),
+        position: i64,
+        to: i64,
+    ) -> Result<(), VerifyReadError> {
         let log = self.log(topic, partition)?;
         if log.end_offset < to {
             let message = format!(
-                "{topic}-{partition}: its log ended at {to} or above and ends at {} now",
+                "{topic}-{partition}: the log end offset was at least {to}, but is now {}",
                 log.end_offset
             );
-            return Err(Trouble::Unreadable(message));
+            return Err(VerifyReadError::Unreadable(message));
         }
         self.end_confirmed.set(true);
         self.assign(topic, partition, position)
     }
 
-    /// Tries until there is an answer or the time is up. A try fails with what librdkafka says, if
-    /// anything.
-    fn ask<T>(
+    /// Repeats `attempt` until it succeeds or the timeout expires. A failed attempt returns librdkafka's
+    /// error, if there is one.
+    fn retry<T>(
         &self,
         what: &str,
         mut attempt: impl FnMut(Duration) -> Result<T, Option<KafkaError>>,
-    ) -> Result<T, Trouble> {
+    ) -> Result<T, VerifyReadError> {
         let deadline = Instant::now() + self.timeout;
         loop {
-            let left = deadline.saturating_duration_since(Instant::now());
-            match attempt(left.min(TRY).max(TRY_PAUSE)) {
-                Ok(answer) => return Ok(answer),
+            let remaining = deadline.saturating_duration_since(Instant::now());
+            match attempt(remaining.min(ATTEMPT_TIMEOUT).max(RETRY_PAUSE)) {
+                Ok(response) => return Ok(response),
                 Err(error) => {
                     let done = error.as_ref().map_or(Ok(()), check);
-                    done.map_err(|trouble| trouble.at(what.to_owned()))?;
+                    done.map_err(|read_error| read_error.with_context(what.to_owned()))?;
                 }
             }
             if Instant::now() >= deadline {
-                return Err(self.silent(what));
+                return Err(self.timeout_error(what));
             }
-            std::thread::sleep(TRY_PAUSE);
+            std::thread::sleep(RETRY_PAUSE);
         }
     }
 
-    fn silent(&self, what: &str) -> Trouble {
-        let heard = self.consumer.context().lock();
-        let reason = heard.as_ref().map_or(String::new(), |(_, reason)| format!("; last heard: {reason}"));
-        Trouble::Silent(format!(
-            "the {} cluster said nothing about {what} within {} s{reason}",
+    fn timeout_error(&self, what: &str) -> VerifyReadError {
+        let last_error = self.consumer.context().lock();
+        let reason =
+            last_error.as_ref().map_or(String::new(), |(_, reason)| format!("; last error: {reason}"));
+        VerifyReadError::Unavailable(format!(
+            "the {} cluster did not respond to a request for {what} within {} s{reason}",
             self.side.cluster(),
             self.timeout.as_secs_f64()
         ))
     }
 }
 
-impl Trouble {
-    fn at(self, what: String) -> Self {
+impl VerifyReadError {
+    fn with_context(self, what: String) -> Self {
         match self {
             Self::Unreadable(message) => Self::Unreadable(format!("{what}: {message}")),
             other => other,
@@ -309,20 +320,20 @@ impl Trouble {
     }
 }
 
-impl fmt::Display for Trouble {
+impl fmt::Display for VerifyReadError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Silent(message) | Self::Unreadable(message) => message,
-            Self::Deleted => "the log no longer holds the offset that was asked for",
+            Self::Unavailable(message) | Self::Unreadable(message) => message,
+            Self::Deleted => "the log no longer contains the requested offset",
         })
     }
 }
 
-/// What waiting doesn't mend. librdkafka mends the rest by itself, or the deadline passes.
-fn check(error: &KafkaError) -> Result<(), Trouble> {
+/// Fails for errors that waiting cannot fix. librdkafka retries the other errors until the deadline passes.
+fn check(error: &KafkaError) -> Result<(), VerifyReadError> {
     use RDKafkaErrorCode as Code;
     match error.rdkafka_error_code() {
-        Some(Code::AutoOffsetReset | Code::OffsetOutOfRange) => Err(Trouble::Deleted),
+        Some(Code::AutoOffsetReset | Code::OffsetOutOfRange) => Err(VerifyReadError::Deleted),
         Some(
             code @ (Code::TopicAuthorizationFailed
             | Code::BadMessage
@@ -333,24 +344,24 @@ fn check(error: &KafkaError) -> Result<(), Trouble> {
             | Code::MessageSizeTooLarge
             | Code::LogTruncation
             | Code::Fatal),
-        ) => Err(Trouble::Unreadable(code.to_string())),
+        ) => Err(VerifyReadError::Unreadable(code.to_string())),
         _ => Ok(()),
     }
 }
 
-/// A message's parts, borrowed.
+/// Borrows a message as a `Record`.
 ///
 /// # Errors
-/// [`Trouble::Unreadable`] for a header whose name isn't UTF-8.
-pub fn record<'a>(message: &'a BorrowedMessage<'_>) -> Result<Record<'a>, Trouble> {
+/// Fails if a header name is not valid UTF-8.
+pub fn record<'a>(message: &'a BorrowedMessage<'_>) -> Result<Record<'a>, VerifyReadError> {
     let headers = match message.headers() {
         None => Vec::new(),
         Some(headers) => {
             let all = || headers.iter().map(|header| (header.key, header.value)).collect();
-            // The binding insists on UTF-8 and knows no other way to say so.
+            // The rdkafka crate panics on a header name that is not UTF-8, and has no fallible alternative.
             std::panic::catch_unwind(AssertUnwindSafe(all)).map_err(|_| {
                 let offset = message.offset();
-                Trouble::Unreadable(format!("offset {offset}: a header's name isn't UTF-8 text"))
+                VerifyReadError::Unreadable(format!("offset {offset}: a header name is not valid UTF-8"))
             })?
         }
     };

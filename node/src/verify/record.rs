@@ -1,34 +1,36 @@
-//! Two records, and what differs between them: sizes, hashes and positions, never contents.
+//! Compares two records. A difference shows sizes, hashes and positions, but never record contents.
 
 use std::fmt;
 
 use serde::Serialize;
 
-/// Of a SHA-256, enough to tell two values apart by eye: `printf … | sha256sum` begins the same.
+/// The number of SHA-256 hex digits to show. They are enough to distinguish two values, and match the start
+/// of the output of `sha256sum`.
 const HASH_HEX_DIGITS: usize = 12;
 
-/// A record as librdkafka hands it out.
+/// A record as librdkafka returns it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record<'a> {
     pub offset: i64,
-    /// Milliseconds since 1970. Whether its producer or its broker set it is the topic's config.
+    /// Milliseconds since the Unix epoch. The topic's config decides whether the producer or the broker set
+    /// it.
     pub timestamp_ms: Option<i64>,
     pub key: Option<&'a [u8]>,
     pub value: Option<&'a [u8]>,
-    /// In their order; names may repeat.
+    /// The headers in order. Names may repeat.
     pub headers: Vec<(&'a str, Option<&'a [u8]>)>,
 }
 
-/// What `gap.fill=record` puts where the source has no record.
+/// The header of the filler records that `gap.fill=record` writes at offsets where the source has no record.
 const FILLER_HEADER: &str = "__lockstep.filler";
 
 impl Record<'_> {
-    /// It stands in a mirror for nothing at all.
+    /// Returns true if this is a filler record, which has no counterpart in the source.
     pub fn is_filler(&self) -> bool {
         self.value.is_none() && matches!(self.headers.as_slice(), [(FILLER_HEADER, None | Some([]))])
     }
 
-    /// Bytes of key, value and headers.
+    /// Returns the total size of the key, value and headers.
     pub fn bytes(&self) -> u64 {
         let length = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
         let headers = self.headers.iter().map(|(name, value)| name.len() + length(*value));
@@ -36,24 +38,26 @@ impl Record<'_> {
     }
 }
 
-/// One part of two records that isn't the same.
+/// A field that differs between two records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct FieldDifference {
-    /// `key`, `value`, `timestamp`, `headers` for their number, or `headers[0].name`, `.value`.
+    /// One of `key`, `value`, `timestamp`, `headers` (the header count), `headers[N].name` and
+    /// `headers[N].value`.
     pub field: String,
-    pub source: Shown,
-    pub mirror: Shown,
-    /// Counted from 0. Null where one of the two has no bytes at all.
+    pub source: FieldSummary,
+    pub mirror: FieldSummary,
+    /// The zero-based index of the first differing byte. `None` if either field is null or is not a byte
+    /// string.
     pub first_differing_byte: Option<u64>,
 }
 
-/// What may be shown of a part of a record.
+/// A summary of a record field that does not reveal its content.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
-pub enum Shown {
+pub enum FieldSummary {
     Bytes {
         bytes: u64,
-        /// Its first digits.
+        /// The first hex digits of the hash.
         sha256: String,
     },
     Milliseconds {
@@ -62,15 +66,15 @@ pub enum Shown {
     Count {
         count: u64,
     },
-    /// Null in JSON as it is in the record.
+    /// The field is null in the record, and is serialized as JSON null.
     Null,
 }
 
-/// What differs between two records; empty when they are equal. Offsets are the caller's.
+/// Returns the fields that differ between two records. The caller compares the offsets.
 pub fn differences(source: &Record<'_>, mirror: &Record<'_>) -> Vec<FieldDifference> {
     let mut found = Vec::new();
     if source.timestamp_ms != mirror.timestamp_ms {
-        let shown = |ms: Option<i64>| ms.map_or(Shown::Null, |ms| Shown::Milliseconds { ms });
+        let shown = |ms: Option<i64>| ms.map_or(FieldSummary::Null, |ms| FieldSummary::Milliseconds { ms });
         found.push(FieldDifference {
             field: "timestamp".to_owned(),
             source: shown(source.timestamp_ms),
@@ -84,7 +88,7 @@ pub fn differences(source: &Record<'_>, mirror: &Record<'_>) -> Vec<FieldDiffere
     found
 }
 
-/// The first header that differs, or else their number.
+/// Returns the first header that differs or, if there is none, a difference in the header count.
 fn headers_differ(source: &Record<'_>, mirror: &Record<'_>) -> Option<FieldDifference> {
     for (index, ((name, value), (other_name, other_value))) in
         source.headers.iter().zip(&mirror.headers).enumerate()
@@ -96,7 +100,7 @@ fn headers_differ(source: &Record<'_>, mirror: &Record<'_>) -> Option<FieldDiffe
             return found;
         }
     }
-    let count = |record: &Record<'_>| Shown::Count { count: record.headers.len() as u64 };
+    let count = |record: &Record<'_>| FieldSummary::Count { count: record.headers.len() as u64 };
     (source.headers.len() != mirror.headers.len()).then(|| FieldDifference {
         field: "headers".to_owned(),
         source: count(source),
@@ -115,13 +119,13 @@ fn bytes_differ(field: &str, source: Option<&[u8]>, mirror: Option<&[u8]>) -> Op
     };
     Some(FieldDifference {
         field: field.to_owned(),
-        source: Shown::of(source),
-        mirror: Shown::of(mirror),
+        source: FieldSummary::of(source),
+        mirror: FieldSummary::of(mirror),
         first_differing_byte: source.zip(mirror).map(|(one, two)| first(one, two)),
     })
 }
 
-impl Shown {
+impl FieldSummary {
     fn of(bytes: Option<&[u8]>) -> Self {
         let Some(bytes) = bytes else { return Self::Null };
         let digest = ring::digest::digest(&ring::digest::SHA256, bytes);
@@ -131,12 +135,12 @@ impl Shown {
     }
 }
 
-impl fmt::Display for Shown {
+impl fmt::Display for FieldSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Bytes { bytes, sha256 } => write!(f, "{bytes} bytes, sha256 {sha256}…"),
             Self::Milliseconds { ms } => write!(f, "{ms} ms"),
-            Self::Count { count } => write!(f, "{count} of them"),
+            Self::Count { count } => write!(f, "{count}"),
             Self::Null => f.write_str("null"),
         }
     }
@@ -172,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn a_filler_is_known_by_its_one_header_and_its_emptiness() {
+    fn filler_has_only_the_filler_header_and_no_value() {
         let with = |headers: Vec<(&'static str, Option<&'static [u8]>)>, value| Record {
             offset: 3,
             timestamp_ms: None,
@@ -182,7 +186,7 @@ mod tests {
         };
         assert!(with(vec![(FILLER_HEADER, Some(b""))], None).is_filler());
         assert!(!with(vec![(FILLER_HEADER, Some(b""))], Some(b"v".as_slice())).is_filler());
-        assert!(!with(vec![], None).is_filler(), "a tombstone of the source's");
+        assert!(!with(vec![], None).is_filler(), "a tombstone from the source");
         assert!(!with(vec![("h", None)], None).is_filler());
     }
 
@@ -199,13 +203,15 @@ mod tests {
             (
                 Record { value: Some(b"valve"), ..record() },
                 format!(
-                    "value: 5 bytes, sha256 {hash}… at the source, 5 bytes, sha256 c9af477d19b1… at the mirror, first differing byte 3"
+                    "value: 5 bytes, sha256 {hash}… at the source, 5 bytes, sha256 c9af477d19b1… at the \
+                     mirror, first differing byte 3"
                 ),
             ),
             (
                 Record { value: Some(b""), ..record() },
                 format!(
-                    "value: 5 bytes, sha256 {hash}… at the source, 0 bytes, sha256 e3b0c44298fc… at the mirror, first differing byte 0"
+                    "value: 5 bytes, sha256 {hash}… at the source, 0 bytes, sha256 e3b0c44298fc… at the \
+                     mirror, first differing byte 0"
                 ),
             ),
             (
@@ -222,7 +228,7 @@ mod tests {
             ),
             (
                 Record { headers: vec![("trace", Some(b"1"))], ..record() },
-                "headers: 2 of them at the source, 1 of them at the mirror".to_owned(),
+                "headers: 2 at the source, 1 at the mirror".to_owned(),
             ),
         ] {
             assert_eq!(found(mirror), [expected]);
@@ -230,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_header_that_differs_is_named_by_its_place() {
+    fn first_differing_header_is_named_by_its_index() {
         let swapped = Record { headers: vec![("trace", None), ("trace", Some(b"1"))], ..record() };
         assert_eq!(differences(&record(), &swapped)[0].field, "headers[0].value");
         let renamed = Record { headers: vec![("trace", Some(b"1")), ("trade", None)], ..record() };
@@ -245,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn all_parts_that_differ_are_told() {
+    fn all_differing_fields_are_reported() {
         let other = Record { offset: 7, timestamp_ms: None, key: None, value: None, headers: vec![] };
         let fields: Vec<String> = differences(&record(), &other).into_iter().map(|d| d.field).collect();
         assert_eq!(fields, ["timestamp", "key", "value", "headers"]);

@@ -1,31 +1,31 @@
-//! What an audit found, as programs and people read it.
+//! The results of an audit. These types are also the JSON output of `lockstep verify`.
 
 use std::fmt;
 
 use serde::Serialize;
 
 use super::Side;
-use super::extent::Log;
+use super::extent::LogRange;
 use super::record::FieldDifference;
 
-/// The first difference of a partition.
+/// The first difference in a partition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Difference {
-    pub kind: Kind,
-    /// Null for a partition that is missing.
+    pub kind: DifferenceKind,
+    /// `None` if the whole partition is missing on one side.
     pub offset: Option<i64>,
-    /// Of a record that is at both ends.
+    /// The differing fields, if both sides have a record at the offset.
     pub fields: Vec<FieldDifference>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-pub enum Kind {
-    /// Both ends have a record there, and not the same.
+pub enum DifferenceKind {
+    /// Both sides have a record at the offset, and the records differ.
     Record,
     OnlyAtSource,
     OnlyAtMirror,
-    /// The mirror holds offsets that the source never had.
+    /// The mirror has offsets beyond the end of the source.
     BeyondSource,
     PartitionOnlyAtSource,
     PartitionOnlyAtMirror,
@@ -33,29 +33,29 @@ pub enum Kind {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-pub enum Verdict {
+pub enum VerifyOutcome {
     Equal,
     Different,
-    /// Neither was shown.
+    /// The comparison found no difference but did not finish.
     Unfinished,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct PartitionReport {
     pub partition: i32,
-    pub result: Verdict,
-    /// Found equal from here, null when nothing was compared, …
+    pub result: VerifyOutcome,
+    /// The start of the range that was found equal. `None` if nothing was compared.
     pub from_offset: Option<i64>,
-    /// … up to here, exclusive; but for what the notes leave out.
+    /// The exclusive end of the range that was found equal. `notes` lists any offsets that were skipped.
     pub to_offset: Option<i64>,
     pub records: u64,
-    /// Of keys, values and headers.
+    /// The total size of the compared keys, values and headers.
     pub bytes: u64,
-    pub source_log: Option<Log>,
-    pub mirror_log: Option<Log>,
+    pub source_log: Option<LogRange>,
+    pub mirror_log: Option<LogRange>,
     pub notes: Vec<String>,
     pub difference: Option<Difference>,
-    /// Why it is unfinished.
+    /// The reason why the comparison did not finish.
     pub error: Option<String>,
 }
 
@@ -64,7 +64,7 @@ pub struct TopicReport {
     pub mirror_topic_name: String,
     pub source_topic_name: String,
     pub partitions: Vec<PartitionReport>,
-    /// Why partitions are missing here.
+    /// The reason why partitions are missing from this report.
     pub error: Option<String>,
 }
 
@@ -73,18 +73,18 @@ pub struct Report {
     pub link_name: String,
     pub source_cluster_id: String,
     pub destination_cluster_id: String,
-    pub result: Verdict,
+    pub result: VerifyOutcome,
     pub topics: Vec<TopicReport>,
-    /// Why topics or partitions are missing here.
+    /// The reason why topics or partitions are missing from this report.
     pub error: Option<String>,
 }
 
 impl PartitionReport {
-    /// Of a partition of which nothing is known yet.
+    /// Creates the report of a partition that has not been compared yet.
     pub fn new(partition: i32) -> Self {
         Self {
             partition,
-            result: Verdict::Unfinished,
+            result: VerifyOutcome::Unfinished,
             from_offset: None,
             to_offset: None,
             records: 0,
@@ -97,33 +97,33 @@ impl PartitionReport {
         }
     }
 
-    /// Of a partition that only one end has.
+    /// Creates the report of a partition that exists on only one side.
     pub fn only_at(side: Side, partition: i32) -> Self {
         let kind = match side {
-            Side::Source => Kind::PartitionOnlyAtSource,
-            Side::Mirror => Kind::PartitionOnlyAtMirror,
+            Side::Source => DifferenceKind::PartitionOnlyAtSource,
+            Side::Mirror => DifferenceKind::PartitionOnlyAtMirror,
         };
         let mut report = Self::new(partition);
         report.conclude(Some(Difference { kind, offset: None, fields: Vec::new() }));
         report
     }
 
-    /// Compared to its end, or to a difference.
+    /// Sets the result after the comparison has reached the end of its range or a difference.
     pub fn conclude(&mut self, difference: Option<Difference>) {
-        self.result = if difference.is_some() { Verdict::Different } else { Verdict::Equal };
+        self.result = if difference.is_some() { VerifyOutcome::Different } else { VerifyOutcome::Equal };
         self.difference = difference;
     }
 }
 
-/// The worst of all: a difference found outweighs what couldn't be looked at.
-pub fn verdict(topics: &[TopicReport], error: Option<&str>) -> Verdict {
+/// Returns the overall result. A difference takes precedence over an unfinished comparison.
+pub fn overall_outcome(topics: &[TopicReport], error: Option<&str>) -> VerifyOutcome {
     let results = || topics.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.result);
-    if results().any(|result| result == Verdict::Different) {
-        return Verdict::Different;
+    if results().any(|result| result == VerifyOutcome::Different) {
+        return VerifyOutcome::Different;
     }
     let failed = error.is_some() || topics.iter().any(|topic| topic.error.is_some());
-    let unfinished = failed || results().any(|result| result == Verdict::Unfinished);
-    if unfinished { Verdict::Unfinished } else { Verdict::Equal }
+    let unfinished = failed || results().any(|result| result == VerifyOutcome::Unfinished);
+    if unfinished { VerifyOutcome::Unfinished } else { VerifyOutcome::Equal }
 }
 
 impl fmt::Display for Difference {
@@ -132,15 +132,17 @@ impl fmt::Display for Difference {
             write!(f, "offset {offset}: ")?;
         }
         match self.kind {
-            Kind::Record => {
+            DifferenceKind::Record => {
                 let fields: Vec<String> = self.fields.iter().map(ToString::to_string).collect();
                 f.write_str(&fields.join("; "))
             }
-            Kind::OnlyAtSource => f.write_str("only the source has a record"),
-            Kind::OnlyAtMirror => f.write_str("only the mirror has a record"),
-            Kind::BeyondSource => f.write_str("the source's log ends there, the mirror's goes on"),
-            Kind::PartitionOnlyAtSource => f.write_str("only the source has this partition"),
-            Kind::PartitionOnlyAtMirror => f.write_str("only the mirror has this partition"),
+            DifferenceKind::OnlyAtSource => f.write_str("only the source has a record"),
+            DifferenceKind::OnlyAtMirror => f.write_str("only the mirror has a record"),
+            DifferenceKind::BeyondSource => {
+                f.write_str("the source's log ends here, but the mirror's log continues")
+            }
+            DifferenceKind::PartitionOnlyAtSource => f.write_str("only the source has this partition"),
+            DifferenceKind::PartitionOnlyAtMirror => f.write_str("only the mirror has this partition"),
         }
     }
 }
@@ -149,8 +151,9 @@ impl fmt::Display for Difference {
 mod tests {
     use super::*;
 
-    fn topic(results: &[Verdict]) -> TopicReport {
-        let partition = |result: &Verdict| PartitionReport { result: *result, ..PartitionReport::new(0) };
+    fn topic(results: &[VerifyOutcome]) -> TopicReport {
+        let partition =
+            |result: &VerifyOutcome| PartitionReport { result: *result, ..PartitionReport::new(0) };
         TopicReport {
             mirror_topic_name: "m".into(),
             source_topic_name: "s".into(),
@@ -160,25 +163,25 @@ mod tests {
     }
 
     #[test]
-    fn only_what_was_compared_and_equal_throughout_is_equal() {
-        use Verdict::{Different, Equal, Unfinished};
+    fn result_is_equal_only_if_every_partition_is_equal() {
+        use VerifyOutcome::{Different, Equal, Unfinished};
         for (results, expected) in [
             (&[Equal, Equal][..], Equal),
             (&[Equal, Unfinished], Unfinished),
             (&[Unfinished, Different, Equal], Different),
         ] {
-            assert_eq!(verdict(&[topic(results)], None), expected, "{results:?}");
+            assert_eq!(overall_outcome(&[topic(results)], None), expected, "{results:?}");
         }
-        assert_eq!(verdict(&[topic(&[Equal])], Some("silent")), Unfinished);
+        assert_eq!(overall_outcome(&[topic(&[Equal])], Some("silent")), Unfinished);
         let broken = TopicReport { error: Some("gone".into()), ..topic(&[Equal]) };
-        assert_eq!(verdict(&[topic(&[Equal]), broken], None), Unfinished);
+        assert_eq!(overall_outcome(&[topic(&[Equal]), broken], None), Unfinished);
     }
 
     #[test]
-    fn a_partition_at_one_end_is_a_difference() {
+    fn partition_on_only_one_side_is_a_difference() {
         let report = PartitionReport::only_at(Side::Mirror, 3);
-        assert_eq!(report.result, Verdict::Different);
-        let told = report.difference.expect("a difference").to_string();
-        assert_eq!(told, "only the mirror has this partition");
+        assert_eq!(report.result, VerifyOutcome::Different);
+        let text = report.difference.expect("a difference").to_string();
+        assert_eq!(text, "only the mirror has this partition");
     }
 }

@@ -1,19 +1,22 @@
-//! A cluster's Kafka client keys in librdkafka's words, with references followed on this machine.
+//! Converts a cluster's Kafka client configuration to librdkafka properties. Secret references are resolved
+//! on this machine.
 
 use kafka::ClientConfig;
-use kafka::config::{ConfigError, Credentials, Identity, SaslSettings, TlsSettings, parse_jaas};
-use kafka::secret::{Secret, Value};
+use kafka::config::secret::{Secret, SecretValue};
+use kafka::config::{ClientIdentity, ConfigError, Credentials, SaslSettings, TlsSettings, parse_jaas};
 
 use super::pem;
 
-/// librdkafka takes no longer `socket.timeout.ms`.
+/// The largest `socket.timeout.ms` that librdkafka accepts.
 const SOCKET_TIMEOUT_MS_MAX: u128 = 300_000;
 
-/// Keys and values for librdkafka, secrets among them: never to be shown.
+/// Properties for librdkafka. They contain secrets and must never be printed.
 pub type Properties = Vec<(&'static str, String)>;
 
+/// Returns the librdkafka properties for `config`.
+///
 /// # Errors
-/// [`ConfigError`] naming the key whose reference leads nowhere or whose value can't be used.
+/// Returns a [`ConfigError`] that names the key with an unresolvable reference or an unusable value.
 pub fn librdkafka(config: &ClientConfig) -> Result<Properties, ConfigError> {
     let security = &config.security;
     let protocol = match (&security.tls, &security.sasl) {
@@ -43,13 +46,14 @@ fn add_tls(properties: &mut Properties, tls: &TlsSettings) -> Result<(), ConfigE
     properties.push(("ssl.endpoint.identification.algorithm", algorithm.to_owned()));
     properties.push(match &tls.trust {
         Some(trust) => ("ssl.ca.pem", certificates(trust)?),
-        // The system's, wherever this system keeps them.
+        // Let librdkafka search for the system's CA certificates.
         None => ("ssl.ca.location", "probe".to_owned()),
     });
-    if let Some(Identity { key, chain }) = &tls.identity {
+    if let Some(ClientIdentity { key, chain }) = &tls.identity {
         properties.push(("ssl.certificate.pem", certificates(chain.as_ref().unwrap_or(key))?));
         let pem = pem::select(text(&key.resolve_text()?), pem::is_key);
-        properties.push(("ssl.key.pem", some(key, pem, "holds no unencrypted private key in PEM")?));
+        properties
+            .push(("ssl.key.pem", require_non_empty(key, pem, "contains no unencrypted PEM private key")?));
     }
     Ok(())
 }
@@ -66,19 +70,19 @@ fn add_sasl(properties: &mut Properties, sasl: &SaslSettings) -> Result<(), Conf
     Ok(())
 }
 
-fn certificates(value: &Value) -> Result<String, ConfigError> {
+fn certificates(value: &SecretValue) -> Result<String, ConfigError> {
     let pem = pem::select(text(&value.resolve_text()?), pem::is_certificate);
-    some(value, pem, "holds no certificate in PEM")
+    require_non_empty(value, pem, "contains no PEM certificate")
 }
 
-fn some(value: &Value, pem: String, message: &str) -> Result<String, ConfigError> {
+fn require_non_empty(value: &SecretValue, pem: String, message: &str) -> Result<String, ConfigError> {
     if pem.is_empty() {
         return Err(ConfigError { key: value.key().to_owned(), message: message.to_owned() });
     }
     Ok(pem)
 }
 
-/// Of a value that was resolved as text.
+/// Returns the content of a secret that was resolved as text.
 fn text(secret: &Secret) -> &str {
     std::str::from_utf8(secret.reveal()).unwrap_or_default()
 }
@@ -96,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn a_plain_cluster_needs_its_address_alone() {
+    fn plaintext_cluster_needs_only_bootstrap_servers() {
         let found = properties(&[("bootstrap.servers", "a:1, b:2")]).expect("properties");
         let shown: Vec<String> = found.iter().map(|(key, value)| format!("{key}={value}")).collect();
         assert_eq!(
@@ -111,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn a_login_is_followed_to_its_file() {
+    fn password_reference_is_read_from_its_file() {
         let directory = tempfile::tempdir().expect("a directory");
         let password = directory.path().join("password");
         std::fs::write(&password, "p=1;2\n").expect("written");
@@ -129,10 +133,7 @@ mod tests {
 
         std::fs::remove_file(&password).expect("removed");
         let error = properties(&pairs).expect_err("no password");
-        assert!(
-            error.starts_with(&format!("sasl.password: no value from {}", password.display())),
-            "{error}"
-        );
+        assert!(error.starts_with(&format!("sasl.password: cannot read {}", password.display())), "{error}");
     }
 
     #[test]
@@ -174,11 +175,11 @@ mod tests {
         );
         std::fs::write(path("client.pem"), certificate).expect("written");
         let error = properties(&pairs).expect_err("no key");
-        assert_eq!(error, "ssl.keystore.location: holds no unencrypted private key in PEM");
+        assert_eq!(error, "ssl.keystore.location: contains no unencrypted PEM private key");
     }
 
     #[test]
-    fn without_a_truststore_the_systems_is_looked_for() {
+    fn system_ca_certificates_are_used_without_a_truststore() {
         let found = properties(&[("bootstrap.servers", "a:1"), ("security.protocol", "SSL")]);
         let found = found.expect("properties");
         assert_eq!((&*found["ssl.ca.location"], found.get("ssl.ca.pem")), ("probe", None));

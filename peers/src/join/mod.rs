@@ -1,21 +1,22 @@
-//! How a node gets into a fleet: joiner and member prove to each other that they know a token's secret,
-//! then the member's [`Gate`] decides.
+//! The protocol by which a node joins a fleet. The joiner and a member prove to each other that they know a
+//! token's secret, and then the member's [`JoinGate`] decides.
 //!
-//! Over TLS 1.3 in which nobody's certificate is checked: each proof covers what only the two ends of
-//! this very session know (RFC 8446 section 7.5), so whoever sits between two sessions can pass on
-//! neither proof. The joiner proves itself first: whoever only connects learns nothing to try guesses on.
+//! The protocol runs over TLS 1.3 without certificate verification. Each proof covers keying material that
+//! only the two ends of the session know (RFC 8446 section 7.5), so a man in the middle cannot relay either
+//! proof. The joiner sends its proof first, so an attacker who merely connects receives nothing to test
+//! guesses against.
 //!
 //! ```text
 //! joiner  token id, proof ──►
-//!         ◄── proof                             member (or: why not)
+//!         ◄── proof                             member (or a rejection)
 //!         node id, description, public key ──►
-//!         ◄── certificate, authorities, members (or: why not)
+//!         ◄── certificate, authorities, members (or a rejection)
 //! ```
 
-mod ask;
+mod client;
 pub(crate) mod proof;
-pub(crate) mod serve;
-mod tries;
+mod rate_limit;
+pub(crate) mod server;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -25,70 +26,71 @@ use catalog::command::NodeDescription;
 use catalog::{FleetId, NodeId};
 use serde::{Deserialize, Serialize};
 
-pub use ask::{Channel, Joiner, join};
+pub use client::{Channel, Joiner, join};
 
-use crate::refusal::Refusal;
+use crate::handshake_error::HandshakeError;
 
-/// What a joiner says of itself, after both proofs.
+/// The request that a joiner sends after both proofs have been verified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinRequest {
     pub node: NodeId,
     pub description: NodeDescription,
-    /// For [`crate::authority::sign`]. The joiner has the key to it. Empty in an unprotected network.
+    /// The public key to certify. The joiner has proved that it holds the private key. The field is empty if
+    /// the joiner needs no certificate.
     pub public_key: Arc<[u8]>,
-    /// The token that it came with; none: the secret that all nodes were given.
+    /// The id of the joiner's token, or `None` if it used the shared join secret.
     pub token: Option<Arc<str>>,
 }
 
-/// What a joiner gets.
+/// The response to a successful join.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Admitted {
     pub fleet: FleetId,
-    /// Its certificate (DER); none where nodes have certificates of the operator's.
+    /// The joiner's certificate (DER), or `None` if nodes use operator-supplied certificates.
     pub certificate: Option<Arc<[u8]>>,
-    /// Certificates (DER) of the authorities that the fleet trusts.
+    /// The certificates (DER) of the authorities that the fleet trusts.
     pub authorities: Vec<Arc<[u8]>>,
-    /// Members and where they are, the one that admits among them.
+    /// The members and their addresses, including the admitting member.
     pub members: Vec<(NodeId, Arc<str>)>,
 }
 
-pub type AdmitFuture = Pin<Box<dyn Future<Output = Result<Admitted, Refusal>> + Send>>;
+pub type AdmitFuture = Pin<Box<dyn Future<Output = Result<Admitted, HandshakeError>> + Send>>;
 
-/// Decides at a member who comes in.
-pub trait Gate: Send + Sync {
-    /// The secret of an open token, or of the one used already: its node's answer may have been lost.
-    /// [`crate::token::SHARED`] names the one that all nodes were given.
+/// Decides on a member which nodes may join.
+pub trait JoinGate: Send + Sync {
+    /// Returns the secret of a token. A used token still has its secret, because the response to its node may
+    /// have been lost. [`crate::token::SHARED`] is the id of the shared join secret.
     fn secret(&self, token: &str) -> Option<Arc<[u8]>>;
 
-    /// Makes it a member, durably, and signs its certificate; or says why not, and whether that passes. A node that
-    /// was admitted before and asks again is admitted again.
+    /// Durably adds the node as a member and signs its certificate. On failure, the error shows whether a
+    /// retry can succeed. A node that was already admitted is admitted again.
     fn admit(&self, request: JoinRequest) -> AdmitFuture;
 }
 
-/// Why a node didn't get in at one address.
+/// The reason why a join through one address failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum JoinError {
-    /// Worth trying again, here or elsewhere.
-    #[error("no node answers at {address}: {why}")]
+    /// The member could not be reached. A retry at this or another address may succeed.
+    #[error("cannot reach a node at {address}: {why}")]
     Unreachable { address: String, why: String },
-    /// Its words; trying again there is of no use.
-    #[error("{address} doesn't let this node in: {why}")]
+    /// The member rejected the join, and `why` is its message. A retry at this address will not succeed.
+    #[error("{address} rejected the join request: {why}")]
     Refused { address: String, why: String },
-    /// Its words; worth trying again.
-    #[error("{address} doesn't let this node in at the moment: {why}")]
-    NotNow { address: String, why: String },
-    /// It doesn't know the secret, or someone sits between.
+    /// The member rejected the join temporarily, and `why` is its message. A retry may succeed.
+    #[error("{address} cannot admit this node at the moment: {why}")]
+    RetryLater { address: String, why: String },
+    /// The peer does not know the secret, or the connection is being intercepted.
     #[error(
-        "{address} didn't prove that it knows the join secret: it isn't a member of that fleet, or \
-         someone is between it and this node. Nothing was told to it"
+        "{address} did not prove that it knows the join secret: it is not a member of the fleet, or the \
+         connection is being intercepted. This node did not send its join request"
     )]
     Unproven { address: String },
 }
 
 impl JoinError {
-    /// Whether it is worth trying again at that address.
-    pub fn may_pass(&self) -> bool {
-        matches!(self, Self::Unreachable { .. } | Self::NotNow { .. })
+    /// Returns true if a retry at the same address may succeed.
+    pub fn is_retriable(&self) -> bool {
+        matches!(self, Self::Unreachable { .. } | Self::RetryLater { .. })
     }
 }

@@ -1,14 +1,16 @@
-//! The two proofs of a join.
+//! Creates and verifies the proofs with which a joiner and a member show that they know the join secret.
 
 use ring::hmac;
 
-/// What only the two ends of a TLS session know, and whoever sits between two sessions can't make equal.
-pub(crate) type Binding = [u8; 32];
+/// Keying material that only the two ends of a TLS session know. A man in the middle cannot make it equal for
+/// two sessions.
+pub(crate) type ChannelBinding = [u8; 32];
 
-/// RFC 5705: labels of one's own begin so.
+/// The TLS exporter label. It uses the `EXPORTER` prefix from RFC 5705.
 pub(crate) const EXPORTER_LABEL: &[u8] = b"EXPORTER-lockstep-join-1";
 
-/// Each proves something else, so that none can be sent back.
+/// The side that creates a proof. Each side uses a different label, so a proof cannot be reflected to its
+/// sender.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     Joiner,
@@ -24,21 +26,21 @@ impl Role {
     }
 }
 
-pub(crate) fn make(secret: &[u8], role: Role, binding: &Binding) -> Vec<u8> {
+pub(crate) fn make(secret: &[u8], role: Role, binding: &ChannelBinding) -> Vec<u8> {
     let mut context = hmac::Context::with_key(&hmac::Key::new(hmac::HMAC_SHA256, secret));
     context.update(role.label());
     context.update(binding);
     context.sign().as_ref().to_vec()
 }
 
-/// In constant time.
-pub(crate) fn holds(secret: &[u8], role: Role, binding: &Binding, proof: &[u8]) -> bool {
+/// Verifies a proof in constant time.
+pub(crate) fn verify(secret: &[u8], role: Role, binding: &ChannelBinding, proof: &[u8]) -> bool {
     let key = hmac::Key::new(hmac::HMAC_SHA256, secret);
     hmac::verify(&key, &[role.label(), binding].concat(), proof).is_ok()
 }
 
-/// What a joiner signs with its new key, so that it can't pass off another's.
-pub(crate) fn possession(binding: &Binding) -> Vec<u8> {
+/// Returns the message that a joiner signs to prove that it holds the private key for its public key.
+pub(crate) fn key_possession_message(binding: &ChannelBinding) -> Vec<u8> {
     [b"lockstep join 1: key".as_slice(), binding].concat()
 }
 
@@ -47,13 +49,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_proof_holds_for_its_secret_role_and_session_only() {
+    fn a_proof_is_valid_only_for_its_secret_role_and_session() {
         let proof = make(b"secret", Role::Joiner, &[1; 32]);
-        assert!(holds(b"secret", Role::Joiner, &[1; 32], &proof));
-        assert!(!holds(b"secreT", Role::Joiner, &[1; 32], &proof));
-        assert!(!holds(b"secret", Role::Member, &[1; 32], &proof), "sent back");
-        assert!(!holds(b"secret", Role::Joiner, &[2; 32], &proof), "passed on");
-        assert!(!holds(b"secret", Role::Joiner, &[1; 32], &proof[..16]), "cut off");
-        assert!(!holds(b"secret", Role::Joiner, &[1; 32], b""));
+        assert!(verify(b"secret", Role::Joiner, &[1; 32], &proof));
+        assert!(!verify(b"secreT", Role::Joiner, &[1; 32], &proof));
+        assert!(!verify(b"secret", Role::Member, &[1; 32], &proof), "reflected");
+        assert!(!verify(b"secret", Role::Joiner, &[2; 32], &proof), "relayed");
+        assert!(!verify(b"secret", Role::Joiner, &[1; 32], &proof[..16]), "truncated");
+        assert!(!verify(b"secret", Role::Joiner, &[1; 32], b""));
     }
 }

@@ -1,4 +1,4 @@
-//! What TLS is made of: this node's chain and key, and the authorities that it trusts.
+//! The inputs to TLS: this node's certificate chain and key, and the authorities that it trusts.
 
 use std::path::Path;
 
@@ -6,23 +6,23 @@ use catalog::fleet::FleetId;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
-use crate::authority::CertificateError;
-use crate::identity::Identity;
+use crate::pki::authority::CertificateError;
+use crate::pki::identity::Identity;
 
 #[derive(Debug, PartialEq, Eq)]
-pub struct Material {
-    /// This node's certificate, then what leads to the authority.
+pub struct TlsMaterial {
+    /// This node's certificate, followed by any intermediate certificates.
     pub chain: Vec<CertificateDer<'static>>,
     pub key: PrivateKeyDer<'static>,
     pub authorities: Vec<CertificateDer<'static>>,
-    /// Certificates name nodes of this fleet. None: any certificate of those authorities is a peer's, and
-    /// its id is the one that it says.
+    /// The fleet that peer certificates must name. If it is `None`, any certificate from the trusted
+    /// authorities is accepted, and the peer's claimed id is not verified.
     pub fleet: Option<FleetId>,
 }
 
-impl Material {
-    /// Of the fleet's own authority.
-    pub fn of_fleet(identity: &Identity) -> Self {
+impl TlsMaterial {
+    /// Returns the material for a certificate from the fleet's own authority.
+    pub fn from_identity(identity: &Identity) -> Self {
         Self {
             chain: vec![identity.certificate.clone()],
             key: identity.key.private(),
@@ -31,11 +31,15 @@ impl Material {
         }
     }
 
-    /// Certificates that an operator gives (PEM files). May block on the file system.
+    /// Loads operator-supplied certificates from PEM files. May block on the file system.
     ///
     /// # Errors
-    /// [`CertificateError::Unusable`] with the file and what is wrong with it.
-    pub fn own(certificate: &Path, key: &Path, authorities: &Path) -> Result<Self, CertificateError> {
+    /// Returns [`CertificateError::Unusable`] with the file and the problem.
+    pub fn from_pem_files(
+        certificate: &Path,
+        key: &Path,
+        authorities: &Path,
+    ) -> Result<Self, CertificateError> {
         Ok(Self {
             chain: certificates(certificate)?,
             key: PrivateKeyDer::from_pem_file(key).map_err(|error| unusable(key, &error))?,
@@ -49,7 +53,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, Certificate
     let read = || CertificateDer::pem_file_iter(path)?.collect::<Result<Vec<_>, _>>();
     let found = read().map_err(|error| unusable(path, &error))?;
     if found.is_empty() {
-        return Err(unusable(path, &"it holds no certificate in PEM (-----BEGIN CERTIFICATE-----)"));
+        return Err(unusable(path, &"the file contains no PEM certificate (-----BEGIN CERTIFICATE-----)"));
     }
     Ok(found)
 }

@@ -1,10 +1,10 @@
-//! Mutual TLS 1.3 between nodes: whom this node trusts and what it shows, replaced while it runs.
+//! Mutual TLS 1.3 between nodes. The certificate and the trusted authorities can be replaced at run time.
 //!
-//! No session is resumed: each connection proves anew what it is.
+//! Session resumption is disabled, so every connection is fully authenticated.
 
+pub(crate) mod errors;
 pub(crate) mod handshake;
 mod material;
-pub(crate) mod trouble;
 pub(crate) mod trust;
 
 use std::sync::Arc;
@@ -19,97 +19,102 @@ use rustls::version::TLS13;
 use rustls::{ClientConfig, ServerConfig};
 use tokio::sync::watch;
 
-pub use material::Material;
+pub use material::TlsMaterial;
 
-use crate::authority::{self, CertificateError};
-use crate::names;
-use crate::refusal::Refusal;
-use crate::validity::Validity;
+use crate::handshake_error::HandshakeError;
+use crate::pki::authority::{self, CertificateError};
+use crate::pki::names;
+use crate::pki::validity::Validity;
 
-/// A node's place in a change of authorities, by their fingerprints.
+/// A node's progress in an authority rotation. Authorities are identified by their fingerprints.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Trust {
-    /// Its certificate is of an authority that the operator runs: those of the fleet don't matter to it.
-    pub own: bool,
-    /// None: by none that it trusts.
+    /// True if the node uses an operator-supplied certificate, so the fleet's authorities do not affect it.
+    pub operator_supplied: bool,
+    /// The trusted authority that signed the node's certificate, or `None` if no trusted authority did.
     pub signed_by: Option<String>,
     pub authorities: Vec<String>,
 }
 
-/// Cheap to clone; all clones change together.
+/// A node's replaceable TLS configuration. Clones are cheap and share their state.
 #[derive(Clone)]
-pub struct Tls(Arc<watch::Sender<Arc<Configs>>>);
+pub struct Tls(Arc<watch::Sender<Arc<TlsConfigs>>>);
 
-pub(crate) struct Configs {
+pub(crate) struct TlsConfigs {
     pub client: Arc<ClientConfig>,
     pub server: Arc<ServerConfig>,
-    pub material: Material,
-    /// Rises whenever an authority is trusted no more: what was connected under it is closed.
+    pub material: TlsMaterial,
+    /// A counter that increases whenever an authority is no longer trusted. Connections from an earlier
+    /// generation are then closed.
     pub generation: u64,
 }
 
 impl Tls {
-    /// # Errors
-    /// [`CertificateError::Unusable`].
-    pub fn new(material: Material) -> Result<Self, CertificateError> {
-        Ok(Self(Arc::new(watch::Sender::new(Arc::new(Configs::new(material, 0)?)))))
-    }
-
-    /// From now on connections show and trust this. Connections go on, unless an authority that was
-    /// trusted isn't any more.
+    /// Creates the TLS configuration.
     ///
     /// # Errors
-    /// [`CertificateError::Unusable`]; then everything stays as it was.
-    pub fn replace(&self, material: Material) -> Result<(), CertificateError> {
-        let held = self.configs();
-        if held.material == material {
+    /// Returns [`CertificateError::Unusable`] if rustls rejects a certificate or the key.
+    pub fn new(material: TlsMaterial) -> Result<Self, CertificateError> {
+        Ok(Self(Arc::new(watch::Sender::new(Arc::new(TlsConfigs::new(material, 0)?)))))
+    }
+
+    /// Replaces the material for new connections. Existing connections stay open unless a trusted authority
+    /// was removed.
+    ///
+    /// # Errors
+    /// Returns [`CertificateError::Unusable`] if rustls rejects a certificate or the key. The configuration
+    /// is then unchanged.
+    pub fn replace(&self, material: TlsMaterial) -> Result<(), CertificateError> {
+        let current = self.configs();
+        if current.material == material {
             return Ok(());
         }
-        let trusts_less = held.material.authorities.iter().any(|held| !material.authorities.contains(held));
-        let generation = held.generation + u64::from(trusts_less);
-        self.0.send_replace(Arc::new(Configs::new(material, generation)?));
+        let removes_authority =
+            current.material.authorities.iter().any(|held| !material.authorities.contains(held));
+        let generation = current.generation + u64::from(removes_authority);
+        self.0.send_replace(Arc::new(TlsConfigs::new(material, generation)?));
         Ok(())
     }
 
-    /// Whose signature this node shows, and whom it trusts.
+    /// Returns the authority that signed this node's certificate, and the authorities that this node trusts.
     pub fn trust(&self) -> Trust {
-        let Material { chain, authorities, fleet, .. } = &self.configs().material;
+        let TlsMaterial { chain, authorities, fleet, .. } = &self.configs().material;
         let signs = |authority: &&CertificateDer<'_>| {
             chain.first().is_some_and(|certificate| authority::has_signed(authority, certificate))
         };
         Trust {
-            own: fleet.is_none(),
+            operator_supplied: fleet.is_none(),
             signed_by: authorities.iter().rev().find(signs).map(|found| authority::fingerprint(found)),
             authorities: authorities.iter().map(|authority| authority::fingerprint(authority)).collect(),
         }
     }
 
-    /// When this node's certificate ends, in milliseconds since 1970.
+    /// Returns when this node's certificate expires, in milliseconds since the Unix epoch.
     pub fn expires_ms(&self) -> Option<i64> {
         let configs = self.configs();
         Validity::of(configs.material.chain.first()?).map(|validity| validity.not_after_ms)
     }
 
-    /// Sets `lockstep_certificate_expiry_seconds`, how long this node's certificate is still valid; below
-    /// zero it has expired.
-    pub fn measure(&self, now_ms: i64) {
+    /// Sets `lockstep_certificate_expiry_seconds` to the remaining validity of this node's certificate. A
+    /// negative value means that it has expired.
+    pub fn update_expiry_metric(&self, now_ms: i64) {
         if let Some(expires_ms) = self.expires_ms() {
             let seconds = expires_ms.saturating_sub(now_ms) / 1_000;
             gauge!("lockstep_certificate_expiry_seconds").set(seconds as f64);
         }
     }
 
-    pub(crate) fn configs(&self) -> Arc<Configs> {
+    pub(crate) fn configs(&self) -> Arc<TlsConfigs> {
         self.0.borrow().clone()
     }
 
-    pub(crate) fn changes(&self) -> watch::Receiver<Arc<Configs>> {
+    pub(crate) fn changes(&self) -> watch::Receiver<Arc<TlsConfigs>> {
         self.0.subscribe()
     }
 }
 
-impl Configs {
-    fn new(material: Material, generation: u64) -> Result<Self, CertificateError> {
+impl TlsConfigs {
+    fn new(material: TlsMaterial, generation: u64) -> Result<Self, CertificateError> {
         let unusable = |error: &dyn std::fmt::Display| CertificateError::Unusable {
             what: "this node's certificate".into(),
             why: error.to_string(),
@@ -117,7 +122,7 @@ impl Configs {
         let provider = trust::provider();
         let roots = Arc::new(trust::roots(&material.authorities)?);
         let algorithms = provider.signature_verification_algorithms;
-        let trusted = trust::Trusted { roots: Some(roots.clone()), algorithms };
+        let trusted = trust::PeerCertVerifier { roots: Some(roots.clone()), algorithms };
         let mut client = ClientConfig::builder_with_provider(provider.clone())
             .with_protocol_versions(&[&TLS13])
             .map_err(|e| unusable(&e))?
@@ -127,7 +132,7 @@ impl Configs {
             .map_err(|e| unusable(&e))?;
         client.resumption = Resumption::disabled();
         client.enable_sni = false;
-        // Who joins has no certificate yet; whoever calls without one is refused in the hello.
+        // A joiner has no certificate yet. Any other caller without one is rejected when it sends its hello.
         let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider.clone())
             .allow_unauthenticated()
             .build()
@@ -143,18 +148,20 @@ impl Configs {
         Ok(Self { client: Arc::new(client), server: Arc::new(server), material, generation })
     }
 
-    /// Whether the certificate, whose chain is trusted, is that node's.
-    pub fn is_of(&self, certificate: &CertificateDer<'_>, node: NodeId) -> Result<(), Refusal> {
+    /// Checks that a certificate with a trusted chain belongs to the given node.
+    pub fn verify_node(&self, certificate: &CertificateDer<'_>, node: NodeId) -> Result<(), HandshakeError> {
         let Some(fleet) = &self.material.fleet else { return Ok(()) };
-        match names::named(certificate) {
+        match names::from_certificate(certificate) {
             Some((named_fleet, named)) if named_fleet == *fleet && named == node => Ok(()),
-            Some((named_fleet, _)) if named_fleet != *fleet => {
-                Err(Refusal::Fleet(format!("the certificate is of fleet {named_fleet}, not of {fleet}")))
+            Some((named_fleet, _)) if named_fleet != *fleet => Err(HandshakeError::Fleet(format!(
+                "the certificate belongs to fleet {named_fleet}, not to fleet {fleet}"
+            ))),
+            Some((_, named)) => Err(HandshakeError::Certificate(format!(
+                "the certificate belongs to node {named}, not to node {node}"
+            ))),
+            None => {
+                Err(HandshakeError::Certificate("the certificate does not name a node of a fleet".into()))
             }
-            Some((_, named)) => {
-                Err(Refusal::Certificate(format!("the certificate is node {named}'s, not node {node}'s")))
-            }
-            None => Err(Refusal::Certificate("the certificate names no node of a fleet".into())),
         }
     }
 }
@@ -163,13 +170,14 @@ impl Configs {
 #[derive(Clone)]
 pub enum Security {
     Tls(Tls),
-    /// Not at all: whoever calls is believed. Only a simulation, whose network has no one else in it and
-    /// whose bytes must come from a seed, may make this.
+    /// No authentication or encryption. Only the simulation may use this, because its network is private and
+    /// all of its bytes must derive from the seed.
     UnprotectedForSimulation,
 }
 
 impl Security {
-    /// The fleet that certificates name; own certificates name none.
+    /// Returns the fleet that certificates must name, or `None` without TLS or with operator-supplied
+    /// certificates.
     pub fn fleet(&self) -> Option<FleetId> {
         match self {
             Self::Tls(tls) => tls.configs().material.fleet.clone(),

@@ -1,8 +1,7 @@
-//! Whose certificates count: chains that lead to a trusted authority, whatever host they name. Which
-//! node it is, is asked afterwards ([`crate::names`]).
+//! Verifies that a certificate chain leads to a trusted authority, regardless of its host names. The node id
+//! is checked after the handshake.
 //!
-//! Leaves out the comparison of host names and nothing else: chain, validity, purpose and signatures are
-//! verified by rustls' own functions.
+//! Only the host name check is omitted. rustls verifies the chain, validity period, key usage and signatures.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,9 +13,9 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{DigitallySignedStruct, Error, PeerIncompatible, RootCertStore, SignatureScheme};
 
-use crate::authority::CertificateError;
+use crate::pki::authority::CertificateError;
 
-/// The one provider of cryptography, never installed as the process's default.
+/// Returns the crypto provider. It is never installed as the process default.
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
@@ -25,14 +24,14 @@ pub(crate) fn roots(authorities: &[CertificateDer<'_>]) -> Result<RootCertStore,
     let mut roots = RootCertStore::empty();
     for (index, authority) in authorities.iter().enumerate() {
         roots.add(authority.clone().into_owned()).map_err(|error| CertificateError::Unusable {
-            what: format!("the authority's certificate number {}", index + 1),
+            what: format!("authority certificate number {}", index + 1),
             why: error.to_string(),
         })?;
     }
     Ok(roots)
 }
 
-/// Whether the authority signed the certificate, both being valid at that time.
+/// Returns true if the authority signed the certificate and the chain is valid at `at_ms`.
 pub(crate) fn is_signed_by(
     authority: &CertificateDer<'_>,
     certificate: &CertificateDer<'_>,
@@ -45,15 +44,16 @@ pub(crate) fn is_signed_by(
     verify_server_cert_signed_by_trust_anchor(&certificate, &roots, &[], at, algorithms).is_ok()
 }
 
-/// Which certificates a calling node accepts of the one that it calls.
+/// Verifies the certificate of the node that this node calls.
 #[derive(Debug)]
-pub(crate) struct Trusted {
-    /// None: any certificate, because the node is to prove itself otherwise (it is joined).
+pub(crate) struct PeerCertVerifier {
+    /// The trusted authorities. `None` accepts any certificate during a join, where the member authenticates
+    /// with the join proof.
     pub roots: Option<Arc<RootCertStore>>,
     pub algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl ServerCertVerifier for Trusted {
+impl ServerCertVerifier for PeerCertVerifier {
     fn verify_server_cert(
         &self,
         end_entity: &CertificateDer<'_>,

@@ -1,4 +1,4 @@
-//! Calls between nodes, and what becomes of them when the other end does anything but answer.
+//! Tests of calls between nodes, including peers that are slow, silent, unreachable or violate the protocol.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,19 +10,19 @@ use peers::{Call, CallError, Service};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::Instant;
 
-use crate::support::{A, Answer, B, Net, SECOND, Spec, book, echo, pair};
+use crate::support::{A, B, MemberSpec, Net, SECOND, ServeFn, book, echo, pair};
 
 #[tokio::test(start_paused = true)]
-async fn a_call_carries_bytes_there_and_back_and_tells_who_calls() {
+async fn call_round_trips_and_identifies_the_caller() {
     let net = Net::default();
-    let mut b = Spec::new(&net, B, "b:1");
-    b.serve = Arc::new(Answer(|from, service: Service, request: Bytes| async move {
+    let mut b = MemberSpec::new(&net, B, "b:1");
+    b.serve = Arc::new(ServeFn(|from, service: Service, request: Bytes| async move {
         format!("{from} {} {}", service.name(), request.len()).into()
     }));
-    let (a, _b) = (Spec::new(&net, A, "a:1").start(), b.start());
+    let (a, _b) = (MemberSpec::new(&net, A, "a:1").start(), b.start());
     for service in [Service::Raft, Service::Fleet, Service::Status] {
-        let answer = a.transport.call(B, service, "four".into(), SECOND).await.expect("answered");
-        assert_eq!(answer, format!("000000000000000a {} 4", service.name()));
+        let response = a.transport.call(B, service, "four".into(), SECOND).await.expect("answered");
+        assert_eq!(response, format!("000000000000000a {} 4", service.name()));
     }
     let large = a.call(B, vec![0; 100_000]).await.expect("answered");
     assert_eq!(large, "000000000000000a raft 100000");
@@ -48,30 +48,34 @@ async fn the_largest_call_passes_and_a_larger_one_is_not_sent() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_answer_that_is_too_large_fails_that_call_alone() {
+async fn oversized_response_fails_only_its_call() {
     let net = Net::default();
-    let mut b = Spec::new(&net, B, "b:1");
-    b.serve = Arc::new(Answer(|_, _, request: Bytes| async move {
+    let mut b = MemberSpec::new(&net, B, "b:1");
+    b.serve = Arc::new(ServeFn(|_, _, request: Bytes| async move {
         if request == "much" { vec![0; CALL_BYTES_MAX + 1].into() } else { request }
     }));
-    let (a, _b) = (Spec::new(&net, A, "a:1").start(), b.start());
+    let (a, _b) = (MemberSpec::new(&net, A, "a:1").start(), b.start());
     let (much, little) = tokio::join!(a.call(B, "much"), a.call(B, "little"));
     let error = much.expect_err("too large").to_string();
-    assert_eq!(error, "node 000000000000000b gives no answer: its answer has 8388609 bytes, 8388608 at most");
+    assert_eq!(
+        error,
+        "node 000000000000000b could not serve the call: the response has 8388609 bytes, which exceeds the \
+         limit of 8388608"
+    );
     assert_eq!(little.expect("answered"), "little");
     assert_eq!(net.dials(), 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn many_calls_share_a_connection_and_get_their_own_answers() {
+async fn concurrent_calls_share_a_connection_and_get_their_own_responses() {
     let net = Net::default();
-    let mut b = Spec::new(&net, B, "b:1");
+    let mut b = MemberSpec::new(&net, B, "b:1");
     // The first are answered last.
-    b.serve = Arc::new(Answer(|_, _, request: Bytes| async move {
+    b.serve = Arc::new(ServeFn(|_, _, request: Bytes| async move {
         tokio::time::sleep(Duration::from_millis(200 - u64::from(request[0]))).await;
         request
     }));
-    let (a, _b) = (Spec::new(&net, A, "a:1").start(), b.start());
+    let (a, _b) = (MemberSpec::new(&net, A, "a:1").start(), b.start());
     let a = Arc::new(a);
     let calls: Vec<_> = (0..30_u8)
         .map(|i| {
@@ -80,29 +84,29 @@ async fn many_calls_share_a_connection_and_get_their_own_answers() {
         })
         .collect();
     for call in calls {
-        let (i, answer) = call.await.expect("no panic");
-        assert_eq!(answer.expect("answered"), vec![i]);
+        let (i, response) = call.await.expect("no panic");
+        assert_eq!(response.expect("answered"), vec![i]);
     }
     assert_eq!(net.dials(), 1);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_deadline_frees_its_place_and_its_late_answer_is_dropped() {
+async fn timed_out_call_frees_its_slot_and_its_late_response_is_dropped() {
     let net = Net::default();
-    let mut b = Spec::new(&net, B, "b:1");
-    b.serve = Arc::new(Answer(|_, _, request: Bytes| async move {
+    let mut b = MemberSpec::new(&net, B, "b:1");
+    b.serve = Arc::new(ServeFn(|_, _, request: Bytes| async move {
         if request.starts_with(b"slow") {
             tokio::time::sleep(SECOND).await;
         }
         request
     }));
-    let (a, _b) = (Spec::new(&net, A, "a:1").start(), b.start());
+    let (a, _b) = (MemberSpec::new(&net, A, "a:1").start(), b.start());
     let within = Duration::from_millis(500);
     // Twice as many as may be under way: those that were given up are among them.
     for _ in 0..4 {
         let slow = (0..16).map(|_| a.transport.call(B, Service::Raft, "slow".into(), within));
-        for answer in futures_all(slow).await {
-            assert_eq!(answer, Err(CallError::Deadline { node: B, within }));
+        for response in futures_all(slow).await {
+            assert_eq!(response, Err(CallError::Deadline { node: B, within }));
         }
         let began = Instant::now();
         assert_eq!(a.call(B, "quick").await.expect("answered"), "quick");
@@ -125,23 +129,23 @@ async fn futures_all<T: Send + 'static>(
 #[tokio::test(start_paused = true)]
 async fn callers_beyond_the_bound_are_turned_away_at_once() {
     let net = Net::default();
-    let mut b = Spec::new(&net, B, "b:1");
-    b.serve = Arc::new(Answer(|_, _, _| std::future::pending::<Bytes>()));
-    let (a, _b) = (Spec::new(&net, A, "a:1").start(), b.start());
+    let mut b = MemberSpec::new(&net, B, "b:1");
+    b.serve = Arc::new(ServeFn(|_, _, _| std::future::pending::<Bytes>()));
+    let (a, _b) = (MemberSpec::new(&net, A, "a:1").start(), b.start());
     let calls = (0..300).map(|_| a.transport.call(B, Service::Raft, "x".into(), SECOND));
-    let answers = futures_all(calls).await;
-    let busy = answers.iter().filter(|answer| **answer == Err(CallError::Busy(B))).count();
-    let late = answers.iter().filter(|answer| matches!(answer, Err(CallError::Deadline { .. }))).count();
+    let responses = futures_all(calls).await;
+    let busy = responses.iter().filter(|response| **response == Err(CallError::Busy(B))).count();
+    let late = responses.iter().filter(|answer| matches!(answer, Err(CallError::Deadline { .. }))).count();
     assert_eq!((busy, late), (300 - 256, 256));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_service_that_never_answers_is_given_up_and_its_places_come_back() {
+async fn hung_service_times_out_and_frees_its_slots() {
     let net = Net::default();
-    let mut b = Spec::new(&net, B, "b:1");
-    let under_way = Arc::new(AtomicUsize::new(0));
-    let counted = under_way.clone();
-    b.serve = Arc::new(Answer(move |_, _, request: Bytes| {
+    let mut b = MemberSpec::new(&net, B, "b:1");
+    let in_flight = Arc::new(AtomicUsize::new(0));
+    let counted = in_flight.clone();
+    b.serve = Arc::new(ServeFn(move |_, _, request: Bytes| {
         let counted = counted.clone();
         async move {
             if request == "hang" {
@@ -151,17 +155,17 @@ async fn a_service_that_never_answers_is_given_up_and_its_places_come_back() {
             request
         }
     }));
-    let (a, _b) = (Spec::new(&net, A, "a:1").start(), b.start());
+    let (a, _b) = (MemberSpec::new(&net, A, "a:1").start(), b.start());
     let within = Duration::from_millis(100);
     // All the places that one caller has at the called node.
     for _ in 0..2 {
         let hung = (0..32).map(|_| a.transport.call(B, Service::Raft, "hang".into(), within));
         futures_all(hung).await;
     }
-    assert_eq!(under_way.load(Ordering::SeqCst), 64);
+    assert_eq!(in_flight.load(Ordering::SeqCst), 64);
     assert_eq!(a.call(B, "x").await, Err(CallError::Busy(B)), "it says so and doesn't hang");
     tokio::time::sleep(2 * SECOND).await;
-    assert_eq!(under_way.load(Ordering::SeqCst), 0);
+    assert_eq!(in_flight.load(Ordering::SeqCst), 0);
     assert_eq!(a.call(B, "x").await.expect("answered"), "x");
 }
 
@@ -181,14 +185,14 @@ impl Drop for Counted {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_peer_that_accepts_and_says_nothing_costs_a_call_its_deadline() {
+async fn call_to_a_silent_peer_fails_at_its_deadline() {
     let net = Net::default();
     let mut silent = net.listener("b:1");
-    let a = Spec::new(&net, A, "a:1").start();
+    let a = MemberSpec::new(&net, A, "a:1").start();
     let began = Instant::now();
     let error = a.call(B, "x").await.expect_err("no answer");
     assert_eq!(began.elapsed(), SECOND);
-    assert!(error.to_string().ends_with("can't be reached: no connection to it so far"), "{error}");
+    assert!(error.to_string().ends_with("is unreachable: the connection is not established yet"), "{error}");
     let _held = silent.next().await;
     // Later ones learn what is wrong, and don't wait for it.
     tokio::time::sleep(Duration::from_millis(1_010)).await;
@@ -200,7 +204,7 @@ async fn a_peer_that_accepts_and_says_nothing_costs_a_call_its_deadline() {
 async fn a_connection_that_goes_dead_is_replaced_within_seconds() {
     let net = Net::default();
     let mut listener = net.listener("b:1");
-    let a = Spec::new(&net, A, "a:1").start();
+    let a = MemberSpec::new(&net, A, "a:1").start();
     // Welcomes, and then is gone without a trace.
     let welcoming = tokio::spawn(async move {
         let mut stream = listener.next().await;
@@ -212,7 +216,7 @@ async fn a_connection_that_goes_dead_is_replaced_within_seconds() {
         a.call(B, "x").await.expect_err("no answer");
     }
     let _held = welcoming.await.expect("no panic");
-    let _b = Spec::new(&net, B, "b:1").start();
+    let _b = MemberSpec::new(&net, B, "b:1").start();
     tokio::time::sleep(Duration::from_millis(200)).await;
     assert_eq!(a.call(B, "x").await.expect("answered"), "x");
     assert_eq!(net.dials(), 2);
@@ -260,10 +264,10 @@ fn hello(versions: [u16; 2]) -> Vec<u8> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_was_given_up_before_it_left_is_not_sent() {
+async fn call_abandoned_while_queued_is_not_sent() {
     let net = Net::default();
     let mut listener = net.listener("b:1");
-    let a = Spec::new(&net, A, "a:1").start();
+    let a = MemberSpec::new(&net, A, "a:1").start();
     let welcoming = async {
         let mut stream = listener.next().await;
         read_frame(&mut stream).await;
@@ -287,14 +291,14 @@ async fn what_was_given_up_before_it_left_is_not_sent() {
 #[tokio::test(start_paused = true)]
 async fn a_large_call_that_is_stuck_holds_up_no_small_one() {
     let net = Net::default();
-    let mut b = Spec::new(&net, B, "b:1");
-    b.serve = Arc::new(Answer(|_, _, request: Bytes| async move {
+    let mut b = MemberSpec::new(&net, B, "b:1");
+    b.serve = Arc::new(ServeFn(|_, _, request: Bytes| async move {
         match request.len() {
             1 => request,
             _ => std::future::pending().await,
         }
     }));
-    let (a, _b) = (Spec::new(&net, A, "a:1").start(), b.start());
+    let (a, _b) = (MemberSpec::new(&net, A, "a:1").start(), b.start());
     let large = a.transport.call(B, Service::Raft, vec![0; CALL_BYTES_MAX].into(), 10 * SECOND);
     let large = tokio::spawn(large);
     tokio::time::sleep(SECOND).await;
@@ -317,7 +321,7 @@ async fn a_node_that_restarts_elsewhere_is_found_by_its_own_call() {
     while lost.elapsed() < 5 * SECOND {
         assert!(matches!(a.call(B, "x").await, Err(CallError::Unreachable { .. })));
     }
-    let b = Spec::new(&net, B, "b:2").start();
+    let b = MemberSpec::new(&net, B, "b:2").start();
     b.call(A, "here I am").await.expect("answered");
     assert_eq!(a.call(B, "x").await.expect("found at once, though it was lost"), "x");
 }
@@ -325,18 +329,18 @@ async fn a_node_that_restarts_elsewhere_is_found_by_its_own_call() {
 #[tokio::test(start_paused = true)]
 async fn a_node_that_restarts_elsewhere_is_found_by_the_catalog() {
     let net = Net::default();
-    let a = Spec::new(&net, A, "a:1").start();
+    let a = MemberSpec::new(&net, A, "a:1").start();
     a.call(B, "x").await.expect_err("not there");
-    let _b = Spec::new(&net, B, "b:2").start();
+    let _b = MemberSpec::new(&net, B, "b:2").start();
     a.book.send_replace(Arc::new(book(&[(A, "a:1"), (B, "b:2")])));
     tokio::time::sleep(SECOND).await;
     assert_eq!(a.call(B, "x").await.expect("answered"), "x");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_without_an_address_is_said_to_be_so() {
+async fn call_to_a_node_without_an_address_reports_that() {
     let net = Net::default();
-    let mut a = Spec::new(&net, A, "a:1");
+    let mut a = MemberSpec::new(&net, A, "a:1");
     a.book = book(&[(A, "a:1")]);
     let a = a.start();
     assert_eq!(a.call(B, "x").await, Err(CallError::NoAddress(B)));
@@ -345,7 +349,7 @@ async fn a_node_without_an_address_is_said_to_be_so() {
 #[tokio::test(start_paused = true)]
 async fn a_lost_node_is_dialled_ever_more_rarely_and_calls_to_it_fail_at_once() {
     let net = Net::default();
-    let a = Spec::new(&net, A, "a:1").start();
+    let a = MemberSpec::new(&net, A, "a:1").start();
     let began = Instant::now();
     let mut calls = 0;
     while began.elapsed() < 10 * SECOND {
@@ -357,16 +361,16 @@ async fn a_lost_node_is_dialled_ever_more_rarely_and_calls_to_it_fail_at_once() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn who_was_heard_of_and_when() {
+async fn last_seen_time_is_tracked_per_node() {
     let net = Net::default();
     let (a, b) = pair(&net);
-    assert_eq!(a.transport.heard().since(B), None);
+    assert_eq!(a.transport.last_seen().since(B), None);
     a.call(B, "x").await.expect("answered");
     tokio::time::sleep(SECOND).await;
-    assert_eq!(a.transport.heard().since(B), Some(SECOND), "by its answer");
-    assert_eq!(b.transport.heard().since(A), Some(SECOND), "by its request");
+    assert_eq!(a.transport.last_seen().since(B), Some(SECOND), "by its answer");
+    assert_eq!(b.transport.last_seen().since(A), Some(SECOND), "by its request");
     b.call(A, "x").await.expect("answered");
-    assert_eq!(a.transport.heard().since(B), Some(Duration::ZERO));
+    assert_eq!(a.transport.last_seen().since(B), Some(Duration::ZERO));
 }
 
 #[tokio::test(start_paused = true)]
@@ -383,11 +387,11 @@ async fn an_idle_connection_is_closed_and_made_again() {
 #[tokio::test(start_paused = true)]
 async fn a_node_that_stops_says_so_and_closes_everything() {
     let net = Net::default();
-    let mut b = Spec::new(&net, B, "b:1");
-    b.serve = Arc::new(Answer(|_, _, request: Bytes| async move {
+    let mut b = MemberSpec::new(&net, B, "b:1");
+    b.serve = Arc::new(ServeFn(|_, _, request: Bytes| async move {
         if request == "hang" { std::future::pending().await } else { request }
     }));
-    let (a, b) = (Spec::new(&net, A, "a:1").start(), b.start());
+    let (a, b) = (MemberSpec::new(&net, A, "a:1").start(), b.start());
     let hung = tokio::spawn(a.transport.call(B, Service::Raft, "hang".into(), 10 * SECOND));
     tokio::time::sleep(SECOND).await;
     b.transport.stop();
@@ -430,7 +434,7 @@ async fn a_frame_that_is_too_large_or_of_no_known_kind_is_closed() {
 #[tokio::test(start_paused = true)]
 async fn a_newer_connection_of_the_same_node_ends_the_one_before() {
     let net = Net::default();
-    let _b = Spec::new(&net, B, "b:1").start();
+    let _b = MemberSpec::new(&net, B, "b:1").start();
     let mut streams = Vec::new();
     for _ in 0..2 {
         let mut stream = net.open("b:1").expect("open");
@@ -446,38 +450,38 @@ async fn a_newer_connection_of_the_same_node_ends_the_one_before() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_unknown_service_is_told_so_and_the_connection_stays() {
+async fn unknown_service_is_reported_and_the_connection_stays_open() {
     let net = Net::default();
     let (_a, _b) = pair(&net);
     let mut stream = net.open("b:1").expect("open");
     stream.write_all(&hello([1, 1])).await.expect("sent");
     read_frame(&mut stream).await;
     stream.write_all(&frame(4, 77, 5, 1_000, b"x")).await.expect("sent");
-    let answer = read_frame(&mut stream).await;
-    assert_eq!((answer[0], answer[1], answer[9]), (6, 4, 5), "unanswered, no such service, that call");
+    let response = read_frame(&mut stream).await;
+    assert_eq!((response[0], response[1], response[9]), (6, 4, 5), "unanswered, no such service, that call");
     stream.write_all(&frame(4, 1, 6, 1_000, b"x")).await.expect("sent");
     assert_eq!(read_frame(&mut stream).await[0], 5, "answered");
 }
 
 #[tokio::test(start_paused = true)]
-async fn versions_that_have_none_in_common_are_told_so() {
+async fn incompatible_versions_are_reported() {
     let net = Net::default();
     let (_a, _b) = pair(&net);
     for (versions, kind) in [([2, 3], 3), ([0, 0], 3), ([1, 9], 2), ([0, 1], 2)] {
         let mut stream = net.open("b:1").expect("open");
         stream.write_all(&hello(versions)).await.expect("sent");
-        let answer = read_frame(&mut stream).await;
-        assert_eq!(answer[0], kind, "{versions:?}");
+        let response = read_frame(&mut stream).await;
+        assert_eq!(response[0], kind, "{versions:?}");
         if kind == 3 {
-            let words = String::from_utf8_lossy(&answer[14..]).into_owned();
+            let message = String::from_utf8_lossy(&response[14..]).into_owned();
             let which = if versions[0] > 1 { "the called" } else { "the calling" };
-            assert!(words.ends_with(&format!("upgrade {which} one")), "{words}");
+            assert!(message.ends_with(&format!("upgrade {which} node")), "{message}");
         }
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn thousands_of_callers_that_say_nothing_keep_no_member_out() {
+async fn thousands_of_silent_connections_do_not_block_members() {
     let net = Net::default();
     let (a, _b) = pair(&net);
     let mut silent: Vec<_> = (0..5_000).map(|_| net.open("b:1").expect("open")).collect();
@@ -490,27 +494,28 @@ async fn thousands_of_callers_that_say_nothing_keep_no_member_out() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_isnt_this_protocol_is_told_so() {
+async fn client_of_another_protocol_is_rejected() {
     let net = Net::default();
     let (_a, _b) = pair(&net);
     let mut stream = net.open("b:1").expect("open");
     stream.write_all(b"GET / HTTP/1.1\r\n\r\n").await.expect("sent");
-    let answer = read_frame(&mut stream).await;
-    assert_eq!((answer[0], answer[1]), (3, 6));
-    assert!(String::from_utf8_lossy(&answer).ends_with("is this the peer address of a node?"));
+    let response = read_frame(&mut stream).await;
+    assert_eq!((response[0], response[1]), (3, 6));
+    assert!(String::from_utf8_lossy(&response).ends_with("check that this is a node's peer address"));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_server_of_something_else_is_told_apart() {
+async fn server_of_another_protocol_is_detected() {
     let net = Net::default();
     let mut other = net.listener("b:1");
-    let a = Spec::new(&net, A, "a:1").start();
+    let a = MemberSpec::new(&net, A, "a:1").start();
     tokio::spawn(async move {
         other.next().await.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await.expect("sent");
     });
     assert_eq!(
-        a.refusal(B).await,
-        "garbage: what came isn't this protocol: is this the peer address of a node?"
+        a.rejection_message(B).await,
+        "garbage: the received data is not the Lockstep peer protocol: check that this is a node's peer \
+         address"
     );
 }
 
@@ -531,9 +536,9 @@ mod rubbish {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
             runtime.expect("a runtime").block_on(async {
                 let net = Net::default();
-                let mut b = Spec::new(&net, B, "b:1");
+                let mut b = MemberSpec::new(&net, B, "b:1");
                 b.serve = echo();
-                let (a, _b) = (Spec::new(&net, A, "a:1").start(), b.start());
+                let (a, _b) = (MemberSpec::new(&net, A, "a:1").start(), b.start());
                 let mut stream = net.open("b:1").expect("open");
                 if greets {
                     stream.write_all(&hello([1, 1])).await.expect("sent");
@@ -546,7 +551,7 @@ mod rubbish {
                 // The same to one that calls.
                 a.transport.stop();
                 let mut listener = net.listener("b:1");
-                let a = Spec::new(&net, A, "a:2").start();
+                let a = MemberSpec::new(&net, A, "a:2").start();
                 let calling = tokio::spawn(async move { a.call(B, "x").await });
                 let mut stream = listener.next().await;
                 if greets {

@@ -1,4 +1,4 @@
-//! Joining: who proves what to whom, and what a wrong one learns.
+//! Tests of the join handshake: what each side proves, and what a side without the secret can learn.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -7,44 +7,45 @@ use catalog::NodeId;
 use catalog::command::NodeDescription;
 use catalog::fleet::Authority;
 use peers::dial::{BoxedStream, Dial, DialFuture, TcpDial, TcpListen};
-use peers::identity::{Identity, NodeKey};
-use peers::join::{AdmitFuture, Admitted, Channel, Gate, JoinError, JoinRequest, Joiner, join};
-use peers::tls::Material;
-use peers::{Call, CallError, Refusal, Security, Service, Tls, Token, Transport, authority, transport};
+use peers::join::{AdmitFuture, Admitted, Channel, JoinError, JoinGate, JoinRequest, Joiner, join};
+use peers::pki::authority;
+use peers::pki::identity::{Identity, NodeKey};
+use peers::tls::TlsMaterial;
+use peers::{Call, CallError, HandshakeError, Security, Service, Tls, Token, Transport, transport};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-use crate::support::tls::{Anyone, der, found, identity, now_ms, secured, tls};
-use crate::support::{A, B, Member, Net, SECOND, Spec, book, echo, fleet};
+use crate::support::tls::{AcceptAnyServer, der, identity, new_authority, now_ms, secured, tls};
+use crate::support::{A, B, Member, MemberSpec, Net, SECOND, book, echo, fleet};
 
 /// Lets in whoever knows a secret, but for one node.
 struct TestGate {
     authority: Option<Arc<Authority>>,
     secrets: BTreeMap<Arc<str>, Arc<[u8]>>,
-    asked: Mutex<Vec<JoinRequest>>,
+    requests: Mutex<Vec<JoinRequest>>,
 }
 
-const UNWELCOME: NodeId = NodeId(0xbad);
+const REJECTED_NODE: NodeId = NodeId(0xbad);
 
 impl TestGate {
     fn new(authority: Option<&Arc<Authority>>, tokens: &[&Token]) -> Arc<Self> {
         let secrets = tokens.iter().map(|token| (token.id.clone(), token.secret.clone())).collect();
-        Arc::new(Self { authority: authority.cloned(), secrets, asked: Mutex::default() })
+        Arc::new(Self { authority: authority.cloned(), secrets, requests: Mutex::default() })
     }
 
-    fn asked(&self) -> Vec<JoinRequest> {
-        self.asked.lock().expect("not poisoned").clone()
+    fn requests(&self) -> Vec<JoinRequest> {
+        self.requests.lock().expect("not poisoned").clone()
     }
 }
 
-impl Gate for TestGate {
+impl JoinGate for TestGate {
     fn secret(&self, token: &str) -> Option<Arc<[u8]>> {
         self.secrets.get(token).cloned()
     }
 
     fn admit(&self, request: JoinRequest) -> AdmitFuture {
-        self.asked.lock().expect("not poisoned").push(request.clone());
-        let answer = if request.node == UNWELCOME {
-            Err(Refusal::Other("a node named 'bad' is a member already".into()))
+        self.requests.lock().expect("not poisoned").push(request.clone());
+        let response = if request.node == REJECTED_NODE {
+            Err(HandshakeError::Other("a node named 'bad' is a member already".into()))
         } else {
             let signed = |authority: &Arc<Authority>| {
                 let signing = std::slice::from_ref(&**authority);
@@ -58,12 +59,12 @@ impl Gate for TestGate {
                 members: vec![(A, "a:1".into())],
             })
         };
-        Box::pin(async move { answer })
+        Box::pin(async move { response })
     }
 }
 
 fn token() -> Token {
-    Token::of([1; 8], [2; 32])
+    Token::from_random_bytes([1; 8], [2; 32])
 }
 
 fn key() -> Arc<NodeKey> {
@@ -82,7 +83,7 @@ fn joiner(node: NodeId) -> Joiner {
 }
 
 fn member(net: &Net, authority: &Arc<Authority>, gate: &Arc<TestGate>) -> Member {
-    let mut a = Spec::new(net, A, "a:1");
+    let mut a = MemberSpec::new(net, A, "a:1");
     a.security = secured(authority, &fleet(), A);
     a.gate = Some(gate.clone());
     a.start()
@@ -92,7 +93,7 @@ async fn try_join(net: &Net, token: &Token, node: NodeId) -> Result<Admitted, Jo
     join(net, &"a:1".into(), token, &joiner(node)).await
 }
 
-fn refusal(result: Result<Admitted, JoinError>) -> String {
+fn rejection_message(result: Result<Admitted, JoinError>) -> String {
     match result {
         Err(JoinError::Refused { why, .. }) => why,
         other => panic!("not refused: {other:?}"),
@@ -100,96 +101,103 @@ fn refusal(result: Result<Admitted, JoinError>) -> String {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_that_knows_the_secret_gets_in_and_talks_with_what_it_got() {
-    let (net, authority) = (Net::default(), found(&fleet()));
+async fn node_with_the_secret_joins_and_uses_its_new_certificate() {
+    let (net, authority) = (Net::default(), new_authority(&fleet()));
     let gate = TestGate::new(Some(&authority), &[&token()]);
     let a = member(&net, &authority, &gate);
     let who = joiner(B);
     let admitted = join(&net, &"a:1".into(), &token(), &who).await.expect("admitted");
-    let asked = gate.asked().pop().expect("asked");
-    assert_eq!((asked.node, asked.description, asked.token), (B, who.description, Some(token().id)));
+    let requests = gate.requests().pop().expect("asked");
+    assert_eq!((requests.node, requests.description, requests.token), (B, who.description, Some(token().id)));
     assert_eq!((&admitted.fleet, &admitted.members), (&fleet(), &vec![(A, "a:1".into())]));
 
     let key = Arc::into_inner(who.key.expect("a key")).expect("the only one");
     let certificate = der(&admitted.certificate.expect("signed"));
     let authorities = admitted.authorities.iter().map(|authority| der(authority)).collect();
-    let identity = Identity::of(key, certificate, authorities).expect("an identity");
+    let identity = Identity::new(key, certificate, authorities).expect("an identity");
     assert_eq!((identity.node, &identity.fleet), (B, &fleet()));
-    let mut b = Spec::new(&net, B, "b:1");
-    b.security = Security::Tls(Tls::new(Material::of_fleet(&identity)).expect("usable"));
+    let mut b = MemberSpec::new(&net, B, "b:1");
+    b.security = Security::Tls(Tls::new(TlsMaterial::from_identity(&identity)).expect("usable"));
     let b = b.start();
     assert_eq!(b.call(A, "x").await.expect("answered"), "x");
     assert_eq!(a.call(B, "x").await.expect("answered"), "x");
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_secret_that_all_nodes_were_given_opens_too() {
-    let (net, authority) = (Net::default(), found(&fleet()));
+async fn shared_secret_also_admits_a_node() {
+    let (net, authority) = (Net::default(), new_authority(&fleet()));
     let shared = Token::shared(b"correct horse battery staple\n").expect("long enough");
     let gate = TestGate::new(Some(&authority), &[&shared]);
     let _a = member(&net, &authority, &gate);
     try_join(&net, &shared, B).await.expect("admitted");
-    assert_eq!(gate.asked()[0].token, None);
+    assert_eq!(gate.requests()[0].token, None);
     let other = Token::shared(b"incorrect horse battery").expect("long enough");
     assert_eq!(
-        refusal(try_join(&net, &other, B).await),
-        "the join secret isn't the one that this fleet's nodes were given"
+        rejection_message(try_join(&net, &other, B).await),
+        "the join secret does not match the shared secret of this fleet's nodes"
     );
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wrong_token_is_refused_in_words_and_nothing_is_asked_of_the_gate() {
-    let (net, authority) = (Net::default(), found(&fleet()));
+async fn wrong_token_is_rejected_with_a_message_before_admission() {
+    let (net, authority) = (Net::default(), new_authority(&fleet()));
     let gate = TestGate::new(Some(&authority), &[&token()]);
     let _a = member(&net, &authority, &gate);
-    let wrong_secret = Token::of([1; 8], [3; 32]);
+    let wrong_secret = Token::from_random_bytes([1; 8], [3; 32]);
     assert_eq!(
-        refusal(try_join(&net, &wrong_secret, B).await),
-        "the join token's secret is wrong: was it copied whole?"
+        rejection_message(try_join(&net, &wrong_secret, B).await),
+        "the join token's secret is wrong: check that the whole token was copied"
     );
     assert_eq!(
-        refusal(try_join(&net, &Token::of([9; 8], [2; 32]), B).await),
-        "the join token isn't known here, was used, or has expired; make a new one with 'lockstep node token'"
+        rejection_message(try_join(&net, &Token::from_random_bytes([9; 8], [2; 32]), B).await),
+        "the join token is unknown, was already used, or has expired; create a new one with 'lockstep node \
+         token'"
     );
     let shared = Token::shared(b"correct horse battery").expect("long enough");
-    assert!(refusal(try_join(&net, &shared, B).await).contains("--join-token-file"));
-    assert_eq!(gate.asked(), []);
+    assert!(rejection_message(try_join(&net, &shared, B).await).contains("--join-token-file"));
+    assert_eq!(gate.requests(), []);
 }
 
 #[tokio::test(start_paused = true)]
 async fn after_some_wrong_tokens_the_right_one_waits_too() {
-    let (net, authority) = (Net::default(), found(&fleet()));
+    let (net, authority) = (Net::default(), new_authority(&fleet()));
     let gate = TestGate::new(Some(&authority), &[&token()]);
     let _a = member(&net, &authority, &gate);
     for _ in 0..10 {
-        try_join(&net, &Token::of([1; 8], [3; 32]), B).await.expect_err("wrong");
+        try_join(&net, &Token::from_random_bytes([1; 8], [3; 32]), B).await.expect_err("wrong");
     }
-    let why = "there were too many wrong join tokens from there; try again in 10 s".into();
-    assert_eq!(try_join(&net, &token(), B).await, Err(JoinError::NotNow { address: "a:1".into(), why }));
-    assert_eq!(gate.asked(), []);
+    let why = "too many invalid join tokens were sent from this address; try again in 10 s".into();
+    assert_eq!(try_join(&net, &token(), B).await, Err(JoinError::RetryLater { address: "a:1".into(), why }));
+    assert_eq!(gate.requests(), []);
     let elsewhere = Net { from: "10.0.0.2:40000", ..net };
     try_join(&elsewhere, &token(), B).await.expect("nobody else waits");
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_gates_words_reach_the_joiner() {
-    let (net, authority) = (Net::default(), found(&fleet()));
+async fn admission_error_reaches_the_joiner() {
+    let (net, authority) = (Net::default(), new_authority(&fleet()));
     let gate = TestGate::new(Some(&authority), &[&token()]);
     let _a = member(&net, &authority, &gate);
-    assert_eq!(refusal(try_join(&net, &token(), UNWELCOME).await), "a node named 'bad' is a member already");
+    assert_eq!(
+        rejection_message(try_join(&net, &token(), REJECTED_NODE).await),
+        "a node named 'bad' is a member already"
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn where_nobody_joins_it_is_said_so() {
-    let (net, authority) = (Net::default(), found(&fleet()));
-    let mut a = Spec::new(&net, A, "a:1");
+async fn node_that_accepts_no_joins_reports_that() {
+    let (net, authority) = (Net::default(), new_authority(&fleet()));
+    let mut a = MemberSpec::new(&net, A, "a:1");
     a.security = secured(&authority, &fleet(), A);
     let _a = a.start();
-    assert_eq!(refusal(try_join(&net, &token(), B).await), "nodes can't join here");
+    assert_eq!(
+        rejection_message(try_join(&net, &token(), B).await),
+        "the called node does not accept join requests"
+    );
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_that_doesnt_know_the_secret_is_told_nothing() {
+async fn member_without_the_secret_learns_nothing() {
     let net = Net::default();
     // It knows the token's name and lets anyone in, but can't prove the secret.
     let mut listener = net.listener("a:1");
@@ -239,8 +247,8 @@ async fn impostor_tls(stream: BoxedStream) -> tokio_rustls::server::TlsStream<Bo
 }
 
 #[tokio::test(start_paused = true)]
-async fn whoever_sits_between_joiner_and_member_can_pass_on_nothing() {
-    let (net, authority) = (Net::default(), found(&fleet()));
+async fn man_in_the_middle_cannot_relay_a_join() {
+    let (net, authority) = (Net::default(), new_authority(&fleet()));
     let gate = TestGate::new(Some(&authority), &[&token()]);
     let _a = member(&net, &authority, &gate);
     // Two sessions, and every byte passed on from one to the other.
@@ -253,7 +261,7 @@ async fn whoever_sits_between_joiner_and_member_can_pass_on_nothing() {
             .with_safe_default_protocol_versions()
             .expect("versions")
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(Anyone))
+            .with_custom_certificate_verifier(Arc::new(AcceptAnyServer))
             .with_no_client_auth();
         let far = onwards.open("a:1").expect("open");
         let name = "a".try_into().expect("a name");
@@ -261,39 +269,42 @@ async fn whoever_sits_between_joiner_and_member_can_pass_on_nothing() {
         let _ = tokio::io::copy_bidirectional(&mut near, &mut far.expect("TLS")).await;
     });
     let result = join(&net, &"between:1".into(), &token(), &joiner(B)).await;
-    assert_eq!(refusal(result), "the join token's secret is wrong: was it copied whole?");
-    assert_eq!(gate.asked(), []);
+    assert_eq!(
+        rejection_message(result),
+        "the join token's secret is wrong: check that the whole token was copied"
+    );
+    assert_eq!(gate.requests(), []);
     try_join(&net, &token(), B).await.expect("the same without anyone between");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_join_at_a_place_that_isnt_a_node_ends_in_time() {
+async fn join_to_an_address_that_is_not_a_node_times_out() {
     let net = Net::default();
     let error = try_join(&net, &token(), B).await.expect_err("nobody");
-    assert_eq!(error.to_string(), "no node answers at a:1: connection refused");
+    assert_eq!(error.to_string(), "cannot reach a node at a:1: connection refused");
     let mut silent = net.listener("a:1");
     let token = token();
     let (error, _held) = tokio::join!(try_join(&net, &token, B), silent.next());
-    assert_eq!(error.expect_err("silent").to_string(), "no node answers at a:1: no answer within 20s");
+    assert_eq!(error.expect_err("silent").to_string(), "cannot reach a node at a:1: no response within 20s");
     let mut other = net.listener("a:1");
     let speaks = async { other.next().await.write_all(b"HTTP/1.1 400\r\n\r\n").await };
     let (error, _) = tokio::join!(try_join(&net, &token, B), speaks);
-    assert!(error.expect_err("another protocol").to_string().contains("isn't TLS"));
+    assert!(error.expect_err("another protocol").to_string().contains("is not TLS"));
 }
 
 #[tokio::test(start_paused = true)]
 async fn in_a_simulation_joining_needs_the_secret_and_no_certificates() {
     let net = Net::default();
     let gate = TestGate::new(None, &[&token()]);
-    let mut a = Spec::new(&net, A, "a:1");
+    let mut a = MemberSpec::new(&net, A, "a:1");
     a.gate = Some(gate.clone());
     let _a = a.start();
     let plain = Joiner { key: None, channel: Channel::UnprotectedForSimulation, ..joiner(B) };
     let admitted = join(&net, &"a:1".into(), &token(), &plain).await.expect("admitted");
     assert_eq!((admitted.certificate, admitted.authorities.len()), (None, 0));
-    let wrong = Token::of([1; 8], [3; 32]);
+    let wrong = Token::from_random_bytes([1; 8], [3; 32]);
     join(&net, &"a:1".into(), &wrong, &plain).await.expect_err("wrong");
-    assert_eq!(gate.asked().len(), 1);
+    assert_eq!(gate.requests().len(), 1);
 }
 
 /// Dials wherever an address of the tests was bound.
@@ -306,15 +317,15 @@ impl Dial for Loopback {
 }
 
 /// A busy machine may take longer than a connection does.
-async fn patiently(transport: &Transport, request: bytes::Bytes) -> Result<bytes::Bytes, CallError> {
-    let mut answer = Err(CallError::Stopping);
+async fn call_with_retry(transport: &Transport, request: bytes::Bytes) -> Result<bytes::Bytes, CallError> {
+    let mut response = Err(CallError::Stopping);
     for _ in 0..20 {
-        answer = transport.call(A, Service::Raft, request.clone(), 10 * SECOND).await;
-        if !matches!(answer, Err(CallError::Unreachable { .. } | CallError::Deadline { .. })) {
+        response = transport.call(A, Service::Raft, request.clone(), 10 * SECOND).await;
+        if !matches!(response, Err(CallError::Unreachable { .. } | CallError::Deadline { .. })) {
             break;
         }
     }
-    answer
+    response
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -335,26 +346,26 @@ async fn over_real_sockets_a_node_joins_talks_and_learns_that_it_isnt_trusted_an
             book,
         })
     };
-    let (authority, strangers) = (found(&fleet()), found(&fleet()));
+    let (authority, strangers) = (new_authority(&fleet()), new_authority(&fleet()));
     let a = start(A, secured(&authority, &fleet(), A));
     let gate = TestGate::new(Some(&authority), &[&token()]);
     a.listen(Box::new(TcpListen(listener)), echo(), Some(gate.clone()));
 
     // What is refused is heard, though the connection ends at once.
-    let (at, wrong) = ("a:1".into(), Token::of([8; 8], [3; 32]));
+    let (at, wrong) = ("a:1".into(), Token::from_random_bytes([8; 8], [3; 32]));
     let signing = [(*strangers).clone()];
     for _ in 0..9 {
         let trusting = identity(&signing, &[&authority, &strangers], &fleet(), B, now_ms());
         let stranger = start(B, Security::Tls(tls(&trusting)));
-        let error = patiently(&stranger, "x".into()).await.expect_err("a stranger");
-        assert!(error.to_string().contains("doesn't trust the authority"), "{error}");
-        refusal(join(&*dial, &at, &wrong, &joiner(B)).await);
+        let error = call_with_retry(&stranger, "x".into()).await.expect_err("a stranger");
+        assert!(error.to_string().contains("does not trust the authority"), "{error}");
+        rejection_message(join(&*dial, &at, &wrong, &joiner(B)).await);
     }
     join(&*dial, &at, &token(), &joiner(B)).await.expect("admitted");
     let b = start(B, secured(&authority, &fleet(), B));
     let large = bytes::Bytes::from(vec![7; transport::CALL_BYTES_MAX]);
-    let answer = patiently(&b, large.clone()).await.expect("answered");
-    assert_eq!(answer, large);
+    let response = call_with_retry(&b, large.clone()).await.expect("answered");
+    assert_eq!(response, large);
     let calls: Vec<_> =
         (0..30).map(|_| tokio::spawn(b.call(A, Service::Fleet, "x".into(), 10 * SECOND))).collect();
     for call in calls {

@@ -1,4 +1,4 @@
-//! Nodes that talk to each other. What counts allocations is a binary of its own.
+//! Tests of the transport between nodes. The test that counts allocations is a separate binary.
 
 mod calls;
 mod join;

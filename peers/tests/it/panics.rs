@@ -1,4 +1,4 @@
-//! Panics in the transport's tasks, injected through the listener and the dialler.
+//! Tests of panics in the transport's tasks, injected through the listener and the dialler.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use peers::dial::{AcceptFuture, Dial, DialFuture, Listen};
 use peers::{Call, CallError, Security, Service, Transport, transport};
 
-use crate::support::{A, B, Net, SECOND, Spec, book, echo, fleet};
+use crate::support::{A, B, MemberSpec, Net, SECOND, book, echo, fleet};
 
 struct PanickingListener;
 
@@ -27,7 +27,7 @@ impl Dial for PanicsOnce {
 
 #[tokio::test(start_paused = true)]
 async fn a_panic_of_the_listener_is_a_critical_failure() {
-    let member = Spec::new(&Net::default(), A, "a:1").start();
+    let member = MemberSpec::new(&Net::default(), A, "a:1").start();
     member.transport.listen(Box::new(PanickingListener), echo(), None);
     tokio::time::sleep(SECOND).await;
     let failure = member.transport.critical_tasks().failure().expect("a failure");
@@ -37,7 +37,7 @@ async fn a_panic_of_the_listener_is_a_critical_failure() {
 #[tokio::test(start_paused = true)]
 async fn a_member_is_dialled_again_after_a_panic_of_the_connection() {
     let net = Net::default();
-    let _b = Spec::new(&net, B, "b:1").start();
+    let _b = MemberSpec::new(&net, B, "b:1").start();
     let (_book, book) = tokio::sync::watch::channel(Arc::new(book(&[(A, "a:1"), (B, "b:1")])));
     let a = Transport::new(transport::Options {
         node: A,

@@ -1,19 +1,19 @@
-//! What two ends may answer differently: a short list, each with its reason. Everything else of an answer
-//! is compared, as the structures that the protocol crate decodes, its unknown tagged fields included.
+//! The differences that are allowed between the responses of two clusters, each with its reason. All other
+//! fields of the decoded responses are compared, including unknown tagged fields.
 
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::messages::{ProducerId, RequestKind, ResponseKind};
 use kafka_protocol::protocol::StrBytes;
 
-use super::allowed_kafka_3::OF_KAFKA_3;
+use super::allowed_kafka_3::KAFKA_3_ALLOWANCES;
 use super::ids::Ids;
 use super::records;
 
 /// A sequence takes seconds. Times that requests carry are hours away from the clock.
 const NOW_RANGE_MS: std::ops::RangeInclusive<i64> = -300_000..=10_000;
 
-/// What an allowance needs to know of the end that answered.
-pub struct Answering<'a> {
+/// The information that an allowance needs about the request and the cluster that responded.
+pub struct ResponseContext<'a> {
     pub request: &'a RequestKind,
     pub ids: &'a mut Ids,
     pub now_ms: i64,
@@ -29,7 +29,7 @@ pub struct Allowance {
     pub name: &'static str,
     pub reason: &'static str,
     /// Makes the two ends alike.
-    pub(super) apply: fn(&mut ResponseKind, &mut Answering),
+    pub(super) apply: fn(&mut ResponseKind, &mut ResponseContext),
 }
 
 /// In the order that they are applied: ids are told apart by where they come up.
@@ -74,18 +74,18 @@ pub const ALLOWANCES: &[Allowance] = &[
     },
 ];
 
-/// Applies the whole list, and that of Kafka 3 when one of the ends is.
-pub fn alike(mut response: ResponseKind, answering: &mut Answering) -> ResponseKind {
-    let lists = [ALLOWANCES, if answering.kafka_3 { OF_KAFKA_3 } else { &[] }];
+/// Normalizes a response with all allowances, including those for Kafka 3 if one cluster runs that version.
+pub fn normalize(mut response: ResponseKind, context: &mut ResponseContext) -> ResponseKind {
+    let lists = [ALLOWANCES, if context.kafka_3 { KAFKA_3_ALLOWANCES } else { &[] }];
     for allowance in lists.into_iter().flatten() {
-        (allowance.apply)(&mut response, answering);
+        (allowance.apply)(&mut response, context);
     }
     response
 }
 
-fn ids(response: &mut ResponseKind, answering: &mut Answering) {
-    let ids = &mut *answering.ids;
-    let mut producer = |id: &mut ProducerId| id.0 = ids.producer_mark(id.0);
+fn ids(response: &mut ResponseKind, context: &mut ResponseContext) {
+    let ids = &mut *context.ids;
+    let mut producer = |id: &mut ProducerId| id.0 = ids.producer_placeholder(id.0);
     match response {
         ResponseKind::InitProducerId(response) => producer(&mut response.producer_id),
         ResponseKind::EndTxn(response) => producer(&mut response.producer_id),
@@ -99,33 +99,45 @@ fn ids(response: &mut ResponseKind, answering: &mut Answering) {
             response.transaction_states.iter_mut().for_each(|state| producer(&mut state.producer_id));
         }
         ResponseKind::Metadata(response) => {
-            response.topics.iter_mut().for_each(|topic| topic.topic_id = ids.topic_mark(topic.topic_id));
+            response
+                .topics
+                .iter_mut()
+                .for_each(|topic| topic.topic_id = ids.topic_placeholder(topic.topic_id));
             // Of those that aren't there only the ids are told.
             response.topics.sort_by(|a, b| (&a.name, a.topic_id).cmp(&(&b.name, b.topic_id)));
         }
         ResponseKind::Produce(response) => {
-            response.responses.iter_mut().for_each(|topic| topic.topic_id = ids.topic_mark(topic.topic_id));
+            response
+                .responses
+                .iter_mut()
+                .for_each(|topic| topic.topic_id = ids.topic_placeholder(topic.topic_id));
             response.responses.sort_by(|a, b| (&a.name, a.topic_id).cmp(&(&b.name, b.topic_id)));
         }
         ResponseKind::CreateTopics(response) => {
-            response.topics.iter_mut().for_each(|topic| topic.topic_id = ids.topic_mark(topic.topic_id));
+            response
+                .topics
+                .iter_mut()
+                .for_each(|topic| topic.topic_id = ids.topic_placeholder(topic.topic_id));
         }
         ResponseKind::DeleteTopics(response) => {
-            response.responses.iter_mut().for_each(|topic| topic.topic_id = ids.topic_mark(topic.topic_id));
+            response
+                .responses
+                .iter_mut()
+                .for_each(|topic| topic.topic_id = ids.topic_placeholder(topic.topic_id));
         }
         ResponseKind::Fetch(response) => {
-            response.session_id = ids.session_mark(response.session_id);
+            response.session_id = ids.session_placeholder(response.session_id);
             for topic in &mut response.responses {
-                topic.topic_id = ids.topic_mark(topic.topic_id);
+                topic.topic_id = ids.topic_placeholder(topic.topic_id);
                 for partition in &mut topic.partitions {
                     for aborted in partition.aborted_transactions.iter_mut().flatten() {
-                        aborted.producer_id = ProducerId(ids.producer_mark(aborted.producer_id.0));
+                        aborted.producer_id = ProducerId(ids.producer_placeholder(aborted.producer_id.0));
                     }
                 }
             }
         }
         ResponseKind::JoinGroup(response) => {
-            let member = |text: &mut StrBytes| *text = StrBytes::from_string(ids.member_mark(text));
+            let member = |text: &mut StrBytes| *text = StrBytes::from_string(ids.member_placeholder(text));
             let own = [&mut response.member_id, &mut response.leader];
             own.into_iter()
                 .chain(response.members.iter_mut().map(|member| &mut member.member_id))
@@ -134,12 +146,16 @@ fn ids(response: &mut ResponseKind, answering: &mut Answering) {
         }
         ResponseKind::LeaveGroup(response) => {
             let rows = response.members.iter_mut();
-            rows.for_each(|row| row.member_id = StrBytes::from_string(ids.member_mark(&row.member_id)));
+            rows.for_each(|row| {
+                row.member_id = StrBytes::from_string(ids.member_placeholder(&row.member_id))
+            });
         }
         ResponseKind::DescribeGroups(response) => {
             for members in response.groups.iter_mut().map(|group| &mut group.members) {
                 let rows = members.iter_mut();
-                rows.for_each(|row| row.member_id = StrBytes::from_string(ids.member_mark(&row.member_id)));
+                rows.for_each(|row| {
+                    row.member_id = StrBytes::from_string(ids.member_placeholder(&row.member_id))
+                });
                 members.sort_by(|a, b| a.member_id.cmp(&b.member_id));
             }
         }
@@ -151,7 +167,7 @@ fn ids(response: &mut ResponseKind, answering: &mut Answering) {
     }
 }
 
-fn addresses(response: &mut ResponseKind, _: &mut Answering) {
+fn addresses(response: &mut ResponseKind, _: &mut ResponseContext) {
     let place = |host: &mut StrBytes, port: &mut i32| {
         if !host.is_empty() {
             (*host, *port) = (StrBytes::from_static_str("host"), 9092);
@@ -177,8 +193,8 @@ fn addresses(response: &mut ResponseKind, _: &mut Answering) {
     }
 }
 
-fn wall_clock(response: &mut ResponseKind, answering: &mut Answering) {
-    let now_ms = answering.now_ms;
+fn wall_clock(response: &mut ResponseKind, context: &mut ResponseContext) {
+    let now_ms = context.now_ms;
     let is_now = |time: i64| NOW_RANGE_MS.contains(&time.saturating_sub(now_ms));
     let clock = |time: &mut i64| {
         if is_now(*time) {
@@ -205,14 +221,15 @@ fn wall_clock(response: &mut ResponseKind, answering: &mut Answering) {
         ResponseKind::Fetch(response) => {
             let rows = response.responses.iter_mut().flat_map(|topic| &mut topic.partitions);
             for records in rows.filter_map(|row| row.records.as_mut()) {
-                *records = records::marked(records, |id| answering.ids.producer_mark(id), is_now);
+                *records =
+                    records::with_placeholders(records, |id| context.ids.producer_placeholder(id), is_now);
             }
         }
         _ => {}
     }
 }
 
-fn texts(response: &mut ResponseKind, _: &mut Answering) {
+fn texts(response: &mut ResponseKind, _: &mut ResponseContext) {
     let text = |message: &mut Option<StrBytes>| {
         if message.as_ref().is_some_and(|message| !message.is_empty()) {
             *message = Some(StrBytes::from_static_str("text"));
@@ -255,7 +272,7 @@ fn texts(response: &mut ResponseKind, _: &mut Answering) {
     }
 }
 
-fn order(response: &mut ResponseKind, _: &mut Answering) {
+fn order(response: &mut ResponseKind, _: &mut ResponseContext) {
     match response {
         ResponseKind::Produce(response) => {
             response.responses.sort_by(|a, b| a.name.cmp(&b.name));
@@ -353,19 +370,19 @@ fn order_of_groups(response: &mut ResponseKind) {
     }
 }
 
-fn other_topics(response: &mut ResponseKind, answering: &mut Answering) {
+fn other_topics(response: &mut ResponseKind, context: &mut ResponseContext) {
     if let ResponseKind::ListGroups(response) = response {
-        response.groups.retain(|group| group.group_id.starts_with(answering.prefix));
+        response.groups.retain(|group| group.group_id.starts_with(context.prefix));
     }
     if let ResponseKind::Metadata(response) = response {
-        let own = |name: &str| name.starts_with(answering.prefix);
+        let own = |name: &str| name.starts_with(context.prefix);
         let named =
             |topic: &MetadataResponseTopic| topic.name.as_ref().filter(|name| !name.is_empty()).cloned();
         response.topics.retain(|topic| named(topic).is_none_or(|name| own(&name)));
     }
 }
 
-fn versions(response: &mut ResponseKind, _: &mut Answering) {
+fn versions(response: &mut ResponseKind, _: &mut ResponseContext) {
     if let ResponseKind::ApiVersions(response) = response {
         response.api_keys.clear();
         response.supported_features.clear();

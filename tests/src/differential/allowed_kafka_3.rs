@@ -1,15 +1,15 @@
-//! Where Kafka 3.9 itself answers otherwise than Kafka 4, which the embedded cluster follows: what may
-//! differ when one of the ends is of that version.
+//! The additional differences that are allowed when one cluster runs Kafka 3.9. The embedded cluster follows
+//! Kafka 4.
 
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::describe_groups_response::DescribedGroup;
 use kafka_protocol::messages::{RequestKind, ResponseKind};
 use kafka_protocol::protocol::StrBytes;
 
-use super::allowed::{Allowance, Answering};
+use super::allowed::{Allowance, ResponseContext};
 use super::connection::Call;
 
-pub const OF_KAFKA_3: &[Allowance] = &[
+pub const KAFKA_3_ALLOWANCES: &[Allowance] = &[
     Allowance {
         name: "configs",
         reason: "Kafka 4 has topic configs that 3.9 lacks, and the other way round; what \
@@ -21,13 +21,13 @@ pub const OF_KAFKA_3: &[Allowance] = &[
         name: "asked for twice",
         reason: "ListOffsets refuses a partition that is asked for twice: Kafka 3.9 in as many rows, Kafka \
                  4 in one",
-        apply: asked_for_twice,
+        apply: requested_twice,
     },
     Allowance {
         name: "strangers' commits",
         reason: "a commit by nobody's member or to a group that isn't there: ILLEGAL_GENERATION from the \
                  group coordinator of Kafka 3.9, UNKNOWN_MEMBER_ID or GROUP_ID_NOT_FOUND from that of Kafka 4",
-        apply: strangers_commits,
+        apply: commits_by_unknown_members,
     },
     Allowance {
         name: "empty groups",
@@ -81,12 +81,13 @@ const CHANGED_CONFIGS: &[&str] = &[
     "remote.copy.lag.ms",
 ];
 const MIN_IN_SYNC: &str = "min.insync.replicas";
-const TOLD_OTHERWISE: &[&str] = &[MIN_IN_SYNC, "flush.ms", "retention.ms", "segment.jitter.ms", "segment.ms"];
+const REPORTED_DIFFERENTLY: &[&str] =
+    &[MIN_IN_SYNC, "flush.ms", "retention.ms", "segment.jitter.ms", "segment.ms"];
 const DYNAMIC_TOPIC_CONFIG: i8 = 1;
 /// `DESCRIBE_CONFIGS` and `ALTER_CONFIGS`, as bits.
 const OPERATIONS_ON_CONFIGS: i32 = 1 << 10 | 1 << 11;
 
-fn configs_of_kafka_3(response: &mut ResponseKind, _: &mut Answering) {
+fn configs_of_kafka_3(response: &mut ResponseKind, _: &mut ResponseContext) {
     let source = |name: &str, source: &mut i8| {
         if name == MIN_IN_SYNC && *source != DYNAMIC_TOPIC_CONFIG {
             *source = 0;
@@ -104,7 +105,7 @@ fn configs_of_kafka_3(response: &mut ResponseKind, _: &mut Answering) {
                 row.configs.retain(|config| !CHANGED_CONFIGS.contains(&config.name.as_str()));
                 for config in &mut row.configs {
                     source(&config.name, &mut config.config_source);
-                    if TOLD_OTHERWISE.contains(&config.name.as_str()) {
+                    if REPORTED_DIFFERENTLY.contains(&config.name.as_str()) {
                         config.synonyms.clear();
                     }
                 }
@@ -114,13 +115,13 @@ fn configs_of_kafka_3(response: &mut ResponseKind, _: &mut Answering) {
     }
 }
 
-fn asked_for_twice(response: &mut ResponseKind, _: &mut Answering) {
+fn requested_twice(response: &mut ResponseKind, _: &mut ResponseContext) {
     if let ResponseKind::ListOffsets(response) = response {
         response.topics.iter_mut().for_each(|topic| topic.partitions.dedup());
     }
 }
 
-fn strangers_commits(response: &mut ResponseKind, _: &mut Answering) {
+fn commits_by_unknown_members(response: &mut ResponseKind, _: &mut ResponseContext) {
     let strange = [Code::GroupIdNotFound, Code::UnknownMemberId].map(|code| code.code());
     let refused = |code: &mut i16| {
         if strange.contains(code) {
@@ -140,13 +141,13 @@ fn strangers_commits(response: &mut ResponseKind, _: &mut Answering) {
     }
 }
 
-/// Whether Kafka 3.9 may forget groups without members over `call`, and with them their generation and who
-/// was given an id, which shows later on.
+/// Returns whether `call` may make Kafka 3.9 drop groups without members. Their generations and pending
+/// member ids are lost too, which affects later responses.
 pub(super) fn forgets_groups(call: &Call) -> bool {
     matches!(&call.request, RequestKind::DeleteTopics(_) | RequestKind::OffsetDelete(_))
 }
 
-fn empty_groups(response: &mut ResponseKind, _: &mut Answering) {
+fn empty_groups(response: &mut ResponseKind, _: &mut ResponseContext) {
     let found = |code: &mut i16| {
         if *code == Code::GroupIdNotFound.code() {
             *code = 0;
@@ -180,21 +181,21 @@ fn empty_groups(response: &mut ResponseKind, _: &mut Answering) {
     }
 }
 
-fn assignments_of_kafka_3(response: &mut ResponseKind, _: &mut Answering) {
+fn assignments_of_kafka_3(response: &mut ResponseKind, _: &mut ResponseContext) {
     if let ResponseKind::DescribeGroups(response) = response {
         let moving = response.groups.iter_mut().filter(|group| group.group_state.as_str() != "Stable");
         moving.flat_map(|group| &mut group.members).for_each(|member| member.member_assignment.clear());
     }
 }
 
-fn operations_of_kafka_3(response: &mut ResponseKind, _: &mut Answering) {
+fn operations_of_kafka_3(response: &mut ResponseKind, _: &mut ResponseContext) {
     if let ResponseKind::DescribeGroups(response) = response {
-        let told = response.groups.iter_mut().filter(|group| group.authorized_operations >= 0);
-        told.for_each(|group| group.authorized_operations &= !OPERATIONS_ON_CONFIGS);
+        let with_operations = response.groups.iter_mut().filter(|group| group.authorized_operations >= 0);
+        with_operations.for_each(|group| group.authorized_operations &= !OPERATIONS_ON_CONFIGS);
     }
 }
 
-fn old_epochs(response: &mut ResponseKind, answering: &mut Answering) {
+fn old_epochs(response: &mut ResponseKind, answering: &mut ResponseContext) {
     let (ResponseKind::Produce(response), RequestKind::Produce(request)) = (response, answering.request)
     else {
         return;
@@ -216,7 +217,7 @@ fn old_epochs(response: &mut ResponseKind, answering: &mut Answering) {
     }
 }
 
-fn offsets_of_old_epochs(response: &mut ResponseKind, answering: &mut Answering) {
+fn offsets_of_old_epochs(response: &mut ResponseKind, answering: &mut ResponseContext) {
     let ResponseKind::TxnOffsetCommit(response) = response else { return };
     let of_groups = [Code::IllegalGeneration, Code::UnknownMemberId, Code::FencedInstanceId];
     for row in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
@@ -228,7 +229,7 @@ fn offsets_of_old_epochs(response: &mut ResponseKind, answering: &mut Answering)
 
 const UNKNOWN: i64 = -1;
 
-fn deleted_stable_offsets(response: &mut ResponseKind, _: &mut Answering) {
+fn deleted_stable_offsets(response: &mut ResponseKind, _: &mut ResponseContext) {
     if let ResponseKind::Fetch(response) = response {
         for row in response.responses.iter_mut().flat_map(|topic| &mut topic.partitions) {
             if row.log_start_offset < 0 {

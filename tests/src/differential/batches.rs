@@ -1,4 +1,4 @@
-//! Record batches as clients write them, and spoiled ones.
+//! Builds valid and deliberately corrupt record batches.
 
 use std::io::Write;
 
@@ -36,12 +36,12 @@ pub struct Batch {
     pub base_sequence: i32,
     pub count: i32,
     pub records: Vec<Record>,
-    pub spoils: Vec<Spoil>,
+    pub corruptions: Vec<Corruption>,
 }
 
 /// What is wrong with a batch beyond its fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Spoil {
+pub enum Corruption {
     Checksum,
     /// The length says more than there is.
     TooLong,
@@ -50,11 +50,11 @@ pub enum Spoil {
     /// The compressed records aren't what the codec writes.
     Payload,
     /// Another batch follows.
-    Twice,
+    SecondBatch,
     /// The beginning of another batch follows.
-    TwiceCut(usize),
+    TruncatedSecondBatch(usize),
     /// Only the beginning is there.
-    Cut(usize),
+    Truncated(usize),
 }
 
 impl Batch {
@@ -75,18 +75,18 @@ impl Batch {
             base_sequence: -1,
             count,
             records,
-            spoils: Vec::new(),
+            corruptions: Vec::new(),
         }
     }
 
     pub fn encode(&self) -> Bytes {
         let one = self.encode_one();
         let mut out = one.clone();
-        for spoil in &self.spoils {
+        for spoil in &self.corruptions {
             match spoil {
-                Spoil::Twice => out.extend(&one),
-                Spoil::TwiceCut(bytes) => out.extend(&one[..(*bytes).min(one.len() - 1)]),
-                Spoil::Cut(bytes) => out.truncate((*bytes).min(one.len() - 1)),
+                Corruption::SecondBatch => out.extend(&one),
+                Corruption::TruncatedSecondBatch(bytes) => out.extend(&one[..(*bytes).min(one.len() - 1)]),
+                Corruption::Truncated(bytes) => out.truncate((*bytes).min(one.len() - 1)),
                 _ => {}
             }
         }
@@ -94,19 +94,19 @@ impl Batch {
     }
 
     fn encode_one(&self) -> Vec<u8> {
-        let spoiled = |spoil: Spoil| self.spoils.contains(&spoil);
+        let spoiled = |spoil: Corruption| self.corruptions.contains(&spoil);
         let mut payload: Vec<u8> = self.records.iter().flat_map(record).collect();
-        if spoiled(Spoil::Trailing) {
+        if spoiled(Corruption::Trailing) {
             payload.extend([0, 0, 0]);
         }
         let mut payload = compress(self.codec, payload);
-        if spoiled(Spoil::Payload) {
-            let from = self.length_in_front(&payload);
+        if spoiled(Corruption::Payload) {
+            let from = self.length_prefix_bytes(&payload);
             payload[from..].iter_mut().for_each(|byte| *byte = byte.wrapping_mul(7).wrapping_add(3));
         }
         let mut out = Vec::new();
         out.extend(self.base_offset.to_be_bytes());
-        let length = 49 + payload.len() as i32 + if spoiled(Spoil::TooLong) { 10 } else { 0 };
+        let length = 49 + payload.len() as i32 + if spoiled(Corruption::TooLong) { 10 } else { 0 };
         out.extend(length.to_be_bytes());
         out.extend(self.leader_epoch.to_be_bytes());
         out.extend(self.magic.to_be_bytes());
@@ -120,14 +120,14 @@ impl Batch {
         out.extend(self.base_sequence.to_be_bytes());
         out.extend(self.count.to_be_bytes());
         out.extend(payload);
-        let crc = crc32c::crc32c(&out[CHECKED_FROM..]) ^ u32::from(spoiled(Spoil::Checksum));
+        let crc = crc32c::crc32c(&out[CHECKED_FROM..]) ^ u32::from(spoiled(Corruption::Checksum));
         out[17..21].copy_from_slice(&crc.to_be_bytes());
         out
     }
 
     /// How many bytes tell what snappy unfolds to. They stay: Kafka makes room for whatever they say, and
     /// ends when its heap is smaller.
-    fn length_in_front(&self, payload: &[u8]) -> usize {
+    fn length_prefix_bytes(&self, payload: &[u8]) -> usize {
         let last = |byte: &u8| byte & 0x80 == 0;
         if self.codec == SNAPPY { payload.iter().position(last).map_or(0, |at| at + 1) } else { 0 }
     }

@@ -1,6 +1,5 @@
-//! One connection to one broker, for any request that the protocol crate can write. Like
-//! [`wire::Connection`](crate::wire::Connection) it blocks and has time limits; unlike it a connection
-//! that the broker ends is an answer, and it connects anew afterwards.
+//! A blocking connection with timeouts that can send any request of the protocol crate. If the broker closes
+//! the connection, that counts as the outcome of the request, and the next request reconnects.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -15,7 +14,7 @@ use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
 
 const CLIENT_ID: &str = "lockstep-differential";
 /// Nothing that is asked may wait longer than a second; a busy machine takes the rest.
-const ANSWER_LIMIT: Duration = Duration::from_secs(30);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A request as both ends get it.
 #[derive(Clone, Debug)]
@@ -27,10 +26,10 @@ pub struct Call {
 
 /// What a broker does with a request.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Answer {
+pub enum CallOutcome {
     Response(Box<ResponseKind>),
     /// None, as a request with `acks=0` asks for.
-    Silence,
+    NoResponse,
     /// It ends the connection.
     Closed,
     /// Bytes that aren't a response of this version.
@@ -50,15 +49,15 @@ impl Connection {
     }
 
     /// Sends `call` and waits for what comes of it.
-    pub fn ask(&mut self, call: &Call) -> Result<Answer> {
-        let asked = self.exchange(call);
-        if asked.is_err() {
+    pub fn call(&mut self, call: &Call) -> Result<CallOutcome> {
+        let result = self.exchange(call);
+        if result.is_err() {
             self.stream = None;
         }
-        asked.with_context(|| format!("{:?} version {} to {}", call.api, call.version, self.address))
+        result.with_context(|| format!("{:?} version {} to {}", call.api, call.version, self.address))
     }
 
-    fn exchange(&mut self, call: &Call) -> Result<Answer> {
+    fn exchange(&mut self, call: &Call) -> Result<CallOutcome> {
         let sent = self.send(call.api, call.version, &call.request)?;
         self.outcome(call, sent)
     }
@@ -77,7 +76,7 @@ impl Connection {
     }
 
     /// What comes of a call that was posted.
-    pub fn take(&mut self, call: &Call) -> Result<Answer> {
+    pub fn take(&mut self, call: &Call) -> Result<CallOutcome> {
         let taken = self.outcome(call, true);
         if taken.is_err() {
             self.stream = None;
@@ -85,7 +84,7 @@ impl Connection {
         taken.with_context(|| format!("{:?} version {}, posted to {}", call.api, call.version, self.address))
     }
 
-    fn outcome(&mut self, call: &Call, mut sent: bool) -> Result<Answer> {
+    fn outcome(&mut self, call: &Call, mut sent: bool) -> Result<CallOutcome> {
         let silent = matches!(&call.request, RequestKind::Produce(produce) if produce.acks == 0);
         if silent && sent {
             // A broker handles the requests of a connection one by one: when the next one is answered,
@@ -96,19 +95,19 @@ impl Connection {
         let frame = if sent { self.receive()? } else { None };
         let Some(mut frame) = frame else {
             self.stream = None;
-            return Ok(Answer::Closed);
+            return Ok(CallOutcome::Closed);
         };
         ensure!(frame.len() >= 4, "an answer of {} bytes", frame.len());
         let answered = (&frame[..4]).get_i32();
         ensure!(answered == self.correlation, "answer {answered} to request {}", self.correlation);
         if silent {
-            return Ok(Answer::Silence);
+            return Ok(CallOutcome::NoResponse);
         }
         let whole = frame.clone();
         Ok(match decode(call.api, call.version, &mut frame) {
-            Ok(response) if frame.is_empty() => Answer::Response(Box::new(response)),
-            Ok(_) => Answer::Unreadable(format!("{} bytes behind its end of {whole:?}", frame.len())),
-            Err(error) => Answer::Unreadable(format!("{error:#}: {whole:?}")),
+            Ok(response) if frame.is_empty() => CallOutcome::Response(Box::new(response)),
+            Ok(_) => CallOutcome::Unreadable(format!("{} bytes behind its end of {whole:?}", frame.len())),
+            Err(error) => CallOutcome::Unreadable(format!("{error:#}: {whole:?}")),
         })
     }
 
@@ -131,7 +130,7 @@ impl Connection {
         };
         match stream.write_all(&frame) {
             Ok(()) => Ok(true),
-            Err(error) if is_end(error.kind()) => Ok(false),
+            Err(error) if is_disconnect(error.kind()) => Ok(false),
             Err(error) => Err(error).context("send"),
         }
     }
@@ -151,10 +150,10 @@ impl Connection {
 }
 
 fn connect(address: SocketAddr) -> Result<TcpStream> {
-    let stream = TcpStream::connect_timeout(&address, ANSWER_LIMIT).context("connect")?;
+    let stream = TcpStream::connect_timeout(&address, RESPONSE_TIMEOUT).context("connect")?;
     stream.set_nodelay(true).context("set TCP_NODELAY")?;
-    stream.set_read_timeout(Some(ANSWER_LIMIT)).context("set the read timeout")?;
-    stream.set_write_timeout(Some(ANSWER_LIMIT)).context("set the write timeout")?;
+    stream.set_read_timeout(Some(RESPONSE_TIMEOUT)).context("set the read timeout")?;
+    stream.set_write_timeout(Some(RESPONSE_TIMEOUT)).context("set the write timeout")?;
     Ok(stream)
 }
 
@@ -163,14 +162,14 @@ fn decode(api: ApiKey, version: i16, frame: &mut Bytes) -> Result<ResponseKind> 
     ResponseKind::decode(api, frame, version)
 }
 
-fn is_end(kind: ErrorKind) -> bool {
+fn is_disconnect(kind: ErrorKind) -> bool {
     matches!(kind, ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe)
 }
 
 fn read_or_end(stream: &mut TcpStream, into: &mut [u8]) -> Result<bool> {
     match stream.read_exact(into) {
         Ok(()) => Ok(true),
-        Err(error) if is_end(error.kind()) => Ok(false),
+        Err(error) if is_disconnect(error.kind()) => Ok(false),
         Err(error) => Err(error).context("receive"),
     }
 }

@@ -1,4 +1,4 @@
-//! The way out: a request's marks become an end's own ids.
+//! Replaces the placeholders in a request with one cluster's own ids.
 
 use kafka_protocol::messages::{ProducerId, RequestKind};
 use kafka_protocol::protocol::StrBytes;
@@ -6,7 +6,6 @@ use kafka_protocol::protocol::StrBytes;
 use super::ids::Ids;
 use super::records;
 
-/// Puts an end's own ids in place of a request's marks.
 pub fn localise(request: &mut RequestKind, ids: &Ids) {
     let producer = |id: &mut ProducerId| id.0 = ids.producer(id.0);
     let member = |text: &mut StrBytes| *text = StrBytes::from_string(ids.member(text));

@@ -1,5 +1,5 @@
-//! What a sequence knows of a group's members: enough to draw what they send, and never a join or a sync
-//! that waits for another one which isn't drawn with it.
+//! Tracks the members of a group during a sequence. The generator uses this state to avoid a JoinGroup or
+//! SyncGroup request that would wait for a request that is never sent.
 
 use kafka_protocol::error::ResponseError as Code;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol as Protocol;
@@ -39,7 +39,7 @@ pub struct Membership {
 
 impl Membership {
     /// The leader first.
-    pub fn in_rank(&self) -> Vec<&Member> {
+    pub fn leader_first(&self) -> Vec<&Member> {
         let (mut ranked, followers): (Vec<&Member>, Vec<&Member>) =
             self.members.iter().partition(|member| member.id == self.leader);
         ranked.extend(followers);

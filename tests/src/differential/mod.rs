@@ -1,23 +1,23 @@
-//! The embedded cluster against real Kafka: sequences of requests, drawn from a seed, go to both ends in
-//! the same order, and what comes back is compared field by field but for a short [list](allowed) of what
-//! may differ, and another of what Kafka 3.9 does [otherwise](allowed_kafka_3) than Kafka 4. Where the two
-//! ends differ, Kafka is right and `broker/` is mended.
+//! Differential testing of the embedded cluster against real Kafka. A sequence of requests is generated from
+//! a seed and sent to both clusters in the same order. The responses are compared field by field, except for
+//! the [allowed differences](allowed) and the [differences of Kafka 3.9](allowed_kafka_3). If the responses
+//! differ, Kafka is right and the embedded broker must be fixed.
 //!
-//! Only here may the harness use the protocol crate that the product uses too: it writes and reads
-//! structures, and judges nothing.
+//! This is the only part of the harness that may use the same protocol crate as Lockstep. The crate only
+//! encodes and decodes messages here.
 
 pub mod allowed;
 pub mod allowed_kafka_3;
 mod batches;
 mod connection;
-mod draw;
-mod ends;
+mod endpoints;
+mod generate;
 mod ids;
 mod localise;
 mod members;
+mod model;
 mod recording;
 mod records;
-mod world;
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -28,13 +28,13 @@ use kafka_protocol::messages::ApiKey;
 use rand::SeedableRng;
 use rand::rngs::StdRng;
 
-use allowed::Answering;
-use connection::{Answer, Call};
-pub use draw::Versions;
-pub use ends::{Embedded, End, Real};
+use allowed::ResponseContext;
+use connection::{Call, CallOutcome};
+pub use endpoints::{EmbeddedEndpoint, Endpoint, RealEndpoint};
+pub use generate::Versions;
 use ids::Ids;
-pub use recording::{Recorded, Recorder};
-use world::World;
+use model::ClusterModel;
+pub use recording::{Recorder, Replayer};
 
 pub const REQUESTS: usize = 50;
 /// What of a request is printed: batches of a megabyte say nothing.
@@ -72,10 +72,10 @@ impl Sequence {
     }
 }
 
-/// What both ends speak of what is drawn.
+/// Returns the versions that both clusters support, for the APIs that sequences use.
 pub fn common(reference: &Versions, subject: &Versions) -> Versions {
     let mut common = BTreeMap::new();
-    for api in draw::kinds() {
+    for api in generate::kinds() {
         let (Some(here), Some(there)) = (reference.get(&(api as i16)), subject.get(&(api as i16))) else {
             continue;
         };
@@ -88,41 +88,43 @@ pub fn common(reference: &Versions, subject: &Versions) -> Versions {
     common
 }
 
-/// Kinds that are drawn when both ends speak them, and `versions` lacks.
-pub fn unspoken(versions: &Versions) -> Vec<ApiKey> {
-    draw::kinds().filter(|api| !versions.contains_key(&(*api as i16))).collect()
+/// Returns the APIs that sequences use and that `versions` lacks.
+pub fn unsupported_apis(versions: &Versions) -> Vec<ApiKey> {
+    generate::kinds().filter(|api| !versions.contains_key(&(*api as i16))).collect()
 }
 
-/// Plays one sequence; without a subject only the reference hears it. The error of a difference holds all
-/// that is needed to look into it.
+/// Runs one sequence. Without a subject, only the reference receives the requests. If the responses differ,
+/// the error has all the details needed to investigate.
 pub fn play(
     sequence: Sequence,
     versions: &Versions,
-    reference: &mut dyn End,
-    mut subject: Option<&mut dyn End>,
+    reference: &mut dyn Endpoint,
+    mut subject: Option<&mut dyn Endpoint>,
 ) -> Result<()> {
     let kafka_3 = reference.name().contains(" 3.");
-    let mut world = World::new(sequence.prefix(), reference.now_ms(), kafka_3);
+    let mut world = ClusterModel::new(sequence.prefix(), reference.now_ms(), kafka_3);
     let mut rng = sequence.rng();
     let (mut known_here, mut known_there) = (Ids::default(), Ids::default());
     for number in 0..REQUESTS {
-        let calls = draw::draw(&mut world, &mut rng, versions, number);
+        let calls = generate::next_calls(&mut world, &mut rng, versions, number);
         let place = |call: &Call| {
             let Sequence { seed, number: sequence, .. } = sequence;
             format!("sequence {sequence} of seed {seed}, request {number}: {}", printed(&call.request))
         };
         let whole = || calls.iter().map(place).collect::<Vec<_>>().join("\nand ");
-        let expected = ask(reference, &calls, &mut known_here, &world, kafka_3).with_context(whole)?;
+        let expected =
+            call_endpoint(reference, &calls, &mut known_here, &world, kafka_3).with_context(whole)?;
         if sequence.traced {
             for (call, expected) in calls.iter().zip(&expected) {
                 eprintln!("{}: version {}\n  {}", place(call), call.version, printed(expected));
             }
         }
         if let Some(subject) = &mut subject {
-            let found = ask(*subject, &calls, &mut known_there, &world, kafka_3).with_context(whole)?;
+            let found =
+                call_endpoint(*subject, &calls, &mut known_there, &world, kafka_3).with_context(whole)?;
             let mut both = calls.iter().zip(expected.iter().zip(&found));
             if let Some((call, (expected, found))) = both.find(|(_, (expected, found))| expected != found) {
-                reference.leave(&world)?;
+                reference.clean_up(&world)?;
                 bail!("{}", report(&whole(), call, expected, found, [reference.name(), subject.name()]));
             }
         }
@@ -137,41 +139,41 @@ pub fn play(
         }
         if kafka_3 && calls.iter().any(allowed_kafka_3::forgets_groups) {
             let call = world.deletes_empty_groups();
-            reference.ask(std::slice::from_ref(&call)).with_context(whole)?;
+            reference.call_all(std::slice::from_ref(&call)).with_context(whole)?;
             if let Some(subject) = &mut subject {
-                subject.ask(std::slice::from_ref(&call)).with_context(whole)?;
+                subject.call_all(std::slice::from_ref(&call)).with_context(whole)?;
             }
         }
     }
-    reference.leave(&world)
+    reference.clean_up(&world)
 }
 
-fn ask(
-    end: &mut dyn End,
+fn call_endpoint(
+    end: &mut dyn Endpoint,
     calls: &[Call],
     ids: &mut Ids,
-    world: &World,
+    world: &ClusterModel,
     kafka_3: bool,
-) -> Result<Vec<Answer>> {
+) -> Result<Vec<CallOutcome>> {
     let own = calls.iter().cloned().map(|mut call| {
         localise::localise(&mut call.request, ids);
         call
     });
-    let answers = end.ask(&own.collect::<Vec<_>>())?;
+    let answers = end.call_all(&own.collect::<Vec<_>>())?;
     let now_ms = end.now_ms();
     let alike = answers.into_iter().zip(calls).map(|(answer, call)| match answer {
-        Answer::Response(response) => {
+        CallOutcome::Response(response) => {
             let (request, prefix) = (&call.request, &*world.prefix);
-            let old_epoch = world.is_of_old_epoch(request);
-            let mut answering = Answering { request, ids, now_ms, prefix, kafka_3, old_epoch };
-            Answer::Response(Box::new(allowed::alike(*response, &mut answering)))
+            let old_epoch = world.has_old_epoch(request);
+            let mut answering = ResponseContext { request, ids, now_ms, prefix, kafka_3, old_epoch };
+            CallOutcome::Response(Box::new(allowed::normalize(*response, &mut answering)))
         }
         other => other,
     });
     Ok(alike.collect())
 }
 
-fn report(place: &str, call: &Call, expected: &Answer, found: &Answer, names: [&str; 2]) -> String {
+fn report(place: &str, call: &Call, expected: &CallOutcome, found: &CallOutcome, names: [&str; 2]) -> String {
     let mut out = format!("{place}: {:?} version {}\n", call.api, call.version);
     let _ = writeln!(out, "{}: {}", names[0], printed(expected));
     let _ = writeln!(out, "{}: {}", names[1], printed(found));
@@ -222,9 +224,9 @@ fn printed(what: &impl Debug) -> String {
     }
 }
 
-/// Fails when a kind that should be compared isn't spoken by one end.
-pub fn all_spoken(versions: &Versions) -> Result<()> {
-    let missing = unspoken(versions);
+/// Fails if one cluster does not support an API that should be compared.
+pub fn check_all_supported(versions: &Versions) -> Result<()> {
+    let missing = unsupported_apis(versions);
     ensure!(missing.is_empty(), "not spoken by both ends: {missing:?}");
     Ok(())
 }

@@ -1,4 +1,5 @@
-//! Answers of a real broker, kept in a file, so that a difference can be looked into without one.
+//! Records the responses of a real broker in a file and replays them, so that a difference can be
+//! investigated without a broker.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,10 +9,10 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::ResponseKind;
 
 use super::Sequence;
-use super::connection::{Answer, Call};
-use super::draw::Versions;
-use super::ends::End;
-use super::world::World;
+use super::connection::{Call, CallOutcome};
+use super::endpoints::Endpoint;
+use super::generate::Versions;
+use super::model::ClusterModel;
 
 const RESPONSE: u8 = 0;
 const SILENCE: u8 = 1;
@@ -25,14 +26,14 @@ pub fn path(directory: &Path, end: &str, sequence: Sequence) -> PathBuf {
 
 /// Writes down what another end answers.
 pub struct Recorder<'a> {
-    end: &'a mut dyn End,
+    end: &'a mut dyn Endpoint,
     started_ms: i64,
     path: PathBuf,
     out: BytesMut,
 }
 
 impl<'a> Recorder<'a> {
-    pub fn new(end: &'a mut dyn End, directory: &Path, sequence: Sequence) -> Result<Recorder<'a>> {
+    pub fn new(end: &'a mut dyn Endpoint, directory: &Path, sequence: Sequence) -> Result<Recorder<'a>> {
         let versions = end.versions()?;
         let mut out = BytesMut::new();
         let started_ms = end.now_ms();
@@ -47,16 +48,16 @@ impl<'a> Recorder<'a> {
         Ok(Recorder { end, started_ms, path, out })
     }
 
-    fn write(&mut self, call: &Call, answer: &Answer) -> Result<()> {
+    fn write(&mut self, call: &Call, answer: &CallOutcome) -> Result<()> {
         let mut body = BytesMut::new();
         let kind = match answer {
-            Answer::Response(response) => {
+            CallOutcome::Response(response) => {
                 response.encode(&mut body, call.version)?;
                 RESPONSE
             }
-            Answer::Silence => SILENCE,
-            Answer::Closed => CLOSED,
-            Answer::Unreadable(why) => {
+            CallOutcome::NoResponse => SILENCE,
+            CallOutcome::Closed => CLOSED,
+            CallOutcome::Unreadable(why) => {
                 body.extend_from_slice(why.as_bytes());
                 UNREADABLE
             }
@@ -68,7 +69,7 @@ impl<'a> Recorder<'a> {
     }
 }
 
-impl End for Recorder<'_> {
+impl Endpoint for Recorder<'_> {
     fn name(&self) -> &str {
         self.end.name()
     }
@@ -77,8 +78,8 @@ impl End for Recorder<'_> {
         self.end.versions()
     }
 
-    fn ask(&mut self, calls: &[Call]) -> Result<Vec<Answer>> {
-        let answers = self.end.ask(calls)?;
+    fn call_all(&mut self, calls: &[Call]) -> Result<Vec<CallOutcome>> {
+        let answers = self.end.call_all(calls)?;
         for (call, answer) in calls.iter().zip(&answers) {
             self.write(call, answer)?;
         }
@@ -89,25 +90,25 @@ impl End for Recorder<'_> {
         self.started_ms
     }
 
-    fn settle(&mut self, call: &Call, world: &World) -> Result<()> {
+    fn settle(&mut self, call: &Call, world: &ClusterModel) -> Result<()> {
         self.end.settle(call, world)
     }
 
-    fn leave(&mut self, world: &World) -> Result<()> {
-        self.end.leave(world)
+    fn clean_up(&mut self, world: &ClusterModel) -> Result<()> {
+        self.end.clean_up(world)
     }
 }
 
 /// Answers as it was written down. The requests must be the same.
-pub struct Recorded {
+pub struct Replayer {
     name: String,
     started_ms: i64,
     versions: Versions,
     rest: Bytes,
 }
 
-impl Recorded {
-    pub fn open(directory: &Path, name: &str, sequence: Sequence) -> Result<Recorded> {
+impl Replayer {
+    pub fn open(directory: &Path, name: &str, sequence: Sequence) -> Result<Replayer> {
         let path = path(directory, name, sequence);
         let mut rest = Bytes::from(fs::read(&path).with_context(|| format!("read {}", path.display()))?);
         let started_ms = rest.try_get_i64()?;
@@ -116,24 +117,26 @@ impl Recorded {
             let (key, lowest, highest) = (rest.try_get_i16()?, rest.try_get_i16()?, rest.try_get_i16()?);
             versions.insert(key, (lowest, highest));
         }
-        Ok(Recorded { name: name.to_owned(), started_ms, versions, rest })
+        Ok(Replayer { name: name.to_owned(), started_ms, versions, rest })
     }
 
-    fn read(&mut self, call: &Call) -> Result<Answer> {
+    fn read(&mut self, call: &Call) -> Result<CallOutcome> {
         ensure!(!self.rest.is_empty(), "the recording ends here");
         let (kind, length) = (self.rest.try_get_u8()?, self.rest.try_get_u32()? as usize);
         ensure!(length <= self.rest.len(), "the recording is cut");
         let mut body = self.rest.split_to(length);
         Ok(match kind {
-            RESPONSE => Answer::Response(Box::new(ResponseKind::decode(call.api, &mut body, call.version)?)),
-            SILENCE => Answer::Silence,
-            CLOSED => Answer::Closed,
-            _ => Answer::Unreadable(String::from_utf8_lossy(&body).into_owned()),
+            RESPONSE => {
+                CallOutcome::Response(Box::new(ResponseKind::decode(call.api, &mut body, call.version)?))
+            }
+            SILENCE => CallOutcome::NoResponse,
+            CLOSED => CallOutcome::Closed,
+            _ => CallOutcome::Unreadable(String::from_utf8_lossy(&body).into_owned()),
         })
     }
 }
 
-impl End for Recorded {
+impl Endpoint for Replayer {
     fn name(&self) -> &str {
         &self.name
     }
@@ -142,7 +145,7 @@ impl End for Recorded {
         Ok(self.versions.clone())
     }
 
-    fn ask(&mut self, calls: &[Call]) -> Result<Vec<Answer>> {
+    fn call_all(&mut self, calls: &[Call]) -> Result<Vec<CallOutcome>> {
         calls.iter().map(|call| self.read(call)).collect()
     }
 
@@ -150,11 +153,11 @@ impl End for Recorded {
         self.started_ms
     }
 
-    fn settle(&mut self, _: &Call, _: &World) -> Result<()> {
+    fn settle(&mut self, _: &Call, _: &ClusterModel) -> Result<()> {
         Ok(())
     }
 
-    fn leave(&mut self, _: &World) -> Result<()> {
+    fn clean_up(&mut self, _: &ClusterModel) -> Result<()> {
         Ok(())
     }
 }

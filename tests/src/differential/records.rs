@@ -1,5 +1,5 @@
-//! The bytes of record batches on their way out and in: ids and times that differ between two ends are
-//! put in or taken out, everything else stays as it is. Also of batches that are cut or spoiled.
+//! Rewrites the producer ids and wall-clock timestamps in encoded record batches, because they differ between
+//! two clusters. All other bytes stay unchanged. Truncated and corrupt batches are supported.
 
 use bytes::{Bytes, BytesMut};
 
@@ -14,7 +14,7 @@ const PRODUCER_ID_AT: usize = 43;
 const LOG_APPEND_TIME: i16 = 0x08;
 const CONTROL: i16 = 0x20;
 
-/// Puts an end's own producer ids in place of marks. A checksum that was right stays right.
+/// Replaces placeholders with a cluster's own producer ids. A valid checksum stays valid.
 pub fn localised(records: &Bytes, own: impl Fn(i64) -> i64) -> Bytes {
     let mut out = BytesMut::from(&records[..]);
     each_batch(&mut out, |batch, whole| {
@@ -29,9 +29,13 @@ pub fn localised(records: &Bytes, own: impl Fn(i64) -> i64) -> Bytes {
     out.freeze()
 }
 
-/// Puts marks in place of producer ids and 0 in place of times of the wall clock (which a broker writes
-/// into markers and with LogAppendTime). A right checksum becomes 0, a wrong one stays.
-pub fn marked(records: &Bytes, mut mark: impl FnMut(i64) -> i64, is_now: impl Fn(i64) -> bool) -> Bytes {
+/// Replaces producer ids with placeholders, and wall-clock timestamps with 0. Brokers write such timestamps
+/// into markers and `LogAppendTime` batches. A valid checksum becomes 0, and an invalid one is kept.
+pub fn with_placeholders(
+    records: &Bytes,
+    mut mark: impl FnMut(i64) -> i64,
+    is_now: impl Fn(i64) -> bool,
+) -> Bytes {
     let mut out = BytesMut::from(&records[..]);
     each_batch(&mut out, |batch, whole| {
         let attributes = i16::from_be_bytes([batch[21], batch[22]]);
@@ -98,35 +102,35 @@ mod tests {
         batch.encode()
     }
 
-    fn seen(records: &Bytes) -> Bytes {
-        marked(records, |_| 7, |time| time > 5_000)
+    fn normalized(records: &Bytes) -> Bytes {
+        with_placeholders(records, |_| 7, |time| time > 5_000)
     }
 
     #[test]
-    fn two_ends_differ_in_ids_and_times_of_their_clocks_alone() {
-        assert_eq!(seen(&batch(1, 6_000, b"same")), seen(&batch(2, 7_000, b"same")));
-        assert_ne!(seen(&batch(1, 6_000, b"same")), seen(&batch(1, 6_000, b"sama")));
-        assert_ne!(seen(&batch(1, 4_000, b"same")), seen(&batch(1, 4_001, b"same")));
+    fn normalizes_only_ids_and_wall_clock_times() {
+        assert_eq!(normalized(&batch(1, 6_000, b"same")), normalized(&batch(2, 7_000, b"same")));
+        assert_ne!(normalized(&batch(1, 6_000, b"same")), normalized(&batch(1, 6_000, b"sama")));
+        assert_ne!(normalized(&batch(1, 4_000, b"same")), normalized(&batch(1, 4_001, b"same")));
     }
 
     #[test]
-    fn a_wrong_checksum_and_a_cut_are_seen() {
+    fn wrong_checksum_and_truncation_stay_visible() {
         let whole = batch(1, 6_000, b"same");
-        let mut spoilt = BytesMut::from(&whole[..]);
-        spoilt[CRC_AT] ^= 1;
-        assert_ne!(seen(&whole), seen(&spoilt.freeze()));
+        let mut corrupt = BytesMut::from(&whole[..]);
+        corrupt[CRC_AT] ^= 1;
+        assert_ne!(normalized(&whole), normalized(&corrupt.freeze()));
         for cut in [0, 10, 30, 62] {
-            assert_ne!(seen(&whole), seen(&whole.slice(..cut)));
+            assert_ne!(normalized(&whole), normalized(&whole.slice(..cut)));
         }
     }
 
     #[test]
-    fn an_ends_own_id_leaves_a_right_checksum_right_and_a_wrong_one_wrong() {
+    fn replacing_an_id_preserves_checksum_validity() {
         let own = localised(&batch(1, 6_000, b"same"), |_| 9);
         assert_eq!(own, batch(9, 6_000, b"same"));
-        let mut spoilt = BytesMut::from(&batch(1, 6_000, b"same")[..]);
-        spoilt[CRC_AT] ^= 1;
-        let own = localised(&spoilt.freeze(), |_| 9);
+        let mut corrupt = BytesMut::from(&batch(1, 6_000, b"same")[..]);
+        corrupt[CRC_AT] ^= 1;
+        let own = localised(&corrupt.freeze(), |_| 9);
         assert!(!is_intact(&own));
     }
 }

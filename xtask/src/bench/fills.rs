@@ -1,8 +1,10 @@
-//! `cargo xtask bench fills`: how fast offsets without a record are filled, by what fills them, and how many tiny
-//! transactions a second are mirrored; on one partition and on 16, between two real brokers on the same machine.
+//! `cargo xtask bench fills` measures how fast each fill method fills offsets that have no record, and how
+//! many tiny transactions are mirrored per second. It runs on 1 and on 16 partitions, between two real
+//! brokers on the same machine.
 //!
-//! A mirror that is made to begin at the end of a long topic fills all before it: with filler records, which are cut
-//! off, where the topic may be cut; otherwise as `gap.fill` says.
+//! A mirror that starts at the end of a long topic must fill all earlier offsets. If the topic allows
+//! deleting records, the mirror writes filler records and then deletes them. Otherwise it uses the method
+//! that `gap.fill` selects.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,17 +12,17 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
-use harness::node::Node;
+use harness::lockstep::node::Node;
 use serde::Serialize;
 
-use super::ground::Ground;
-use super::measure::{self, Expected, Pids};
-use super::outcome::Copied;
-use super::plan::Road;
+use super::clusters::BenchClusters;
+use super::measure::{self, ExpectedCopy, Pids};
+use super::options::CommonOptions;
+use super::outcome::CopyResult;
+use super::plan::NetworkPath;
 use super::report::{json, number, table};
-use super::stage::Stage;
 use super::stats::median;
-use super::{Directory, load_average, machine_line, save_report};
+use super::{BenchDirectory, load_average, machine_line, save_and_print_report};
 use crate::build::released;
 use crate::checkouts::describe_head;
 use crate::exec;
@@ -29,24 +31,25 @@ use crate::reports::utc;
 const PARTITIONS: [i32; 2] = [1, 16];
 const LIMIT: Duration = Duration::from_secs(30);
 /// Of each of 16 partitions: a billion in all.
-const BILLIONTH: i32 = 62_500_000;
+const BILLION_PER_PARTITION: i32 = 62_500_000;
 const BILLION_LIMIT: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct Arguments {
-    /// Rounds in which each has its turn
+    /// Number of rounds. Each round runs every case once
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
     runs: u32,
-    /// Nothing but a billion offsets before the first of 16 partitions, of a topic that is only compacted, too
+    /// Measure only the filling of a billion offsets over 16 partitions, with cleanup.policy delete and
+    /// compact
     #[arg(long)]
     billion: bool,
     #[command(flatten)]
-    ground: Ground,
+    ground: CommonOptions,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-enum What {
+enum FillCase {
     Prefix,
     /// The same where the topic is only compacted.
     Compacted,
@@ -55,9 +58,10 @@ enum What {
     Transactions,
 }
 
-const ALL: [What; 5] = [What::Prefix, What::Compacted, What::Control, What::Record, What::Transactions];
+const ALL: [FillCase; 5] =
+    [FillCase::Prefix, FillCase::Compacted, FillCase::Control, FillCase::Record, FillCase::Transactions];
 
-impl What {
+impl FillCase {
     fn label(self) -> &'static str {
         match self {
             Self::Prefix => "filler records below the first offset",
@@ -94,7 +98,7 @@ impl What {
         }
     }
 
-    fn link_keys(self) -> &'static str {
+    fn link_config(self) -> &'static str {
         match self {
             Self::Prefix | Self::Compacted => "mirror.start.offset.spec=latest",
             Self::Control => "mirror.start.offset.spec=latest,gap.fill.markers.max=1000000000",
@@ -105,17 +109,17 @@ impl What {
 }
 
 #[derive(Serialize)]
-struct Run {
-    what: What,
+struct FillRun {
+    what: FillCase,
     partitions: i32,
     round: u32,
     #[serde(flatten)]
-    copied: Copied,
+    copied: CopyResult,
 }
 
-impl Run {
-    /// Of what is counted, over all partitions. [`Copied`] counts an offset as a byte.
-    fn a_second(&self) -> f64 {
+impl FillRun {
+    /// Of what is counted, over all partitions. [`CopyResult`] counts an offset as a byte.
+    fn per_second(&self) -> f64 {
         self.copied.megabytes_per_second * 1e6 / self.what.offsets_each() as f64
     }
 
@@ -129,21 +133,23 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     let load = load_average()?;
     let lockstep = arguments.ground.lockstep()?;
     let raw_path = released(&["-p", "raw-path"], "raw-path")?;
-    let _machine = arguments.ground.machine()?;
+    let _machine = arguments.ground.lock_machine()?;
     let (begun, started) = (Instant::now(), utc("%FT%TZ")?);
-    let directory = Directory::make()?;
-    let stage = Stage::start(&arguments.ground.kafka, &directory.path)?;
-    let mut bench = Bench { lockstep, raw_path, stage, directory: directory.path.clone(), count: 0 };
+    let directory = BenchDirectory::make()?;
+    let clusters = BenchClusters::start(&arguments.ground.kafka, &directory.path)?;
+    let mut bench = FillBench { lockstep, raw_path, clusters, directory: directory.path.clone(), count: 0 };
     let usual = ALL.into_iter().flat_map(|what| PARTITIONS.map(|count| (what, count, what.count(count))));
-    let billion = || [What::Prefix, What::Compacted].map(|what| (what, 16, BILLIONTH)).into();
+    let billion =
+        || [FillCase::Prefix, FillCase::Compacted].map(|what| (what, 16, BILLION_PER_PARTITION)).into();
     let loads: Vec<_> = if arguments.billion { billion() } else { usual.collect() };
     let limit = if arguments.billion { BILLION_LIMIT } else { LIMIT };
     let mut runs = Vec::new();
     // Round 0 warms the brokers up.
     for round in 0..=arguments.runs {
         for &(what, partitions, count) in &loads {
-            let run = Run { what, partitions, round, copied: bench.measure(what, partitions, count, limit)? };
-            eprintln!("#{round} {}, {partitions} partitions: {:.0}/s", what.label(), run.a_second());
+            let run =
+                FillRun { what, partitions, round, copied: bench.measure(what, partitions, count, limit)? };
+            eprintln!("#{round} {}, {partitions} partitions: {:.0}/s", what.label(), run.per_second());
             runs.extend((round > 0).then_some(run));
         }
     }
@@ -155,43 +161,49 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         machine_line()?,
         arguments.ground.kafka,
     );
-    save_report("fills", &started, &report(&setting, &runs))
+    save_and_print_report("fills", &started, &report(&setting, &runs))
 }
 
-struct Bench {
+struct FillBench {
     lockstep: PathBuf,
     raw_path: PathBuf,
-    stage: Stage,
+    clusters: BenchClusters,
     directory: PathBuf,
     count: u32,
 }
 
-impl Bench {
+impl FillBench {
     /// A new node mirrors a new topic.
-    fn measure(&mut self, what: What, partitions: i32, count: i32, limit: Duration) -> Result<Copied> {
+    fn measure(
+        &mut self,
+        what: FillCase,
+        partitions: i32,
+        count: i32,
+        limit: Duration,
+    ) -> Result<CopyResult> {
         self.count += 1;
         let (topic, directory) =
             (format!("past-{}", self.count), self.directory.join(self.count.to_string()));
         fs::create_dir_all(&directory).with_context(|| format!("create {}", directory.display()))?;
-        let mut source = self.stage.source.client()?;
+        let mut source = self.clusters.source.client()?;
         source.create_topic_with(&topic, partitions, &[("cleanup.policy", what.policy())])?;
         let mut command = Command::new(&self.raw_path);
-        command.args(["offsets", "--broker", self.stage.source.plain(), "--topic", &topic]).args([
+        command.args(["offsets", "--broker", self.clusters.source.plain(), "--topic", &topic]).args([
             "--partitions",
             &partitions.to_string(),
             "--count",
             &count.to_string(),
         ]);
-        if what == What::Transactions {
+        if what == FillCase::Transactions {
             command.arg("--transactions");
         }
         let (written, output) = exec::capture(&mut command)?;
         ensure!(written, "no load: {output}");
         let records = i64::from(count) * i64::from(partitions) * what.offsets_each();
-        let expected = Expected { records, record_bytes: 1.0, limit };
+        let expected = ExpectedCopy { records, record_bytes: 1.0, limit };
         let copied = self.mirror(&topic, what, partitions, expected, &directory);
         source.delete_topics(std::slice::from_ref(&topic))?;
-        self.stage.destination.client()?.delete_topics(&[topic])?;
+        self.clusters.destination.client()?.delete_topics(&[topic])?;
         fs::remove_dir_all(&directory).context("remove the run's directory")?;
         copied.with_context(|| format!("{}, {partitions} partitions", what.label()))
     }
@@ -199,25 +211,25 @@ impl Bench {
     fn mirror(
         &self,
         topic: &str,
-        what: What,
+        what: FillCase,
         partitions: i32,
-        expected: Expected,
+        expected: ExpectedCopy,
         directory: &Path,
-    ) -> Result<Copied> {
+    ) -> Result<CopyResult> {
         let mut node = Node::bootstrap_binary(self.lockstep.clone(), "node", directory)?;
-        let (source, destination) = self.stage.take_road(Road::Plain);
+        let (source, destination) = self.clusters.select_network_path(NetworkPath::Plain);
         for (name, bootstrap) in [("source", &source), ("destination", &destination)] {
             node.cli(&["cluster", "create", name, "--bootstrap-server", bootstrap])?;
         }
         let link = ["link", "create", "link", "--source", "source", "--destination", "destination"];
-        node.cli(&[&link[..], &["--config", what.link_keys()]].concat())?;
+        node.cli(&[&link[..], &["--config", what.link_config()]].concat())?;
         let pids = Pids {
             mirror: vec![node.pid()?],
-            source: self.stage.source.pid()?,
-            destination: self.stage.destination.pid()?,
+            source: self.clusters.source.pid()?,
+            destination: self.clusters.destination.pid()?,
         };
         let (watched, started) = (topic.to_owned(), Instant::now());
-        let client = self.stage.destination.client()?;
+        let client = self.clusters.destination.client()?;
         let watcher =
             std::thread::spawn(move || measure::copy(client, &watched, partitions, pids, expected, started));
         node.cli(&["mirror", "create", topic, "--link", "link"])?;
@@ -227,19 +239,20 @@ impl Bench {
     }
 }
 
-fn report(setting: &str, runs: &[Run]) -> String {
-    let row = |(what, partitions): (What, i32)| {
-        let ran: Vec<&Run> =
+fn report(setting: &str, runs: &[FillRun]) -> String {
+    let row = |(what, partitions): (FillCase, i32)| {
+        let ran: Vec<&FillRun> =
             runs.iter().filter(|run| run.what == what && run.partitions == partitions).collect();
-        let of = |value: &dyn Fn(&Run) -> f64| median(&ran.iter().map(|run| value(run)).collect::<Vec<_>>());
+        let of =
+            |value: &dyn Fn(&FillRun) -> f64| median(&ran.iter().map(|run| value(run)).collect::<Vec<_>>());
         (!ran.is_empty()).then(|| {
             vec![
                 what.label().to_owned(),
                 partitions.to_string(),
                 number(of(&|run| run.copied.bytes / 1e6), 1),
                 number(of(&|run| run.copied.seconds), 1),
-                number(of(&|run| run.a_second() / f64::from(partitions)), 0),
-                number(of(&Run::a_second), 0),
+                number(of(&|run| run.per_second() / f64::from(partitions)), 0),
+                number(of(&FillRun::per_second), 0),
                 number(of(&|run| run.cores(run.copied.mirror_cpu)), 2),
                 number(of(&|run| run.cores(run.copied.destination_cpu)), 2),
             ]
@@ -271,17 +284,17 @@ fn report(setting: &str, runs: &[Run]) -> String {
 mod tests {
     use super::*;
     use crate::bench::goals::tests::{copied, key};
-    use crate::bench::outcome::Outcome;
-    use crate::bench::plan::{Part, System};
+    use crate::bench::outcome::RunOutcome;
+    use crate::bench::plan::{BenchPart, System};
 
     #[test]
     fn a_transaction_counts_once_though_it_has_two_offsets() {
         let run = |what, partitions| {
-            let key = key(Part::Throughput, System::Lockstep, Road::Plain);
-            let Outcome::Copied(copied) = copied(key, 1, 0.004, 1.0, 64).outcome else { unreachable!() };
-            Run { what, partitions, round: 1, copied }
+            let key = key(BenchPart::Throughput, System::Lockstep, NetworkPath::Plain);
+            let RunOutcome::Copied(copied) = copied(key, 1, 0.004, 1.0, 64).outcome else { unreachable!() };
+            FillRun { what, partitions, round: 1, copied }
         };
-        let text = report("", &[run(What::Transactions, 16), run(What::Control, 1)]);
+        let text = report("", &[run(FillCase::Transactions, 16), run(FillCase::Control, 1)]);
         let rows: Vec<&str> =
             text.lines().filter(|line| line.contains("2000") || line.contains("4000")).collect();
         assert!(rows[0].contains("control batches") && rows[0].contains("| 4000"), "{text}");

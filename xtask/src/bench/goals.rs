@@ -1,10 +1,10 @@
-//! The speed goals, judged by what was measured. They live here and in no test: a busy machine must
-//! not fail a build.
+//! Checks the measured figures against the performance goals. The goals are not tests, because a busy machine
+//! must not fail a build.
 
 use serde::Serialize;
 
-use super::outcome::{Copied, Key, Run, partitions};
-use super::plan::{Part, ROUND_TRIP_MS, Road, Shape, System};
+use super::outcome::{BenchRun, CopyResult, RunKey, partitions};
+use super::plan::{BenchPart, NetworkPath, ROUND_TRIP_MS, Shape, System};
 use super::stats::median;
 
 /// Lockstep's CPU time per GB, over the floor's.
@@ -22,23 +22,23 @@ pub struct Goal {
     pub what: String,
     pub wanted: String,
     pub measured: String,
-    pub verdict: Verdict,
+    pub verdict: GoalStatus,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Verdict {
+pub enum GoalStatus {
     Met,
     Missed,
     Unmeasured,
 }
 
-impl Verdict {
+impl GoalStatus {
     pub fn label(self) -> &'static str {
         match self {
-            Verdict::Met => "met",
-            Verdict::Missed => "MISSED",
-            Verdict::Unmeasured => "not measured",
+            GoalStatus::Met => "met",
+            GoalStatus::Missed => "MISSED",
+            GoalStatus::Unmeasured => "not measured",
         }
     }
 }
@@ -49,9 +49,9 @@ pub fn reference(shape: Shape) -> System {
 }
 
 /// The goals of the parts that ran.
-pub fn judge(runs: &[Run]) -> Vec<Goal> {
+pub fn evaluate(runs: &[BenchRun]) -> Vec<Goal> {
     let mut goals = Vec::new();
-    let mut keys: Vec<Key> = Vec::new();
+    let mut keys: Vec<RunKey> = Vec::new();
     for run in runs {
         if run.key.system == System::Lockstep && !keys.contains(&run.key) {
             keys.push(run.key);
@@ -59,12 +59,14 @@ pub fn judge(runs: &[Run]) -> Vec<Goal> {
     }
     for key in keys {
         match (key.part, key.road) {
-            (Part::Throughput | Part::Small, _) => {
+            (BenchPart::Throughput | BenchPart::Small, _) => {
                 goals.extend(throughput(runs, key, reference(key.shape)));
             }
-            (Part::Latency, Road::Plain) => goals.push(latency(runs, key)),
-            (Part::Memory, _) => goals.push(memory(runs, key)),
-            (Part::Delay, Road::Proxied { round_trip_ms: ROUND_TRIP_MS }) if key.partitions > 1 => {
+            (BenchPart::Latency, NetworkPath::Plain) => goals.push(latency(runs, key)),
+            (BenchPart::Memory, _) => goals.push(memory(runs, key)),
+            (BenchPart::Delay, NetworkPath::Proxied { round_trip_ms: ROUND_TRIP_MS })
+                if key.partitions > 1 =>
+            {
                 goals.push(delay(runs, key));
             }
             _ => {}
@@ -73,10 +75,10 @@ pub fn judge(runs: &[Run]) -> Vec<Goal> {
     goals
 }
 
-fn throughput(runs: &[Run], key: Key, floor: System) -> [Goal; 2] {
-    let floor = Key { system: floor, ..key };
-    let of = |value: fn(&Copied) -> f64| ratio(runs, key, floor, value);
-    let place = key.place();
+fn throughput(runs: &[BenchRun], key: RunKey, floor: System) -> [Goal; 2] {
+    let floor = RunKey { system: floor, ..key };
+    let of = |value: fn(&CopyResult) -> f64| ratio(runs, key, floor, value);
+    let place = key.load_label();
     let against = floor.system.label();
     [
         at_most(format!("{place}: CPU per GB over the {against}'s"), CPU_RATIO_MAX, of(|c| c.mirror_cpu)),
@@ -88,16 +90,16 @@ fn throughput(runs: &[Run], key: Key, floor: System) -> [Goal; 2] {
     ]
 }
 
-fn latency(runs: &[Run], key: Key) -> Goal {
-    let floor = Key { system: System::Floor, ..key };
-    let p50 = |run: &Run| Some(run.probed()?.p50_ms);
+fn latency(runs: &[BenchRun], key: RunKey) -> Goal {
+    let floor = RunKey { system: System::Floor, ..key };
+    let p50 = |run: &BenchRun| Some(run.probed()?.p50_ms);
     let added: Vec<f64> = pairs(runs, key, floor, p50).map(|(own, floor)| own - floor).collect();
     at_most("latency at rest: ms added to the floor's p50".to_owned(), LATENCY_ADDED_MS_MAX, median(&added))
 }
 
 /// The worst run counts: memory is a bound.
-fn memory(runs: &[Run], key: Key) -> Goal {
-    let peaks = runs.iter().filter(|run| run.key == key).filter_map(Run::copied);
+fn memory(runs: &[BenchRun], key: RunKey) -> Goal {
+    let peaks = runs.iter().filter(|run| run.key == key).filter_map(BenchRun::copied);
     let peak = peaks.map(|copied| copied.memory_peak_bytes).max();
     let mib = peak.map(|bytes| bytes as f64 / (1024.0 * 1024.0));
     at_most(
@@ -107,8 +109,8 @@ fn memory(runs: &[Run], key: Key) -> Goal {
     )
 }
 
-fn delay(runs: &[Run], key: Key) -> Goal {
-    let without = Key { road: Road::Proxied { round_trip_ms: 0 }, ..key };
+fn delay(runs: &[BenchRun], key: RunKey) -> Goal {
+    let without = RunKey { road: NetworkPath::Proxied { round_trip_ms: 0 }, ..key };
     at_least(
         format!("{ROUND_TRIP_MS} ms, {}: MB/s over those at 0 ms", partitions(key.partitions)),
         DELAYED_RATIO_MIN,
@@ -117,18 +119,23 @@ fn delay(runs: &[Run], key: Key) -> Goal {
 }
 
 /// The median over the rounds of one value's ratio within a round.
-pub fn ratio(runs: &[Run], own: Key, other: Key, value: impl Fn(&Copied) -> f64) -> Option<f64> {
-    let of = |run: &Run| Some(value(run.copied()?));
+pub fn ratio(
+    runs: &[BenchRun],
+    own: RunKey,
+    other: RunKey,
+    value: impl Fn(&CopyResult) -> f64,
+) -> Option<f64> {
+    let of = |run: &BenchRun| Some(value(run.copied()?));
     let ratios: Vec<f64> = pairs(runs, own, other, of).map(|(own, other)| own / other).collect();
     median(&ratios)
 }
 
 /// The values of both, round by round.
 fn pairs<'a>(
-    runs: &'a [Run],
-    own: Key,
-    other: Key,
-    value: impl Fn(&Run) -> Option<f64> + 'a,
+    runs: &'a [BenchRun],
+    own: RunKey,
+    other: RunKey,
+    value: impl Fn(&BenchRun) -> Option<f64> + 'a,
 ) -> impl Iterator<Item = (f64, f64)> + 'a {
     runs.iter().filter(move |run| run.key == own).filter_map(move |run| {
         let beside = runs.iter().find(|beside| beside.key == other && beside.round == run.round)?;
@@ -146,9 +153,9 @@ pub fn at_least(what: String, limit: f64, measured: Option<f64>) -> Goal {
 
 fn goal(what: String, wanted: String, measured: Option<f64>, holds: impl Fn(f64) -> bool) -> Goal {
     let verdict = match measured {
-        Some(value) if holds(value) => Verdict::Met,
-        Some(_) => Verdict::Missed,
-        None => Verdict::Unmeasured,
+        Some(value) if holds(value) => GoalStatus::Met,
+        Some(_) => GoalStatus::Missed,
+        None => GoalStatus::Unmeasured,
     };
     let measured = measured.map_or_else(|| "–".to_owned(), |value| format!("{value:.2}"));
     Goal { what, wanted, measured, verdict }
@@ -157,14 +164,14 @@ fn goal(what: String, wanted: String, measured: Option<f64>, holds: impl Fn(f64)
 #[cfg(test)]
 pub mod tests {
     use super::*;
-    use crate::bench::outcome::{Outcome, Probed};
+    use crate::bench::outcome::{ProbeResult, RunOutcome};
 
-    pub fn key(part: Part, system: System, road: Road) -> Key {
-        Key { part, shape: Shape::Large, partitions: 16, system, road }
+    pub fn key(part: BenchPart, system: System, road: NetworkPath) -> RunKey {
+        RunKey { part, shape: Shape::Large, partitions: 16, system, road }
     }
 
-    pub fn copied(key: Key, round: u32, rate: f64, cpu: f64, mib: u64) -> Run {
-        let copied = Copied {
+    pub fn copied(key: RunKey, round: u32, rate: f64, cpu: f64, mib: u64) -> BenchRun {
+        let copied = CopyResult {
             seconds: 2.0,
             bytes: 2e6 * rate,
             megabytes_per_second: rate,
@@ -178,23 +185,24 @@ pub mod tests {
             steal_seconds: 0.0,
             profile: None,
         };
-        Run { key, round, outcome: Outcome::Copied(copied) }
+        BenchRun { key, round, outcome: RunOutcome::Copied(copied) }
     }
 
-    fn probed(system: System, round: u32, p50_ms: f64) -> Run {
-        let probed = Probed { records: 1, p50_ms, p99_ms: 9.0, produce_p50_ms: 1.0, memory_peak_bytes: 1 };
-        let key = key(Part::Latency, system, Road::Plain);
-        Run { key, round, outcome: Outcome::Probed(probed) }
+    fn probed(system: System, round: u32, p50_ms: f64) -> BenchRun {
+        let probed =
+            ProbeResult { records: 1, p50_ms, p99_ms: 9.0, produce_p50_ms: 1.0, memory_peak_bytes: 1 };
+        let key = key(BenchPart::Latency, system, NetworkPath::Plain);
+        BenchRun { key, round, outcome: RunOutcome::Probed(probed) }
     }
 
-    fn verdicts(runs: &[Run]) -> Vec<(String, Verdict)> {
-        judge(runs).into_iter().map(|goal| (goal.measured, goal.verdict)).collect()
+    fn verdicts(runs: &[BenchRun]) -> Vec<(String, GoalStatus)> {
+        evaluate(runs).into_iter().map(|goal| (goal.measured, goal.verdict)).collect()
     }
 
     #[test]
     fn ratios_are_taken_within_a_round() {
-        let own = key(Part::Throughput, System::Lockstep, Road::Plain);
-        let floor = Key { system: System::Floor, ..own };
+        let own = key(BenchPart::Throughput, System::Lockstep, NetworkPath::Plain);
+        let floor = RunKey { system: System::Floor, ..own };
         // A machine that halves its speed in the second round changes no ratio.
         let runs = [
             copied(floor, 1, 600.0, 1.0, 50),
@@ -202,40 +210,44 @@ pub mod tests {
             copied(own, 2, 285.0, 2.4, 50),
             copied(floor, 2, 300.0, 2.0, 50),
         ];
-        assert_eq!(verdicts(&runs), [("1.20".into(), Verdict::Met), ("0.95".into(), Verdict::Met)]);
+        assert_eq!(verdicts(&runs), [("1.20".into(), GoalStatus::Met), ("0.95".into(), GoalStatus::Met)]);
         let slow = [copied(floor, 1, 600.0, 1.0, 50), copied(own, 1, 500.0, 1.3, 50)];
-        assert_eq!(verdicts(&slow), [("1.30".into(), Verdict::Missed), ("0.83".into(), Verdict::Missed)]);
+        assert_eq!(
+            verdicts(&slow),
+            [("1.30".into(), GoalStatus::Missed), ("0.83".into(), GoalStatus::Missed)]
+        );
     }
 
     #[test]
     fn a_goal_without_its_floor_is_not_measured() {
-        let own = key(Part::Throughput, System::Lockstep, Road::Plain);
-        let floor = Key { system: System::Floor, ..own };
-        let failed = Run { key: floor, round: 1, outcome: Outcome::Failed { reason: "gone".into() } };
+        let own = key(BenchPart::Throughput, System::Lockstep, NetworkPath::Plain);
+        let floor = RunKey { system: System::Floor, ..own };
+        let failed = BenchRun { key: floor, round: 1, outcome: RunOutcome::Failed { reason: "gone".into() } };
         let runs = [failed, copied(own, 1, 500.0, 1.0, 50)];
-        assert!(verdicts(&runs).iter().all(|(_, verdict)| *verdict == Verdict::Unmeasured));
+        assert!(verdicts(&runs).iter().all(|(_, verdict)| *verdict == GoalStatus::Unmeasured));
     }
 
     #[test]
     fn latency_is_what_is_added_to_the_floor() {
         let runs = |own| [probed(System::Floor, 1, 1.0), probed(System::Lockstep, 1, own)];
-        assert_eq!(verdicts(&runs(1.25))[0].1, Verdict::Met);
-        assert_eq!(verdicts(&runs(1.4))[0].1, Verdict::Missed);
+        assert_eq!(verdicts(&runs(1.25))[0].1, GoalStatus::Met);
+        assert_eq!(verdicts(&runs(1.4))[0].1, GoalStatus::Missed);
     }
 
     #[test]
     fn the_highest_memory_peak_counts() {
-        let own = key(Part::Memory, System::Lockstep, Road::Plain);
+        let own = key(BenchPart::Memory, System::Lockstep, NetworkPath::Plain);
         let runs = [copied(own, 1, 500.0, 1.0, 80), copied(own, 2, 500.0, 1.0, 120)];
-        assert_eq!(verdicts(&runs), [("120.00".into(), Verdict::Missed)]);
+        assert_eq!(verdicts(&runs), [("120.00".into(), GoalStatus::Missed)]);
     }
 
     #[test]
-    fn the_delayed_rate_is_held_against_the_undelayed_one() {
-        let far = key(Part::Delay, System::Lockstep, Road::Proxied { round_trip_ms: ROUND_TRIP_MS });
-        let near = Key { road: Road::Proxied { round_trip_ms: 0 }, ..far };
+    fn the_delayed_rate_is_compared_with_the_undelayed_rate() {
+        let far =
+            key(BenchPart::Delay, System::Lockstep, NetworkPath::Proxied { round_trip_ms: ROUND_TRIP_MS });
+        let near = RunKey { road: NetworkPath::Proxied { round_trip_ms: 0 }, ..far };
         let runs = |rate| [copied(near, 1, 400.0, 1.0, 50), copied(far, 1, rate, 1.0, 50)];
-        assert_eq!(verdicts(&runs(330.0)), [("0.82".into(), Verdict::Met)]);
-        assert_eq!(verdicts(&runs(300.0)), [("0.75".into(), Verdict::Missed)]);
+        assert_eq!(verdicts(&runs(330.0)), [("0.82".into(), GoalStatus::Met)]);
+        assert_eq!(verdicts(&runs(300.0)), [("0.75".into(), GoalStatus::Missed)]);
     }
 }

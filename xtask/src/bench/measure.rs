@@ -1,11 +1,12 @@
-//! A copy seen from outside: the destination's log end, and what the kernel says of the processes.
+//! Measures a copy from the outside, using the destination's log end offsets and the kernel's process
+//! statistics.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 
 use super::client::Client;
-use super::outcome::Copied;
+use super::outcome::CopyResult;
 use super::proc::{self, Cpu};
 
 /// A JVM that starts beside two brokers takes ten seconds.
@@ -26,7 +27,7 @@ pub struct Pids {
 
 /// What is expected.
 #[derive(Clone, Copy, Debug)]
-pub struct Expected {
+pub struct ExpectedCopy {
     pub records: i64,
     /// Of one record with its part of the batch, before compression.
     pub record_bytes: f64,
@@ -35,7 +36,7 @@ pub struct Expected {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Sample {
+struct CopySample {
     at: Instant,
     records: i64,
     mirror: Cpu,
@@ -56,9 +57,9 @@ impl Pids {
     }
 }
 
-impl Sample {
-    fn take(pids: &Pids, records: i64) -> Result<Sample> {
-        Ok(Sample {
+impl CopySample {
+    fn take(pids: &Pids, records: i64) -> Result<CopySample> {
+        Ok(CopySample {
             at: Instant::now(),
             records,
             mirror: pids.mirror_cpu()?,
@@ -75,13 +76,13 @@ pub fn copy(
     topic: &str,
     partitions: i32,
     pids: Pids,
-    expected: Expected,
+    expected: ExpectedCopy,
     started: Instant,
-) -> Result<Copied> {
+) -> Result<CopyResult> {
     let first = loop {
-        let records = destination.records(topic, partitions)?;
+        let records = destination.end_offset_sum(topic, partitions)?;
         if records > 0 {
-            break Sample::take(&pids, records)?;
+            break CopySample::take(&pids, records)?;
         }
         pids.mirror_cpu()?;
         ensure!(started.elapsed() < FIRST_RECORD_LIMIT, "no record came within {FIRST_RECORD_LIMIT:?}");
@@ -91,12 +92,12 @@ pub fn copy(
     let (mut seen, mut moved) = (first.records, first.at);
     let last = loop {
         std::thread::sleep(POLL);
-        let records = destination.records(topic, partitions)?;
+        let records = destination.end_offset_sum(topic, partitions)?;
         if records > seen {
             (seen, moved) = (records, Instant::now());
         }
         if records >= expected.records || first.at.elapsed() > expected.limit {
-            break Sample::take(&pids, records)?;
+            break CopySample::take(&pids, records)?;
         }
         if moved.elapsed() > STALL_LIMIT {
             bail!("stopped at {records} of {} records", expected.records);
@@ -110,18 +111,18 @@ pub fn copy(
 
 fn figures(
     started: Instant,
-    first: Sample,
-    last: Sample,
+    first: CopySample,
+    last: CopySample,
     record_bytes: f64,
     cut: bool,
     memory_peak_bytes: u64,
-) -> Copied {
+) -> CopyResult {
     let seconds = last.at.duration_since(first.at).as_secs_f64();
     let bytes = (last.records - first.records) as f64 * record_bytes;
     let gigabytes = bytes / 1e9;
     let mirror = last.mirror.since(first.mirror);
     let per_gigabyte = |earlier: Cpu, later: Cpu| later.since(earlier).seconds() / gigabytes;
-    Copied {
+    CopyResult {
         seconds,
         bytes,
         megabytes_per_second: bytes / 1e6 / seconds,
@@ -145,7 +146,7 @@ mod tests {
     fn figures_count_from_the_first_record_seen() {
         let started = Instant::now();
         let cpu = |user_seconds| Cpu { user_seconds, system_seconds: 1.0 };
-        let sample = |seconds, records, used| Sample {
+        let sample = |seconds, records, used| CopySample {
             at: started + Duration::from_secs(seconds),
             records,
             mirror: Cpu { user_seconds: used, system_seconds: used },

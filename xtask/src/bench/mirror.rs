@@ -1,16 +1,17 @@
-//! The three systems behind one face: started for one run, each fresh, mirroring one topic.
+//! A common interface to Lockstep, the baseline and MirrorMaker 2. Each run starts a fresh process that
+//! mirrors one topic.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Result, anyhow, bail};
-use harness::artifacts::Artifacts;
-use harness::node::Node;
-use harness::process::{Process, log_tail};
+use harness::kafka::artifacts::Artifacts;
+use harness::lockstep::node::Node;
+use harness::support::process::{Process, log_tail};
 
+use super::clusters::BenchClusters;
 use super::mirror_maker;
-use super::plan::{Kind, Road, Shape, System};
-use super::stage::Stage;
+use super::plan::{MeasurementKind, NetworkPath, Shape, System};
 
 /// The programs that are compared.
 pub struct Programs {
@@ -21,22 +22,22 @@ pub struct Programs {
 }
 
 /// One mirror of one topic.
-pub struct Task<'a> {
+pub struct MirrorTask<'a> {
     /// Tells this run's topics and files from all others'.
     pub number: u32,
     pub system: System,
-    pub road: Road,
-    pub kind: Kind,
+    pub network_path: NetworkPath,
+    pub kind: MeasurementKind,
     pub shape: Shape,
     pub topic: &'a str,
     pub partitions: i32,
     /// Of Lockstep's link, as KEY=VALUE.
-    pub link_keys: &'a [&'a str],
+    pub link_config: &'a [&'a str],
     /// Of this run alone.
     pub directory: PathBuf,
 }
 
-impl Task<'_> {
+impl MirrorTask<'_> {
     /// The topic at the destination.
     pub fn mirror_topic(&self) -> String {
         match self.system {
@@ -52,7 +53,7 @@ impl Task<'_> {
     }
 
     /// Topics that the run leaves at the source and at the destination.
-    pub fn leftovers(&self) -> (Vec<String>, Vec<String>) {
+    pub fn topics_to_delete(&self) -> (Vec<String>, Vec<String>) {
         let mut at_destination = vec![self.mirror_topic()];
         let mut at_source = Vec::new();
         if self.system == System::MirrorMaker {
@@ -64,26 +65,26 @@ impl Task<'_> {
 }
 
 /// A running system; dropping it kills it.
-pub enum Mirror {
+pub enum RunningMirror {
     Lockstep(Box<Node>),
     /// The floor or MirrorMaker.
     Process(Process),
 }
 
-impl Mirror {
-    /// Starts the system. Lockstep is then an empty node: [`Mirror::configure`] gives it its task.
-    pub fn start(task: &Task, stage: &Stage, programs: &Programs) -> Result<Mirror> {
-        let (source, destination) = stage.take_road(task.road);
+impl RunningMirror {
+    /// Starts the system. Lockstep is then an empty node: [`RunningMirror::configure`] gives it its task.
+    pub fn start(task: &MirrorTask, clusters: &BenchClusters, programs: &Programs) -> Result<RunningMirror> {
+        let (source, destination) = clusters.select_network_path(task.network_path);
         match task.system {
             System::Lockstep | System::LockstepApart => {
                 let node = Node::bootstrap_binary(programs.lockstep.clone(), "node", &task.directory)?;
-                Ok(Mirror::Lockstep(Box::new(node)))
+                Ok(RunningMirror::Lockstep(Box::new(node)))
             }
             System::Floor | System::FloorJoining => {
-                if task.road == Road::Tls {
+                if task.network_path == NetworkPath::Tls {
                     bail!("the floor speaks no TLS");
                 }
-                stage.destination.client()?.create_topic(&task.mirror_topic(), task.partitions)?;
+                clusters.destination.client()?.create_topic(&task.mirror_topic(), task.partitions)?;
                 let mode = if task.system == System::FloorJoining { "coalesce" } else { "idem" };
                 let mut command = Command::new(&programs.raw_path);
                 command
@@ -96,7 +97,7 @@ impl Mirror {
             System::MirrorMaker => {
                 let artifacts = programs.mirror_maker.as_ref();
                 let artifacts = artifacts.map_err(|error| anyhow!("MirrorMaker 2: {error:#}"))?;
-                let properties = mirror_maker::properties(task, stage, &source, &destination);
+                let properties = mirror_maker::properties(task, clusters, &source, &destination);
                 let command = mirror_maker::command(artifacts, &properties, &task.directory)?;
                 spawn("MirrorMaker 2", command, &task.directory)
             }
@@ -104,22 +105,23 @@ impl Mirror {
     }
 
     /// What a user would do by hand after the start.
-    pub fn configure(&self, task: &Task, stage: &Stage) -> Result<()> {
-        let Mirror::Lockstep(node) = self else { return Ok(()) };
-        let (source, destination) = stage.take_road(task.road);
+    pub fn configure(&self, task: &MirrorTask, clusters: &BenchClusters) -> Result<()> {
+        let RunningMirror::Lockstep(node) = self else { return Ok(()) };
+        let (source, destination) = clusters.select_network_path(task.network_path);
         let tls = |ca: &Path| format!("security.protocol=SSL,ssl.truststore.location={}", ca.display());
-        for (name, bootstrap, ca) in
-            [("source", &source, &stage.source.ca), ("destination", &destination, &stage.destination.ca)]
-        {
+        for (name, bootstrap, ca) in [
+            ("source", &source, &clusters.source.ca),
+            ("destination", &destination, &clusters.destination.ca),
+        ] {
             let keys = tls(ca);
             let mut arguments = vec!["cluster", "create", name, "--bootstrap-server", bootstrap];
-            if task.road == Road::Tls {
+            if task.network_path == NetworkPath::Tls {
                 arguments.extend(["--config", &keys]);
             }
             node.cli(&arguments)?;
         }
         let mut link = vec!["link", "create", "link", "--source", "source", "--destination", "destination"];
-        link.extend(task.link_keys.iter().flat_map(|key| ["--config", key]));
+        link.extend(task.link_config.iter().flat_map(|key| ["--config", key]));
         node.cli(&link)?;
         let topic = task.mirror_topic();
         node.cli(&["mirror", "create", &topic, "--link", "link", "--source-topic", task.topic])?;
@@ -128,31 +130,31 @@ impl Mirror {
 
     pub fn pid(&self) -> Result<u32> {
         match self {
-            Mirror::Lockstep(node) => node.pid(),
-            Mirror::Process(process) => Ok(process.pid()),
+            RunningMirror::Lockstep(node) => node.pid(),
+            RunningMirror::Process(process) => Ok(process.pid()),
         }
     }
 
     /// What the system itself says when it doesn't do what it should.
-    pub fn story(&self, task: &Task) -> String {
+    pub fn diagnostics(&self, task: &MirrorTask) -> String {
         match self {
-            Mirror::Lockstep(node) => {
+            RunningMirror::Lockstep(node) => {
                 let topic = task.mirror_topic();
-                let told = node.cli(&["mirror", "describe", &topic, "--link", "link"]);
-                told.unwrap_or_else(|error| format!("{error:#}"))
+                let description = node.cli(&["mirror", "describe", &topic, "--link", "link"]);
+                description.unwrap_or_else(|error| format!("{error:#}"))
             }
-            Mirror::Process(process) => log_tail(process.log()),
+            RunningMirror::Process(process) => log_tail(process.log()),
         }
     }
 
     pub fn stop(self) -> Result<()> {
         match self {
-            Mirror::Lockstep(mut node) => node.kill9(),
-            Mirror::Process(mut process) => process.kill(),
+            RunningMirror::Lockstep(mut node) => node.kill9(),
+            RunningMirror::Process(mut process) => process.kill(),
         }
     }
 }
 
-fn spawn(name: &str, command: Command, directory: &Path) -> Result<Mirror> {
-    Ok(Mirror::Process(Process::spawn(name, command, &directory.join("mirror.log"))?))
+fn spawn(name: &str, command: Command, directory: &Path) -> Result<RunningMirror> {
+    Ok(RunningMirror::Process(Process::spawn(name, command, &directory.join("mirror.log"))?))
 }

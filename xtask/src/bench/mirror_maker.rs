@@ -1,15 +1,15 @@
-//! MirrorMaker 2, as its own process, tuned for what is measured.
+//! Runs MirrorMaker 2 as a separate process, tuned for each measurement.
 
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result};
-use harness::artifacts::Artifacts;
+use harness::kafka::artifacts::Artifacts;
 
-use super::mirror::Task;
-use super::plan::{Kind, Road, Shape};
-use super::stage::Stage;
+use super::clusters::BenchClusters;
+use super::mirror::MirrorTask;
+use super::plan::{MeasurementKind, NetworkPath, Shape};
 
 const DESTINATION: &str = "destination";
 /// Above the 1.4–2.4 GiB that it was seen to take in all.
@@ -37,10 +37,16 @@ pub fn command(artifacts: &Artifacts, properties: &[String], directory: &Path) -
 }
 
 /// Large fetches and batches, several requests under way; at rest no waiting for more.
-pub fn properties(task: &Task, stage: &Stage, source: &str, destination: &str) -> Vec<String> {
+pub fn properties(
+    task: &MirrorTask,
+    clusters: &BenchClusters,
+    source: &str,
+    destination: &str,
+) -> Vec<String> {
     let alias = task.alias();
     let flow = format!("{alias}->{DESTINATION}");
-    let (linger_ms, batch_bytes) = if task.kind == Kind::Probe { (0, 16_384) } else { (50, 1_000_000) };
+    let (linger_ms, batch_bytes) =
+        if task.kind == MeasurementKind::Probe { (0, 16_384) } else { (50, 1_000_000) };
     let codec = if task.shape == Shape::Json { "zstd" } else { "none" };
     let mut lines = vec![
         format!("clusters={alias},{DESTINATION}"),
@@ -77,8 +83,8 @@ pub fn properties(task: &Task, stage: &Stage, source: &str, destination: &str) -
         "config.storage.replication.factor",
     ];
     lines.extend(single_copies.map(|key| format!("{key}=1")));
-    if task.road == Road::Tls {
-        for (name, side) in [(alias.as_str(), &stage.source), (DESTINATION, &stage.destination)] {
+    if task.network_path == NetworkPath::Tls {
+        for (name, side) in [(alias.as_str(), &clusters.source), (DESTINATION, &clusters.destination)] {
             lines.push(format!("{name}.security.protocol=SSL"));
             lines.push(format!("{name}.ssl.truststore.type=PEM"));
             lines.push(format!("{name}.ssl.truststore.location={}", side.ca.display()));

@@ -1,15 +1,16 @@
-//! `cargo xtask bench`: Lockstep's speed beside the floor's and MirrorMaker 2's, on the same brokers
-//! and topics. The report goes to `target/reports/`; a missed goal is reported and fails nothing.
+//! `cargo xtask bench` compares the speed of Lockstep with the `raw-path` baseline ("floor") and MirrorMaker
+//! 2, on the same brokers and topics. The report goes to `target/reports/`. A missed goal is reported and
+//! does not fail the command.
 
 mod client;
-mod figures;
+mod clusters;
 mod fills;
 mod goals;
-mod ground;
 mod impact;
 mod measure;
 mod mirror;
 mod mirror_maker;
+mod options;
 mod outcome;
 mod placement;
 mod plan;
@@ -20,8 +21,8 @@ mod report;
 mod runner;
 mod scale;
 mod scale_out;
-mod stage;
 mod stats;
+mod timing_tests;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -29,16 +30,16 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
-use harness::artifacts::{Artifacts, MIRROR_MAKER_DEFAULT, kafka_home};
+use harness::kafka::artifacts::{Artifacts, MIRROR_MAKER_DEFAULT, kafka_home};
 use harness::workspace_root;
 
-use self::ground::Ground;
+use self::clusters::BenchClusters;
 use self::mirror::Programs;
-use self::outcome::{Outcome, Run};
-use self::plan::{Part, Scale, System};
-use self::report::Setting;
-use self::runner::Bench;
-use self::stage::Stage;
+use self::options::CommonOptions;
+use self::outcome::{BenchRun, RunOutcome};
+use self::plan::{BenchPart, Scale, System};
+use self::report::BenchEnvironment;
+use self::runner::BenchRunner;
 use crate::build::released;
 use crate::checkouts::describe_head;
 use crate::exec;
@@ -52,67 +53,74 @@ const LIMIT_QUICK: Duration = Duration::from_secs(3 * 60 + 15);
 #[command(args_conflicts_with_subcommands = true)]
 pub struct Arguments {
     #[command(subcommand)]
-    other: Option<Other>,
-    /// One round of small copies: for trying, its figures say little
+    other: Option<Benchmark>,
+    /// Run one round of small copies as a trial. The figures are not reliable
     #[arg(long)]
     quick: bool,
-    /// Measure this part alone; may be repeated
+    /// Measure only this part. May be repeated
     #[arg(long, value_enum, value_name = "PART")]
-    only: Vec<Part>,
-    /// Rounds in which every system has its turn, 3 by default, 1 with --quick
+    only: Vec<BenchPart>,
+    /// Number of rounds, each of which runs every system once. 3 by default, 1 with --quick
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100))]
     runs: Option<u32>,
-    /// Of a copy of large batches, 1500 by default, 400 with --quick; other loads follow from it
+    /// Size in MB of a copy of large batches, from which other loads are derived. 1500 by default, 400 with
+    /// --quick
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(50..=4_000))]
     megabytes: Option<u64>,
-    /// No run is begun after this long, 24 by default, 3 with --quick; builds don't count
+    /// Start no run after this many minutes, not counting builds. 24 by default, 3 with --quick
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1_440))]
     minutes: Option<u64>,
     #[command(flatten)]
-    ground: Ground,
+    ground: CommonOptions,
 }
 
-/// What is measured apart from the comparison of mirrors.
+/// The benchmarks other than the comparison of mirrors.
 #[derive(Clone, Debug, clap::Subcommand)]
-enum Other {
-    /// How long partitions stand still when a node of three is killed or stopped
-    Fleet(figures::Arguments),
-    /// How fast offsets without a record are filled, by what fills them, and tiny transactions mirrored
+enum Benchmark {
+    /// Measure how long partitions stall when one of three nodes is killed or stopped
+    Fleet(timing_tests::Arguments),
+    /// Measure how fast each fill method fills offsets that have no record, and how fast tiny transactions
+    /// are mirrored
     Fills(fills::Arguments),
-    /// How soon a thousand groups stand at the destination where they stand at the source
-    Groups(figures::Arguments),
-    /// What catching up costs a client of the destination, with and without the governor
+    /// Measure how soon the committed offsets of a thousand groups are synced to the destination
+    Groups(timing_tests::Arguments),
+    /// Measure how catching up affects a client of the destination, with and without the governor
     Impact(impact::Arguments),
-    /// How long the planner thinks over 50,000 partitions on ten nodes
+    /// Measure how long the planner takes to place 50,000 partitions on ten nodes
     Placement,
-    /// What thousands of mirror partitions cost a fleet, and how soon they flow after losses
+    /// Measure the resource use of thousands of mirror partitions, and how soon they recover after node
+    /// failures
     Scale(scale::Arguments),
-    /// How soon new topics and partitions are mirrored
-    Topics(figures::Arguments),
-    /// One copy by a fleet of one, of two and of three nodes: what sharing costs
+    /// Measure how soon new topics and partitions are mirrored
+    Topics(timing_tests::Arguments),
+    /// Measure the overhead of spreading one copy over a fleet of one, two and three nodes
     ScaleOut(scale_out::Arguments),
 }
 
 pub fn run(arguments: &Arguments) -> Result<()> {
     match &arguments.other {
-        Some(Other::Fleet(arguments)) => return figures::run(&figures::FLEET, arguments),
-        Some(Other::Fills(arguments)) => return fills::run(arguments),
-        Some(Other::Groups(arguments)) => return figures::run(&figures::GROUPS, arguments),
-        Some(Other::Impact(arguments)) => return impact::run(arguments),
-        Some(Other::Placement) => return placement::run(),
-        Some(Other::Scale(arguments)) => return scale::run(arguments),
-        Some(Other::Topics(arguments)) => return figures::run(&figures::TOPICS, arguments),
-        Some(Other::ScaleOut(arguments)) => return scale_out::run(arguments),
+        Some(Benchmark::Fleet(arguments)) => return timing_tests::run(&timing_tests::FLEET, arguments),
+        Some(Benchmark::Fills(arguments)) => return fills::run(arguments),
+        Some(Benchmark::Groups(arguments)) => return timing_tests::run(&timing_tests::GROUPS, arguments),
+        Some(Benchmark::Impact(arguments)) => return impact::run(arguments),
+        Some(Benchmark::Placement) => return placement::run(),
+        Some(Benchmark::Scale(arguments)) => return scale::run(arguments),
+        Some(Benchmark::Topics(arguments)) => return timing_tests::run(&timing_tests::TOPICS, arguments),
+        Some(Benchmark::ScaleOut(arguments)) => return scale_out::run(arguments),
         None => {}
     }
     // Before our own builds add to it.
     let load = load_average()?;
     let scale = Scale::new(arguments.quick, arguments.runs, arguments.megabytes);
-    let scenes = plan::scenes(&arguments.only, scale);
+    let scenarios = plan::scenarios(&arguments.only, scale);
     let parts_with = |system| {
-        scenes.iter().any(|scene| scene.contenders.iter().any(|contender| contender.system == system))
+        scenarios
+            .iter()
+            .any(|scenario| scenario.contenders.iter().any(|contender| contender.system == system))
     };
-    if let Some(hint) = profile::hint().filter(|_| scenes.iter().any(|scene| scene.part == Part::Profile)) {
+    if let Some(hint) =
+        profile::hint().filter(|_| scenarios.iter().any(|scene| scene.part == BenchPart::Profile))
+    {
         eprintln!("{hint}");
     }
     let programs = Programs {
@@ -124,14 +132,14 @@ pub fn run(arguments: &Arguments) -> Result<()> {
             Err(anyhow!("not to be measured"))
         },
     };
-    let _machine = arguments.ground.machine()?;
+    let _machine = arguments.ground.lock_machine()?;
     let started = Instant::now();
     let limit = if arguments.quick { LIMIT_QUICK } else { LIMIT };
     let limit = arguments.minutes.map_or(limit, |minutes| Duration::from_secs(minutes * 60));
-    let directory = Directory::make()?;
+    let directory = BenchDirectory::make()?;
     let setting = setting(arguments, scale, load)?;
-    let mut bench = Bench {
-        stage: Stage::start(&arguments.ground.kafka, &directory.path)?,
+    let mut bench = BenchRunner {
+        clusters: BenchClusters::start(&arguments.ground.kafka, &directory.path)?,
         programs,
         directory: directory.path.clone(),
         seed: setting.seed,
@@ -141,12 +149,12 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     };
     let path = report_path("bench", &setting.started)?;
     let mut runs = Vec::new();
-    for scene in plan::warm_up(&scenes, scale) {
+    for scene in plan::warm_up(&scenarios, scale) {
         bench.warm_up(&scene)?;
     }
     let mut outcome = Ok(());
-    for scene in &scenes {
-        outcome = bench.play(scene, &mut |run: Run| {
+    for scene in &scenarios {
+        outcome = bench.run_scenario(scene, &mut |run: BenchRun| {
             eprintln!("{}", run.line());
             runs.push(run);
         });
@@ -159,23 +167,23 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     println!("{}", report::summary(&runs));
     println!("report: {}", path.strip_prefix(workspace_root()).unwrap_or(&path).display());
     outcome?;
-    let failed = runs.iter().filter(|run| matches!(run.outcome, Outcome::Failed { .. })).count();
+    let failed = runs.iter().filter(|run| matches!(run.outcome, RunOutcome::Failed { .. })).count();
     ensure!(failed < runs.len(), "no run gave a figure");
     Ok(())
 }
 
 /// One at a time; what an interrupted bench left there is removed by the next.
-struct Directory {
+struct BenchDirectory {
     path: PathBuf,
     _lock: fs::File,
 }
 
-impl Directory {
-    fn make() -> Result<Directory> {
-        Directory::make_in(&kafka_home())
+impl BenchDirectory {
+    fn make() -> Result<BenchDirectory> {
+        BenchDirectory::make_in(&kafka_home())
     }
 
-    fn make_in(home: &Path) -> Result<Directory> {
+    fn make_in(home: &Path) -> Result<BenchDirectory> {
         fs::create_dir_all(home).with_context(|| format!("create {}", home.display()))?;
         let lock = fs::File::create(home.join("bench.lock")).context("create the bench's lock")?;
         lock.try_lock().with_context(|| format!("another bench runs in {}", home.display()))?;
@@ -184,11 +192,11 @@ impl Directory {
             fs::remove_dir_all(&path).with_context(|| format!("remove old {}", path.display()))?;
         }
         fs::create_dir_all(&path).with_context(|| format!("create {}", path.display()))?;
-        Ok(Directory { path, _lock: lock })
+        Ok(BenchDirectory { path, _lock: lock })
     }
 }
 
-impl Drop for Directory {
+impl Drop for BenchDirectory {
     fn drop(&mut self) {
         if let Err(error) = fs::remove_dir_all(&self.path) {
             eprintln!("{} stays behind: {error}", self.path.display());
@@ -196,33 +204,33 @@ impl Drop for Directory {
     }
 }
 
-/// Where the evidence of a kind lies that was begun at this time.
+/// Returns the path of the report for a benchmark of this kind and start time.
 fn report_path(kind: &str, started: &str) -> Result<PathBuf> {
     let folder = crate::reports::folder()?;
     let stamp: String = started.chars().filter(|letter| !"-:".contains(*letter)).collect();
     Ok(folder.join(format!("{kind}-{stamp}.md")))
 }
 
-/// Shows a report, and keeps it.
-fn save_report(kind: &str, started: &str, report: &str) -> Result<()> {
+/// Writes a report to its file and prints it.
+fn save_and_print_report(kind: &str, started: &str, report: &str) -> Result<()> {
     let path = report_path(kind, started)?;
     fs::write(&path, report).with_context(|| format!("write {}", path.display()))?;
     println!("{report}\nreport: {}", path.strip_prefix(workspace_root()).unwrap_or(&path).display());
     Ok(())
 }
 
-fn write_report(path: &Path, setting: &Setting, runs: &[Run], started: Instant) -> Result<()> {
+fn write_report(path: &Path, setting: &BenchEnvironment, runs: &[BenchRun], started: Instant) -> Result<()> {
     let minutes = started.elapsed().as_secs_f64() / 60.0;
     let text = report::markdown(setting, runs, minutes);
     fs::write(path, text).with_context(|| format!("write {}", path.display()))
 }
 
-fn setting(arguments: &Arguments, scale: Scale, load: String) -> Result<Setting> {
+fn setting(arguments: &Arguments, scale: Scale, load: String) -> Result<BenchEnvironment> {
     let first_line = |command: &mut Command| -> Result<String> {
         let (_, text) = exec::capture(command)?;
         Ok(text.lines().next().unwrap_or_default().trim().to_owned())
     };
-    Ok(Setting {
+    Ok(BenchEnvironment {
         commit: describe_head()?,
         started: utc("%FT%TZ")?,
         command: arguments.ground.command_line(),

@@ -1,41 +1,41 @@
-//! What one run gave: the lines of the report.
+//! The result of one benchmark run, from which the report is built.
 
 use serde::Serialize;
 
-use super::plan::{Part, Road, Shape, System};
+use super::plan::{BenchPart, NetworkPath, Shape, System};
 
 /// One run; a line of JSON in the report.
 #[derive(Clone, Debug, Serialize)]
-pub struct Run {
+pub struct BenchRun {
     #[serde(flatten)]
-    pub key: Key,
+    pub key: RunKey,
     pub round: u32,
     #[serde(flatten)]
-    pub outcome: Outcome,
+    pub outcome: RunOutcome,
 }
 
 /// Runs with the same key are the same but for chance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-pub struct Key {
-    pub part: Part,
+pub struct RunKey {
+    pub part: BenchPart,
     pub shape: Shape,
     pub partitions: i32,
     pub system: System,
-    pub road: Road,
+    pub road: NetworkPath,
 }
 
 #[derive(Clone, Debug, Serialize)]
 #[serde(tag = "outcome", rename_all = "lowercase")]
-pub enum Outcome {
-    Copied(Copied),
-    Probed(Probed),
+pub enum RunOutcome {
+    Copied(CopyResult),
+    Probed(ProbeResult),
     Failed { reason: String },
 }
 
 /// Figures of a copy, from the first record seen at the destination to the last. Bytes are those of
 /// batches before compression; a GB is 10⁹ of them.
 #[derive(Clone, Debug, Serialize)]
-pub struct Copied {
+pub struct CopyResult {
     pub seconds: f64,
     pub bytes: f64,
     pub megabytes_per_second: f64,
@@ -58,7 +58,7 @@ pub struct Copied {
 
 /// Latency of single records, in milliseconds.
 #[derive(Clone, Debug, Serialize)]
-pub struct Probed {
+pub struct ProbeResult {
     pub records: usize,
     /// From the source's acknowledgement to being visible at the destination.
     pub p50_ms: f64,
@@ -80,9 +80,9 @@ pub struct Profile {
     pub threads: Vec<(String, f64, f64)>,
 }
 
-impl Key {
+impl RunKey {
     /// The load and its spread, in words.
-    pub fn place(&self) -> String {
+    pub fn load_label(&self) -> String {
         format!("{}, {}", self.shape.label(), partitions(self.partitions))
     }
 }
@@ -91,24 +91,24 @@ pub fn partitions(count: i32) -> String {
     if count == 1 { "1 partition".to_owned() } else { format!("{count} partitions") }
 }
 
-impl Run {
-    pub fn copied(&self) -> Option<&Copied> {
+impl BenchRun {
+    pub fn copied(&self) -> Option<&CopyResult> {
         match &self.outcome {
-            Outcome::Copied(copied) => Some(copied),
+            RunOutcome::Copied(copied) => Some(copied),
             _ => None,
         }
     }
 
-    pub fn probed(&self) -> Option<&Probed> {
+    pub fn probed(&self) -> Option<&ProbeResult> {
         match &self.outcome {
-            Outcome::Probed(probed) => Some(probed),
+            RunOutcome::Probed(probed) => Some(probed),
             _ => None,
         }
     }
 
     /// One line for the terminal.
     pub fn line(&self) -> String {
-        let Key { part, shape, partitions, system, road } = self.key;
+        let RunKey { part, shape, partitions, system, road } = self.key;
         let what = format!("{part:?}").to_lowercase();
         let head = format!(
             "{what:<10} {} x{partitions:<3} {:<15} {:<14} #{}",
@@ -118,16 +118,16 @@ impl Run {
             self.round
         );
         match &self.outcome {
-            Outcome::Copied(copied) => format!("{head}  {}", copied.line()),
-            Outcome::Probed(probed) => {
+            RunOutcome::Copied(copied) => format!("{head}  {}", copied.line()),
+            RunOutcome::Probed(probed) => {
                 format!("{head}  p50 {:.2} ms, p99 {:.2} ms", probed.p50_ms, probed.p99_ms)
             }
-            Outcome::Failed { reason } => format!("{head}  FAILED: {reason}"),
+            RunOutcome::Failed { reason } => format!("{head}  FAILED: {reason}"),
         }
     }
 }
 
-impl Copied {
+impl CopyResult {
     fn line(&self) -> String {
         format!(
             "{:7.1} MB/s  CPU-s/GB {:5.2} (brokers {:.2}, {:.2})  {:4.0} MiB  first {:.2} s  {:.1} s{}",

@@ -1,11 +1,11 @@
-//! `cargo xtask bench placement`: how long the planner thinks over 50,000 partitions on ten nodes.
+//! `cargo xtask bench placement` measures how long the planner takes to place 50,000 partitions on ten nodes.
 
 use std::process::Command;
 
 use anyhow::{Result, ensure};
 use harness::workspace_root;
 
-use super::{machine_line, save_report};
+use super::{machine_line, save_and_print_report};
 use crate::checkouts::describe_head;
 use crate::exec;
 use crate::reports::utc;
@@ -16,13 +16,13 @@ pub fn run() -> Result<()> {
     let (commit, started) = (describe_head()?, utc("%FT%TZ")?);
     let mut example = Command::new("cargo");
     example.args(["run", "--quiet", "--release", "-p", "catalog", "--example", "plan_speed"]);
-    let (is_fine, told) = exec::capture(example.current_dir(workspace_root()))?;
-    ensure!(is_fine, "the example failed: {told}");
+    let (succeeded, output) = exec::capture(example.current_dir(workspace_root()))?;
+    ensure!(succeeded, "the example failed: {output}");
     let machine = machine_line()?;
     let report = format!(
         "# Planning where partitions run\n\n`cargo xtask bench placement`, commit {commit}, {started}, on {machine}. {GOAL}\n\n\
          ```\n{}\n```\n",
-        told.trim_end()
+        output.trim_end()
     );
-    save_report("placement", &started, &report)
+    save_and_print_report("placement", &started, &report)
 }

@@ -1,5 +1,5 @@
-//! What is measured: scenes, each a loaded topic and the contenders that mirror it in turn.
-//! Pure: from the flags to a list.
+//! Turns the command-line flags into a list of scenarios. A scenario is a loaded topic and the systems that
+//! mirror it in turn. This module does no I/O.
 
 use std::time::Duration;
 
@@ -11,25 +11,26 @@ const GIB: u64 = 1024 * MIB;
 /// The largest topic on a slow disk.
 const MEMORY_LIMIT: Duration = Duration::from_secs(60);
 
-/// What `--only` names.
+/// A part of the benchmark that `--only` can select.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Part {
-    /// Large batches and compressed ones, one and 16 partitions
+pub enum BenchPart {
+    /// Large batches and compressed batches, on 1 and 16 partitions
     Throughput,
-    /// Small batches, joined and as they come
+    /// Small batches, with and without coalescing
     Small,
-    /// Single records at rest, 100 a second
+    /// Single records through an idle mirror, 100 per second
     Latency,
     /// TLS to both clusters
     Tls,
-    /// The source behind 80 ms of round trip
+    /// A round trip of 80 ms to the source
     Delay,
     /// Resident memory while catching up on 64 partitions
     Memory,
-    /// MirrorMaker 2 in the parts chosen; alone, in all that it takes part in
+    /// Add MirrorMaker 2 to the selected parts. If no other part is selected, run only MirrorMaker 2, in
+    /// every part that supports it
     Mm2,
-    /// Where Lockstep's CPU time goes
+    /// A CPU profile of Lockstep
     Profile,
 }
 
@@ -57,7 +58,7 @@ pub enum System {
 /// How the clusters are reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Road {
+pub enum NetworkPath {
     Plain,
     Tls,
     /// The source behind the proxy, which adds this much.
@@ -67,7 +68,7 @@ pub enum Road {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum MeasurementKind {
     /// A full topic, copied.
     Copy,
     /// An idle topic, probed.
@@ -79,14 +80,14 @@ pub enum Kind {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Contender {
     pub system: System,
-    pub road: Road,
+    pub network_path: NetworkPath,
 }
 
 /// A topic and who mirrors it.
 #[derive(Clone, Debug)]
-pub struct Scene {
-    pub part: Part,
-    pub kind: Kind,
+pub struct BenchScenario {
+    pub part: BenchPart,
+    pub kind: MeasurementKind,
     pub shape: Shape,
     pub partitions: i32,
     /// At the source, before compression.
@@ -130,7 +131,7 @@ impl Shape {
 
 impl System {
     /// Of Lockstep's link, as KEY=VALUE.
-    pub fn link_keys(self) -> &'static [&'static str] {
+    pub fn link_config(self) -> &'static [&'static str] {
         if self == System::LockstepApart { &["batch.coalesce=off"] } else { &[] }
     }
 
@@ -145,12 +146,12 @@ impl System {
     }
 }
 
-impl Road {
+impl NetworkPath {
     pub fn label(self) -> String {
         match self {
-            Road::Plain => "plain".to_owned(),
-            Road::Tls => "TLS".to_owned(),
-            Road::Proxied { round_trip_ms } => format!("proxy, {round_trip_ms} ms"),
+            NetworkPath::Plain => "plain".to_owned(),
+            NetworkPath::Tls => "TLS".to_owned(),
+            NetworkPath::Proxied { round_trip_ms } => format!("proxy, {round_trip_ms} ms"),
         }
     }
 }
@@ -180,9 +181,24 @@ impl Scale {
     }
 
     /// A full topic, copied within the usual limit.
-    fn scene(&self, part: Part, shape: Shape, partitions: i32, contenders: Vec<Contender>) -> Scene {
+    fn scenario(
+        &self,
+        part: BenchPart,
+        shape: Shape,
+        partitions: i32,
+        contenders: Vec<Contender>,
+    ) -> BenchScenario {
         let (bytes, rounds, limit) = (self.bytes_of(shape), self.rounds, self.copy_limit());
-        Scene { part, kind: Kind::Copy, shape, partitions, bytes, contenders, rounds, limit }
+        BenchScenario {
+            part,
+            kind: MeasurementKind::Copy,
+            shape,
+            partitions,
+            bytes,
+            contenders,
+            rounds,
+            limit,
+        }
     }
 
     fn memory_bytes(&self) -> u64 {
@@ -207,54 +223,65 @@ impl Scale {
 
 /// What brokers do before they are measured: their code is compiled by use, and the first copy
 /// would pay for it.
-pub fn warm_up(scenes: &[Scene], scale: Scale) -> Vec<Scene> {
+pub fn warm_up(scenarios: &[BenchScenario], scale: Scale) -> Vec<BenchScenario> {
     let mut contenders = vec![plain(System::FloorJoining); 2];
-    let of_tls = |scene: &Scene| scene.contenders.iter().any(|contender| contender.road == Road::Tls);
-    if scenes.iter().any(of_tls) {
+    let uses_tls = |scenario: &BenchScenario| {
+        scenario.contenders.iter().any(|contender| contender.network_path == NetworkPath::Tls)
+    };
+    if scenarios.iter().any(uses_tls) {
         contenders.push(tls(System::Lockstep));
     }
     let of = |shape, contenders| {
-        let scene = scale.scene(Part::Throughput, shape, 16, contenders);
-        Scene { rounds: 1, limit: scale.delay_limit(), ..scene }
+        let scene = scale.scenario(BenchPart::Throughput, shape, 16, contenders);
+        BenchScenario { rounds: 1, limit: scale.delay_limit(), ..scene }
     };
     vec![of(Shape::Small, contenders), of(Shape::Large, vec![plain(System::Floor); 2])]
 }
 
 /// Everything to be measured, in order. `only` empty means all.
-pub fn scenes(only: &[Part], scale: Scale) -> Vec<Scene> {
+pub fn scenarios(only: &[BenchPart], scale: Scale) -> Vec<BenchScenario> {
     let all = only.is_empty();
-    let alone = only == [Part::Mm2];
-    let wanted = |part: Part| all || only.contains(&part) || alone && takes_mirror_maker(part);
-    let mut scenes = Vec::new();
+    let alone = only == [BenchPart::Mm2];
+    let wanted = |part: BenchPart| all || only.contains(&part) || alone && takes_mirror_maker(part);
+    let mut scenarios = Vec::new();
     // Those with goals first: what comes last suffers when the time is up.
-    for part in
-        [Part::Throughput, Part::Small, Part::Latency, Part::Memory, Part::Delay, Part::Profile, Part::Tls]
-    {
+    for part in [
+        BenchPart::Throughput,
+        BenchPart::Small,
+        BenchPart::Latency,
+        BenchPart::Memory,
+        BenchPart::Delay,
+        BenchPart::Profile,
+        BenchPart::Tls,
+    ] {
         if wanted(part) {
-            scenes.extend(scenes_of(part, scale));
+            scenarios.extend(scenarios_of(part, scale));
         }
     }
-    let with_mirror_maker = all || only.contains(&Part::Mm2);
-    for scene in &mut scenes {
+    let with_mirror_maker = all || only.contains(&BenchPart::Mm2);
+    for scenario in &mut scenarios {
         // Its start takes longer than everything else in a quick scene.
-        let worth_it = !scale.quick || scene.part == Part::Latency || scene.shape == Shape::Large;
-        scene.contenders.retain(|contender| match contender.system {
+        let worth_it = !scale.quick || scenario.part == BenchPart::Latency || scenario.shape == Shape::Large;
+        scenario.contenders.retain(|contender| match contender.system {
             System::MirrorMaker => with_mirror_maker && worth_it,
             _ => !alone,
         });
     }
-    scenes
+    scenarios
 }
 
-fn takes_mirror_maker(part: Part) -> bool {
-    matches!(part, Part::Throughput | Part::Small | Part::Latency | Part::Tls | Part::Delay)
+fn takes_mirror_maker(part: BenchPart) -> bool {
+    matches!(
+        part,
+        BenchPart::Throughput | BenchPart::Small | BenchPart::Latency | BenchPart::Tls | BenchPart::Delay
+    )
 }
 
-fn scenes_of(part: Part, scale: Scale) -> Vec<Scene> {
+fn scenarios_of(part: BenchPart, scale: Scale) -> Vec<BenchScenario> {
     let lockstep = vec![plain(System::Lockstep)];
     match part {
-        Part::Throughput => throughput(scale),
-        Part::Small => {
+        BenchPart::Throughput => throughput(scale),
+        BenchPart::Small => {
             let systems = [
                 System::Floor,
                 System::FloorJoining,
@@ -263,53 +290,54 @@ fn scenes_of(part: Part, scale: Scale) -> Vec<Scene> {
                 System::MirrorMaker,
             ];
             let of =
-                |partitions: &i32| scale.scene(part, Shape::Small, *partitions, systems.map(plain).into());
+                |partitions: &i32| scale.scenario(part, Shape::Small, *partitions, systems.map(plain).into());
             scale.partition_counts().iter().map(of).collect()
         }
-        Part::Latency => {
+        BenchPart::Latency => {
             let contenders = vec![
                 plain(System::Floor),
                 plain(System::Lockstep),
                 plain(System::MirrorMaker),
                 tls(System::Lockstep),
             ];
-            let scene = scale.scene(part, Shape::Small, 1, contenders);
-            vec![Scene { kind: Kind::Probe, bytes: 0, ..scene }]
+            let scenario = scale.scenario(part, Shape::Small, 1, contenders);
+            vec![BenchScenario { kind: MeasurementKind::Probe, bytes: 0, ..scenario }]
         }
-        Part::Tls => {
+        BenchPart::Tls => {
             let contenders = vec![plain(System::Lockstep), tls(System::Lockstep), tls(System::MirrorMaker)];
-            vec![scale.scene(part, Shape::Large, 16, contenders)]
+            vec![scale.scenario(part, Shape::Large, 16, contenders)]
         }
-        Part::Delay => delay(scale),
-        Part::Memory => {
-            let scene = scale.scene(part, Shape::Large, 64, lockstep);
-            vec![Scene { bytes: scale.memory_bytes(), limit: MEMORY_LIMIT, ..scene }]
+        BenchPart::Delay => delay(scale),
+        BenchPart::Memory => {
+            let scene = scale.scenario(part, Shape::Large, 64, lockstep);
+            vec![BenchScenario { bytes: scale.memory_bytes(), limit: MEMORY_LIMIT, ..scene }]
         }
-        Part::Profile => {
+        BenchPart::Profile => {
             let of = |shape| {
-                let scene = scale.scene(part, shape, 16, lockstep.clone());
-                Scene { kind: Kind::Profile, rounds: 1, ..scene }
+                let scene = scale.scenario(part, shape, 16, lockstep.clone());
+                BenchScenario { kind: MeasurementKind::Profile, rounds: 1, ..scene }
             };
             vec![of(Shape::Large), of(Shape::Small)]
         }
-        Part::Mm2 => Vec::new(),
+        BenchPart::Mm2 => Vec::new(),
     }
 }
 
-fn throughput(scale: Scale) -> Vec<Scene> {
-    let mut scenes = Vec::new();
+fn throughput(scale: Scale) -> Vec<BenchScenario> {
+    let mut scenarios = Vec::new();
     for shape in [Shape::Large, Shape::Json] {
         for partitions in scale.partition_counts() {
             let contenders = [System::Floor, System::Lockstep, System::MirrorMaker].map(plain).into();
-            scenes.push(scale.scene(Part::Throughput, shape, *partitions, contenders));
+            scenarios.push(scale.scenario(BenchPart::Throughput, shape, *partitions, contenders));
         }
     }
-    scenes
+    scenarios
 }
 
 /// Lockstep without delay goes through the proxy as well: only the delay differs.
-fn delay(scale: Scale) -> Vec<Scene> {
-    let behind = |system, round_trip_ms| Contender { system, road: Road::Proxied { round_trip_ms } };
+fn delay(scale: Scale) -> Vec<BenchScenario> {
+    let behind =
+        |system, round_trip_ms| Contender { system, network_path: NetworkPath::Proxied { round_trip_ms } };
     let contenders = vec![
         behind(System::Lockstep, 0),
         behind(System::Lockstep, ROUND_TRIP_MS),
@@ -317,29 +345,29 @@ fn delay(scale: Scale) -> Vec<Scene> {
         behind(System::MirrorMaker, ROUND_TRIP_MS),
     ];
     let of = |partitions: &i32| {
-        let scene = scale.scene(Part::Delay, Shape::Large, *partitions, contenders.clone());
-        Scene { limit: scale.delay_limit(), ..scene }
+        let scenario = scale.scenario(BenchPart::Delay, Shape::Large, *partitions, contenders.clone());
+        BenchScenario { limit: scale.delay_limit(), ..scenario }
     };
     scale.partition_counts().iter().map(of).collect()
 }
 
 fn plain(system: System) -> Contender {
-    Contender { system, road: Road::Plain }
+    Contender { system, network_path: NetworkPath::Plain }
 }
 
 fn tls(system: System) -> Contender {
-    Contender { system, road: Road::Tls }
+    Contender { system, network_path: NetworkPath::Tls }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn systems(only: &[Part]) -> Vec<(Part, System)> {
-        let scenes = scenes(only, Scale::new(false, None, None));
-        let pairs = |scene: &Scene| {
-            let part = scene.part;
-            scene.contenders.iter().map(move |contender| (part, contender.system)).collect::<Vec<_>>()
+    fn systems(only: &[BenchPart]) -> Vec<(BenchPart, System)> {
+        let scenes = scenarios(only, Scale::new(false, None, None));
+        let pairs = |scenario: &BenchScenario| {
+            let part = scenario.part;
+            scenario.contenders.iter().map(move |contender| (part, contender.system)).collect::<Vec<_>>()
         };
         scenes.iter().flat_map(pairs).collect()
     }
@@ -348,13 +376,13 @@ mod tests {
     fn without_only_every_part_and_system_is_measured() {
         let all = systems(&[]);
         let parts = [
-            Part::Throughput,
-            Part::Small,
-            Part::Latency,
-            Part::Tls,
-            Part::Delay,
-            Part::Memory,
-            Part::Profile,
+            BenchPart::Throughput,
+            BenchPart::Small,
+            BenchPart::Latency,
+            BenchPart::Tls,
+            BenchPart::Delay,
+            BenchPart::Memory,
+            BenchPart::Profile,
         ];
         for part in parts {
             assert!(all.contains(&(part, System::Lockstep)), "{part:?}");
@@ -363,18 +391,22 @@ mod tests {
     }
 
     #[test]
-    fn a_part_alone_goes_without_mirror_maker() {
-        let of = systems(&[Part::Latency]);
+    fn selecting_a_part_excludes_mirror_maker() {
+        let of = systems(&[BenchPart::Latency]);
         assert_eq!(of.len(), 3);
-        assert!(!of.contains(&(Part::Latency, System::MirrorMaker)), "{of:?}");
-        assert!(systems(&[Part::Latency, Part::Mm2]).contains(&(Part::Latency, System::MirrorMaker)));
+        assert!(!of.contains(&(BenchPart::Latency, System::MirrorMaker)), "{of:?}");
+        assert!(
+            systems(&[BenchPart::Latency, BenchPart::Mm2])
+                .contains(&(BenchPart::Latency, System::MirrorMaker))
+        );
     }
 
     #[test]
     fn a_quick_bench_has_every_part_but_starts_mirror_maker_seldom() {
         let of = |quick| {
-            let scenes = scenes(&[], Scale::new(quick, None, None));
-            let parts: std::collections::BTreeSet<Part> = scenes.iter().map(|scene| scene.part).collect();
+            let scenes = scenarios(&[], Scale::new(quick, None, None));
+            let parts: std::collections::BTreeSet<BenchPart> =
+                scenes.iter().map(|scenario| scenario.part).collect();
             let contenders = scenes.iter().flat_map(|scene| &scene.contenders);
             let starts = contenders.filter(|contender| contender.system == System::MirrorMaker).count();
             (parts, starts)
@@ -387,19 +419,19 @@ mod tests {
     #[test]
     fn brokers_warm_up_their_tls_when_it_will_be_measured() {
         let scale = Scale::new(false, None, None);
-        let warms_tls = |only: &[Part]| {
-            let warming = warm_up(&scenes(only, scale), scale);
-            let mut contenders = warming.iter().flat_map(|scene| &scene.contenders);
-            contenders.any(|contender| contender.road == Road::Tls)
+        let warms_tls = |only: &[BenchPart]| {
+            let warming = warm_up(&scenarios(only, scale), scale);
+            let mut contenders = warming.iter().flat_map(|scenario| &scenario.contenders);
+            contenders.any(|contender| contender.network_path == NetworkPath::Tls)
         };
-        assert!(warms_tls(&[Part::Tls]));
-        assert!(!warms_tls(&[Part::Throughput]));
+        assert!(warms_tls(&[BenchPart::Tls]));
+        assert!(!warms_tls(&[BenchPart::Throughput]));
     }
 
     #[test]
-    fn mirror_maker_alone_is_measured_wherever_it_takes_part() {
-        let of = systems(&[Part::Mm2]);
+    fn selecting_only_mirror_maker_runs_it_in_every_supported_part() {
+        let of = systems(&[BenchPart::Mm2]);
         assert!(of.iter().all(|(_, system)| *system == System::MirrorMaker));
-        assert!(of.iter().any(|(part, _)| *part == Part::Delay));
+        assert!(of.iter().any(|(part, _)| *part == BenchPart::Delay));
     }
 }

@@ -1,4 +1,4 @@
-//! What the kernel knows of a process: CPU time and memory, from `/proc`.
+//! Reads the CPU time and memory use of processes from `/proc`.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reclaimed_pages_count_once_whoever_took_them() {
+    fn reclaimed_pages_are_not_counted_twice() {
         let vmstat =
             "pgsteal_kswapd 2\npgsteal_proactive 30\npgsteal_anon 1\npgsteal_file 31\npgscan_file 40\n";
         assert_eq!(parse_reclaimed(vmstat), Some(32));
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_child_that_nobody_asked_for_has_ended() {
+    fn a_zombie_process_counts_as_ended() {
         let mut child = std::process::Command::new("true").spawn().unwrap();
         let gone = || cpu(child.id()).is_err().then_some(());
         let second = std::time::Duration::from_secs(10);
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn our_own_process_can_be_read() {
+    fn the_current_process_can_be_read() {
         let own = std::process::id();
         assert!(cpu(own).unwrap().seconds() >= 0.0);
         assert!(memory_peak_bytes(own).unwrap() > 1024 * 1024);

@@ -1,4 +1,4 @@
-//! Where CPU time goes: functions by `perf` where it runs, threads by the kernel's own count.
+//! Profiles CPU time: by function if `perf` is available, and by thread from the kernel's counters.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use harness::process::{Process, Signal};
+use harness::support::process::{Process, Signal};
 
 use super::outcome::Profile;
 use super::proc;
@@ -53,7 +53,7 @@ impl Profiler {
             Ok(functions) => (format!("perf, event {}", self.event), functions),
             Err(error) => (format!("none, because perf didn't run: {error:#}"), Vec::new()),
         };
-        let places = places(&functions);
+        let places = shares_by_binary(&functions);
         functions.truncate(FUNCTIONS_MAX);
         Ok(Profile { source, places, functions, threads })
     }
@@ -85,7 +85,7 @@ fn parse_function(line: &str) -> Option<(f64, String)> {
 }
 
 /// The shares of functions added up by where they lie; largest first.
-fn places(functions: &[(f64, String)]) -> Vec<(f64, String)> {
+fn shares_by_binary(functions: &[(f64, String)]) -> Vec<(f64, String)> {
     let mut sums: BTreeMap<&str, f64> = BTreeMap::new();
     for (share, function) in functions {
         let place = function.split(' ').next().unwrap_or_default();
@@ -107,10 +107,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shares_add_up_by_place() {
+    fn shares_add_up_by_binary() {
         let of = |share, function: &str| (share, function.to_owned());
         let functions = [of(20.0, "a [.] x"), of(25.0, "b [.] y"), of(10.0, "a [.] z")];
-        assert_eq!(places(&functions), [of(30.0, "a"), of(25.0, "b")]);
+        assert_eq!(shares_by_binary(&functions), [of(30.0, "a"), of(25.0, "b")]);
     }
 
     #[test]

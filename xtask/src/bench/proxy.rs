@@ -1,5 +1,5 @@
-//! A TCP proxy that makes a connection longer, not narrower: every byte leaves half a round trip
-//! after it came, in both directions, and as many bytes are under way as come in that time.
+//! A TCP proxy that adds latency without limiting bandwidth. It delays every byte by half a round trip in
+//! each direction.
 
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -20,7 +20,7 @@ pub struct Proxy {
     one_way_us: Arc<AtomicU64>,
 }
 
-struct Chunk {
+struct DelayedChunk {
     bytes: Vec<u8>,
     length: usize,
     due: Instant,
@@ -67,7 +67,12 @@ fn serve(client: TcpStream, target: SocketAddr, delay: &Arc<AtomicU64>) -> Resul
 }
 
 /// Reads at once whatever comes, so that the sender's window never closes because of the delay.
-fn receive(mut from: TcpStream, full: &SyncSender<Chunk>, spare: &Receiver<Vec<u8>>, delay: &AtomicU64) {
+fn receive(
+    mut from: TcpStream,
+    full: &SyncSender<DelayedChunk>,
+    spare: &Receiver<Vec<u8>>,
+    delay: &AtomicU64,
+) {
     loop {
         let mut bytes = spare.try_recv().unwrap_or_else(|_| vec![0; CHUNK_BYTES]);
         let length = match from.read(&mut bytes) {
@@ -79,14 +84,14 @@ fn receive(mut from: TcpStream, full: &SyncSender<Chunk>, spare: &Receiver<Vec<u
         let due = Instant::now() + Duration::from_micros(delay.load(Ordering::Relaxed));
         // Small chunks don't keep a large buffer under way.
         let bytes = if length < CHUNK_BYTES / 8 { bytes[..length].to_vec() } else { bytes };
-        if full.send(Chunk { bytes, length, due }).is_err() {
+        if full.send(DelayedChunk { bytes, length, due }).is_err() {
             return;
         }
     }
 }
 
-fn deliver(mut to: TcpStream, inbox: &Receiver<Chunk>, empty: &Sender<Vec<u8>>) {
-    while let Ok(Chunk { bytes, length, due }) = inbox.recv() {
+fn deliver(mut to: TcpStream, inbox: &Receiver<DelayedChunk>, empty: &Sender<Vec<u8>>) {
+    while let Ok(DelayedChunk { bytes, length, due }) = inbox.recv() {
         let wait = due.saturating_duration_since(Instant::now());
         if !wait.is_zero() {
             std::thread::sleep(wait);
@@ -133,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_under_way_together_arrives_together_and_in_order() {
+    fn chunks_are_delayed_concurrently_and_arrive_in_order() {
         let mut stream = echo(Duration::from_millis(200));
         let sent: Vec<u8> = (0..8_000_000u32).map(|number| (number % 251) as u8).collect();
         let mut writer = stream.try_clone().unwrap();

@@ -1,17 +1,17 @@
-//! The report: Markdown with every run as a line of JSON at its end. The tables are what the
-//! terminal shows as well.
+//! Formats the report as Markdown, with one line of JSON per run at the end. The terminal shows the same
+//! tables.
 
 use comfy_table::{ContentArrangement, Table, presets};
 use serde::Serialize;
 
-use super::goals::{Goal, judge, ratio, reference};
-use super::outcome::{Copied, Key, Outcome, Probed, Profile, Run, partitions};
-use super::plan::{Part, ROUND_TRIP_MS, Road, System};
+use super::goals::{Goal, evaluate, ratio, reference};
+use super::outcome::{BenchRun, CopyResult, ProbeResult, Profile, RunKey, RunOutcome, partitions};
+use super::plan::{BenchPart, NetworkPath, ROUND_TRIP_MS, System};
 use super::stats::median;
 
 /// What the figures hold for.
 #[derive(Clone, Debug, Serialize)]
-pub struct Setting {
+pub struct BenchEnvironment {
     pub commit: String,
     pub started: String,
     pub command: String,
@@ -27,7 +27,7 @@ pub struct Setting {
 }
 
 /// All of it, as far as it is measured.
-pub fn markdown(setting: &Setting, runs: &[Run], minutes: f64) -> String {
+pub fn markdown(setting: &BenchEnvironment, runs: &[BenchRun], minutes: f64) -> String {
     let mut text = format!("# Bench of {}\n\n", setting.started);
     for (name, value) in [
         ("commit", &setting.commit),
@@ -66,25 +66,25 @@ before the last record.
 ";
 
 /// Medians and goals.
-pub fn summary(runs: &[Run]) -> String {
+pub fn summary(runs: &[BenchRun]) -> String {
     let mut text = String::new();
     for (part, title) in [
-        (Part::Throughput, "Throughput"),
-        (Part::Small, "Small batches"),
-        (Part::Tls, "TLS to both clusters"),
-        (Part::Delay, "A long round trip to the source"),
-        (Part::Memory, "Memory while catching up"),
-        (Part::Profile, "Under the profiler"),
+        (BenchPart::Throughput, "Throughput"),
+        (BenchPart::Small, "Small batches"),
+        (BenchPart::Tls, "TLS to both clusters"),
+        (BenchPart::Delay, "A long round trip to the source"),
+        (BenchPart::Memory, "Memory while catching up"),
+        (BenchPart::Profile, "Under the profiler"),
     ] {
-        let of_part = keys(runs, part);
-        if !of_part.is_empty() {
-            text += &format!("\n## {title}\n\n{}\n", copies_table(runs, &of_part));
+        let part_keys = keys(runs, part);
+        if !part_keys.is_empty() {
+            text += &format!("\n## {title}\n\n{}\n", copies_table(runs, &part_keys));
         }
-        if part == Part::Delay && !of_part.is_empty() {
-            text += &pipe(runs, &of_part);
+        if part == BenchPart::Delay && !part_keys.is_empty() {
+            text += &bandwidth_delay_note(runs, &part_keys);
         }
     }
-    let probes = keys(runs, Part::Latency);
+    let probes = keys(runs, BenchPart::Latency);
     if !probes.is_empty() {
         text += &format!("\n## Latency at rest, 100 records/s\n\n{}\n", probes_table(runs, &probes));
     }
@@ -92,7 +92,7 @@ pub fn summary(runs: &[Run]) -> String {
     if !failed.is_empty() {
         text += &format!("\n## Failed runs\n\n{failed}");
     }
-    let goals = judge(runs);
+    let goals = evaluate(runs);
     if !goals.is_empty() {
         text += &format!("\n## Goals\n\n{}\n", goals_table(&goals));
     }
@@ -104,16 +104,16 @@ pub fn json(value: &impl Serialize) -> String {
 }
 
 /// What a part has figures of.
-fn keys(runs: &[Run], part: Part) -> Vec<Key> {
+fn keys(runs: &[BenchRun], part: BenchPart) -> Vec<RunKey> {
     let mut keys = Vec::new();
     for run in runs.iter().filter(|run| run.key.part == part) {
-        let failed = matches!(run.outcome, Outcome::Failed { .. });
+        let failed = matches!(run.outcome, RunOutcome::Failed { .. });
         if !failed && !keys.contains(&run.key) {
             keys.push(run.key);
         }
     }
     keys.sort_by_key(|key| {
-        let Key { shape, partitions, system, road, .. } = *key;
+        let RunKey { shape, partitions, system, road, .. } = *key;
         (shape as u8, partitions, system as u8, road.label())
     });
     keys
@@ -134,7 +134,7 @@ pub fn number(value: Option<f64>, digits: usize) -> String {
     value.map_or_else(|| "–".to_owned(), |value| format!("{value:.digits$}"))
 }
 
-fn copies_table(runs: &[Run], keys: &[Key]) -> String {
+fn copies_table(runs: &[BenchRun], keys: &[RunKey]) -> String {
     let against = keys.iter().find_map(|key| baseline(*key)).map(|(_, name)| format!("to {name}"));
     let mut head = COPY_COLUMNS.to_vec();
     if let Some(against) = &against {
@@ -159,19 +159,22 @@ const COPY_COLUMNS: [&str; 11] = [
 ];
 
 /// What a row's figures are divided by, and its name.
-fn baseline(key: Key) -> Option<(Key, &'static str)> {
-    let lockstep = |road| Key { system: System::Lockstep, road, ..key };
+fn baseline(key: RunKey) -> Option<(RunKey, &'static str)> {
+    let lockstep = |road| RunKey { system: System::Lockstep, road, ..key };
     match key.part {
-        Part::Throughput | Part::Small => Some((Key { system: reference(key.shape), ..key }, "floor")),
-        Part::Tls => Some((lockstep(Road::Plain), "plain Lockstep")),
-        Part::Delay => Some((lockstep(Road::Proxied { round_trip_ms: 0 }), "Lockstep at 0 ms")),
+        BenchPart::Throughput | BenchPart::Small => {
+            Some((RunKey { system: reference(key.shape), ..key }, "floor"))
+        }
+        BenchPart::Tls => Some((lockstep(NetworkPath::Plain), "plain Lockstep")),
+        BenchPart::Delay => Some((lockstep(NetworkPath::Proxied { round_trip_ms: 0 }), "Lockstep at 0 ms")),
         _ => None,
     }
 }
 
-fn copies_row(runs: &[Run], key: Key) -> Vec<String> {
-    let copied: Vec<&Copied> = runs.iter().filter(|run| run.key == key).filter_map(Run::copied).collect();
-    let of = |value: fn(&Copied) -> f64| {
+fn copies_row(runs: &[BenchRun], key: RunKey) -> Vec<String> {
+    let copied: Vec<&CopyResult> =
+        runs.iter().filter(|run| run.key == key).filter_map(BenchRun::copied).collect();
+    let of = |value: fn(&CopyResult) -> f64| {
         let values: Vec<f64> = copied.iter().map(|copied| value(copied)).collect();
         median(&values)
     };
@@ -190,7 +193,7 @@ fn copies_row(runs: &[Run], key: Key) -> Vec<String> {
         number(of(|c| c.first_record_seconds), 2),
     ];
     if let Some((other, _)) = baseline(key) {
-        let against = |value: fn(&Copied) -> f64| match key == other {
+        let against = |value: fn(&CopyResult) -> f64| match key == other {
             true => String::new(),
             false => number(ratio(runs, key, other, value), 2),
         };
@@ -201,15 +204,15 @@ fn copies_row(runs: &[Run], key: Key) -> Vec<String> {
 }
 
 /// What must be under way to fill the pipe, beside what the mirror took.
-fn pipe(runs: &[Run], keys: &[Key]) -> String {
+fn bandwidth_delay_note(runs: &[BenchRun], keys: &[RunKey]) -> String {
     let mut text = String::new();
-    let far = Road::Proxied { round_trip_ms: ROUND_TRIP_MS };
+    let far = NetworkPath::Proxied { round_trip_ms: ROUND_TRIP_MS };
     for key in keys.iter().filter(|key| key.system == System::Lockstep && key.road == far) {
-        let values = |key: Key, value: fn(&Copied) -> f64| {
-            let of_key = runs.iter().filter(|run| run.key == key).filter_map(Run::copied);
-            median(&of_key.map(value).collect::<Vec<_>>())
+        let values = |key: RunKey, value: fn(&CopyResult) -> f64| {
+            let matching = runs.iter().filter(|run| run.key == key).filter_map(BenchRun::copied);
+            median(&matching.map(value).collect::<Vec<_>>())
         };
-        let near = Key { road: Road::Proxied { round_trip_ms: 0 }, ..*key };
+        let near = RunKey { road: NetworkPath::Proxied { round_trip_ms: 0 }, ..*key };
         let full = values(near, |c| c.megabytes_per_second).map(|rate| rate * ROUND_TRIP_MS as f64 / 1e3);
         let held = values(*key, |c| c.megabytes_per_second).map(|rate| rate * ROUND_TRIP_MS as f64 / 1e3);
         text += &format!(
@@ -224,12 +227,12 @@ fn pipe(runs: &[Run], keys: &[Key]) -> String {
     text
 }
 
-fn probes_table(runs: &[Run], keys: &[Key]) -> String {
+fn probes_table(runs: &[BenchRun], keys: &[RunKey]) -> String {
     let head = ["system", "road", "p50 ms", "p99 ms", "produce to ack p50 ms", "peak MiB"];
-    let row = |key: &Key| {
-        let of = |value: fn(&Probed) -> f64| {
-            let of_key = runs.iter().filter(|run| run.key == *key).filter_map(Run::probed);
-            median(&of_key.map(value).collect::<Vec<_>>())
+    let row = |key: &RunKey| {
+        let of = |value: fn(&ProbeResult) -> f64| {
+            let matching = runs.iter().filter(|run| run.key == *key).filter_map(BenchRun::probed);
+            median(&matching.map(value).collect::<Vec<_>>())
         };
         vec![
             key.system.label().to_owned(),
@@ -251,22 +254,22 @@ pub fn goals_table(goals: &[Goal]) -> String {
     table(&["goal", "wanted", "measured", ""], goals.iter().map(row))
 }
 
-fn failures(runs: &[Run]) -> String {
-    let line = |run: &Run| match &run.outcome {
-        Outcome::Failed { .. } => Some(format!("    {}\n", run.line().replace('\n', "\n    "))),
+fn failures(runs: &[BenchRun]) -> String {
+    let line = |run: &BenchRun| match &run.outcome {
+        RunOutcome::Failed { .. } => Some(format!("    {}\n", run.line().replace('\n', "\n    "))),
         _ => None,
     };
     runs.iter().filter_map(line).collect()
 }
 
-fn profiles(runs: &[Run]) -> impl Iterator<Item = (Key, &Profile)> {
+fn profiles(runs: &[BenchRun]) -> impl Iterator<Item = (RunKey, &Profile)> {
     runs.iter()
         .filter(|run| run.round == 1)
         .filter_map(|run| Some((run.key, run.copied()?.profile.as_ref()?)))
 }
 
-fn profile_section(key: Key, profile: &Profile) -> String {
-    format!("\n## Where Lockstep's CPU time goes: {}\n\n{}", key.place(), profile_body(profile))
+fn profile_section(key: RunKey, profile: &Profile) -> String {
+    format!("\n## Where Lockstep's CPU time goes: {}\n\n{}", key.load_label(), profile_body(profile))
 }
 
 pub fn profile_body(profile: &Profile) -> String {
@@ -292,8 +295,8 @@ mod tests {
     use super::super::goals::tests::{copied, key};
     use super::*;
 
-    fn setting() -> Setting {
-        Setting {
+    fn setting() -> BenchEnvironment {
+        BenchEnvironment {
             commit: "abc".into(),
             started: "2026-01-02T03:04:05Z".into(),
             command: "cargo xtask bench".into(),
@@ -308,11 +311,12 @@ mod tests {
         }
     }
 
-    fn runs() -> Vec<Run> {
-        let own = key(Part::Throughput, System::Lockstep, Road::Plain);
-        let floor = Key { system: System::Floor, ..own };
-        let gone = Key { system: System::MirrorMaker, ..own };
-        let failed = Run { key: gone, round: 1, outcome: Outcome::Failed { reason: "gone\naway".into() } };
+    fn runs() -> Vec<BenchRun> {
+        let own = key(BenchPart::Throughput, System::Lockstep, NetworkPath::Plain);
+        let floor = RunKey { system: System::Floor, ..own };
+        let gone = RunKey { system: System::MirrorMaker, ..own };
+        let failed =
+            BenchRun { key: gone, round: 1, outcome: RunOutcome::Failed { reason: "gone\naway".into() } };
         vec![copied(floor, 1, 600.0, 1.0, 50), copied(own, 1, 570.0, 1.5, 64), failed]
     }
 

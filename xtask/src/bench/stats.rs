@@ -1,4 +1,4 @@
-//! Medians and percentiles.
+//! Computes medians and percentiles.
 
 /// The middle value; of an even number the mean of the two in the middle. None of nothing.
 pub fn median(values: &[f64]) -> Option<f64> {

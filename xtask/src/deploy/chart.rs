@@ -1,5 +1,5 @@
-//! The Helm chart: linted, rendered with several sets of values, and each rendering read by
-//! kubernetes-validate with Kubernetes' own definitions and by `chart_rules`.
+//! Checks the Helm chart. It lints the chart and renders it with several sets of values. Each rendering must
+//! pass kubernetes-validate, which uses the Kubernetes schemas, and `chart_rules`.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,8 +9,8 @@ use anyhow::{Context, Result};
 use serde_json::{Value, json};
 
 use super::chart_rules::{Rendering, rules};
-use super::findings::{Findings, Outcome};
-use super::known::Known;
+use super::findings::{DeployCheckOutcome, Findings};
+use super::known_settings::KnownSettings;
 use super::{folder, scratch, tools};
 use crate::exec;
 
@@ -22,14 +22,19 @@ const KUBERNETES: [&str; 2] = ["1.27", "1.37"];
 struct Case {
     name: &'static str,
     values: Value,
-    founds: bool,
-    exposes: bool,
+    bootstraps: bool,
+    exposes_api: bool,
     makes_secret: bool,
 }
 
 fn cases() -> [Case; 4] {
-    let default =
-        || Case { name: "as it is", values: json!({}), founds: true, exposes: false, makes_secret: true };
+    let default = || Case {
+        name: "as it is",
+        values: json!({}),
+        bootstraps: true,
+        exposes_api: false,
+        makes_secret: true,
+    };
     let open = json!({
         "api": {"expose": true, "allowFrom": [{"podSelector": {"matchLabels": {"app": "operator"}}}]},
         "metrics": {"allowFrom": [{"namespaceSelector": {"matchLabels": {"name": "monitoring"}}}]},
@@ -56,16 +61,16 @@ fn cases() -> [Case; 4] {
         Case {
             name: "after the installation",
             values: json!({"fleet": {"bootstrap": false}}),
-            founds: false,
+            bootstraps: false,
             ..default()
         },
-        Case { name: "with an open API", values: open, exposes: true, ..default() },
+        Case { name: "with an open API", values: open, exposes_api: true, ..default() },
         Case { name: "with everything set", values: everything, makes_secret: false, ..default() },
     ]
 }
 
 /// What a user may get wrong, and must be told of.
-fn refused() -> [(&'static str, Value); 5] {
+fn invalid_values() -> [(&'static str, Value); 5] {
     [
         ("an open API for everybody", json!({"api": {"expose": true}})),
         (
@@ -78,17 +83,17 @@ fn refused() -> [(&'static str, Value); 5] {
     ]
 }
 
-pub fn check(known: &Known) -> Result<Outcome> {
+pub fn check(settings: &KnownSettings) -> Result<DeployCheckOutcome> {
     let (helm, validator) = match (tools::helm()?, tools::kubernetes_validate()?) {
         (Ok(helm), validator) => (helm, validator),
-        (Err(why), _) => return Ok(Outcome::Skipped(why)),
+        (Err(reason), _) => return Ok(DeployCheckOutcome::Skipped(reason)),
     };
     let helm = Helm { program: helm, chart: folder().join("helm").join("lockstep") };
     let mut findings = Findings::default();
-    let (is_fine, said) = helm.run(&["lint", "--strict"], &json!({}))?;
-    findings.expect(is_fine, format!("helm lint: {said}"));
-    let verdict = said.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or_default();
-    findings.tell(format!("helm lint --strict: {verdict}"));
+    let (succeeded, output) = helm.run(&["lint", "--strict"], &json!({}))?;
+    findings.expect(succeeded, format!("helm lint: {output}"));
+    let verdict = output.lines().rev().find(|line| !line.trim().is_empty()).unwrap_or_default();
+    findings.note(format!("helm lint --strict: {verdict}"));
 
     let scratch = scratch("chart")?;
     let mut renderings = 0;
@@ -101,14 +106,14 @@ pub fn check(known: &Known) -> Result<Outcome> {
         let file = scratch.join(format!("{}.yaml", case.name.replace(' ', "-")));
         fs::write(&file, &rendered)?;
         if let Ok(validator) = &validator {
-            findings.take(case.name, validate(validator, &file)?);
+            findings.merge(case.name, validate(validator, &file)?);
         }
         let rendering = read(&rendered, &case)?;
-        findings.take(case.name, rules(&rendering, known));
-        findings.take(case.name, planted(&rendering, known));
+        findings.merge(case.name, rules(&rendering, settings));
+        findings.merge(case.name, check_injected_mistakes(&rendering, settings));
         renderings += 1;
     }
-    for (what, values) in refused() {
+    for (what, values) in invalid_values() {
         let (is_fine, _) = helm.run(&["template", RELEASE], &values)?;
         findings.expect(!is_fine, format!("not refused: {what}"));
     }
@@ -117,14 +122,14 @@ pub fn check(known: &Known) -> Result<Outcome> {
             let wrong = scratch.join("planted.yaml");
             let (_, rendered) = helm.run(&["template", RELEASE], &json!({}))?;
             fs::write(&wrong, rendered.replacen("serviceName:", "servceName:", 1))?;
-            let is_caught = !validate(&validator, &wrong)?.wrong.is_empty();
+            let is_caught = !validate(&validator, &wrong)?.problems.is_empty();
             findings.expect(is_caught, "planted and not caught: a field that Kubernetes doesn't know");
             findings
-                .tell(format!("{renderings} renderings valid for Kubernetes {}", KUBERNETES.join(" and ")));
+                .note(format!("{renderings} renderings valid for Kubernetes {}", KUBERNETES.join(" and ")));
         }
-        Err(why) => findings.tell(format!("renderings NOT CHECKED against Kubernetes' definitions: {why}")),
+        Err(why) => findings.note(format!("renderings NOT CHECKED against Kubernetes' definitions: {why}")),
     }
-    Ok(Outcome::Judged(findings))
+    Ok(DeployCheckOutcome::Checked(findings))
 }
 
 struct Helm {
@@ -144,8 +149,8 @@ fn validate(validator: &Path, file: &Path) -> Result<Findings> {
     for version in KUBERNETES {
         let mut command = Command::new(validator);
         command.args(["--strict", "--quiet", "--no-warn", "-k", version]).arg(file);
-        let (is_fine, said) = exec::capture(&mut command)?;
-        findings.expect(is_fine, format!("kubernetes-validate for {version}: {}", said.trim()));
+        let (succeeded, output) = exec::capture(&mut command)?;
+        findings.expect(succeeded, format!("kubernetes-validate for {version}: {}", output.trim()));
     }
     Ok(findings)
 }
@@ -153,12 +158,12 @@ fn validate(validator: &Path, file: &Path) -> Result<Findings> {
 fn read(rendered: &str, case: &Case) -> Result<Rendering> {
     let documents = serde_saphyr::from_multiple(rendered).context("read what helm rendered as YAML")?;
     let documents = documents.into_iter().filter(|document: &Value| !document.is_null()).collect();
-    let Case { founds, exposes, makes_secret, .. } = *case;
-    Ok(Rendering { documents, founds, exposes, makes_secret })
+    let Case { bootstraps: founds, exposes_api: exposes, makes_secret, .. } = *case;
+    Ok(Rendering { documents, bootstraps: founds, exposes_api: exposes, makes_secret })
 }
 
 /// Each mistake must be seen in each rendering.
-fn planted(rendering: &Rendering, known: &Known) -> Findings {
+fn check_injected_mistakes(rendering: &Rendering, settings: &KnownSettings) -> Findings {
     const CONTAINER: &str = "/spec/template/spec/containers/0";
     let of_container = |rest: &str| format!("{CONTAINER}{rest}");
     let set = "StatefulSet";
@@ -195,7 +200,7 @@ fn planted(rendering: &Rendering, known: &Known) -> Findings {
         let place = copy.documents.iter_mut().filter(|document| document["kind"] == kind);
         let place = place.filter_map(|document| document.pointer_mut(&pointer)).next();
         let is_changed = place.is_some_and(|place| std::mem::replace(place, value.clone()) != value);
-        let is_caught = is_changed && !rules(&copy, known).wrong.is_empty();
+        let is_caught = is_changed && !rules(&copy, settings).problems.is_empty();
         findings.expect(is_caught, format!("planted and not caught: {what}"));
     }
     findings

@@ -1,9 +1,9 @@
-//! What a rendering of the chart must have, whatever the values. Pure: documents in, findings out.
+//! The rules that every rendering of the Helm chart must follow, for any values. This module does no I/O.
 
 use serde_json::Value;
 
 use super::findings::{Findings, contains, is_loopback, list, port, text};
-use super::known::Known;
+use super::known_settings::KnownSettings;
 
 const POD: &str = "/spec/template/spec";
 const CONTAINER: &str = "/spec/template/spec/containers/0";
@@ -17,9 +17,9 @@ const API_PORT: u16 = 7780;
 pub struct Rendering {
     pub documents: Vec<Value>,
     /// The first pod founds a fleet.
-    pub founds: bool,
+    pub bootstraps: bool,
     /// The API is on the pod network.
-    pub exposes: bool,
+    pub exposes_api: bool,
     /// The chart brings the join token.
     pub makes_secret: bool,
 }
@@ -34,15 +34,15 @@ impl Rendering {
     }
 }
 
-pub fn rules(rendering: &Rendering, known: &Known) -> Findings {
+pub fn rules(rendering: &Rendering, settings: &KnownSettings) -> Findings {
     let mut findings = Findings::default();
     findings.expect(rendering.all("StatefulSet").count() == 1, "not one StatefulSet");
     let set = rendering.first("StatefulSet");
-    findings.take("StatefulSet", stateful_set(set));
-    findings.take("container", container(set, known));
-    findings.take("pod", pod(set, rendering));
-    findings.take("first start", first_start(set, rendering, known));
-    findings.take("network", network(set, rendering));
+    findings.merge("StatefulSet", stateful_set(set));
+    findings.merge("container", container(set, settings));
+    findings.merge("pod", pod(set, rendering));
+    findings.merge("first start", first_start(set, rendering, settings));
+    findings.merge("network", network(set, rendering));
     findings
 }
 
@@ -69,7 +69,7 @@ fn stateful_set(set: &Value) -> Findings {
 }
 
 /// Rights, probes and settings.
-fn container(set: &Value, known: &Known) -> Findings {
+fn container(set: &Value, settings: &KnownSettings) -> Findings {
     let mut findings = Findings::default();
     let container = set.pointer(CONTAINER).unwrap_or(&Value::Null);
     let security = &set["spec"]["template"]["spec"]["securityContext"];
@@ -77,13 +77,15 @@ fn container(set: &Value, known: &Known) -> Findings {
         security["runAsUser"] == USER && security["fsGroup"] == USER && security["runAsNonRoot"] == true;
     findings.expect(is_user, format!("runs not as user {USER}, or can't write its volume"));
     let own = &container["securityContext"];
-    let is_narrow = own["readOnlyRootFilesystem"] == true
+    let is_restricted = own["readOnlyRootFilesystem"] == true
         && own["allowPrivilegeEscalation"] == false
         && own["capabilities"]["drop"][0] == "ALL"
         && security["seccompProfile"]["type"] == "RuntimeDefault";
-    findings.expect(is_narrow, "has rights that it doesn't need");
+    findings.expect(is_restricted, "has rights that it doesn't need");
 
-    list(container, "/env").iter().for_each(|entry| known.variable(text(entry, "/name"), &mut findings));
+    list(container, "/env")
+        .iter()
+        .for_each(|entry| settings.check_variable(text(entry, "/name"), &mut findings));
     let ports = list(container, "/ports");
     let number =
         |name: &str| ports.iter().find(|port| port["name"] == name).map(|port| &port["containerPort"]);
@@ -149,7 +151,7 @@ fn pod(set: &Value, rendering: &Rendering) -> Findings {
 }
 
 /// A file for each pod, and in it who founds and who joins whom.
-fn first_start(set: &Value, rendering: &Rendering, known: &Known) -> Findings {
+fn first_start(set: &Value, rendering: &Rendering, settings: &KnownSettings) -> Findings {
     let mut findings = Findings::default();
     let container = set.pointer(CONTAINER).unwrap_or(&Value::Null);
     let mounts = list(container, "/volumeMounts");
@@ -165,14 +167,14 @@ fn first_start(set: &Value, rendering: &Rendering, known: &Known) -> Findings {
     let files = &rendering.first("ConfigMap")["data"];
     for own in 0..replicas {
         let mut found = Findings::default();
-        let table = known.toml(text(files, &format!("/{name}-{own}.toml")), &mut found);
+        let table = settings.check_toml(text(files, &format!("/{name}-{own}.toml")), &mut found);
         let founds = table.get("bootstrap").and_then(toml::Value::as_bool).unwrap_or_default();
-        found.expect(founds == (rendering.founds && own == 0), "founds a fleet, or should");
+        found.expect(founds == (rendering.bootstraps && own == 0), "founds a fleet, or should");
         let joined: Vec<String> =
             table.get("join").and_then(|join| join.clone().try_into().ok()).unwrap_or_default();
         let others: Vec<String> = (0..replicas).filter(|other| *other != own).map(reached_as).collect();
         found.expect(founds || joined == others, format!("joins {joined:?} instead of {others:?}"));
-        findings.take(&format!("{name}-{own}"), found);
+        findings.merge(&format!("{name}-{own}"), found);
     }
     findings
 }
@@ -195,8 +197,9 @@ fn network(set: &Value, rendering: &Rendering) -> Findings {
         findings.expect(contains(labels, &service["spec"]["selector"]), "a Service of no pods");
     }
     let budget = &rendering.first("PodDisruptionBudget")["spec"];
-    let is_ours = contains(labels, &budget["selector"]["matchLabels"]) && budget["maxUnavailable"] == 1;
-    findings.expect(is_ours, "a majority may be taken away");
+    let limits_disruption =
+        contains(labels, &budget["selector"]["matchLabels"]) && budget["maxUnavailable"] == 1;
+    findings.expect(limits_disruption, "a majority may be taken away");
 
     let policy = rendering.first("NetworkPolicy");
     if !policy.is_null() {
@@ -207,15 +210,15 @@ fn network(set: &Value, rendering: &Rendering) -> Findings {
     let opened = list(policy, "/spec/ingress").iter().find(is_open);
     let served = rendering.all("Service").flat_map(|service| list(service, "/spec/ports"));
     let is_served = served.into_iter().any(|port| port["port"] == API_PORT);
-    let listens_alone = is_loopback(setting(container, "LISTEN"));
-    if rendering.exposes {
-        let is_narrow = opened.is_some_and(|rule| !list(rule, "/from").is_empty());
+    let listens_on_loopback = is_loopback(setting(container, "LISTEN"));
+    if rendering.exposes_api {
+        let is_restricted = opened.is_some_and(|rule| !list(rule, "/from").is_empty());
         findings.expect(
-            is_narrow && is_served && !listens_alone,
+            is_restricted && is_served && !listens_on_loopback,
             "the API isn't open to those named, and to them only",
         );
     } else {
-        findings.expect(opened.is_none() && !is_served && listens_alone, "the API is open");
+        findings.expect(opened.is_none() && !is_served && listens_on_loopback, "the API is open");
     }
     findings
 }
@@ -225,10 +228,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn nothing_rendered_is_nothing_right() {
-        let known = Known::from_help("[env: LOCKSTEP_LISTEN]");
-        let empty = Rendering { documents: Vec::new(), founds: true, exposes: false, makes_secret: true };
-        let wrong = rules(&empty, &known).wrong;
+    fn an_empty_rendering_violates_the_rules() {
+        let settings = KnownSettings::from_help("[env: LOCKSTEP_LISTEN]");
+        let empty =
+            Rendering { documents: Vec::new(), bootstraps: true, exposes_api: false, makes_secret: true };
+        let wrong = rules(&empty, &settings).problems;
         for place in ["StatefulSet", "container", "pod", "network"] {
             assert!(wrong.iter().any(|line| line.starts_with(place)), "{place} is missing in {wrong:#?}");
         }

@@ -1,4 +1,4 @@
-//! The compose file: read by docker-compose, then held against what a fleet needs.
+//! Checks the compose file. docker-compose must parse it, and it must meet the requirements of a fleet.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -8,8 +8,8 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
 
-use super::findings::{Findings, Outcome, is_loopback, list, port, text};
-use super::known::Known;
+use super::findings::{DeployCheckOutcome, Findings, is_loopback, list, port, text};
+use super::known_settings::KnownSettings;
 use super::{folder, scratch, tools};
 use crate::exec;
 
@@ -20,7 +20,7 @@ const NODES: usize = 3;
 const STOP_SECONDS_MIN: u32 = 15;
 
 /// A place in the file, what is put there, and what that is.
-fn planted() -> [(&'static str, &'static str, Value); 12] {
+fn injected_mistakes() -> [(&'static str, &'static str, Value); 12] {
     [
         ("a second founder", "/services/lockstep-2/environment/LOCKSTEP_BOOTSTRAP", json!("true")),
         ("no founder", "/services/lockstep-1/environment/LOCKSTEP_BOOTSTRAP", json!("false")),
@@ -49,28 +49,28 @@ fn planted() -> [(&'static str, &'static str, Value); 12] {
     ]
 }
 
-pub fn check(known: &Known) -> Result<Outcome> {
+pub fn check(settings: &KnownSettings) -> Result<DeployCheckOutcome> {
     let compose = match tools::on_path("docker-compose") {
         Ok(compose) => compose,
-        Err(why) => return Ok(Outcome::Skipped(why)),
+        Err(reason) => return Ok(DeployCheckOutcome::Skipped(reason)),
     };
     let content = fs::read_to_string(folder().join("compose").join(FILE)).context("read the compose file")?;
     let mut findings = Findings::default();
-    let (is_fine, said) = parse(&compose, &content)?;
-    findings.expect(is_fine, format!("docker-compose config: {said}"));
+    let (succeeded, output) = parse(&compose, &content)?;
+    findings.expect(succeeded, format!("docker-compose config: {output}"));
     let document: Value = serde_saphyr::from_str(&content).context("read the compose file as YAML")?;
-    findings.take(FILE, rules(&document, known));
+    findings.merge(FILE, rules(&document, settings));
     let misspelt = content.replacen("restart:", "restrat:", 1);
     findings
         .expect(!parse(&compose, &misspelt)?.0, "planted and not caught: a key that compose doesn't know");
-    for (what, pointer, value) in planted() {
+    for (what, pointer, value) in injected_mistakes() {
         let mut copy = document.clone();
         put(&mut copy, pointer, value);
-        let is_caught = copy != document && !rules(&copy, known).wrong.is_empty();
+        let is_caught = copy != document && !rules(&copy, settings).problems.is_empty();
         findings.expect(is_caught, format!("planted and not caught: {what}"));
     }
-    findings.tell(format!("docker-compose parses it; {CLUSTERS} clusters, {NODES} nodes"));
-    Ok(Outcome::Judged(findings))
+    findings.note(format!("docker-compose parses it; {CLUSTERS} clusters, {NODES} nodes"));
+    Ok(DeployCheckOutcome::Checked(findings))
 }
 
 fn parse(compose: &Path, content: &str) -> Result<(bool, String)> {
@@ -87,7 +87,7 @@ fn put(document: &mut Value, pointer: &str, value: Value) {
     }
 }
 
-fn rules(document: &Value, known: &Known) -> Findings {
+fn rules(document: &Value, settings: &KnownSettings) -> Findings {
     let mut findings = Findings::default();
     let services = document.get("services").and_then(Value::as_object).cloned().unwrap_or_default();
     let of = |image: &str| -> Vec<(&String, &Value)> {
@@ -115,7 +115,7 @@ fn rules(document: &Value, known: &Known) -> Findings {
     findings.expect(volumes.len() == NODES, "not each node has a volume of its own under its data directory");
     for (name, node) in nodes {
         let founder = founders.first().copied().unwrap_or_default();
-        findings.take(name, node_rules(name, node, document, &names, founder, known));
+        findings.merge(name, node_rules(name, node, document, &names, founder, settings));
     }
     let all_ports: Vec<&str> =
         services.values().flat_map(|service| list(service, "/ports")).filter_map(Value::as_str).collect();
@@ -133,12 +133,12 @@ fn node_rules(
     document: &Value,
     names: &BTreeSet<&str>,
     founder: &str,
-    known: &Known,
+    settings: &KnownSettings,
 ) -> Findings {
     let mut findings = Findings::default();
     let set = |key: &str| text(node, &format!("/environment/LOCKSTEP_{key}"));
     let environment = node.get("environment").and_then(Value::as_object).cloned().unwrap_or_default();
-    environment.keys().for_each(|key| known.variable(key, &mut findings));
+    environment.keys().for_each(|key| settings.check_variable(key, &mut findings));
 
     let peers = port(set("PEER_LISTEN")).unwrap_or_default();
     let reached_as = |host: &str| format!("{host}:{peers}");

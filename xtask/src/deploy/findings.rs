@@ -1,36 +1,36 @@
-//! What a check has found, and small helpers to look into documents.
+//! The results of a deployment check, and helpers that read values from parsed documents.
 
 use serde_json::Value;
 
 /// What became of one part.
-pub enum Outcome {
-    Judged(Findings),
+pub enum DeployCheckOutcome {
+    Checked(Findings),
     /// And why.
     Skipped(String),
 }
 
 #[derive(Debug, Default)]
 pub struct Findings {
-    pub wrong: Vec<String>,
+    pub problems: Vec<String>,
     /// What a reader may want to know of a part that is fine.
-    pub told: Vec<String>,
+    pub notes: Vec<String>,
 }
 
 impl Findings {
-    pub fn expect(&mut self, fine: bool, wrong: impl Into<String>) {
-        if !fine {
-            self.wrong.push(wrong.into());
+    pub fn expect(&mut self, condition: bool, problem: impl Into<String>) {
+        if !condition {
+            self.problems.push(problem.into());
         }
     }
 
-    pub fn tell(&mut self, line: impl Into<String>) {
-        self.told.push(line.into());
+    pub fn note(&mut self, line: impl Into<String>) {
+        self.notes.push(line.into());
     }
 
     /// Takes over what was found elsewhere, saying where.
-    pub fn take(&mut self, place: &str, other: Findings) {
-        self.wrong.extend(other.wrong.into_iter().map(|wrong| format!("{place}: {wrong}")));
-        self.told.extend(other.told);
+    pub fn merge(&mut self, place: &str, other: Findings) {
+        self.problems.extend(other.problems.into_iter().map(|problem| format!("{place}: {problem}")));
+        self.notes.extend(other.notes);
     }
 }
 
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn ports_are_read_behind_names_and_both_kinds_of_addresses() {
+    fn ports_are_parsed_from_host_names_and_ip_addresses() {
         assert_eq!(port("a.b:7781"), Some(7781));
         assert_eq!(port("[::]:7782"), Some(7782));
         assert_eq!(port("a"), None);

@@ -1,5 +1,5 @@
-//! The image, built by buildah in chroot isolation, without a container engine, from a base that is made
-//! of Debian's packages and the Rust toolchain at hand. What is in it is run as its user.
+//! Builds the container image and runs its binary as the image's user. buildah builds it in chroot isolation,
+//! without a container engine, from a base made of Debian packages and the local Rust toolchain.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -11,7 +11,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use harness::{poll_until, workspace_root};
 
-use super::findings::{Findings, Outcome};
+use super::findings::{DeployCheckOutcome, Findings};
 use super::tools;
 use crate::{exec, prerequisites};
 
@@ -24,7 +24,7 @@ const DEBIAN: &str = "bookworm";
 const BASE_PACKAGES: &str =
     "ca-certificates,cmake,g++,libcurl4-openssl-dev,libssl-dev,make,pkg-config,zlib1g-dev";
 /// Of the machine: where packages come through a mirror, its authority is among them.
-const AUTHORITIES: &str = "/etc/ssl/certs/ca-certificates.crt";
+const CA_BUNDLE: &str = "/etc/ssl/certs/ca-certificates.crt";
 const BASE_PATH: &str =
     "PATH=/usr/local/rust/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// From the start of the container to the first answer.
@@ -34,11 +34,11 @@ const READY_POLL: Duration = Duration::from_millis(200);
 const STOP_LIMIT: Duration = Duration::from_secs(10);
 const HTTP_LIMIT: Duration = Duration::from_secs(2);
 
-pub fn check(profile: &str) -> Result<Outcome> {
+pub fn check(profile: &str) -> Result<DeployCheckOutcome> {
     prerequisites::install_where_possible(&DEBIAN_PACKAGES)?;
     for program in DEBIAN_PACKAGES {
-        if let Err(why) = tools::on_path(program) {
-            return Ok(Outcome::Skipped(why));
+        if let Err(reason) = tools::on_path(program) {
+            return Ok(DeployCheckOutcome::Skipped(reason));
         }
     }
     let folder = workspace_root().join("target").join("image");
@@ -48,10 +48,10 @@ pub fn check(profile: &str) -> Result<Outcome> {
         make_base(&buildah, &folder)?;
     }
     build(&buildah, profile)?;
-    let container = buildah.said(&["from", "--pull-never", IMAGE])?;
-    let judged = judge(&buildah, &container);
-    buildah.said(&["rm", &container])?;
-    judged.map(Outcome::Judged)
+    let container = buildah.stdout(&["from", "--pull-never", IMAGE])?;
+    let checked = check_container(&buildah, &container);
+    buildah.stdout(&["rm", &container])?;
+    checked.map(DeployCheckOutcome::Checked)
 }
 
 struct Buildah {
@@ -67,10 +67,10 @@ impl Buildah {
     }
 
     /// What it printed on success.
-    fn said(&self, arguments: &[&str]) -> Result<String> {
+    fn stdout(&self, arguments: &[&str]) -> Result<String> {
         let output = self.command(arguments).output().context("start buildah")?;
-        let said = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "buildah {}: {said}", arguments.join(" "));
+        let text = String::from_utf8_lossy(&output.stderr);
+        ensure!(output.status.success(), "buildah {}: {text}", arguments.join(" "));
         Ok(String::from_utf8_lossy(&output.stdout).trim().to_owned())
     }
 
@@ -89,20 +89,20 @@ fn make_base(buildah: &Buildah, folder: &Path) -> Result<()> {
     exec::run(debian.arg(&packages))?;
     let (_, toolchain) = exec::capture(Command::new("rustc").args(["--print", "sysroot"]))?;
     let toolchain = toolchain.trim();
-    let container = buildah.said(&["from", "scratch"])?;
-    buildah.said(&["add", &container, &packages.to_string_lossy(), "/"])?;
+    let container = buildah.stdout(&["from", "scratch"])?;
+    buildah.stdout(&["add", &container, &packages.to_string_lossy(), "/"])?;
     for part in ["bin", "lib"] {
-        buildah.said(&[
+        buildah.stdout(&[
             "add",
             &container,
             &format!("{toolchain}/{part}"),
             &format!("/usr/local/rust/{part}"),
         ])?;
     }
-    buildah.said(&["copy", &container, AUTHORITIES, AUTHORITIES])?;
+    buildah.stdout(&["copy", &container, CA_BUNDLE, CA_BUNDLE])?;
     let home = "CARGO_HOME=/usr/local/cargo";
-    buildah.said(&["config", "--env", BASE_PATH, "--env", home, &container])?;
-    buildah.said(&["commit", "--rm", &container, BASE])?;
+    buildah.stdout(&["config", "--env", BASE_PATH, "--env", home, &container])?;
+    buildah.stdout(&["commit", "--rm", &container, BASE])?;
     fs::remove_file(&packages).context("remove the packages")
 }
 
@@ -119,18 +119,20 @@ fn build(buildah: &Buildah, profile: &str) -> Result<()> {
     )
 }
 
-fn judge(buildah: &Buildah, container: &str) -> Result<Findings> {
+fn check_container(buildah: &Buildah, container: &str) -> Result<Findings> {
     let mut findings = Findings::default();
-    let (is_fine, version) = exec::capture(&mut buildah.inside(container, &["--version"]))?;
-    findings.expect(is_fine && version.contains(env!("CARGO_PKG_VERSION")), format!("--version: {version}"));
-    let (has_audit, said) = exec::capture(&mut buildah.inside(container, &["verify", "--help"]))?;
-    findings.expect(has_audit, format!("verify --help: {said}"));
+    let (succeeded, version) = exec::capture(&mut buildah.inside(container, &["--version"]))?;
+    findings
+        .expect(succeeded && version.contains(env!("CARGO_PKG_VERSION")), format!("--version: {version}"));
+    let (has_audit, text) = exec::capture(&mut buildah.inside(container, &["verify", "--help"]))?;
+    findings.expect(has_audit, format!("verify --help: {text}"));
 
     let port = TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
     let address = format!("127.0.0.1:{port}");
     let arguments = ["server", "--bootstrap", "--listen", &address, "--until-stdin-ends"];
     let mut node = buildah.inside(container, &arguments).stdin(Stdio::piped()).spawn()?;
-    let ready = poll_until(READY_LIMIT, READY_POLL, || answer(&address).ok().filter(|a| a.contains(" 200 ")));
+    let ready =
+        poll_until(READY_LIMIT, READY_POLL, || get_readyz(&address).ok().filter(|a| a.contains(" 200 ")));
     findings.expect(ready.is_some(), "a node in the image isn't ready after its first start");
     drop(node.stdin.take());
     let ended = poll_until(STOP_LIMIT, READY_POLL, || node.try_wait().ok().flatten());
@@ -142,12 +144,12 @@ fn judge(buildah: &Buildah, container: &str) -> Result<Findings> {
         node.kill().context("end the node")?;
         node.wait()?;
     }
-    let size = buildah.said(&["images", "--format", "{{.Size}}", IMAGE])?;
-    findings.tell(format!("{}, {size}, founds a fleet, is ready and stops", version.trim()));
+    let size = buildah.stdout(&["images", "--format", "{{.Size}}", IMAGE])?;
+    findings.note(format!("{}, {size}, founds a fleet, is ready and stops", version.trim()));
     Ok(findings)
 }
 
-fn answer(address: &str) -> Result<String> {
+fn get_readyz(address: &str) -> Result<String> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(HTTP_LIMIT))?;
     write!(stream, "GET /readyz HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")?;

@@ -1,8 +1,9 @@
-//! `cargo xtask deploy`: what is in `deploy/` is held against the tools that will read it, and against
-//! what the built binary says that it takes.
+//! `cargo xtask deploy` checks the files in `deploy/` with the tools that will read them, and against the
+//! settings that the built binary accepts.
 //!
-//! A tool that is missing and can't be installed skips its part, loudly. Each part also plants mistakes
-//! in a copy of its files and fails when one of them passes: a check that can't fail checks nothing.
+//! If a tool is missing and cannot be installed, its check is reported as skipped. The checks also inject
+//! mistakes into copies of their files and fail if a mistake goes undetected, which proves that they can
+//! fail.
 
 mod chart;
 mod chart_rules;
@@ -10,7 +11,7 @@ mod compose;
 mod examples;
 mod findings;
 mod image;
-mod known;
+mod known_settings;
 mod systemd;
 mod tools;
 
@@ -24,8 +25,8 @@ use crate::build::built_binary;
 use crate::exec;
 use crate::prerequisites;
 
-use findings::{Findings, Outcome};
-use known::Known;
+use findings::{DeployCheckOutcome, Findings};
+use known_settings::KnownSettings;
 
 /// `docker-compose` and `systemd-analyze`, and what a Python program is installed with.
 const DEBIAN_PACKAGES: [&str; 3] = ["docker-compose", "python3-venv", "systemd"];
@@ -35,13 +36,14 @@ pub const RELEASE: &str = "release";
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// The systemd unit, the compose file, the Helm chart and the examples; the image too when told so
+    /// Check the systemd unit, the compose file, the Helm chart, the examples and, with --image, the
+    /// container image
     Check {
-        /// Builds the image too, from a base that is made here, and runs what is in it; a release build
-        /// unless a quicker profile is named
+        /// Also build the image from a locally made base and run it. Uses the release profile unless another
+        /// Cargo profile is given
         #[arg(long, value_name = "PROFILE", num_args = 0..=1, default_missing_value = RELEASE)]
         image: Option<String>,
-        /// Whose settings the files must name; a debug build by default
+        /// The binary whose settings the files are checked against. A debug build by default
         #[arg(long, value_name = "FILE")]
         binary: Option<PathBuf>,
     },
@@ -63,29 +65,29 @@ pub fn run(command: Command) -> Result<()> {
 /// All but the image: seconds, once the tools are there.
 pub fn check(binary: &Path) -> Result<()> {
     prerequisites::install_where_possible(&DEBIAN_PACKAGES)?;
-    let known = Known::ask(binary)?;
-    conclude(vec![
-        ("examples", examples::check(&known)?),
+    let settings = KnownSettings::from_binary(binary)?;
+    report_outcomes(vec![
+        ("examples", examples::check(&settings)?),
         ("systemd", systemd::check()?),
-        ("compose", compose::check(&known)?),
-        ("chart", chart::check(&known)?),
+        ("compose", compose::check(&settings)?),
+        ("chart", chart::check(&settings)?),
     ])
 }
 
 /// Minutes, most of them the build. What became of it, in a word.
 pub fn check_image(profile: &str) -> Result<&'static str> {
     let outcome = image::check(profile)?;
-    let word = if matches!(outcome, Outcome::Skipped(_)) { "NOT CHECKED" } else { "passed" };
-    conclude(vec![("image", outcome)]).map(|()| word)
+    let word = if matches!(outcome, DeployCheckOutcome::Skipped(_)) { "NOT CHECKED" } else { "passed" };
+    report_outcomes(vec![("image", outcome)]).map(|()| word)
 }
 
-fn conclude(parts: Vec<(&str, Outcome)>) -> Result<()> {
+fn report_outcomes(parts: Vec<(&str, DeployCheckOutcome)>) -> Result<()> {
     let mut wrong = 0;
     println!();
     for (part, outcome) in parts {
         match outcome {
-            Outcome::Skipped(why) => println!("deploy: {part} SKIPPED, NOT CHECKED: {why}"),
-            Outcome::Judged(Findings { wrong: found, told }) => {
+            DeployCheckOutcome::Skipped(reason) => println!("deploy: {part} SKIPPED, NOT CHECKED: {reason}"),
+            DeployCheckOutcome::Checked(Findings { problems: found, notes: told }) => {
                 told.iter().for_each(|line| println!("deploy: {part}: {line}"));
                 found.iter().for_each(|line| println!("deploy: {part} WRONG: {line}"));
                 wrong += found.len();

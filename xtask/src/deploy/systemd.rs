@@ -1,4 +1,5 @@
-//! The unit: systemd's own tool reads it in a root of its own, and says how exposed the service is.
+//! Checks the systemd unit. `systemd-analyze` verifies it in a temporary root directory and rates its
+//! security exposure.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -7,7 +8,7 @@ use std::process::Command;
 
 use anyhow::{Context, Result};
 
-use super::findings::{Findings, Outcome};
+use super::findings::{DeployCheckOutcome, Findings};
 use super::{folder, scratch, tools};
 use crate::exec;
 
@@ -21,7 +22,7 @@ const SYSTEM_UNITS: &str = "/lib/systemd/system";
 const STOP_SECONDS_MIN: u32 = 15;
 
 /// A change of the unit, and what must come of it.
-const PLANTED: [(&str, &str, &str); 5] = [
+const INJECTED_MISTAKES: [(&str, &str, &str); 5] = [
     ("a key that systemd doesn't know", "RestartSec=", "RestarSec="),
     ("a binary that isn't there", "/usr/bin/lockstep ", "/usr/bin/locstep "),
     ("a sandbox with a hole", "\nCapabilityBoundingSet=\n", "\n"),
@@ -29,21 +30,22 @@ const PLANTED: [(&str, &str, &str); 5] = [
     ("a data directory that can't be written", "StateDirectory=lockstep", "StateDirectory=other"),
 ];
 
-pub fn check() -> Result<Outcome> {
+pub fn check() -> Result<DeployCheckOutcome> {
     let analyze = match tools::on_path("systemd-analyze") {
         Ok(analyze) => analyze,
-        Err(why) => return Ok(Outcome::Skipped(why)),
+        Err(reason) => return Ok(DeployCheckOutcome::Skipped(reason)),
     };
     let unit = fs::read_to_string(folder().join("systemd").join(UNIT)).context("read the unit")?;
     let data_dir = examples_data_dir()?;
-    let root = stage()?;
-    let mut findings = judge(&analyze, &root, &unit, &data_dir)?;
-    for (what, from, to) in PLANTED {
-        let planted = unit.replacen(from, to, 1);
-        let is_caught = planted != unit && !judge(&analyze, &root, &planted, &data_dir)?.wrong.is_empty();
+    let root = create_root()?;
+    let mut findings = check_unit(&analyze, &root, &unit, &data_dir)?;
+    for (what, from, to) in INJECTED_MISTAKES {
+        let modified = unit.replacen(from, to, 1);
+        let is_caught =
+            modified != unit && !check_unit(&analyze, &root, &modified, &data_dir)?.problems.is_empty();
         findings.expect(is_caught, format!("planted and not caught: {what}"));
     }
-    Ok(Outcome::Judged(findings))
+    Ok(DeployCheckOutcome::Checked(findings))
 }
 
 fn examples_data_dir() -> Result<String> {
@@ -53,7 +55,7 @@ fn examples_data_dir() -> Result<String> {
 }
 
 /// The folders of a machine on which the package is installed.
-fn stage() -> Result<PathBuf> {
+fn create_root() -> Result<PathBuf> {
     let root = scratch("systemd")?;
     let (binaries, units) = (root.join("usr/bin"), root.join("usr/lib/systemd"));
     fs::create_dir_all(&binaries)?;
@@ -67,7 +69,7 @@ fn stage() -> Result<PathBuf> {
     Ok(root)
 }
 
-fn judge(analyze: &Path, root: &Path, unit: &str, data_dir: &str) -> Result<Findings> {
+fn check_unit(analyze: &Path, root: &Path, unit: &str, data_dir: &str) -> Result<Findings> {
     let mut findings = Findings::default();
     fs::write(root.join("etc/systemd/system").join(UNIT), unit)?;
     let run = |arguments: &[&str]| {
@@ -75,14 +77,15 @@ fn judge(analyze: &Path, root: &Path, unit: &str, data_dir: &str) -> Result<Find
         exec::capture(command.args(arguments).arg("--root").arg(root).arg("--no-pager").arg(UNIT))
     };
     // Some versions only warn of keys that they don't know.
-    let (is_fine, said) = run(&["verify", "--man=no", "--recursive-errors=no"])?;
-    findings.expect(is_fine && said.trim().is_empty(), format!("systemd-analyze verify: {}", said.trim()));
+    let (succeeded, output) = run(&["verify", "--man=no", "--recursive-errors=no"])?;
+    findings
+        .expect(succeeded && output.trim().is_empty(), format!("systemd-analyze verify: {}", output.trim()));
 
     let threshold = format!("--threshold={EXPOSURE_MAX}");
     let (is_fine, said) = run(&["security", "--offline=true", &threshold])?;
     let verdict = said.lines().find(|line| line.contains("exposure level")).unwrap_or(&said).trim();
     findings.expect(is_fine, format!("systemd-analyze security, above {EXPOSURE_MAX} tenths: {verdict}"));
-    findings.tell(format!("systemd-analyze verify has nothing to say; security: {verdict}"));
+    findings.note(format!("systemd-analyze verify has nothing to say; security: {verdict}"));
 
     let stop_seconds = value(unit, "TimeoutStopSec").trim_end_matches('s').parse::<u32>().unwrap_or_default();
     findings.expect(stop_seconds >= STOP_SECONDS_MIN, "TimeoutStopSec is too short for a hand-over");

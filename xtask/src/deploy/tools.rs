@@ -1,4 +1,5 @@
-//! Programs that judge files of `deploy/`. Each is found or installed, or else the reason says why not.
+//! Finds or installs the programs that check the files in `deploy/`. Each function returns the program's path
+//! or the reason why it is unavailable.
 
 use std::fs;
 use std::path::PathBuf;
@@ -21,23 +22,23 @@ const VALIDATOR: &str = "kubernetes-validate";
 const VALIDATOR_VERSION: &str = "1.37.0";
 
 /// A program, or why it isn't there.
-pub type Found = Result<PathBuf, String>;
+pub type ToolLookup = Result<PathBuf, String>;
 
-pub fn on_path(program: &str) -> Found {
+pub fn on_path(program: &str) -> ToolLookup {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let mut places = std::env::split_paths(&path).map(|folder| folder.join(program));
     places.find(|place| place.is_file()).ok_or_else(|| format!("{program} isn't installed"))
 }
 
 /// Kept between checks, one folder a version.
-fn home(tool: &str, version: &str) -> PathBuf {
+fn install_directory(tool: &str, version: &str) -> PathBuf {
     workspace_root().join("target").join("tools").join(format!("{tool}-{version}"))
 }
 
 /// As conda-forge has built it, where micromamba is there to bring it; or else built here.
-pub fn helm() -> Result<Found> {
+pub fn helm() -> Result<ToolLookup> {
     let Ok(micromamba) = on_path("micromamba") else { return built_helm() };
-    let folder = home("conda", &HELM_PACKAGE.replace('=', "-"));
+    let folder = install_directory("conda", &HELM_PACKAGE.replace('=', "-"));
     let helm = folder.join("bin").join("helm");
     if !helm.is_file() {
         let mut create = Command::new(micromamba);
@@ -48,15 +49,15 @@ pub fn helm() -> Result<Found> {
 }
 
 /// By Go from its module, at first: minutes.
-fn built_helm() -> Result<Found> {
-    let folder = home("helm", HELM_VERSION);
+fn built_helm() -> Result<ToolLookup> {
+    let folder = install_directory("helm", HELM_VERSION);
     let helm = folder.join("helm");
     if helm.is_file() {
         return Ok(Ok(helm));
     }
     let go = match on_path("go") {
         Ok(go) => go,
-        Err(why) => return Ok(Err(format!("no helm: {why}"))),
+        Err(reason) => return Ok(Err(format!("no helm: {reason}"))),
     };
     let (_, version) =
         exec::capture(Command::new(&go).args(["env", "GOVERSION"]).env("GOTOOLCHAIN", "local"))?;
@@ -75,15 +76,15 @@ fn go_minor(version: &str) -> Option<u32> {
 }
 
 /// Installed by pip, into a folder of its own.
-pub fn kubernetes_validate() -> Result<Found> {
-    let folder = home(VALIDATOR, VALIDATOR_VERSION);
+pub fn kubernetes_validate() -> Result<ToolLookup> {
+    let folder = install_directory(VALIDATOR, VALIDATOR_VERSION);
     let program = folder.join("bin").join(VALIDATOR);
     if program.is_file() {
         return Ok(Ok(program));
     }
     let python = match on_path("python3") {
         Ok(python) => python,
-        Err(why) => return Ok(Err(format!("no {VALIDATOR}: {why}"))),
+        Err(reason) => return Ok(Err(format!("no {VALIDATOR}: {reason}"))),
     };
     let (has_venv, _) = exec::capture(Command::new(&python).args(["-c", "import ensurepip, venv"]))?;
     if !has_venv {
@@ -108,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn a_program_that_is_not_there_is_named() {
+    fn the_error_names_a_missing_program() {
         assert_eq!(on_path("no-such-program"), Err("no-such-program isn't installed".to_owned()));
         assert!(on_path("sh").is_ok());
     }

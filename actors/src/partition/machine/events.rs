@@ -1,39 +1,39 @@
-//! What the machine hears, and what is to be done about it.
+//! The events and effects of the partition state machine.
 
 use std::time::Duration;
 
 use catalog::MirrorError;
 use tokio::time::Instant;
 
-use crate::lane::LaneEnd;
-use crate::verdict::Verdict;
+use crate::partition::error_policy::ErrorAction;
+use crate::pipeline::append_queue::QueueEnd;
 
-/// What the machine hears.
+/// An input to the state machine.
 #[derive(Debug)]
-pub enum Event {
-    /// Both logs were looked at, both brokers are connected: the run may begin.
-    Footed {
+pub enum PartitionEvent {
+    /// The resume point was found and both brokers are connected, so the run may begin.
+    Resumed {
         run: u64,
-        quiet_from: Option<Instant>,
+        in_flight_expires_at: Option<Instant>,
     },
-    /// There is no footing for a run.
-    NotFooted {
+    /// The resume check found no resume point.
+    ResumeFailed {
         run: u64,
-        why: NotFooted,
-        quiet_from: Option<Instant>,
+        error: ResumeError,
+        in_flight_expires_at: Option<Instant>,
     },
-    /// Fetching ended; what was fetched is still being appended.
+    /// Fetching has stopped. The data already fetched is still being appended.
     FetchStopped {
         run: u64,
-        verdict: Verdict,
+        action: ErrorAction,
     },
-    LaneEnded {
+    QueueEnded {
         run: u64,
-        end: LaneEnd,
+        end: QueueEnd,
     },
-    /// A partition leader is another, or the same under another epoch.
+    /// A partition leader or its leader epoch has changed.
     LeaderMoved,
-    /// An idle mirror's log end isn't where we left it.
+    /// The log end of an idle mirror has changed without a write from this owner.
     LogEndMoved,
     Woken {
         token: u64,
@@ -42,70 +42,70 @@ pub enum Event {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum NotFooted {
-    /// Not guarded, and a request from before may still arrive: look again then.
-    NotQuiet {
+pub enum ResumeError {
+    /// The partition is unguarded, and an earlier request may still arrive. Check again at `until`.
+    AmbiguityWait {
         until: Instant,
     },
-    /// Not guarded, and this node holds no lease.
+    /// The partition is unguarded, and this node holds no lease.
     NoLease,
-    Verdict(Verdict),
+    Action(ErrorAction),
 }
 
-/// Whether a request of an earlier run or owner may still arrive at the destination.
+/// The time after which no request of an earlier run or owner can still reach the destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Quiet {
-    /// Not from then on.
-    From(Instant),
-    /// It may, and the partition leader hasn't answered since: a frozen broker takes what was sent
-    /// to it when it wakes, however late. The wait begins with its answer.
-    OnceAnswered { wait: Duration },
+pub enum InFlightExpiry {
+    /// Earlier requests expire at this time.
+    At(Instant),
+    /// Earlier requests expire `wait` after the partition leader next responds. The wait cannot start sooner,
+    /// because a frozen broker processes its pending requests when it wakes up, however late that is.
+    AfterResponse { wait: Duration },
 }
 
-impl Quiet {
-    /// The partition leader has answered at `now`.
-    pub fn answered(self, now: Instant) -> Instant {
+impl InFlightExpiry {
+    /// Returns the expiry time, given that the partition leader responded at `now`.
+    pub fn on_response(self, now: Instant) -> Instant {
         match self {
-            Self::From(at) => at,
-            Self::OnceAnswered { wait } => now + wait,
+            Self::At(at) => at,
+            Self::AfterResponse { wait } => now + wait,
         }
     }
 }
 
-/// What the actor does about it, in this order.
+/// An action for the actor. The actor performs effects in the order in which they are returned.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Effect {
-    /// Look at both logs and connect to both brokers.
-    Look {
+pub enum PartitionEffect {
+    /// Read both logs and connect to both brokers.
+    FindResumePoint {
         run: u64,
-        quiet: Quiet,
+        in_flight_expiry: InFlightExpiry,
     },
-    /// Give up the look under way.
-    StopLook,
-    /// Open the lane and begin to fetch.
+    /// Abort the resume check in progress.
+    AbortResumeCheck,
+    /// Open the append queue and start fetching.
     Begin {
         run: u64,
     },
-    /// Take the partition out of its fetcher.
+    /// Remove the partition from its fetcher.
     StopFetch,
-    /// Let the lane send what is queued, then end.
-    FinishLane,
-    /// Let the lane end as soon as nothing is under way.
-    CloseLane,
+    /// Let the append queue send its pending data, then end.
+    FinishQueue,
+    /// End the append queue as soon as nothing is in flight.
+    CloseQueue,
     Wake {
         at: Instant,
         token: u64,
     },
-    /// Tell ([`Event::Woken`]) when this node holds a lease.
+    /// Send `Woken` when this node holds a lease.
     AwaitLease {
         token: u64,
     },
-    /// Report to the catalog; nothing runs any more.
+    /// Report the failure to the catalog. The partition does no further work.
     Fail {
         error: MirrorError,
         offset: i64,
         message: String,
     },
-    /// Nothing runs any more, and nothing of ours is under way.
+    /// The partition has stopped and waits for no more responses.
     Stopped,
 }

@@ -1,111 +1,160 @@
 use super::*;
-use crate::lane::LaneStop;
+use crate::pipeline::append_queue::QueueStopReason;
 use kafka::ErrorCode;
 use proptest::prelude::*;
 
 const MISSING_MAX: Duration = Duration::from_secs(60);
 
-fn end(stop: LaneStop, in_doubt: bool) -> LaneEnd {
-    LaneEnd { stop, in_doubt, others_until: None, unread_until: None }
+fn end(reason: QueueStopReason, in_doubt: bool) -> QueueEnd {
+    QueueEnd { reason, in_doubt, other_owner_until: None, unread_until: None }
 }
 
-fn lost(in_doubt: bool) -> LaneEnd {
-    end(LaneStop::Lost { reason: "gone".into() }, in_doubt)
+fn lost(in_doubt: bool) -> QueueEnd {
+    end(QueueStopReason::ConnectionLost { reason: "gone".into() }, in_doubt)
 }
 
-fn footed(run: u64) -> Event {
-    Event::Footed { run, quiet_from: None }
+fn resumed(run: u64) -> PartitionEvent {
+    PartitionEvent::Resumed { run, in_flight_expires_at: None }
 }
 
-fn not_footed(run: u64, why: NotFooted) -> Event {
-    Event::NotFooted { run, why, quiet_from: None }
+fn resume_failed(run: u64, error: ResumeError) -> PartitionEvent {
+    PartitionEvent::ResumeFailed { run, error, in_flight_expires_at: None }
 }
 
-fn running(now: Instant) -> Machine {
-    let (mut machine, effects) = Machine::start(now, false, (AMBIGUITY_WAIT, MISSING_MAX), 0);
-    assert_eq!(effects, [Effect::Look { run: 1, quiet: Quiet::From(now) }]);
-    assert_eq!(machine.on(footed(1), now, false), [Effect::Begin { run: 1 }]);
-    assert_eq!(machine.shown(), Shown::Running);
+fn running(now: Instant) -> PartitionStateMachine {
+    let (mut machine, effects) = PartitionStateMachine::start(now, false, (AMBIGUITY_WAIT, MISSING_MAX), 0);
+    assert_eq!(
+        effects,
+        [PartitionEffect::FindResumePoint { run: 1, in_flight_expiry: InFlightExpiry::At(now) }]
+    );
+    assert_eq!(machine.on(resumed(1), now, false), [PartitionEffect::Begin { run: 1 }]);
+    assert_eq!(machine.reported_phase(), ReportedPhase::Running);
     machine
 }
 
 #[test]
-fn after_an_unclean_takeover_an_unguarded_partition_waits_until_it_is_quiet() {
+fn after_an_unclean_takeover_an_unguarded_partition_waits_for_earlier_requests() {
     let now = Instant::now();
-    let (mut machine, effects) = Machine::start(now, true, (AMBIGUITY_WAIT, MISSING_MAX), 0);
-    assert_eq!(effects, [Effect::Look { run: 1, quiet: Quiet::OnceAnswered { wait: AMBIGUITY_WAIT } }]);
+    let (mut machine, effects) = PartitionStateMachine::start(now, true, (AMBIGUITY_WAIT, MISSING_MAX), 0);
+    assert_eq!(
+        effects,
+        [PartitionEffect::FindResumePoint {
+            run: 1,
+            in_flight_expiry: InFlightExpiry::AfterResponse { wait: AMBIGUITY_WAIT }
+        }]
+    );
     let until = now + AMBIGUITY_WAIT;
-    let why = NotFooted::NotQuiet { until };
-    let effects = machine.on(Event::NotFooted { run: 1, why, quiet_from: Some(until) }, now, false);
-    assert_eq!(effects, [Effect::Wake { at: until, token: 1 }]);
-    assert_eq!(machine.shown(), Shown::Quieting { until });
-    let effects = machine.on(Event::Woken { token: 1 }, until, false);
-    assert_eq!(effects, [Effect::Look { run: 2, quiet: Quiet::From(until) }]);
+    let error = ResumeError::AmbiguityWait { until };
+    let effects = machine.on(
+        PartitionEvent::ResumeFailed { run: 1, error, in_flight_expires_at: Some(until) },
+        now,
+        false,
+    );
+    assert_eq!(effects, [PartitionEffect::Wake { at: until, token: 1 }]);
+    assert_eq!(machine.reported_phase(), ReportedPhase::AmbiguityWait { until });
+    let effects = machine.on(PartitionEvent::Woken { token: 1 }, until, false);
+    assert_eq!(
+        effects,
+        [PartitionEffect::FindResumePoint { run: 2, in_flight_expiry: InFlightExpiry::At(until) }]
+    );
 }
 
-/// Found by reading: the wait was counted from our side, so that a broker frozen for longer than it
-/// could take a request of ours after the log end was read.
+/// If the wait started when the connection was lost, a broker that is frozen for longer could append a
+/// request after the log end was read.
 #[test]
-fn the_ambiguity_wait_begins_when_the_broker_answers_again() {
+fn the_ambiguity_wait_begins_when_the_broker_responds_again() {
     let now = Instant::now();
     let mut machine = running(now);
-    machine.on(Event::LaneEnded { run: 1, end: lost(true) }, now, false);
-    machine.on(Event::Woken { token: 1 }, now, false);
-    let frozen = Verdict::Retry { message: "no answer".into() };
+    machine.on(PartitionEvent::QueueEnded { run: 1, end: lost(true) }, now, false);
+    machine.on(PartitionEvent::Woken { token: 1 }, now, false);
+    let frozen = ErrorAction::Retry { message: "no response".into() };
     let later = now + AMBIGUITY_WAIT * 3;
-    machine.on(not_footed(2, NotFooted::Verdict(frozen)), later, false);
-    assert!(machine.is_in_doubt(later), "never answered: still in doubt");
-    let effects = machine.on(Event::Woken { token: 2 }, later, false);
-    assert_eq!(effects, [Effect::Look { run: 3, quiet: Quiet::OnceAnswered { wait: AMBIGUITY_WAIT } }]);
-    assert_eq!(Quiet::OnceAnswered { wait: AMBIGUITY_WAIT }.answered(later), later + AMBIGUITY_WAIT);
-    assert_eq!(Quiet::From(now).answered(later), now);
+    machine.on(resume_failed(2, ResumeError::Action(frozen)), later, false);
+    assert!(machine.is_in_doubt(later), "the partition is in doubt until the leader responds");
+    let effects = machine.on(PartitionEvent::Woken { token: 2 }, later, false);
+    assert_eq!(
+        effects,
+        [PartitionEffect::FindResumePoint {
+            run: 3,
+            in_flight_expiry: InFlightExpiry::AfterResponse { wait: AMBIGUITY_WAIT }
+        }]
+    );
+    assert_eq!(
+        InFlightExpiry::AfterResponse { wait: AMBIGUITY_WAIT }.on_response(later),
+        later + AMBIGUITY_WAIT
+    );
+    assert_eq!(InFlightExpiry::At(now).on_response(later), now);
 }
 
 #[test]
-fn a_mute_lengthens_the_doubt_and_delays_a_stop() {
+fn a_mute_extends_the_ambiguity_wait_and_delays_a_stop() {
     let now = Instant::now();
     let mut machine = running(now);
     let mute = Duration::from_secs(300);
     let until = now + mute;
     machine.on(
-        Event::LaneEnded { run: 1, end: LaneEnd { unread_until: Some(until), ..lost(true) } },
+        PartitionEvent::QueueEnded { run: 1, end: QueueEnd { unread_until: Some(until), ..lost(true) } },
         now,
         false,
     );
-    let quiet = Quiet::OnceAnswered { wait: mute + AMBIGUITY_WAIT };
-    assert_eq!(machine.on(Event::Woken { token: 1 }, now, false), [Effect::Look { run: 2, quiet }]);
-    machine.on(Event::Footed { run: 2, quiet_from: Some(quiet.answered(now)) }, now, false);
-    machine.on(Event::LaneEnded { run: 2, end: lost(true) }, now, false);
-    let effects = machine.on(Event::Woken { token: 2 }, now, false);
-    assert_eq!(effects, [Effect::Look { run: 3, quiet }], "a later doubt does not shorten the wait");
-    assert_eq!(machine.on(Event::Stop, now, false), [Effect::StopLook, Effect::Wake { at: until, token: 3 }]);
-    assert_eq!(machine.on(Event::Woken { token: 3 }, until, false), [Effect::Stopped]);
+    let in_flight_expiry = InFlightExpiry::AfterResponse { wait: mute + AMBIGUITY_WAIT };
+    assert_eq!(
+        machine.on(PartitionEvent::Woken { token: 1 }, now, false),
+        [PartitionEffect::FindResumePoint { run: 2, in_flight_expiry }]
+    );
+    machine.on(
+        PartitionEvent::Resumed { run: 2, in_flight_expires_at: Some(in_flight_expiry.on_response(now)) },
+        now,
+        false,
+    );
+    machine.on(PartitionEvent::QueueEnded { run: 2, end: lost(true) }, now, false);
+    let effects = machine.on(PartitionEvent::Woken { token: 2 }, now, false);
+    assert_eq!(
+        effects,
+        [PartitionEffect::FindResumePoint { run: 3, in_flight_expiry }],
+        "a later request in doubt does not shorten the wait"
+    );
+    assert_eq!(
+        machine.on(PartitionEvent::Stop, now, false),
+        [PartitionEffect::AbortResumeCheck, PartitionEffect::Wake { at: until, token: 3 }]
+    );
+    assert_eq!(machine.on(PartitionEvent::Woken { token: 3 }, until, false), [PartitionEffect::Stopped]);
     assert!(machine.is_in_doubt(until), "the next owner must still wait");
 }
 
 #[test]
-fn an_owner_that_was_met_is_waited_for_also_in_the_next_run() {
+fn the_wait_for_another_owner_carries_over_to_the_next_run() {
     let now = Instant::now();
     let mut machine = running(now);
     let until = now + TAKEOVER_WAIT;
-    let end = LaneEnd { others_until: Some(until), ..lost(false) };
-    machine.on(Event::LaneEnded { run: 1, end }, now, true);
-    let effects = machine.on(Event::Woken { token: 1 }, now, false);
-    assert_eq!(effects, [Effect::Look { run: 2, quiet: Quiet::From(until) }]);
-    assert!(machine.is_in_doubt(until - Duration::from_millis(1)), "whoever it is handed to is told");
+    let end = QueueEnd { other_owner_until: Some(until), ..lost(false) };
+    machine.on(PartitionEvent::QueueEnded { run: 1, end }, now, true);
+    let effects = machine.on(PartitionEvent::Woken { token: 1 }, now, false);
+    assert_eq!(
+        effects,
+        [PartitionEffect::FindResumePoint { run: 2, in_flight_expiry: InFlightExpiry::At(until) }]
+    );
+    assert!(
+        machine.is_in_doubt(until - Duration::from_millis(1)),
+        "a handover reports the partition as in doubt"
+    );
     assert!(!machine.is_in_doubt(until));
 }
 
 #[test]
-fn a_run_that_ends_in_doubt_sets_the_ambiguity_wait_and_one_that_does_not_keeps_the_old() {
+fn only_a_run_that_ends_in_doubt_restarts_the_ambiguity_wait() {
     let now = Instant::now();
-    for (in_doubt, quiet) in [(false, Quiet::From(now)), (true, Quiet::OnceAnswered { wait: AMBIGUITY_WAIT })]
+    for (in_doubt, in_flight_expiry) in
+        [(false, InFlightExpiry::At(now)), (true, InFlightExpiry::AfterResponse { wait: AMBIGUITY_WAIT })]
     {
         let mut machine = running(now);
-        let effects = machine.on(Event::LaneEnded { run: 1, end: lost(in_doubt) }, now, false);
-        assert_eq!(effects, [Effect::StopFetch, Effect::Wake { at: now + BACK_OFF_FIRST, token: 1 }]);
-        let effects = machine.on(Event::Woken { token: 1 }, now, false);
-        assert_eq!(effects, [Effect::Look { run: 2, quiet }]);
+        let effects = machine.on(PartitionEvent::QueueEnded { run: 1, end: lost(in_doubt) }, now, false);
+        assert_eq!(
+            effects,
+            [PartitionEffect::StopFetch, PartitionEffect::Wake { at: now + BACK_OFF_FIRST, token: 1 }]
+        );
+        let effects = machine.on(PartitionEvent::Woken { token: 1 }, now, false);
+        assert_eq!(effects, [PartitionEffect::FindResumePoint { run: 2, in_flight_expiry }]);
     }
 }
 
@@ -113,155 +162,192 @@ fn a_run_that_ends_in_doubt_sets_the_ambiguity_wait_and_one_that_does_not_keeps_
 fn when_fetching_stops_what_was_fetched_is_appended_first() {
     let now = Instant::now();
     let mut machine = running(now);
-    let verdict = Verdict::Fail { error: MirrorError::GapFillRefused, offset: 9, message: "hole".into() };
-    let effects = machine.on(Event::FetchStopped { run: 1, verdict }, now, false);
-    assert_eq!(effects, [Effect::FinishLane]);
-    let effects = machine.on(Event::LaneEnded { run: 1, end: end(LaneStop::Closed, false) }, now, true);
-    let fail = Effect::Fail { error: MirrorError::GapFillRefused, offset: 9, message: "hole".into() };
-    assert_eq!(effects, [Effect::StopFetch, fail]);
-    assert_eq!(machine.shown(), Shown::Failed);
+    let action = ErrorAction::Fail { error: MirrorError::GapFillRefused, offset: 9, message: "hole".into() };
+    let effects = machine.on(PartitionEvent::FetchStopped { run: 1, action }, now, false);
+    assert_eq!(effects, [PartitionEffect::FinishQueue]);
+    let effects = machine.on(
+        PartitionEvent::QueueEnded { run: 1, end: end(QueueStopReason::Closed, false) },
+        now,
+        true,
+    );
+    let fail =
+        PartitionEffect::Fail { error: MirrorError::GapFillRefused, offset: 9, message: "hole".into() };
+    assert_eq!(effects, [PartitionEffect::StopFetch, fail]);
+    assert_eq!(machine.reported_phase(), ReportedPhase::Failed);
 }
 
 #[test]
-fn when_a_fill_is_done_the_next_look_follows_at_once() {
+fn a_finished_fill_starts_the_next_resume_check_immediately() {
     let now = Instant::now();
     let mut machine = running(now);
     assert_eq!(
-        machine.on(Event::FetchStopped { run: 1, verdict: Verdict::Proceed }, now, true),
-        [Effect::FinishLane]
+        machine.on(PartitionEvent::FetchStopped { run: 1, action: ErrorAction::Proceed }, now, true),
+        [PartitionEffect::FinishQueue]
     );
-    let effects = machine.on(Event::LaneEnded { run: 1, end: end(LaneStop::Closed, false) }, now, true);
-    assert_eq!(effects, [Effect::StopFetch, Effect::Look { run: 2, quiet: Quiet::From(now) }]);
+    let effects = machine.on(
+        PartitionEvent::QueueEnded { run: 1, end: end(QueueStopReason::Closed, false) },
+        now,
+        true,
+    );
+    assert_eq!(
+        effects,
+        [
+            PartitionEffect::StopFetch,
+            PartitionEffect::FindResumePoint { run: 2, in_flight_expiry: InFlightExpiry::At(now) }
+        ]
+    );
 }
 
 #[test]
-fn what_the_destination_says_outweighs_why_the_source_side_stopped() {
+fn a_destination_error_takes_precedence_over_a_fetch_error() {
     let now = Instant::now();
     let mut machine = running(now);
-    let verdict = Verdict::Fail { error: MirrorError::GapFillRefused, offset: 9, message: "hole".into() };
-    machine.on(Event::FetchStopped { run: 1, verdict }, now, false);
-    let refused =
-        LaneStop::Refused { offset: 3, code: ErrorCode::NOT_LEADER_OR_FOLLOWER, message: String::new() };
-    let effects = machine.on(Event::LaneEnded { run: 1, end: end(refused, true) }, now, false);
-    assert!(matches!(effects[..], [Effect::StopFetch, Effect::Wake { .. }]), "{effects:?}");
+    let action = ErrorAction::Fail { error: MirrorError::GapFillRefused, offset: 9, message: "hole".into() };
+    machine.on(PartitionEvent::FetchStopped { run: 1, action }, now, false);
+    let rejected = QueueStopReason::Rejected {
+        offset: 3,
+        code: ErrorCode::NOT_LEADER_OR_FOLLOWER,
+        message: String::new(),
+    };
+    let effects = machine.on(PartitionEvent::QueueEnded { run: 1, end: end(rejected, true) }, now, false);
+    assert!(matches!(effects[..], [PartitionEffect::StopFetch, PartitionEffect::Wake { .. }]), "{effects:?}");
 }
 
 #[test]
 fn retries_back_off_and_park_until_there_is_progress() {
     let now = Instant::now();
-    let (mut machine, _) = Machine::start(now, false, (AMBIGUITY_WAIT, MISSING_MAX), 0);
-    let refuse = |run| not_footed(run, NotFooted::Verdict(Verdict::Retry { message: "source: down".into() }));
+    let (mut machine, _) = PartitionStateMachine::start(now, false, (AMBIGUITY_WAIT, MISSING_MAX), 0);
+    let refuse =
+        |run| resume_failed(run, ResumeError::Action(ErrorAction::Retry { message: "source: down".into() }));
     let mut waits = Vec::new();
     for attempt in 1..12 {
         let effects = machine.on(refuse(attempt), now, false);
-        let [Effect::Wake { at, token }] = effects[..] else { panic!("{effects:?}") };
+        let [PartitionEffect::Wake { at, token }] = effects[..] else { panic!("{effects:?}") };
         waits.push((at - now).as_millis());
-        assert_eq!(matches!(machine.shown(), Shown::Parked { .. }), attempt > u64::from(QUIET_RETRIES));
-        machine.on(Event::Woken { token }, now, false);
+        assert_eq!(
+            matches!(machine.reported_phase(), ReportedPhase::Parked { .. }),
+            attempt > u64::from(RETRIES_BEFORE_PARKING)
+        );
+        machine.on(PartitionEvent::Woken { token }, now, false);
     }
     assert_eq!(waits, [100, 200, 400, 800, 1600, 3200, 6400, 12800, 25600, 30000, 30000]);
     let effects = machine.on(refuse(12), now, true);
-    assert!(matches!(effects[..], [Effect::Wake { at, .. }] if at - now == BACK_OFF_FIRST), "{effects:?}");
+    assert!(
+        matches!(effects[..], [PartitionEffect::Wake { at, .. }] if at - now == BACK_OFF_FIRST),
+        "{effects:?}"
+    );
 }
 
-/// Found by reading: brokers close idle connections every ten minutes, and after an hour of that an
-/// idle mirror was parked for half a minute each time.
+/// Brokers close idle connections every ten minutes. These closes must not add up to a long backoff that
+/// parks an idle mirror.
 #[test]
-fn an_idle_mirror_whose_connection_is_closed_now_and_then_goes_on_at_once() {
+fn closed_idle_connections_do_not_increase_the_backoff() {
     let mut now = Instant::now();
     let mut machine = running(now);
     for run in 1..30 {
         now += Duration::from_secs(600);
-        let effects = machine.on(Event::LaneEnded { run, end: lost(false) }, now, false);
-        let [Effect::StopFetch, Effect::Wake { at, token }] = effects[..] else { panic!("{effects:?}") };
-        assert_eq!((at - now, machine.shown()), (BACK_OFF_FIRST, Shown::Checking));
-        machine.on(Event::Woken { token }, now, false);
-        machine.on(footed(run + 1), now, false);
+        let effects = machine.on(PartitionEvent::QueueEnded { run, end: lost(false) }, now, false);
+        let [PartitionEffect::StopFetch, PartitionEffect::Wake { at, token }] = effects[..] else {
+            panic!("{effects:?}")
+        };
+        assert_eq!((at - now, machine.reported_phase()), (BACK_OFF_FIRST, ReportedPhase::Checking));
+        machine.on(PartitionEvent::Woken { token }, now, false);
+        machine.on(resumed(run + 1), now, false);
     }
 }
 
 #[test]
-fn a_stop_waits_for_what_is_under_way() {
+fn a_stop_waits_for_requests_in_flight() {
     let now = Instant::now();
     let mut machine = running(now);
-    assert_eq!(machine.on(Event::Stop, now, false), [Effect::StopFetch, Effect::CloseLane]);
-    let effects = machine.on(Event::LaneEnded { run: 1, end: end(LaneStop::Closed, false) }, now, false);
-    assert_eq!(effects, [Effect::StopFetch, Effect::Stopped]);
+    assert_eq!(
+        machine.on(PartitionEvent::Stop, now, false),
+        [PartitionEffect::StopFetch, PartitionEffect::CloseQueue]
+    );
+    let effects = machine.on(
+        PartitionEvent::QueueEnded { run: 1, end: end(QueueStopReason::Closed, false) },
+        now,
+        false,
+    );
+    assert_eq!(effects, [PartitionEffect::StopFetch, PartitionEffect::Stopped]);
 }
 
 #[test]
-fn a_stop_during_a_look_waits_for_nothing_and_begins_nothing() {
+fn a_stop_during_a_resume_check_is_immediate() {
     let now = Instant::now();
-    let (mut machine, _) = Machine::start(now, false, (AMBIGUITY_WAIT, MISSING_MAX), 0);
-    assert_eq!(machine.on(Event::Stop, now, false), [Effect::StopLook, Effect::Stopped]);
-    assert_eq!(machine.on(footed(1), now, false), []);
-    assert_eq!(machine.shown(), Shown::Stopped);
+    let (mut machine, _) = PartitionStateMachine::start(now, false, (AMBIGUITY_WAIT, MISSING_MAX), 0);
+    assert_eq!(
+        machine.on(PartitionEvent::Stop, now, false),
+        [PartitionEffect::AbortResumeCheck, PartitionEffect::Stopped]
+    );
+    assert_eq!(machine.on(resumed(1), now, false), []);
+    assert_eq!(machine.reported_phase(), ReportedPhase::Stopped);
 }
 
 #[derive(Clone, Debug)]
-enum Step {
-    Footed(bool),
+enum TestEvent {
+    Resumed(bool),
     FetchStopped,
-    LaneEnded { in_doubt: bool, run_back: u64 },
+    QueueEnded { in_doubt: bool, run_back: u64 },
     LeaderMoved,
     LogEndMoved,
     Woken(bool),
     Stop,
 }
 
-fn steps() -> impl Strategy<Value = Vec<Step>> {
+fn steps() -> impl Strategy<Value = Vec<TestEvent>> {
     prop::collection::vec(
         prop_oneof![
-            4 => any::<bool>().prop_map(Step::Footed),
-            2 => Just(Step::FetchStopped),
-            3 => (any::<bool>(), 0u64..2).prop_map(|(in_doubt, run_back)| Step::LaneEnded { in_doubt, run_back }),
-            1 => Just(Step::LeaderMoved),
-            1 => Just(Step::LogEndMoved),
-            4 => any::<bool>().prop_map(Step::Woken),
-            1 => Just(Step::Stop),
+            4 => any::<bool>().prop_map(TestEvent::Resumed),
+            2 => Just(TestEvent::FetchStopped),
+            3 => (any::<bool>(), 0u64..2).prop_map(|(in_doubt, run_back)| TestEvent::QueueEnded { in_doubt, run_back }),
+            1 => Just(TestEvent::LeaderMoved),
+            1 => Just(TestEvent::LogEndMoved),
+            4 => any::<bool>().prop_map(TestEvent::Woken),
+            1 => Just(TestEvent::Stop),
         ],
         0..60,
     )
 }
 
 proptest! {
-    /// At most one run has a lane, no run begins after Stop, and Stopped comes only when no lane
-    /// is open.
+    /// At most one run has an append queue, no run begins after `Stop`, and `Stopped` is returned only when
+    /// no queue is open.
     #[test]
-    fn whatever_comes_two_runs_never_overlap(steps in steps()) {
+    fn two_runs_never_overlap(steps in steps()) {
         let mut now = Instant::now();
-        let (mut machine, _) = Machine::start(now, true, (AMBIGUITY_WAIT, MISSING_MAX), 0);
-        let (mut lane, mut token, mut stopped) = (None::<u64>, 0, false);
+        let (mut machine, _) = PartitionStateMachine::start(now, true, (AMBIGUITY_WAIT, MISSING_MAX), 0);
+        let (mut open_queue, mut token, mut stopped) = (None::<u64>, 0, false);
         for step in steps {
             now += Duration::from_millis(50);
             let run = machine.run();
             let event = match step {
-                Step::Footed(true) => footed(run),
-                Step::Footed(false) => not_footed(run, NotFooted::NotQuiet { until: now }),
-                // Lanes and fetches speak only while there is a lane.
-                Step::FetchStopped if lane.is_some() => {
-                    Event::FetchStopped { run, verdict: retry("fetch") }
+                TestEvent::Resumed(true) => resumed(run),
+                TestEvent::Resumed(false) => resume_failed(run, ResumeError::AmbiguityWait { until: now }),
+                // Queues and fetchers report only while a queue is open.
+                TestEvent::FetchStopped if open_queue.is_some() => {
+                    PartitionEvent::FetchStopped { run, action: retry("fetch") }
                 }
-                Step::LaneEnded { in_doubt, run_back } => {
+                TestEvent::QueueEnded { in_doubt, run_back } => {
                     let run = run.saturating_sub(run_back);
-                    if lane != Some(run) && run_back == 0 { continue }
-                    if lane == Some(run) { lane = None }
-                    Event::LaneEnded { run, end: lost(in_doubt) }
+                    if open_queue != Some(run) && run_back == 0 { continue }
+                    if open_queue == Some(run) { open_queue = None }
+                    PartitionEvent::QueueEnded { run, end: lost(in_doubt) }
                 }
-                Step::LeaderMoved => Event::LeaderMoved,
-                Step::LogEndMoved => Event::LogEndMoved,
-                Step::Woken(current) => Event::Woken { token: if current { token } else { token + 7 } },
-                Step::Stop => { stopped = true; Event::Stop }
-                Step::FetchStopped => continue,
+                TestEvent::LeaderMoved => PartitionEvent::LeaderMoved,
+                TestEvent::LogEndMoved => PartitionEvent::LogEndMoved,
+                TestEvent::Woken(current) => PartitionEvent::Woken { token: if current { token } else { token + 7 } },
+                TestEvent::Stop => { stopped = true; PartitionEvent::Stop }
+                TestEvent::FetchStopped => continue,
             };
             for effect in machine.on(event, now, false) {
                 match effect {
-                    Effect::Begin { run } => {
-                        prop_assert!(lane.is_none() && !stopped);
-                        lane = Some(run);
+                    PartitionEffect::Begin { run } => {
+                        prop_assert!(open_queue.is_none() && !stopped);
+                        open_queue = Some(run);
                     }
-                    Effect::Wake { token: t, .. } => token = t,
-                    Effect::Look { .. } | Effect::Stopped => prop_assert!(lane.is_none()),
+                    PartitionEffect::Wake { token: t, .. } => token = t,
+                    PartitionEffect::FindResumePoint { .. } | PartitionEffect::Stopped => prop_assert!(open_queue.is_none()),
                     _ => {}
                 }
             }
@@ -270,81 +356,118 @@ proptest! {
 }
 
 #[test]
-fn an_unguarded_partition_waits_for_a_lease_and_looks_again_with_it() {
+fn an_unguarded_partition_waits_for_a_lease_and_then_checks_again() {
     let now = Instant::now();
     let mut machine = running(now);
-    machine.on(Event::LaneEnded { run: 1, end: end(LaneStop::NoLease, false) }, now, false);
-    assert_eq!(machine.shown(), Shown::WaitingForLease);
-    assert_eq!(machine.on(Event::Woken { token: 0 }, now, false), [], "of another wait");
-    let effects = machine.on(Event::Woken { token: 1 }, now, false);
-    assert_eq!(effects, [Effect::Look { run: 2, quiet: Quiet::From(now) }]);
-    assert_eq!(machine.on(not_footed(2, NotFooted::NoLease), now, false), [Effect::AwaitLease { token: 2 }]);
-    assert_eq!(machine.on(Event::Stop, now, false), [Effect::Stopped]);
+    machine.on(PartitionEvent::QueueEnded { run: 1, end: end(QueueStopReason::NoLease, false) }, now, false);
+    assert_eq!(machine.reported_phase(), ReportedPhase::WaitingForLease);
+    assert_eq!(
+        machine.on(PartitionEvent::Woken { token: 0 }, now, false),
+        [],
+        "the token belongs to another wait"
+    );
+    let effects = machine.on(PartitionEvent::Woken { token: 1 }, now, false);
+    assert_eq!(
+        effects,
+        [PartitionEffect::FindResumePoint { run: 2, in_flight_expiry: InFlightExpiry::At(now) }]
+    );
+    assert_eq!(
+        machine.on(resume_failed(2, ResumeError::NoLease), now, false),
+        [PartitionEffect::AwaitLease { token: 2 }]
+    );
+    assert_eq!(machine.on(PartitionEvent::Stop, now, false), [PartitionEffect::Stopped]);
 }
 
 #[test]
-fn what_was_held_back_is_looked_at_again_at_once() {
+fn an_unsent_request_starts_the_next_resume_check_immediately() {
     let now = Instant::now();
     let mut machine = running(now);
-    let effects = machine.on(Event::LaneEnded { run: 1, end: end(LaneStop::HeldBack, false) }, now, false);
-    assert_eq!(effects, [Effect::StopFetch, Effect::Look { run: 2, quiet: Quiet::From(now) }]);
+    let effects = machine.on(
+        PartitionEvent::QueueEnded { run: 1, end: end(QueueStopReason::NotSent, false) },
+        now,
+        false,
+    );
+    assert_eq!(
+        effects,
+        [
+            PartitionEffect::StopFetch,
+            PartitionEffect::FindResumePoint { run: 2, in_flight_expiry: InFlightExpiry::At(now) }
+        ]
+    );
 }
 
-/// A doubt of its own must not end before that of the owner before it does.
+/// The wait for this owner's own requests must not end before the wait for the previous owner's.
 #[test]
-fn after_a_takeover_from_another_node_every_doubt_lasts_as_long_as_its_lease_may() {
+fn after_a_takeover_every_ambiguity_wait_covers_the_previous_lease() {
     let now = Instant::now();
     let wait = TAKEOVER_WAIT;
-    let (mut machine, effects) = Machine::start(now, true, (wait, MISSING_MAX), 0);
-    assert_eq!(effects, [Effect::Look { run: 1, quiet: Quiet::OnceAnswered { wait } }]);
-    let quiet_from = Some(now + wait);
-    machine.on(Event::Footed { run: 1, quiet_from }, now, false);
-    machine.on(Event::LaneEnded { run: 1, end: lost(true) }, now, false);
-    let effects = machine.on(Event::Woken { token: 1 }, now, false);
-    assert_eq!(effects, [Effect::Look { run: 2, quiet: Quiet::OnceAnswered { wait } }]);
+    let (mut machine, effects) = PartitionStateMachine::start(now, true, (wait, MISSING_MAX), 0);
+    assert_eq!(
+        effects,
+        [PartitionEffect::FindResumePoint {
+            run: 1,
+            in_flight_expiry: InFlightExpiry::AfterResponse { wait }
+        }]
+    );
+    let in_flight_expires_at = Some(now + wait);
+    machine.on(PartitionEvent::Resumed { run: 1, in_flight_expires_at }, now, false);
+    machine.on(PartitionEvent::QueueEnded { run: 1, end: lost(true) }, now, false);
+    let effects = machine.on(PartitionEvent::Woken { token: 1 }, now, false);
+    assert_eq!(
+        effects,
+        [PartitionEffect::FindResumePoint {
+            run: 2,
+            in_flight_expiry: InFlightExpiry::AfterResponse { wait }
+        }]
+    );
     assert_eq!(wait, Duration::from_millis(23_200));
 }
 
-fn missing() -> NotFooted {
+fn missing() -> ResumeError {
     let (error, message) = (MirrorError::SourceTopicMayBeDeleted, "no topic".to_owned());
-    NotFooted::Verdict(Verdict::Missing { error, message })
+    ResumeError::Action(ErrorAction::Missing { error, message })
 }
 
-/// Looks again and again, and finds each time that the topic is missing, until it is over.
-fn without_a_topic(machine: &mut Machine, from: Instant) -> (Vec<Effect>, Instant) {
+/// Repeats resume checks that find the topic missing until the machine stops retrying. Returns the last
+/// effects and their time.
+fn without_a_topic(machine: &mut PartitionStateMachine, from: Instant) -> (Vec<PartitionEffect>, Instant) {
     let mut now = from;
     loop {
-        let effects = machine.on(not_footed(machine.run(), missing()), now, false);
-        let [Effect::Wake { at, token }] = effects[..] else { return (effects, now) };
-        assert!(matches!(machine.shown(), Shown::Parked { error: MirrorError::SourceTopicMayBeDeleted, .. }));
+        let effects = machine.on(resume_failed(machine.run(), missing()), now, false);
+        let [PartitionEffect::Wake { at, token }] = effects[..] else { return (effects, now) };
+        assert!(matches!(
+            machine.reported_phase(),
+            ReportedPhase::Parked { error: MirrorError::SourceTopicMayBeDeleted, .. }
+        ));
         now = at;
-        machine.on(Event::Woken { token }, now, false);
+        machine.on(PartitionEvent::Woken { token }, now, false);
     }
 }
 
 #[test]
-fn a_topic_that_stays_away_fails_its_partition_when_the_time_is_over_and_not_before() {
+fn a_missing_topic_fails_its_partition_exactly_at_the_time_limit() {
     let now = Instant::now();
-    let (mut machine, _) = Machine::start(now, false, (AMBIGUITY_WAIT, MISSING_MAX), 0);
+    let (mut machine, _) = PartitionStateMachine::start(now, false, (AMBIGUITY_WAIT, MISSING_MAX), 0);
     let (effects, at) = without_a_topic(&mut machine, now);
     assert_eq!(at, now + MISSING_MAX);
-    let [Effect::Fail { error: MirrorError::SourceTopicMayBeDeleted, offset: 0, message }] = &effects[..]
+    let [PartitionEffect::Fail { error: MirrorError::SourceTopicMayBeDeleted, offset: 0, message }] =
+        &effects[..]
     else {
         panic!("{effects:?}")
     };
-    assert_eq!(message, "no topic, 60s ago or more");
+    assert_eq!(message, "no topic (missing for at least 60s)");
 }
 
 #[test]
-fn a_topic_that_was_seen_meanwhile_has_its_whole_time_again() {
+fn any_other_result_resets_the_missing_topic_timer() {
     let now = Instant::now();
-    let (mut machine, _) = Machine::start(now, false, (AMBIGUITY_WAIT, MISSING_MAX), 0);
-    machine.on(not_footed(1, missing()), now, false);
+    let (mut machine, _) = PartitionStateMachine::start(now, false, (AMBIGUITY_WAIT, MISSING_MAX), 0);
+    machine.on(resume_failed(1, missing()), now, false);
     let later = now + MISSING_MAX / 2;
-    machine.on(Event::Woken { token: 1 }, later, false);
-    let unreachable = NotFooted::Verdict(Verdict::Retry { message: "no answer".into() });
-    machine.on(not_footed(2, unreachable), later, false);
-    machine.on(Event::Woken { token: 2 }, later, false);
+    machine.on(PartitionEvent::Woken { token: 1 }, later, false);
+    let unreachable = ResumeError::Action(ErrorAction::Retry { message: "no response".into() });
+    machine.on(resume_failed(2, unreachable), later, false);
+    machine.on(PartitionEvent::Woken { token: 2 }, later, false);
     let (_, at) = without_a_topic(&mut machine, later);
     assert_eq!(at, later + MISSING_MAX);
 }

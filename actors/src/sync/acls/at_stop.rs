@@ -1,6 +1,7 @@
-//! What was withheld for a mirror is written when it stops, behind its fence and before it is STOPPED: as the source
-//! has it at a promotion, as it was recorded at a failover. For a bounded time over all brokers; what is left then is
-//! told, since nobody comes back to it.
+//! Writes the ACLs that were withheld for a mirror, after its fence and before it becomes STOPPED. A
+//! promotion uses the source's current ACLs, and a failover uses the recorded ones. The writes are retried
+//! across brokers for a limited time. Whatever remains is reported to the operator, because nothing retries
+//! it later.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -8,119 +9,119 @@ use std::time::Duration;
 
 use catalog::acls::AclState;
 use catalog::stop::StopKind;
-use catalog::{Catalog, Link, MirrorKey, Refusal};
+use catalog::{Catalog, CommandError, Link, MirrorKey};
 use consensus::SubmitError;
-use kafka::acls::{Acl, AclError, Permission};
-use kafka::connection::Gate;
+use kafka::api::acls::{Acl, AclError, Permission};
+use kafka::net::connection::Gate;
 use kafka::{Connection, Error, ErrorCode};
 use tokio::time::Instant;
 
 use super::mirrors::narrowed;
-use super::plan::Recorded;
-use super::read::{came_from_here, own_principals, read};
+use super::plan::RecordedAcls;
+use super::read::{acls_from_destination, own_principals, read};
 use super::settings::{self, AclSettings};
-use super::stop_plan::Facts;
-use super::{ACLS_A_REQUEST, Write, changed, record};
-use crate::catalog_port::CatalogPort;
-use crate::plane::LinkPlane;
+use super::stop_plan::StopPlanInput;
+use super::{ACLS_PER_REQUEST, AclWrite, log_outcomes, record};
+use crate::pipeline::plane::LinkPlane;
+use crate::support::catalog_port::CatalogPort;
 
-/// A promotion's last look at the source, and what a stop writes: for so long each.
+/// The time limit for a promotion's final read of the source and, separately, for the writes of a stop.
 const LIMIT: Duration = Duration::from_secs(10);
-/// One broker is waited for so long, when there may be others.
+/// The time to wait for one broker before trying the next.
 const BROKER_LIMIT: Duration = Duration::from_secs(3);
-const AGAIN: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// So many ACLs are named that are to be written by hand.
+/// The maximum number of ACLs that a stop lists in its remarks.
 const NAMED_MAX: usize = 20;
 
-/// Codes with which an ACL is refused as it is; others pass with time. 31: authorization, 42: what was asked for, 44:
-/// a policy of the brokers, 54: nothing authorizes.
-const FOR_GOOD: [i16; 4] = [31, 42, 44, 54];
+/// The error codes that a retry cannot fix: CLUSTER_AUTHORIZATION_FAILED (31), INVALID_REQUEST (42),
+/// POLICY_VIOLATION (44) and SECURITY_DISABLED (54).
+const NON_RETRIABLE: [i16; 4] = [31, 42, 44, 54];
 
-/// A stop's part.
-pub struct AtStop<'a> {
+/// The ACL step of one mirror's stop.
+pub struct StopAclWriter<'a> {
     pub plane: &'a Arc<LinkPlane>,
     pub catalog: &'a Arc<dyn CatalogPort>,
     pub key: &'a MirrorKey,
     pub gate: &'a Gate,
-    /// What [`last_look`] found.
+    /// The source's ACLs, as returned by [`final_source_read`].
     pub at_source: Option<&'a BTreeSet<Acl>>,
 }
 
-/// A link whose ACLs follow.
-fn synced(catalog: &Catalog, key: &MirrorKey) -> Option<(Arc<Link>, AclSettings)> {
+/// Returns the mirror's link and its ACL settings, or `None` if the link does not sync ACLs.
+fn link_and_settings(catalog: &Catalog, key: &MirrorKey) -> Option<(Arc<Link>, AclSettings)> {
     let link = catalog.links.get(&key.link)?;
     Some((link.clone(), AclSettings::of(&link.configs)?))
 }
 
-/// All that the source has, as it is called at the destination, for a promotion. None: its ACLs don't follow, or it
-/// didn't tell them, which is said then.
-pub async fn last_look(
+/// Reads all of the source's ACLs for a promotion and translates them to destination names. Returns no ACLs
+/// if the link does not sync them or if the read fails. A failed read also returns a remark for the operator.
+pub async fn final_source_read(
     plane: &LinkPlane,
     catalog: &dyn CatalogPort,
     key: &MirrorKey,
 ) -> (Option<BTreeSet<Acl>>, Option<String>) {
-    let Some((_, settings)) = synced(&catalog.applied().catalog, key) else { return (None, None) };
-    let (mut why, mut first) = (no_answer(), None::<BTreeSet<Acl>>);
-    let tries = async {
+    let Some((_, settings)) = link_and_settings(&catalog.applied().catalog, key) else { return (None, None) };
+    let (mut why, mut first) = (timeout_message(), None::<BTreeSet<Acl>>);
+    let attempts = async {
         for broker in 0.. {
             match tokio::time::timeout(BROKER_LIMIT, read(plane.source(), broker)).await {
-                Ok(Ok(told)) => {
-                    let acls = settings.prefix.at_destination(&told.described.acls);
-                    // One broker may know less than another.
-                    if first.is_none() && told.brokers > 1 && lacks(catalog, key, &acls) {
+                Ok(Ok(response)) => {
+                    let acls = settings.prefix.at_destination(&response.described.acls);
+                    // This broker's view may be stale, so read from a second broker and merge the results.
+                    if first.is_none() && response.brokers > 1 && lacks_withheld(catalog, key, &acls) {
                         first = Some(acls);
                         continue;
                     }
                     return Some(&first.take().unwrap_or_default() | &acls);
                 }
-                Ok(Err(error)) if is_for_good(error.code()) => {
+                Ok(Err(error)) if is_non_retriable(error.code()) => {
                     why = error.to_string();
                     return None;
                 }
                 Ok(Err(error)) => why = error.to_string(),
-                Err(_) => why = no_answer(),
+                Err(_) => why = timeout_message(),
             }
-            tokio::time::sleep(AGAIN).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
         None
     };
-    let found = tokio::time::timeout(LIMIT, tries).await.ok().flatten().or(first);
+    let found = tokio::time::timeout(LIMIT, attempts).await.ok().flatten().or(first);
     let remark = found.is_none().then(|| {
         let age = age(&catalog.applied().catalog, key);
         format!(
-            "the last sync of ACLs: the source didn't tell its own ({why}): what was recorded counts{age}"
+            "the final ACL sync could not read the source's ACLs ({why}), so the recorded ACLs are used{age}"
         )
     });
     (found, remark)
 }
 
-/// Whether the source's list lacks something that waits for this stop.
-fn lacks(catalog: &dyn CatalogPort, key: &MirrorKey, list: &BTreeSet<Acl>) -> bool {
+/// Returns true if `list` lacks any ACL that is recorded as withheld.
+fn lacks_withheld(catalog: &dyn CatalogPort, key: &MirrorKey, list: &BTreeSet<Acl>) -> bool {
     let recorded = record::recorded(&catalog.applied().catalog, &key.link);
     let mut waiting = recorded.iter().filter(|(_, state)| **state == AclState::Withheld);
     waiting.any(|(acl, _)| !list.contains(acl))
 }
 
-/// How old what is recorded is.
+/// Returns a clause that describes the age of the recorded ACLs.
 fn age(catalog: &Catalog, key: &MirrorKey) -> String {
     let as_of_ms = catalog.acls.get(&key.link).map_or(0, |record| record.as_of_ms);
-    let asked_at_ms =
-        catalog.mirror(key).and_then(|mirror| mirror.stop.as_ref()).map(|stop| stop.asked_at_ms);
-    match asked_at_ms {
+    let requested_at_ms =
+        catalog.mirror(key).and_then(|mirror| mirror.stop.as_ref()).map(|stop| stop.requested_at_ms);
+    match requested_at_ms {
         Some(asked_at_ms) if as_of_ms > 0 => {
             let seconds = (asked_at_ms - as_of_ms).max(0) / 1_000;
-            format!(", as the source had them {seconds} s before this stop was asked for")
+            format!(", as read from the source {seconds} s before this stop was requested")
         }
-        _ => ", and how old that is isn't known".to_owned(),
+        _ => ", and their age is unknown".to_owned(),
     }
 }
 
-fn is_for_good(code: Option<ErrorCode>) -> bool {
-    code.is_some_and(|code| FOR_GOOD.contains(&code.0))
+fn is_non_retriable(code: Option<ErrorCode>) -> bool {
+    code.is_some_and(|code| NON_RETRIABLE.contains(&code.0))
 }
 
-/// Some of them by name. None where there is none.
+/// Formats up to [`NAMED_MAX`] ACLs and a count of the rest. Returns `None` for an empty set.
 fn listed(acls: &BTreeSet<Acl>) -> Option<String> {
     let mut named: Vec<String> = acls.iter().take(NAMED_MAX).map(ToString::to_string).collect();
     if acls.len() > NAMED_MAX {
@@ -129,195 +130,222 @@ fn listed(acls: &BTreeSet<Acl>) -> Option<String> {
     (!named.is_empty()).then(|| named.join(", "))
 }
 
-fn no_answer() -> String {
-    format!("no answer within {} s", BROKER_LIMIT.as_secs())
+fn timeout_message() -> String {
+    format!("no response within {} s", BROKER_LIMIT.as_secs())
 }
 
-/// Why a try isn't the last.
+/// The reason why one attempt to write the ACLs failed.
 #[derive(Debug)]
-enum Again {
-    /// Another broker, or another time.
-    Failed(String),
-    /// Nothing was sent: it isn't this node's to stop for the moment.
+enum AttemptError {
+    /// A retry on another broker, or at a later time, may succeed.
+    Retriable(String),
+    /// The gate was closed, because this node may not stop the mirror at the moment.
     NotSent,
-    Never(String),
+    Permanent(String),
 }
 
-impl AtStop<'_> {
-    /// What couldn't be written, in words. Can be done again.
+impl StopAclWriter<'_> {
+    /// Writes the withheld ACLs and returns remarks for the operator, such as the ACLs that could not be
+    /// written. The call is idempotent.
     ///
     /// # Errors
-    /// What it waits for, where nothing was sent.
+    /// Returns a description of what the stop is waiting for, if the gate kept a request from being sent.
     pub async fn write(&self) -> Result<Vec<String>, String> {
         let catalog = self.catalog.applied();
-        if synced(&catalog.catalog, self.key).is_none() {
+        if link_and_settings(&catalog.catalog, self.key).is_none() {
             return Ok(self.left_withheld(&catalog.catalog).into_iter().collect());
         }
-        let (begun, mut in_doubt) = (Instant::now(), false);
+        let (started, mut in_doubt) = (Instant::now(), false);
         for broker in 0.. {
-            let again = match tokio::time::timeout(BROKER_LIMIT, self.once(broker, &mut in_doubt)).await {
+            let failure = match tokio::time::timeout(BROKER_LIMIT, self.attempt(broker, &mut in_doubt)).await
+            {
                 Ok(Ok(mut left)) => {
                     left.extend(self.failover_age());
                     return Ok(left);
                 }
                 Ok(Err(again)) => again,
-                Err(_) => Again::Failed(no_answer()),
+                Err(_) => AttemptError::Retriable(timeout_message()),
             };
-            match again {
-                Again::NotSent => return Err("its node to be the one that may write its ACLs".into()),
-                Again::Failed(_) if begun.elapsed() < LIMIT => tokio::time::sleep(AGAIN).await,
-                Again::Failed(why) | Again::Never(why) => {
-                    return Ok(self.by_hand(&why, in_doubt).into_iter().collect());
+            match failure {
+                AttemptError::NotSent => {
+                    return Err("this node to be allowed to write the mirror's ACLs".into());
+                }
+                AttemptError::Retriable(_) if started.elapsed() < LIMIT => {
+                    tokio::time::sleep(RETRY_DELAY).await
+                }
+                AttemptError::Retriable(why) | AttemptError::Permanent(why) => {
+                    return Ok(self.manual_action_remark(&why, in_doubt).into_iter().collect());
                 }
             }
         }
         Ok(Vec::new())
     }
 
-    /// The sync was turned off, and what it withheld is nobody's to write any more.
+    /// Returns a remark that lists the topic's withheld ACLs, which are not written because the sync has been
+    /// disabled.
     fn left_withheld(&self, catalog: &Catalog) -> Option<String> {
         let recorded = record::recorded(catalog, &self.key.link);
         let withheld = recorded.iter().filter(|(_, state)| **state == AclState::Withheld);
-        let ours: BTreeSet<Acl> = withheld.filter_map(|(acl, _)| narrowed(acl, &self.key.topic)).collect();
-        let named = listed(&ours)?;
+        let for_topic: BTreeSet<Acl> =
+            withheld.filter_map(|(acl, _)| narrowed(acl, &self.key.topic)).collect();
+        let named = listed(&for_topic)?;
         Some(format!(
-            "{} is off, so withheld ACLs weren't written; write by hand what clients need: {named}",
+            "{} is off, so withheld ACLs were not written; create those that clients need manually: {named}",
             settings::ENABLE
         ))
     }
 
-    /// A failover goes by what is recorded, if anything is.
+    /// Returns a remark with the age of the recorded ACLs, if the stop is a failover and any ACLs are
+    /// recorded.
     fn failover_age(&self) -> Option<String> {
         let applied = self.catalog.applied();
         let stop = applied.catalog.mirror(self.key)?.stop.as_ref()?;
         let record = applied.catalog.acls.get(&self.key.link)?;
-        let counts = stop.kind == StopKind::FailOver && !record.acls.is_empty();
-        counts.then(|| format!("ACLs were written as they were recorded{}", age(&applied.catalog, self.key)))
+        let is_relevant = stop.kind == StopKind::FailOver && !record.acls.is_empty();
+        is_relevant.then(|| {
+            format!("ACLs were written from the catalog's record{}", age(&applied.catalog, self.key))
+        })
     }
 
-    async fn once(&self, broker: usize, in_doubt: &mut bool) -> Result<Vec<String>, Again> {
+    async fn attempt(&self, broker: usize, in_doubt: &mut bool) -> Result<Vec<String>, AttemptError> {
         let applied = self.catalog.applied();
-        let Some((link, settings)) = synced(&applied.catalog, self.key) else { return Ok(Vec::new()) };
+        let Some((link, settings)) = link_and_settings(&applied.catalog, self.key) else {
+            return Ok(Vec::new());
+        };
         let (source, destination) = (self.plane.source(), self.plane.destination());
         let own = own_principals(source, destination, &settings).await;
         let own = own.map_err(|error| match error.is_misconfiguration() {
-            true => Again::Never(error.message),
-            false => Again::Failed(error.message),
+            true => AttemptError::Permanent(error.message),
+            false => AttemptError::Retriable(error.message),
         })?;
         let recorded = record::recorded(&applied.catalog, &self.key.link);
-        let facts = Facts {
+        let facts = StopPlanInput {
             topic: &self.key.topic,
             at_source: self.at_source,
             recorded: &recorded,
             settings: &settings,
-            own: &own,
-            came_from_here: &came_from_here(&applied.catalog, &link),
+            own_principals: &own,
+            from_destination: &acls_from_destination(&applied.catalog, &link),
         };
         if facts.wanted(&BTreeSet::new()).is_empty() && self.at_source.is_none() {
             return Ok(Vec::new());
         }
-        let told = read(destination, broker).await.map_err(|error| failed(&error))?;
-        let mut there = told.described.acls;
-        let wanted = facts.wanted(&there);
+        let response = read(destination, broker).await.map_err(|error| attempt_error(&error))?;
+        let mut at_destination = response.described.acls;
+        let wanted = facts.wanted(&at_destination);
         let mut writes =
-            Writes { stop: self, connection: told.connection, recorded: recorded.clone(), in_doubt };
-        // What a try before wrote without an answer.
-        let known = wanted.iter().filter(|acl| there.contains(*acl));
+            StopWrites { stop: self, connection: response.connection, recorded: recorded.clone(), in_doubt };
+        // An earlier attempt may have written these ACLs without receiving a response.
+        let known = wanted.iter().filter(|acl| at_destination.contains(*acl));
         let known = known.filter(|acl| recorded.get(*acl) == Some(&AclState::Intended));
         writes.record(known.map(|acl| (acl.clone(), Some(AclState::Written))).collect()).await?;
         let mut denies = wanted.clone();
-        denies.retain(|acl| acl.permission == Permission::Deny && !there.contains(acl));
+        denies.retain(|acl| acl.permission == Permission::Deny && !at_destination.contains(acl));
         let mut left = Vec::new();
-        there.extend(writes.create(denies, &mut left).await?);
-        let (allows, held) = facts.allows(&there);
+        at_destination.extend(writes.create(denies, &mut left).await?);
+        let (allows, held) = facts.allows(&at_destination);
         writes.create(allows, &mut left).await?;
         *writes.in_doubt = false;
-        left.extend(held.iter().map(|(acl, why)| format!("{acl} isn't written: {why}, which is by hand")));
-        let revoked = facts.revoked(&there);
-        left.extend(revoked.iter().map(|acl| format!("{acl} stays, which the source revoked just now")));
+        left.extend(
+            held.iter().map(|(acl, why)| format!("{acl} was not written: {why}; create both manually")),
+        );
+        let revoked = facts.revoked(&at_destination);
+        left.extend(
+            revoked.iter().map(|acl| {
+                format!("{acl} remains at the destination, although the source has just revoked it")
+            }),
+        );
         let withdrawn = facts.withdrawn();
-        left.extend(withdrawn.iter().map(|acl| format!("{acl} isn't written: the source has it no longer")));
+        left.extend(
+            withdrawn.iter().map(|acl| format!("{acl} was not written: the source no longer has it")),
+        );
         let more = left.len().saturating_sub(NAMED_MAX);
         left.truncate(NAMED_MAX);
         left.extend((more > 0).then(|| format!("and {more} more ACLs")));
         Ok(left)
     }
 
-    /// Nobody comes back to it once the mirror is STOPPED.
-    fn by_hand(&self, why: &str, in_doubt: bool) -> Option<String> {
+    /// Returns a remark that lists the ACLs to create manually, because nothing retries them once the mirror
+    /// is STOPPED.
+    fn manual_action_remark(&self, why: &str, in_doubt: bool) -> Option<String> {
         let applied = self.catalog.applied();
-        let (_, settings) = synced(&applied.catalog, self.key)?;
-        let facts = Facts {
+        let (_, settings) = link_and_settings(&applied.catalog, self.key)?;
+        let facts = StopPlanInput {
             topic: &self.key.topic,
             at_source: self.at_source,
             recorded: &record::recorded(&applied.catalog, &self.key.link),
             settings: &settings,
-            own: &settings.own,
-            came_from_here: &BTreeSet::new(),
+            own_principals: &settings.own_principals,
+            from_destination: &BTreeSet::new(),
         };
         let wanted = facts.wanted(&BTreeSet::new());
         if wanted.is_empty() && !in_doubt {
             return None;
         }
-        let doubt = if in_doubt { "; what was sent without an answer may still come" } else { "" };
+        let doubt = if in_doubt { "; a request without a response may still take effect" } else { "" };
         let named = listed(&wanted).unwrap_or_default();
         Some(format!(
-            "withheld ACLs may not be written ({why}{doubt}); write by hand what is missing: {named}"
+            "withheld ACLs may not have been written ({why}{doubt}); create the missing ones manually: \
+             {named}"
         ))
     }
 }
 
-struct Writes<'a> {
-    stop: &'a AtStop<'a>,
+struct StopWrites<'a> {
+    stop: &'a StopAclWriter<'a>,
     connection: Connection,
-    recorded: Recorded,
-    /// Something was sent, and what became of it isn't known.
+    recorded: RecordedAcls,
+    /// True if a request was sent and its outcome is unknown.
     in_doubt: &'a mut bool,
 }
 
-impl Writes<'_> {
-    /// Those that are there then. `left`: what was refused, in words.
-    async fn create(&mut self, acls: BTreeSet<Acl>, left: &mut Vec<String>) -> Result<Vec<Acl>, Again> {
+impl StopWrites<'_> {
+    /// Creates the ACLs and returns those that were written. Adds a remark to `left` for each rejected ACL.
+    async fn create(
+        &mut self,
+        acls: BTreeSet<Acl>,
+        left: &mut Vec<String>,
+    ) -> Result<Vec<Acl>, AttemptError> {
         let acls: Vec<Acl> = acls.into_iter().collect();
         let mut written = Vec::new();
-        for some in acls.chunks(ACLS_A_REQUEST) {
-            self.record(some.iter().map(|acl| (acl.clone(), Some(AclState::Intended))).collect()).await?;
+        for chunk in acls.chunks(ACLS_PER_REQUEST) {
+            self.record(chunk.iter().map(|acl| (acl.clone(), Some(AclState::Intended))).collect()).await?;
             let before = std::mem::replace(self.in_doubt, true);
-            let outcomes = kafka::acls::create(&self.connection, some, self.stop.gate.clone()).await;
+            let outcomes = kafka::api::acls::create(&self.connection, chunk, self.stop.gate.clone()).await;
             let outcomes = match outcomes {
                 Ok(outcomes) => outcomes,
                 Err(error) => {
                     *self.in_doubt = before || !matches!(error, Error::NotSent { .. });
-                    return Err(failed(&error));
+                    return Err(attempt_error(&error));
                 }
             };
             *self.in_doubt = before;
-            let refused = changed(&outcomes, Write::Create);
-            let passing = refused.iter().find(|(_, error)| !is_for_good(Some(error.code)));
+            let rejected = log_outcomes(&outcomes, AclWrite::Create);
+            let retriable = rejected.iter().find(|(_, error)| !is_non_retriable(Some(error.code)));
             let done = outcomes.iter().filter_map(|(acl, outcome)| match outcome {
                 Ok(()) => Some((acl.clone(), Some(AclState::Written))),
-                Err(AclError { code, .. }) if is_for_good(Some(*code)) => {
-                    // Told by the try that is the last: it is still wanted then.
+                Err(AclError { code, .. }) if is_non_retriable(Some(*code)) => {
+                    // The ACL stays withheld, so the final attempt tries it again and reports it.
                     Some((acl.clone(), Some(AclState::Withheld)))
                 }
                 Err(_) => None,
             });
             self.record(done.collect()).await?;
-            if let Some((acl, error)) = passing {
-                return Err(Again::Failed(format!("the destination: {acl}: {error}")));
+            if let Some((acl, error)) = retriable {
+                return Err(AttemptError::Retriable(format!("the destination: {acl}: {error}")));
             }
-            left.extend(refused.iter().map(|(acl, error)| format!("{acl} isn't written: {error}")));
+            left.extend(rejected.iter().map(|(acl, error)| format!("{acl} was not written: {error}")));
             written.extend(outcomes.into_iter().filter(|(_, outcome)| outcome.is_ok()).map(|(acl, _)| acl));
         }
         Ok(written)
     }
 
-    async fn record(&mut self, states: Vec<(Acl, Option<AclState>)>) -> Result<(), Again> {
+    async fn record(&mut self, states: Vec<(Acl, Option<AclState>)>) -> Result<(), AttemptError> {
         let changes = record::changes(&self.recorded, states.iter().cloned());
         let recorded = record::record(&**self.stop.catalog, &self.stop.key.link, changes).await;
         recorded.map_err(|error| match error {
-            SubmitError::Refused(Refusal::Invalid { message, .. }) => Again::Never(message),
-            error => Again::Failed(error.to_string()),
+            SubmitError::Refused(CommandError::Invalid { message, .. }) => AttemptError::Permanent(message),
+            error => AttemptError::Retriable(error.to_string()),
         })?;
         for (acl, state) in states {
             match state {
@@ -329,10 +357,12 @@ impl Writes<'_> {
     }
 }
 
-fn failed(error: &Error) -> Again {
+fn attempt_error(error: &Error) -> AttemptError {
     match error {
-        Error::NotSent { .. } => Again::NotSent,
-        error if is_for_good(error.code()) => Again::Never(format!("the destination: {error}")),
-        error => Again::Failed(format!("the destination: {error}")),
+        Error::NotSent { .. } => AttemptError::NotSent,
+        error if is_non_retriable(error.code()) => {
+            AttemptError::Permanent(format!("the destination: {error}"))
+        }
+        error => AttemptError::Retriable(format!("the destination: {error}")),
     }
 }

@@ -1,19 +1,19 @@
-//! Which ACLs are synced: Confluent's ACL filters as JSON (SPEC section 5). An ACL is meant when one filter
-//! matches it; what a filter leaves out or gives as `any` or `*` is whatever it is.
+//! Selects the ACLs to sync, using Confluent's JSON format for ACL filters. An ACL is selected if at least
+//! one filter matches it. A field that is omitted, `any` or `*` matches every value.
 
-use kafka::acls::{Acl, Operation, PatternType, Permission, ResourceType};
+use kafka::api::acls::{Acl, Operation, PatternType, Permission, ResourceType};
 use serde::Deserialize;
 
-/// Filters in one key, at most.
+/// The maximum number of filters in the config value.
 pub const FILTERS_MAX: usize = 1_000;
 
-/// The form, for whoever got it wrong.
-pub const FORM: &str = r#"{"aclFilters":[{"resourceFilter":{"resourceType":"any","patternType":"any","name":"*"},"accessFilter":{"principal":"*","host":"*","operation":"any","permissionType":"any"}}]}"#;
+/// An example of the format, for error messages. It matches every ACL.
+pub const EXAMPLE: &str = r#"{"aclFilters":[{"resourceFilter":{"resourceType":"any","patternType":"any","name":"*"},"accessFilter":{"principal":"*","host":"*","operation":"any","permissionType":"any"}}]}"#;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AclFilters(Vec<Filter>);
 
-/// None is any.
+/// One filter. A field that is `None` matches every value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Filter {
     resource_type: Option<ResourceType>,
@@ -29,27 +29,27 @@ struct Filter {
 enum Pattern {
     #[default]
     Any,
-    /// Whatever covers the name.
+    /// Matches every literal, wildcard or prefixed ACL that applies to the name.
     Match,
-    Of(PatternType),
+    Exact(PatternType),
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
-struct Given {
-    acl_filters: Vec<GivenFilter>,
+struct FiltersJson {
+    acl_filters: Vec<FilterJson>,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
-struct GivenFilter {
-    resource_filter: GivenResource,
-    access_filter: GivenAccess,
+struct FilterJson {
+    resource_filter: ResourceFilterJson,
+    access_filter: AccessFilterJson,
 }
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
-struct GivenResource {
+struct ResourceFilterJson {
     resource_type: Option<String>,
     pattern_type: Option<String>,
     name: Option<String>,
@@ -57,7 +57,7 @@ struct GivenResource {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, rename_all = "camelCase")]
-struct GivenAccess {
+struct AccessFilterJson {
     principal: Option<String>,
     host: Option<String>,
     operation: Option<String>,
@@ -65,18 +65,23 @@ struct GivenAccess {
 }
 
 impl AclFilters {
+    /// Parses the value of `acl.filters`.
+    ///
     /// # Errors
-    /// What is wrong, in words.
+    /// Returns a message for the user if the value is invalid.
     pub fn parse(json: &str) -> Result<Self, String> {
-        let given: Given =
-            serde_json::from_str(json).map_err(|error| format!("{error}; give it as {FORM}"))?;
+        let given: FiltersJson = serde_json::from_str(json)
+            .map_err(|error| format!("{error}; the expected format is {EXAMPLE}"))?;
         if given.acl_filters.len() > FILTERS_MAX {
-            return Err(format!("{} filters; at most {FILTERS_MAX}", given.acl_filters.len()));
+            return Err(format!(
+                "{} filters were given, and the limit is {FILTERS_MAX}",
+                given.acl_filters.len()
+            ));
         }
         given.acl_filters.into_iter().map(Filter::of).collect::<Result<_, _>>().map(Self)
     }
 
-    /// Then nothing is meant.
+    /// Returns true if there are no filters, in which case no ACL is selected.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -87,35 +92,38 @@ impl AclFilters {
 }
 
 impl Filter {
-    fn of(GivenFilter { resource_filter, access_filter }: GivenFilter) -> Result<Self, String> {
-        let GivenResource { resource_type, pattern_type, name } = resource_filter;
-        let GivenAccess { principal, host, operation, permission_type } = access_filter;
+    fn of(FilterJson { resource_filter, access_filter }: FilterJson) -> Result<Self, String> {
+        let ResourceFilterJson { resource_type, pattern_type, name } = resource_filter;
+        let AccessFilterJson { principal, host, operation, permission_type } = access_filter;
         let names = |of: &mut dyn Iterator<Item = &'static str>| of.collect::<Vec<_>>().join(", ");
-        let pattern = match text(pattern_type).as_deref() {
+        let pattern = match unless_wildcard(pattern_type).as_deref() {
             None => Pattern::Any,
             Some(text) if text.eq_ignore_ascii_case("match") => Pattern::Match,
-            Some(text) => Pattern::Of(PatternType::of_name(text).ok_or_else(|| {
-                format!("patternType '{text}' is none of any, match, LITERAL, PREFIXED; give it as {FORM}")
+            Some(text) => Pattern::Exact(PatternType::of_name(text).ok_or_else(|| {
+                format!(
+                    "patternType '{text}' must be one of any, match, LITERAL, PREFIXED; the expected \
+                     format is {EXAMPLE}"
+                )
             })?),
         };
         Ok(Self {
-            resource_type: kind(
+            resource_type: parse_enum(
                 "resourceType",
                 resource_type,
                 ResourceType::of_name,
                 &names(&mut ResourceType::EVERY.iter().map(|kind| kind.name())),
             )?,
             pattern,
-            name: text(name),
-            principal: text(principal),
-            host: text(host),
-            operation: kind(
+            name: unless_wildcard(name),
+            principal: unless_wildcard(principal),
+            host: unless_wildcard(host),
+            operation: parse_enum(
                 "operation",
                 operation,
                 Operation::of_name,
                 &names(&mut Operation::EVERY.iter().map(|kind| kind.name())),
             )?,
-            permission: kind(
+            permission: parse_enum(
                 "permissionType",
                 permission_type,
                 Permission::of_name,
@@ -131,7 +139,7 @@ impl Filter {
         let named = |wanted: &Option<String>, found: &str| wanted.as_ref().is_none_or(|name| name == found);
         let is_named = match (self.pattern, &self.name) {
             (Pattern::Match, Some(name)) => covers(acl, name),
-            (Pattern::Of(pattern), name) => pattern == acl.pattern_type && named(name, &acl.resource_name),
+            (Pattern::Exact(pattern), name) => pattern == acl.pattern_type && named(name, &acl.resource_name),
             (_, name) => named(name, &acl.resource_name),
         };
         is_named
@@ -143,7 +151,7 @@ impl Filter {
     }
 }
 
-/// Whether the ACL is about a resource of that name.
+/// Returns true if the ACL applies to a resource with this name.
 fn covers(acl: &Acl, name: &str) -> bool {
     match acl.pattern_type {
         PatternType::Literal => &*acl.resource_name == "*" || &*acl.resource_name == name,
@@ -151,19 +159,20 @@ fn covers(acl: &Acl, name: &str) -> bool {
     }
 }
 
-/// None where it may be any.
-fn text(given: Option<String>) -> Option<String> {
+/// Returns `None` for a value that matches everything.
+fn unless_wildcard(given: Option<String>) -> Option<String> {
     given.filter(|text| !text.is_empty() && text != "*" && !text.eq_ignore_ascii_case("any"))
 }
 
-fn kind<T>(
+fn parse_enum<T>(
     what: &str,
     given: Option<String>,
     of_name: fn(&str) -> Option<T>,
     known: &str,
 ) -> Result<Option<T>, String> {
-    let wrong = |name: &str| format!("{what} '{name}' is none of any, {known}; give it as {FORM}");
-    text(given).map(|name| of_name(&name).ok_or_else(|| wrong(&name))).transpose()
+    let wrong =
+        |name: &str| format!("{what} '{name}' must be one of any, {known}; the expected format is {EXAMPLE}");
+    unless_wildcard(given).map(|name| of_name(&name).ok_or_else(|| wrong(&name))).transpose()
 }
 
 #[cfg(test)]
@@ -189,7 +198,7 @@ mod tests {
     ];
 
     #[test]
-    fn any_is_any_however_it_is_said() {
+    fn every_spelling_of_any_matches_all_acls() {
         let lower = r#""resourceType":"any","patternType":"any""#;
         for (resource, access) in [
             (lower, r#""operation":"any","permissionType":"any""#),
@@ -199,12 +208,12 @@ mod tests {
         ] {
             assert_eq!(included(&one(resource, access), &SOME), [true; 5], "{resource} {access}");
         }
-        assert_eq!(included(FORM, &SOME), [true; 5]);
-        assert_eq!(included(r#"{"aclFilters":[]}"#, &SOME), [false; 5], "none is none");
+        assert_eq!(included(EXAMPLE, &SOME), [true; 5]);
+        assert_eq!(included(r#"{"aclFilters":[]}"#, &SOME), [false; 5], "an empty list matches nothing");
     }
 
     #[test]
-    fn each_part_narrows_what_is_meant() {
+    fn each_field_narrows_the_selection() {
         for (resource, access, expected) in [
             (r#""resourceType":"topic""#, "", [true, true, false, false, false]),
             (r#""patternType":"PREFIXED""#, "", [false, true, false, false, false]),
@@ -235,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named_with_the_right_form() {
+    fn errors_show_the_expected_format() {
         let wrong = [
             "",
             "[]",
@@ -247,13 +256,16 @@ mod tests {
             &one("", r#""permissionType":"maybe""#),
         ];
         for wrong in wrong {
-            let told = AclFilters::parse(wrong).expect_err(wrong);
-            assert!(told.contains(FORM), "{told}");
+            let message = AclFilters::parse(wrong).expect_err(wrong);
+            assert!(message.contains(EXAMPLE), "{message}");
         }
         let told = AclFilters::parse(&one("", r#""operation":"look""#)).expect_err("no operation");
-        assert!(told.starts_with("operation 'look' is none of any, ALL, READ, WRITE"), "{told}");
+        assert!(told.starts_with("operation 'look' must be one of any, ALL, READ, WRITE"), "{told}");
         let filter = r#"{"resourceFilter":{},"accessFilter":{}}"#;
         let many = format!(r#"{{"aclFilters":[{}]}}"#, vec![filter; FILTERS_MAX + 1].join(","));
-        assert_eq!(AclFilters::parse(&many).expect_err("too many"), "1001 filters; at most 1000");
+        assert_eq!(
+            AclFilters::parse(&many).expect_err("too many"),
+            "1001 filters were given, and the limit is 1000"
+        );
     }
 }

@@ -1,13 +1,13 @@
-//! ACLs as tests write them: `ALLOW User:a READ TOPIC LITERAL orders *`.
+//! Parses the ACL notation of the tests, such as `ALLOW User:a READ TOPIC LITERAL orders *`.
 
 use std::collections::BTreeSet;
 
-use kafka::acls::{Acl, Operation, PatternType, Permission, ResourceType};
+use kafka::api::acls::{Acl, Operation, PatternType, Permission, ResourceType};
 
 pub fn acl(text: &str) -> Acl {
     let words: Vec<&str> = text.split(' ').collect();
     let [permission, principal, operation, resource, pattern, name, host] = words[..] else {
-        panic!("'{text}' isn't of seven words");
+        panic!("'{text}' must have seven words");
     };
     Acl {
         resource_type: ResourceType::of_name(resource).expect(resource),
@@ -20,6 +20,6 @@ pub fn acl(text: &str) -> Acl {
     }
 }
 
-pub fn acls(of: &[&str]) -> BTreeSet<Acl> {
-    of.iter().map(|text| acl(text)).collect()
+pub fn acls(texts: &[&str]) -> BTreeSet<Acl> {
+    texts.iter().map(|text| acl(text)).collect()
 }

@@ -1,33 +1,34 @@
-//! What ACLs have to do with the mirror topics of a destination: which grant writing to one that is still
-//! mirrored, and which are about one that has stopped. And which node syncs an ACL.
+//! Relates ACLs to the mirror topics of a destination. The module finds the ACLs that allow writes to a
+//! running mirror or apply to a stopped one, and decides which node syncs an ACL.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use catalog::stop::StopKind;
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic, NodeId};
-use kafka::acls::{Acl, Operation, PatternType, Permission, ResourceType};
+use kafka::api::acls::{Acl, Operation, PatternType, Permission, ResourceType};
 
-use crate::sync::keeper;
+use crate::sync::link_task_owner;
 
-/// LITERAL, it is every name.
+/// The resource name that matches every resource in a LITERAL ACL.
 pub const EVERY_NAME: &str = "*";
 
-/// Mirror topics of a destination, of whichever link, by name.
+/// The names of a destination's mirror topics, across all of its links.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Mirrors {
-    /// Not STOPPED.
+pub struct DestinationMirrors {
+    /// The mirrors that are not STOPPED.
     pub mirrored: BTreeSet<Arc<str>>,
-    /// STOPPED, or about to be, or that had stopped when the mirror was deleted: only a stop writes for them.
+    /// The mirrors that are fenced or STOPPED, including those that were deleted afterwards. Only a stop
+    /// writes ACLs for these topics.
     pub stopped: BTreeSet<Arc<str>>,
-    /// That had stopped, and are too many to be known by name.
+    /// The number of stopped mirrors whose names did not fit into the catalog.
     pub stopped_unnamed: u64,
-    /// One of the link's was failed over: clients may work at the destination, and what was revoked at the
-    /// source may be what was lost there.
+    /// True if a mirror of this link was failed over. Clients may now depend on the destination's ACLs, and
+    /// an ACL that is missing at the source may have been lost instead of revoked.
     pub has_failed_over: bool,
 }
 
-impl Mirrors {
+impl DestinationMirrors {
     pub fn of(catalog: &Catalog, link: &Link) -> Self {
         let mut all = Self::default();
         let same = |other: &&Arc<Link>| other.destination_cluster_id == link.destination_cluster_id;
@@ -37,13 +38,16 @@ impl Mirrors {
             all.stopped.extend(record.stopped.keys().cloned());
             all.stopped_unnamed += record.stopped_unnamed;
         }
-        for mirror in links().flat_map(|link| link.mirrors.values()).filter(|mirror| !mirror.is_unproven()) {
+        for mirror in
+            links().flat_map(|link| link.mirrors.values()).filter(|mirror| !mirror.is_unverified_adoption())
+        {
             if mirror.status != MirrorStatus::Stopped {
                 all.mirrored.insert(mirror.name.clone());
             }
             match mirror.status == MirrorStatus::Stopped || mirror.is_fenced() {
                 true => drop(all.stopped.insert(mirror.name.clone())),
-                // Of another link, which the one that it had stopped on doesn't know of.
+                // The topic is a mirror again on another link, while the old link still records it as
+                // stopped.
                 false => drop(all.stopped.remove(&mirror.name)),
             }
         }
@@ -55,41 +59,42 @@ impl Mirrors {
         all
     }
 
-    /// A mirror that is still mirrored, and that the ACL lets others write to.
-    pub fn written_by(&self, acl: &Acl) -> Option<&Arc<str>> {
-        grants_write(acl).then(|| first(&self.mirrored, acl)).flatten()
+    /// Returns a mirror that is not STOPPED and to which the ACL allows writes.
+    pub fn writable_mirror(&self, acl: &Acl) -> Option<&Arc<str>> {
+        grants_write(acl).then(|| first_matching(&self.mirrored, acl)).flatten()
     }
 
-    /// A mirror that has stopped, or is about to, and that the ACL is about: it is the destination's.
-    pub fn freezes(&self, acl: &Acl) -> Option<&Arc<str>> {
-        first(&self.stopped, acl)
+    /// Returns a fenced or stopped mirror that the ACL applies to. The sync leaves such an ACL alone, because
+    /// the topic now belongs to the destination.
+    pub fn stopped_mirror(&self, acl: &Acl) -> Option<&Arc<str>> {
+        first_matching(&self.stopped, acl)
     }
 
-    /// Whether it names a mirror whose stop goes on.
-    pub fn is_of_a_stop(&self, acl: &Acl) -> bool {
+    /// Returns true if the ACL is a literal ACL for a mirror that is fenced but not STOPPED yet.
+    pub fn is_for_stopping_mirror(&self, acl: &Acl) -> bool {
         let name = &acl.resource_name;
-        names(acl, name) && self.mirrored.contains(name) && self.stopped.contains(name)
+        is_literal_for(acl, name) && self.mirrored.contains(name) && self.stopped.contains(name)
     }
 }
 
-/// Whether the ACL is about this topic alone.
-pub fn names(acl: &Acl, topic: &str) -> bool {
+/// Returns true if the ACL is a literal ACL for exactly this topic.
+pub fn is_literal_for(acl: &Acl, topic: &str) -> bool {
     let is_literal = (acl.resource_type, acl.pattern_type) == (ResourceType::Topic, PatternType::Literal);
     is_literal && &*acl.resource_name == topic && topic != EVERY_NAME
 }
 
-/// What lets others write to this topic, for it alone: an ACL of a pattern would open every mirror that there will be
-/// under it.
+/// Returns a literal copy of the ACL for this topic, if the ACL allows writes to it. A prefixed or wildcard
+/// ACL would also allow writes to every current and future mirror that it matches.
 pub fn narrowed(acl: &Acl, topic: &Arc<str>) -> Option<Acl> {
     let only = BTreeSet::from([topic.clone()]);
-    let is_about_it = grants_write(acl) && first(&only, acl).is_some();
+    let is_about_it = grants_write(acl) && first_matching(&only, acl).is_some();
     let (pattern_type, resource_name) = (PatternType::Literal, topic.clone());
     is_about_it.then(|| Acl { pattern_type, resource_name, ..acl.clone() })
 }
 
-/// What lets others write to topics that may become mirrors yet: of a pattern, or of every name.
-pub fn opens_topics_to_come(acl: &Acl) -> bool {
-    grants_write(acl) && !names(acl, &acl.resource_name)
+/// Returns true for a prefixed or wildcard ACL that allows writes, which can also match future mirrors.
+pub fn grants_write_by_pattern(acl: &Acl) -> bool {
+    grants_write(acl) && !is_literal_for(acl, &acl.resource_name)
 }
 
 fn grants_write(acl: &Acl) -> bool {
@@ -98,12 +103,12 @@ fn grants_write(acl: &Acl) -> bool {
         && matches!(acl.operation, Operation::Write | Operation::All)
 }
 
-fn first<'a>(topics: &'a BTreeSet<Arc<str>>, acl: &Acl) -> Option<&'a Arc<str>> {
-    all(topics, acl).next()
+fn first_matching<'a>(topics: &'a BTreeSet<Arc<str>>, acl: &Acl) -> Option<&'a Arc<str>> {
+    matching(topics, acl).next()
 }
 
-/// Those of the topics that the ACL is about.
-fn all<'a>(topics: &'a BTreeSet<Arc<str>>, acl: &Acl) -> impl Iterator<Item = &'a Arc<str>> {
+/// Returns the topics that the ACL applies to.
+fn matching<'a>(topics: &'a BTreeSet<Arc<str>>, acl: &Acl) -> impl Iterator<Item = &'a Arc<str>> {
     let name = &acl.resource_name;
     let is_topic = acl.resource_type == ResourceType::Topic;
     let is_every = acl.pattern_type == PatternType::Literal && &**name == EVERY_NAME;
@@ -116,17 +121,19 @@ fn all<'a>(topics: &'a BTreeSet<Arc<str>>, acl: &Acl) -> impl Iterator<Item = &'
     topics.filter(move |_| is_topic)
 }
 
-/// The node that syncs an ACL. One that names a mirror of the link is synced by whoever would stop that mirror,
-/// so that nothing of ours follows STOPPED; the others by one node of the link.
-pub fn syncs(catalog: &Catalog, link: &Link, acl: &Acl) -> Option<NodeId> {
+/// Returns the node that syncs an ACL. A literal ACL for one of the link's mirrors is synced by the node that
+/// would stop that mirror, so that no write can follow STOPPED. The node that runs the link-wide tasks syncs
+/// all other ACLs.
+pub fn responsible_node(catalog: &Catalog, link: &Link, acl: &Acl) -> Option<NodeId> {
     let is_named = acl.resource_type == ResourceType::Topic && acl.pattern_type == PatternType::Literal;
     let named = link.mirrors.get(&acl.resource_name).filter(|_| is_named);
-    named.and_then(|mirror| owner(mirror)).or_else(|| keeper(catalog, link))
+    named.and_then(|mirror| owner(mirror)).or_else(|| link_task_owner(catalog, link))
 }
 
-/// Whether the node may have anything to sync.
-pub fn has_part(catalog: &Catalog, link: &Link, node: NodeId) -> bool {
-    keeper(catalog, link) == Some(node) || link.mirrors.values().any(|mirror| owner(mirror) == Some(node))
+/// Returns true if the node may be responsible for any of the link's ACLs.
+pub fn is_responsible_for_any(catalog: &Catalog, link: &Link, node: NodeId) -> bool {
+    link_task_owner(catalog, link) == Some(node)
+        || link.mirrors.values().any(|mirror| owner(mirror) == Some(node))
 }
 
 fn owner(mirror: &MirrorTopic) -> Option<NodeId> {
@@ -136,19 +143,19 @@ fn owner(mirror: &MirrorTopic) -> Option<NodeId> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fixture;
+    use crate::support::fixture;
     use crate::sync::acls::fixture::acl;
 
-    fn mirrors(mirrored: &[&str], stopped: &[&str]) -> Mirrors {
+    fn mirrors(mirrored: &[&str], stopped: &[&str]) -> DestinationMirrors {
         let set = |names: &[&str]| names.iter().map(|name| Arc::from(*name)).collect();
-        Mirrors { mirrored: set(mirrored), stopped: set(stopped), ..Mirrors::default() }
+        DestinationMirrors { mirrored: set(mirrored), stopped: set(stopped), ..DestinationMirrors::default() }
     }
 
     #[test]
-    fn a_topic_keeps_its_writers_until_its_adoption_is_proven() {
+    fn a_topic_keeps_its_writers_until_its_adoption_is_verified() {
         let mut link = fixture::link(&[("adopted", vec![]), ("unproven", vec![])]);
         for mirror in link.mirrors.values_mut().map(Arc::make_mut) {
-            let found = catalog::adoption::FoundTopic {
+            let found = catalog::adoption::ExistingTopicState {
                 topic_id: mirror.destination_topic_id,
                 ends: vec![],
                 round: 0,
@@ -158,7 +165,7 @@ mod tests {
         }
         let catalog =
             Catalog { links: [(link.id.clone(), Arc::new(link.clone()))].into(), ..Catalog::default() };
-        assert_eq!(Mirrors::of(&catalog, &link), mirrors(&["adopted"], &[]));
+        assert_eq!(DestinationMirrors::of(&catalog, &link), mirrors(&["adopted"], &[]));
     }
 
     fn allow(what: &str) -> Acl {
@@ -166,7 +173,7 @@ mod tests {
     }
 
     #[test]
-    fn writing_to_a_mirror_is_granted_by_name_by_prefix_and_to_all() {
+    fn literal_prefixed_and_wildcard_acls_can_allow_writes_to_a_mirror() {
         let mirrors = mirrors(&["orders", "team-a"], &[]);
         for (text, expected) in [
             ("WRITE TOPIC LITERAL orders", Some("orders")),
@@ -183,24 +190,24 @@ mod tests {
             ("ALL TRANSACTIONAL_ID LITERAL *", None),
             ("WRITE TOPIC LITERAL other", None),
         ] {
-            assert_eq!(mirrors.written_by(&allow(text)).map(|topic| &**topic), expected, "{text}");
+            assert_eq!(mirrors.writable_mirror(&allow(text)).map(|topic| &**topic), expected, "{text}");
         }
-        assert_eq!(mirrors.written_by(&acl("DENY User:a WRITE TOPIC LITERAL orders *")), None);
+        assert_eq!(mirrors.writable_mirror(&acl("DENY User:a WRITE TOPIC LITERAL orders *")), None);
     }
 
     #[test]
-    fn whatever_is_about_a_stopped_mirror_is_the_destinations() {
+    fn every_acl_that_applies_to_a_stopped_mirror_is_detected() {
         let mirrors = mirrors(&["team-b"], &["team-a"]);
         for text in ["READ TOPIC LITERAL team-a", "WRITE TOPIC PREFIXED team-", "DESCRIBE TOPIC LITERAL *"] {
-            assert_eq!(mirrors.freezes(&allow(text)).map(|topic| &**topic), Some("team-a"), "{text}");
+            assert_eq!(mirrors.stopped_mirror(&allow(text)).map(|topic| &**topic), Some("team-a"), "{text}");
         }
         for text in ["READ TOPIC LITERAL team-b", "READ GROUP LITERAL team-a", "READ GROUP LITERAL *"] {
-            assert_eq!(mirrors.freezes(&allow(text)), None, "{text}");
+            assert_eq!(mirrors.stopped_mirror(&allow(text)), None, "{text}");
         }
     }
 
     #[test]
-    fn what_lets_others_write_is_for_one_topic_alone_when_that_has_stopped() {
+    fn write_acls_are_narrowed_to_one_topic() {
         for (text, expected) in [
             ("WRITE TOPIC LITERAL team-a", true),
             ("WRITE TOPIC PREFIXED team-", true),
@@ -216,8 +223,9 @@ mod tests {
         }
     }
 
-    /// A link with a mirror, in a catalog that remembers stopped ones of another link with the same destination.
-    fn remembering(stopped: &[(&str, StopKind)], mirrored: &[&str]) -> (Catalog, Link) {
+    /// Returns a link with the `mirrored` topics, and a catalog in which another link to the same destination
+    /// records the `stopped` topics.
+    fn with_stopped_records(stopped: &[(&str, StopKind)], mirrored: &[&str]) -> (Catalog, Link) {
         let mut catalog = Catalog::default();
         let of: Vec<_> = mirrored.iter().map(|name| (*name, Vec::new())).collect();
         let link = fixture::link(&of);
@@ -232,38 +240,41 @@ mod tests {
     }
 
     #[test]
-    fn a_stopped_mirror_is_the_destinations_also_when_it_was_deleted() {
-        let (catalog, link) = remembering(&[("gone", StopKind::Promote)], &["here"]);
-        let mirrors = Mirrors::of(&catalog, &link);
-        assert!(mirrors.freezes(&allow("READ TOPIC LITERAL gone")).is_some());
+    fn a_deleted_mirror_still_counts_as_stopped() {
+        let (catalog, link) = with_stopped_records(&[("gone", StopKind::Promote)], &["here"]);
+        let mirrors = DestinationMirrors::of(&catalog, &link);
+        assert!(mirrors.stopped_mirror(&allow("READ TOPIC LITERAL gone")).is_some());
         assert_eq!((mirrors.stopped_unnamed, mirrors.has_failed_over), (3, false));
-        let (catalog, link) = remembering(&[("here", StopKind::Promote)], &["here"]);
-        assert!(Mirrors::of(&catalog, &link).stopped.is_empty(), "it is a mirror again");
+        let (catalog, link) = with_stopped_records(&[("here", StopKind::Promote)], &["here"]);
+        assert!(DestinationMirrors::of(&catalog, &link).stopped.is_empty(), "it is a mirror again");
     }
 
     #[test]
-    fn that_a_mirror_was_failed_over_is_known_of_its_own_link_also_when_it_was_deleted() {
-        let (mut catalog, link) = remembering(&[("gone", StopKind::FailOver)], &[]);
-        assert!(!Mirrors::of(&catalog, &link).has_failed_over);
+    fn the_failover_of_a_deleted_mirror_counts_only_for_its_own_link() {
+        let (mut catalog, link) = with_stopped_records(&[("gone", StopKind::FailOver)], &[]);
+        assert!(!DestinationMirrors::of(&catalog, &link).has_failed_over);
         let record = catalog.acls.values().next().cloned().expect("one");
         catalog.acls.insert(link.id.clone(), record);
-        assert!(Mirrors::of(&catalog, &link).has_failed_over);
+        assert!(DestinationMirrors::of(&catalog, &link).has_failed_over);
     }
 
     #[test]
-    fn who_stops_a_mirror_syncs_what_names_it_and_one_node_the_rest() {
+    fn a_mirrors_owner_syncs_its_literal_acls_and_one_node_syncs_the_rest() {
         let mut catalog = Catalog::default();
         for id in [1, 2, 3] {
             catalog.nodes.insert(NodeId(id), catalog::Node::of_level_1("n".into(), 1));
         }
         let owned = |id| vec![fixture::owned_by(NodeId(id), false), fixture::owned_by(NodeId(1), false)];
         let link = fixture::link(&[("a", owned(2)), ("b", owned(3))]);
-        let by = |link: &Link, what: &str| syncs(&catalog, link, &allow(what)).expect("one").0;
+        let by = |link: &Link, what: &str| responsible_node(&catalog, link, &allow(what)).expect("one").0;
         assert_eq!(by(&link, "READ TOPIC LITERAL b"), 3);
         for rest in ["READ TOPIC PREFIXED b", "READ TOPIC LITERAL c", "READ GROUP LITERAL b"] {
             assert_eq!(by(&link, rest), 2, "{rest}");
         }
-        assert_eq!([1, 2, 3].map(|id| has_part(&catalog, &link, NodeId(id))), [false, true, true]);
+        assert_eq!(
+            [1, 2, 3].map(|id| is_responsible_for_any(&catalog, &link, NodeId(id))),
+            [false, true, true]
+        );
         assert_eq!(by(&fixture::link(&[]), "READ TOPIC LITERAL b"), 1);
     }
 }

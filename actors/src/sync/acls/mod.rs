@@ -1,27 +1,38 @@
-//! ACLs follow the source (SPEC section 5, task `AclSync`): what the filters mean is at the destination as the
-//! source has it, but for what would let others write to a mirror topic: that waits for the mirror's stop.
+//! The ACL sync (task `AclSync`) copies the source's ACLs that match the link's filters to the destination.
+//! ACLs that would allow writes to a mirror topic are withheld until the mirror stops.
 //!
-//! An ACL that names a mirror is synced by the owner of that mirror's partition 0, as it would stop it; all
-//! others by one node of the link. Nothing is written without its lease, nor about a mirror that has stopped.
-//! What is written is in the catalog before, so that `owned` knows it whoever goes on. A list that couldn't be
-//! read, or that another doesn't confirm, deletes nothing. What allows never comes before what denies.
+//! The owner of a mirror's partition 0 syncs the literal ACLs for that mirror, because it is also the node
+//! that stops the mirror. One node per link syncs all other ACLs. The sync follows these rules:
 //!
-//! - [`plan`]: what is to be done, as a value. [`limits`]: which ALLOW waits for which DENY. [`mirrors`]: what
-//!   ACLs have to do with mirror topics, and who syncs which. [`filters`]: which ACLs. [`settings`]: the keys.
-//!   `names`: what an ACL is called at the other end.
-//! - `round`: both ends once. `read`: their lists, and Lockstep's own principals. `record`: the catalog's part.
-//! - [`at_stop`]: what was withheld. `stop_plan`: what that is. [`preview`]: what the sync would do.
+//! - A node writes only while it holds a lease, and never for a mirror that has stopped.
+//! - Each ACL is recorded in the catalog before it is written, so that in mode `owned` any node can tell
+//!   which ACLs Lockstep created.
+//! - A failed or unconfirmed read never causes a deletion.
+//! - A DENY is always written before an ALLOW that it restricts.
+//!
+//! The modules are:
+//!
+//! - [`plan`]: decides what to create, delete and record, without I/O.
+//! - [`deny_overlap`]: finds the ALLOW ACLs that must wait for a DENY.
+//! - [`mirrors`]: relates ACLs to mirror topics and to the nodes that sync them.
+//! - [`filters`], [`settings`]: the link's configuration.
+//! - `prefix`: translates resource names between the clusters.
+//! - `round`: runs one sync round.
+//! - `read`: reads the ACLs of both clusters, and finds Lockstep's own principals.
+//! - `record`: reads and updates the ACL record in the catalog.
+//! - [`at_stop`], `stop_plan`: write the withheld ACLs when a mirror stops.
+//! - [`preview`]: describes what the sync would do.
 
 pub mod at_stop;
+pub mod deny_overlap;
 #[cfg(test)]
-mod fake;
+mod fake_kafka;
 pub mod filters;
 #[cfg(test)]
 pub(crate) mod fixture;
-pub mod limits;
 pub mod mirrors;
-mod names;
 pub mod plan;
+mod prefix;
 pub mod preview;
 mod read;
 mod record;
@@ -36,96 +47,98 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::{LinkId, NodeId};
-use kafka::acls::{Acl, AclError, Outcomes};
+use kafka::api::acls::{Acl, AclError, AclResults};
 use kafka::client::Dial;
 use tokio::time::Instant;
 
-use self::mirrors::Mirrors;
-use self::round::Memory;
+use self::mirrors::DestinationMirrors;
+use self::round::AclSyncState;
 use self::settings::AclSettings;
-use super::found::Found;
-use crate::catalog_port::CatalogPort;
-use crate::observe::{Observatory, TaskView};
-use crate::plane::LinkPlane;
+use super::round_report::RoundReport;
+use crate::pipeline::plane::LinkPlane;
+use crate::status::registry::{StatusRegistry, TaskView};
+use crate::support::catalog_port::CatalogPort;
 
-/// What a user calls it.
+/// The task name that users see.
 pub const TASK: &str = "AclSync";
 
-/// How often it is looked whether a round is due: configs may have changed.
-const LOOK_EVERY: Duration = Duration::from_millis(250);
+/// The interval at which the task rereads the link's configs and checks whether a round is due.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// ACLs in one request: the controller writes each as a record, all of a request at once.
-const ACLS_A_REQUEST: usize = 200;
+/// The maximum number of ACLs in one request. The controller writes one record per ACL, and writes all
+/// records of a request at once.
+const ACLS_PER_REQUEST: usize = 200;
 
-/// Errors and remarks kept of a round, at most; of others there is a count.
-const TOLD_MAX: usize = 200;
+/// The maximum number of errors and remarks that a round reports. The rest are only counted.
+const REPORTED_MAX: usize = 200;
 
 pub struct AclSync {
     pub link: LinkId,
     pub node: NodeId,
     pub plane: Arc<LinkPlane>,
     pub catalog: Arc<dyn CatalogPort>,
-    pub observatory: Arc<Observatory>,
+    pub registry: Arc<StatusRegistry>,
     pub dial: Arc<dyn Dial>,
 }
 
 impl AclSync {
-    /// Until the task is aborted.
+    /// Runs sync rounds until the task is aborted.
     pub async fn run(self) {
-        let mut memory = Memory::default();
+        let mut state = AclSyncState::default();
         let mut last: Option<Instant> = None;
-        let mut told = BTreeMap::new();
+        let mut logged = BTreeMap::new();
         loop {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let link = self.catalog.watch().borrow().catalog.links.get(&self.link).cloned();
             let link = link.filter(|link| !link.is_paused());
             let Some(settings) = link.and_then(|link| AclSettings::of(&link.configs)) else {
-                (memory, last) = (Memory::default(), None);
-                self.observatory.clear_task(&self.link, TASK);
+                (state, last) = (AclSyncState::default(), None);
+                self.registry.clear_task(&self.link, TASK);
                 continue;
             };
-            if last.is_some_and(|at| at.elapsed() < settings.every) {
+            if last.is_some_and(|at| at.elapsed() < settings.interval) {
                 continue;
             }
             last = Some(Instant::now());
-            let mut found = Found::default();
-            if let Err(error) = self.round(&settings, &mut memory, &mut found).await {
-                // What is absent is to be absent in two lists in a row.
-                memory.forget_absent();
-                found.tell(error);
+            let mut found = RoundReport::default();
+            if let Err(error) = self.round(&settings, &mut state, &mut found).await {
+                // An ACL must be absent in two consecutive reads, so a failed round restarts the
+                // confirmation.
+                state.clear_pending_removals();
+                found.add_general_error(error);
             }
-            let Found { errors, remarks } = found.bounded(TOLD_MAX);
+            let RoundReport { errors, remarks } = found.bounded(REPORTED_MAX);
             let loggable = errors.iter().filter(|_| !self.plane.has_outage());
-            for (acl, error) in loggable.filter(|(acl, error)| told.get(*acl) != Some(*error)) {
+            for (acl, error) in loggable.filter(|(acl, error)| logged.get(*acl) != Some(*error)) {
                 tracing::warn!(%acl, "{TASK}: {}", error.message);
             }
-            told = errors.clone();
-            self.observatory.set_task(&self.link, TaskView { name: TASK, errors, remarks });
+            logged = errors.clone();
+            self.registry.set_task(&self.link, TaskView { name: TASK, errors, remarks });
         }
     }
 }
 
 #[derive(Clone, Copy)]
-enum Write {
+enum AclWrite {
     Create,
     Delete,
 }
 
-/// Tells what was written, and returns what was refused.
-fn changed(outcomes: &Outcomes, write: Write) -> Vec<(Acl, AclError)> {
-    let what = match write {
-        Write::Create => "created",
-        Write::Delete => "deleted",
+/// Logs and counts the successful changes, and returns the rejected ACLs.
+fn log_outcomes(outcomes: &AclResults, write: AclWrite) -> Vec<(Acl, AclError)> {
+    let verb = match write {
+        AclWrite::Create => "created",
+        AclWrite::Delete => "deleted",
     };
-    let mut refused = Vec::new();
+    let mut rejected = Vec::new();
     for (acl, outcome) in outcomes {
         match outcome {
             Ok(()) => {
-                tracing::info!("{TASK}: {what} {acl}");
+                tracing::info!("{TASK}: {verb} {acl}");
                 metrics::counter!("lockstep_acl_changes_total").increment(1);
             }
-            Err(error) => refused.push((acl.clone(), error.clone())),
+            Err(error) => rejected.push((acl.clone(), error.clone())),
         }
     }
-    refused
+    rejected
 }

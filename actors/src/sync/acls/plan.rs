@@ -1,4 +1,4 @@
-//! What is to be done about the ACLs of a link, as a value (SPEC section 5, CT-7).
+//! Decides which ACLs of a link to create, delete and record (CT-7). The planner does no I/O.
 
 #[cfg(test)]
 mod tests;
@@ -6,146 +6,151 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use catalog::acls::{ACL_NAME_BYTES_MAX, AclState};
-use kafka::acls::{Acl, Permission};
+use kafka::api::acls::{Acl, Permission};
 
-use super::limits::Missing;
-use super::mirrors::{Mirrors, opens_topics_to_come};
-use super::settings::{self, AclSettings, Mode, WriteOnMirrors};
+use super::deny_overlap::MissingDenies;
+use super::mirrors::{DestinationMirrors, grants_write_by_pattern};
+use super::settings::{self, AclSettings, AclSyncMode, WriteOnMirrors};
 
-pub type Recorded = BTreeMap<Acl, AclState>;
+pub type RecordedAcls = BTreeMap<Acl, AclState>;
 
-/// Of fewer, any share may go at once.
-const GONE_FREE_MAX: usize = 9;
+/// Up to this many ACLs may be removed in one round, whatever share of the link's ACLs they are.
+const UNGUARDED_DELETES_MAX: usize = 9;
 
-/// What a round knows, all of it as it is called at the destination. Both lists are whole: of a read that failed there is
-/// no plan.
+/// The inputs of one round, with all ACLs in their destination form. Both ACL lists are complete, because a
+/// failed read produces no plan.
 #[derive(Clone, Copy)]
-pub struct Facts<'a> {
+pub struct AclPlanInput<'a> {
     pub at_source: &'a BTreeSet<Acl>,
     pub at_destination: &'a BTreeSet<Acl>,
-    pub recorded: &'a Recorded,
+    pub recorded: &'a RecordedAcls,
     pub settings: &'a AclSettings,
-    /// Lockstep's own principals at both ends, and those of all links of the destination.
-    pub own: &'a BTreeSet<String>,
-    /// What a link of the other direction wrote at the source: it comes from this destination.
-    pub came_from_here: &'a BTreeSet<Acl>,
-    /// What other links wrote at the destination.
-    pub of_others: &'a BTreeSet<Acl>,
-    pub mirrors: &'a Mirrors,
+    /// Lockstep's own principals in both clusters, including those of the destination's other links.
+    pub own_principals: &'a BTreeSet<String>,
+    /// The ACLs that a link in the opposite direction copied to the source. They originate from this
+    /// destination.
+    pub from_destination: &'a BTreeSet<Acl>,
+    /// The ACLs that other links wrote at the destination.
+    pub written_by_others: &'a BTreeSet<Acl>,
+    pub mirrors: &'a DestinationMirrors,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Plan {
-    /// To be recorded; what is created is recorded as intended, and again when it is written.
+pub struct AclPlan {
+    /// The state changes to record in the catalog. The ACLs in `create` are recorded separately, before and
+    /// after they are written.
     pub record: BTreeMap<Acl, Option<AclState>>,
     pub create: BTreeSet<Acl>,
     pub delete: BTreeSet<Acl>,
-    /// Of what is deleted or forgotten: what the source's list lacks.
+    /// The ACLs that are deleted or dropped from the record because the source no longer has them.
     pub gone: BTreeSet<Acl>,
-    /// ACLs that the link has, of which those are a part.
-    pub has: usize,
-    /// What denies at the source and isn't at the destination, whoever is to write it.
-    pub missing: BTreeSet<Acl>,
-    /// Of what is forgotten: what other links' records had when that was decided. If none has it any more, it is deleted.
-    pub let_go: BTreeSet<Acl>,
-    /// What the source has and isn't written, or is at the destination and isn't deleted, and why.
+    /// The total number of the link's ACLs, including those in `gone`.
+    pub total: usize,
+    /// The DENY ACLs that the source has and the destination lacks, whichever node is responsible for them.
+    pub missing_denies: BTreeSet<Acl>,
+    /// The ACLs that are dropped from the record but not deleted, because another link had also recorded
+    /// them. They are deleted if no link records them any more.
+    pub left_to_others: BTreeSet<Acl>,
+    /// The ACLs that are not written or not deleted, each with the reason.
     pub remarks: BTreeMap<Acl, String>,
-    /// What a person must see to.
+    /// The problems that require an operator.
     pub errors: BTreeMap<Acl, String>,
 }
 
-/// What is to become of an ACL.
-enum Wish {
+/// The desired state of one ACL at the destination.
+enum DesiredState {
     Wanted,
-    /// Until the mirror stops.
+    /// The ACL is withheld until its mirror stops.
     Withheld(String),
-    /// The source has it; all the same nothing is done about it.
-    Left(String),
-    /// The source doesn't have it, or it isn't meant.
+    /// The source has the ACL, but the sync does not act on it.
+    Skipped(String),
+    /// The source does not have the ACL, or the sync does not select it.
     Absent,
 }
 
-pub fn plan(facts: Facts<'_>) -> Plan {
-    let Facts { at_source, at_destination, recorded, .. } = facts;
-    let (mut plan, missing) = (Plan::default(), facts.missing());
-    let limits = facts.limits_of_withheld(&missing);
+pub fn plan(input: AclPlanInput<'_>) -> AclPlan {
+    let AclPlanInput { at_source, at_destination, recorded, .. } = input;
+    let (mut plan, missing) = (AclPlan::default(), input.missing_denies());
+    let restricting = input.denies_of_withheld(&missing);
     let known = at_source.iter().chain(recorded.keys());
-    let by_others = at_destination.iter().filter(|acl| facts.is_mirrored_away(acl));
-    // What names a mirror whose stop goes on is that stop's.
-    let all = known.chain(by_others).filter(|acl| !facts.mirrors.is_of_a_stop(acl));
+    let by_others = at_destination.iter().filter(|acl| input.is_deletable_in_mirror_mode(acl));
+    // A stop in progress is responsible for the literal ACLs of its mirror.
+    let all = known.chain(by_others).filter(|acl| !input.mirrors.is_for_stopping_mirror(acl));
     for acl in all.collect::<BTreeSet<_>>() {
-        match facts.wish(acl) {
-            Wish::Absent if limits.contains(acl) => plan.leave(facts, acl, NOT_MEANT.into()),
-            Wish::Absent => plan.take_away(facts, acl),
-            Wish::Left(why) => plan.leave(facts, acl, why),
-            Wish::Withheld(why) => plan.withhold(facts, acl, why),
-            Wish::Wanted => plan.write(facts, acl),
+        match input.desired_state(acl) {
+            DesiredState::Absent if restricting.contains(acl) => plan.skip(input, acl, NOT_SELECTED.into()),
+            DesiredState::Absent => plan.remove(input, acl),
+            DesiredState::Skipped(why) => plan.skip(input, acl, why),
+            DesiredState::Withheld(why) => plan.withhold(input, acl, why),
+            DesiredState::Wanted => plan.write(input, acl),
         }
     }
-    let mirrored_away = at_destination.iter().filter(|acl| facts.is_mirrored_away(acl));
-    plan.has = recorded.len() + mirrored_away.filter(|acl| !recorded.contains_key(*acl)).count();
-    plan.missing = missing;
+    let deletable = at_destination.iter().filter(|acl| input.is_deletable_in_mirror_mode(acl));
+    plan.total = recorded.len() + deletable.filter(|acl| !recorded.contains_key(*acl)).count();
+    plan.missing_denies = missing;
     plan
 }
 
-const GONE: &str = "the source doesn't have it";
-const NOT_MEANT: &str = "denies at the source a part of what is withheld, and acl.filters don't mean it";
+const GONE: &str = "the source does not have it";
+const NOT_SELECTED: &str = "restricts a withheld ACL at the source, but does not match acl.filters";
 
-impl Facts<'_> {
-    fn is_meant(&self, acl: &Acl) -> bool {
-        self.settings.means(acl) && self.is_the_sources(acl)
+impl AclPlanInput<'_> {
+    fn is_selected(&self, acl: &Acl) -> bool {
+        self.settings.selects(acl) && self.is_syncable(acl)
     }
 
-    /// Neither about Lockstep itself, nor what came from this destination.
-    fn is_the_sources(&self, acl: &Acl) -> bool {
-        !self.own.contains(&*acl.principal) && !self.came_from_here.contains(acl)
+    /// Returns true unless the ACL is for one of Lockstep's principals or originates from this destination.
+    fn is_syncable(&self, acl: &Acl) -> bool {
+        !self.own_principals.contains(&*acl.principal) && !self.from_destination.contains(acl)
     }
 
-    /// At the destination, and to be deleted in mode `mirror` if the source doesn't have it.
-    fn is_mirrored_away(&self, acl: &Acl) -> bool {
-        self.settings.mode == Mode::Mirror && self.is_meant(acl) && !self.of_others.contains(acl)
+    /// Returns true if mode `mirror` deletes this destination ACL when the source does not have it.
+    fn is_deletable_in_mirror_mode(&self, acl: &Acl) -> bool {
+        self.settings.mode == AclSyncMode::Mirror
+            && self.is_selected(acl)
+            && !self.written_by_others.contains(acl)
     }
 
-    fn missing(&self) -> BTreeSet<Acl> {
+    fn missing_denies(&self) -> BTreeSet<Acl> {
         let denies = self.at_source.iter().filter(|acl| acl.permission == Permission::Deny);
-        denies
-            .filter(|acl| self.is_the_sources(acl) && !self.at_destination.contains(*acl))
-            .cloned()
-            .collect()
+        denies.filter(|acl| self.is_syncable(acl) && !self.at_destination.contains(*acl)).cloned().collect()
     }
 
-    /// What denies, isn't meant and limits what is withheld: recorded, because a failover can't ask the source.
-    fn limits_of_withheld<'a>(&self, missing: &'a BTreeSet<Acl>) -> BTreeSet<&'a Acl> {
-        let unmeant = missing.iter().filter(|acl| !self.settings.means(acl));
-        let unmeant: Missing<'_> = unmeant.collect();
-        let withheld = self.at_source.iter().filter(|acl| matches!(self.wish(acl), Wish::Withheld(_)));
+    /// Returns the missing DENY ACLs that do not match the filters but restrict a withheld ACL. They are
+    /// recorded because a failover cannot query the source.
+    fn denies_of_withheld<'a>(&self, missing: &'a BTreeSet<Acl>) -> BTreeSet<&'a Acl> {
+        let unselected = missing.iter().filter(|acl| !self.settings.selects(acl));
+        let unmeant: MissingDenies<'_> = unselected.collect();
+        let withheld =
+            self.at_source.iter().filter(|acl| matches!(self.desired_state(acl), DesiredState::Withheld(_)));
         withheld.flat_map(|acl| unmeant.limiting(acl)).collect()
     }
 
-    fn wish(&self, acl: &Acl) -> Wish {
-        if !self.at_source.contains(acl) || !self.is_meant(acl) {
-            return Wish::Absent;
+    fn desired_state(&self, acl: &Acl) -> DesiredState {
+        if !self.at_source.contains(acl) || !self.is_selected(acl) {
+            return DesiredState::Absent;
         }
         if !is_bounded(acl) {
-            return Wish::Left(format!("has a name of more than {ACL_NAME_BYTES_MAX} bytes"));
+            return DesiredState::Skipped(format!("has a name of more than {ACL_NAME_BYTES_MAX} bytes"));
         }
-        if let Some(topic) = self.opens(acl) {
-            return Wish::Withheld(format!(
-                "lets others write to mirror topic '{topic}': waits for its promotion or failover"
+        if let Some(topic) = self.exposed_mirror(acl) {
+            return DesiredState::Withheld(format!(
+                "allows writes to mirror topic '{topic}': it is withheld until the promotion or failover"
             ));
         }
-        match self.mirrors.freezes(acl) {
-            Some(topic) => Wish::Left(format!(
-                "is about mirror topic '{topic}', which has stopped: write it by hand if it is to hold there"
+        match self.mirrors.stopped_mirror(acl) {
+            Some(topic) => DesiredState::Skipped(format!(
+                "applies to mirror topic '{topic}', which has stopped: create it manually if it is needed \
+                 at the destination"
             )),
-            None => Wish::Wanted,
+            None => DesiredState::Wanted,
         }
     }
 
-    /// The mirror that it would let others write to, where that is to wait.
-    fn opens(&self, acl: &Acl) -> Option<&str> {
-        let waits = self.settings.write_on_mirrors == WriteOnMirrors::AtStop;
-        self.mirrors.written_by(acl).filter(|_| waits).map(|topic| &**topic)
+    /// Returns a mirror to which the ACL would allow writes, if such ACLs are withheld on this link.
+    fn exposed_mirror(&self, acl: &Acl) -> Option<&str> {
+        let withholds = self.settings.write_on_mirrors == WriteOnMirrors::AtStop;
+        self.mirrors.writable_mirror(acl).filter(|_| withholds).map(|topic| &**topic)
     }
 }
 
@@ -154,73 +159,87 @@ fn is_bounded(acl: &Acl) -> bool {
     names.into_iter().all(|name| name.len() <= ACL_NAME_BYTES_MAX)
 }
 
-/// What becomes of an ACL, by what is recorded of it and whether it is at the destination.
-impl Plan {
-    fn write(&mut self, facts: Facts<'_>, acl: &Acl) {
-        match (facts.recorded.get(acl), facts.at_destination.contains(acl)) {
+/// These methods plan one ACL, based on its recorded state and on whether the destination has it.
+impl AclPlan {
+    fn write(&mut self, input: AclPlanInput<'_>, acl: &Acl) {
+        match (input.recorded.get(acl), input.at_destination.contains(acl)) {
             (_, false) => drop(self.create.insert(acl.clone())),
-            // It wasn't there when it was intended, and nobody refused it.
+            // The ACL was absent when it was recorded as intended and no broker rejected it, so Lockstep
+            // created it.
             (Some(AclState::Intended), true) => self.record(acl, Some(AclState::Written)),
             (Some(AclState::Withheld), true) => self.record(acl, None),
-            // The other link's source may take it back, and this one's still has it.
-            (None, true) if facts.of_others.contains(acl) => self.record(acl, Some(AclState::Written)),
+            // Record it for this link too. The other link's source may revoke it while this link's source
+            // still has it.
+            (None, true) if input.written_by_others.contains(acl) => {
+                self.record(acl, Some(AclState::Written))
+            }
             (Some(AclState::Written) | None, true) => {}
         }
     }
 
-    fn withhold(&mut self, facts: Facts<'_>, acl: &Acl, why: String) {
-        match (facts.recorded.get(acl), facts.at_destination.contains(acl)) {
-            (Some(AclState::Written), true) => self.delete(facts, acl, &why),
-            (state, is_there) => {
+    fn withhold(&mut self, input: AclPlanInput<'_>, acl: &Acl, why: String) {
+        match (input.recorded.get(acl), input.at_destination.contains(acl)) {
+            (Some(AclState::Written), true) => self.delete(input, acl, &why),
+            (state, is_present) => {
                 if state != Some(&AclState::Withheld) {
                     self.record(acl, Some(AclState::Withheld));
                 }
-                let why = if is_there { format!("isn't known as Lockstep's, and stays; {why}") } else { why };
+                let why = if is_present {
+                    format!(
+                        "exists at the destination and is kept, because it is not recorded as written by \
+                         Lockstep; {why}"
+                    )
+                } else {
+                    why
+                };
                 self.remarks.insert(acl.clone(), why);
             }
         }
     }
 
-    fn leave(&mut self, facts: Facts<'_>, acl: &Acl, why: String) {
-        let (state, is_there) = (facts.recorded.get(acl), facts.at_destination.contains(acl));
-        let waits = facts.settings.write_on_mirrors == WriteOnMirrors::AtStop;
-        // A failover can't ask the source for what denies, nor for what a mirror that was just made is to have.
-        let is_needed = acl.permission == Permission::Deny || (waits && opens_topics_to_come(acl));
-        let is_kept = is_needed && !is_there && is_bounded(acl);
+    fn skip(&mut self, input: AclPlanInput<'_>, acl: &Acl, why: String) {
+        let (state, is_present) = (input.recorded.get(acl), input.at_destination.contains(acl));
+        let withholds = input.settings.write_on_mirrors == WriteOnMirrors::AtStop;
+        // A failover cannot query the source, so record DENY ACLs and the write ACLs that a new mirror may
+        // need.
+        let is_needed = acl.permission == Permission::Deny || (withholds && grants_write_by_pattern(acl));
+        let is_kept = is_needed && !is_present && is_bounded(acl);
         match state {
             Some(AclState::Withheld) if is_kept => {}
             _ if is_kept => self.record(acl, Some(AclState::Withheld)),
             Some(AclState::Withheld) => self.record(acl, None),
-            // By now it may be written by others. What a stop intends is that stop's.
-            Some(AclState::Intended) if !is_there && !facts.mirrors.is_of_a_stop(acl) => {
+            // Another client may create the ACL from now on. An intent that a stop has recorded is left to
+            // that stop.
+            Some(AclState::Intended) if !is_present && !input.mirrors.is_for_stopping_mirror(acl) => {
                 self.record(acl, None)
             }
             _ => {}
         }
-        if !is_there {
+        if !is_present {
             self.remarks.insert(acl.clone(), why);
         }
     }
 
-    fn take_away(&mut self, facts: Facts<'_>, acl: &Acl) {
-        let state = facts.recorded.get(acl);
-        match (state, facts.at_destination.contains(acl)) {
+    fn remove(&mut self, input: AclPlanInput<'_>, acl: &Acl) {
+        let state = input.recorded.get(acl);
+        match (state, input.at_destination.contains(acl)) {
             (Some(AclState::Withheld), _) | (Some(_), false) => {
                 self.record(acl, None);
-                if !facts.at_source.contains(acl) {
+                if !input.at_source.contains(acl) {
                     self.gone.insert(acl.clone());
                 }
             }
-            (Some(AclState::Written), true) if facts.settings.is_misnamed(acl) => {
-                self.delete(facts, acl, "it is about no topic of the link");
+            (Some(AclState::Written), true) if input.settings.is_outside_prefix(acl) => {
+                self.delete(input, acl, "it applies to no topic of the link");
             }
-            // What the filters don't mean any more stays as it is.
-            (_, true) if !facts.is_meant(acl) => {}
-            (Some(AclState::Intended), true) if facts.settings.mode != Mode::Mirror => {
-                let why = "was about to be written, and whether it was isn't known: delete it by hand";
-                self.remarks.insert(acl.clone(), format!("{GONE}, and it stays: it {why}"));
+            // An ACL that no longer matches the filters is left unchanged.
+            (_, true) if !input.is_selected(acl) => {}
+            (Some(AclState::Intended), true) if input.settings.mode != AclSyncMode::Mirror => {
+                let why = "is not known to have been written by Lockstep, whose request had no confirmed result: \
+                     delete it manually";
+                self.remarks.insert(acl.clone(), format!("{GONE}, but it is kept: it {why}"));
             }
-            (_, true) => self.delete(facts, acl, GONE),
+            (_, true) => self.delete(input, acl, GONE),
             (None, false) => {}
         }
     }
@@ -229,105 +248,113 @@ impl Plan {
         self.record.insert(acl.clone(), state);
     }
 
-    fn delete(&mut self, facts: Facts<'_>, acl: &Acl, why: &str) {
-        let (frozen, failed_over) = (facts.mirrors.freezes(acl), facts.mirrors.has_failed_over);
-        let kept = match (frozen, facts.settings.mode, failed_over) {
-            (Some(topic), ..) => format!("it is about mirror topic '{topic}', which has stopped"),
-            (_, Mode::Additive, _) => "acl.sync.mode is additive".to_owned(),
+    fn delete(&mut self, input: AclPlanInput<'_>, acl: &Acl, why: &str) {
+        let (stopped_topic, failed_over) = (input.mirrors.stopped_mirror(acl), input.mirrors.has_failed_over);
+        let kept = match (stopped_topic, input.settings.mode, failed_over) {
+            (Some(topic), ..) => format!("it applies to mirror topic '{topic}', which has stopped"),
+            (_, AclSyncMode::Additive, _) => "acl.sync.mode is additive".to_owned(),
             (_, _, true) => {
-                "nothing is deleted while a mirror of the link was failed over and isn't restored".to_owned()
+                "nothing is deleted while a mirror of the link was failed over and has not been restored"
+                    .to_owned()
             }
-            (None, Mode::Owned | Mode::Mirror, false) => {
-                if facts.of_others.contains(acl) && facts.opens(acl).is_none() {
+            (None, AclSyncMode::Owned | AclSyncMode::Mirror, false) => {
+                if input.written_by_others.contains(acl) && input.exposed_mirror(acl).is_none() {
                     self.record(acl, None);
-                    self.let_go.insert(acl.clone());
+                    self.left_to_others.insert(acl.clone());
                 } else {
                     self.delete.insert(acl.clone());
                 }
-                if !facts.at_source.contains(acl) {
+                if !input.at_source.contains(acl) {
                     self.gone.insert(acl.clone());
                 }
                 return;
             }
         };
-        let told = format!("{why}, and it stays: {kept}");
-        // Additive is somebody's choice.
-        match facts.opens(acl).filter(|_| frozen.is_some() || facts.settings.mode != Mode::Additive) {
+        let message = format!("{why}, but it is kept: {kept}");
+        // In additive mode the operator chose to keep ACLs, so that is not an error.
+        match input
+            .exposed_mirror(acl)
+            .filter(|_| stopped_topic.is_some() || input.settings.mode != AclSyncMode::Additive)
+        {
             Some(topic) => {
                 let told =
-                    format!("others may write to mirror topic '{topic}' by it: delete it by hand; {told}");
+                    format!("it allows writes to mirror topic '{topic}': delete it manually; {message}");
                 self.errors.insert(acl.clone(), told);
             }
-            None => drop(self.remarks.insert(acl.clone(), told)),
+            None => drop(self.remarks.insert(acl.clone(), message)),
         }
     }
 }
 
-/// What is left of it.
-impl Plan {
-    /// Only what `is_ours` to do.
-    pub fn retain(&mut self, is_ours: impl Fn(&Acl) -> bool) {
-        self.record.retain(|acl, _| is_ours(acl));
-        self.create.retain(|acl| is_ours(acl));
-        self.delete.retain(|acl| is_ours(acl));
-        self.remarks.retain(|acl, _| is_ours(acl));
-        self.errors.retain(|acl, _| is_ours(acl));
+/// These methods narrow and query a finished plan.
+impl AclPlan {
+    /// Keeps only the work for the ACLs that `is_responsible` accepts.
+    pub fn retain(&mut self, is_responsible: impl Fn(&Acl) -> bool) {
+        self.record.retain(|acl, _| is_responsible(acl));
+        self.create.retain(|acl| is_responsible(acl));
+        self.delete.retain(|acl| is_responsible(acl));
+        self.remarks.retain(|acl, _| is_responsible(acl));
+        self.errors.retain(|acl, _| is_responsible(acl));
     }
 
-    /// What is deleted or forgotten because a list didn't have it.
-    pub fn absent(&self) -> BTreeSet<Acl> {
-        let forgotten = self.record.iter().filter(|(_, state)| state.is_none()).map(|(acl, _)| acl);
-        forgotten.chain(&self.delete).cloned().collect()
+    /// Returns the ACLs that the plan deletes or drops from the record.
+    pub fn removals(&self) -> BTreeSet<Acl> {
+        let dropped = self.record.iter().filter(|(_, state)| state.is_none()).map(|(acl, _)| acl);
+        dropped.chain(&self.delete).cloned().collect()
     }
 
-    /// Leaves out what another look doesn't delete or forget, too: brokers tell what they know by now, and one may know
-    /// less than another.
+    /// Keeps only the removals that a second read, `other`, also produced. One broker's view of the ACLs may
+    /// be stale.
     pub fn confirm(&mut self, other: &BTreeSet<Acl>) {
         self.record.retain(|acl, state| state.is_some() || other.contains(acl));
         self.delete.retain(|acl| other.contains(acl));
         self.gone.retain(|acl| other.contains(acl));
     }
 
-    /// Leaves out all that the source's list lacks where that is more than may go at once: it looks like a list that is
-    /// wrong, and only a person can tell. In words, then.
-    pub fn keep_too_many(&mut self, percent_max: usize) -> Option<String> {
-        let (gone, has) = (self.gone.len(), self.has);
-        if gone <= GONE_FREE_MAX || gone * 100 <= percent_max * has {
+    /// Cancels the removal of all ACLs that the source lacks, if they exceed `percent_max` of the link's
+    /// ACLs. Such a list may be wrong, and only an operator can judge that. Returns an error message if the
+    /// guard applied.
+    pub fn guard_mass_deletion(&mut self, percent_max: usize) -> Option<String> {
+        let (gone, total) = (self.gone.len(), self.total);
+        if gone <= UNGUARDED_DELETES_MAX || gone * 100 <= percent_max * total {
             return None;
         }
         self.record.retain(|acl, state| state.is_some() || !self.gone.contains(acl));
         self.delete.retain(|acl| !self.gone.contains(acl));
         self.gone.clear();
         Some(format!(
-            "the source has no longer {gone} of the link's {has} ACLs, more than {percent_max} percent: nothing is \
-             deleted, and nothing forgotten. If that is meant, raise {} until they are gone",
+            "the source no longer has {gone} of the link's {total} ACLs, which is more than {percent_max} \
+             percent, so none of them is deleted or dropped from the record. If this is intended, raise {} \
+             until they are deleted",
             settings::DELETE_MAX_PERCENT
         ))
     }
 
-    /// Of what is created, what must wait, each with what it waits for: what denies and isn't there, `but` for this.
-    pub fn held<'a>(&'a self, but: &'a BTreeSet<Acl>) -> BTreeMap<Acl, &'a Acl> {
-        let missing: Missing<'_> = self.missing.difference(but).collect();
-        missing.hold(&self.of(Permission::Allow)).1
+    /// Returns the ALLOW ACLs to create that must wait, each with a missing DENY that blocks it. The DENY
+    /// ACLs in `written` count as present.
+    pub fn blocked<'a>(&'a self, written: &'a BTreeSet<Acl>) -> BTreeMap<Acl, &'a Acl> {
+        let missing: MissingDenies<'_> = self.missing_denies.difference(written).collect();
+        missing.split_blocked(&self.creations(Permission::Allow)).1
     }
 
-    /// What is created and denies, or allows.
-    pub fn of(&self, permission: Permission) -> BTreeSet<Acl> {
+    /// Returns the ACLs to create that have this permission type.
+    pub fn creations(&self, permission: Permission) -> BTreeSet<Acl> {
         self.create.iter().filter(|acl| acl.permission == permission).cloned().collect()
     }
 
-    /// Whether something is forgotten because other links have it, too.
+    /// Returns true if the plan drops an ACL from the record because another link also has it.
     pub fn leaves_to_others(&self) -> bool {
         !self.orphans(&BTreeSet::new()).is_empty()
     }
 
-    /// Of that, what they have let go at the same time: these are what they have now.
-    pub fn orphans(&self, of_others: &BTreeSet<Acl>) -> BTreeSet<Acl> {
-        let forgotten = self.let_go.iter().filter(|acl| self.record.get(*acl) == Some(&None));
-        forgotten.filter(|acl| !of_others.contains(*acl)).cloned().collect()
+    /// Returns the ACLs that were left to other links but are not in `written_by_others`, because those links
+    /// dropped them at the same time.
+    pub fn orphans(&self, written_by_others: &BTreeSet<Acl>) -> BTreeSet<Acl> {
+        let dropped = self.left_to_others.iter().filter(|acl| self.record.get(*acl) == Some(&None));
+        dropped.filter(|acl| !written_by_others.contains(*acl)).cloned().collect()
     }
 
-    /// Deletions in the order in which they are safe: what denies last.
+    /// Returns the deletions in a safe order, with DENY ACLs last.
     pub fn deletions(&self) -> Vec<Acl> {
         let (mut ordered, denies): (Vec<Acl>, Vec<Acl>) =
             self.delete.iter().cloned().partition(|acl| acl.permission == Permission::Allow);

@@ -1,43 +1,44 @@
-//! What the ACL sync would do with a link's configs, for whoever is about to set them. Writes nothing.
+//! Describes what the ACL sync would do with a link's configs, so that an operator can review them before
+//! they apply. The preview writes nothing.
 
 use std::sync::Arc;
 
 use catalog::{Catalog, Link};
 use kafka::Client;
-use kafka::acls::Permission;
+use kafka::api::acls::Permission;
 use kafka::client::Dial;
 
-use super::limits;
-use super::plan::Plan;
-use super::read::{Seen, look, own_principals, planned, principals_of_others};
-use super::settings::{AclSettings, Mode};
-use crate::preflight;
+use super::deny_overlap;
+use super::plan::AclPlan;
+use super::read::{AclSnapshot, own_principals, plan_link, principals_of_others, read_both};
+use super::settings::{AclSettings, AclSyncMode};
+use crate::lifecycle::preflight;
 
-/// Lines of each kind, at most.
+/// The maximum number of lines of each kind.
 const LINES_MAX: usize = 100;
 
-/// In words, a line each; nothing where ACLs aren't synced.
+/// Returns one line for each change or remark. Returns no lines if the link does not sync ACLs.
 ///
 /// # Errors
-/// Why it isn't known.
+/// Returns a message if a cluster's ACLs or Lockstep's principals cannot be determined.
 pub async fn preview(dial: Arc<dyn Dial>, catalog: &Catalog, link: &Link) -> Result<Vec<String>, String> {
     let Some(settings) = AclSettings::of(&link.configs) else { return Ok(Vec::new()) };
     let (source, destination) =
         preflight::client_configs(catalog, link).map_err(|error| error.to_string())?;
-    let source = Client::of_cluster(source, dial.clone(), link.source_cluster_id.clone());
-    let destination = Client::of_cluster(destination, dial.clone(), link.destination_cluster_id.clone());
-    let seen = async {
+    let source = Client::for_cluster(source, dial.clone(), link.source_cluster_id.clone());
+    let destination = Client::for_cluster(destination, dial.clone(), link.destination_cluster_id.clone());
+    let snapshot = async {
         let mut own = own_principals(&source, &destination, &settings).await?;
         own.extend(principals_of_others(&dial, catalog, link, settings.mode).await?);
-        look(&source, &destination, &own, 0).await
+        read_both(&source, &destination, &own, 0).await
     };
-    let Seen { lists, .. } = seen.await.map_err(|error| error.message)?;
-    let mut plan = planned(catalog, link, &settings, &lists);
-    let kept = plan.keep_too_many(settings.delete_max_percent);
-    Ok(kept.into_iter().chain(in_words(&plan, settings.mode)).collect())
+    let AclSnapshot { lists, .. } = snapshot.await.map_err(|error| error.message)?;
+    let mut plan = plan_link(catalog, link, &settings, &lists);
+    let guard_message = plan.guard_mass_deletion(settings.delete_max_percent);
+    Ok(guard_message.into_iter().chain(describe(&plan, settings.mode)).collect())
 }
 
-fn in_words(plan: &Plan, mode: Mode) -> Vec<String> {
+fn describe(plan: &AclPlan, mode: AclSyncMode) -> Vec<String> {
     let mut lines = Vec::new();
     let mut add = |all: Vec<String>| {
         let more = all.len().saturating_sub(LINES_MAX);
@@ -47,17 +48,17 @@ fn in_words(plan: &Plan, mode: Mode) -> Vec<String> {
         }
     };
     add(plan.deletions().iter().map(|acl| format!("AclSync would delete {acl}")).collect());
-    let denies = plan.of(Permission::Deny);
-    let held = plan.held(&denies);
-    let created = plan.create.iter().filter(|acl| !held.contains_key(*acl));
+    let denies = plan.creations(Permission::Deny);
+    let blocked = plan.blocked(&denies);
+    let created = plan.create.iter().filter(|acl| !blocked.contains_key(*acl));
     add(created.map(|acl| format!("AclSync would create {acl}")).collect());
-    add(held
+    add(blocked
         .iter()
-        .map(|(acl, deny)| format!("AclSync would leave {acl}: {}", limits::waits_for(deny)))
+        .map(|(acl, deny)| format!("AclSync would leave {acl}: {}", deny_overlap::blocked_remark(deny)))
         .collect());
     add(plan.errors.iter().map(|(acl, why)| format!("AclSync would leave {acl}: {why}")).collect());
     add(plan.remarks.iter().map(|(acl, why)| format!("AclSync would leave {acl}: {why}")).collect());
-    if mode == Mode::Mirror && plan.delete.is_empty() {
+    if mode == AclSyncMode::Mirror && plan.delete.is_empty() {
         lines.push("AclSync would delete nothing now".to_owned());
     }
     lines
@@ -71,8 +72,8 @@ mod tests {
     const READ: &str = "ALLOW User:a READ TOPIC LITERAL orders *";
 
     #[test]
-    fn what_would_be_deleted_is_named_first_and_not_without_end() {
-        let mut plan = Plan { create: acls(&[READ]), delete: acls(&[READ]), ..Plan::default() };
+    fn deletions_are_listed_first_and_the_output_is_bounded() {
+        let mut plan = AclPlan { create: acls(&[READ]), delete: acls(&[READ]), ..AclPlan::default() };
         plan.remarks.insert(acl(READ), "why".into());
         let words = "ALLOW User:a READ on TOPIC LITERAL 'orders' from *";
         let expected = [
@@ -80,12 +81,12 @@ mod tests {
             format!("AclSync would create {words}"),
             format!("AclSync would leave {words}: why"),
         ];
-        assert_eq!(in_words(&plan, Mode::Mirror), expected);
-        assert_eq!(in_words(&Plan::default(), Mode::Mirror), ["AclSync would delete nothing now"]);
-        assert!(in_words(&Plan::default(), Mode::Owned).is_empty());
+        assert_eq!(describe(&plan, AclSyncMode::Mirror), expected);
+        assert_eq!(describe(&AclPlan::default(), AclSyncMode::Mirror), ["AclSync would delete nothing now"]);
+        assert!(describe(&AclPlan::default(), AclSyncMode::Owned).is_empty());
         let many: Vec<String> = (0..150).map(|i| format!("ALLOW User:a READ TOPIC LITERAL t{i} *")).collect();
         let many: Vec<&str> = many.iter().map(String::as_str).collect();
-        let lines = in_words(&Plan { create: acls(&many), ..Plan::default() }, Mode::Owned);
+        let lines = describe(&AclPlan { create: acls(&many), ..AclPlan::default() }, AclSyncMode::Owned);
         assert_eq!((lines.len(), lines[100].as_str()), (101, "and 50 more"));
     }
 }

@@ -1,132 +1,135 @@
-//! Both ends' ACLs, each whole from one broker, and as whom brokers know Lockstep.
+//! Reads the complete ACL list of each cluster from a single broker, and determines Lockstep's own
+//! principals.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use catalog::{Catalog, Link};
-use kafka::acls::{AclError, Described};
+use kafka::api::acls::{AclError, DescribedAcls};
 use kafka::client::Dial;
 use kafka::{Client, Connection, Error, ErrorCode};
 
-use super::names::Prefix;
-use super::plan::{self, Facts, Plan};
-use super::settings::{self, AclSettings, Mode};
-use super::{Mirrors, record};
-use crate::observe::TaskError;
-use crate::preflight;
+use super::plan::{self, AclPlan, AclPlanInput};
+use super::prefix::ResourcePrefixes;
+use super::settings::{self, AclSettings, AclSyncMode};
+use super::{DestinationMirrors, record};
+use crate::lifecycle::preflight;
+use crate::status::registry::TaskError;
 
-/// All that one broker tells of a cluster that is the one it is to be.
-pub struct Told {
-    pub described: Described,
+/// The complete ACL list from one broker of a cluster whose id has been verified.
+pub struct BrokerAcls {
+    pub described: DescribedAcls,
     pub connection: Connection,
-    /// How many the cluster has for now.
+    /// The current number of brokers in the cluster.
     pub brokers: usize,
 }
 
-/// From the first of its brokers, or another: what one told is held against what the same tells the next time, since
-/// another may know less.
-pub async fn read(client: &Client, broker: usize) -> Result<Told, Error> {
+/// Reads all ACLs from the broker at index `broker`, modulo the number of brokers. The same index selects the
+/// same broker, so successive reads are comparable even if another broker's view is stale.
+pub async fn read(client: &Client, broker: usize) -> Result<BrokerAcls, Error> {
     let brokers = client.metadata(Some(&[])).await?.brokers;
     let one = brokers.keys().nth(broker % brokers.len().max(1)).copied().ok_or(Error::UnknownBroker(-1))?;
     let connection = client.control(one).await?;
-    let described = kafka::acls::describe(&connection).await?;
-    Ok(Told { described, connection, brokers: brokers.len() })
+    let described = kafka::api::acls::describe(&connection).await?;
+    Ok(BrokerAcls { described, connection, brokers: brokers.len() })
 }
 
-/// What both ends have, whole, and as whom they know Lockstep.
-pub struct Lists {
-    pub source: Described,
-    pub destination: Described,
-    pub own: BTreeSet<String>,
+/// The complete ACL lists of both clusters, and Lockstep's principals in them.
+pub struct AclLists {
+    pub source: DescribedAcls,
+    pub destination: DescribedAcls,
+    pub own_principals: BTreeSet<String>,
 }
 
-pub struct Seen {
-    pub lists: Lists,
-    /// To the destination.
+pub struct AclSnapshot {
+    pub lists: AclLists,
+    /// The connection to the destination broker that was read.
     pub connection: Connection,
-    /// Both ends have brokers that can be asked, too.
-    pub has_others: bool,
+    /// True if both clusters have a second broker that can confirm the lists.
+    pub has_second_broker: bool,
 }
 
-pub async fn look(
+pub async fn read_both(
     source: &Client,
     destination: &Client,
     own: &BTreeSet<String>,
     broker: usize,
-) -> Result<Seen, TaskError> {
+) -> Result<AclSnapshot, TaskError> {
     let (at_source, at_destination) = tokio::join!(read(source, broker), read(destination, broker));
-    let at_source = at_source.map_err(|error| unread("source", &error))?;
-    let at_destination = at_destination.map_err(|error| unread("destination", &error))?;
-    let has_others = at_source.brokers > 1 && at_destination.brokers > 1;
+    let at_source = at_source.map_err(|error| read_error("source", &error))?;
+    let at_destination = at_destination.map_err(|error| read_error("destination", &error))?;
+    let has_second_broker = at_source.brokers > 1 && at_destination.brokers > 1;
     let (source, destination) = (at_source.described, at_destination.described);
-    let lists = Lists { source, destination, own: own.clone() };
-    Ok(Seen { lists, connection: at_destination.connection, has_others })
+    let lists = AclLists { source, destination, own_principals: own.clone() };
+    Ok(AclSnapshot { lists, connection: at_destination.connection, has_second_broker })
 }
 
-/// What is to be done by all nodes together.
-pub fn planned(catalog: &Catalog, link: &Link, settings: &AclSettings, lists: &Lists) -> Plan {
-    plan::plan(Facts {
+/// Returns the plan for the whole link, before it is divided among the nodes.
+pub fn plan_link(catalog: &Catalog, link: &Link, settings: &AclSettings, lists: &AclLists) -> AclPlan {
+    plan::plan(AclPlanInput {
         at_source: &settings.prefix.at_destination(&lists.source.acls),
         at_destination: &lists.destination.acls,
         recorded: &record::recorded(catalog, &link.id),
         settings,
-        own: &lists.own,
-        came_from_here: &came_from_here(catalog, link),
-        of_others: &written_by_others(catalog, link),
-        mirrors: &Mirrors::of(catalog, link),
+        own_principals: &lists.own_principals,
+        from_destination: &acls_from_destination(catalog, link),
+        written_by_others: &written_by_others(catalog, link),
+        mirrors: &DestinationMirrors::of(catalog, link),
     })
 }
 
-/// What links of the other direction wrote at the source, or withhold there, as it is called at the destination: that is
-/// where it comes from.
-pub fn came_from_here(catalog: &Catalog, link: &Link) -> BTreeSet<kafka::acls::Acl> {
-    let leads_back = |other: &&Arc<Link>| {
+/// Returns the ACLs that links in the opposite direction have written or withheld at the source, in their
+/// destination form. These ACLs originate from the destination.
+pub fn acls_from_destination(catalog: &Catalog, link: &Link) -> BTreeSet<kafka::api::acls::Acl> {
+    let is_reverse = |other: &&Arc<Link>| {
         other.source_cluster_id == link.destination_cluster_id
             && other.destination_cluster_id == link.source_cluster_id
     };
-    let back = catalog.links.values().filter(leads_back);
-    let known = back.flat_map(|other| record::recorded(catalog, &other.id).into_keys()).collect();
-    Prefix::of(&link.configs).at_destination(&known)
+    let reverse_links = catalog.links.values().filter(is_reverse);
+    let known = reverse_links.flat_map(|other| record::recorded(catalog, &other.id).into_keys()).collect();
+    ResourcePrefixes::of(&link.configs).at_destination(&known)
 }
 
-/// What other links wrote at the destination.
-pub fn written_by_others(catalog: &Catalog, link: &Link) -> BTreeSet<kafka::acls::Acl> {
-    others(catalog, link).flat_map(|other| record::written(catalog, &other.id)).collect()
+/// Returns the ACLs that other links wrote at the destination.
+pub fn written_by_others(catalog: &Catalog, link: &Link) -> BTreeSet<kafka::api::acls::Acl> {
+    other_links(catalog, link).flat_map(|other| record::written(catalog, &other.id)).collect()
 }
 
-/// With the same destination.
-fn others<'a>(catalog: &'a Catalog, link: &'a Link) -> impl Iterator<Item = &'a Arc<Link>> {
+/// Returns the other links with the same destination.
+fn other_links<'a>(catalog: &'a Catalog, link: &'a Link) -> impl Iterator<Item = &'a Arc<Link>> {
     let links = catalog.links.values().filter(|other| other.id != link.id);
     links.filter(|other| other.destination_cluster_id == link.destination_cluster_id)
 }
 
-/// Of a link: as its brokers know it by default, and as they are said to.
+/// Returns Lockstep's principals on one link: those that Kafka derives from its credentials by default, and
+/// those that are configured.
 pub async fn own_principals(
     source: &Client,
     destination: &Client,
     settings: &AclSettings,
 ) -> Result<BTreeSet<String>, TaskError> {
-    let mut own = settings.own.clone();
+    let mut own = settings.own_principals.clone();
     for (side, client) in [("source", source), ("destination", destination)] {
         match client.principal().await {
             Ok(Some(principal)) => drop(own.insert(principal)),
-            Ok(None) if !settings.own.is_empty() => {}
-            Ok(None) => return Err(unnamed(side, "")),
+            Ok(None) if !settings.own_principals.is_empty() => {}
+            Ok(None) => return Err(unknown_principal_error(side, "")),
             Err(error) => return Err(TaskError::internal(format!("the {side}: {error}"))),
         }
     }
     Ok(own)
 }
 
-/// Those of the destination's other links, and of links that read from it, which mode `mirror` spares, too.
+/// Returns Lockstep's principals on the other links that write to or read from this destination. Mode
+/// `mirror` must not delete their ACLs. Other modes get an empty set.
 pub async fn principals_of_others(
     dial: &Arc<dyn Dial>,
     catalog: &Catalog,
     link: &Link,
-    mode: Mode,
+    mode: AclSyncMode,
 ) -> Result<BTreeSet<String>, TaskError> {
     let mut own = BTreeSet::new();
-    if mode != Mode::Mirror {
+    if mode != AclSyncMode::Mirror {
         return Ok(own);
     }
     let cluster = &link.destination_cluster_id;
@@ -134,17 +137,17 @@ pub async fn principals_of_others(
         other.id != link.id && [&other.destination_cluster_id, &other.source_cluster_id].contains(&cluster)
     };
     for other in catalog.links.values().filter(touches) {
-        let of = format!("link '{}': ", other.name);
+        let context = format!("link '{}': ", other.name);
         let named = settings::own_principals_of(&other.configs);
         let configs = preflight::client_configs(catalog, other);
         let (source, destination) =
-            configs.map_err(|error| TaskError::misconfiguration(format!("{of}{error}")))?;
+            configs.map_err(|error| TaskError::misconfiguration(format!("{context}{error}")))?;
         for (side, config) in [("source", source), ("destination", destination)] {
             match Client::new(config, dial.clone()).principal().await {
                 Ok(Some(principal)) => drop(own.insert(principal)),
                 Ok(None) if !named.is_empty() => {}
-                Ok(None) => return Err(unnamed(side, &of)),
-                Err(error) => return Err(TaskError::internal(format!("{of}the {side}: {error}"))),
+                Ok(None) => return Err(unknown_principal_error(side, &context)),
+                Err(error) => return Err(TaskError::internal(format!("{context}the {side}: {error}"))),
             }
         }
         own.extend(named);
@@ -152,15 +155,16 @@ pub async fn principals_of_others(
     Ok(own)
 }
 
-fn unnamed(side: &str, of: &str) -> TaskError {
+fn unknown_principal_error(side: &str, context: &str) -> TaskError {
     TaskError::misconfiguration(format!(
-        "{of}Lockstep shows the {side} a certificate, and what its brokers call it isn't known here: set {} to it (as \
-         in 'User:CN=lockstep,O=Example'; several separated by ';'), so that ACLs of its own are never touched",
+        "{context}Lockstep authenticates to the {side} with a certificate and cannot determine its \
+         principal there: set {} to that principal (for example 'User:CN=lockstep,O=Example'; separate \
+         several with ';'), so that the sync never changes Lockstep's own ACLs",
         settings::OWN_PRINCIPALS
     ))
 }
 
-fn unread(side: &str, error: &Error) -> TaskError {
+fn read_error(side: &str, error: &Error) -> TaskError {
     let message = format!("the {side}: {error}");
     match error.code() {
         Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
@@ -173,9 +177,9 @@ fn unread(side: &str, error: &Error) -> TaskError {
     }
 }
 
-pub fn unwritten(refused: &AclError) -> TaskError {
-    let message = format!("the destination: {refused}");
-    match refused.code {
+pub fn write_error(error: &AclError) -> TaskError {
+    let message = format!("the destination: {error}");
+    match error.code {
         ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
             TaskError::authorization(format!("{message}; grant ALTER on the cluster"))
         }

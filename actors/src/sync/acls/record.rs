@@ -1,29 +1,29 @@
-//! What the catalog remembers of a link's ACLs: read, changed, in commands of a bounded size.
+//! Reads a link's ACL record from the catalog, and updates it in commands of bounded size.
 
 use std::collections::BTreeSet;
 
 use catalog::acls::{ACL_CHANGES_MAX, AclBinding, AclChange, AclState};
 use catalog::{Action, Catalog, LinkId};
 use consensus::SubmitError;
-use kafka::acls::{Acl, Operation, PatternType, Permission, ResourceType};
+use kafka::api::acls::{Acl, Operation, PatternType, Permission, ResourceType};
 
-use super::plan::Recorded;
-use crate::catalog_port::CatalogPort;
+use super::plan::RecordedAcls;
+use crate::support::catalog_port::CatalogPort;
 
-pub fn recorded(catalog: &Catalog, link: &LinkId) -> Recorded {
+pub fn recorded(catalog: &Catalog, link: &LinkId) -> RecordedAcls {
     let acls = catalog.acls.get(link).into_iter().flat_map(|record| &record.acls);
-    acls.filter_map(|(acl, state)| Some((known(acl)?, *state))).collect()
+    acls.filter_map(|(acl, state)| Some((from_binding(acl)?, *state))).collect()
 }
 
-/// What a link wrote, or may have.
+/// Returns the ACLs that a link has written or may have written.
 pub fn written(catalog: &Catalog, link: &LinkId) -> BTreeSet<Acl> {
     let acls = catalog.acls.get(link).into_iter().flat_map(|record| record.written());
-    acls.filter_map(known).collect()
+    acls.filter_map(from_binding).collect()
 }
 
-/// From what is recorded by now to these.
+/// Returns the changes that lead from `recorded` to `states`.
 pub fn changes(
-    recorded: &Recorded,
+    recorded: &RecordedAcls,
     states: impl IntoIterator<Item = (Acl, Option<AclState>)>,
 ) -> Vec<AclChange> {
     let change = |(acl, state): (Acl, Option<AclState>)| {
@@ -33,22 +33,24 @@ pub fn changes(
     states.into_iter().filter_map(change).collect()
 }
 
-/// What is forgotten goes first: at the limit that makes room. Everything or, with the error, not all of it.
+/// Submits the changes. Removals go first, so that they make room in a full record. After an error, some
+/// changes may have been applied.
 pub async fn record(
     catalog: &dyn CatalogPort,
     link: &LinkId,
     mut changes: Vec<AclChange>,
 ) -> Result<(), SubmitError> {
     changes.sort_by_key(|change| change.state.is_some());
-    for some in changes.chunks(ACL_CHANGES_MAX) {
-        let (link, changes) = (link.clone(), some.to_vec());
+    for chunk in changes.chunks(ACL_CHANGES_MAX) {
+        let (link, changes) = (link.clone(), chunk.to_vec());
         catalog.submit(Action::RecordAcls { link, as_of_ms: None, changes }).await?;
     }
     Ok(())
 }
 
-/// What a refused one goes back to: it isn't ours, and a failover is to know what denies at the source.
-pub fn refused(acl: &Acl) -> Option<AclState> {
+/// Returns the state to record for an ACL that a broker rejected. Lockstep did not create it, but a failover
+/// must know about the source's DENY ACLs.
+pub fn state_after_rejection(acl: &Acl) -> Option<AclState> {
     (acl.permission == Permission::Deny).then_some(AclState::Withheld)
 }
 
@@ -64,8 +66,9 @@ pub fn binding(acl: &Acl) -> AclBinding {
     }
 }
 
-/// None: a newer version wrote it, and this one doesn't know its kind.
-fn known(acl: &AclBinding) -> Option<Acl> {
+/// Converts a stored binding. Returns `None` if a newer version stored a code that this version does not
+/// support.
+fn from_binding(acl: &AclBinding) -> Option<Acl> {
     Some(Acl {
         resource_type: ResourceType::of_code(acl.resource_type)?,
         pattern_type: PatternType::of_code(acl.pattern_type)?,

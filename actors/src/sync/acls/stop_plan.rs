@@ -1,57 +1,59 @@
-//! What a mirror's stop has to do about ACLs, as a value: what lets others write to its topic, for it alone; after a
-//! promotion's last look at the source, all that names it.
+//! Decides which ACLs a stop writes, without I/O. A stop writes the ACLs that allow writes to its topic,
+//! narrowed to that topic. After a promotion's final read of the source, it also writes all other literal
+//! ACLs for the topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use catalog::acls::{ACL_NAME_BYTES_MAX, AclState};
-use kafka::acls::{Acl, Permission};
+use kafka::api::acls::{Acl, Permission};
 
-use super::limits::{self, Missing};
-use super::mirrors::{names, narrowed};
-use super::plan::Recorded;
+use super::deny_overlap::{self, MissingDenies};
+use super::mirrors::{is_literal_for, narrowed};
+use super::plan::RecordedAcls;
 use super::settings::{AclSettings, WriteOnMirrors};
 
-/// What a stop knows but for the destination's list, as it is called there.
-pub struct Facts<'a> {
+/// The inputs of a stop, except for the destination's ACL list. All ACLs are in their destination form.
+pub struct StopPlanInput<'a> {
     pub topic: &'a Arc<str>,
-    /// As the source told it last, whole. None: it didn't, or wasn't asked, and what is recorded counts.
+    /// The complete result of the final read of the source. `None` if that read failed or was not made, in
+    /// which case the recorded ACLs are used.
     pub at_source: Option<&'a BTreeSet<Acl>>,
-    pub recorded: &'a Recorded,
+    pub recorded: &'a RecordedAcls,
     pub settings: &'a AclSettings,
-    pub own: &'a BTreeSet<String>,
-    pub came_from_here: &'a BTreeSet<Acl>,
+    pub own_principals: &'a BTreeSet<String>,
+    pub from_destination: &'a BTreeSet<Acl>,
 }
 
-impl Facts<'_> {
-    fn is_the_sources(&self, acl: &Acl) -> bool {
-        !self.own.contains(&*acl.principal) && !self.came_from_here.contains(acl)
+impl StopPlanInput<'_> {
+    fn is_syncable(&self, acl: &Acl) -> bool {
+        !self.own_principals.contains(&*acl.principal) && !self.from_destination.contains(acl)
     }
 
-    fn is_meant(&self, acl: &Acl) -> bool {
+    fn is_selected(&self, acl: &Acl) -> bool {
         let is_bounded = [&acl.principal, &acl.host].iter().all(|name| name.len() <= ACL_NAME_BYTES_MAX);
-        is_bounded && self.settings.means(acl) && self.is_the_sources(acl)
+        is_bounded && self.settings.selects(acl) && self.is_syncable(acl)
     }
 
-    /// What is to be there for the topic when it has stopped.
+    /// Returns the ACLs that the topic must have once it has stopped.
     pub fn wanted(&self, at_destination: &BTreeSet<Acl>) -> BTreeSet<Acl> {
-        let waits = self.settings.write_on_mirrors == WriteOnMirrors::AtStop;
-        let of = |acl: &Acl| match narrowed(acl, self.topic).filter(|_| waits) {
+        let withholds = self.settings.write_on_mirrors == WriteOnMirrors::AtStop;
+        let for_topic = |acl: &Acl| match narrowed(acl, self.topic).filter(|_| withholds) {
             Some(narrowed) => Some(narrowed),
-            None => names(acl, self.topic).then(|| acl.clone()),
+            None => is_literal_for(acl, self.topic).then(|| acl.clone()),
         };
         match self.at_source {
-            Some(all) => all.iter().filter(|acl| self.is_meant(acl)).filter_map(of).collect(),
+            Some(all) => all.iter().filter(|acl| self.is_selected(acl)).filter_map(for_topic).collect(),
             None => {
-                let meant = self.recorded.iter().filter(|(acl, _)| self.is_meant(acl));
-                let open = meant.filter_map(|(acl, state)| match state {
-                    AclState::Withheld => of(acl),
-                    // By a stop or a round before, and whether it is there isn't known.
-                    AclState::Intended if names(acl, self.topic) => Some(acl.clone()),
-                    // Deleted when the topic became a mirror, or never sent for that; that it is withheld is recorded a
-                    // round later.
+                let selected = self.recorded.iter().filter(|(acl, _)| self.is_selected(acl));
+                let open = selected.filter_map(|(acl, state)| match state {
+                    AclState::Withheld => for_topic(acl),
+                    // An earlier attempt or round intended to write the ACL, and the outcome is unknown.
+                    AclState::Intended if is_literal_for(acl, self.topic) => Some(acl.clone()),
+                    // The ACL was deleted, or never sent, because the topic became a mirror. Only the next
+                    // round would record it as withheld.
                     AclState::Intended | AclState::Written if !at_destination.contains(acl) => {
-                        narrowed(acl, self.topic).filter(|_| waits)
+                        narrowed(acl, self.topic).filter(|_| withholds)
                     }
                     AclState::Intended | AclState::Written => None,
                 });
@@ -60,10 +62,10 @@ impl Facts<'_> {
         }
     }
 
-    /// What denies at the source, as far as that is known, and isn't among these.
-    pub fn missing(&self, at_destination: &BTreeSet<Acl>) -> BTreeSet<Acl> {
+    /// Returns the source's known DENY ACLs that are not in `at_destination`.
+    pub fn missing_denies(&self, at_destination: &BTreeSet<Acl>) -> BTreeSet<Acl> {
         let counts = |acl: &&Acl| {
-            acl.permission == Permission::Deny && self.is_the_sources(acl) && !at_destination.contains(*acl)
+            acl.permission == Permission::Deny && self.is_syncable(acl) && !at_destination.contains(*acl)
         };
         match self.at_source {
             Some(all) => all.iter().filter(counts).cloned().collect(),
@@ -71,39 +73,42 @@ impl Facts<'_> {
         }
     }
 
-    /// What the source took back since the last round: nobody takes it back at the destination any more.
+    /// Returns the synced ACLs for the topic that the source has revoked since the last round. The sync will
+    /// no longer delete them.
     pub fn revoked(&self, at_destination: &BTreeSet<Acl>) -> Vec<Acl> {
         let Some(at_source) = self.at_source else { return Vec::new() };
         let wanted = self.wanted(at_destination);
-        let ours = self.recorded.iter().filter(|(_, state)| **state == AclState::Written).map(|(acl, _)| acl);
-        let gone = ours.filter(|acl| names(acl, self.topic) && self.is_meant(acl));
+        let written =
+            self.recorded.iter().filter(|(_, state)| **state == AclState::Written).map(|(acl, _)| acl);
+        let gone = written.filter(|acl| is_literal_for(acl, self.topic) && self.is_selected(acl));
         let gone = gone.filter(|acl| !at_source.contains(*acl) && !wanted.contains(*acl));
         gone.filter(|acl| at_destination.contains(*acl)).cloned().collect()
     }
 
-    /// What was withheld for the topic, and the source's last list lacks.
+    /// Returns the ACLs that were withheld for the topic but are absent from the final read of the source.
     pub fn withdrawn(&self) -> Vec<Acl> {
         let Some(at_source) = self.at_source else { return Vec::new() };
         let withheld = self.recorded.iter().filter(|(_, state)| **state == AclState::Withheld);
-        let withheld = withheld.map(|(acl, _)| acl).filter(|acl| self.is_meant(acl));
+        let withheld = withheld.map(|(acl, _)| acl).filter(|acl| self.is_selected(acl));
         let gone = withheld.filter(|acl| narrowed(acl, self.topic).is_some() && !at_source.contains(*acl));
         gone.cloned().collect()
     }
 
-    /// ALLOWs that are wanted and not there: which may be written, and what the others wait for.
+    /// Splits the missing ALLOW ACLs into those that may be written and those that a missing DENY blocks,
+    /// each with a remark.
     pub fn allows(&self, at_destination: &BTreeSet<Acl>) -> (BTreeSet<Acl>, BTreeMap<Acl, String>) {
-        let missing = self.missing(at_destination);
+        let missing = self.missing_denies(at_destination);
         let mut allows = self.wanted(at_destination);
         allows.retain(|acl| acl.permission == Permission::Allow && !at_destination.contains(acl));
-        let (free, held) = missing.iter().collect::<Missing<'_>>().hold(&allows);
-        (free, held.into_iter().map(|(acl, deny)| (acl, limits::waits_for(deny))).collect())
+        let (writable, blocked) = missing.iter().collect::<MissingDenies<'_>>().split_blocked(&allows);
+        (writable, blocked.into_iter().map(|(acl, deny)| (acl, deny_overlap::blocked_remark(deny))).collect())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::sync::acls::filters::FORM;
+    use crate::sync::acls::filters::EXAMPLE;
     use crate::sync::acls::fixture::{acl, acls};
     use crate::sync::acls::settings::{ENABLE, FILTERS, WRITE_ON_MIRRORS};
 
@@ -118,12 +123,12 @@ mod tests {
 
     struct World {
         at_source: Option<BTreeSet<Acl>>,
-        recorded: Recorded,
+        recorded: RecordedAcls,
         settings: AclSettings,
     }
 
     fn world(configs: &[(&str, &str)], recorded: &[(&str, AclState)]) -> World {
-        let configs = [&[(ENABLE, "true"), (FILTERS, FORM)], configs].concat();
+        let configs = [&[(ENABLE, "true"), (FILTERS, EXAMPLE)], configs].concat();
         let configs = configs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
         World {
             at_source: None,
@@ -138,86 +143,86 @@ mod tests {
             self
         }
 
-        fn with<T>(&self, own: &[&str], ask: impl Fn(&Facts<'_>) -> T) -> T {
+        fn with<T>(&self, own: &[&str], query: impl Fn(&StopPlanInput<'_>) -> T) -> T {
             let Self { at_source, recorded, settings } = self;
             let own = own.iter().map(|name| (*name).to_owned()).collect();
-            ask(&Facts {
+            query(&StopPlanInput {
                 topic: &"team-a".into(),
                 at_source: at_source.as_ref(),
                 recorded,
                 settings,
-                own: &own,
-                came_from_here: &BTreeSet::new(),
+                own_principals: &own,
+                from_destination: &BTreeSet::new(),
             })
         }
 
         fn wanted(&self) -> BTreeSet<Acl> {
-            self.with(&[], |facts| facts.wanted(&BTreeSet::new()))
+            self.with(&[], |input| input.wanted(&BTreeSet::new()))
         }
     }
 
     use AclState::{Intended, Withheld, Written};
 
     #[test]
-    fn a_stop_writes_what_was_withheld_for_its_topic_alone_whoever_else_it_was_about() {
+    fn a_stop_narrows_withheld_acls_to_its_topic() {
         let world = world(&[], &[(WRITE, Withheld), (TEAM, Withheld), (EVERY, Withheld), (OTHER, Withheld)]);
         assert_eq!(world.wanted(), acls(&[WRITE, TEAM_FOR_IT, EVERY_FOR_IT]));
     }
 
     #[test]
-    fn what_was_intended_and_perhaps_not_written_is_written_by_the_next_try() {
+    fn intended_acls_are_written_by_the_next_attempt() {
         let world = world(&[], &[(WRITE, Intended), (TEAM, Intended), (READ, Written)]);
         assert_eq!(world.wanted(), acls(&[WRITE, TEAM_FOR_IT]));
-        assert_eq!(world.with(&[], |facts| facts.wanted(&acls(&[TEAM]))), acls(&[WRITE]));
+        assert_eq!(world.with(&[], |input| input.wanted(&acls(&[TEAM]))), acls(&[WRITE]));
     }
 
     #[test]
-    fn what_was_deleted_as_its_topic_became_a_mirror_is_withheld_before_a_round_has_recorded_it() {
+    fn an_acl_deleted_for_a_new_mirror_counts_as_withheld_immediately() {
         let world = world(&[], &[(WRITE, Written), (EVERY, Written), (OTHER, Written), (READ, Written)]);
         assert_eq!(world.wanted(), acls(&[WRITE, EVERY_FOR_IT]));
-        let there = acls(&[WRITE, EVERY]);
-        assert!(world.with(&[], |facts| facts.wanted(&there)).is_empty());
+        let at_destination = acls(&[WRITE, EVERY]);
+        assert!(world.with(&[], |input| input.wanted(&at_destination)).is_empty());
     }
 
     #[test]
-    fn a_promotion_writes_what_the_source_has_by_now_and_not_what_it_had() {
+    fn a_promotion_uses_the_sources_current_acls() {
         let world = world(&[], &[(WRITE, Withheld)]).at_source(&[TEAM, READ, OTHER, DENY]);
         assert_eq!(world.wanted(), acls(&[TEAM_FOR_IT, READ]));
     }
 
     #[test]
-    fn filters_and_own_principals_count_as_they_are_by_now() {
+    fn the_current_filters_and_own_principals_apply() {
         let of_a = r#"{"aclFilters":[{"resourceFilter":{},"accessFilter":{"principal":"User:a"}}]}"#;
         let recorded = [(WRITE, Withheld), (TEAM, Withheld)];
         assert_eq!(world(&[(FILTERS, of_a)], &recorded).wanted(), acls(&[WRITE]));
         assert_eq!(
-            world(&[], &recorded).with(&["User:a"], |facts| facts.wanted(&BTreeSet::new())),
+            world(&[], &recorded).with(&["User:a"], |input| input.wanted(&BTreeSet::new())),
             acls(&[TEAM_FOR_IT])
         );
         let copied = world(&[(WRITE_ON_MIRRORS, "copy")], &[]).at_source(&[WRITE, TEAM]);
-        assert_eq!(copied.wanted(), acls(&[WRITE]), "the other was copied as it is");
+        assert_eq!(copied.wanted(), acls(&[WRITE]), "the prefixed ACL was copied unchanged");
     }
 
     #[test]
-    fn nothing_is_granted_that_a_deny_of_the_source_takes_and_the_destination_lacks() {
+    fn a_missing_deny_blocks_the_allows_that_it_restricts() {
         let recorded = [(WRITE, Withheld), (TEAM, Withheld), (DENY, Withheld)];
         let failed_over = world(&[], &recorded);
         let promoted = world(&[], &[]).at_source(&[WRITE, TEAM, DENY]);
         for world in [failed_over, promoted] {
-            let (free, held) = world.with(&[], |facts| facts.allows(&BTreeSet::new()));
-            assert_eq!(free, acls(&[WRITE]));
-            assert!(held[&acl(TEAM_FOR_IT)].contains("DENY User:b WRITE"), "{held:?}");
+            let (writable, blocked) = world.with(&[], |input| input.allows(&BTreeSet::new()));
+            assert_eq!(writable, acls(&[WRITE]));
+            assert!(blocked[&acl(TEAM_FOR_IT)].contains("DENY User:b WRITE"), "{blocked:?}");
             let (free, held) = world.with(&[], |facts| facts.allows(&acls(&[DENY, WRITE])));
             assert_eq!((free, held.len()), (acls(&[TEAM_FOR_IT]), 0));
         }
     }
 
     #[test]
-    fn what_the_source_revoked_since_the_last_round_is_known() {
+    fn acls_revoked_since_the_last_round_are_detected() {
         let written = [(WRITE, Written), (READ, Written), (OTHER, Written), (TEAM_FOR_IT, Written)];
         let world = world(&[], &written).at_source(&[WRITE, TEAM]);
-        let there = acls(&[WRITE, READ, OTHER, TEAM_FOR_IT]);
-        assert_eq!(world.with(&[], |facts| facts.revoked(&there)), [acl(READ)]);
+        let at_destination = acls(&[WRITE, READ, OTHER, TEAM_FOR_IT]);
+        assert_eq!(world.with(&[], |input| input.revoked(&at_destination)), [acl(READ)]);
         let withheld = [(WRITE, Withheld), (TEAM, Withheld), (OTHER, Withheld)];
         let promoted = self::world(&[], &withheld).at_source(&[WRITE]);
         assert_eq!(promoted.with(&[], |facts| facts.withdrawn()), [acl(TEAM)]);

@@ -5,7 +5,7 @@
 
 use std::ops::Range;
 
-use crate::sync::configs::Configs;
+use crate::sync::topic_configs::Configs;
 
 /// The topic configs that the decision reads.
 pub const KEYS: [&str; 4] = ["cleanup.policy", "retention.ms", "retention.bytes", "remote.storage.enable"];
@@ -23,7 +23,7 @@ pub struct Retention {
 }
 
 impl Retention {
-    pub fn of(configs: &Configs) -> Self {
+    pub fn from_configs(configs: &Configs) -> Self {
         let [policy, ms, bytes, tiered] =
             KEYS.map(|key| configs.get(key).map(|config| config.value.as_str()));
         let deletes = policy.is_none_or(|policy| policy.contains("delete"));
@@ -87,7 +87,7 @@ pub fn report(
 
 #[cfg(test)]
 mod tests {
-    use kafka::topics::{ConfigSource, ConfigValue};
+    use kafka::api::topics::{ConfigSource, ConfigValue};
 
     use super::*;
 
@@ -102,7 +102,7 @@ mod tests {
     fn a_topic_that_is_only_compacted_has_no_retention_limit() {
         let of = |values: [&str; 3]| {
             let value = |value: &str| ConfigValue { value: value.into(), source: ConfigSource::Topic };
-            Retention::of(&KEYS.map(String::from).into_iter().zip(values.map(value)).collect())
+            Retention::from_configs(&KEYS.map(String::from).into_iter().zip(values.map(value)).collect())
         };
         assert_eq!(of(["compact,delete", "3600000", "-1"]), HOUR);
         assert_eq!(of(["delete", "-1", "5"]), Retention { bytes: Some(5), ..FOREVER });
@@ -122,7 +122,7 @@ mod tests {
         assert!(!is_early(HOUR, &Evidence { mirror_is_young: true, mirror_has_markers: true, ..records() }));
         assert!(is_early(HOUR, &Evidence { has_unexpired_record: true, ..records() }));
         assert!(is_early(FOREVER, &records()));
-        assert!(!is_early(FOREVER, &Evidence::default()), "the source has only markers or holes there");
+        assert!(!is_early(FOREVER, &Evidence::default()), "the source has only markers or gaps there");
     }
 
     #[test]
@@ -148,7 +148,7 @@ mod tests {
         assert_eq!(missing(100, 500, 0), Some(100..500));
         assert_eq!(missing(100, 500, 300), Some(300..500));
         assert_eq!(missing(100, 500, 500), None);
-        assert_eq!(missing(500, 500, 0), None, "the log start sync cuts where the source starts");
+        assert_eq!(missing(500, 500, 0), None, "the log start sync trims to the source's log start");
     }
 
     #[test]

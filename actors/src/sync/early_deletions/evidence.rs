@@ -4,25 +4,26 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use catalog::MirrorTopic;
-use kafka::batch::{self, BatchHeader};
-use kafka::fetch::TopicPartition;
-use kafka::{Client, Error, ErrorCode, Metadata, log_dirs, offsets};
+use kafka::api::fetch::TopicPartition;
+use kafka::api::{log_dirs, offsets};
+use kafka::record::batch::{self, BatchHeader};
+use kafka::{Client, Error, ErrorCode, Metadata};
 
 use super::decision::{Evidence, Retention};
-use crate::partition::seam;
+use crate::clusters::log::tail_check;
 
 /// The bytes to read at each end of the missing range.
 const SAMPLE_BYTES: i32 = 64 * 1024;
 
-/// One cluster, for the duration of one round.
-pub struct Cluster<'a> {
+/// The client, metadata and cached log sizes of one cluster, for one round.
+pub struct EvidenceReader<'a> {
     client: &'a Client,
     metadata: &'a Metadata,
     /// Log sizes by broker. Each broker is asked at most once.
     sizes: BTreeMap<i32, BTreeMap<TopicPartition, i64>>,
 }
 
-impl<'a> Cluster<'a> {
+impl<'a> EvidenceReader<'a> {
     pub fn new(client: &'a Client, metadata: &'a Metadata) -> Self {
         Self { client, metadata, sizes: BTreeMap::new() }
     }
@@ -68,7 +69,7 @@ impl<'a> Cluster<'a> {
         let mut sample: Vec<BatchHeader> = Vec::new();
         let mut is_complete = false;
         for offset in [missing.start, missing.end - 1] {
-            let records = seam::read_some(&connection, at, topic_id, offset, SAMPLE_BYTES).await?;
+            let records = tail_check::read_some(&connection, at, topic_id, offset, SAMPLE_BYTES).await?;
             let headers: Vec<BatchHeader> = batch::all(&records).map(|batch| batch.header).collect();
             is_complete |=
                 offset == missing.start && headers.last().is_none_or(|h| h.next_offset() >= missing.end);
@@ -84,7 +85,7 @@ impl<'a> Cluster<'a> {
                 offsets::offset_at(&connection, &at.topic, at.partition, leader_epoch, from_ms.max(0));
             has_unexpired_record = found.await?.is_some_and(|offset| missing.contains(&offset));
         }
-        let created = mirror.history.front().filter(|first| first.step.from.is_none());
+        let created = mirror.history.front().filter(|first| first.change.from.is_none());
         Ok(Evidence {
             has_unexpired_record,
             has_undated_record: sample.iter().any(|header| header.max_timestamp < 0),

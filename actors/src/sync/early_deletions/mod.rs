@@ -13,20 +13,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::{Action, EarlyDeletion, Link, LinkId, MirrorTopic, NodeId};
-use kafka::fetch::TopicPartition;
-use kafka::{Client, Error, topics};
+use kafka::api::fetch::TopicPartition;
+use kafka::api::topics;
+use kafka::{Client, Error};
 
 use self::decision::Retention;
-use self::evidence::Cluster;
-use crate::catalog_port::CatalogPort;
+use self::evidence::EvidenceReader;
 use crate::partition::topic_partition;
-use crate::plane::{LinkMetadata, LinkPlane};
-use crate::sync::configs::TOPICS_A_REQUEST;
-use crate::sync::is_ours;
-use crate::sync::log_starts::{What, asked};
-use crate::sync::offsets::read;
+use crate::pipeline::plane::{LinkMetadata, LinkPlane};
+use crate::support::catalog_port::CatalogPort;
+use crate::sync::group_offsets::read;
+use crate::sync::is_synced_by;
+use crate::sync::log_starts::{ListedOffset, list_offsets};
+use crate::sync::topic_configs::TOPICS_PER_REQUEST;
 
-const EVERY: Duration = Duration::from_secs(15);
+const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
 /// One round reads records of at most this many partitions. The other partitions wait for a later round.
 const EXAMINED_MAX: usize = 500;
@@ -65,7 +66,7 @@ impl EarlyDeletionWatch {
     pub async fn run(self) {
         let mut decisions = Decisions::new();
         loop {
-            tokio::time::sleep(EVERY).await;
+            tokio::time::sleep(CHECK_INTERVAL).await;
             let Some(link) = self.catalog.applied().catalog.links.get(&self.link).cloned() else { continue };
             let metadata = self.plane.metadata();
             let suspects = self.suspects(&link, &metadata).await;
@@ -75,10 +76,10 @@ impl EarlyDeletionWatch {
         }
     }
 
-    /// Compares log starts. A partition whose leader does not answer is left for the next round.
+    /// Compares log starts. A partition whose leader does not respond is left for the next round.
     async fn suspects(&self, link: &Link, metadata: &LinkMetadata) -> Vec<Suspect> {
         let mut watched = Vec::new();
-        for topic in link.mirrors.values().filter(|mirror| is_ours(link, mirror, self.node)) {
+        for topic in link.mirrors.values().filter(|mirror| is_synced_by(link, mirror, self.node)) {
             let healthy = (0..).zip(&topic.partitions).filter(|(_, partition)| partition.failure.is_none());
             watched.extend(healthy.map(|(index, partition)| {
                 // The log of an adopted or reversed topic may have started anywhere below its end at that time.
@@ -96,13 +97,15 @@ impl EarlyDeletionWatch {
         // The mirrors are read first. A source that deletes between the two reads then never appears to be behind.
         let mirrors = watched.iter().map(|(suspect, _)| &suspect.mirror).collect();
         let (mirror_starts, _) =
-            asked(self.plane.destination(), &metadata.destination, &mirrors, What::Start).await;
+            list_offsets(self.plane.destination(), &metadata.destination, &mirrors, ListedOffset::Start)
+                .await;
         watched.retain(|(suspect, first_wanted)| {
             suspect.reported.is_some()
                 || mirror_starts.get(&suspect.mirror).is_some_and(|start| start > first_wanted)
         });
         let sources = watched.iter().map(|(suspect, _)| &suspect.source).collect();
-        let (source_starts, _) = asked(self.plane.source(), &metadata.source, &sources, What::Start).await;
+        let (source_starts, _) =
+            list_offsets(self.plane.source(), &metadata.source, &sources, ListedOffset::Start).await;
         let compare = |(suspect, first_wanted): (Suspect, i64)| {
             let starts = (source_starts.get(&suspect.source)?, mirror_starts.get(&suspect.mirror)?);
             let missing = decision::missing(*starts.0, *starts.1, first_wanted);
@@ -122,12 +125,14 @@ impl EarlyDeletionWatch {
         let at_source =
             retentions(source, suspects.iter().map(|suspect| &*suspect.source.topic).collect()).await;
         let at_mirror = retentions(destination, suspects.iter().map(|s| &*s.mirror.topic).collect()).await;
-        let mut clusters =
-            (Cluster::new(source, &metadata.source), Cluster::new(destination, &metadata.destination));
+        let mut clusters = (
+            EvidenceReader::new(source, &metadata.source),
+            EvidenceReader::new(destination, &metadata.destination),
+        );
         let mut examined = 0;
         for of_topic in suspects.chunk_by(|one, other| one.mirror.topic == other.mirror.topic) {
             let Suspect { topic, source, mirror, .. } = &of_topic[0];
-            let (Some(&theirs), Some(&retention)) =
+            let (Some(&source_retention), Some(&retention)) =
                 (at_source.get(&*source.topic), at_mirror.get(&*mirror.topic))
             else {
                 continue;
@@ -143,7 +148,10 @@ impl EarlyDeletionWatch {
                         Some(known) => is_early = known.is_early,
                         None if examined < EXAMINED_MAX => {
                             examined += 1;
-                            match self.examine(&mut clusters, suspect, missing, (theirs, retention)).await {
+                            match self
+                                .examine(&mut clusters, suspect, missing, (source_retention, retention))
+                                .await
+                            {
                                 Ok(found) => is_early = found,
                                 Err(error) => {
                                     let (topic, partition) =
@@ -181,7 +189,7 @@ impl EarlyDeletionWatch {
 
     async fn examine(
         &self,
-        (source, destination): &mut (Cluster<'_>, Cluster<'_>),
+        (source, destination): &mut (EvidenceReader<'_>, EvidenceReader<'_>),
         suspect: &Suspect,
         missing: &Range<i64>,
         (at_source, retention): (Retention, Retention),
@@ -197,14 +205,16 @@ impl EarlyDeletionWatch {
         Ok(decision::is_early(retention, &evidence))
     }
 
-    /// Returns whether both topics still have their ids. Log starts are read by name, so a recreated topic answers too.
+    /// Returns true if both topics still have their ids. Log starts are read by name, so they could come from
+    /// a recreated topic.
     async fn has_same_topics(&self, topic: &Arc<MirrorTopic>) -> bool {
         let found =
-            read::look(self.plane.source(), self.plane.destination(), std::slice::from_ref(topic)).await;
+            read::verify_topics(self.plane.source(), self.plane.destination(), std::slice::from_ref(topic))
+                .await;
         found.is_ok_and(|(_, _, same, _)| !same.is_empty())
     }
 
-    /// Submits the changed ranges once. The next round repeats what the catalog did not take.
+    /// Submits the changed ranges once. The next round resubmits any that the catalog did not record.
     async fn record(&self, link: &Link, topic: &MirrorTopic, changes: Vec<(u32, Option<Range<i64>>)>) {
         let can_record = !changes.is_empty() && self.catalog.applied().catalog.level() >= RECORDED_FROM_LEVEL;
         let Some(producer) = topic.producer.filter(|_| can_record) else { return };
@@ -232,9 +242,11 @@ fn warn(link: &Link, suspect: &Suspect) {
 /// Returns the retention of each topic whose configs can be read. The topic config sync reports the other topics.
 async fn retentions(client: &Client, names: BTreeSet<&str>) -> BTreeMap<String, Retention> {
     let (names, mut found) = (Vec::from_iter(names), BTreeMap::new());
-    for some in names.chunks(TOPICS_A_REQUEST) {
-        let Ok(described) = topics::topics_configs(client, some, &decision::KEYS).await else { break };
-        found.extend(described.into_iter().filter_map(|(name, of)| Some((name, Retention::of(&of.ok()?)))));
+    for chunk in names.chunks(TOPICS_PER_REQUEST) {
+        let Ok(described) = topics::topics_configs(client, chunk, &decision::KEYS).await else { break };
+        found.extend(
+            described.into_iter().filter_map(|(name, of)| Some((name, Retention::from_configs(&of.ok()?)))),
+        );
     }
     found
 }

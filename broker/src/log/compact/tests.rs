@@ -1,4 +1,4 @@
-//! What a compaction leaves, batch by batch.
+//! Tests of the batches that remain after compaction.
 
 use super::*;
 use crate::configs::TopicConfigs;
@@ -6,7 +6,8 @@ use crate::log::{Marker, Rules};
 
 const NOW_MS: i64 = 1_000_000;
 const DAY_MS: i64 = 86_400_000;
-const HOW: Compaction = Compaction { dirty_ratio_min: 0.0, lag_min_ms: 0, delete_retention_ms: DAY_MS };
+const COMPACTION: Compaction =
+    Compaction { dirty_ratio_min: 0.0, lag_min_ms: 0, delete_retention_ms: DAY_MS };
 const TRANSACTIONAL: i16 = 0x10;
 const DELETE_HORIZON: i16 = 0x40;
 
@@ -24,18 +25,23 @@ type Pairs<'a> = &'a [(&'a str, Option<&'a str>)];
 fn batch(producer: (i64, i16, i32), attributes: i16, pairs: Pairs<'_>) -> Vec<u8> {
     let mut records = bytes::BytesMut::new();
     for (delta, (key, value)) in (0..).zip(pairs) {
-        let mut said = vec![(key.len() as u8) << 1];
-        said.extend_from_slice(key.as_bytes());
+        let mut payload = vec![(key.len() as u8) << 1];
+        payload.extend_from_slice(key.as_bytes());
         match value {
-            None => said.push(1),
+            None => payload.push(1),
             Some(value) => {
-                said.push((value.len() as u8) << 1);
-                said.extend_from_slice(value.as_bytes());
+                payload.push((value.len() as u8) << 1);
+                payload.extend_from_slice(value.as_bytes());
             }
         }
-        said.push(0);
-        let record =
-            Whole { offset_delta: delta, timestamp: NOW_MS + delta, key: None, has_value: true, said };
+        payload.push(0);
+        let record = FullRecord {
+            offset_delta: delta,
+            timestamp: NOW_MS + delta,
+            key: None,
+            has_value: true,
+            payload,
+        };
         record.write(NOW_MS, &mut records);
     }
     let mut out = vec![0; 61];
@@ -61,7 +67,7 @@ fn batch(producer: (i64, i16, i32), attributes: i16, pairs: Pairs<'_>) -> Vec<u8
     out
 }
 
-const NOBODY: (i64, i16, i32) = (-1, -1, -1);
+const NO_PRODUCER: (i64, i16, i32) = (-1, -1, -1);
 
 fn put(log: &mut Log, bytes: &[u8]) {
     log.append(bytes, &rules(), 0, NOW_MS).expect("taken");
@@ -75,19 +81,19 @@ fn end(log: &mut Log, producer_id: i64, commit: bool) {
 
 /// Whatever is before it is no longer in the active segment.
 fn roll(log: &mut Log) {
-    put(log, &batch(NOBODY, 0, &[("active", Some("a record with almost no room beside it"))]));
+    put(log, &batch(NO_PRODUCER, 0, &[("active", Some("a record with almost no room beside it"))]));
 }
 
 fn compact(log: &mut Log, now_ms: i64) -> bool {
     let all = log.end();
-    log.compact(HOW, now_ms, all)
+    log.compact(COMPACTION, now_ms, all)
 }
 
 /// Base and last offset of each batch, and the offsets of its records. All are intact.
-fn left(log: &Log) -> Vec<(i64, i64, Vec<i64>)> {
+fn remaining_batches(log: &Log) -> Vec<(i64, i64, Vec<i64>)> {
     let batches = log.batches().map(|batch| {
         assert!(batch.header.is_intact(&batch.bytes), "{:?}", batch.header);
-        let records = records::whole(&batch.header, &batch.bytes).expect("whole");
+        let records = records::read_full(&batch.header, &batch.bytes).expect("whole");
         let offsets = records.iter().map(|record| batch.header.base_offset + record.offset_delta).collect();
         (batch.header.base_offset, batch.header.last_offset(), offsets)
     });
@@ -95,17 +101,17 @@ fn left(log: &Log) -> Vec<(i64, i64, Vec<i64>)> {
 }
 
 #[test]
-fn of_each_key_the_newest_stays_and_batches_cover_what_they_covered() {
+fn newest_record_of_each_key_remains_and_batches_keep_their_offset_ranges() {
     let mut log = Log::new();
-    put(&mut log, &batch(NOBODY, 0, &[("a", Some("1")), ("b", Some("1")), ("c", Some("1"))]));
-    put(&mut log, &batch(NOBODY, 0, &[("c", Some("2")), ("d", Some("2"))]));
-    put(&mut log, &batch(NOBODY, 0, &[("d", Some("3"))]));
-    put(&mut log, &batch(NOBODY, 0, &[("b", Some("4")), ("d", Some("4"))]));
+    put(&mut log, &batch(NO_PRODUCER, 0, &[("a", Some("1")), ("b", Some("1")), ("c", Some("1"))]));
+    put(&mut log, &batch(NO_PRODUCER, 0, &[("c", Some("2")), ("d", Some("2"))]));
+    put(&mut log, &batch(NO_PRODUCER, 0, &[("d", Some("3"))]));
+    put(&mut log, &batch(NO_PRODUCER, 0, &[("b", Some("4")), ("d", Some("4"))]));
     roll(&mut log);
     let (records, stored) = (records_of(&log, 0), log.stored_bytes());
     assert!(compact(&mut log, NOW_MS));
     assert_eq!(
-        left(&log),
+        remaining_batches(&log),
         [(0, 2, vec![0]), (3, 4, vec![3]), (6, 7, vec![6, 7]), (8, 8, vec![8])],
         "what was at offset 5 has no batch any more"
     );
@@ -119,28 +125,28 @@ fn of_each_key_the_newest_stays_and_batches_cover_what_they_covered() {
     assert_eq!(Header::read(&read.records).map(|header| header.base_offset), Some(6));
 }
 
-fn records_of(log: &Log, batch: usize) -> Vec<Whole> {
+fn records_of(log: &Log, batch: usize) -> Vec<FullRecord> {
     let batch = log.batches().nth(batch).expect("there");
-    records::whole(&batch.header, &batch.bytes).expect("whole")
+    records::read_full(&batch.header, &batch.bytes).expect("whole")
 }
 
 #[test]
-fn the_last_batch_of_a_producer_stays_though_it_is_empty_and_others_go() {
+fn only_the_last_empty_batch_of_a_producer_remains() {
     let mut log = Log::new();
     for sequence in 0..2 {
         put(&mut log, &batch((7, 0, sequence), 0, &[("a", Some("1"))]));
     }
-    put(&mut log, &batch(NOBODY, 0, &[("a", Some("2"))]));
+    put(&mut log, &batch(NO_PRODUCER, 0, &[("a", Some("2"))]));
     roll(&mut log);
     compact(&mut log, NOW_MS);
-    assert_eq!(left(&log), [(1, 1, vec![]), (2, 2, vec![2]), (3, 3, vec![3])]);
+    assert_eq!(remaining_batches(&log), [(1, 1, vec![]), (2, 2, vec![2]), (3, 3, vec![3])]);
     let header = log.batches().next().expect("there").header;
     assert_eq!((header.producer_id, header.last_sequence(), header.count), (7, 1, 0));
     assert_eq!((header.base_timestamp, header.max_timestamp), (-1, NOW_MS));
 }
 
 #[test]
-fn what_was_aborted_goes_and_its_marker_after_it() {
+fn aborted_records_are_removed_before_their_marker() {
     let mut log = Log::new();
     put(&mut log, &batch((7, 0, 0), TRANSACTIONAL, &[("a", Some("1"))]));
     put(&mut log, &batch((7, 0, 1), TRANSACTIONAL, &[("b", Some("1"))]));
@@ -157,7 +163,7 @@ fn what_was_aborted_goes_and_its_marker_after_it() {
             .map(|batch| batch.header.base_offset)
             .collect()
     };
-    assert_eq!(left(&log)[0], (2, 2, vec![2]), "its marker is still there");
+    assert_eq!(remaining_batches(&log)[0], (2, 2, vec![2]), "its marker is still there");
     assert_eq!((markers(&log), log.aborted.within(0, 9).len()), (vec![2, 4, 6], 1));
     // The second pass sees a marker of nothing, and one long after it drops that.
     compact_again(&mut log, NOW_MS);
@@ -177,14 +183,14 @@ fn compact_again(log: &mut Log, now_ms: i64) {
 }
 
 #[test]
-fn a_tombstone_stays_for_a_time_of_its_own() {
+fn tombstone_remains_for_the_delete_retention() {
     let mut log = Log::new();
-    put(&mut log, &batch(NOBODY, 0, &[("a", Some("1"))]));
-    put(&mut log, &batch(NOBODY, 0, &[("a", None), ("b", Some("1"))]));
+    put(&mut log, &batch(NO_PRODUCER, 0, &[("a", Some("1"))]));
+    put(&mut log, &batch(NO_PRODUCER, 0, &[("a", None), ("b", Some("1"))]));
     roll(&mut log);
     let before = records_of(&log, 1);
     compact(&mut log, NOW_MS);
-    assert_eq!(left(&log)[0], (1, 2, vec![1, 2]));
+    assert_eq!(remaining_batches(&log)[0], (1, 2, vec![1, 2]));
     let header = log.batches().next().expect("there").header;
     assert_eq!(
         (header.attributes & DELETE_HORIZON, header.base_timestamp),
@@ -192,25 +198,30 @@ fn a_tombstone_stays_for_a_time_of_its_own() {
     );
     assert_eq!(records_of(&log, 0), before, "their own timestamps are what they were");
     compact_again(&mut log, NOW_MS + DAY_MS - 1);
-    assert_eq!(left(&log)[0], (1, 2, vec![1, 2]));
+    assert_eq!(remaining_batches(&log)[0], (1, 2, vec![1, 2]));
     compact_again(&mut log, NOW_MS + DAY_MS);
-    assert_eq!(left(&log)[0], (1, 2, vec![2]));
+    assert_eq!(remaining_batches(&log)[0], (1, 2, vec![2]));
 }
 
 #[test]
-fn what_is_open_young_active_or_too_little_stays() {
+fn open_recent_active_or_barely_dirty_segments_are_not_compacted() {
     let mut log = Log::new();
-    put(&mut log, &batch(NOBODY, 0, &[("a", Some("1"))]));
-    let all = |log: &mut Log, how: Compaction, now_ms| (log.compact(how, now_ms, 9), left(log).len());
-    assert_eq!(all(&mut log, HOW, NOW_MS), (false, 1), "active");
-    put(&mut log, &batch(NOBODY, 0, &[("a", Some("2"))]));
+    put(&mut log, &batch(NO_PRODUCER, 0, &[("a", Some("1"))]));
+    let all =
+        |log: &mut Log, how: Compaction, now_ms| (log.compact(how, now_ms, 9), remaining_batches(log).len());
+    assert_eq!(all(&mut log, COMPACTION, NOW_MS), (false, 1), "active");
+    put(&mut log, &batch(NO_PRODUCER, 0, &[("a", Some("2"))]));
     roll(&mut log);
-    assert_eq!(all(&mut log, Compaction { lag_min_ms: 10, ..HOW }, NOW_MS + 9), (false, 3), "young");
+    assert_eq!(all(&mut log, Compaction { lag_min_ms: 10, ..COMPACTION }, NOW_MS + 9), (false, 3), "young");
     put(&mut log, &batch((7, 0, 0), TRANSACTIONAL, &[("b", Some("1"))]));
     roll(&mut log);
-    assert_eq!(all(&mut log, Compaction { lag_min_ms: 10, ..HOW }, NOW_MS + 10), (true, 4));
+    assert_eq!(all(&mut log, Compaction { lag_min_ms: 10, ..COMPACTION }, NOW_MS + 10), (true, 4));
     end(&mut log, 7, true);
     roll(&mut log);
-    assert_eq!(all(&mut log, Compaction { dirty_ratio_min: 0.99, ..HOW }, NOW_MS), (false, 6), "too little");
-    assert!(all(&mut log, HOW, NOW_MS).0);
+    assert_eq!(
+        all(&mut log, Compaction { dirty_ratio_min: 0.99, ..COMPACTION }, NOW_MS),
+        (false, 6),
+        "too little"
+    );
+    assert!(all(&mut log, COMPACTION, NOW_MS).0);
 }

@@ -1,4 +1,4 @@
-//! A small client over an in-memory stream, one cluster a test, and batches made by hand.
+//! Test helpers: a cluster with a manual clock, a small client over an in-memory stream, and a batch builder.
 #![allow(clippy::unwrap_used, reason = "a test ends at what it didn't expect")]
 
 pub mod transactional;
@@ -21,12 +21,12 @@ pub const START_MS: i64 = 1_700_000_000_000;
 pub const DAY_MS: i64 = 86_400_000;
 
 /// A cluster whose time stands still unless a test moves it.
-pub struct World {
+pub struct TestCluster {
     pub cluster: Cluster,
     now_ms: Arc<AtomicI64>,
 }
 
-impl World {
+impl TestCluster {
     pub fn new(brokers: i32) -> Self {
         Self::with(brokers, |_| {})
     }
@@ -42,7 +42,7 @@ impl World {
     }
 
     /// Time passes, and what falls due by then happens.
-    pub fn pass(&self, milliseconds: i64) {
+    pub fn advance(&self, milliseconds: i64) {
         self.now_ms.fetch_add(milliseconds, Ordering::Relaxed);
         self.cluster.with(|_| ());
     }
@@ -53,11 +53,11 @@ impl World {
         });
     }
 
-    pub fn connect(&self, broker: i32) -> Wire {
+    pub fn connect(&self, broker: i32) -> TestConnection {
         let (client, server) = duplex(1 << 20);
         let cluster = self.cluster.clone();
         tokio::spawn(async move { cluster.serve(broker, server).await });
-        Wire { stream: client, correlation_id: 0 }
+        TestConnection { stream: client, correlation_id: 0 }
     }
 
     pub fn leader(&self, topic: &str) -> i32 {
@@ -65,12 +65,12 @@ impl World {
     }
 }
 
-pub struct Wire {
+pub struct TestConnection {
     stream: DuplexStream,
     correlation_id: i32,
 }
 
-impl Wire {
+impl TestConnection {
     pub async fn call<Q: Request>(&mut self, version: i16, request: &Q) -> Q::Response {
         self.try_call(version, request).await.expect("the connection ended without an answer")
     }
@@ -111,14 +111,14 @@ impl Wire {
     }
 
     /// Appends one batch to partition 0 of a topic with `acks=all`.
-    pub async fn produce(&mut self, topic: &str, batch: &BatchOf<'_>) -> PartitionProduceResponse {
+    pub async fn produce(&mut self, topic: &str, batch: &TestBatch<'_>) -> PartitionProduceResponse {
         let request = produce_request(topic, batch);
         let response = self.call(batch.version, &request).await;
         response.responses[0].partition_responses[0].clone()
     }
 }
 
-pub fn produce_request(topic: &str, batch: &BatchOf<'_>) -> ProduceRequest {
+pub fn produce_request(topic: &str, batch: &TestBatch<'_>) -> ProduceRequest {
     let data = PartitionProduceData::default().with_index(0).with_records(Some(batch.bytes()));
     let topic = TopicProduceData::default().with_name(topic_name(topic)).with_partition_data(vec![data]);
     ProduceRequest::default()
@@ -138,7 +138,7 @@ pub fn topic_name(of: &str) -> TopicName {
 
 /// One batch: as many records as there are values, all with the same timestamp.
 #[derive(Clone)]
-pub struct BatchOf<'a> {
+pub struct TestBatch<'a> {
     pub values: &'a [&'a str],
     pub producer: (i64, i16, i32),
     pub timestamp_ms: i64,
@@ -148,7 +148,7 @@ pub struct BatchOf<'a> {
     pub version: i16,
 }
 
-impl<'a> BatchOf<'a> {
+impl<'a> TestBatch<'a> {
     pub fn plain(values: &'a [&'a str]) -> Self {
         let (timestamp_ms, version) = (START_MS, 9);
         Self { values, producer: (-1, -1, -1), timestamp_ms, transactional_id: None, version }

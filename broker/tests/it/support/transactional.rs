@@ -1,4 +1,4 @@
-//! A transactional producer, one request at a time.
+//! A transactional producer for tests, which sends one request at a time.
 
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::init_producer_id_response::InitProducerIdResponse;
@@ -6,12 +6,12 @@ use kafka_protocol::messages::{
     AddPartitionsToTxnRequest, EndTxnRequest, InitProducerIdRequest, ProducerId, TransactionalId,
 };
 
-use super::{BatchOf, Wire, World, text, topic_name};
+use super::{TestBatch, TestCluster, TestConnection, text, topic_name};
 
 pub const ID: &str = "tx";
 
-pub struct Transactional {
-    pub wire: Wire,
+pub struct TransactionalProducer {
+    pub wire: TestConnection,
     pub producer_id: i64,
     pub epoch: i16,
 }
@@ -20,8 +20,8 @@ pub fn transactional_id() -> TransactionalId {
     TransactionalId(text(ID))
 }
 
-impl World {
-    pub fn connect_coordinator(&self) -> Wire {
+impl TestCluster {
+    pub fn connect_coordinator(&self) -> TestConnection {
         self.connect(self.cluster.with(|state| state.coordinator(ID)).unwrap())
     }
 
@@ -35,15 +35,15 @@ impl World {
     }
 
     /// A producer with this transactional id.
-    pub async fn transactional(&self) -> Transactional {
+    pub async fn transactional(&self) -> TransactionalProducer {
         let given = self.init(60_000).await;
         assert_eq!(given.error_code, 0);
         let wire = self.connect_coordinator();
-        Transactional { wire, producer_id: given.producer_id.0, epoch: given.producer_epoch }
+        TransactionalProducer { wire, producer_id: given.producer_id.0, epoch: given.producer_epoch }
     }
 }
 
-impl Transactional {
+impl TransactionalProducer {
     /// The error code for partition 0.
     pub async fn add(&mut self, topic: &str) -> i16 {
         let topic = AddPartitionsToTxnTopic::default().with_name(topic_name(topic)).with_partitions(vec![0]);
@@ -65,8 +65,8 @@ impl Transactional {
         self.wire.call(3, &request).await.error_code
     }
 
-    pub fn batch<'a>(&self, sequence: i32, values: &'a [&'a str]) -> BatchOf<'a> {
+    pub fn batch<'a>(&self, sequence: i32, values: &'a [&'a str]) -> TestBatch<'a> {
         let transactional_id = Some(ID);
-        BatchOf { transactional_id, ..BatchOf::of(self.producer_id, self.epoch, sequence, values) }
+        TestBatch { transactional_id, ..TestBatch::of(self.producer_id, self.epoch, sequence, values) }
     }
 }

@@ -1,27 +1,27 @@
-//! Partitions that move for the sake of balance.
+//! Tests of partition moves that balance the load.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::placement::{HAND_OVERS_MAX, RECEIVER_MAX, REST, Reason};
+use catalog::placement::{HAND_OVERS_MAX, MOVE_COOLDOWN, MoveReason, RECEIVER_MAX};
 use catalog::*;
 
-use super::world::{World, mirror, of};
+use super::fleet_model::{FleetModel, key_of_move, mirror};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MIB: u64 = 1024 * 1024;
 
-fn balanced(nodes: u64, partitions: u32) -> World {
-    let mut world = World::of(nodes);
+fn balanced(nodes: u64, partitions: u32) -> FleetModel {
+    let mut world = FleetModel::with_nodes(nodes);
     world.topic("orders", partitions);
     world.settle();
     world
 }
 
 /// `counts[i]` partitions of `orders` on node i + 1, which may move.
-fn uneven(counts: &[u32]) -> World {
-    let mut world = World::of(counts.len() as u64);
+fn uneven(counts: &[u32]) -> FleetModel {
+    let mut world = FleetModel::with_nodes(counts.len() as u64);
     world.topic("orders", counts.iter().sum());
     let mut next = 0;
     for (node, count) in (1..).zip(counts) {
@@ -34,27 +34,28 @@ fn uneven(counts: &[u32]) -> World {
 }
 
 #[test]
-fn a_fleet_at_rest_moves_nothing() {
+fn balanced_fleet_moves_nothing() {
     let world = balanced(3, 3_000);
     let plan = world.plan();
     assert!(plan.is_empty(), "{plan}");
-    assert_eq!(plan.look_again, Some(10 * SECOND), "rates change without a word");
+    assert_eq!(plan.replan_after, Some(10 * SECOND), "rates change without a word");
 }
 
 #[test]
-fn a_few_more_or_less_are_not_worth_a_move() {
+fn small_imbalance_moves_nothing() {
     assert!(uneven(&[4, 2]).plan().is_empty());
     assert!(uneven(&[1, 1, 0]).plan().is_empty(), "there is nothing to share");
     assert_eq!(uneven(&[5, 2]).plan().hand_over.len(), 1);
     assert!(uneven(&[1_010, 990]).plan().is_empty());
     let plan = uneven(&[1_050, 950]).plan();
     assert_eq!(plan.hand_over.len(), 50, "what has begun goes on to the end");
-    assert!(plan.hand_over.iter().all(|p| p.reason == Reason::Count));
+    assert!(plan.hand_over.iter().all(|p| p.reason == MoveReason::Count));
 }
 
-/// Found by simulation (seed 686307672): each minute another owner began to watch the cut anew, and no record ever came.
+/// Each new owner restarts the wait for the prefix trim. If the partition moved every minute, no record would
+/// ever be mirrored.
 #[test]
-fn a_compacted_mirror_that_waits_for_its_cut_stays_where_it_is() {
+fn compacted_mirror_does_not_move_while_it_waits_for_its_prefix_trim() {
     let mut world = uneven(&[5, 2]);
     let mut set = |policy: &str, settled| {
         let link = world.catalog.links.get_mut(&mirror("").link).expect("there");
@@ -70,7 +71,7 @@ fn a_compacted_mirror_that_waits_for_its_cut_stays_where_it_is() {
 }
 
 #[test]
-fn a_node_without_any_gets_some_however_few_there_are() {
+fn node_without_partitions_gets_some_even_if_there_are_few() {
     let mut world = uneven(&[2, 2]);
     world.join(3);
     assert!(world.plan().is_empty(), "one that comes and goes takes nothing from others");
@@ -80,24 +81,28 @@ fn a_node_without_any_gets_some_however_few_there_are() {
 }
 
 #[test]
-fn what_a_promotion_waits_for_stays_where_it_is() {
+fn partitions_do_not_move_during_a_promotion() {
     let mut world = uneven(&[5, 2]);
     let mirror = || mirror("orders");
     let producer = ProducerIdentity { producer_id: 1, producer_epoch: 0 };
-    world.done(Action::MirrorReady { mirror: mirror(), destination_topic_id: TopicId([2; 16]), producer });
+    world.apply_ok(Action::MirrorReady {
+        mirror: mirror(),
+        destination_topic_id: TopicId([2; 16]),
+        producer,
+    });
     for partition in 0..5 {
-        world.done(Action::SetPrefix { mirror: mirror(), partition, assignment_epoch: 1, log_start: 9 });
+        world.apply_ok(Action::SetPrefix { mirror: mirror(), partition, assignment_epoch: 1, log_start: 9 });
     }
     assert_eq!(world.plan().hand_over.len(), 1, "nobody waits for it yet");
-    world.done(Action::PromoteMirror { mirror: mirror() });
+    world.apply_ok(Action::PromoteMirror { mirror: mirror() });
     assert!(world.plan().hand_over.is_empty());
-    world.done(Action::SettlePrefix { mirror: mirror(), partition: 3, log_start: 9 });
+    world.apply_ok(Action::SettlePrefix { mirror: mirror(), partition: 3, log_start: 9 });
     let moves: Vec<u32> = world.plan().hand_over.iter().map(|planned| planned.step.partition).collect();
     assert_eq!(moves, [3]);
 }
 
 #[test]
-fn hand_overs_under_way_are_bounded_for_each_receiver_and_in_all() {
+fn in_flight_hand_overs_are_bounded_per_receiver_and_in_total() {
     let mut world = uneven(&[9_000, 0, 0, 0, 0, 0]);
     let plan = world.plan();
     assert_eq!(plan.hand_over.len(), HAND_OVERS_MAX);
@@ -117,17 +122,17 @@ fn hand_overs_under_way_are_bounded_for_each_receiver_and_in_all() {
 }
 
 #[test]
-fn a_node_that_has_just_come_starts_slowly() {
+fn new_node_receives_partitions_slowly() {
     let mut world = balanced(2, 3_000);
     world.join(3);
     let plan = world.plan();
     assert_eq!(plan.hand_over.len(), 8);
     world.propose(plan);
-    world.pass(SECOND / 2);
+    world.advance(SECOND / 2);
     let plan = world.plan();
     assert!(plan.is_empty(), "eight have come within its first second: {plan}");
-    assert!(plan.look_again.is_some_and(|again| again <= SECOND));
-    world.pass(SECOND);
+    assert!(plan.replan_after.is_some_and(|again| again <= SECOND));
+    world.advance(SECOND);
     assert_eq!(world.plan().hand_over.len(), 16);
 }
 
@@ -140,7 +145,7 @@ fn a_third_of_twenty_thousand_partitions_moves_to_a_node_that_joins_two_within_t
     while world.catalog.owned_by(NodeId(3)) < 6_666 {
         let plan = world.plan();
         world.propose(plan);
-        world.pass(Duration::from_millis(100));
+        world.advance(Duration::from_millis(100));
         assert!(world.situation.now - began < 30 * SECOND, "{:?}", world.counts());
     }
     println!("moved after {:?}", world.situation.now - began);
@@ -157,7 +162,7 @@ fn nobody_opens_a_thousand_partitions_in_a_second_however_fast_they_change_hands
     while world.catalog.owned_by(NodeId(3)) < 3_000 {
         let plan = world.plan();
         world.propose(plan);
-        world.pass(world.hand_over);
+        world.advance(world.hand_over);
     }
     let came: Vec<Duration> = world.changes.iter().map(|(at, ..)| *at).collect();
     let within_a_second =
@@ -166,7 +171,7 @@ fn nobody_opens_a_thousand_partitions_in_a_second_however_fast_they_change_hands
 }
 
 #[test]
-fn nothing_is_balanced_before_all_members_were_heard_of() {
+fn nothing_is_balanced_until_every_members_liveness_is_known() {
     let mut world = balanced(3, 300);
     world.join(4);
     world.unknown(2);
@@ -176,7 +181,7 @@ fn nothing_is_balanced_before_all_members_were_heard_of() {
 }
 
 #[test]
-fn nothing_is_balanced_while_anything_is_to_be_mended() {
+fn nothing_is_balanced_while_repairs_are_pending() {
     let mut world = balanced(3, 300);
     world.join(4);
     world.lost(2);
@@ -191,7 +196,7 @@ fn busy_partitions_are_shared_out_at_equal_counts() {
         world.rate("orders", partition, MIB);
     }
     let plan = world.plan();
-    assert!(plan.hand_over.iter().all(|p| p.reason == Reason::Rate), "{plan}");
+    assert!(plan.hand_over.iter().all(|p| p.reason == MoveReason::Rate), "{plan}");
     world.settle();
     assert_eq!(world.counts(), [50, 50]);
     let rates = world.node_rates();
@@ -260,20 +265,20 @@ fn no_partition_moves_twice_within_a_minute_however_rates_jump() {
         }
         let plan = world.plan();
         world.propose(plan);
-        world.pass(SECOND);
+        world.advance(SECOND);
     }
     let mut last: BTreeMap<PartitionKey, Duration> = BTreeMap::new();
     assert!(world.changes.len() > 10, "rates that jump like that move something");
     for (at, key, _) in &world.changes {
         if let Some(before) = last.insert(key.clone(), *at) {
-            assert!(*at - before >= REST, "{key:?} moved {:?} after the last time", *at - before);
+            assert!(*at - before >= MOVE_COOLDOWN, "{key:?} moved {:?} after the last time", *at - before);
         }
     }
 }
 
 #[test]
-fn a_partition_that_has_just_got_its_first_owner_may_move_and_one_that_moved_rests() {
-    let mut world = World::of(2);
+fn first_assignment_allows_a_move_but_a_move_starts_a_cooldown() {
+    let mut world = FleetModel::with_nodes(2);
     world.topic("orders", 100);
     let plan = world.plan();
     world.propose(plan);
@@ -285,14 +290,14 @@ fn a_partition_that_has_just_got_its_first_owner_may_move_and_one_that_moved_res
     let plan = world.plan();
     world.propose(plan);
     world.live(2);
-    let just_moved = |step| world.situation.changed[&of(step)] == world.situation.now;
+    let just_moved = |step| world.situation.changed[&key_of_move(step)] == world.situation.now;
     let back = world.plan().hand_over;
     assert_eq!(back.len(), 8);
     assert!(!back.iter().any(|planned| just_moved(&planned.step)));
 }
 
 #[test]
-fn a_failure_moves_what_has_just_moved() {
+fn node_failure_overrides_the_move_cooldown() {
     let mut world = balanced(2, 100);
     world.join(3);
     world.settle();

@@ -1,6 +1,6 @@
-//! What the planner of placement promises, a sentence a test.
+//! Tests of the placement planner.
 
 mod balancing;
-mod mending;
+mod fleet_model;
 mod properties;
-mod world;
+mod repair;

@@ -1,16 +1,16 @@
-//! What holds for any fleet.
+//! Property tests of the placement planner with arbitrary fleets.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use catalog::placement::{self, MOVES_MAX, Planned, count_spread};
+use catalog::placement::{self, MOVES_MAX, PlannedMove, count_spread};
 use catalog::*;
 use proptest::prelude::*;
 
-use super::world::{World, mirror, of};
+use super::fleet_model::{FleetModel, key_of_move, mirror};
 
 #[derive(Clone, Debug)]
-struct Any {
+struct ArbitraryFleet {
     nodes: u64,
     /// For each topic its partitions: owner and rate.
     topics: Vec<Vec<(u64, u64)>>,
@@ -21,17 +21,17 @@ fn any_rate() -> impl Strategy<Value = u64> {
     prop_oneof![3 => Just(0), 4 => 0u64..100_000, 2 => 100_000u64..2_000_000, 1 => 2_000_000u64..50_000_000]
 }
 
-fn any_fleet() -> impl Strategy<Value = Any> {
+fn any_fleet() -> impl Strategy<Value = ArbitraryFleet> {
     (2u64..7).prop_flat_map(|nodes| {
         // Owner 0: none yet.
         let partition = (0..=nodes, any_rate());
         let topics = prop::collection::vec(prop::collection::vec(partition, 1..60), 1..6);
-        topics.prop_map(move |topics| Any { nodes, topics })
+        topics.prop_map(move |topics| ArbitraryFleet { nodes, topics })
     })
 }
 
-fn world(any: &Any) -> World {
-    let mut world = World::of(any.nodes);
+fn world(any: &ArbitraryFleet) -> FleetModel {
+    let mut world = FleetModel::with_nodes(any.nodes);
     for (index, partitions) in any.topics.iter().enumerate() {
         let topic = format!("t{index}");
         world.topic(&topic, partitions.len() as u32);
@@ -50,16 +50,16 @@ enum Event {
     Lost(u64),
     Unknown(u64),
     Live(u64),
-    Duty(u64, Duty),
+    Duty(u64, NodeState),
     Removed(u64),
     Rate(u32, u64),
-    Passes(u64),
+    TimePasses(u64),
     Topic(u8),
 }
 
 fn any_event() -> impl Strategy<Value = Event> {
     let node = 1u64..7;
-    let duty = prop_oneof![2 => Just(Duty::Mirrors), 1 => Just(Duty::Drains), 1 => Just(Duty::Stops)];
+    let duty = prop_oneof![2 => Just(NodeState::Active), 1 => Just(NodeState::Draining), 1 => Just(NodeState::Stopping)];
     prop_oneof![
         2 => node.clone().prop_map(Event::Lost),
         1 => node.clone().prop_map(Event::Unknown),
@@ -67,23 +67,23 @@ fn any_event() -> impl Strategy<Value = Event> {
         3 => (node.clone(), duty).prop_map(|(node, duty)| Event::Duty(node, duty)),
         1 => node.prop_map(Event::Removed),
         2 => (0u32..60, any_rate()).prop_map(|(partition, rate)| Event::Rate(partition, rate)),
-        4 => (50u64..3_000).prop_map(Event::Passes),
+        4 => (50u64..3_000).prop_map(Event::TimePasses),
         1 => any::<u8>().prop_map(Event::Topic),
     ]
 }
 
-fn happen(world: &mut World, event: Event) {
-    let is_member = |world: &World, node| world.catalog.nodes.contains_key(&NodeId(node));
+fn apply_event(world: &mut FleetModel, event: Event) {
+    let is_member = |world: &FleetModel, node| world.catalog.nodes.contains_key(&NodeId(node));
     match event {
         Event::Lost(node) => world.lost(node),
         Event::Unknown(node) => world.unknown(node),
         Event::Live(node) => world.live(node),
-        Event::Duty(node, duty) if is_member(world, node) => world.duty(node, duty),
+        Event::Duty(node, duty) if is_member(world, node) => world.set_node_state(node, duty),
         Event::Removed(node) if is_member(world, node) && world.catalog.nodes.len() > 1 => {
-            world.done(Action::RemoveNode { node: NodeId(node), lost: true });
+            world.apply_ok(Action::RemoveNode { node: NodeId(node), lost: true });
         }
         Event::Rate(partition, rate) => world.rate("t0", partition, rate),
-        Event::Passes(ms) => world.pass(Duration::from_millis(ms)),
+        Event::TimePasses(ms) => world.advance(Duration::from_millis(ms)),
         Event::Topic(number) if world.catalog.mirror(&mirror(&format!("x{number}"))).is_none() => {
             world.topic(&format!("x{number}"), u32::from(number) + 1);
         }
@@ -91,18 +91,18 @@ fn happen(world: &mut World, event: Event) {
     }
 }
 
-fn check(world: &World, planned: &Planned) -> Result<(), TestCaseError> {
-    let key = of(&planned.step);
+fn check(world: &FleetModel, planned: &PlannedMove) -> Result<(), TestCaseError> {
+    let key = key_of_move(&planned.step);
     let owner = world.catalog.owner(&key);
     let fits = world.situation.is_live(planned.step.node)
-        && world.catalog.nodes.get(&planned.step.node).is_some_and(|node| node.duty == Duty::Mirrors);
+        && world.catalog.nodes.get(&planned.step.node).is_some_and(|node| node.state == NodeState::Active);
     let is_taken_back = owner == Some(planned.step.node) && world.catalog.fleet.hand_overs.contains_key(&key);
     prop_assert!(fits || is_taken_back, "{:?}", planned);
     Ok(())
 }
 
-fn keys(planned: &[Planned]) -> BTreeSet<PartitionKey> {
-    planned.iter().map(|p| of(&p.step)).collect()
+fn keys(planned: &[PlannedMove]) -> BTreeSet<PartitionKey> {
+    planned.iter().map(|p| key_of_move(&p.step)).collect()
 }
 
 proptest! {
@@ -144,7 +144,7 @@ proptest! {
     }
 
     #[test]
-    fn at_equal_rates_nothing_follows_from_a_loss(any in any_fleet(), lost in 1u64..7) {
+    fn at_equal_rates_a_node_loss_causes_no_further_moves(any in any_fleet(), lost in 1u64..7) {
         let lost = 1 + (lost - 1) % any.nodes;
         let mut world = world(&any);
         world.situation.rates.clear();
@@ -164,12 +164,12 @@ proptest! {
     }
 
     #[test]
-    fn whatever_happens_a_plan_is_taken_and_once_all_is_well_everything_runs_and_is_even(
+    fn plans_always_apply_and_a_recovered_fleet_ends_balanced(
         any in any_fleet(), events in prop::collection::vec(any_event(), 1..80)
     ) {
         let mut world = world(&any);
         for event in events {
-            happen(&mut world, event);
+            apply_event(&mut world, event);
             let plan = world.plan();
             prop_assert!(plan.assign.len() + plan.hand_over.len() <= MOVES_MAX);
             for planned in plan.assign.iter().chain(&plan.hand_over) {
@@ -180,7 +180,7 @@ proptest! {
         let nodes: Vec<_> = world.catalog.nodes.keys().map(|id| id.0).collect();
         for node in nodes {
             world.live(node);
-            world.duty(node, Duty::Mirrors);
+            world.set_node_state(node, NodeState::Active);
         }
         world.settle();
         let owners = world.owners();

@@ -1,4 +1,4 @@
-//! A fleet of one, as tests begin with it, and what they make in it.
+//! Test helpers: a catalog with one node, and builders for links and mirrors.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use catalog::*;
 
 pub const NODE: NodeId = NodeId(7);
 
-pub fn apply(catalog: &mut Catalog, action: Action) -> Result<Outcome, Refusal> {
+pub fn apply(catalog: &mut Catalog, action: Action) -> Result<Outcome, CommandError> {
     catalog.apply(Command { at_ms: 1, action })
 }
 

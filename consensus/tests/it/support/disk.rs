@@ -1,5 +1,7 @@
-//! A disk in memory that remembers what was synced: what it holds after a power cut is the synced
-//! image plus any part of what was written since, in any order, torn at sector borders.
+//! An in-memory disk that tracks which writes were synced.
+//!
+//! After a power cut it holds the synced image plus any subset of the later writes, in any order and torn at
+//! sector boundaries.
 
 use std::fmt;
 use std::io;
@@ -19,8 +21,8 @@ struct State {
     synced: Vec<u8>,
     pending: Vec<Op>,
     /// Operations until the next picture; none while no pictures are taken.
-    picture_in: Option<u64>,
-    pictures: Vec<(Disk, u64)>,
+    next_crash_image_in: Option<u64>,
+    crash_images: Vec<(Disk, u64)>,
     /// Attached to each picture.
     label: u64,
     random: u64,
@@ -35,23 +37,23 @@ enum Op {
 }
 
 impl Disk {
-    pub fn holding(image: Vec<u8>) -> Self {
+    pub fn from_image(image: Vec<u8>) -> Self {
         Self(Arc::new(Mutex::new(State { synced: image.clone(), current: image, ..State::default() })))
     }
 
     /// From now on pictures of what a power cut would leave are taken every few operations.
-    pub fn start_pictures(&self, seed: u64) {
+    pub fn start_crash_images(&self, seed: u64) {
         let mut state = self.state();
         state.random = seed;
-        state.picture_in = Some(1);
+        state.next_crash_image_in = Some(1);
     }
 
     pub fn set_label(&self, label: u64) {
         self.state().label = label;
     }
 
-    pub fn pictures(&self) -> Vec<(Disk, u64)> {
-        std::mem::take(&mut self.state().pictures)
+    pub fn crash_images(&self) -> Vec<(Disk, u64)> {
+        std::mem::take(&mut self.state().crash_images)
     }
 
     pub fn fail(&self, kind: Option<io::ErrorKind>) {
@@ -85,21 +87,21 @@ impl Disk {
     pub fn with_a_wrong_bit(&self, page: usize, bit: usize) -> Disk {
         let mut image = self.state().current.clone();
         image[page * PAGE + bit / 8] ^= 1 << (bit % 8);
-        Disk::holding(image)
+        Disk::from_image(image)
     }
 
     /// The same, with nothing in a page.
-    pub fn without(&self, page: usize) -> Disk {
+    pub fn with_zeroed_page(&self, page: usize) -> Disk {
         let mut image = self.state().current.clone();
         image[page * PAGE..][..PAGE].fill(0);
-        Disk::holding(image)
+        Disk::from_image(image)
     }
 
     /// What it would hold after losing power now.
     pub fn after_power_cut(&self, seed: u64) -> Disk {
         let mut state = self.state();
         state.random = seed;
-        Disk::holding(state.after_power_cut())
+        Disk::from_image(state.after_power_cut())
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -108,7 +110,7 @@ impl Disk {
 }
 
 impl State {
-    fn draw(&mut self) -> u64 {
+    fn next_random(&mut self) -> u64 {
         // SplitMix64.
         self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let z = (self.random ^ (self.random >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -117,12 +119,12 @@ impl State {
     }
 
     fn operation(&mut self) -> io::Result<()> {
-        if let Some(left) = self.picture_in {
-            self.picture_in = Some(left.saturating_sub(1));
+        if let Some(left) = self.next_crash_image_in {
+            self.next_crash_image_in = Some(left.saturating_sub(1));
             if left == 0 {
-                self.picture_in = Some(self.draw() % 60);
+                self.next_crash_image_in = Some(self.next_random() % 60);
                 let image = self.after_power_cut();
-                self.pictures.push((Disk::holding(image), self.label));
+                self.crash_images.push((Disk::from_image(image), self.label));
             }
         }
         match &mut self.fails_in {
@@ -143,7 +145,7 @@ impl State {
                     for (i, sector) in data.chunks(SECTOR).enumerate() {
                         let start = offset + i * SECTOR;
                         let end = start + sector.len();
-                        if end <= image.len() && self.draw().is_multiple_of(2) {
+                        if end <= image.len() && self.next_random().is_multiple_of(2) {
                             image[start..end].copy_from_slice(sector);
                         }
                     }

@@ -1,4 +1,4 @@
-//! Nodes of one fleet on disks and a network in memory.
+//! A test fleet whose nodes use in-memory disks and an in-memory network.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -10,10 +10,10 @@ use catalog::{Action, NodeId, Outcome};
 use consensus::{Consensus, Options, Status};
 use tokio::time::{Instant, sleep};
 
-use super::chance::Chance;
 use super::disk::Disk;
+use super::fixed_clock;
 use super::net::Net;
-use super::still_clock;
+use super::rng::SeededRng;
 
 pub const MS: Duration = Duration::from_millis(1);
 /// Longer than anything that comes right by itself takes.
@@ -38,7 +38,7 @@ impl Member {
         self.consensus.as_ref().expect("it runs")
     }
 
-    pub fn runs(&self) -> bool {
+    pub fn is_running(&self) -> bool {
         self.consensus.is_some()
     }
 }
@@ -84,7 +84,7 @@ impl Fleet {
         let leader = self.leader().await;
         leader.add_learner(id).await.expect("added");
         self.until("the learner has caught up", |fleet| {
-            fleet.led().is_some_and(|leader| leader.members().caught_up.contains(&id))
+            fleet.current_leader().is_some_and(|leader| leader.members().caught_up.contains(&id))
         })
         .await;
         id
@@ -112,10 +112,10 @@ impl Fleet {
     }
 
     pub fn options(&self, number: usize) -> Options {
-        let chance = Mutex::new(Chance::new(self.seed.wrapping_mul(31).wrapping_add(number as u64)));
+        let rng = Mutex::new(SeededRng::new(self.seed.wrapping_mul(31).wrapping_add(number as u64)));
         Options {
-            clock: still_clock(),
-            entropy: Arc::new(move || chance.lock().expect("no panic while held").draw()),
+            clock: fixed_clock(),
+            entropy: Arc::new(move || rng.lock().expect("no panic while held").next_u64()),
             snapshot_after_entries: self.snapshot_after,
             log_kept_entries: self.log_kept,
             ..Options::new(Path::new("memory"), format!("node-{number}"))
@@ -123,15 +123,15 @@ impl Fleet {
     }
 
     async fn begin(&self, number: usize, disk: Disk, start: Start) -> Member {
-        let way = self.net.way();
-        let options = Options { peers: Arc::new(way.clone()), ..self.options(number) };
+        let caller = self.net.caller();
+        let options = Options { peers: Arc::new(caller.clone()), ..self.options(number) };
         let consensus = match start {
             Start::Bootstrap => Consensus::bootstrap_on(disk.clone(), options).await,
-            Start::Enter => Consensus::enter_on(disk.clone(), options).await,
+            Start::Enter => Consensus::join_on(disk.clone(), options).await,
             Start::Open => Consensus::open_on(disk.clone(), options).await,
         };
         let consensus = consensus.expect("it starts");
-        self.net.up(&way, &consensus);
+        self.net.up(&caller, &consensus);
         Member { id: consensus.node_id(), disk, consensus: Some(consensus) }
     }
 
@@ -149,7 +149,7 @@ impl Fleet {
     }
 
     /// The Raft leader of the highest term, with a quorum behind it.
-    pub fn led(&self) -> Option<&Consensus> {
+    pub fn current_leader(&self) -> Option<&Consensus> {
         self.running()
             .filter(|node| node.status().is_leader && node.status().stopped.is_none())
             .max_by_key(|node| node.status().term)
@@ -157,8 +157,8 @@ impl Fleet {
     }
 
     pub async fn leader(&self) -> &Consensus {
-        self.until("there is a Raft leader", |fleet| fleet.led().is_some()).await;
-        self.led().expect("just seen")
+        self.until("there is a Raft leader", |fleet| fleet.current_leader().is_some()).await;
+        self.current_leader().expect("just seen")
     }
 
     pub fn number_of(&self, id: NodeId) -> usize {
@@ -167,7 +167,7 @@ impl Fleet {
 
     pub async fn a_follower(&self) -> usize {
         let leader = self.leader().await.node_id();
-        self.nodes.iter().position(|node| node.id != leader && node.runs()).expect("there is one")
+        self.nodes.iter().position(|node| node.id != leader && node.is_running()).expect("there is one")
     }
 
     pub fn running(&self) -> impl Iterator<Item = &Consensus> {
@@ -190,7 +190,8 @@ impl Fleet {
 
     /// All that run have applied as much, and it is the same (CT-1).
     pub async fn until_equal(&self) {
-        let all: Vec<usize> = (0..self.nodes.len()).filter(|number| self.nodes[*number].runs()).collect();
+        let all: Vec<usize> =
+            (0..self.nodes.len()).filter(|number| self.nodes[*number].is_running()).collect();
         self.until_equal_of(&all).await;
     }
 

@@ -1,9 +1,9 @@
-//! A sequence of commands whose effect is known, and a disk that can lose power.
+//! Test helpers: a command sequence with a known effect, and an in-memory disk, network and fleet.
 
-pub mod chance;
 pub mod disk;
 pub mod fleet;
 pub mod net;
+pub mod rng;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -40,7 +40,7 @@ pub fn model(count: u64) -> Catalog {
 }
 
 /// How many commands of the sequence the catalog holds, if it holds them wholly and in order.
-pub fn held(catalog: &Catalog) -> u64 {
+pub fn commands_held(catalog: &Catalog) -> u64 {
     let starts = catalog.nodes.get(&STARTED).map_or(0, |node| node.starts);
     let held = starts + catalog.clusters.len() as u64;
     assert_eq!(*catalog, model(held), "not the state after the first {held} commands");
@@ -63,7 +63,7 @@ pub async fn submit_range(consensus: &Consensus, range: std::ops::Range<u64>) {
 }
 
 /// A fixed clock, for catalogs that must come out equal.
-pub fn still_clock() -> consensus::Clock {
+pub fn fixed_clock() -> consensus::Clock {
     Arc::new(|| 0)
 }
 

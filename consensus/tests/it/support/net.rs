@@ -1,5 +1,5 @@
-//! A network in memory: messages take time, get lost, and are cut off one way or both. A request that
-//! arrived takes effect even if its answer doesn't.
+//! An in-memory network that delays and loses messages, and can be cut in one or both directions. A delivered
+//! request takes effect even if its response is lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -11,7 +11,7 @@ use consensus::Consensus;
 use peers::{Call, CallError, CallFuture, Service};
 use tokio::time::{sleep, timeout};
 
-use super::chance::Chance;
+use super::rng::SeededRng;
 
 #[derive(Clone)]
 pub struct Net(Arc<Mutex<State>>);
@@ -19,10 +19,10 @@ pub struct Net(Arc<Mutex<State>>);
 struct State {
     nodes: BTreeMap<NodeId, Consensus>,
     cut: BTreeSet<(NodeId, NodeId)>,
-    chance: Chance,
+    rng: SeededRng,
     latency_max: Duration,
     /// Of a hundred messages.
-    lost: u64,
+    loss_percent: u64,
     /// Calls by the caller, and their largest.
     calls: BTreeMap<NodeId, u64>,
     bytes_max: usize,
@@ -33,21 +33,21 @@ impl Net {
         Self(Arc::new(Mutex::new(State {
             nodes: BTreeMap::new(),
             cut: BTreeSet::new(),
-            chance: Chance::new(seed),
+            rng: SeededRng::new(seed),
             latency_max: Duration::from_millis(5),
-            lost: 0,
+            loss_percent: 0,
             calls: BTreeMap::new(),
             bytes_max: 0,
         })))
     }
 
     /// The way out of the node that will be known as `me`.
-    pub fn way(&self) -> Way {
-        Way { net: self.clone(), me: Arc::default() }
+    pub fn caller(&self) -> NetCaller {
+        NetCaller { net: self.clone(), me: Arc::default() }
     }
 
-    pub fn up(&self, way: &Way, consensus: &Consensus) {
-        *way.me.lock().expect("no panic while held") = Some(consensus.node_id());
+    pub fn up(&self, caller: &NetCaller, consensus: &Consensus) {
+        *caller.me.lock().expect("no panic while held") = Some(consensus.node_id());
         self.state().nodes.insert(consensus.node_id(), consensus.clone());
     }
 
@@ -72,8 +72,8 @@ impl Net {
         self.state().cut.clear();
     }
 
-    pub fn lose(&self, of_a_hundred: u64) {
-        self.state().lost = of_a_hundred;
+    pub fn lose(&self, percent: u64) {
+        self.state().loss_percent = percent;
     }
 
     pub fn latency_max(&self, latency: Duration) {
@@ -96,8 +96,8 @@ impl Net {
     fn message(&self, from: NodeId, to: NodeId) -> Option<Duration> {
         let mut state = self.state();
         let max = u64::try_from(state.latency_max.as_micros()).expect("short");
-        let latency = Duration::from_micros(state.chance.below(max.max(1)));
-        let lost = state.chance.below(100) < state.lost;
+        let latency = Duration::from_micros(state.rng.below(max.max(1)));
+        let lost = state.rng.below(100) < state.loss_percent;
         (!lost && !state.cut.contains(&(from, to))).then_some(latency)
     }
 
@@ -125,12 +125,12 @@ impl Net {
 }
 
 #[derive(Clone)]
-pub struct Way {
+pub struct NetCaller {
     net: Net,
     me: Arc<Mutex<Option<NodeId>>>,
 }
 
-impl Call for Way {
+impl Call for NetCaller {
     fn call(&self, to: NodeId, service: Service, request: Bytes, within: Duration) -> CallFuture {
         assert_eq!(service, Service::Raft);
         let me = *self.me.lock().expect("no panic while held");

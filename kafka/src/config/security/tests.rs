@@ -3,7 +3,7 @@ use rcgen::{CertifiedKey, generate_simple_self_signed};
 use super::*;
 use crate::ClientConfig;
 
-/// Stands in every place a secret can stand, and must appear in no message.
+/// The tests use this text for every secret. It must not appear in any message.
 const MARKER: &str = "MaRkEr";
 
 fn read(pairs: &[(&str, &str)]) -> Result<ClientConfig, String> {
@@ -40,7 +40,7 @@ fn every_protocol_and_mechanism_is_read() {
 }
 
 #[test]
-fn the_host_name_check_is_off_only_when_told() {
+fn host_name_verification_is_on_unless_disabled() {
     let check = |value: &str| {
         read_with("SSL", &[("ssl.endpoint.identification.algorithm", value)])
             .map(|config| config.security.tls.unwrap().verify_host_name)
@@ -49,12 +49,12 @@ fn the_host_name_check_is_off_only_when_told() {
     assert_eq!((check("https"), check("HTTPS")), (Ok(true), Ok(true)));
     assert_eq!((check(""), check(" "), check("none")), (Ok(false), Ok(false), Ok(false)));
     let message =
-        "ssl.endpoint.identification.algorithm: must be https, or none (or empty) to take any host name";
+        "ssl.endpoint.identification.algorithm: must be https, or none (or empty) to accept any host name";
     assert_eq!(check("ldaps").unwrap_err(), message);
 }
 
 #[test]
-fn a_reference_is_neither_opened_nor_shown_as_changed() {
+fn references_are_compared_without_being_resolved() {
     let keys = [
         ("sasl.mechanism", "PLAIN"),
         ("sasl.username", "env:LOCKSTEP_NO_SUCH_VARIABLE"),
@@ -84,11 +84,11 @@ fn a_password_keeps_its_blanks_and_is_compared() {
 }
 
 #[test]
-fn contradictions_name_the_key_and_the_way_out() {
+fn contradictions_name_the_key_and_the_fix() {
     let unused = |protocol: &str, what: &str, instead: &str| {
         format!(
-            "has no effect: security.protocol {protocol} uses no {what}; set that to {instead}, or \
-                leave this out"
+            "has no effect because security.protocol {protocol} does not use {what}; set security.protocol \
+             to {instead}, or remove this key"
         )
     };
     let (user, password) = (("sasl.username", MARKER), ("sasl.password", MARKER));
@@ -124,13 +124,13 @@ fn contradictions_name_the_key_and_the_way_out() {
             "SASL_SSL",
             vec![user, password],
             "sasl.mechanism",
-            "required: SCRAM-SHA-512, SCRAM-SHA-256 or PLAIN, as the listener offers".into(),
+            "required: SCRAM-SHA-512, SCRAM-SHA-256 or PLAIN, whichever the listener supports".into(),
         ),
         (
             "SASL_SSL",
             vec![plain],
             "sasl.username",
-            "required: with sasl.password, or a sasl.jaas.config line".into(),
+            "required: set it together with sasl.password, or set sasl.jaas.config".into(),
         ),
         ("SASL_SSL", vec![plain, user], "sasl.password", "required: the password of sasl.username".into()),
         ("SASL_SSL", vec![plain, password], "sasl.username", "required: the user of sasl.password".into()),
@@ -138,13 +138,13 @@ fn contradictions_name_the_key_and_the_way_out() {
             "SASL_SSL",
             vec![plain, user, ("sasl.jaas.config", MARKER)],
             "sasl.jaas.config",
-            "give either it or sasl.username and sasl.password".into(),
+            "set either this key or sasl.username and sasl.password, not both".into(),
         ),
         (
             "SASL_SSL",
             vec![plain, ("sasl.jaas.config", MARKER)],
             "sasl.jaas.config",
-            "its login module must be PlainLoginModule or ScramLoginModule".into(),
+            "the login module must be PlainLoginModule or ScramLoginModule".into(),
         ),
         (
             "SASL_SSL",
@@ -156,7 +156,7 @@ fn contradictions_name_the_key_and_the_way_out() {
             "SASL_SSL",
             vec![plain, user, ("sasl.password", "env:")],
             "sasl.password",
-            "env: must be followed by a variable's name".into(),
+            "env: must be followed by the name of an environment variable".into(),
         ),
         (
             "SASL_SSL",
@@ -174,13 +174,13 @@ fn contradictions_name_the_key_and_the_way_out() {
             "SSL",
             vec![("ssl.truststore.certificates", MARKER)],
             "ssl.truststore.certificates",
-            "holds no certificate in PEM (-----BEGIN CERTIFICATE-----)".into(),
+            "contains no PEM certificate (-----BEGIN CERTIFICATE-----)".into(),
         ),
         (
             "SSL",
             vec![("ssl.truststore.certificates", "env:CA"), ("ssl.truststore.location", "/ca")],
             "ssl.truststore.location",
-            "give either it or ssl.truststore.certificates".into(),
+            "set either this key or ssl.truststore.certificates, not both".into(),
         ),
         (
             "SSL",
@@ -198,27 +198,27 @@ fn contradictions_name_the_key_and_the_way_out() {
             "SSL",
             vec![("ssl.keystore.key", "env:K"), ("ssl.keystore.location", "/k")],
             "ssl.keystore.location",
-            "give either it or ssl.keystore.key".into(),
+            "set either this key or ssl.keystore.key, not both".into(),
         ),
         (
             "SSL",
             vec![("ssl.keystore.certificate.chain", "env:K"), ("ssl.keystore.location", "/k")],
             "ssl.keystore.certificate.chain",
-            "the file of ssl.keystore.location holds the chain too; leave one out".into(),
+            "the file in ssl.keystore.location already contains the chain; remove one of the two keys".into(),
         ),
         (
             "SSL",
             vec![("ssl.truststore.password", MARKER)],
             "ssl.truststore.password",
-            "PEM has no store password; leave it out".into(),
+            "PEM files have no store password; remove this key".into(),
         ),
         (
             "SSL",
             vec![("ssl.keystore.password", MARKER)],
             "ssl.keystore.password",
-            "PEM has no store password; leave it out".into(),
+            "PEM files have no store password; remove this key".into(),
         ),
-        ("SSL", vec![("ssl.key.password", MARKER)], "ssl.key.password", tls::DECRYPT.into()),
+        ("SSL", vec![("ssl.key.password", MARKER)], "ssl.key.password", tls::ENCRYPTED_KEY_ERROR.into()),
         ("SSL", vec![("ssl.keystore.type", "BKS")], "ssl.keystore.type", "must be PEM".into()),
     ] {
         let error = read_with(protocol, &pairs).expect_err(&message);
@@ -228,13 +228,13 @@ fn contradictions_name_the_key_and_the_way_out() {
 }
 
 #[test]
-fn mechanisms_that_are_missing_are_refused_by_name() {
+fn unsupported_mechanisms_are_rejected_by_name() {
     for (mechanism, reason) in [
-        ("OAUTHBEARER", "OAUTHBEARER isn't in this version yet"),
-        ("gssapi", "GSSAPI (Kerberos) isn't supported"),
-        ("AWS_MSK_IAM", "AWS_MSK_IAM is a vendor's mechanism and isn't supported"),
-        ("EXTERNAL", "isn't a mechanism that lockstep knows"),
-        ("env:MECHANISM", "must be written out"),
+        ("OAUTHBEARER", "OAUTHBEARER is not supported in this version"),
+        ("gssapi", "GSSAPI (Kerberos) is not supported"),
+        ("AWS_MSK_IAM", "AWS_MSK_IAM is a vendor-specific mechanism and is not supported"),
+        ("EXTERNAL", "unknown mechanism"),
+        ("env:MECHANISM", "must be a literal value"),
     ] {
         let error = read_with("SASL_SSL", &[("sasl.mechanism", mechanism)]).unwrap_err();
         assert!(error.starts_with(&format!("sasl.mechanism: {reason}")), "{error}");
@@ -246,30 +246,30 @@ fn java_stores_are_refused_with_the_command_that_converts_them() {
     for (pairs, message) in [
         (
             vec![("ssl.truststore.location", "/t.jks")],
-            "ssl.truststore.location: JKS isn't read; make PEM of it with `keytool -list -rfc -keystore \
-                /t.jks > ca.pem`",
+            "ssl.truststore.location: JKS is not supported; convert it to PEM with `keytool -list -rfc \
+             -keystore /t.jks > ca.pem`",
         ),
         (
             vec![("ssl.truststore.location", "/t"), ("ssl.truststore.type", "PKCS12")],
-            "ssl.truststore.type: PKCS12 isn't read; make PEM of it with `openssl pkcs12 -in /t -nokeys \
-                -out ca.pem`",
+            "ssl.truststore.type: PKCS12 is not supported; convert it to PEM with `openssl pkcs12 -in /t \
+             -nokeys -out ca.pem`",
         ),
         (
             vec![("ssl.keystore.location", "/k.P12"), ("ssl.keystore.password", MARKER)],
-            "ssl.keystore.location: PKCS12 isn't read; make PEM of it with `openssl pkcs12 -in /k.P12 \
-                -nodes -out client.pem`",
+            "ssl.keystore.location: PKCS12 is not supported; convert it to PEM with `openssl pkcs12 -in \
+             /k.P12 -nodes -out client.pem`",
         ),
         (
             vec![("ssl.keystore.location", "/k"), ("ssl.keystore.type", "jks")],
-            "ssl.keystore.type: JKS isn't read; make PEM of it with `keytool -importkeystore -srckeystore \
-                /k -destkeystore client.p12 -deststoretype PKCS12`, then `openssl pkcs12 -in client.p12 \
-                -nodes -out client.pem`",
+            "ssl.keystore.type: JKS is not supported; convert it to PEM with `keytool -importkeystore \
+             -srckeystore /k -destkeystore client.p12 -deststoretype PKCS12`, then `openssl pkcs12 -in \
+             client.p12 -nodes -out client.pem`",
         ),
     ] {
         assert_eq!(read_with("SSL", &pairs).unwrap_err(), message);
     }
     let pem = [("ssl.truststore.location", "/t.jks"), ("ssl.truststore.type", "PEM")];
-    assert!(read_with("SSL", &pem).is_ok(), "a type that is given is believed");
+    assert!(read_with("SSL", &pem).is_ok(), "an explicit type overrides the file extension");
 }
 
 #[test]
@@ -282,18 +282,18 @@ fn a_key_must_belong_to_its_certificate() {
     };
     let good = signing_key.serialize_pem();
     assert!(with(&good).is_ok());
-    assert!(with(&good.replace('\n', " ")).is_ok(), "line ends may have become blanks");
-    assert!(with(&good.replace('\n', "\\n")).is_ok(), "or escapes");
+    assert!(with(&good.replace('\n', " ")).is_ok(), "line breaks may be replaced by spaces");
+    assert!(with(&good.replace('\n', "\\n")).is_ok(), "line breaks may be escaped");
     for (key, message) in [
         (
             other.serialize_pem(),
-            "isn't the key of the first certificate in ssl.keystore.certificate.chain; that must be the \
-                client's own, CAs follow it",
+            "does not match the first certificate in ssl.keystore.certificate.chain; the chain must start \
+             with the client certificate, followed by its CAs",
         ),
-        (format!("{good}{good}"), "holds several private keys; leave one"),
-        (good[..good.len() - 40].to_owned(), "holds PEM that is cut off or isn't base64"),
-        (good.replace("PRIVATE", "ENCRYPTED PRIVATE"), tls::DECRYPT),
-        (cert.pem(), "holds no private key in PEM (-----BEGIN PRIVATE KEY-----)"),
+        (format!("{good}{good}"), "contains several private keys; keep only one"),
+        (good[..good.len() - 40].to_owned(), "contains PEM that is truncated or is not valid base64"),
+        (good.replace("PRIVATE", "ENCRYPTED PRIVATE"), tls::ENCRYPTED_KEY_ERROR),
+        (cert.pem(), "contains no PEM private key (-----BEGIN PRIVATE KEY-----)"),
     ] {
         assert_eq!(with(&key).unwrap_err(), format!("ssl.keystore.key: {message}"));
     }

@@ -1,19 +1,19 @@
-//! Responses that a broker could send, made from their shapes, and ways to damage them.
+//! Generates valid responses from their schemas, and damages them.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use kafka::shape::{self, Field};
+use kafka::net::bounds_check::{self, Field};
 use kafka_protocol::messages as m;
 use kafka_protocol::protocol::{Decodable, Encodable};
 use proptest::collection::{btree_map, vec};
 use proptest::prelude::*;
 
-/// A response that is used, with how it is checked and decoded.
+/// A response type that the client uses, with its schema and its decoder.
 pub struct Parser {
     pub name: &'static str,
     pub shape: &'static [Field],
-    /// Decodes, and encodes what came of it.
+    /// Decodes a body and encodes the result again.
     recode: fn(Bytes) -> Result<Vec<u8>, String>,
 }
 
@@ -28,7 +28,7 @@ macro_rules! parser {
     ($shape:ident, $response:ty, $version:literal) => {
         Parser {
             name: stringify!($shape),
-            shape: shape::$shape,
+            shape: bounds_check::$shape,
             recode: |body| recode::<$response>(body, $version),
         }
     };
@@ -79,13 +79,13 @@ fn varint(mut value: usize) -> Vec<u8> {
     out
 }
 
-/// Bytes of this shape: what a broker could send.
-fn of_shape(shape: &'static [Field]) -> BoxedStrategy<Vec<u8>> {
-    let fields: Vec<_> = shape.iter().map(of_field).collect();
+/// Generates a valid body for this schema.
+fn any_body(shape: &'static [Field]) -> BoxedStrategy<Vec<u8>> {
+    let fields: Vec<_> = shape.iter().map(any_field).collect();
     fields.prop_map(|parts| parts.concat()).boxed()
 }
 
-fn of_field(field: &'static Field) -> BoxedStrategy<Vec<u8>> {
+fn any_field(field: &'static Field) -> BoxedStrategy<Vec<u8>> {
     fn counted<T: std::fmt::Debug + 'static>(
         items: BoxedStrategy<Vec<T>>,
         count: fn(usize) -> Vec<u8>,
@@ -95,7 +95,7 @@ fn of_field(field: &'static Field) -> BoxedStrategy<Vec<u8>> {
     }
     let text = || "[a-z]{0,12}".prop_map(String::into_bytes).boxed();
     let bytes = || vec(any::<u8>(), 0..40).boxed();
-    let elements = |fields: &'static [Field]| vec(of_shape(fields), 0..4).boxed();
+    let elements = |fields: &'static [Field]| vec(any_body(fields), 0..4).boxed();
     match field {
         Field::Bool => (0u8..2).prop_map(|b| vec![b]).boxed(),
         Field::I8 => vec(any::<u8>(), 1).boxed(),
@@ -116,12 +116,12 @@ fn of_field(field: &'static Field) -> BoxedStrategy<Vec<u8>> {
     }
 }
 
-/// Tags that the codec knows, as they should be, and such as it doesn't know.
+/// Generates valid tagged fields, both with tags that the codec knows and with unknown tags.
 fn tags(known: &'static [(u32, &'static [Field])]) -> BoxedStrategy<Vec<u8>> {
     const UNKNOWN_FROM: u32 = 20;
     let known: Vec<_> = known
         .iter()
-        .map(|(tag, fields)| proptest::option::of(of_shape(fields).prop_map(|v| (*tag, v))))
+        .map(|(tag, fields)| proptest::option::of(any_body(fields).prop_map(|v| (*tag, v))))
         .collect();
     let unknown = btree_map(UNKNOWN_FROM..UNKNOWN_FROM + 200, vec(any::<u8>(), 0..6), 0..3);
     (known, unknown)
@@ -138,52 +138,52 @@ fn tags(known: &'static [(u32, &'static [Field])]) -> BoxedStrategy<Vec<u8>> {
         .boxed()
 }
 
-/// One way to damage a frame: bytes overwritten, put in, or cut off, at a place that is a fraction
-/// of its length.
+/// One way to damage a frame, by overwriting bytes, inserting bytes or truncating it. The position is a
+/// fraction of the frame's length.
 #[derive(Clone, Debug)]
 pub enum Damage {
     Overwrite(f64, Vec<u8>),
     Insert(f64, Vec<u8>),
-    CutOff(f64),
+    Truncate(f64),
 }
 
 pub fn damage() -> impl Strategy<Value = Damage> {
-    // What lengths and counts are made of, above all.
-    let evil = prop_oneof![Just(0xff), Just(0x7f), Just(0x80), Just(0), Just(1), any::<u8>()];
-    let evil = vec(evil, 1..6);
+    // These bytes are the most likely to produce extreme lengths and counts.
+    let extreme = prop_oneof![Just(0xff), Just(0x7f), Just(0x80), Just(0), Just(1), any::<u8>()];
+    let evil = vec(extreme, 1..6);
     prop_oneof![
         4 => (0.0..1.0, evil.clone()).prop_map(|(at, bytes)| Damage::Overwrite(at, bytes)),
         2 => (0.0..1.0, evil).prop_map(|(at, bytes)| Damage::Insert(at, bytes)),
-        1 => (0.0..1.0).prop_map(Damage::CutOff),
+        1 => (0.0..1.0).prop_map(Damage::Truncate),
     ]
 }
 
 pub fn damaged(mut frame: Vec<u8>, damages: &[Damage]) -> Vec<u8> {
     for damage in damages {
-        let place = |at: &f64| (at * frame.len() as f64) as usize;
+        let position = |at: &f64| (at * frame.len() as f64) as usize;
         match damage {
             Damage::Overwrite(at, bytes) => {
-                let at = place(at);
+                let at = position(at);
                 let end = (at + bytes.len()).min(frame.len());
                 let count = end - at;
                 frame[at..end].copy_from_slice(&bytes[..count]);
             }
             Damage::Insert(at, bytes) => {
-                let at = place(at);
+                let at = position(at);
                 frame.splice(at..at, bytes.iter().copied());
             }
-            Damage::CutOff(at) => frame.truncate(place(at)),
+            Damage::Truncate(at) => frame.truncate(position(at)),
         }
     }
     frame
 }
 
 pub fn any_response() -> impl Strategy<Value = (usize, Vec<u8>)> {
-    (0..PARSERS.len()).prop_flat_map(|index| (Just(index), of_shape(PARSERS[index].shape)))
+    (0..PARSERS.len()).prop_flat_map(|index| (Just(index), any_body(PARSERS[index].shape)))
 }
 
-/// What the data plane does with a body.
+/// Checks and decodes a body as the client does. Returns `None` if the bounds check fails.
 pub fn parse(parser: &Parser, body: &[u8]) -> Option<Result<Vec<u8>, String>> {
-    shape::check(body, parser.shape).ok()?;
+    bounds_check::check(body, parser.shape).ok()?;
     Some((parser.recode)(Bytes::copy_from_slice(body)))
 }

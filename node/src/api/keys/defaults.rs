@@ -1,9 +1,9 @@
 //! The defaults that the API shows. The tests compare each default with what the engine does when its key is unset.
 
-use actors::setup::SYNCED;
-use actors::sync::configs::ALWAYS;
+use actors::lifecycle::create::SYNCED;
+use actors::sync::topic_configs::ALWAYS;
 
-/// The value of a key whose default is no fixed number. Setting the key to this value removes the key.
+/// The value of a key whose default is not a fixed number. Setting the key to this value removes the key.
 pub const AUTO: &str = "auto";
 
 #[derive(Clone, Copy)]
@@ -30,11 +30,13 @@ impl DefaultValue {
 mod tests {
     use std::collections::BTreeMap;
 
-    use actors::settings::{self, LinkSettings};
-    use actors::start::{Start, borrowed};
+    use actors::clusters::temporary_cleanup_policy;
+    use actors::config::link::{self, LinkSettings};
+    use actors::lifecycle::start_offset::StartOffsetSpec;
     use actors::sync::acls::settings::{self as acls, AclSettings};
+    use actors::sync::group_offsets::settings as offsets;
+    use actors::sync::group_offsets::settings::OffsetSettings;
     use actors::sync::log_starts;
-    use actors::sync::offsets::settings::{self as offsets, OffsetSettings};
     use catalog::{Cluster, Link, LinkId};
     use kafka::ClientConfig;
 
@@ -58,7 +60,7 @@ mod tests {
             mirrors: BTreeMap::new(),
         };
         let cluster = Cluster { name: "west".into(), cluster_id: "b".into(), configs: configs.clone() };
-        let mut synced = settings::synced_topic_configs(configs);
+        let mut synced = link::synced_topic_configs(configs);
         synced.extend(ALWAYS.map(String::from));
         let read = (
             (
@@ -67,9 +69,18 @@ mod tests {
                 OffsetSettings::of(configs),
                 AclSettings::of(configs),
             ),
-            (Start::of(configs), borrowed::markers_max(configs), log_starts::is_enabled(configs)),
-            (link.is_paused(), link.makes_mirrors(), Link::group_prefix(configs), is_bidirectional(configs)),
-            (actors::pace::minds_clients(configs), cluster.links_max()),
+            (
+                StartOffsetSpec::from_configs(configs),
+                temporary_cleanup_policy::markers_max(configs),
+                log_starts::is_enabled(configs),
+            ),
+            (
+                link.is_paused(),
+                link.auto_creates_mirrors(),
+                Link::group_prefix(configs),
+                is_bidirectional(configs),
+            ),
+            (actors::throttle::pacer::prioritizes_clients(configs), cluster.links_max()),
         );
         (format!("{read:?}"), ClientConfig::from_configs(configs).expect("valid client keys"))
     }

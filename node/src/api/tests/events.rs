@@ -1,15 +1,15 @@
-//! What has happened is shown: newest first, by link, topic or node, page by page.
+//! Tests the event list: its order, its filters and its paging.
 
 use catalog::{Action, Command, Failure, MirrorError};
 use serde_json::{Value, json};
 
-use super::super::events::rows;
-use super::{LINKS, MIRRORS, Node, Reply};
+use super::super::routes::events::matching_events;
+use super::{LINKS, MIRRORS, Reply, TestNode};
 
 const EVENTS: &str = "/lockstep/v1/events";
 
-/// `kind from>to cause by` of each.
-fn told(reply: &Reply) -> Vec<String> {
+/// Formats each event as `kind from>to cause asked_by asked_at`.
+fn event_lines(reply: &Reply) -> Vec<String> {
     let text = |value: &Value| value.as_str().unwrap_or("-").to_owned();
     let row = |row: &Value| {
         let [kind, from, to, cause, asked_by, asked_at] =
@@ -19,7 +19,7 @@ fn told(reply: &Reply) -> Vec<String> {
     reply.body["data"].as_array().expect("a list").iter().map(row).collect()
 }
 
-async fn fail(node: &Node, topic: &str) {
+async fn fail(node: &TestNode, topic: &str) {
     let failure = Failure {
         error: MirrorError::SourceTopicIdChanged,
         offset: 0,
@@ -32,16 +32,16 @@ async fn fail(node: &Node, topic: &str) {
 }
 
 #[tokio::test]
-async fn what_happened_is_listed_newest_first_with_who_asked() {
-    let node = Node::with_mirror().await;
-    node.mirror_is_ready("orders").await;
+async fn events_are_listed_newest_first_with_their_initiator() {
+    let node = TestNode::with_mirror().await;
+    node.mark_mirror_ready("orders").await;
     node.post(&format!("{MIRRORS}:pause"), json!({"mirror_topic_names": ["orders"]})).await;
     let reply = node.get(EVENTS).await;
     assert_eq!(
-        told(&reply),
+        event_lines(&reply),
         [
             "MIRROR_CHANGED ACTIVE>PAUSED PAUSE_ASKED OPERATOR node-1",
-            // Nobody owns a partition of it here.
+            // The partitions have no owner in this test, so the event names no node.
             "MIRROR_CHANGED PENDING_MIRROR>ACTIVE SET_UP NODE -",
             "MIRROR_CREATED ->PENDING_MIRROR CREATE_ASKED OPERATOR node-1",
             "LINK_CREATED ->- - OPERATOR node-1",
@@ -49,21 +49,25 @@ async fn what_happened_is_listed_newest_first_with_who_asked() {
     );
     let first = &reply.body["data"][0];
     assert_eq!([&first["cluster"], &first["link"], &first["topic"]], ["west", "east-west", "orders"]);
-    let shown = node.get(&format!("{MIRRORS}/orders")).await;
-    assert_eq!(first["time_ms"], shown.body["state_time_ms"], "one time");
+    let mirror = node.get(&format!("{MIRRORS}/orders")).await;
+    assert_eq!(first["time_ms"], mirror.body["state_time_ms"], "the event and the status have the same time");
 
     let page = node.get(&format!("{EVENTS}?link=east-west&page_size=3")).await;
-    assert_eq!(told(&page).len(), 3);
+    assert_eq!(event_lines(&page).len(), 3);
     node.post(&format!("{MIRRORS}:resume"), json!({"mirror_topic_names": ["orders"]})).await;
-    let next = node.get(page.body["metadata"]["next"].as_str().expect("a page more")).await;
-    assert_eq!(told(&next), ["LINK_CREATED ->- - OPERATOR node-1"], "whatever came meanwhile");
+    let next = node.get(page.body["metadata"]["next"].as_str().expect("a next page")).await;
+    assert_eq!(
+        event_lines(&next),
+        ["LINK_CREATED ->- - OPERATOR node-1"],
+        "new events do not shift the next page"
+    );
     assert_eq!(next.body["metadata"]["next"], Value::Null);
 }
 
 #[tokio::test]
-async fn a_mirror_that_is_paused_with_its_link_says_since_when() {
-    let node = Node::with_mirror().await;
-    node.mirror_is_ready("orders").await;
+async fn state_time_follows_the_pause_and_resume_of_the_link() {
+    let node = TestNode::with_mirror().await;
+    node.mark_mirror_ready("orders").await;
     let before = node.get(&format!("{MIRRORS}/orders")).await.body["state_time_ms"].as_i64().expect("a time");
     while node.api.clock.now_ms() <= before + 5 {
         tokio::time::sleep(std::time::Duration::from_millis(5)).await;
@@ -73,9 +77,9 @@ async fn a_mirror_that_is_paused_with_its_link_says_since_when() {
     assert_eq!(paused.status, 204, "{paused:?}");
     let event = node.get(EVENTS).await.body["data"][0].clone();
     assert_eq!(event["kind"], "LINK_PAUSED");
-    let shown = node.get(&format!("{MIRRORS}/orders")).await.body;
+    let mirror = node.get(&format!("{MIRRORS}/orders")).await.body;
     assert_eq!(
-        (&shown["mirror_status"], &shown["state_time_ms"]),
+        (&mirror["mirror_status"], &mirror["state_time_ms"]),
         (&json!("LINK_PAUSED"), &event["time_ms"])
     );
     assert!(
@@ -94,8 +98,8 @@ async fn a_mirror_that_is_paused_with_its_link_says_since_when() {
 }
 
 #[tokio::test]
-async fn events_are_picked_by_what_they_are_about() {
-    let node = Node::with_mirror().await;
+async fn events_are_filtered_by_cluster_link_topic_and_node() {
+    let node = TestNode::with_mirror().await;
     node.post(MIRRORS, json!({"source_topic_name": "payments"})).await;
     node.post("/lockstep/v1/nodes/node-1:drain", Value::Null).await;
     for (query, count) in [
@@ -110,17 +114,17 @@ async fn events_are_picked_by_what_they_are_about() {
         ("node=node-2", 0),
     ] {
         let reply = node.get(&format!("{EVENTS}?{query}")).await;
-        assert_eq!(told(&reply).len(), count, "{query}: {reply:?}");
+        assert_eq!(event_lines(&reply).len(), count, "{query}: {reply:?}");
     }
     let drained = node.get(&format!("{EVENTS}?node=node-1")).await;
-    assert_eq!(told(&drained), ["NODE_DRAINS ->- - OPERATOR node-1"]);
+    assert_eq!(event_lines(&drained), ["NODE_DRAINS ->- - OPERATOR node-1"]);
     let reply = node.get(&format!("{EVENTS}?page_size=0")).await;
-    assert_eq!(reply.error(), (400, 40_002, "page_size: must be 1 to 1000"));
+    assert_eq!(reply.error(), (400, 40_002, "page_size: must be from 1 to 1000"));
 }
 
 #[tokio::test]
-async fn a_topics_own_history_is_shown_when_others_have_pushed_it_out() {
-    let node = Node::with_mirror().await;
+async fn a_topics_history_outlives_the_fleets_latest_events() {
+    let node = TestNode::with_mirror().await;
     node.post(MIRRORS, json!({"source_topic_name": "busy"})).await;
     let mut catalog = node.catalog();
     let busy = catalog.link_on("west", "east-west").expect("link").key(&"busy".into());
@@ -128,22 +132,23 @@ async fn a_topics_own_history_is_shown_when_others_have_pushed_it_out() {
         for action in
             [Action::PauseMirror { mirror: busy.clone() }, Action::ResumeMirror { mirror: busy.clone() }]
         {
-            catalog.apply(Command { at_ms: 5, action }).expect("taken");
+            catalog.apply(Command { at_ms: 5, action }).expect("accepted");
         }
     }
-    let count = |query: Value| rows(&catalog, &serde_json::from_value(query).expect("a query")).len();
+    let count =
+        |query: Value| matching_events(&catalog, &serde_json::from_value(query).expect("a query")).len();
     assert_eq!(count(json!({})), catalog::events::EVENTS_MAX);
     assert_eq!(count(json!({"topic": "orders"})), 1);
-    assert_eq!(count(json!({"topic": "busy"})), catalog::events::EVENTS_MAX, "each once");
+    assert_eq!(count(json!({"topic": "busy"})), catalog::events::EVENTS_MAX, "no event is listed twice");
 }
 
 #[tokio::test]
-async fn failures_that_are_remembered_are_transition_errors_when_asked_for() {
-    let node = Node::with_mirror().await;
+async fn past_failures_are_listed_as_transition_errors_on_request() {
+    let node = TestNode::with_mirror().await;
     fail(&node, "orders").await;
     node.post(&format!("{MIRRORS}:resume"), json!({"mirror_topic_names": ["orders"]})).await;
-    let shown = node.get(&format!("{MIRRORS}/orders")).await;
-    assert_eq!(shown.body["mirror_state_transition_errors"], json!([]));
+    let mirror = node.get(&format!("{MIRRORS}/orders")).await;
+    assert_eq!(mirror.body["mirror_state_transition_errors"], json!([]));
     let shown = node.get(&format!("{MIRRORS}/orders?include_state_transition_errors=true")).await;
     let errors = shown.body["mirror_state_transition_errors"].as_array().expect("a list");
     assert_eq!(errors.len(), 1);
@@ -153,13 +158,13 @@ async fn failures_that_are_remembered_are_transition_errors_when_asked_for() {
 }
 
 #[tokio::test]
-async fn what_is_deleted_is_still_told_of() {
-    let node = Node::with_mirror().await;
+async fn events_of_deleted_links_and_mirrors_are_still_listed() {
+    let node = TestNode::with_mirror().await;
     assert_eq!(node.delete(&format!("{MIRRORS}/orders")).await.status, 200);
     assert_eq!(node.delete(&format!("{LINKS}/east-west")).await.status, 200);
     let reply = node.get(&format!("{EVENTS}?link=east-west&page_size=2")).await;
     assert_eq!(
-        told(&reply),
+        event_lines(&reply),
         [
             "LINK_DELETED ->- - OPERATOR node-1",
             "MIRROR_DELETED PENDING_MIRROR>- DELETE_ASKED OPERATOR node-1",

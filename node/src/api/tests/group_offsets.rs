@@ -1,16 +1,16 @@
-//! Where groups stand, and one that is given back to the sync.
+//! Tests the comparison of committed offsets and the reset of a consumer group.
 
 use serde_json::json;
 
-use super::Node;
+use super::TestNode;
 
 const OFFSETS: &str = "/lockstep/v1/clusters/west/links/east-west/consumer-offsets";
 
 #[tokio::test]
-async fn groups_that_are_out_of_step_are_told_with_both_positions() {
-    let node = Node::with_mirror().await;
-    let shown = node.get(OFFSETS).await;
-    assert_eq!(shown.status, 200, "{shown:?}");
+async fn out_of_sync_groups_are_listed_with_both_offsets() {
+    let node = TestNode::with_mirror().await;
+    let reply = node.get(OFFSETS).await;
+    assert_eq!(reply.status, 200, "{reply:?}");
     let row = |partition, found, state| {
         json!({
             "consumer_group_id": "app",
@@ -28,12 +28,12 @@ async fn groups_that_are_out_of_step_are_told_with_both_positions() {
         "more_out_of_step": 0,
         "errors": ["link east-west"],
     });
-    assert_eq!(shown.body, expected);
+    assert_eq!(reply.body, expected);
 }
 
 #[tokio::test]
 async fn a_group_with_members_at_the_destination_is_not_reset() {
-    let node = Node::with_mirror().await;
+    let node = TestNode::with_mirror().await;
     let path = format!("{OFFSETS}:reset");
     let reset = |group: &str| node.post(&path, json!({"consumer_group_id": group}));
     assert_eq!(reset("app").await.status, 204);

@@ -1,55 +1,60 @@
-//! The API in process: the real router and a real Raft group of one, with clusters made up.
+//! In-process tests of the API. They use the real router, a real single-node Raft group and fake Kafka
+//! clusters.
 
 mod authorities;
 mod configs;
-mod description;
 mod errors;
 mod events;
 mod fail_back;
 mod group_offsets;
 mod link_deletion;
+mod openapi;
 mod resources;
-mod shown;
 mod tasks;
+mod views;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use actors::clock::WallClock;
-use actors::preflight::divergent::{KeptRecord, KeptRecords};
-use actors::preflight::fail_back::{Overlap, Planned, Sides, Wish};
-use actors::preflight::{ClusterFacts, MirrorPlan, MirrorRequest, PreflightError};
-use actors::start::SourceLog;
-use actors::sync::offsets::standings::{OutOfStep, Standings};
+use actors::lifecycle::preflight::divergent::{ExportedRecord, ExportedRecordPage};
+use actors::lifecycle::preflight::fail_back::{FailbackOptions, FailbackPlan, FailbackRoute, Overlap};
+use actors::lifecycle::preflight::{MirrorPlan, MirrorRequest, PreflightError, ProbedCluster};
+use actors::lifecycle::start_offset::SourceLog;
+use actors::support::clock::WallClock;
+use actors::sync::group_offsets::report::{OffsetReport, OutOfSyncOffset};
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::{HeaderMap, Request};
 use catalog::command::{NewMirror, NodeDescription};
-use catalog::fail_back::{FailBack, Way};
+use catalog::fail_back::{FailBack, FailbackMode};
 use catalog::{Action, Catalog, Link, MirrorTopic, ProducerIdentity, TopicId};
 use consensus::{Consensus, Options};
-use kafka::connection::Gate;
-use kafka::fetch::TopicPartition;
+use kafka::api::fetch::TopicPartition;
+use kafka::net::connection::Gate;
 use metrics_exporter_prometheus::PrometheusBuilder;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tower::ServiceExt;
 
 use super::entropy::Entropy;
-use super::preflight::{Answer, Lines, Plans, Preflight};
+use super::preflight::{AclPreviewFuture, PlansFuture, Preflight, PreflightFuture};
 use super::{Api, router};
-use crate::status::Fleet;
+use crate::status::StatusCollector;
 
-/// Clusters by bootstrap address: `east:9092` is Kafka cluster `id-east`, and so is `east-2:9092`;
-/// `away:…` is away.
+/// Fake clusters, identified by bootstrap address. Both `east:9092` and `east-2:9092` belong to Kafka cluster
+/// `id-east`. The host `away` is unreachable.
 #[derive(Default)]
 struct FakeClusters {
-    /// Topics of deleted mirrors.
+    /// The fenced topics of deleted mirrors.
     fenced: Mutex<Vec<String>>,
 }
 
 impl Preflight for FakeClusters {
-    fn probe<'a>(&'a self, name: &'a str, configs: &'a BTreeMap<String, String>) -> Answer<'a, ClusterFacts> {
+    fn probe<'a>(
+        &'a self,
+        name: &'a str,
+        configs: &'a BTreeMap<String, String>,
+    ) -> PreflightFuture<'a, ProbedCluster> {
         let host = configs["bootstrap.servers"].split(':').next().unwrap_or_default().to_owned();
         Box::pin(async move {
             if host == "away" {
@@ -57,7 +62,7 @@ impl Preflight for FakeClusters {
                 return Err(PreflightError::Unreachable { cluster, message });
             }
             let cluster = host.trim_end_matches("-2");
-            Ok(ClusterFacts { cluster_id: format!("id-{cluster}"), brokers: 1 })
+            Ok(ProbedCluster { cluster_id: format!("id-{cluster}"), brokers: 1 })
         })
     }
 
@@ -66,7 +71,7 @@ impl Preflight for FakeClusters {
         _: &'a Catalog,
         link: &'a Link,
         request: &'a MirrorRequest,
-    ) -> Answer<'a, MirrorPlan> {
+    ) -> PreflightFuture<'a, MirrorPlan> {
         let cluster = format!("the source of link '{}'", link.name);
         let log =
             |(start_offset, end_offset, first_offset)| SourceLog { start_offset, end_offset, first_offset };
@@ -97,12 +102,23 @@ impl Preflight for FakeClusters {
         })
     }
 
-    fn fail_back<'a>(&'a self, _: &'a Catalog, mirrors: Vec<Sides<'a>>, Wish { way, .. }: Wish) -> Plans<'a> {
-        Box::pin(async move { mirrors.into_iter().map(|sides| Ok(changed_places(sides, way))).collect() })
+    fn fail_back<'a>(
+        &'a self,
+        _: &'a Catalog,
+        mirrors: Vec<FailbackRoute<'a>>,
+        FailbackOptions { way, .. }: FailbackOptions,
+    ) -> PlansFuture<'a> {
+        Box::pin(async move { mirrors.into_iter().map(|sides| Ok(fail_back_plan(sides, way))).collect() })
     }
 
-    fn divergent<'a>(&'a self, _: &'a Catalog, _: Sides<'a>, _: u32, offset: i64) -> Answer<'a, KeptRecords> {
-        let record = |offset| KeptRecord {
+    fn read_divergent_records<'a>(
+        &'a self,
+        _: &'a Catalog,
+        _: FailbackRoute<'a>,
+        _: u32,
+        offset: i64,
+    ) -> PreflightFuture<'a, ExportedRecordPage> {
+        let record = |offset| ExportedRecord {
             offset,
             timestamp_ms: 1,
             key: None,
@@ -110,9 +126,9 @@ impl Preflight for FakeClusters {
             headers: vec![(b"h".to_vec(), None)],
             is_transactional: false,
         };
-        Box::pin(
-            async move { Ok(KeptRecords { records: (offset..12).map(record).collect(), next_offset: 12 }) },
-        )
+        Box::pin(async move {
+            Ok(ExportedRecordPage { records: (offset..12).map(record).collect(), next_offset: 12 })
+        })
     }
 
     fn delete_topic<'a>(
@@ -121,8 +137,8 @@ impl Preflight for FakeClusters {
         _: &'a Link,
         topic: &'a str,
         topic_id: TopicId,
-    ) -> Answer<'a, ()> {
-        assert_eq!(topic_id, DESTINATION_TOPIC_ID, "the topic that was the mirror's");
+    ) -> PreflightFuture<'a, ()> {
+        assert_eq!(topic_id, DESTINATION_TOPIC_ID, "the topic id must be that of the mirror topic");
         Box::pin(async move { FakeClusters::delete(topic) })
     }
 
@@ -132,10 +148,10 @@ impl Preflight for FakeClusters {
         _: &'a Link,
         mirror: &'a MirrorTopic,
         gate: Gate,
-    ) -> Answer<'a, ()> {
-        assert!(gate(), "the mirror is forgotten");
+    ) -> PreflightFuture<'a, ()> {
+        assert!(gate(), "the gate is open after the mirror is deleted");
         self.fenced.lock().expect("no panic").push(mirror.name.to_string());
-        // As where its topic can't be deleted.
+        // Fencing fails for the same topics as deletion does.
         let (topic, cluster) = (mirror.name.to_string(), "cluster 'west'".to_owned());
         let fenced = match topic.starts_with("kept") {
             true => Err(PreflightError::NotFenced { topic, cluster, message: "nobody answers".into() }),
@@ -144,9 +160,13 @@ impl Preflight for FakeClusters {
         Box::pin(async { fenced })
     }
 
-    /// `app` is ahead in the first partition, and has no position in the second yet.
-    fn groups<'a>(&'a self, _: &'a Catalog, link: &'a Link) -> Answer<'a, Standings> {
-        let row = |partition, found, is_ahead| OutOfStep {
+    /// Group `app` is ahead in partition 0 and has no committed offset in partition 1 yet.
+    fn compare_group_offsets<'a>(
+        &'a self,
+        _: &'a Catalog,
+        link: &'a Link,
+    ) -> PreflightFuture<'a, OffsetReport> {
+        let row = |partition, found, is_ahead| OutOfSyncOffset {
             group: "app".into(),
             mirror: TopicPartition { topic: "orders".into(), partition },
             wanted: 5,
@@ -156,40 +176,48 @@ impl Preflight for FakeClusters {
         };
         let errors = vec![format!("link {}", link.name)];
         let out_of_step = vec![row(0, Some(9), true), row(1, None, false)];
-        Box::pin(async move { Ok(Standings { groups: 3, out_of_step, more: 0, errors }) })
+        Box::pin(async move { Ok(OffsetReport { groups: 3, out_of_sync: out_of_step, more: 0, errors }) })
     }
 
-    fn give_back<'a>(
+    fn reset_group<'a>(
         &'a self,
         _: &'a Catalog,
         _: &'a Link,
         group: &'a str,
-    ) -> Answer<'a, Vec<catalog::positions::PositionUpdate>> {
+    ) -> PreflightFuture<'a, Vec<catalog::positions::PositionUpdate>> {
         let (group, cluster) = (group.to_owned(), "cluster 'west'".to_owned());
         Box::pin(async move {
             if group == "live" { Err(PreflightError::GroupInUse { group, cluster }) } else { Ok(Vec::new()) }
         })
     }
 
-    fn acls<'a>(&'a self, _: &'a Catalog, link: &'a Link) -> Lines<'a> {
+    fn preview_acl_sync<'a>(&'a self, _: &'a Catalog, link: &'a Link) -> AclPreviewFuture<'a> {
         let mode = link.configs.get("acl.sync.mode").cloned().unwrap_or_default();
         Box::pin(async move { vec![format!("what {mode} would do")] })
     }
 }
 
 impl FakeClusters {
-    /// Mirrors of topics that begin with `kept` have topics that can't be deleted.
+    /// Fails for topics whose names begin with `kept`.
     fn delete(topic: &str) -> Result<(), PreflightError> {
         if topic.starts_with("kept") {
             let (topic, cluster) = (topic.to_owned(), "cluster 'west'".to_owned());
-            return Err(PreflightError::TopicStays { topic, cluster, message: "grant DELETE on it".into() });
+            return Err(PreflightError::TopicNotDeleted {
+                topic,
+                cluster,
+                message: "grant DELETE on it".into(),
+            });
         }
         Ok(())
     }
 }
 
-/// Every partition of a topic ends at offset 7, of one that begins with `more` at 12.
-fn changed_places(Sides { link, stopped, back }: Sides<'_>, way: Way) -> Planned {
+/// Returns a failback plan in which every source partition ends at offset 7, or at offset 12 if the topic's
+/// name begins with `more`.
+fn fail_back_plan(
+    FailbackRoute { link, stopped, back }: FailbackRoute<'_>,
+    way: FailbackMode,
+) -> FailbackPlan {
     let topic = &stopped.source_topic;
     let ends = vec![if topic.starts_with("more") { 12 } else { 7 }; stopped.partitions.len()];
     let mirror = NewMirror {
@@ -203,11 +231,11 @@ fn changed_places(Sides { link, stopped, back }: Sides<'_>, way: Way) -> Planned
     let (stopped, producer) = (link.key(&stopped.name), stopped.producer);
     let overlaps = vec![Overlap { log_start: 2, mirrored: 5..7 }; ends.len()];
     let asked =
-        FailBack { stopped, producer, way, topic_id: TopicId([7; 16]), ends, mirror, is_paused: false };
-    Planned { asked, overlaps }
+        FailBack { stopped, producer, mode: way, topic_id: TopicId([7; 16]), ends, mirror, is_paused: false };
+    FailbackPlan { command: asked, overlaps }
 }
 
-struct Node {
+struct TestNode {
     api: Api,
     clusters: Arc<FakeClusters>,
     router: Router,
@@ -222,16 +250,16 @@ struct Reply {
 }
 
 impl Reply {
-    /// Status, code and message of an answer that isn't a success.
+    /// Returns the status, error code and message of an error response.
     fn error(&self) -> (u16, u64, &str) {
         let keys: Vec<&String> = self.body.as_object().expect("an object").keys().collect();
-        assert_eq!(keys, ["error_code", "message"], "an error has this body and no other");
+        assert_eq!(keys, ["error_code", "message"], "an error body has exactly these fields");
         let code = self.body["error_code"].as_u64().expect("a number");
         (self.status, code, self.body["message"].as_str().expect("a string"))
     }
 }
 
-impl Node {
+impl TestNode {
     async fn start() -> Self {
         let directory = tempfile::tempdir().expect("directory");
         let consensus =
@@ -244,10 +272,10 @@ impl Node {
         };
         let start = Action::RecordStart { node: consensus.node_id(), description };
         consensus.submit(start).await.expect("started");
-        let fleet = Fleet {
-            me: consensus.node_id(),
-            peers: Arc::new(peers::Alone),
-            observatory: Arc::default(),
+        let fleet = StatusCollector {
+            node_id: consensus.node_id(),
+            peers: Arc::new(peers::NoPeers),
+            registry: Arc::default(),
             tls: Arc::default(),
         };
         let clusters = Arc::new(FakeClusters::default());
@@ -262,20 +290,20 @@ impl Node {
         Self { router: router(api.clone()), api, clusters, _directory: directory }
     }
 
-    /// With clusters east and west, link `east-west`, and mirror topic `orders`.
+    /// Starts a node with the clusters `east` and `west`, the link `east-west` and the mirror topic `orders`.
     async fn with_mirror() -> Self {
         let node = Self::start().await;
         for name in ["east", "west"] {
             assert_eq!(node.create_cluster(name).await.status, 201);
         }
         assert_eq!(node.create_link("east-west").await.status, 201);
-        let made = node.post(MIRRORS, json!({"source_topic_name": "orders"})).await;
-        assert_eq!(made.status, 201, "{made:?}");
+        let created = node.post(MIRRORS, json!({"source_topic_name": "orders"})).await;
+        assert_eq!(created.status, 201, "{created:?}");
         node
     }
 
-    /// As the data plane does when it has made the destination topic.
-    async fn mirror_is_ready(&self, topic: &str) {
+    /// Marks the mirror as set up, as the data plane does after it has created the destination topic.
+    async fn mark_mirror_ready(&self, topic: &str) {
         let catalog = self.catalog();
         let link = catalog.link_on("west", "east-west").expect("link");
         let ready = Action::MirrorReady {
@@ -323,8 +351,8 @@ impl Node {
     }
 
     async fn send(&self, request: Result<Request<Body>, axum::http::Error>) -> Reply {
-        let answer = self.router.clone().oneshot(request.expect("request")).await.expect("answer");
-        let (parts, body) = answer.into_parts();
+        let response = self.router.clone().oneshot(request.expect("request")).await.expect("response");
+        let (parts, body) = response.into_parts();
         let bytes = to_bytes(body, usize::MAX).await.expect("body");
         let text = String::from_utf8(bytes.to_vec()).expect("text");
         let body = serde_json::from_str(&text).unwrap_or(Value::String(text));

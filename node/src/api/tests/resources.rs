@@ -1,40 +1,40 @@
-//! What works: clusters, links, mirror topics, and what is done to them.
+//! Tests successful operations on clusters, links, mirror topics and nodes.
 
 use catalog::command::NodeDescription;
 use catalog::{Action, NodeId};
 use serde_json::{Value, json};
 
-use super::{CLUSTERS, LINKS, MIRRORS, Node};
+use super::{CLUSTERS, LINKS, MIRRORS, TestNode};
 
 #[tokio::test]
-async fn a_cluster_lives_from_registration_to_deletion() {
-    let node = Node::start().await;
-    let made = node.create_cluster("east").await;
-    assert_eq!((made.status, &made.body["cluster_id"]), (201, &json!("id-east")));
-    assert_eq!(made.body["metadata"]["self"], "/lockstep/v1/clusters/east");
+async fn a_cluster_is_registered_listed_and_deleted() {
+    let node = TestNode::start().await;
+    let created = node.create_cluster("east").await;
+    assert_eq!((created.status, &created.body["cluster_id"]), (201, &json!("id-east")));
+    assert_eq!(created.body["metadata"]["self"], "/lockstep/v1/clusters/east");
     let away = json!({
         "name": "away", "cluster_id": "id-away",
         "configs": [{"name": "bootstrap.servers", "value": "away:1"}, {"name": "acks", "value": "all"}],
     });
     let made = node.post(&format!("{CLUSTERS}?validate_cluster=false"), away).await;
-    assert_eq!(made.body["warnings"], json!(["acks: has no effect here and was left out"]));
+    assert_eq!(made.body["warnings"], json!(["acks: has no effect in Lockstep and was ignored"]));
 
     let listed = node.get(CLUSTERS).await.body;
     let states: Vec<_> =
         listed["data"].as_array().expect("list").iter().map(|c| (&c["name"], &c["state"])).collect();
     assert_eq!(states, [(&json!("away"), &json!("UNAVAILABLE")), (&json!("east"), &json!("ACTIVE"))]);
-    // By Kafka's id as well.
+    // The Kafka cluster id also identifies the cluster.
     assert_eq!(node.get("/lockstep/v1/clusters/id-east").await.body["name"], "east");
 
-    let tried = node.delete("/lockstep/v1/clusters/east?validate_only=true").await;
-    assert_eq!(tried.status, 200);
+    let dry_run = node.delete("/lockstep/v1/clusters/east?validate_only=true").await;
+    assert_eq!(dry_run.status, 200);
     assert_eq!(node.delete("/lockstep/v1/clusters/east").await.status, 200);
     assert_eq!(node.get("/lockstep/v1/clusters/east").await.status, 404);
 }
 
 #[tokio::test]
 async fn a_link_has_an_id_a_source_and_a_configuration() {
-    let node = Node::with_mirror().await;
+    let node = TestNode::with_mirror().await;
     let link = node.get(&format!("{LINKS}/east-west?include_tasks=true")).await.body;
     let id = link["cluster_link_id"].as_str().expect("id");
     assert!(id.len() == 22 && id.bytes().all(|b| b.is_ascii_alphanumeric() || b"-_".contains(&b)), "{id}");
@@ -56,7 +56,7 @@ async fn a_link_has_an_id_a_source_and_a_configuration() {
 
 #[tokio::test]
 async fn links_of_all_clusters_are_listed_under_a_dash() {
-    let node = Node::with_mirror().await;
+    let node = TestNode::with_mirror().await;
     assert_eq!(node.create_cluster("south").await.status, 201);
     let path = "/kafka/v3/clusters/south/links?link_name=east-west";
     let body = json!({"configs": [{"name": "bootstrap.servers", "value": "east:9092"}]});
@@ -75,8 +75,8 @@ async fn links_of_all_clusters_are_listed_under_a_dash() {
 }
 
 #[tokio::test]
-async fn asking_whether_it_could_be_done_changes_nothing() {
-    let node = Node::with_mirror().await;
+async fn validate_only_changes_nothing() {
+    let node = TestNode::with_mirror().await;
     let before = node.catalog();
     let plan = node.post(&format!("{MIRRORS}?validate_only=true"), json!({"source_topic_name": "t"})).await;
     assert_eq!(plan.status, 200);
@@ -91,10 +91,11 @@ async fn asking_whether_it_could_be_done_changes_nothing() {
 }
 
 #[tokio::test]
-async fn one_topics_failure_is_a_row_and_stops_no_other() {
-    let node = Node::with_mirror().await;
-    let made = node.post(MIRRORS, json!({"source_topic_name": "orders", "mirror_topic_name": "copy"})).await;
-    assert_eq!(made.status, 201);
+async fn an_error_for_one_topic_does_not_affect_the_others() {
+    let node = TestNode::with_mirror().await;
+    let created =
+        node.post(MIRRORS, json!({"source_topic_name": "orders", "mirror_topic_name": "copy"})).await;
+    assert_eq!(created.status, 201);
     let names = json!({"mirror_topic_names": ["nope", "orders", "orders"]});
     let paused = node.post(&format!("{MIRRORS}:pause"), names).await;
     let rows: Vec<_> = paused.body["data"]
@@ -122,54 +123,54 @@ async fn one_topics_failure_is_a_row_and_stops_no_other() {
 }
 
 #[tokio::test]
-async fn a_deleted_mirror_frees_its_link() {
-    let node = Node::with_mirror().await;
+async fn a_link_can_be_deleted_after_its_last_mirror() {
+    let node = TestNode::with_mirror().await;
     assert_eq!(node.delete(&format!("{MIRRORS}/orders")).await.status, 200);
     assert_eq!(node.get(&format!("{MIRRORS}/orders")).await.status, 404);
     assert_eq!(node.delete(&format!("{LINKS}/east-west")).await.status, 200);
     assert_eq!(node.delete("/lockstep/v1/clusters/east").await.status, 200);
 }
 
-/// It may be cut off, and not know that the mirror is gone.
+/// A node that does not respond may be cut off from the fleet and may not know that the mirror was deleted.
 #[tokio::test]
-async fn a_deleted_mirrors_topic_is_fenced_where_a_member_is_silent() {
-    let node = Node::with_mirror().await;
+async fn a_deleted_mirrors_topic_is_fenced_if_a_node_does_not_respond() {
+    let node = TestNode::with_mirror().await;
     let fenced = || std::mem::take(&mut *node.clusters.fenced.lock().expect("no panic"));
-    let remake = async |is_ready: bool| {
+    let create_and_delete = async |is_ready: bool| {
         if node.get(&format!("{MIRRORS}/orders")).await.status == 404 {
             assert_eq!(node.post(MIRRORS, json!({"source_topic_name": "orders"})).await.status, 201);
         }
         if is_ready {
-            node.mirror_is_ready("orders").await;
+            node.mark_mirror_ready("orders").await;
         }
         let reply = node.delete(&format!("{MIRRORS}/orders")).await;
         assert_eq!((reply.status, &reply.body["error_code"]), (200, &Value::Null));
     };
-    remake(true).await;
-    assert!(fenced().is_empty(), "all say that they have stopped");
+    create_and_delete(true).await;
+    assert!(fenced().is_empty(), "all nodes confirm that they have stopped");
     let (name, address, version) = ("node-2".into(), Some("b:1".into()), "1".into());
     let description = NodeDescription { name, address, level: catalog::fleet::LEVEL, version };
     let admit = Action::AdmitNode { node: NodeId(2), description, token: None };
     node.api.consensus.submit(admit).await.expect("admitted");
-    remake(true).await;
+    create_and_delete(true).await;
     assert_eq!(fenced(), ["orders"]);
-    remake(false).await;
+    create_and_delete(false).await;
     assert!(fenced().is_empty(), "nothing was ever written to it");
     assert_eq!(node.post(MIRRORS, json!({"source_topic_name": "kept"})).await.status, 201);
-    node.mirror_is_ready("kept").await;
-    let told = node.delete(&format!("{MIRRORS}/kept")).await.body;
-    assert_eq!(told["error_message"], "topic 'kept' on cluster 'west' isn't fenced: nobody answers");
+    node.mark_mirror_ready("kept").await;
+    let body = node.delete(&format!("{MIRRORS}/kept")).await.body;
+    assert_eq!(body["error_message"], "topic 'kept' on cluster 'west' is not fenced: nobody answers");
 }
 
 #[tokio::test]
-async fn a_mirrors_topic_is_deleted_with_it_or_stays_with_a_reason() {
-    let node = Node::with_mirror().await;
+async fn delete_topic_deletes_the_topic_or_reports_why_it_remains() {
+    let node = TestNode::with_mirror().await;
     let kept = json!({"source_topic_name": "orders", "mirror_topic_name": "kept"});
     assert_eq!(node.post(MIRRORS, kept).await.status, 201);
     for topic in ["orders", "kept"] {
-        node.mirror_is_ready(topic).await;
+        node.mark_mirror_ready(topic).await;
     }
-    let fate = |reply: &super::Reply| {
+    let outcome = |reply: &super::Reply| {
         let body = &reply.body;
         (
             reply.status,
@@ -178,25 +179,29 @@ async fn a_mirrors_topic_is_deleted_with_it_or_stays_with_a_reason() {
             body["error_message"].clone(),
         )
     };
-    let tried = node.delete(&format!("{MIRRORS}/orders?delete_topic=true&validate_only=true")).await;
-    assert_eq!(fate(&tried), (200, false, Value::Null, Value::Null));
+    let dry_run = node.delete(&format!("{MIRRORS}/orders?delete_topic=true&validate_only=true")).await;
+    assert_eq!(outcome(&dry_run), (200, false, Value::Null, Value::Null));
     assert_eq!(node.get(&format!("{MIRRORS}/orders")).await.status, 200);
     let deleted = node.delete(&format!("{MIRRORS}/orders?delete_topic=true")).await;
-    assert_eq!(fate(&deleted), (200, true, Value::Null, Value::Null));
+    assert_eq!(outcome(&deleted), (200, true, Value::Null, Value::Null));
     let stays = node.delete(&format!("{MIRRORS}/kept?delete_topic=true")).await;
-    let message = json!("topic 'kept' stays on cluster 'west': grant DELETE on it");
-    assert_eq!(fate(&stays), (200, false, json!(409), message));
+    let message = json!("topic 'kept' was not deleted from cluster 'west': grant DELETE on it");
+    assert_eq!(outcome(&stays), (200, false, json!(409), message));
     for topic in ["orders", "kept"] {
-        assert_eq!(node.get(&format!("{MIRRORS}/{topic}")).await.status, 404, "forgotten: {topic}");
+        assert_eq!(
+            node.get(&format!("{MIRRORS}/{topic}")).await.status,
+            404,
+            "the mirror of {topic} is deleted"
+        );
     }
 }
 
 #[tokio::test]
-async fn a_member_is_shown_drained_and_guarded_against_removal() {
-    let node = Node::with_mirror().await;
+async fn a_node_is_described_and_invalid_drains_and_removals_are_rejected() {
+    let node = TestNode::with_mirror().await;
     const NODES: &str = "/lockstep/v1/nodes";
     assert_eq!(node.get(NODES).await.body["data"][0]["name"], "node-1");
-    // By its id as well.
+    // The node id also identifies the node.
     let id = node.get(NODES).await.body["data"][0]["node_id"].as_str().expect("an id").to_owned();
     assert_eq!(node.get(&format!("{NODES}/{id}")).await.body["name"], "node-1");
     let nobody = node.get(&format!("{NODES}/nobody")).await;
@@ -204,29 +209,29 @@ async fn a_member_is_shown_drained_and_guarded_against_removal() {
     let refused = node.post(&format!("{NODES}/node-1:drian"), json!({})).await;
     assert_eq!(refused.error(), (400, 40_002, "path: 'node-1:drian' must end in :drain or :undrain"));
     let lost = node.delete(&format!("{NODES}/node-1?lost=true")).await;
-    let message = "node 'node-1' answers, so it isn't lost: drain it, then remove it";
+    let message = "node 'node-1' still responds, so it cannot be removed as lost; drain it, then remove it";
     assert_eq!(lost.error(), (409, 409, message));
     let last = node.delete(&format!("{NODES}/node-1")).await;
     assert!(last.error().2.contains("is the last of its fleet"), "{last:?}");
 }
 
 #[tokio::test]
-async fn a_join_token_lives_as_long_as_was_asked_and_is_shown_once() {
-    let node = Node::start().await;
+async fn a_join_token_is_created_and_its_lifetime_is_validated() {
+    let node = TestNode::start().await;
     for wrong in [0, 700_000] {
         let refused = node.post("/lockstep/v1/join-tokens", json!({"expires_in_seconds": wrong})).await;
-        assert_eq!(refused.error(), (400, 40_002, "expires_in_seconds: must be 1 to 604800"));
+        assert_eq!(refused.error(), (400, 40_002, "expires_in_seconds: must be from 1 to 604800"));
     }
-    let made = node.post("/lockstep/v1/join-tokens", json!({})).await;
-    assert_eq!((made.status, &made.body["addresses"]), (201, &json!(["a:1"])));
-    let token = peers::Token::parse(made.body["token"].as_str().expect("a token")).expect("a token");
-    let held = node.catalog().fleet.join_tokens[&token.id].clone();
-    assert_eq!(held.secret, token.secret);
+    let created = node.post("/lockstep/v1/join-tokens", json!({})).await;
+    assert_eq!((created.status, &created.body["addresses"]), (201, &json!(["a:1"])));
+    let token = peers::Token::parse(created.body["token"].as_str().expect("a token")).expect("a token");
+    let stored = node.catalog().fleet.join_tokens[&token.id].clone();
+    assert_eq!(stored.secret, token.secret);
 }
 
 #[tokio::test]
-async fn who_runs_what_is_listed() {
-    let node = Node::with_mirror().await;
+async fn assignments_are_listed_and_filtered() {
+    let node = TestNode::with_mirror().await;
     let owned = catalog::command::Move {
         mirror: node.catalog().link_on("west", "east-west").expect("a link").key(&"orders".into()),
         partition: 1,
@@ -236,27 +241,28 @@ async fn who_runs_what_is_listed() {
     node.api.consensus.submit(Action::Assign { moves: vec![owned] }).await.expect("assigned");
     let listed = async |query: &str| {
         let rows = node.get(&format!("/lockstep/v1/assignments{query}")).await.body["data"].clone();
-        let of = |row: &Value| json!([row["topic"], row["partition"], row["node"], row["assignment_epoch"]]);
-        rows.as_array().expect("a list").iter().map(of).collect::<Vec<_>>()
+        let summary =
+            |row: &Value| json!([row["topic"], row["partition"], row["node"], row["assignment_epoch"]]);
+        rows.as_array().expect("a list").iter().map(summary).collect::<Vec<_>>()
     };
-    let (nobodys, mine) = (json!(["orders", 0, null, null]), json!(["orders", 1, "node-1", 1]));
-    assert_eq!(listed("").await, [nobodys.clone(), mine.clone()]);
-    assert_eq!(listed("?cluster=west&link=east-west&topic=orders&page_size=1").await, [nobodys]);
-    assert_eq!(listed("?node=node-1").await, [mine]);
+    let (unassigned, assigned) = (json!(["orders", 0, null, null]), json!(["orders", 1, "node-1", 1]));
+    assert_eq!(listed("").await, [unassigned.clone(), assigned.clone()]);
+    assert_eq!(listed("?cluster=west&link=east-west&topic=orders&page_size=1").await, [unassigned]);
+    assert_eq!(listed("?node=node-1").await, [assigned]);
     assert!(listed("?topic=clicks").await.is_empty());
     assert_eq!(node.get("/lockstep/v1/assignments?node=nobody").await.error().0, 404);
 }
 
 #[tokio::test]
 async fn the_fleet_and_its_gauges_are_shown() {
-    let node = Node::with_mirror().await;
+    let node = TestNode::with_mirror().await;
     let fleet = node.get("/lockstep/v1/fleet").await.body;
     assert_eq!(fleet["raft_leader"], "node-1");
     let row = &fleet["nodes"][0];
     assert_eq!(
         (&row["raft_role"], &row["state"], &row["duty"]),
         (&json!("LEADER"), &json!("STARTING"), &json!("MIRRORS")),
-        "nothing is mirrored here"
+        "the data plane does not run in this test"
     );
     assert_eq!((&fleet["links"], &fleet["mirror_partitions"]), (&json!(1), &json!(2)));
     let metrics = node.get("/metrics").await;
@@ -276,5 +282,5 @@ async fn the_fleet_and_its_gauges_are_shown() {
     ] {
         assert!(text.lines().any(|found| found == line), "{line} is not in\n{text}");
     }
-    assert!(!text.contains("lockstep_mirror_lag_records"), "a lag that isn't known has no series:\n{text}");
+    assert!(!text.contains("lockstep_mirror_lag_records"), "an unknown lag has no series:\n{text}");
 }

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use actors::observe::TaskError;
+use actors::status::registry::TaskError;
 use catalog::{Catalog, Link, LinkId, NodeId};
 
-use crate::api::rows;
-use crate::status::seen::{Answer, Seen, SeenLink};
+use crate::api::views;
+use crate::status::snapshot::{FleetSnapshot, ObservedLink, StatusResponse};
 
 #[test]
 fn a_task_that_has_panicked_is_in_error_even_if_it_has_no_regular_row() {
@@ -22,11 +22,15 @@ fn a_task_that_has_panicked_is_in_error_even_if_it_has_no_regular_row() {
     };
     let errors = || BTreeMap::from([(String::new(), TaskError::internal("panicked".into()).into())]);
     let tasks = ["MetadataRefresh", "TopicConfigsSync"].map(|name| (name.to_owned(), errors())).into();
-    let view = SeenLink { state: "ACTIVE".into(), tasks, ..SeenLink::default() };
-    let mut seen = Seen::default();
-    seen.add(NodeId(1), None, Answer { links: vec![(link.id.clone(), view)], ..Answer::default() });
-    let rows = rows::link(&Catalog::default(), &link, &seen, true).body.tasks;
-    assert_eq!(rows.len(), rows::TASKS.len() + 1);
+    let view = ObservedLink { state: "ACTIVE".into(), tasks, ..ObservedLink::default() };
+    let mut seen = FleetSnapshot::default();
+    seen.add(
+        NodeId(1),
+        None,
+        StatusResponse { links: vec![(link.id.clone(), view)], ..StatusResponse::default() },
+    );
+    let rows = views::link(&Catalog::default(), &link, &seen, true).body.tasks;
+    assert_eq!(rows.len(), views::TASKS.len() + 1);
     let in_error = rows.iter().filter(|row| row.state == "IN_ERROR");
     let in_error: Vec<_> = in_error.map(|row| (&*row.task_name, &*row.errors[0].error_code)).collect();
     assert_eq!(in_error, [("TopicConfigsSync", "INTERNAL_ERROR"), ("MetadataRefresh", "INTERNAL_ERROR")]);

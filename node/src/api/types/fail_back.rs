@@ -1,4 +1,4 @@
-//! What only a mirror's former source has.
+//! The bodies for restoring a former source topic and for reading its divergent records.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -6,7 +6,8 @@ use std::ops::Range;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// Which mirror topics' sources are to be deleted and mirrored anew: as [`AlterMirrors`](super::AlterMirrors).
+/// Selects the mirror topics whose source topics are deleted and mirrored again. Names and patterns work as
+/// in `AlterMirrors`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct RestoreMirrors {
@@ -14,33 +15,34 @@ pub struct RestoreMirrors {
     pub mirror_topic_names: Option<Vec<String>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mirror_topic_name_pattern: Option<String>,
-    /// A guard: by mirror topic, where the partitions of its source ended when that was shown. Refused if one ends
-    /// elsewhere by now.
+    /// The expected log end offsets of the source partitions, by mirror topic, as a preview returned them. A
+    /// topic is rejected if any of its log ends has changed.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub source_log_ends: BTreeMap<String, Vec<i64>>,
-    /// Where the logs can't be read: take them for equal up to where mirroring ended.
+    /// Assumes that the logs are equal up to where mirroring ended. Use this if the logs cannot be read.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub skip_comparison: bool,
 }
 
-/// What lies between the two starts isn't in the mirror, nor what lies between the two ends.
+/// The offset range of a source partition and the part of it that was mirrored. The mirror lacks the offsets
+/// between the two start offsets and those between the two end offsets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct DivergentPartition {
     pub partition: u32,
     pub log_start_offset: i64,
     pub mirrored_start_offset: i64,
-    /// Where mirroring ended, or less: where the two logs were found to part.
+    /// The offset at which mirroring ended or, if it is lower, the offset at which the two logs diverge.
     pub mirrored_end_offset: i64,
     pub log_end_offset: i64,
 }
 
 impl DivergentPartition {
-    /// Those that only the source has.
+    /// Returns the offset ranges that only the source has, before and after the mirrored range.
     pub fn ranges(&self) -> [Range<i64>; 2] {
         let Self { log_start_offset: start, log_end_offset: end, .. } = *self;
         let before = self.mirrored_start_offset.clamp(start, end.max(start));
-        let behind = self.mirrored_end_offset.max(before);
-        [start..before, behind..end.max(behind)]
+        let after = self.mirrored_end_offset.max(before);
+        [start..before, after..end.max(after)]
     }
 
     pub fn offsets(&self) -> i64 {
@@ -51,11 +53,11 @@ impl DivergentPartition {
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct DivergentRecords {
     pub records: Vec<RecordRow>,
-    /// To ask from for more.
+    /// The offset to use in the next request.
     pub next_offset: i64,
 }
 
-/// Bytes are in base64; null where there are none.
+/// One record. Its key, value and header values are in base64, or null if absent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RecordRow {
     pub partition: u32,
@@ -64,7 +66,7 @@ pub struct RecordRow {
     pub key: Option<String>,
     pub value: Option<String>,
     pub headers: Vec<RecordHeader>,
-    /// Written in a transaction, which may have been aborted.
+    /// True if the record was written in a transaction. The transaction may have been aborted.
     pub transactional: bool,
 }
 
@@ -79,8 +81,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_mirror_never_got_lies_before_it_and_behind_it() {
-        let only_there = |log: Range<i64>, mirrored: Range<i64>| {
+    fn unmirrored_offsets_lie_before_and_after_the_mirrored_range() {
+        let source_only = |log: Range<i64>, mirrored: Range<i64>| {
             let partition = DivergentPartition {
                 partition: 0,
                 log_start_offset: log.start,
@@ -90,9 +92,13 @@ mod tests {
             };
             (partition.ranges(), partition.offsets())
         };
-        assert_eq!(only_there(10..100, 10..90), ([10..10, 90..100], 10));
-        assert_eq!(only_there(10..100, 40..90), ([10..40, 90..100], 40), "it was made to begin later");
-        assert_eq!(only_there(50..100, 10..100).1, 0, "the source has deleted more");
-        assert_eq!(only_there(10..30, 40..90), ([10..30, 90..90], 20), "the source has lost its end");
+        assert_eq!(source_only(10..100, 10..90), ([10..10, 90..100], 10));
+        assert_eq!(
+            source_only(10..100, 40..90),
+            ([10..40, 90..100], 40),
+            "the mirror has a later start offset"
+        );
+        assert_eq!(source_only(50..100, 10..100).1, 0, "the source has deleted more");
+        assert_eq!(source_only(10..30, 40..90), ([10..30, 90..90], 20), "the source has lost its end");
     }
 }

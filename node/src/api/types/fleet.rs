@@ -1,11 +1,11 @@
-//! The fleet, its members, and how they trust each other.
+//! The bodies for the fleet, its nodes, assignments, certificate authorities and join tokens.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct FleetBody {
-    /// The node that answers.
+    /// The id of the node that handled the request.
     pub node_id: String,
     pub node_name: String,
     pub version: String,
@@ -13,9 +13,10 @@ pub struct FleetBody {
     pub raft_leader: Option<String>,
     pub raft_term: u64,
     pub applied_index: u64,
-    /// Since a majority last confirmed this node as Raft leader; null on the others.
+    /// The time since a majority last confirmed this node as the Raft leader. Null if this node is not the
+    /// leader.
     pub quorum_ack_age_ms: Option<u64>,
-    /// Why consensus on this node no longer runs.
+    /// The reason why consensus has stopped on this node. Null while it runs.
     pub stopped: Option<String>,
     pub nodes: Vec<NodeRow>,
     pub clusters: u64,
@@ -24,83 +25,85 @@ pub struct FleetBody {
     pub mirror_partitions: u64,
 }
 
-/// A member of the fleet.
+/// A node of the fleet.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct NodeRow {
     pub node_id: String,
     pub name: String,
-    /// `host:port` where its peers reach it; null in a fleet of one.
+    /// The `host:port` at which other nodes reach this node. Null in a single-node fleet.
     pub address: Option<String>,
     pub version: String,
-    /// `LIVE`: it answers the node that was asked; `STARTING`: likewise, but it runs no mirrors yet; `SILENT`: it doesn't
-    /// answer.
+    /// `LIVE` if the node responds to the node that handled the request, `STARTING` if it responds but runs
+    /// no mirrors yet, and `SILENT` if it does not respond.
     pub state: String,
-    /// Why it counts as silent.
+    /// The error that caused the state `SILENT`.
     pub state_message: Option<String>,
-    /// `MIRRORS`, `DRAINS` (an operator's wish) or `STOPS`.
+    /// `MIRRORS` (active), `DRAINS` (drained by an operator) or `STOPS` (shutting down).
     pub duty: String,
     /// `LEADER`, `VOTER` or `LEARNER`.
     pub raft_role: String,
-    /// How often it has started.
+    /// The number of times that the node has started.
     pub starts: u64,
-    /// Mirror partitions assigned to it.
+    /// The number of mirror partitions assigned to the node.
     pub assignments: u64,
-    /// Of these, how many are to be handed over to others.
+    /// The number of assigned partitions that are being handed over to other nodes.
     pub leaving: u64,
-    /// Mirror partitions that come to it as soon as their owners have stopped them.
+    /// The number of partitions that the node will take over as soon as their current owners have stopped
+    /// them.
     pub coming: u64,
 }
 
-/// Who runs a mirror partition.
+/// The assignment of a mirror partition to a node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AssignmentRow {
-    /// Registered name of the link's destination.
+    /// The registered name of the link's destination.
     pub cluster: String,
     pub link: String,
     /// The mirror topic.
     pub topic: String,
     pub partition: u32,
-    /// Null: nobody yet.
+    /// The node that owns the partition. Null if the partition is not assigned yet.
     pub node: Option<String>,
-    /// Rises with each change of owner.
+    /// A number that increases with each change of owner.
     pub assignment_epoch: Option<u64>,
-    /// Who gets it as soon as its owner has stopped it.
+    /// The node that will take over the partition as soon as the current owner has stopped it.
     pub next_node: Option<String>,
 }
 
 /// A certificate authority of the fleet.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct AuthorityRow {
-    /// The SHA-256 fingerprint of its certificate, in hexadecimal.
+    /// The SHA-256 fingerprint of the authority's certificate, in hexadecimal.
     pub authority_id: String,
-    /// RFC 3339.
+    /// The start of the validity period, in RFC 3339 format.
     pub not_before: Option<String>,
-    /// RFC 3339.
+    /// The end of the validity period, in RFC 3339 format.
     pub not_after: Option<String>,
-    /// Whether new certificates are of this one; the others are trusted until they are removed.
+    /// True if this authority signs new certificates. Other authorities stay trusted until they are removed.
     pub signs: bool,
-    /// Members whose certificates it signed.
+    /// The nodes whose certificates this authority signed.
     pub held_by: Vec<String>,
-    /// Members of which it isn't known whose certificates they have: they don't answer.
+    /// The nodes that did not report which authority signed their certificate, usually because they do not
+    /// respond.
     pub not_known_of: Vec<String>,
 }
 
-/// What a join token is to be.
+/// The options for a new join token.
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields, default)]
 pub struct CreateJoinToken {
-    /// How long it may be used, in seconds; 3600 when not given.
+    /// The lifetime of the token in seconds. The default is 3600.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expires_in_seconds: Option<u64>,
 }
 
-/// A secret that lets one node in.
+/// A single-use secret with which one node can join the fleet.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct JoinTokenBody {
-    /// For `lockstep server --join-token`; shown this once.
+    /// The value for `lockstep server --join-token`. It cannot be retrieved again.
     pub token: String,
-    /// RFC 3339.
+    /// The expiry time, in RFC 3339 format.
     pub expires_at: String,
-    /// Addresses for `--join`.
+    /// The addresses to pass to `--join`.
     pub addresses: Vec<String>,
 }

@@ -1,16 +1,17 @@
-//! Where groups stand that a link syncs.
+//! The bodies for comparing and resetting the committed offsets of synced consumer groups.
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct GroupOffsets {
-    /// That are synced, and have positions in what the link mirrors.
+    /// The number of synced groups that have committed offsets in the link's mirrored topics.
     pub consumer_groups: usize,
-    /// Where one doesn't stand as it is to; the first 1000.
+    /// The committed offsets that differ between the source and the destination, up to 1000.
+    /// `more_out_of_step` counts the rest.
     pub out_of_step: Vec<GroupOffsetRow>,
     pub more_out_of_step: usize,
-    /// What can't be told, and why.
+    /// The errors that prevented parts of the comparison.
     pub errors: Vec<String>,
 }
 
@@ -19,12 +20,13 @@ pub struct GroupOffsetRow {
     pub consumer_group_id: String,
     pub mirror_topic_name: String,
     pub partition: i32,
-    /// Where it stands at the source.
+    /// The group's committed offset at the source.
     pub source_offset: i64,
-    /// Null where it has no position yet.
+    /// The group's committed offset at the destination. Null if it has none yet.
     pub destination_offset: Option<i64>,
-    /// `PENDING`: it is put there once the mirror has got so far and is synced. `AHEAD`: by a position of its own, which stays.
-    /// If both offsets are equal, the commit metadata differs.
+    /// `PENDING` if the offset will be synced once the mirror has reached it. `AHEAD` if the group committed
+    /// its own offset at the destination, which the sync keeps. If both offsets are equal, the commit
+    /// metadata differs.
     pub state: String,
 }
 

@@ -3,14 +3,15 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// What a STOPPED topic holds, compared with its source.
+/// The contents of a STOPPED topic, compared with its source.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct StopResult {
     /// True only if the source responded and nothing is known to be missing, at the end of the log or before it.
     pub complete: bool,
-    /// The result in words.
+    /// A human-readable summary of the result.
     pub summary: String,
-    /// Why the stop had to fence the topic. Null when no fence was needed, so the topic ends like its source.
+    /// The reason why the stop had to fence the topic. Null if no fence was needed, so the topic ends like
+    /// its source.
     pub fence_reason: Option<String>,
     /// The partitions that hold only a part of a committed source transaction.
     pub partitions_inside_transaction: Vec<u32>,

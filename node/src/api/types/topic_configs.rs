@@ -1,6 +1,6 @@
 //! Topic configs that a mirror topic does not get.
 
-use actors::topic_configs::{Effect, LeftOut};
+use actors::clusters::topic_configs::{Effect, LeftOut};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -8,7 +8,7 @@ use utoipa::ToSchema;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LeftOutConfig {
     pub name: String,
-    /// The value that the mirror topic should have. Null stands for the brokers' default.
+    /// The value that the mirror topic should have. Null means the brokers' default.
     pub wanted_value: Option<String>,
     /// The value that the mirror topic has instead. Null if the destination does not report the key.
     pub value: Option<String>,
@@ -26,7 +26,7 @@ impl From<&LeftOut> for LeftOutConfig {
             wanted_value: config.wanted.clone(),
             value: config.actual.clone(),
             effect: config.effect.name().to_owned(),
-            message: actors::topic_configs::explain([config]),
+            message: actors::clusters::topic_configs::explain([config]),
         }
     }
 }

@@ -1,15 +1,15 @@
-//! `lockstep link delete`: with `--failover-mirrors` its mirror topics are failed over first, which can't be taken
-//! back, so they are shown with what they lose, and asked for.
+//! `lockstep link delete`. With `--failover-mirrors`, the command first fails over the link's mirror topics.
+//! A failover cannot be undone, so the command shows what each topic would lose and asks for confirmation.
 
 use std::time::Duration;
 
 use clap::Args;
 
-use super::{Client, Failure, Remote, Scope, find, output, say, typed_all};
+use super::{Client, Failure, Remote, Scope, find, output, print_message, typed_all};
 use crate::api::types::MirrorRow;
 use crate::cli::mirror::stop;
 
-/// A failover takes seconds where the destination answers.
+/// The time to wait for the failovers. A failover takes seconds if the destination is reachable.
 const STOP_LIMIT: Duration = Duration::from_secs(5 * 60);
 
 #[derive(Debug, Args)]
@@ -17,13 +17,14 @@ pub struct Delete {
     name: String,
     #[command(flatten)]
     scope: Scope,
-    /// Fail its mirror topics over first, with what they have; those that aren't set up yet are forgotten
+    /// First fail over the link's mirror topics without catching up. Mirrors that are not set up yet are
+    /// removed
     #[arg(long)]
     failover_mirrors: bool,
-    /// Don't ask; required without a terminal
+    /// Skip the confirmation prompt (required without a terminal)
     #[arg(long)]
     yes: bool,
-    /// Only say whether it could be done, and what would become of the mirror topics
+    /// Validate the request and show what would happen to the mirror topics, without applying it
     #[arg(long)]
     dry_run: bool,
 }
@@ -36,44 +37,50 @@ impl Delete {
             true => typed_all(&client.list(&format!("{path}/mirrors"))?)?,
             false => vec![],
         };
-        let going: Vec<&MirrorRow> = rows.iter().filter(|row| row.mirror_status != "STOPPED").collect();
+        let not_stopped: Vec<&MirrorRow> = rows.iter().filter(|row| row.mirror_status != "STOPPED").collect();
         if dry_run {
             let query = format!("validate_only=true&force={failover_mirrors}");
             let found = client.delete(&format!("{path}?{query}"))?;
-            going.iter().for_each(|row| say(&format!("Would {}.", end_of(row))));
-            say(&format!("Would delete link '{name}'."));
+            not_stopped.iter().for_each(|row| print_message(&format!("Would {}.", planned_action(row))));
+            print_message(&format!("Would delete link '{name}'."));
             return output::show(remote.output, &found, String::new);
         }
-        output::confirm(&question(&name, &going), yes)?;
-        if !going.is_empty() {
-            let topics = going.iter().filter(|row| is_set_up(row)).map(|row| row.mirror_topic_name.clone());
+        output::confirm(&prompt(&name, &not_stopped), yes)?;
+        if !not_stopped.is_empty() {
+            let topics =
+                not_stopped.iter().filter(|row| is_set_up(row)).map(|row| row.mirror_topic_name.clone());
             stop::fail_over(client, &format!("{path}/mirrors"), topics.collect(), STOP_LIMIT)?;
         }
-        // With force also when all have STOPPED: one may have come in between.
+        // Pass `force` even if all topics are STOPPED, because a new mirror topic may have been created in
+        // the meantime.
         let found = client.delete(&format!("{path}?force={failover_mirrors}"))?;
-        say(&format!("Deleted link '{name}'."));
+        print_message(&format!("Deleted link '{name}'."));
         output::show(remote.output, &found, String::new)
     }
 }
 
-/// The others are the node's to judge.
+/// Returns true if the mirror is set up and can be failed over. The node decides what happens to the other
+/// mirrors.
 fn is_set_up(row: &MirrorRow) -> bool {
     !["PENDING_MIRROR", "PENDING_RESTORE", "PENDING_SETUP_FOR_RESTORE"].contains(&row.mirror_status.as_str())
 }
 
-pub fn question(link: &str, going: &[&MirrorRow]) -> String {
-    // Topics that have stopped come back by way of their link: it knows where they did.
-    let way_back = "mirrors that have stopped can't be reversed or restored any more";
-    if going.is_empty() {
-        return format!("Delete link '{link}'? Its {way_back}.");
+pub fn prompt(link: &str, not_stopped: &[&MirrorRow]) -> String {
+    // Failback needs the link, because the link stores the offsets at which its mirror topics stopped.
+    let failback_warning = "stopped mirrors can no longer be reversed or restored";
+    if not_stopped.is_empty() {
+        return format!("Delete link '{link}'? Afterwards, its {failback_warning}.");
     }
-    let ends: Vec<String> = going.iter().map(|row| end_of(row)).collect();
-    format!("Delete link '{link}', and before that {}? This is final: {way_back}.", stop::named(&ends))
+    let actions: Vec<String> = not_stopped.iter().map(|row| planned_action(row)).collect();
+    format!(
+        "Delete link '{link}'? This will first {}. This cannot be undone, and {failback_warning}.",
+        stop::abbreviated_list(&actions)
+    )
 }
 
-fn end_of(row: &MirrorRow) -> String {
+fn planned_action(row: &MirrorRow) -> String {
     match is_set_up(row) {
         true => format!("fail over {}", stop::FAIL_OVER.with_lag(row)),
-        false => format!("forget {}, which isn't set up", row.mirror_topic_name),
+        false => format!("remove {} (not set up yet)", row.mirror_topic_name),
     }
 }

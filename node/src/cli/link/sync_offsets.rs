@@ -1,4 +1,5 @@
-//! `lockstep link sync-offsets`: waits until groups stand at the destination as at the source, and says which don't.
+//! `lockstep link sync-offsets`: waits until the committed offsets at the destination match the source, and
+//! lists those that do not.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
@@ -7,10 +8,11 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use serde_json::json;
 
-use super::{Client, Failure, Remote, Scope, find, output, say, typed};
+use super::{Client, Failure, Remote, Scope, find, output, print_message, typed};
 use crate::api::types::{GroupOffsetRow, GroupOffsets, ResetGroup};
 
-/// Some rounds of the sync: where groups stand at the destination is looked at every ten seconds.
+/// The time to wait. It covers several sync rounds, because the link reads the destination's committed
+/// offsets every ten seconds.
 const LIMIT: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(500);
 
@@ -19,8 +21,8 @@ pub struct SyncOffsets {
     name: String,
     #[command(flatten)]
     scope: Scope,
-    /// Have this group follow the source again, also back, though it went ahead at the destination; it may have no
-    /// members there
+    /// Reset this group's destination offsets to the source's, even if that rewinds them. The group must have
+    /// no members at the destination
     #[arg(long, value_name = "GROUP")]
     reset: Option<String>,
 }
@@ -32,59 +34,60 @@ impl SyncOffsets {
         let offsets = format!("{link}/consumer-offsets");
         if let Some(group) = reset {
             client.post(&format!("{offsets}:reset"), &ResetGroup { consumer_group_id: group.clone() })?;
-            say(&format!("Group '{group}' follows the source again."));
+            print_message(&format!("Reset group '{group}'. Its offsets are synced from the source again."));
         }
         let deadline = Instant::now() + LIMIT;
-        let mut goals = Goals::default();
+        let mut targets = TargetOffsets::default();
         let mut metadata = MetadataWaits::default();
-        let told = loop {
+        let status = loop {
             let mut told: GroupOffsets = typed(&client.get(&offsets)?)?;
             metadata.update(&told.out_of_step);
-            told.out_of_step.retain(|row| !goals.is_reached(row) || metadata.contains(row));
+            told.out_of_step.retain(|row| !targets.is_reached(row) || metadata.contains(row));
             let is_settled = told.errors.is_empty() && told.out_of_step.iter().all(is_ahead);
             if is_settled || Instant::now() >= deadline {
                 break told;
             }
             thread::sleep(POLL);
         };
-        output::show(remote.output, &json!(told), || table(&told.out_of_step))?;
-        outcome(&name, &told)
+        output::show(remote.output, &json!(status), || table(&status.out_of_step))?;
+        outcome(&name, &status)
     }
 }
 
-/// Where groups stood at the source when it was first heard of each: while they read on there, the sync is always a
-/// moment behind.
+/// The first source offset that this command saw for each group and partition. The command waits for these
+/// offsets, because the sync always trails a group that is still consuming at the source.
 #[derive(Default)]
-struct Goals(BTreeMap<Place, i64>);
+struct TargetOffsets(BTreeMap<GroupPartition, i64>);
 
-impl Goals {
+impl TargetOffsets {
     fn is_reached(&mut self, row: &GroupOffsetRow) -> bool {
-        let goal = *self.0.entry(place(row)).or_insert(row.source_offset);
-        let between = goal.min(row.source_offset)..=goal.max(row.source_offset);
+        let target = *self.0.entry(group_partition(row)).or_insert(row.source_offset);
+        let between = target.min(row.source_offset)..=target.max(row.source_offset);
         !is_ahead(row) && row.destination_offset.is_some_and(|offset| between.contains(&offset))
     }
 }
 
-/// A group, a mirror topic and a partition.
-type Place = (String, String, i32);
+/// A consumer group, a mirror topic and a partition.
+type GroupPartition = (String, String, i32);
 
-fn place(row: &GroupOffsetRow) -> Place {
+fn group_partition(row: &GroupOffsetRow) -> GroupPartition {
     (row.consumer_group_id.clone(), row.mirror_topic_name.clone(), row.partition)
 }
 
-/// The positions that had the right offset but other metadata in every answer so far.
+/// The committed offsets that matched the source in offset, but not in metadata, in every response so far.
 #[derive(Default)]
-struct MetadataWaits(Option<BTreeSet<Place>>);
+struct MetadataWaits(Option<BTreeSet<GroupPartition>>);
 
 impl MetadataWaits {
     fn update(&mut self, rows: &[GroupOffsetRow]) {
         let same_offset = rows.iter().filter(|row| row.destination_offset == Some(row.source_offset));
-        let still = same_offset.filter(|row| self.0.is_none() || self.contains(row)).map(place).collect();
+        let still =
+            same_offset.filter(|row| self.0.is_none() || self.contains(row)).map(group_partition).collect();
         self.0 = Some(still);
     }
 
     fn contains(&self, row: &GroupOffsetRow) -> bool {
-        self.0.as_ref().is_some_and(|waits| waits.contains(&place(row)))
+        self.0.as_ref().is_some_and(|waits| waits.contains(&group_partition(row)))
     }
 }
 
@@ -109,29 +112,38 @@ fn table(rows: &[GroupOffsetRow]) -> String {
     output::table(&["GROUP", "MIRROR TOPIC", "PARTITION", "SOURCE", "DESTINATION", "STATE"], cells)
 }
 
-fn outcome(link: &str, told: &GroupOffsets) -> Result<(), Failure> {
-    let GroupOffsets { consumer_groups, out_of_step, more_out_of_step, errors } = told;
+fn outcome(link: &str, status: &GroupOffsets) -> Result<(), Failure> {
+    let GroupOffsets { consumer_groups, out_of_step, more_out_of_step, errors } = status;
     let (ahead, pending): (Vec<_>, Vec<_>) = out_of_step.iter().partition(|row| is_ahead(row));
     if !errors.is_empty() || !pending.is_empty() || *more_out_of_step > 0 {
         let count = pending.len() + more_out_of_step;
         let errors: String = errors.iter().map(|error| format!("; {error}")).collect();
-        let message = format!("positions not as at the source after {} s: {count}{errors}", LIMIT.as_secs());
+        let message = format!(
+            "committed offsets not in sync with the source after {} s: {count}{errors}",
+            LIMIT.as_secs()
+        );
         let hint = format!(
-            "'lockstep link task list {link}' and 'lockstep mirror list --link {link}' say what is in the way"
+            "run 'lockstep link task list {link}' and 'lockstep mirror list --link {link}' to see what \
+             blocks the sync"
         );
         return Err(Failure::new(message).hint(hint));
     }
     if let Some(first) = ahead.first() {
         let group = &first.consumer_group_id;
-        let message = format!("positions ahead of the source, which stay: {}", ahead.len());
+        let message = format!("committed offsets ahead of the source, left unchanged: {}", ahead.len());
         let hint = format!(
-            "'lockstep link sync-offsets {link} --reset {group}' has that group follow the source again"
+            "to rewind a group to the source's offsets, run 'lockstep link sync-offsets {link} --reset \
+             {group}'"
         );
         return Err(Failure::new(message).hint(hint));
     }
-    say(&match consumer_groups {
-        0 => format!("No group that link '{link}' syncs has a position in what it mirrors."),
-        _ => format!("Groups of link '{link}' that stand as at the source: all {consumer_groups}."),
+    print_message(&match consumer_groups {
+        0 => {
+            format!("No consumer group that link '{link}' syncs has committed offsets for its mirror topics.")
+        }
+        _ => format!(
+            "All consumer groups of link '{link}' are in sync with the source ({consumer_groups} in total)."
+        ),
     });
     Ok(())
 }
@@ -152,13 +164,13 @@ mod tests {
     }
 
     #[test]
-    fn a_group_that_reads_on_at_the_source_is_in_step_once_it_stands_where_it_stood_when_asked() {
-        let mut goals = Goals::default();
-        assert!(!goals.is_reached(&row(50, None, "PENDING")));
-        assert!(!goals.is_reached(&row(60, Some(49), "PENDING")));
-        assert!(goals.is_reached(&row(70, Some(55), "PENDING")));
-        assert!(!goals.is_reached(&row(70, Some(90), "PENDING")), "it is to go back");
-        assert!(!goals.is_reached(&row(70, Some(60), "AHEAD")));
+    fn active_group_is_in_sync_once_it_reaches_its_first_observed_offset() {
+        let mut targets = TargetOffsets::default();
+        assert!(!targets.is_reached(&row(50, None, "PENDING")));
+        assert!(!targets.is_reached(&row(60, Some(49), "PENDING")));
+        assert!(targets.is_reached(&row(70, Some(55), "PENDING")));
+        assert!(!targets.is_reached(&row(70, Some(90), "PENDING")), "the offset must be rewound");
+        assert!(!targets.is_reached(&row(70, Some(60), "AHEAD")));
     }
 
     #[test]
@@ -173,22 +185,22 @@ mod tests {
     }
 
     #[test]
-    fn what_is_out_of_step_is_a_failure_with_the_way_out() {
-        let told = |rows: &[GroupOffsetRow], errors: &[&str]| {
+    fn out_of_sync_offsets_fail_with_a_hint() {
+        let failure_of = |rows: &[GroupOffsetRow], errors: &[&str]| {
             let errors = errors.iter().map(|error| (*error).to_owned()).collect();
-            let told =
+            let status =
                 GroupOffsets { consumer_groups: 2, out_of_step: rows.to_vec(), more_out_of_step: 0, errors };
-            outcome("l", &told).err().map(|failure| (failure.message, failure.hint.unwrap_or_default()))
+            outcome("l", &status).err().map(|failure| (failure.message, failure.hint.unwrap_or_default()))
         };
-        assert_eq!(told(&[], &[]), None);
-        let (message, hint) = told(&[row(5, Some(9), "AHEAD")], &[]).expect("ahead");
+        assert_eq!(failure_of(&[], &[]), None);
+        let (message, hint) = failure_of(&[row(5, Some(9), "AHEAD")], &[]).expect("ahead");
         assert!(
-            message.starts_with("positions ahead")
+            message.starts_with("committed offsets ahead")
                 && message.ends_with(": 1")
                 && hint.contains("l --reset app'"),
             "{message}; {hint}"
         );
-        let (message, hint) = told(&[row(5, None, "PENDING")], &["the source: away"]).expect("pending");
+        let (message, hint) = failure_of(&[row(5, None, "PENDING")], &["the source: away"]).expect("pending");
         assert!(
             message.ends_with("30 s: 1; the source: away") && hint.contains("task list l'"),
             "{message}; {hint}"

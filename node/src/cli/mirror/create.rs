@@ -1,41 +1,43 @@
-//! `lockstep mirror create`: what it would take, and that.
+//! `lockstep mirror create`: previews the plan for a new mirror topic, and creates the topic.
 
 use std::time::Duration;
 
 use clap::Args;
 
-use super::OfLink;
+use super::LinkArgs;
 use crate::api::types::{CreateMirror, MirrorPlanBody, PlannedAdoption};
 use crate::cli::client::{Client, typed};
 use crate::cli::failure::Failure;
-use crate::cli::output::{self, say};
+use crate::cli::output::{self, print_message};
 use crate::cli::{Remote, configs};
 
-/// Offsets that are filled before the first record is mirrored: minutes of a destination's time.
-const ASKS_ABOVE: i64 = 1_000_000_000;
+/// The command asks for confirmation if more offsets than this must be filled before the first record is
+/// mirrored. Filling that many takes the destination minutes.
+const CONFIRM_FILL_ABOVE: i64 = 1_000_000_000;
 
 #[derive(Debug, Args)]
 pub struct Create {
-    /// The topic; its mirror is called the same, behind the link's cluster.link.prefix
+    /// Topic to mirror. The mirror topic gets the same name, prefixed with the link's cluster.link.prefix
     topic: String,
     #[command(flatten)]
-    of: OfLink,
-    /// The source's name for it, when it is another; TOPIC is then the mirror's whole name
+    of: LinkArgs,
+    /// Name of the source topic, if it differs. The TOPIC argument is then the full name of the mirror topic
     #[arg(long, value_name = "TOPIC")]
     source_topic: Option<String>,
-    /// Replicas at the destination; its default when left out
+    /// Replication factor of the mirror topic (default: the destination's default)
     #[arg(long, value_name = "N")]
     replication_factor: Option<i16>,
-    /// Topic keys on top of the synced ones, retention in place of the source's, and mirror.start.offset.spec: k=v,… or a properties file; may be repeated
+    /// Additional topic configs, retention overrides and mirror.start.offset.spec: key=value pairs or a
+    /// properties file (repeatable)
     #[arg(long, value_name = "K=V,…|FILE")]
     config: Vec<String>,
-    /// Take a topic that is at the destination with records, once they are all found to be the source's
+    /// Adopt an existing destination topic that has records, after verifying that they match the source
     #[arg(long)]
     adopt: bool,
-    /// Only show what would be done
+    /// Show the plan without creating the mirror topic
     #[arg(long)]
     dry_run: bool,
-    /// Don't ask, however many offsets are to be filled first, or can't be compared
+    /// Skip the confirmation prompts about a long offset fill and about offsets that cannot be compared
     #[arg(long)]
     yes: bool,
 }
@@ -58,27 +60,37 @@ impl Create {
             if self.dry_run {
                 return output::show(remote.output, &planned, || show_plan(&plan));
             }
-            if plan.offsets_to_fill > ASKS_ABOVE {
-                output::confirm(&format!("Offsets to fill first: {}. Mirror it?", to_fill(&plan)), self.yes)?;
+            if plan.offsets_to_fill > CONFIRM_FILL_ABOVE {
+                output::confirm(
+                    &format!(
+                        "Offsets to fill before mirroring starts: {}. Create the mirror topic?",
+                        to_fill(&plan)
+                    ),
+                    self.yes,
+                )?;
             }
             for config in &plan.configs_left_out {
-                say(&format!("Config left out: {}", config.message));
+                print_message(&format!("Config left out: {}", config.message));
             }
             adoption = plan.adoption;
         }
-        if let Some(in_part) = adoption.filter(|a| a.offsets_unproven > 0 || a.offsets_missing > 0) {
-            output::confirm(&format!("Offsets to compare: {}. Adopt it?", to_compare(in_part)), self.yes)?;
+        if let Some(partial) = adoption.filter(|a| a.offsets_unproven > 0 || a.offsets_missing > 0) {
+            output::confirm(
+                &format!("Offsets to compare: {}. Adopt the topic?", to_compare(partial)),
+                self.yes,
+            )?;
         }
-        let made = client.post(&path(false), &body)?;
-        let name = made["mirror_topic_name"].as_str().unwrap_or(&self.topic);
-        say(&format!("Created mirror topic '{name}' on link '{}'.", self.of.link));
+        let created = client.post(&path(false), &body)?;
+        let name = created["mirror_topic_name"].as_str().unwrap_or(&self.topic);
+        print_message(&format!("Created mirror topic '{name}' on link '{}'.", self.of.link));
         if let Some(adoption) = adoption {
-            say(&format!(
-                "Offsets to compare first: {}. 'lockstep mirror describe' shows what comes of it.",
+            print_message(&format!(
+                "Offsets to compare before mirroring starts: {}. Run 'lockstep mirror describe' to see the \
+                 result.",
                 to_compare(adoption)
             ));
         }
-        output::show(remote.output, &made, String::new)
+        output::show(remote.output, &created, String::new)
     }
 }
 
@@ -88,11 +100,14 @@ fn show_plan(plan: &MirrorPlanBody) -> String {
             format!("{} on {} (to be adopted)", plan.mirror_topic_name, plan.destination_cluster)
         }
         true => {
-            format!("{} on {} (there already and empty)", plan.mirror_topic_name, plan.destination_cluster)
+            format!(
+                "{} on {} (already exists and is empty)",
+                plan.mirror_topic_name, plan.destination_cluster
+            )
         }
         false => format!("{} on {}", plan.mirror_topic_name, plan.destination_cluster),
     };
-    let replicas = if plan.adopts_existing { "as it is" } else { "the destination's default" };
+    let replicas = if plan.adopts_existing { "unchanged" } else { "the destination's default" };
     let mut fields = vec![
         ("Source topic", plan.source_topic_name.clone()),
         ("Mirror topic", destination),
@@ -103,12 +118,13 @@ fn show_plan(plan: &MirrorPlanBody) -> String {
     ];
     fields.extend(plan.adoption.map(|adoption| ("Offsets to compare", to_compare(adoption))));
     if plan.holes_seconds_max > 0 {
-        let takes = humantime::format_duration(Duration::from_secs(plan.holes_seconds_max));
-        let told = format!(
-            "of these aren't known yet; at most {takes} more, if every other one is and no clients write to the destination: let \
-             delete.retention.ms at the source be longer than it takes, or deletions are missed; gap.fill=record is quicker"
+        let duration = humantime::format_duration(Duration::from_secs(plan.holes_seconds_max));
+        let text = format!(
+            "unknown until mirrored. Filling them adds at most {duration}, if every second offset is a gap \
+             and no clients write to the destination. Set delete.retention.ms at the source higher than the \
+             time that mirroring takes, or tombstones will be missed. gap.fill=record is faster."
         );
-        fields.push(("Offsets without a record", told));
+        fields.push(("Offsets without a record", text));
     }
     fields.extend(plan.configs.iter().map(|c| ("Config", format!("{}={}", c.name, c.value))));
     fields.extend(plan.configs_left_out.iter().map(|config| config.line()));
@@ -116,20 +132,21 @@ fn show_plan(plan: &MirrorPlanBody) -> String {
 }
 
 fn to_compare(adoption: PlannedAdoption) -> String {
-    let mut told = adoption.offsets_to_compare.to_string();
+    let mut text = adoption.offsets_to_compare.to_string();
     if adoption.offsets_unproven > 0 {
-        told += &format!(
-            "; {} before them are deleted at the source: unproven, and lost here too once the topic has the source's retention",
+        text += &format!(
+            "; {} earlier offsets were deleted at the source and cannot be verified, and the mirror will \
+             delete them too once it has the source's retention",
             adoption.offsets_unproven
         );
     }
     if adoption.offsets_missing > 0 {
-        told += &format!(
-            "; {} before them are only at the source, and are never mirrored",
+        text += &format!(
+            "; {} earlier offsets exist only at the source and will never be mirrored",
             adoption.offsets_missing
         );
     }
-    told
+    text
 }
 
 fn to_fill(plan: &MirrorPlanBody) -> String {

@@ -1,18 +1,18 @@
-//! `lockstep mirror state-transition-error`: what went wrong with a mirror topic, and when.
+//! `lockstep mirror state-transition-error`: shows the error history of a mirror topic.
 
 use clap::Subcommand;
 
-use super::{Client, Failure, MirrorRow, OfLink, Remote, output, typed};
+use super::{Client, Failure, LinkArgs, MirrorRow, Remote, output, typed};
 use crate::api::types::TransitionErrorRow;
 
 #[derive(Debug, Subcommand)]
 pub enum Verb {
-    /// List its remembered failures and what couldn't be put right when it stopped, newest first
+    /// List a mirror topic's recorded failures and the problems left unresolved by its stop, newest first
     #[command(after_help = "Example:\n  lockstep mirror state-transition-error list orders --link east-west")]
     List {
         topic: String,
         #[command(flatten)]
-        of: OfLink,
+        of: LinkArgs,
     },
 }
 

@@ -22,8 +22,8 @@ pub fn keyless_records(rows: &[KeylessRecordsRow]) -> Option<(&'static str, Stri
     })?;
     let total: u64 = rows.iter().map(|row| row.count).sum();
     let text = format!(
-        "{total} records without a key, which a compacted topic refuses ({counts}). The source's log cleaner removes \
-         them too."
+        "{total} records without a key, which a compacted topic rejects ({counts}). The source's log \
+         cleaner removes them too."
     );
     Some(("Left out", text))
 }

@@ -1,5 +1,6 @@
-//! `lockstep mirror promote`, `failover`, `reverse-and-…`: what can't be taken back, so it is shown and asked
-//! first, and waited for when that is wanted. Deleting a link with its mirrors is made of the same.
+//! `lockstep mirror promote`, `failover`, `reverse-and-start` and `reverse-and-pause`. These operations
+//! cannot be undone, so each command shows their effect and asks for confirmation. With `--wait`, it then
+//! polls until they finish. `lockstep link delete --failover-mirrors` uses this module too.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -8,192 +9,216 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use serde_json::{Value, json};
 
-use super::shown::{last_known_lag, total_lag};
-use super::{Client, Failure, MirrorRow, Remote, Several, escaped, output, say, typed};
+use super::display::{last_known_lag, total_lag};
+use super::{Client, Failure, MirrorRow, Remote, TopicSelection, escaped, output, print_message, typed};
 use crate::api::error::IN_DOUBT;
 use crate::api::types::{AlterMirrorRow, AlterMirrors};
 use crate::cli::client::typed_all;
-use crate::cli::output::known;
+use crate::cli::output::or_unknown;
 
 const POLL: Duration = Duration::from_millis(500);
 
-/// As many as the API takes at once.
+/// The maximum number of topics that the API accepts in one request.
 const TOPICS_MAX: usize = 1_000;
 
-/// More topics than these are looked at with all others of their link.
+/// For more topics than this, the command lists all mirror topics of the link instead of fetching each one.
 const ONE_BY_ONE_MAX: usize = 3;
 
-/// At most this many topics are named in a question.
+/// A confirmation prompt names at most this many topics.
 const NAMED_MAX: usize = 20;
 
 #[derive(Debug, Args)]
 pub struct Stop {
     #[command(flatten)]
-    pub several: Several,
-    /// Wait until they have STOPPED, or changed places with their sources, for so long at most
+    pub several: TopicSelection,
+    /// Wait until the topics are STOPPED or reversed (60s if no time is given)
     #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "60s", value_parser = humantime::parse_duration)]
     wait: Option<Duration>,
-    /// Don't ask; required without a terminal
+    /// Skip the confirmation prompt (required without a terminal)
     #[arg(long)]
     yes: bool,
 }
 
-/// The words of one of them.
-pub struct Kind {
+/// The API action and the user-facing texts of one kind of stop.
+pub struct StopAction {
     action: &'static str,
-    question: &'static str,
-    would: &'static str,
-    begun: &'static str,
-    /// What a lag means for it.
+    prompt_verb: &'static str,
+    dry_run_verb: &'static str,
+    progress_verb: &'static str,
+    /// The text after "N offsets" that explains what happens to the lag.
     lag: &'static str,
-    /// What whoever is asked must know.
+    /// The warning at the end of the confirmation prompt.
     warning: &'static str,
 }
 
-pub const PROMOTE: Kind = Kind {
+pub const PROMOTE: StopAction = StopAction {
     action: "promote",
-    question: "Promote",
-    would: "Would promote",
-    begun: "Promotes",
+    prompt_verb: "Promote",
+    dry_run_verb: "Would promote",
+    progress_verb: "Promoting",
     lag: "to catch up",
-    warning: "This is final.",
+    warning: "This cannot be undone.",
 };
 
-pub const FAIL_OVER: Kind = Kind {
+pub const FAIL_OVER: StopAction = StopAction {
     action: "failover",
-    question: "Fail over",
-    would: "Would fail over",
-    begun: "Fails over",
-    lag: "to lose",
-    warning: "This is final.",
+    prompt_verb: "Fail over",
+    dry_run_verb: "Would fail over",
+    progress_verb: "Failing over",
+    lag: "will be lost",
+    warning: "This cannot be undone.",
 };
 
-pub const REVERSE_AND_START: Kind = Kind {
+pub const REVERSE_AND_START: StopAction = StopAction {
     action: "reverse-and-start-mirror",
-    question: "Reverse",
-    would: "Would reverse",
-    begun: "Reverses",
+    prompt_verb: "Reverse",
+    dry_run_verb: "Would reverse",
+    progress_verb: "Reversing",
     lag: "to catch up",
-    warning: "Nobody may write to their sources from then on.",
+    warning: "Producers must no longer write to the source topics.",
 };
 
-pub const REVERSE_AND_PAUSE: Kind = Kind { action: "reverse-and-pause-mirror", ..REVERSE_AND_START };
+pub const REVERSE_AND_PAUSE: StopAction =
+    StopAction { action: "reverse-and-pause-mirror", ..REVERSE_AND_START };
 
 impl Stop {
-    /// `query`: what it has beside `validate_only`.
-    pub fn run(self, remote: &Remote, client: &Client, kind: &Kind, query: &str) -> Result<(), Failure> {
+    /// Previews the stop, asks for confirmation and starts the stop. `query` holds the query parameters other
+    /// than `validate_only`.
+    pub fn run(
+        self,
+        remote: &Remote,
+        client: &Client,
+        kind: &StopAction,
+        query: &str,
+    ) -> Result<(), Failure> {
         let Self { several, wait, yes } = self;
         let path = several.of.path(client)?;
-        let ask = |validate_only: bool, body: &AlterMirrors| -> Result<_, Failure> {
-            let answer =
+        let send = |validate_only: bool, body: &AlterMirrors| -> Result<_, Failure> {
+            let response =
                 client.post(&format!("{path}:{}?validate_only={validate_only}{query}", kind.action), body)?;
-            let rows: Vec<AlterMirrorRow> = typed(&answer["data"])?;
-            Ok((answer, rows))
+            let rows: Vec<AlterMirrorRow> = typed(&response["data"])?;
+            Ok((response, rows))
         };
-        let (answer, rows) = ask(true, &several.body())?;
+        let (answer, rows) = send(true, &several.body())?;
         several.require_match(remote, &rows)?;
-        let mut refused = say_refused(&rows);
+        let mut rejected = print_rejected(&rows);
         let total = rows.len();
         let topics: Vec<String> = rows
             .into_iter()
             .filter(|row| row.error_code.is_none())
             .map(|row| row.mirror_topic_name)
             .collect();
-        let shown = with_lags(client, &path, &topics, kind);
+        let descriptions = with_lags(client, &path, &topics, kind);
         if several.dry_run {
-            shown.values().for_each(|topic| say(&format!("{} {topic}.", kind.would)));
+            descriptions.values().for_each(|topic| print_message(&format!("{} {topic}.", kind.dry_run_verb)));
             output::show(remote.output, &answer["data"], String::new)?;
         } else if !topics.is_empty() {
-            output::confirm(&question(kind, &several.of.link, &shown), yes)?;
-            // By name: a pattern might match what wasn't there when it was shown.
-            let answer = in_parts(&topics, |body| ask(false, body).map(|(answer, _)| answer))?;
+            output::confirm(&prompt(kind, &several.of.link, &descriptions), yes)?;
+            // Send the names, because the pattern might now match topics that the user did not confirm.
+            let answer = send_in_batches(&topics, |body| send(false, body).map(|(answer, _)| answer))?;
             let rows: Vec<AlterMirrorRow> = typed_all(&answer)?;
-            refused += say_refused(&rows);
-            let begun = begun(rows);
-            let shown = |topic| shown.get(topic).unwrap_or(topic);
-            begun.keys().for_each(|topic| say(&format!("{} {}.", kind.begun, shown(topic))));
+            rejected += print_rejected(&rows);
+            let started = started_stops(rows);
+            let shown = |topic| descriptions.get(topic).unwrap_or(topic);
+            started
+                .keys()
+                .for_each(|topic| print_message(&format!("{} {}.", kind.progress_verb, shown(topic))));
             output::show(remote.output, &Value::Array(answer), String::new)?;
             if let Some(limit) = wait {
-                wait_for(client, &path, &begun, limit)?;
+                wait_for(client, &path, &started, limit)?;
             }
         }
-        match refused {
+        match rejected {
             0 => Ok(()),
-            _ => Err(Failure::new(format!("{refused} of {total} mirror topics failed"))),
+            _ => Err(Failure::new(format!("{rejected} of {total} mirror topics failed"))),
         }
     }
 }
 
-pub fn say_refused(rows: &[AlterMirrorRow]) -> usize {
-    let refused = rows.iter().filter_map(|row| Some((&row.mirror_topic_name, row.error_message.as_ref()?)));
-    refused.map(|(topic, message)| say(&format!("error: '{topic}': {message}"))).count()
+pub fn print_rejected(rows: &[AlterMirrorRow]) -> usize {
+    let rejected = rows.iter().filter_map(|row| Some((&row.mirror_topic_name, row.error_message.as_ref()?)));
+    rejected.map(|(topic, message)| print_message(&format!("error: '{topic}': {message}"))).count()
 }
 
-impl Kind {
+impl StopAction {
     pub fn with_lag(&self, row: &MirrorRow) -> String {
         let (topic, lags) = (&row.mirror_topic_name, &row.mirror_lags);
         match (total_lag(lags), last_known_lag(lags)) {
             (None, Some((lag, at))) => {
                 format!(
-                    "{topic} (unknown offsets {}; {lag} when the source answered last, at {at})",
+                    "{topic} (an unknown number of offsets {}; the last known lag was {lag} at {at})",
                     self.lag
                 )
             }
-            (lag, _) => format!("{topic} ({} offsets {})", known(lag), self.lag),
+            (lag, _) => format!("{topic} ({} offsets {})", or_unknown(lag), self.lag),
         }
     }
 }
 
-/// Fails mirror topics over and waits until they have STOPPED. What is refused is left to the caller.
+/// Fails over mirror topics and waits until they are STOPPED. Topics that the node rejects are left for the
+/// caller to handle.
 pub fn fail_over(
     client: &Client,
     mirrors: &str,
     topics: Vec<String>,
     limit: Duration,
 ) -> Result<(), Failure> {
-    let answer = in_parts(&topics, |body| client.post(&format!("{mirrors}:{}", FAIL_OVER.action), body))?;
-    wait_for(client, mirrors, &begun(typed_all(&answer)?), limit)
+    let response =
+        send_in_batches(&topics, |body| client.post(&format!("{mirrors}:{}", FAIL_OVER.action), body))?;
+    wait_for(client, mirrors, &started_stops(typed_all(&response)?), limit)
 }
 
-/// Topics that weren't refused; with each that is reversed or restored, the path of the mirror that its source becomes.
-pub type Begun = BTreeMap<String, Option<String>>;
+/// The topics whose stop was accepted. For a reversal or a restore, the value is the API path of the mirror
+/// that the source topic becomes.
+pub type StartedStops = BTreeMap<String, Option<String>>;
 
-pub fn begun(rows: Vec<AlterMirrorRow>) -> Begun {
-    let taken = rows.into_iter().filter(|row| row.error_code.is_none());
-    taken.map(|row| (row.mirror_topic_name, row.reversed_mirror)).collect()
+pub fn started_stops(rows: Vec<AlterMirrorRow>) -> StartedStops {
+    let accepted = rows.into_iter().filter(|row| row.error_code.is_none());
+    accepted.map(|row| (row.mirror_topic_name, row.reversed_mirror)).collect()
 }
 
-/// Asks for as many topics at a time as the API takes; the rows of all answers. Once something was done, what isn't answered is
-/// a row of each topic that it was about: what was done is told all the same.
-pub fn in_parts(
+/// Sends the topics in batches of the size that the API accepts, and returns the rows of all responses.
+///
+/// If a request fails after an earlier one has succeeded, each topic of the failed batch gets an error row.
+/// The caller can then still report the changes that were applied.
+pub fn send_in_batches(
     topics: &[String],
-    ask: impl Fn(&AlterMirrors) -> Result<Value, Failure>,
+    send: impl Fn(&AlterMirrors) -> Result<Value, Failure>,
 ) -> Result<Vec<Value>, Failure> {
     let mut rows = Vec::new();
-    for some in topics.chunks(TOPICS_MAX) {
-        let body = AlterMirrors { mirror_topic_names: Some(some.to_vec()), mirror_topic_name_pattern: None };
-        match ask(&body) {
-            Ok(mut answer) => {
-                rows.extend(answer["data"].as_array_mut().map(std::mem::take).into_iter().flatten())
+    for batch in topics.chunks(TOPICS_MAX) {
+        let body = AlterMirrors { mirror_topic_names: Some(batch.to_vec()), mirror_topic_name_pattern: None };
+        match send(&body) {
+            Ok(mut response) => {
+                rows.extend(response["data"].as_array_mut().map(std::mem::take).into_iter().flatten())
             }
             Err(why) if rows.is_empty() => return Err(why),
             Err(why) => {
-                let code = if why.passes { 503 } else { IN_DOUBT };
+                let code = if why.is_transient { 503 } else { IN_DOUBT };
                 let row = |topic| json!({"mirror_topic_name": topic, "error_code": code, "error_message": why.message});
-                rows.extend(some.iter().map(row));
+                rows.extend(batch.iter().map(row));
             }
         }
     }
     Ok(rows)
 }
 
-/// Each with its lag, as long as a node answers.
-fn with_lags(client: &Client, mirrors: &str, topics: &[String], kind: &Kind) -> BTreeMap<String, String> {
+/// Returns a description of each topic, which includes its lag if a node responds.
+fn with_lags(
+    client: &Client,
+    mirrors: &str,
+    topics: &[String],
+    kind: &StopAction,
+) -> BTreeMap<String, String> {
     let one_by_one = || {
-        let found = topics.iter().map(|topic| look(client, mirrors, topic));
-        found.take_while(|found| !matches!(found, Err(Failure { passes: true, .. }))).flatten().collect()
+        let found = topics.iter().map(|topic| get_mirror(client, mirrors, topic));
+        found
+            .take_while(|found| !matches!(found, Err(Failure { is_transient: true, .. })))
+            .flatten()
+            .collect()
     };
-    // A node that is gone is waited for a second at each question: nobody who has lost a region has time for a thousand.
+    // Each request waits one second for a node that is down. A thousand requests would take too long during a
+    // regional outage.
     let rows = match topics.len() > ONE_BY_ONE_MAX {
         true => client.list(mirrors).and_then(|rows| typed_all(&rows)).unwrap_or_default(),
         false => one_by_one(),
@@ -202,121 +227,131 @@ fn with_lags(client: &Client, mirrors: &str, topics: &[String], kind: &Kind) -> 
         rows.into_iter().map(|row: MirrorRow| (row.mirror_topic_name.clone(), row)).collect();
     let with_lag = |topic: &String| match rows.remove(topic) {
         Some(row) => kind.with_lag(&row),
-        None => format!("{topic} (it can't be looked at now)"),
+        None => format!("{topic} (lag currently unavailable)"),
     };
     topics.iter().cloned().zip(topics.iter().map(with_lag)).collect()
 }
 
-fn look(client: &Client, mirrors: &str, topic: &str) -> Result<MirrorRow, Failure> {
+fn get_mirror(client: &Client, mirrors: &str, topic: &str) -> Result<MirrorRow, Failure> {
     typed(&client.get(&format!("{mirrors}/{}", escaped(topic)))?)
 }
 
-fn question(kind: &Kind, link: &str, shown: &BTreeMap<String, String>) -> String {
-    let shown: Vec<String> = shown.values().cloned().collect();
-    format!("{} {} of link '{link}'? {}", kind.question, named(&shown), kind.warning)
+fn prompt(kind: &StopAction, link: &str, descriptions: &BTreeMap<String, String>) -> String {
+    let shown: Vec<String> = descriptions.values().cloned().collect();
+    format!("{} {} of link '{link}'? {}", kind.prompt_verb, abbreviated_list(&shown), kind.warning)
 }
 
-/// The first of them by name, the others by number.
-pub fn named(shown: &[String]) -> String {
-    let named: Vec<&str> = shown.iter().take(NAMED_MAX).map(String::as_str).collect();
-    let more = match shown.len().checked_sub(NAMED_MAX) {
+/// Joins the first `NAMED_MAX` items and appends the number of the remaining ones.
+pub fn abbreviated_list(descriptions: &[String]) -> String {
+    let named: Vec<&str> = descriptions.iter().take(NAMED_MAX).map(String::as_str).collect();
+    let more = match descriptions.len().checked_sub(NAMED_MAX) {
         None | Some(0) => String::new(),
         Some(more) => format!(" and {more} more"),
     };
     format!("{}{more}", named.join(", "))
 }
 
-/// Polls until all have STOPPED, telling what each waits for as that changes.
-pub fn wait_for(client: &Client, mirrors: &str, begun: &Begun, limit: Duration) -> Result<(), Failure> {
+/// Polls until every topic is STOPPED or reversed. Prints what a topic is waiting for whenever that changes.
+pub fn wait_for(
+    client: &Client,
+    mirrors: &str,
+    started: &StartedStops,
+    limit: Duration,
+) -> Result<(), Failure> {
     let deadline = Instant::now() + limit;
     let mut waiting: BTreeMap<String, String> =
-        begun.keys().map(|topic| (topic.clone(), "not looked at yet".to_owned())).collect();
-    let mut last_silence = None;
-    let mut given_up = Vec::new();
+        started.keys().map(|topic| (topic.clone(), "not checked yet".to_owned())).collect();
+    let mut last_outage = None;
+    let mut failures = Vec::new();
     loop {
-        let mut left = BTreeMap::new();
-        let mut silence = None;
-        // The others go on.
-        let mut give_up = |message: String| {
-            say(&format!("error: {message}"));
-            given_up.push(message);
+        let mut remaining = BTreeMap::new();
+        let mut outage = None;
+        // One failed topic does not end the wait for the others.
+        let mut fail = |message: String| {
+            print_message(&format!("error: {message}"));
+            failures.push(message);
         };
-        for (topic, told) in waiting {
-            if silence.is_some() {
-                left.insert(topic, told);
+        for (topic, previous) in waiting {
+            if outage.is_some() {
+                remaining.insert(topic, previous);
                 continue;
             }
-            let stopping = look(client, mirrors, &topic).map(Stopping::of);
-            let stopping = match &begun[&topic] {
+            let progress = get_mirror(client, mirrors, &topic).map(StopProgress::from_row);
+            let stopping = match &started[&topic] {
                 Some(reversed) => {
-                    Stopping::reversed(&topic, stopping, client.get(reversed).and_then(|row| typed(&row)))
+                    StopProgress::reversed(&topic, progress, client.get(reversed).and_then(|row| typed(&row)))
                 }
-                None => stopping,
+                None => progress,
             };
             match stopping {
-                Ok(Stopping::Done(fate)) => say(&format!("'{topic}' {fate}.")),
-                Ok(Stopping::WaitsFor(now)) => {
-                    if now != told {
-                        say(&format!("'{topic}' waits for {now}"));
+                Ok(StopProgress::Done(summary)) => print_message(&format!("'{topic}' {summary}.")),
+                Ok(StopProgress::Waiting(now)) => {
+                    if now != previous {
+                        print_message(&format!("'{topic}' is waiting for {now}"));
                     }
-                    left.insert(topic, now);
+                    remaining.insert(topic, now);
                 }
-                Ok(Stopping::Never(why)) => give_up(why),
-                // A node that restarts is back soon, and the stops go on without it.
-                Err(why) if why.passes => {
-                    silence = Some(why.message);
-                    left.insert(topic, told);
+                Ok(StopProgress::Failed(why)) => fail(why),
+                // Keep polling. A restarting node returns soon, and the stops continue without it.
+                Err(why) if why.is_transient => {
+                    outage = Some(why.message);
+                    remaining.insert(topic, previous);
                 }
-                Err(why) => give_up(format!("'{topic}': {}", why.message)),
+                Err(why) => fail(format!("'{topic}': {}", why.message)),
             }
         }
-        waiting = left;
-        if let Some(why) = silence.filter(|why| last_silence.as_ref() != Some(why)) {
-            say(&format!("can't look for now: {why}"));
-            last_silence = Some(why);
+        waiting = remaining;
+        if let Some(why) = outage.filter(|why| last_outage.as_ref() != Some(why)) {
+            print_message(&format!("cannot check the progress, retrying: {why}"));
+            last_outage = Some(why);
         }
         if waiting.is_empty() {
-            return match given_up.is_empty() {
+            return match failures.is_empty() {
                 true => Ok(()),
-                false => Err(Failure::new(given_up.join("; "))),
+                false => Err(Failure::new(failures.join("; "))),
             };
         }
         if Instant::now() >= deadline {
-            let goal = if begun.values().any(Option::is_some) { "mirrored the other way" } else { "STOPPED" };
-            return Err(not_yet(goal, &waiting, limit));
+            let goal = if started.values().any(Option::is_some) {
+                "mirrored in the reverse direction"
+            } else {
+                "STOPPED"
+            };
+            return Err(timeout_failure(goal, &waiting, limit));
         }
         thread::sleep(POLL);
     }
 }
 
-/// How far the stop of a mirror topic is.
-enum Stopping {
-    /// With what became of its last records.
+/// The progress of a mirror topic's stop.
+enum StopProgress {
+    /// The stop has finished. The text describes what happened to the topic's last records.
     Done(String),
-    WaitsFor(String),
-    /// It is in another state, and why.
-    Never(String),
+    Waiting(String),
+    /// The topic is in a state from which the stop cannot finish. The text gives the reason.
+    Failed(String),
 }
 
-impl Stopping {
-    fn of(row: MirrorRow) -> Self {
+impl StopProgress {
+    fn from_row(row: MirrorRow) -> Self {
         match row.mirror_status.as_str() {
-            "STOPPED" => Self::Done(format!("has STOPPED; {}", fate(&row))),
+            "STOPPED" => Self::Done(format!("is STOPPED; {}", stop_summary(&row))),
             "PENDING_STOPPED" => {
-                let unknown = || "its owner, which hasn't told for what".to_owned();
-                Self::WaitsFor(row.waiting_for.unwrap_or_else(unknown))
+                let unknown = || "its owner node, which has not reported a reason".to_owned();
+                Self::Waiting(row.waiting_for.unwrap_or_else(unknown))
             }
             other => {
                 let why = row.mirror_topic_error_message.map(|why| format!(": {why}")).unwrap_or_default();
-                Self::Never(format!(
-                    "mirror topic '{}' is {other} and won't stop{why}",
+                Self::Failed(format!(
+                    "mirror topic '{}' is {other} and will not stop{why}",
                     row.mirror_topic_name
                 ))
             }
         }
     }
 
-    /// By the mirror that its source is to become, looked at later: that is there from the moment on that this one has stopped.
+    /// Returns the progress of a reversal. `new` is the mirror that the source topic becomes. It must be
+    /// fetched after `own`, because it exists from the moment that the old mirror has stopped.
     fn reversed(
         topic: &str,
         own: Result<Self, Failure>,
@@ -324,48 +359,54 @@ impl Stopping {
     ) -> Result<Self, Failure> {
         let new = match (new, own) {
             (Ok(new), _) => new,
-            (Err(why), _) if why.passes => return Err(why),
-            (Err(_), Ok(Self::Done(fate))) => {
-                return Ok(Self::Never(format!("'{topic}' isn't reversed: it {fate}")));
+            (Err(why), _) if why.is_transient => return Err(why),
+            (Err(_), Ok(Self::Done(summary))) => {
+                return Ok(Self::Failed(format!("'{topic}' was not reversed: it {summary}")));
             }
             (Err(_), own) => return own,
         };
         let name = format!("'{}' on {}", new.mirror_topic_name, new.destination_cluster);
         Ok(match new.mirror_status.as_str() {
-            "ACTIVE" | "PAUSED" => Self::Done(with_remarks(
-                format!("is the source now, and {name} its mirror: {}", new.mirror_status),
+            "ACTIVE" | "PAUSED" => Self::Done(with_transition_errors(
+                format!("is now the source, and its mirror {name} is {}", new.mirror_status),
                 &new,
             )),
             "FAILED" => {
                 let why = new.mirror_topic_error_message.unwrap_or_default();
-                Self::Never(format!("'{topic}' has STOPPED, but its mirror {name} is FAILED: {why}"))
+                Self::Failed(format!("'{topic}' is STOPPED, but its new mirror {name} is FAILED: {why}"))
             }
-            _ => Self::WaitsFor(format!(
-                "{name} to be its mirror: {}",
+            _ => Self::Waiting(format!(
+                "{name} to become its mirror: {}",
                 new.waiting_for.unwrap_or(new.mirror_status)
             )),
         })
     }
 }
 
-fn not_yet(goal: &str, waiting: &BTreeMap<String, String>, limit: Duration) -> Failure {
+fn timeout_failure(goal: &str, waiting: &BTreeMap<String, String>, limit: Duration) -> Failure {
     let named: Vec<String> = waiting.iter().map(|(topic, what)| format!("'{topic}' ({what})")).collect();
-    Failure::new(format!("not {goal} within {limit:?}; they go on by themselves: {}", named.join(", ")))
+    Failure::new(format!(
+        "not {goal} within {limit:?}: {}. The operation continues in the background",
+        named.join(", ")
+    ))
 }
 
-/// Returns what a STOPPED topic holds, with the problems that its stop met.
-pub(super) fn fate(row: &MirrorRow) -> String {
+/// Describes which records a STOPPED topic has, and any problems that occurred during its stop.
+pub(super) fn stop_summary(row: &MirrorRow) -> String {
     let lost = match (&row.stop_result, total_lag(&row.mirror_lags)) {
         (Some(result), _) => result.summary.clone(),
         // A node of an older version reports only the lag.
-        (None, Some(lost)) => format!("{lost} offsets at the end of the source are not in it"),
-        (None, None) => "the source didn't answer: what it had beyond isn't known".to_owned(),
+        (None, Some(lost)) => format!("the last {lost} offsets of the source were not mirrored"),
+        (None, None) => {
+            "the source did not respond, so the number of records that were not mirrored is unknown"
+                .to_owned()
+        }
     };
-    with_remarks(lost, row)
+    with_transition_errors(lost, row)
 }
 
-fn with_remarks(told: String, row: &MirrorRow) -> String {
+fn with_transition_errors(summary: String, row: &MirrorRow) -> String {
     row.mirror_state_transition_errors
         .iter()
-        .fold(told, |told, error| format!("{told}; {}", error.error_message))
+        .fold(summary, |told, error| format!("{told}; {}", error.error_message))
 }

@@ -1,26 +1,26 @@
-//! A report as people read it, and the verdict as words and exit code.
+//! Formats a verification report for the terminal, and turns its result into a message and an exit code.
 
 use crate::cli::failure::Failure;
-use crate::cli::output::{self, or_dash, say};
-use crate::verify::report::{PartitionReport, Report, TopicReport, Verdict};
+use crate::cli::output::{self, or_dash, print_message};
+use crate::verify::report::{PartitionReport, Report, TopicReport, VerifyOutcome};
 
-/// A row a partition, then what there is to say of some.
+/// Formats one table row per partition, followed by any differences, errors and notes.
 pub fn show(report: &Report) -> String {
     let rows = report.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |p| (topic, p)));
     let table = output::table(
         &["TOPIC", "PARTITION", "FROM", "TO", "RECORDS", "BYTES", "RESULT"],
         rows.map(|(topic, partition)| row(topic, partition)),
     );
-    let words = report.topics.iter().flat_map(remarks);
-    let words: Vec<String> = words.collect();
+    let lines = report.topics.iter().flat_map(remarks);
+    let words: Vec<String> = lines.collect();
     if words.is_empty() { table } else { format!("{table}\n\n{}", words.join("\n")) }
 }
 
 fn row(topic: &TopicReport, partition: &PartitionReport) -> Vec<String> {
     let result = match partition.result {
-        Verdict::Equal => "equal",
-        Verdict::Different => "DIFFERENT",
-        Verdict::Unfinished => "UNFINISHED",
+        VerifyOutcome::Equal => "equal",
+        VerifyOutcome::Different => "DIFFERENT",
+        VerifyOutcome::Unfinished => "UNFINISHED",
     };
     vec![
         topic.mirror_topic_name.clone(),
@@ -47,10 +47,11 @@ fn remarks(topic: &TopicReport) -> Vec<String> {
     lines
 }
 
-/// The verdict in words and as an exit code.
+/// Prints a summary if all partitions are equal. Otherwise returns a failure, so that the command exits with
+/// 1.
 pub fn conclude(report: &Report) -> Result<(), Failure> {
     let partitions = || report.topics.iter().flat_map(|topic| &topic.partitions);
-    let count = |result: Verdict| partitions().filter(|partition| partition.result == result).count();
+    let count = |result: VerifyOutcome| partitions().filter(|partition| partition.result == result).count();
     let all = partitions().count();
     let records: u64 = partitions().map(|partition| partition.records).sum();
     let bytes: u64 = partitions().map(|partition| partition.bytes).sum();
@@ -61,33 +62,37 @@ pub fn conclude(report: &Report) -> Result<(), Failure> {
         reason.map_or("nothing was compared", String::as_str)
     };
     match report.result {
-        Verdict::Equal if records == 0 => {
-            say(&format!("Equal, and without a record to compare in {all} partitions."));
+        VerifyOutcome::Equal if records == 0 => {
+            print_message(&format!("Equal, but the {all} partitions had no records to compare."));
             Ok(())
         }
-        Verdict::Equal => {
+        VerifyOutcome::Equal => {
             let (topics, link) = (report.topics.len(), &report.link_name);
-            say(&format!(
-                "Equal: {records} records ({bytes} bytes) in {all} partitions of {topics} topics on link '{link}'."
+            print_message(&format!(
+                "Equal: {records} records ({bytes} bytes) in {all} partitions of {topics} topics on link \
+                 '{link}'."
             ));
             Ok(())
         }
-        Verdict::Different => Err(Failure::new(format!(
+        VerifyOutcome::Different => Err(Failure::new(format!(
             "{} of {all} partitions differ{}",
-            count(Verdict::Different),
+            count(VerifyOutcome::Different),
             if unfinished(report) {
-                format!(", and not all could be compared: {}", reason())
+                format!(", and some could not be compared: {}", reason())
             } else {
                 String::new()
             }
         ))),
-        Verdict::Unfinished => Err(Failure::new(format!("not finished, no difference so far: {}", reason()))),
+        VerifyOutcome::Unfinished => Err(Failure::new(format!(
+            "verification did not finish (no difference found so far): {}",
+            reason()
+        ))),
     }
 }
 
 fn unfinished(report: &Report) -> bool {
     let in_topic = |topic: &TopicReport| {
-        topic.error.is_some() || topic.partitions.iter().any(|p| p.result == Verdict::Unfinished)
+        topic.error.is_some() || topic.partitions.iter().any(|p| p.result == VerifyOutcome::Unfinished)
     };
     report.error.is_some() || report.topics.iter().any(in_topic)
 }
@@ -96,11 +101,11 @@ fn unfinished(report: &Report) -> bool {
 mod tests {
     use super::*;
     use crate::verify::Side;
-    use crate::verify::report::{Difference, Kind, verdict};
+    use crate::verify::report::{Difference, DifferenceKind, overall_outcome};
 
     fn report() -> Report {
         let equal = PartitionReport {
-            result: Verdict::Equal,
+            result: VerifyOutcome::Equal,
             from_offset: Some(4),
             to_offset: Some(10),
             records: 6,
@@ -111,7 +116,11 @@ mod tests {
         let mut differs = PartitionReport { from_offset: Some(0), to_offset: Some(7), ..equal.clone() };
         differs.partition = 1;
         differs.notes.clear();
-        differs.conclude(Some(Difference { kind: Kind::OnlyAtMirror, offset: Some(7), fields: vec![] }));
+        differs.conclude(Some(Difference {
+            kind: DifferenceKind::OnlyAtMirror,
+            offset: Some(7),
+            fields: vec![],
+        }));
         let missing = PartitionReport::only_at(Side::Source, 2);
         let topic = TopicReport {
             mirror_topic_name: "orders".into(),
@@ -123,14 +132,14 @@ mod tests {
             link_name: "east-west".into(),
             source_cluster_id: "e".into(),
             destination_cluster_id: "w".into(),
-            result: verdict(std::slice::from_ref(&topic), None),
+            result: overall_outcome(std::slice::from_ref(&topic), None),
             topics: vec![topic],
             error: None,
         }
     }
 
     #[test]
-    fn people_see_a_row_a_partition_and_the_first_difference_of_each() {
+    fn human_output_has_a_row_and_the_first_difference_per_partition() {
         let expected = "\
 TOPIC   PARTITION  FROM  TO  RECORDS  BYTES  RESULT
 orders  0          4     10  6        600    equal
@@ -146,7 +155,7 @@ orders, partition 2: first difference: only the source has this partition";
     }
 
     #[test]
-    fn programs_see_names_and_numbers() {
+    fn json_output_has_result_names_and_numbers() {
         let shown = serde_json::to_value(report()).expect("JSON");
         assert_eq!(shown["result"], "DIFFERENT");
         let row = &shown["topics"][0]["partitions"][1];
@@ -156,14 +165,17 @@ orders, partition 2: first difference: only the source has this partition";
     }
 
     #[test]
-    fn what_could_not_be_finished_is_a_failure_with_its_reason() {
+    fn unfinished_verification_fails_with_its_reason() {
         let mut report = report();
         report.topics[0].partitions.truncate(1);
-        report.result = verdict(&report.topics, None);
+        report.result = overall_outcome(&report.topics, None);
         assert_eq!(conclude(&report), Ok(()));
-        report.error = Some("the source said nothing".into());
-        report.result = verdict(&report.topics, report.error.as_deref());
+        report.error = Some("the source did not respond".into());
+        report.result = overall_outcome(&report.topics, report.error.as_deref());
         let failure = conclude(&report).expect_err("unfinished");
-        assert_eq!(failure.message, "not finished, no difference so far: the source said nothing");
+        assert_eq!(
+            failure.message,
+            "verification did not finish (no difference found so far): the source did not respond"
+        );
     }
 }

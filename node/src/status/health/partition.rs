@@ -1,11 +1,11 @@
-//! The health of a partition that should be running, as its owner judges it.
+//! Derives the health of a partition that should be running from its owner's observations.
 
-use actors::observe::{PartitionView, THROTTLED};
-use actors::pace::Reason;
+use actors::status::registry::{PartitionView, THROTTLED};
+use actors::throttle::pacer::ThrottleReason;
 
 use super::{Assessment, Health, OK};
-use crate::api::rows::rfc3339;
 use crate::api::types::LagRow;
+use crate::api::views::rfc3339;
 
 /// A partition is stalled after this time without progress, and a wait is reported after it. The longest ordinary
 /// interruption is shorter: a produce timeout of 15 s, followed by 23 s for requests in doubt.
@@ -13,7 +13,7 @@ const STALLED_AFTER_MS: i64 = 60_000;
 
 const DESTINATION_QUOTA: &str = "a quota at the destination throttles its writes";
 
-/// Returns the health of a partition by its owner's observations.
+/// Returns the health of a partition according to its owner's observations.
 pub fn of_view(view: &PartitionView) -> Assessment {
     let progress = &view.progress;
     let error = view.error.as_ref().filter(|(name, _)| *name != THROTTLED);
@@ -62,9 +62,9 @@ fn wait(view: &PartitionView) -> Option<String> {
         progress.write_throttle.filter(|_| view.outstanding_bytes > 0 || !progress.is_fetched)
     {
         let limit = match limit {
-            Reason::Cap => "the link's throughput.max.bytes.per.second limits its writes",
-            Reason::Clients => "its writes give way to the destination's own clients",
-            Reason::Quota => DESTINATION_QUOTA,
+            ThrottleReason::Cap => "the link's throughput.max.bytes.per.second limits its writes",
+            ThrottleReason::Clients => "its writes give way to the destination's own clients",
+            ThrottleReason::Quota => DESTINATION_QUOTA,
         };
         return Some(limit.to_owned());
     }
@@ -80,8 +80,8 @@ fn stall(view: &PartitionView) -> String {
         "RUNNING" | "FILLING" if view.outstanding_bytes > 0 => {
             "the destination does not acknowledge its writes"
         }
-        "RUNNING" if view.progress.is_fetched => "the source answers its fetches without the next record",
-        "RUNNING" => "the source does not answer its fetches",
+        "RUNNING" if view.progress.is_fetched => "the source responds to its fetches without the next record",
+        "RUNNING" => "the source does not respond to its fetches",
         "STOPPED" => "its node has stopped it and has not started it again",
         _ => "its attempts to start mirroring do not succeed",
     };

@@ -1,20 +1,20 @@
-//! Health as a function of the catalog and of the nodes' answers.
+//! Tests that derive health from a catalog and from the nodes' status responses.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use actors::observe::{PartitionView, ProgressView, THROTTLED};
-use actors::pace::Reason;
+use actors::status::registry::{PartitionView, ProgressView, THROTTLED};
+use actors::throttle::pacer::ThrottleReason;
 use catalog::model::MirrorPartition;
 use catalog::{
-    Assignment, Catalog, Duty, Failure, Link, LinkId, MirrorError, MirrorStatus, MirrorTopic, Node, NodeId,
-    TopicId,
+    Assignment, Catalog, Failure, Link, LinkId, MirrorError, MirrorStatus, MirrorTopic, Node, NodeId,
+    NodeState, TopicId,
 };
 use serde_json::{Value, json};
 
 use super::{Health, of_link, of_mirror, of_view};
-use crate::api::rows;
-use crate::status::seen::{Answer, Question, Seen, SeenLink, SeenMirror};
+use crate::api::views;
+use crate::status::snapshot::{FleetSnapshot, ObservedLink, ObservedMirror, StatusRequest, StatusResponse};
 
 fn running(partition: u32) -> PartitionView {
     PartitionView {
@@ -58,7 +58,7 @@ fn a_delay_is_ok_for_a_minute_and_then_a_wait_or_a_stall() {
     type Change = fn(&mut PartitionView);
     let cases: [(Change, Health, &str); 13] = [
         (|v| v.error = Some((THROTTLED, "muted".into())), Health::Waiting, "quota at the destination"),
-        (|_| {}, Health::Stalled, "with lag 5: the source answers its fetches without"),
+        (|_| {}, Health::Stalled, "with lag 5: the source responds to its fetches without"),
         (|v| (v.lag, v.lag_ms, v.progress.is_fetched) = (None, None, false), Health::Stalled, "unknown lag"),
         (|v| v.outstanding_bytes = 9, Health::Stalled, "does not acknowledge"),
         (|v| v.state = "CHECKING", Health::Stalled, "attempts to start"),
@@ -69,19 +69,23 @@ fn a_delay_is_ok_for_a_minute_and_then_a_wait_or_a_stall() {
         (|v| v.progress.open_transaction = Some(10), Health::Waiting, "open from offset 10"),
         (|v| v.progress.is_source_throttled = true, Health::Waiting, "quota at the source"),
         (
-            |v| (v.progress.write_throttle, v.outstanding_bytes) = (Some(Reason::Cap), 9),
+            |v| (v.progress.write_throttle, v.outstanding_bytes) = (Some(ThrottleReason::Cap), 9),
             Health::Waiting,
             "throughput.max",
         ),
         // The cap holds back other partitions of the link. This one has nothing to write.
-        (|v| v.progress.write_throttle = Some(Reason::Cap), Health::Stalled, "without the next record"),
+        (
+            |v| v.progress.write_throttle = Some(ThrottleReason::Cap),
+            Health::Stalled,
+            "without the next record",
+        ),
     ];
-    for (change, health, words) in cases {
-        assert_eq!(of_view(&behind(59_999, change)).health, Health::Ok, "{words}");
+    for (change, health, expected_text) in cases {
+        assert_eq!(of_view(&behind(59_999, change)).health, Health::Ok, "{expected_text}");
         let found = of_view(&behind(60_000, change));
         assert!(
-            found.health == health && found.reason.as_ref().is_some_and(|r| r.contains(words)),
-            "{words}: {found:?}"
+            found.health == health && found.reason.as_ref().is_some_and(|r| r.contains(expected_text)),
+            "{expected_text}: {found:?}"
         );
     }
 }
@@ -90,19 +94,20 @@ fn a_delay_is_ok_for_a_minute_and_then_a_wait_or_a_stall() {
 fn a_partition_that_catches_up_is_ok_and_names_a_limit_that_slows_it() {
     assert_eq!(of_view(&behind(0, |v| v.lag_ms = Some(900_000))).health, Health::Ok);
     let capped = behind(0, |v| {
-        (v.lag_ms, v.outstanding_bytes, v.progress.write_throttle) = (Some(900_000), 9, Some(Reason::Cap));
+        (v.lag_ms, v.outstanding_bytes, v.progress.write_throttle) =
+            (Some(900_000), 9, Some(ThrottleReason::Cap));
     });
     assert_eq!(of_view(&capped).health, Health::Waiting);
 }
 
 /// Nodes a, b and c, and a link whose topic `orders` has partition 0 on a and partition 1 on b.
-struct World {
+struct TestFleet {
     catalog: Catalog,
     link: Link,
-    answers: BTreeMap<u64, Answer>,
+    responses: BTreeMap<u64, StatusResponse>,
 }
 
-impl World {
+impl TestFleet {
     fn new() -> Self {
         let on = |node| MirrorPartition {
             assignment: Some(Assignment { node: NodeId(node), epoch: 1, unclean: false }),
@@ -121,9 +126,9 @@ impl World {
             stop: None,
             partitions: vec![on(1), on(2)],
             history: Default::default(),
-            former: None,
+            former_source: None,
             adopted: None,
-            held_at_source: BTreeMap::new(),
+            overridden_source_configs: BTreeMap::new(),
             writers: Default::default(),
         };
         let link = Link {
@@ -136,61 +141,67 @@ impl World {
             configs: BTreeMap::new(),
             mirrors: [("orders".into(), Arc::new(mirror))].into(),
         };
-        let mut world = Self { catalog: Catalog::default(), link, answers: BTreeMap::new() };
+        let mut fleet = Self { catalog: Catalog::default(), link, responses: BTreeMap::new() };
         for (id, name) in [(1, "a"), (2, "b"), (3, "c")] {
-            world.catalog.nodes.insert(NodeId(id), Node::of_level_1(name.into(), 1));
-            world.sees(id, "ACTIVE", None);
+            fleet.catalog.nodes.insert(NodeId(id), Node::of_level_1(name.into(), 1));
+            fleet.set_link_state(id, "ACTIVE", None);
         }
-        world.runs(1, running(0));
-        world.runs(2, running(1));
-        world
+        fleet.set_partition(1, running(0));
+        fleet.set_partition(2, running(1));
+        fleet
     }
 
-    fn sees(&mut self, node: u64, state: &str, error: Option<&str>) {
+    fn set_link_state(&mut self, node: u64, state: &str, error: Option<&str>) {
         let source_available = !error.is_some_and(|error| error.starts_with("source"));
         let error_message = error.map(Into::into);
-        let view = SeenLink { state: state.into(), error_message, source_available, ..SeenLink::default() };
-        self.answers.entry(node).or_default().links = vec![(self.link.id.clone(), view)];
+        let view =
+            ObservedLink { state: state.into(), error_message, source_available, ..ObservedLink::default() };
+        self.responses.entry(node).or_default().links = vec![(self.link.id.clone(), view)];
     }
 
-    fn runs(&mut self, node: u64, view: PartitionView) {
-        self.reports(node, SeenMirror { partitions: vec![rows::observed(view)], ..SeenMirror::default() });
+    fn set_partition(&mut self, node: u64, view: PartitionView) {
+        self.set_mirror(
+            node,
+            ObservedMirror { partitions: vec![views::observed(view)], ..ObservedMirror::default() },
+        );
     }
 
-    fn reports(&mut self, node: u64, mirror: SeenMirror) {
-        self.answers.entry(node).or_default().mirrors = vec![(self.link.key(&"orders".into()), mirror)];
+    fn set_mirror(&mut self, node: u64, mirror: ObservedMirror) {
+        self.responses.entry(node).or_default().mirrors = vec![(self.link.key(&"orders".into()), mirror)];
     }
 
     fn mirror(&mut self) -> &mut MirrorTopic {
         Arc::make_mut(self.link.mirrors.get_mut("orders").expect("the mirror"))
     }
 
-    fn seen(&self, order: [u64; 3]) -> Seen {
-        let mut seen = Seen::default();
+    fn snapshot(&self, order: [u64; 3]) -> FleetSnapshot {
+        let mut snapshot = FleetSnapshot::default();
         for node in order {
-            match self.answers.get(&node) {
-                Some(answer) => seen.add(NodeId(node), None, answer.clone()),
-                None => drop(seen.silent.insert(NodeId(node), "timed out".into())),
+            match self.responses.get(&node) {
+                Some(response) => snapshot.add(NodeId(node), None, response.clone()),
+                None => drop(snapshot.unresponsive.insert(NodeId(node), "timed out".into())),
             }
         }
-        seen
+        snapshot
     }
 
-    /// Checks topic and link for each order of the answers, and returns `mirror_status` and `link_state`.
+    /// Checks the health of the topic and the link for several orders of the responses. Returns
+    /// `mirror_status` and `link_state`.
     #[track_caller]
-    fn check(&self, health: Health, words: &str) -> [String; 2] {
+    fn check(&self, health: Health, expected_text: &str) -> [String; 2] {
         let (catalog, link, mirror) = (&self.catalog, &self.link, &self.link.mirrors["orders"]);
         let results = [[1, 2, 3], [2, 3, 1], [3, 1, 2]].map(|order| {
-            let seen = self.seen(order);
-            let both = [of_mirror(catalog, link, mirror, &seen).topic, of_link(catalog, link, &seen).link];
+            let snapshot = self.snapshot(order);
+            let both =
+                [of_mirror(catalog, link, mirror, &snapshot).topic, of_link(catalog, link, &snapshot).link];
             for one in &both {
                 assert!(
-                    one.health == health && one.reason.as_deref().unwrap_or("").contains(words),
+                    one.health == health && one.reason.as_deref().unwrap_or("").contains(expected_text),
                     "{one:?}"
                 );
             }
-            let state = rows::link(catalog, link, &seen, false).body.link_state;
-            (both, [rows::status(link, &seen, mirror).to_owned(), state])
+            let state = views::link(catalog, link, &snapshot, false).body.link_state;
+            (both, [views::status(link, &snapshot, mirror).to_owned(), state])
         });
         assert!(results.iter().all(|result| *result == results[0]), "{results:?}");
         results[0].1.clone()
@@ -199,99 +210,99 @@ impl World {
 
 #[test]
 fn the_most_urgent_partition_decides_for_topic_and_link() {
-    let mut world = World::new();
-    world.check(Health::Ok, "");
-    world.runs(1, behind(60_000, |_| {}));
-    world.check(Health::Stalled, "partition 0: no progress since 1970-01-01T00:00:01.000Z");
-    world.runs(2, parked(1));
-    assert_eq!(world.check(Health::Parked, "partition 1: AUTHORIZATION_ERROR: grant WRITE"), ["ACTIVE"; 2]);
-    world.runs(1, parked(0));
-    world.check(Health::Parked, "partition 0 (and 1 more)");
+    let mut fleet = TestFleet::new();
+    fleet.check(Health::Ok, "");
+    fleet.set_partition(1, behind(60_000, |_| {}));
+    fleet.check(Health::Stalled, "partition 0: no progress since 1970-01-01T00:00:01.000Z");
+    fleet.set_partition(2, parked(1));
+    assert_eq!(fleet.check(Health::Parked, "partition 1: AUTHORIZATION_ERROR: grant WRITE"), ["ACTIVE"; 2]);
+    fleet.set_partition(1, parked(0));
+    fleet.check(Health::Parked, "partition 0 (and 1 more)");
     let failure =
         Failure { error: MirrorError::ForeignWrite, offset: 7, message: "not ours".into(), at_ms: 0 };
-    world.mirror().partitions[1].failure = Some(failure);
-    world.check(Health::Failed, "partition 1: FOREIGN_WRITE at offset 7");
+    fleet.mirror().partitions[1].failure = Some(failure);
+    fleet.check(Health::Failed, "partition 1: FOREIGN_WRITE at offset 7");
 }
 
 #[test]
 fn a_node_without_a_secret_is_named_and_counts_as_an_outage_only_where_it_owns_partitions() {
-    let mut world = World::new();
-    world.sees(3, "UNAVAILABLE", Some("source: no secret"));
-    assert_eq!(world.check(Health::Degraded, "node c cannot use the link: source: no secret"), ["ACTIVE"; 2]);
-    world.sees(2, "UNAVAILABLE", Some("source: no secret"));
+    let mut fleet = TestFleet::new();
+    fleet.set_link_state(3, "UNAVAILABLE", Some("source: no secret"));
+    assert_eq!(fleet.check(Health::Degraded, "node c cannot use the link: source: no secret"), ["ACTIVE"; 2]);
+    fleet.set_link_state(2, "UNAVAILABLE", Some("source: no secret"));
     assert_eq!(
-        world.check(Health::SourceUnavailable, "node b cannot"),
+        fleet.check(Health::SourceUnavailable, "node b cannot"),
         ["SOURCE_UNAVAILABLE", "UNAVAILABLE"]
     );
 }
 
 #[test]
 fn a_destination_outage_shows_also_beside_a_source_outage() {
-    let mut world = World::new();
-    (1..=3).for_each(|node| world.sees(node, "UNAVAILABLE", Some("destination: refused")));
-    world.runs(1, parked(0));
+    let mut fleet = TestFleet::new();
+    (1..=3).for_each(|node| fleet.set_link_state(node, "UNAVAILABLE", Some("destination: refused")));
+    fleet.set_partition(1, parked(0));
     assert_eq!(
-        world.check(Health::DestinationUnavailable, "destination: refused"),
+        fleet.check(Health::DestinationUnavailable, "destination: refused"),
         ["ACTIVE", "UNAVAILABLE"]
     );
-    world.sees(1, "UNAVAILABLE", Some("source: timed out"));
-    world.answers.get_mut(&1).expect("an answer").links[0].1.destination_error = Some("refused".into());
-    world.check(Health::DestinationUnavailable, "source: timed out; destination: refused");
+    fleet.set_link_state(1, "UNAVAILABLE", Some("source: timed out"));
+    fleet.responses.get_mut(&1).expect("a response").links[0].1.destination_error = Some("refused".into());
+    fleet.check(Health::DestinationUnavailable, "source: timed out; destination: refused");
 }
 
 #[test]
 fn only_the_owner_can_report_a_partition_as_healthy() {
-    let mut world = World::new();
-    world.reports(2, SeenMirror { healthy: vec![1], ..SeenMirror::default() });
-    world.check(Health::Ok, "");
-    world.reports(3, SeenMirror { healthy: vec![1], ..SeenMirror::default() });
-    world.reports(2, SeenMirror::default());
-    world.check(Health::Waiting, "node b has not started it yet");
-    world.answers.insert(2, Answer { is_starting: true, ..Answer::default() });
-    world.check(Health::Unknown, "node b is starting");
-    world.answers.remove(&2);
-    world.check(Health::Unknown, "partition 1: node b doesn't answer: timed out");
+    let mut fleet = TestFleet::new();
+    fleet.set_mirror(2, ObservedMirror { healthy: vec![1], ..ObservedMirror::default() });
+    fleet.check(Health::Ok, "");
+    fleet.set_mirror(3, ObservedMirror { healthy: vec![1], ..ObservedMirror::default() });
+    fleet.set_mirror(2, ObservedMirror::default());
+    fleet.check(Health::Waiting, "node b has not started it yet");
+    fleet.responses.insert(2, StatusResponse { is_starting: true, ..StatusResponse::default() });
+    fleet.check(Health::Unknown, "node b is starting");
+    fleet.responses.remove(&2);
+    fleet.check(Health::Unknown, "partition 1: node b does not respond: timed out");
 }
 
 #[test]
 fn a_partition_without_an_owner_is_stalled_when_no_node_can_take_it() {
-    let mut world = World::new();
-    world.mirror().partitions[0].assignment = None;
-    world.check(Health::Waiting, "no node is assigned yet");
-    world.catalog.nodes.values_mut().for_each(|node| node.duty = Duty::Drains);
-    world.check(Health::Stalled, "no node can take it");
+    let mut fleet = TestFleet::new();
+    fleet.mirror().partitions[0].assignment = None;
+    fleet.check(Health::Waiting, "no node is assigned yet");
+    fleet.catalog.nodes.values_mut().for_each(|node| node.state = NodeState::Draining);
+    fleet.check(Health::Stalled, "no node can take it");
 }
 
 #[test]
 fn a_paused_link_is_off_whatever_its_clusters_do() {
-    let mut world = World::new();
-    world.sees(1, "UNAVAILABLE", Some("destination: refused"));
-    world.link.configs.insert(Link::PAUSED_KEY.into(), "true".into());
-    world.check(Health::Off, "");
+    let mut fleet = TestFleet::new();
+    fleet.set_link_state(1, "UNAVAILABLE", Some("destination: refused"));
+    fleet.link.configs.insert(Link::PAUSED_KEY.into(), "true".into());
+    fleet.check(Health::Off, "");
 }
 
 #[test]
-fn an_answer_without_health_from_an_older_node_is_judged_by_state_and_lag() {
-    let answer = |state: &str, lag_ms: Value, error: Value| {
+fn health_is_derived_from_state_and_lag_for_an_older_node() {
+    let response = |state: &str, lag_ms: Value, error: Value| {
         let link =
             json!({"state": "ACTIVE", "error": "NO_ERROR", "error_message": null, "source_available": true});
         let row =
             json!({"partition": 1, "state": state, "lag_ms": lag_ms, "error": error, "error_message": "why"});
-        let key = World::new().link.key(&"orders".into());
+        let key = TestFleet::new().link.key(&"orders".into());
         let answer = json!({"links": [["id", link]], "mirrors": [[key, {"partitions": [row]}]]});
-        serde_json::from_value::<Answer>(answer).expect("an answer")
+        serde_json::from_value::<StatusResponse>(answer).expect("a response")
     };
-    let mut world = World::new();
-    for (answer, health, words) in [
-        (answer("RUNNING", json!(20), Value::Null), Health::Ok, ""),
-        (answer("RUNNING", json!(60_000), Value::Null), Health::Unknown, "node b runs a version"),
-        (answer("RUNNING", Value::Null, Value::Null), Health::Unknown, "node b runs a version"),
-        (answer("PARKED", Value::Null, json!("UNKNOWN")), Health::Parked, "UNKNOWN: why"),
+    let mut fleet = TestFleet::new();
+    for (answer, health, expected_text) in [
+        (response("RUNNING", json!(20), Value::Null), Health::Ok, ""),
+        (response("RUNNING", json!(60_000), Value::Null), Health::Unknown, "node b runs a version"),
+        (response("RUNNING", Value::Null, Value::Null), Health::Unknown, "node b runs a version"),
+        (response("PARKED", Value::Null, json!("UNKNOWN")), Health::Parked, "UNKNOWN: why"),
     ] {
-        world.answers.insert(2, answer);
-        world.check(health, words);
+        fleet.responses.insert(2, answer);
+        fleet.check(health, expected_text);
     }
-    let question: Question =
-        serde_json::from_value(json!({"links": [], "mirrors": [], "trust": false})).expect("a question");
-    assert!(!question.brief, "an older node needs every row");
+    let request: StatusRequest =
+        serde_json::from_value(json!({"links": [], "mirrors": [], "trust": false})).expect("a request");
+    assert!(!request.brief, "an older node needs every row");
 }

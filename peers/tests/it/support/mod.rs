@@ -1,4 +1,4 @@
-//! Nodes on a network in memory.
+//! Test helpers: nodes on an in-memory network.
 #![allow(dead_code, reason = "each test file uses a part of it")]
 
 pub mod tls;
@@ -12,7 +12,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use catalog::{FleetId, NodeId};
 use peers::dial::{AcceptFuture, Accepted, BoxedStream, Dial, DialFuture, Listen};
-use peers::{Book, Call, CallError, Gate, Security, Serve, ServeFuture, Service, Transport, transport};
+use peers::{
+    AddressBook, Call, CallError, JoinGate, Security, Serve, ServeFuture, Service, Transport, transport,
+};
 use tokio::io::DuplexStream;
 use tokio::sync::{mpsc, watch};
 
@@ -94,9 +96,9 @@ impl Listen for NetListener {
 }
 
 /// Answers with what a function makes of a request.
-pub struct Answer<F>(pub F);
+pub struct ServeFn<F>(pub F);
 
-impl<F, R> Serve for Answer<F>
+impl<F, R> Serve for ServeFn<F>
 where
     F: Fn(NodeId, Service, Bytes) -> R + Send + Sync,
     R: Future<Output = Bytes> + Send + 'static,
@@ -107,31 +109,31 @@ where
 }
 
 pub fn echo() -> Arc<dyn Serve> {
-    Arc::new(Answer(|_, _, request| async move { request }))
+    Arc::new(ServeFn(|_, _, request| async move { request }))
 }
 
 pub fn fleet() -> FleetId {
     FleetId("aB_-xyzXYZ0123456789ab".into())
 }
 
-pub fn book(addresses: &[(NodeId, &str)]) -> Book {
+pub fn book(addresses: &[(NodeId, &str)]) -> AddressBook {
     let members = addresses.iter().map(|(node, address)| (*node, Some(Arc::from(*address)))).collect();
-    Book { members, removed: BTreeSet::new() }
+    AddressBook { members, removed: BTreeSet::new() }
 }
 
 /// How to make one.
-pub struct Spec {
+pub struct MemberSpec {
     pub net: Net,
     pub node: NodeId,
     pub address: &'static str,
     pub fleet: FleetId,
     pub security: Security,
-    pub book: Book,
+    pub book: AddressBook,
     pub serve: Arc<dyn Serve>,
-    pub gate: Option<Arc<dyn Gate>>,
+    pub gate: Option<Arc<dyn JoinGate>>,
 }
 
-impl Spec {
+impl MemberSpec {
     pub fn new(net: &Net, node: NodeId, address: &'static str) -> Self {
         Self {
             net: net.clone(),
@@ -164,7 +166,7 @@ impl Spec {
 
 pub struct Member {
     pub transport: Transport,
-    pub book: watch::Sender<Arc<Book>>,
+    pub book: watch::Sender<Arc<AddressBook>>,
 }
 
 impl Member {
@@ -173,7 +175,7 @@ impl Member {
     }
 
     /// What is said of a call that is refused.
-    pub async fn refusal(&self, to: NodeId) -> String {
+    pub async fn rejection_message(&self, to: NodeId) -> String {
         match self.call(to, "hello").await {
             Err(CallError::Refused { why, .. }) => format!("{}: {why}", why.name()),
             other => format!("not refused: {other:?}"),
@@ -182,5 +184,5 @@ impl Member {
 }
 
 pub fn pair(net: &Net) -> (Member, Member) {
-    (Spec::new(net, A, "a:1").start(), Spec::new(net, B, "b:1").start())
+    (MemberSpec::new(net, A, "a:1").start(), MemberSpec::new(net, B, "b:1").start())
 }

@@ -1,13 +1,14 @@
-//! Nodes with certificates.
+//! Test helpers: authorities and node certificates.
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use catalog::fleet::Authority;
 use catalog::{FleetId, NodeId};
-use peers::identity::{Identity, NodeKey};
-use peers::tls::Material;
-use peers::{Security, Tls, authority};
+use peers::pki::authority;
+use peers::pki::identity::{Identity, NodeKey};
+use peers::tls::TlsMaterial;
+use peers::{Security, Tls};
 use rustls::pki_types::CertificateDer;
 
 pub const DAY_MS: i64 = 24 * 60 * 60 * 1_000;
@@ -32,11 +33,11 @@ pub fn identity(
     let key = NodeKey::open_or_create(directory.path()).expect("a key");
     let certificate = authority::sign(signing, fleet, node, key.public(), at_ms).expect("signed");
     let trusted = trusted.iter().map(|authority| der(&authority.certificate)).collect();
-    Identity::of(key, der(&certificate), trusted).expect("an identity")
+    Identity::new(key, der(&certificate), trusted).expect("an identity")
 }
 
 pub fn tls(identity: &Identity) -> Tls {
-    Tls::new(Material::of_fleet(identity)).expect("usable")
+    Tls::new(TlsMaterial::from_identity(identity)).expect("usable")
 }
 
 /// A node's security, by the fleet's one authority.
@@ -45,15 +46,15 @@ pub fn secured(authority: &Authority, fleet: &FleetId, node: NodeId) -> Security
     Security::Tls(tls(&identity(signing, &[authority], fleet, node, now_ms())))
 }
 
-pub fn found(fleet: &FleetId) -> Arc<Authority> {
-    Arc::new(authority::found(fleet, now_ms()).expect("founded"))
+pub fn new_authority(fleet: &FleetId) -> Arc<Authority> {
+    Arc::new(authority::create(fleet, now_ms()).expect("founded"))
 }
 
 /// Trusts whoever answers.
 #[derive(Debug)]
-pub struct Anyone;
+pub struct AcceptAnyServer;
 
-impl rustls::client::danger::ServerCertVerifier for Anyone {
+impl rustls::client::danger::ServerCertVerifier for AcceptAnyServer {
     fn verify_server_cert(
         &self,
         _: &rustls::pki_types::CertificateDer<'_>,

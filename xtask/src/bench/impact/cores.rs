@@ -1,4 +1,4 @@
-//! Which core a process runs on, by util-linux's `taskset`.
+//! Pins processes and threads to CPU cores with `taskset` from util-linux.
 
 use std::fs;
 use std::path::Path;
@@ -9,12 +9,12 @@ use anyhow::{Context, Result, ensure};
 use crate::exec;
 
 /// A JVM starts threads at all times; one that began beside a look at all of them is seen by the next.
-const LOOKS_MAX: usize = 20;
+const ATTEMPTS_MAX: usize = 20;
 const MISSING: &str = "start taskset; it comes with util-linux";
 
 /// Moves all threads of a process, and with them what they start.
 pub fn pin(pid: u32, core: usize) -> Result<()> {
-    for _ in 0..LOOKS_MAX {
+    for _ in 0..ATTEMPTS_MAX {
         let mut taskset = Command::new("taskset");
         taskset.args(["-a", "-p", "-c", &core.to_string(), &pid.to_string()]);
         let (moved, text) = exec::capture(&mut taskset).context(MISSING)?;
@@ -23,7 +23,7 @@ pub fn pin(pid: u32, core: usize) -> Result<()> {
             return Ok(());
         }
     }
-    anyhow::bail!("threads of process {pid} still run beside core {core} after {LOOKS_MAX} moves")
+    anyhow::bail!("threads of process {pid} still run beside core {core} after {ATTEMPTS_MAX} moves")
 }
 
 /// Moves the threads of a process whose names begin so; what they start goes with them.
@@ -40,7 +40,7 @@ pub fn pin_threads(pid: u32, named: &str, core: usize) -> Result<()> {
 }
 
 /// Moves the thread that calls it.
-pub fn go_to(core: usize) -> Result<()> {
+pub fn pin_current_thread(core: usize) -> Result<()> {
     let own = fs::read_link("/proc/thread-self").context("find this thread")?;
     pin_thread(&own.file_name().context("this thread has no id")?.to_string_lossy(), core)
 }
@@ -88,14 +88,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_thread_goes_to_a_core_without_the_others() {
+    fn pinning_a_thread_does_not_affect_other_threads() {
         let own = || {
             let status = fs::read_to_string("/proc/thread-self/status").unwrap();
             status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:")).unwrap().trim().to_owned()
         };
         let before = own();
         let core = before.split([',', '-']).next().unwrap().parse().unwrap();
-        let there = std::thread::spawn(move || go_to(core).map(|()| own())).join().unwrap().unwrap();
+        let there =
+            std::thread::spawn(move || pin_current_thread(core).map(|()| own())).join().unwrap().unwrap();
         assert_eq!((there, own()), (core.to_string(), before));
     }
 

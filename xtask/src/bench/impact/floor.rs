@@ -1,15 +1,17 @@
-//! How little any program can cost the client that writes beside it. A governor chooses two things, how much it sends and in
-//! which pieces: here both are tried by a writer that does nothing else, and is never early or late.
+//! Measures the least latency that any concurrent writer adds for the client. A governor chooses a send rate
+//! and a request size. This benchmark tries several combinations with a writer that does nothing else and
+//! sends exactly on schedule.
 
 use anyhow::{Context, Result};
 
 use super::super::report::{goals_table, json, number, table};
-use super::figures::{Kind, Measured, P99_RATIO_MAX, Run, goals, middle, ratio, ratios};
-use super::play::Bench;
-use super::report::{line, short_of_memory};
+use super::figures::{CompetingLoad, ImpactRun, Measured, P99_RATIO_MAX, goals, median_for, ratio, ratios};
+use super::report::{line, memory_pressure_note};
+use super::single_run::ImpactBench;
 
 /// With which each round begins.
-const FIRST: [Kind; 3] = [Kind::Alone, Kind::Ungoverned, Kind::Governed];
+const REFERENCE_LOADS: [CompetingLoad; 3] =
+    [CompetingLoad::Alone, CompetingLoad::Ungoverned, CompetingLoad::Governed];
 /// Percent of what Lockstep writes with the governor off, and KiB of a request.
 const WRITERS: [(u64, usize); 7] = [(50, 64), (50, 128), (50, 256), (50, 960), (25, 64), (10, 32), (2, 16)];
 
@@ -18,28 +20,29 @@ The destination's broker and the client share one core. On another, Lockstep cat
 size at even times, at a part of the rate that Lockstep had beside the client in that round with the governor off. A figure is the \
 median of its rounds, a ratio the median of the ratios within a round.";
 
-/// In each round [`FIRST`], then each of [`WRITERS`] in their order.
-pub fn all_rounds(bench: &mut Bench, rounds: u32) -> Result<Vec<Run>> {
+/// In each round [`REFERENCE_LOADS`], then each of [`WRITERS`] in their order.
+pub fn all_rounds(bench: &mut ImpactBench, rounds: u32) -> Result<Vec<ImpactRun>> {
     let mut runs = Vec::new();
-    let play =
-        |bench: &mut Bench, kind, round| bench.run(kind, round).inspect(|run| eprintln!("{}", line(run)));
+    let run_and_print = |bench: &mut ImpactBench, kind, round| {
+        bench.run(kind, round).inspect(|run| eprintln!("{}", line(run)))
+    };
     for round in 1..=rounds {
         let begun = runs.len();
-        for kind in FIRST {
-            runs.push(play(bench, kind, round)?);
+        for kind in REFERENCE_LOADS {
+            runs.push(run_and_print(bench, kind, round)?);
         }
-        let megabytes = middle(&runs[begun..], Kind::Ungoverned, |m| m.mirror_rate)
+        let megabytes = median_for(&runs[begun..], CompetingLoad::Ungoverned, |m| m.mirror_rate)
             .with_context(|| format!("round {round} has no rate without the governor"))?;
         for (percent, kib) in WRITERS {
             bench.writer_pace = (megabytes * 1e6) as u64 * percent / 100;
             bench.writer_batch_bytes = kib * 1024;
-            runs.push(play(bench, Kind::Writer, round)?);
+            runs.push(run_and_print(bench, CompetingLoad::Writer, round)?);
         }
     }
     Ok(runs)
 }
 
-pub fn markdown(setting: &str, runs: &[Run]) -> String {
+pub fn markdown(setting: &str, runs: &[ImpactRun]) -> String {
     let within = format!("rounds within {P99_RATIO_MAX}");
     let head = [
         "beside the client",
@@ -52,14 +55,20 @@ pub fn markdown(setting: &str, runs: &[Run]) -> String {
         "p99 of the median second, ms",
         "to alone",
     ];
-    let first = FIRST.map(|kind| row(kind.label().to_owned(), runs, kind));
+    let first = REFERENCE_LOADS.map(|kind| row(kind.label().to_owned(), runs, kind));
     let writers = WRITERS.iter().enumerate().map(|(index, (percent, kib))| {
-        let rounds = runs.chunks_exact(FIRST.len() + WRITERS.len());
-        let own = rounds.flat_map(|round| round[..FIRST.len()].iter().chain([&round[FIRST.len() + index]]));
-        row(format!("{percent} % in requests of {kib} KiB"), &own.cloned().collect::<Vec<_>>(), Kind::Writer)
+        let rounds = runs.chunks_exact(REFERENCE_LOADS.len() + WRITERS.len());
+        let own = rounds.flat_map(|round| {
+            round[..REFERENCE_LOADS.len()].iter().chain([&round[REFERENCE_LOADS.len() + index]])
+        });
+        row(
+            format!("{percent} % in requests of {kib} KiB"),
+            &own.cloned().collect::<Vec<_>>(),
+            CompetingLoad::Writer,
+        )
     });
     let table = table(&head, first.into_iter().chain(writers));
-    let (memory, goals) = (short_of_memory(runs), goals_table(&goals(runs)));
+    let (memory, goals) = (memory_pressure_note(runs), goals_table(&goals(runs)));
     let runs = runs.iter().map(json).collect::<Vec<_>>().join("\n");
     format!(
         "# What any writer costs a client\n\n{setting}\n{EXPLANATION}\n\n{table}\n\n{memory}\n\n## Goals\n\n{goals}\n\n\
@@ -67,20 +76,20 @@ pub fn markdown(setting: &str, runs: &[Run]) -> String {
     )
 }
 
-fn row(label: String, runs: &[Run], kind: Kind) -> Vec<String> {
+fn row(label: String, runs: &[ImpactRun], kind: CompetingLoad) -> Vec<String> {
     let p99 = |m: &Measured| Some(m.p99_ms);
-    let rounds = ratios(runs, kind, Kind::Alone, p99);
+    let rounds = ratios(runs, kind, CompetingLoad::Alone, p99);
     let within = rounds.iter().filter(|ratio| **ratio <= P99_RATIO_MAX).count();
     vec![
         label,
-        number(middle(runs, kind, |m| m.mirror_rate), 0),
-        number(ratio(runs, kind, Kind::Ungoverned, |m| m.mirror_rate), 2),
-        number(middle(runs, kind, |m| Some(m.destination_cpu)), 2),
-        number(middle(runs, kind, p99), 2),
-        number(ratio(runs, kind, Kind::Alone, p99), 2),
+        number(median_for(runs, kind, |m| m.mirror_rate), 0),
+        number(ratio(runs, kind, CompetingLoad::Ungoverned, |m| m.mirror_rate), 2),
+        number(median_for(runs, kind, |m| Some(m.destination_cpu)), 2),
+        number(median_for(runs, kind, p99), 2),
+        number(ratio(runs, kind, CompetingLoad::Alone, p99), 2),
         format!("{within} of {}", rounds.len()),
-        number(middle(runs, kind, Measured::usual_p99_ms), 2),
-        number(ratio(runs, kind, Kind::Alone, Measured::usual_p99_ms), 2),
+        number(median_for(runs, kind, Measured::median_second_p99_ms), 2),
+        number(ratio(runs, kind, CompetingLoad::Alone, Measured::median_second_p99_ms), 2),
     ]
 }
 
@@ -90,16 +99,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_writer_is_held_against_the_client_alone_in_its_round() {
+    fn each_writer_is_compared_with_the_client_alone_in_the_same_round() {
         let round = |round: u32| {
             let alone = f64::from(round);
             let first = [
-                run(Kind::Alone, round, alone, 0.0, &[]),
-                run(Kind::Ungoverned, round, alone * 9.0, 18.0, &[]),
-                run(Kind::Governed, round, alone + 0.6, 12.0, &[]),
+                run(CompetingLoad::Alone, round, alone, 0.0, &[]),
+                run(CompetingLoad::Ungoverned, round, alone * 9.0, 18.0, &[]),
+                run(CompetingLoad::Governed, round, alone + 0.6, 12.0, &[]),
             ];
-            let writers =
-                (2..9).map(move |times| run(Kind::Writer, round, alone * f64::from(times), 9.0, &[]));
+            let writers = (2..9)
+                .map(move |times| run(CompetingLoad::Writer, round, alone * f64::from(times), 9.0, &[]));
             first.into_iter().chain(writers)
         };
         let text = markdown("", &(1..=3).flat_map(round).collect::<Vec<_>>());

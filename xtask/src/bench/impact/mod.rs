@@ -1,20 +1,21 @@
-//! `cargo xtask bench impact`: what a mirror that catches up costs a client of the destination, whose core is
-//! what is short.
+//! `cargo xtask bench impact` measures how a mirror that is catching up affects a client of the destination,
+//! when the destination's CPU core is the bottleneck.
 //!
-//! - [`play`]: one run, and the client's capacity.
-//! - [`client`]: the paced producer.
-//! - [`cores`]: who runs where. [`reserve`]: memory that is really there.
-//! - [`figures`], [`report`]: what follows.
-//! - [`floor`]: how little any writer can cost.
+//! - `single_run`: performs one run and measures the client's capacity.
+//! - `client`: runs the paced producer.
+//! - `cores`: pins processes to cores.
+//! - `reserve`: pre-faults memory for the destination's logs.
+//! - `figures`, `report`: compute and format the results.
+//! - `floor`: measures the least impact that any writer has.
 
 mod client;
 mod cores;
 mod figures;
 mod floor;
 mod pauses;
-mod play;
 mod report;
 mod reserve;
+mod single_run;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -22,20 +23,20 @@ use std::process::Command;
 use std::time::Instant;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use harness::artifacts::{Artifacts, MIRROR_MAKER_DEFAULT};
+use harness::kafka::artifacts::{Artifacts, MIRROR_MAKER_DEFAULT};
 
-use self::client::Producer;
-use self::figures::{KINDS, Kind, Run};
-use self::play::{
-    BACKLOG, Bench, CLIENT_CORE, CLIENT_PARTITIONS, OTHERS_CORE, PARTITIONS, WARM_UP_SECONDS,
+use self::client::ProducerKind;
+use self::figures::{CompetingLoad, ImpactRun, KINDS};
+use self::single_run::{
+    BACKLOG, CLIENT_CORE, CLIENT_PARTITIONS, ImpactBench, OTHERS_CORE, PARTITIONS, WARM_UP_SECONDS,
     WRITER_BATCH_BYTES,
 };
-use super::ground::Ground;
+use super::clusters::BenchClusters;
 use super::mirror::Programs;
+use super::options::CommonOptions;
 use super::plan::Shape;
 use super::runner;
-use super::stage::Stage;
-use super::{Directory, load_average, machine_line, save_report};
+use super::{BenchDirectory, load_average, machine_line, save_and_print_report};
 use crate::build::released;
 use crate::checkouts::describe_head;
 use crate::exec;
@@ -52,7 +53,7 @@ const HEAP: [&str; 2] = ["-XX:G1HeapRegionSize=16M", "-XX:+AlwaysPreTouch"];
 /// 0.3 s now and then, and on the one core clients would wait for that.
 const COMPILERS: [&str; 2] = ["C1 Compiler", "C2 Compiler"];
 /// Beside the backlog at both ends and the destination's heap: the source's broker, the mirror, and what a machine keeps free.
-const ROOM_GB: f64 = 4.0;
+const HEADROOM_GB: f64 = 4.0;
 /// The destination's logs over the backlog: the client's records are there, too.
 const LOGS_PERCENT: u64 = 125;
 /// Of a run before anything is measured.
@@ -60,35 +61,37 @@ const WARM_UP_ROUND: u32 = 0;
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct Arguments {
-    /// Rounds in which every kind has its turn
+    /// Number of rounds. Each round runs every kind of workload once
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=100))]
     runs: u32,
-    /// How long the client is measured in a run
+    /// Seconds for which the client is measured in each run
     #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u64).range(2..=600))]
     seconds: u64,
-    /// Measure this kind alone; may be repeated
+    /// Measure only this kind of workload. May be repeated
     #[arg(long, value_enum, value_name = "KIND", value_delimiter = ',')]
-    only: Vec<Kind>,
+    only: Vec<CompetingLoad>,
     /// The client whose latency is measured
     #[arg(long, value_enum, default_value = "librdkafka")]
-    client: Producer,
-    /// Lockstep beside plain writers with several rates and sizes of requests: how little any of them can cost
+    client: ProducerKind,
+    /// Compare Lockstep with plain writers at several rates and request sizes, to find the least possible
+    /// impact
     #[arg(long, conflicts_with = "only")]
     floor: bool,
-    /// Of the backlog: it has to last for a run of the fastest mirror
+    /// Size of the backlog in MB. It must last for a whole run of the fastest mirror
     #[arg(long, value_name = "N", default_value_t = 5_500, value_parser = clap::value_parser!(u64).range(50..=100_000))]
     megabytes: u64,
-    /// Of the destination's Java, in GiB
+    /// Java heap of the destination broker, in GiB
     #[arg(long, value_name = "N", default_value_t = HEAP_GIB, value_parser = clap::value_parser!(u32).range(1..=64))]
     heap: u32,
-    /// Of the backlog's batches; small ones are most work for the destination
+    /// Shape of the backlog's batches. Small batches cause the most work for the destination
     #[arg(long, value_enum, default_value = "small")]
     shape: Shape,
-    /// Where both brokers' logs are; in memory by default: the destination's core is to be short, not a disk or its cache
+    /// Directory for both brokers' logs. The default is in memory, so that the bottleneck is the
+    /// destination's core and not a disk or its cache
     #[arg(long, value_name = "DIRECTORY", default_value = "/dev/shm")]
     logs: PathBuf,
     #[command(flatten)]
-    ground: Ground,
+    ground: CommonOptions,
 }
 
 pub fn run(arguments: &Arguments) -> Result<()> {
@@ -98,18 +101,18 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     let backlog_gb = arguments.megabytes as f64 / 1e3;
     let logs_gb = backlog_gb * LOGS_PERCENT as f64 / 100.0;
     let heap_gb = (u64::from(arguments.heap) << 30) as f64 / 1e9;
-    ensure_room(&arguments.logs, backlog_gb + logs_gb + heap_gb + ROOM_GB)?;
+    ensure_free_space(&arguments.logs, backlog_gb + logs_gb + heap_gb + HEADROOM_GB)?;
     let programs = programs(arguments)?;
-    let _machine = arguments.ground.machine()?;
+    let _machine = arguments.ground.lock_machine()?;
     let (begun, started) = (Instant::now(), utc("%FT%TZ")?);
     // All that we start is there as well, until it is moved.
     cores::pin(std::process::id(), OTHERS_CORE)?;
-    let directory = Directory::make()?;
-    let logs = Directory::make_in(&arguments.logs.join("lockstep"))?;
+    let directory = BenchDirectory::make()?;
+    let logs = BenchDirectory::make_in(&arguments.logs.join("lockstep"))?;
     let mut bench = start(arguments, programs, &directory.path, &logs.path)?;
     let capacity = warm_up(&mut bench)?;
     eprintln!("the client alone: {:.1} MB/s; its pace: {:.1} MB/s", capacity / 1e6, bench.pace as f64 / 1e6);
-    let kinds: Vec<Kind> =
+    let kinds: Vec<CompetingLoad> =
         KINDS.into_iter().filter(|kind| arguments.only.is_empty() || arguments.only.contains(kind)).collect();
     let runs = match arguments.floor {
         true => floor::all_rounds(&mut bench, arguments.runs)?,
@@ -135,8 +138,8 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         arguments.seconds,
     );
     match arguments.floor {
-        true => save_report("impact-floor", &started, &floor::markdown(&setting, &runs))?,
-        false => save_report("impact", &started, &report::markdown(&setting, &runs))?,
+        true => save_and_print_report("impact-floor", &started, &floor::markdown(&setting, &runs))?,
+        false => save_and_print_report("impact", &started, &report::markdown(&setting, &runs))?,
     }
     ensure!(runs.iter().any(|run| run.measured().is_some()), "no run gave a figure");
     Ok(())
@@ -144,7 +147,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
 
 fn programs(arguments: &Arguments) -> Result<Programs> {
     let lockstep = arguments.ground.lockstep()?;
-    let is_wanted = arguments.only.is_empty() || arguments.only.contains(&Kind::MirrorMaker);
+    let is_wanted = arguments.only.is_empty() || arguments.only.contains(&CompetingLoad::MirrorMaker);
     let mirror_maker = if is_wanted && !arguments.floor {
         Artifacts::ensure_mirror_maker(MIRROR_MAKER_DEFAULT)
     } else {
@@ -154,13 +157,13 @@ fn programs(arguments: &Arguments) -> Result<Programs> {
 }
 
 /// The brokers where they belong, and the backlog.
-fn start(arguments: &Arguments, programs: Programs, directory: &Path, logs: &Path) -> Result<Bench> {
-    let reserve = reserve::Reserve::new(logs.to_owned(), arguments.megabytes * LOGS_PERCENT * 10_000);
-    let pauses = pauses::option(directory);
+fn start(arguments: &Arguments, programs: Programs, directory: &Path, logs: &Path) -> Result<ImpactBench> {
+    let reserve = reserve::MemoryReserve::new(logs.to_owned(), arguments.megabytes * LOGS_PERCENT * 10_000);
+    let pauses = pauses::jvm_option(directory);
     let [least, most] = ["-Xms", "-Xmx"].map(|option| format!("{option}{}g", arguments.heap));
     let java = [&COLLECTOR[..], &HEAP, &[least.as_str(), most.as_str(), pauses.as_str()]].concat();
     let version = &arguments.ground.kafka;
-    let stage = Stage::start_apart(version, [logs, logs], [&COLLECTOR, &java])?;
+    let stage = BenchClusters::start_with_options(version, [logs, logs], [&COLLECTOR, &java])?;
     let destination = stage.destination.pid()?;
     cores::pin(destination, CLIENT_CORE)?;
     for compiler in COMPILERS {
@@ -172,8 +175,8 @@ fn start(arguments: &Arguments, programs: Programs, directory: &Path, logs: &Pat
     let source = stage.source.plain();
     let backlog = runner::load(&programs.raw_path, source, BACKLOG, PARTITIONS, shape, bytes, seed)?;
     let (directory, seconds) = (directory.to_path_buf(), arguments.seconds);
-    Ok(Bench {
-        stage,
+    Ok(ImpactBench {
+        clusters: stage,
         programs,
         reserve,
         directory,
@@ -190,10 +193,10 @@ fn start(arguments: &Arguments, programs: Programs, directory: &Path, logs: &Pat
 }
 
 /// Brokers have to do what they will be measured at. The capacity that the pace follows from.
-fn warm_up(bench: &mut Bench) -> Result<f64> {
+fn warm_up(bench: &mut ImpactBench) -> Result<f64> {
     let cold = bench.capacity()?;
     bench.set_pace(cold);
-    for kind in [Kind::Governed, Kind::Ungoverned] {
+    for kind in [CompetingLoad::Governed, CompetingLoad::Ungoverned] {
         eprintln!("warming up: {}", report::line(&bench.run(kind, WARM_UP_ROUND)?));
     }
     let capacity = bench.capacity()?;
@@ -202,7 +205,7 @@ fn warm_up(bench: &mut Bench) -> Result<f64> {
 }
 
 /// Every round begins with another kind, so that none always follows the same one.
-fn all_rounds(bench: &mut Bench, kinds: &[Kind], rounds: u32) -> Result<Vec<Run>> {
+fn all_rounds(bench: &mut ImpactBench, kinds: &[CompetingLoad], rounds: u32) -> Result<Vec<ImpactRun>> {
     let mut runs = Vec::new();
     for round in 1..=rounds {
         let first = (round as usize - 1) % kinds.len();
@@ -216,15 +219,15 @@ fn all_rounds(bench: &mut Bench, kinds: &[Kind], rounds: u32) -> Result<Vec<Run>
 }
 
 /// What is free in memory is no more than the machine has.
-fn ensure_room(directory: &Path, needed_gb: f64) -> Result<()> {
-    let ask = |command: &mut Command| -> Result<String> {
+fn ensure_free_space(directory: &Path, needed_gb: f64) -> Result<()> {
+    let query = |command: &mut Command| -> Result<String> {
         let (passed, text) = exec::capture(command.arg(directory))?;
         ensure!(passed, "{}: {}", directory.display(), text.trim());
         Ok(text.split_whitespace().last().unwrap_or_default().to_owned())
     };
-    let free = ask(Command::new("df").args(["--output=avail", "-B1"]))?;
+    let free = query(Command::new("df").args(["--output=avail", "-B1"]))?;
     let mut free: f64 = free.parse().with_context(|| format!("df says {free:?}"))?;
-    if ask(Command::new("stat").args(["-f", "-c", "%T"]))? == "tmpfs" {
+    if query(Command::new("stat").args(["-f", "-c", "%T"]))? == "tmpfs" {
         let memory = fs::read_to_string("/proc/meminfo").context("read /proc/meminfo")?;
         free = free.min(available_bytes(&memory).context("/proc/meminfo tells no available memory")?);
     }
@@ -248,9 +251,9 @@ mod tests {
 
     #[test]
     fn a_backlog_that_does_not_fit_is_refused() {
-        let refused = ensure_room(Path::new("/dev/shm"), 1e9).unwrap_err().to_string();
+        let refused = ensure_free_space(Path::new("/dev/shm"), 1e9).unwrap_err().to_string();
         assert!(refused.contains("give --megabytes less"), "{refused}");
-        let nowhere = ensure_room(Path::new("/nowhere"), 1.0).unwrap_err().to_string();
+        let nowhere = ensure_free_space(Path::new("/nowhere"), 1.0).unwrap_err().to_string();
         assert!(nowhere.contains("/nowhere"), "{nowhere}");
         assert_eq!(available_bytes("MemFree: 1 kB\nMemAvailable:    2048 kB\n"), Some(2_097_152.0));
     }

@@ -1,5 +1,5 @@
-//! How long the destination's Java stands still, mostly to collect garbage: nobody is answered then, whatever
-//! mirroring holds back.
+//! Reads the destination JVM's pauses, mostly for garbage collection, from its safepoint log. The broker
+//! serves no client during a pause, however much the mirror throttles itself.
 
 use std::fmt::Display;
 use std::fs;
@@ -9,7 +9,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 use anyhow::{Context, Result};
 
 /// Has each process of Java write its pauses into a file of its own.
-pub fn option(directory: &Path) -> String {
+pub fn jvm_option(directory: &Path) -> String {
     format!("-Xlog:safepoint:file={}:tm:filecount=0", file(directory, "%p").display())
 }
 
@@ -29,8 +29,8 @@ pub fn between(directory: &Path, pid: u32, from: Instant, to: Instant) -> Result
 
 /// When it ended, in milliseconds since 1970, and how long it was.
 fn pause(line: &str) -> Option<(u128, f64)> {
-    let (at_ms, told) = line.strip_prefix('[')?.split_once("ms]")?;
-    let (_, total) = told.split_once("Total: ")?;
+    let (at_ms, message) = line.strip_prefix('[')?.split_once("ms]")?;
+    let (_, total) = message.split_once("Total: ")?;
     let ns: f64 = total.split(' ').next()?.parse().ok()?;
     Some((at_ms.parse().ok()?, ns / 1e6))
 }

@@ -1,8 +1,10 @@
-//! What was measured, as Markdown.
+//! Formats the results of the impact benchmark as Markdown.
 
 use super::super::report::{goals_table, json, number, table};
 use super::super::stats::median;
-use super::figures::{KINDS, Kind, Measured, Outcome, Run, goals, middle, ratio, values};
+use super::figures::{
+    CompetingLoad, ImpactOutcome, ImpactRun, KINDS, Measured, goals, median_for, ratio, values,
+};
 
 const EXPLANATION: &str = "\
 The destination's broker and the client share one core; the source's broker, the mirror and the bench \
@@ -14,48 +16,51 @@ the destination's Java stands still, mostly to collect garbage, it answers nobod
 the time, p99 is such a pause. The other client writes batches of 192 KiB, each when it is due, at half of the rate at which \
 Lockstep wrote last with the governor off: what it costs, any program would. A figure is the median of its rounds, a ratio the median of the ratios within a round.";
 
-pub fn markdown(setting: &str, runs: &[Run]) -> String {
+pub fn markdown(setting: &str, runs: &[ImpactRun]) -> String {
     let mut text = format!("# What catching up costs a client\n\n{setting}\n{EXPLANATION}\n\n");
-    text += &format!("{}\n\n{}{}\n", medians(runs), ratio_of_medians(runs), short_of_memory(runs));
+    text += &format!("{}\n\n{}{}\n", medians(runs), ratio_of_medians(runs), memory_pressure_note(runs));
     text += &format!("\n## Goals\n\n{}\n", goals_table(&goals(runs)));
     text += &format!("\n## Round by round\n\n{}\n", rounds(runs));
-    text += &format!("\n## After the client stopped, MB/s second by second\n\n{}\n", after(runs));
+    text += &format!("\n## After the client stopped, MB/s second by second\n\n{}\n", recovery_table(runs));
     text += "\n```json\n";
     runs.iter().for_each(|run| text += &format!("{}\n", json(run)));
     text + "```\n"
 }
 
 /// A machine may reclaim long before its memory is used up, and the destination's core pays for that.
-pub fn short_of_memory(runs: &[Run]) -> String {
-    let short = runs.iter().filter_map(Run::measured).filter(|m| m.reclaimed_pages > 0).count();
+pub fn memory_pressure_note(runs: &[ImpactRun]) -> String {
+    let short = runs.iter().filter_map(ImpactRun::measured).filter(|m| m.reclaimed_pages > 0).count();
     match short {
         0 => "The kernel reclaimed no memory while the client was measured.".to_owned(),
         _ => format!(
-            "**In {short} of {} runs the kernel reclaimed memory while the client was measured**: give `--megabytes` less.",
+            "**In {short} of {} runs the kernel reclaimed memory while the client was measured**: give \
+             `--megabytes` less.",
             runs.len()
         ),
     }
 }
 
 /// What a run tells while others follow.
-pub fn line(run: &Run) -> String {
+pub fn line(run: &ImpactRun) -> String {
     let name = format!("#{} {:<22}", run.round, run.kind.label());
     match &run.outcome {
-        Outcome::Measured(m) => format!(
+        ImpactOutcome::Measured(m) => format!(
             "{name} p50 {:.2} p99 {:.2} (usually {}) max {:.1} ms, mirror {} MB/s, destination {:.2} cores",
             m.p50_ms,
             m.p99_ms,
-            number(m.usual_p99_ms(), 2),
+            number(m.median_second_p99_ms(), 2),
             m.max_ms,
             number(m.mirror_rate, 0),
             m.destination_cpu
         ),
-        Outcome::Void => format!("{name} VOID: caught up before the client stopped; give --megabytes more"),
-        Outcome::Failed { reason } => format!("{name} FAILED: {reason}"),
+        ImpactOutcome::Void => {
+            format!("{name} VOID: caught up before the client stopped; give --megabytes more")
+        }
+        ImpactOutcome::Failed { reason } => format!("{name} FAILED: {reason}"),
     }
 }
 
-fn medians(runs: &[Run]) -> String {
+fn medians(runs: &[ImpactRun]) -> String {
     let head = [
         "beside the client",
         "runs",
@@ -72,47 +77,48 @@ fn medians(runs: &[Run]) -> String {
         "p99 of the median second, ms",
         "to alone",
     ];
-    let row = |kind: Kind| {
-        let of = |value: fn(&Measured) -> Option<f64>| middle(runs, kind, value);
+    let row = |kind: CompetingLoad| {
+        let of = |value: fn(&Measured) -> Option<f64>| median_for(runs, kind, value);
         vec![
             kind.label().to_owned(),
             values(runs, kind, |m| Some(m.p99_ms)).len().to_string(),
             number(of(|m| Some(m.p50_ms)), 2),
             number(of(|m| Some(m.p99_ms)), 2),
-            number(ratio(runs, kind, Kind::Alone, |m| Some(m.p99_ms)), 2),
+            number(ratio(runs, kind, CompetingLoad::Alone, |m| Some(m.p99_ms)), 2),
             number(of(|m| Some(m.p999_ms)), 2),
             number(of(|m| Some(m.max_ms)), 1),
             number(of(|m| m.mirror_rate), 0),
-            number(ratio(runs, kind, Kind::Ungoverned, |m| m.mirror_rate), 2),
+            number(ratio(runs, kind, CompetingLoad::Ungoverned, |m| m.mirror_rate), 2),
             number(of(|m| Some(m.destination_cpu)), 2),
             number(of(|m| Some(m.pauses_ms.iter().sum())), 0),
             number(of(|m| Some(m.mirror_cpu)), 2),
-            number(of(Measured::usual_p99_ms), 2),
-            number(ratio(runs, kind, Kind::Alone, Measured::usual_p99_ms), 2),
+            number(of(Measured::median_second_p99_ms), 2),
+            number(ratio(runs, kind, CompetingLoad::Alone, Measured::median_second_p99_ms), 2),
         ]
     };
     table(&head, KINDS.map(row))
 }
 
-fn ratio_of_medians(runs: &[Run]) -> String {
-    let p99 = |kind| middle(runs, kind, |m| Some(m.p99_ms));
-    let over_alone = |kind| Some(p99(kind)? / p99(Kind::Alone)?);
-    let told = KINDS[1..].iter().map(|kind| format!("{} {}", kind.label(), number(over_alone(*kind), 2)));
-    let told = told.collect::<Vec<_>>().join("; ");
-    let alone = values(runs, Kind::Alone, |m| Some(m.p99_ms));
+fn ratio_of_medians(runs: &[ImpactRun]) -> String {
+    let p99 = |kind| median_for(runs, kind, |m| Some(m.p99_ms));
+    let over_alone = |kind| Some(p99(kind)? / p99(CompetingLoad::Alone)?);
+    let summary = KINDS[1..].iter().map(|kind| format!("{} {}", kind.label(), number(over_alone(*kind), 2)));
+    let told = summary.collect::<Vec<_>>().join("; ");
+    let alone = values(runs, CompetingLoad::Alone, |m| Some(m.p99_ms));
     let spread = alone.iter().copied().reduce(f64::max).zip(alone.iter().copied().reduce(f64::min));
     let spread = spread.map(|(most, least)| most / least);
     format!(
-        "Median p99 over the median one alone: {told}. Alone, the highest p99 of a round is {} times the lowest.\n",
+        "Median p99 over the median one alone: {told}. Alone, the highest p99 of a round is {} times the \
+         lowest.\n",
         number(spread, 2)
     )
 }
 
 /// p99 and the mirror's rate.
-fn rounds(runs: &[Run]) -> String {
+fn rounds(runs: &[ImpactRun]) -> String {
     let head: Vec<String> = std::iter::once("round".to_owned())
         .chain(KINDS.iter().flat_map(|kind| {
-            let rate = (*kind != Kind::Alone).then(|| format!("{}: MB/s", kind.label()));
+            let rate = (*kind != CompetingLoad::Alone).then(|| format!("{}: MB/s", kind.label()));
             std::iter::once(format!("{}: p99 ms", kind.label())).chain(rate)
         }))
         .collect();
@@ -121,30 +127,30 @@ fn rounds(runs: &[Run]) -> String {
     table(&head, (1..=last).map(|round| row_of_round(runs, round)))
 }
 
-fn row_of_round(runs: &[Run], round: u32) -> Vec<String> {
+fn row_of_round(runs: &[ImpactRun], round: u32) -> Vec<String> {
     let mut row = vec![round.to_string()];
     for kind in KINDS {
         let run = runs.iter().find(|run| run.kind == kind && run.round == round);
         let cell = |value: fn(&Measured) -> Option<f64>, digits| match run.map(|run| &run.outcome) {
-            Some(Outcome::Measured(measured)) => number(value(measured), digits),
-            Some(Outcome::Void) => "void".to_owned(),
-            Some(Outcome::Failed { .. }) => "failed".to_owned(),
+            Some(ImpactOutcome::Measured(measured)) => number(value(measured), digits),
+            Some(ImpactOutcome::Void) => "void".to_owned(),
+            Some(ImpactOutcome::Failed { .. }) => "failed".to_owned(),
             None => "–".to_owned(),
         };
         row.push(cell(|m| Some(m.p99_ms), 2));
-        if kind != Kind::Alone {
+        if kind != CompetingLoad::Alone {
             row.push(cell(|m| m.mirror_rate, 0));
         }
     }
     row
 }
 
-fn after(runs: &[Run]) -> String {
-    let rates = |run: &Run| run.measured().map_or(0, |measured| measured.mirror_rate_after.len());
+fn recovery_table(runs: &[ImpactRun]) -> String {
+    let rates = |run: &ImpactRun| run.measured().map_or(0, |measured| measured.mirror_rate_after.len());
     let seconds = runs.iter().map(rates).max().unwrap_or(0);
     let head: Vec<String> = (1..=seconds).map(|second| second.to_string()).collect();
     let head: Vec<&str> = std::iter::once("").chain(head.iter().map(String::as_str)).collect();
-    let row = |kind: &Kind| {
+    let row = |kind: &CompetingLoad| {
         let of = |second: usize| median(&values(runs, *kind, |m| m.mirror_rate_after.get(second).copied()));
         let rates = (0..seconds).map(|second| number(of(second), 0));
         std::iter::once(kind.label().to_owned()).chain(rates).collect()
@@ -160,17 +166,18 @@ mod tests {
     #[test]
     fn a_report_has_medians_goals_rounds_and_every_run() {
         let runs = [
-            run(Kind::Alone, 1, 2.0, 0.0, &[]),
-            run(Kind::Governed, 1, 2.4, 80.0, &[100.0, 150.0]),
-            run(Kind::Ungoverned, 1, 30.0, 100.0, &[140.0, 150.0]),
-            Run { kind: Kind::MirrorMaker, round: 1, outcome: Outcome::Void },
-            run(Kind::Alone, 2, 3.0, 0.0, &[]),
+            run(CompetingLoad::Alone, 1, 2.0, 0.0, &[]),
+            run(CompetingLoad::Governed, 1, 2.4, 80.0, &[100.0, 150.0]),
+            run(CompetingLoad::Ungoverned, 1, 30.0, 100.0, &[140.0, 150.0]),
+            ImpactRun { kind: CompetingLoad::MirrorMaker, round: 1, outcome: ImpactOutcome::Void },
+            run(CompetingLoad::Alone, 2, 3.0, 0.0, &[]),
         ];
         let text = markdown("", &runs);
         let squeezed = text.split_whitespace().collect::<Vec<_>>().join(" ");
         for part in [
             "| Lockstep | 1 | 0.00 | 2.40 | 1.20 | 0.00 | 0.0 | 80 | 0.80 |",
-            "Lockstep 0.96; Lockstep, governor off 12.00; another client, half of that –; MirrorMaker 2 –. Alone, the highest p99 of a round is 1.50",
+            "Lockstep 0.96; Lockstep, governor off 12.00; another client, half of that –; MirrorMaker 2 –. \
+             Alone, the highest p99 of a round is 1.50",
             "| governor: client's p99 over the one alone | ≤ 1.25 | 1.20 | met |",
             "| 1 | 2.00 | 2.40 | 80 | 30.00 | 100 | – | – | void | void |",
             "| 2 | 3.00 | – | – |",

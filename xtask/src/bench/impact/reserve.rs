@@ -1,9 +1,11 @@
-//! Memory for the destination's logs that is really there. A virtual machine may give free pages back to its host, and getting one
-//! again takes longer than all that a broker does with it: in the middle of a run the destination would have a third of its
-//! capacity. So pages are touched before a run, and set free just ahead of the logs.
+//! Pre-faults memory for the destination's logs. A virtual machine may return free pages to its host. Getting
+//! a page back takes longer than all the broker's work on it, which would cut the destination's capacity to a
+//! third in the middle of a run. This module therefore touches pages before a run and frees them just before
+//! the logs need them.
 //!
-//! They are set free on the destination's core. Linux keeps free pages for the core that freed them, up to an eighth of all memory
-//! over the cores (`high_max` in /proc/zoneinfo), and from another core the first gigabyte wouldn't reach the destination.
+//! The pages are freed on the destination's core. Linux keeps free pages for the core that freed them, up to
+//! an eighth of all memory divided among the cores (`high_max` in /proc/zoneinfo). If another core freed
+//! them, the first gigabyte would not reach the destination.
 
 use std::path::PathBuf;
 use std::sync::mpsc::{RecvTimeoutError, channel};
@@ -12,17 +14,17 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 
 use super::cores;
-use super::play::CLIENT_CORE;
+use super::single_run::CLIENT_CORE;
 
 /// Free beyond what the logs have taken, for the mirror's process.
 const AHEAD_BYTES: usize = 256 << 20;
 /// Linux gives all large free blocks to the host every two seconds (mm/page_reporting.c), those that were set free ahead among
 /// them. What the logs take from then until the next look is slow to get.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const PAGE: [u8; 4096] = [1; 4096];
 
 #[derive(Default)]
-pub struct Reserve {
+pub struct MemoryReserve {
     /// Of the destination's logs.
     directory: PathBuf,
     bytes_max: usize,
@@ -30,24 +32,24 @@ pub struct Reserve {
     touched: Vec<u8>,
 }
 
-impl Reserve {
+impl MemoryReserve {
     pub fn new(directory: PathBuf, bytes: u64) -> Self {
         Self { directory, bytes_max: bytes as usize, touched: Vec::new() }
     }
 
-    pub fn spend_during<T>(&mut self, run: impl FnOnce() -> Result<T>) -> Result<T> {
+    pub fn release_during<T>(&mut self, run: impl FnOnce() -> Result<T>) -> Result<T> {
         self.touched.reserve_exact(self.bytes_max - self.touched.len());
         // `resize` goes byte by byte where it isn't fully optimised.
         while self.touched.len() < self.bytes_max {
             self.touched.extend_from_slice(&PAGE[..PAGE.len().min(self.bytes_max - self.touched.len())]);
         }
-        let room_before = self.room()?;
+        let free_before = self.free_bytes()?;
         let (runs, is_over) = channel::<()>();
         std::thread::scope(|scope| {
             let spent = scope.spawn(move || {
-                cores::go_to(CLIENT_CORE)?;
-                while is_over.recv_timeout(LOOK_EVERY) == Err(RecvTimeoutError::Timeout) {
-                    let taken = room_before.saturating_sub(self.room()?) as usize;
+                cores::pin_current_thread(CLIENT_CORE)?;
+                while is_over.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                    let taken = free_before.saturating_sub(self.free_bytes()?) as usize;
                     self.touched.truncate(self.bytes_max.saturating_sub(taken + AHEAD_BYTES));
                     self.touched.shrink_to_fit();
                 }
@@ -60,7 +62,7 @@ impl Reserve {
     }
 
     /// Bytes left in the logs' file system.
-    fn room(&self) -> Result<u64> {
+    fn free_bytes(&self) -> Result<u64> {
         let found = rustix::fs::statvfs(&self.directory).context("look at the destination's file system")?;
         Ok(found.f_bfree * found.f_frsize)
     }

@@ -1,9 +1,9 @@
-//! The figures as Markdown, with a line of JSON a figure at its end.
+//! Formats the results of the scale benchmark as Markdown, with the figures as JSON at the end.
 
 use serde::Serialize;
 
-use super::stage::{Answer, Flowed, Rest};
-use super::stop::Stopped;
+use super::stop::NodeStopResult;
+use super::testbed::{ApiTiming, IdleUsage, RecoveryResult};
 use crate::bench::goals::{Goal, at_most};
 use crate::bench::outcome::Profile;
 use crate::bench::report::{goals_table, json, profile_body, table};
@@ -15,7 +15,7 @@ const STOPPED_SECONDS_MAX: f64 = 1.0;
 const ENTRIES_PER_MINUTE_MAX: f64 = 60.0;
 const KILOBYTES_PER_SECOND_MAX: f64 = 20.0;
 
-pub struct Setting {
+pub struct ScaleEnvironment {
     pub commit: String,
     pub started: String,
     pub minutes: f64,
@@ -27,28 +27,28 @@ pub struct Setting {
 }
 
 /// When it was taken, and what it is.
-pub type Profiled = (String, Profile);
+pub type TitledProfile = (String, Profile);
 
 #[derive(Default, Serialize)]
-pub struct Figures {
+pub struct ScaleResults {
     /// Of all nodes together, before there was a mirror.
     pub bare_bytes: u64,
     /// Added to it, once everything ran.
     pub bytes_per_partition: Option<f64>,
     /// The same after a restart of all nodes.
     pub bytes_per_partition_restarted: Option<f64>,
-    pub rest: Option<Rest>,
+    pub rest: Option<IdleUsage>,
     pub start_seconds: Option<f64>,
     pub move_seconds: Option<f64>,
-    pub steps: Vec<Flowed>,
-    pub stopped: Option<Stopped>,
-    pub answers: Vec<Answer>,
+    pub steps: Vec<RecoveryResult>,
+    pub stopped: Option<NodeStopResult>,
+    pub answers: Vec<ApiTiming>,
     /// Partitions of which every record was compared in the end.
     pub compared: usize,
-    pub profiles: Vec<Profiled>,
+    pub profiles: Vec<TitledProfile>,
 }
 
-pub fn goals(figures: &Figures) -> Vec<Goal> {
+pub fn goals(figures: &ScaleResults) -> Vec<Goal> {
     let kib = |bytes: Option<f64>| bytes.map(|bytes| bytes / 1024.0);
     let rest = figures.rest.as_ref();
     let memory = [figures.bytes_per_partition, figures.bytes_per_partition_restarted];
@@ -83,8 +83,8 @@ pub fn goals(figures: &Figures) -> Vec<Goal> {
     ]
 }
 
-pub fn markdown(setting: &Setting, figures: &Figures) -> String {
-    let Setting { commit, started, minutes, machine, load, partitions, old, rest_seconds } = setting;
+pub fn markdown(setting: &ScaleEnvironment, figures: &ScaleResults) -> String {
+    let ScaleEnvironment { commit, started, minutes, machine, load, partitions, old, rest_seconds } = setting;
     let age = if *old {
         "two days old: nothing but leases and waits guards their mirrors"
     } else {
@@ -102,7 +102,7 @@ pub fn markdown(setting: &Setting, figures: &Figures) -> String {
         steps_table(&figures.steps),
     );
     text += "\nCPU seconds until everything flowed; those of a node that was killed aren't counted.\n";
-    if let Some(Stopped { what, before_seconds, longest_seconds, end_seconds }) = &figures.stopped {
+    if let Some(NodeStopResult { what, before_seconds, longest_seconds, end_seconds }) = &figures.stopped {
         text += &format!(
             "\nThen the lost node came back and got its share, and {what}, within {end_seconds:.1} s. Records came to all \
              partitions, again and again: the last of them was mirrored {longest_seconds:.2} s after it was sent at most, \
@@ -120,17 +120,18 @@ pub fn markdown(setting: &Setting, figures: &Figures) -> String {
     if let Some(rest) = &figures.rest {
         text += &format!(" At rest all nodes together take {:.1} % of a core.", rest.cpu_percent);
     }
-    text += &format!("\n\n## Answers of a node that doesn't lead\n\n{}\n", answers_table(&figures.answers));
+    text +=
+        &format!("\n\n## Answers of a node that doesn't lead\n\n{}\n", api_timings_table(&figures.answers));
     for (title, profile) in &figures.profiles {
         text += &format!("\n## {title}\n\n{}", profile_body(profile));
     }
     text + &format!("\n```json\n{}\n```\n", json(figures))
 }
 
-fn steps_table(steps: &[Flowed]) -> String {
+fn steps_table(steps: &[RecoveryResult]) -> String {
     let head =
         ["step", "flowing s", "shown s", "nodes CPU-s", "source CPU-s", "destination CPU-s", "nodes MiB"];
-    let row = |step: &Flowed| {
+    let row = |step: &RecoveryResult| {
         let [nodes, source, destination] = step.cpu_seconds.map(|seconds| format!("{seconds:.1}"));
         vec![
             step.what.clone(),
@@ -145,34 +146,35 @@ fn steps_table(steps: &[Flowed]) -> String {
     table(&head, steps.iter().map(row))
 }
 
-fn answers_table(answers: &[Answer]) -> String {
-    let row = |answer: &Answer| {
+fn api_timings_table(timings: &[ApiTiming]) -> String {
+    let row = |timing: &ApiTiming| {
         vec![
-            answer.what.clone(),
-            format!("{:.0}", answer.seconds * 1e3),
-            format!("{:.0}", answer.bytes as f64 / 1e3),
+            timing.what.clone(),
+            format!("{:.0}", timing.seconds * 1e3),
+            format!("{:.0}", timing.bytes as f64 / 1e3),
         ]
     };
-    table(&["asked for", "ms", "KB"], answers.iter().map(row))
+    table(&["asked for", "ms", "KB"], timings.iter().map(row))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::goals::Verdict;
+    use crate::bench::goals::GoalStatus;
 
     #[test]
-    fn the_dearer_of_two_looks_at_memory_counts() {
-        let rest = Rest { raft_entries_per_minute: 61.0, peer_bytes_per_second: 19_000.0, cpu_percent: 3.0 };
-        let figures = Figures {
+    fn the_higher_of_two_memory_samples_counts() {
+        let rest =
+            IdleUsage { raft_entries_per_minute: 61.0, peer_bytes_per_second: 19_000.0, cpu_percent: 3.0 };
+        let figures = ScaleResults {
             bytes_per_partition: Some(10.0 * 1024.0),
             bytes_per_partition_restarted: Some(31.0 * 1024.0),
             rest: Some(rest),
             start_seconds: Some(59.0),
-            ..Figures::default()
+            ..ScaleResults::default()
         };
-        let verdicts: Vec<Verdict> = goals(&figures).into_iter().map(|goal| goal.verdict).collect();
-        let [met, missed] = [Verdict::Met, Verdict::Missed];
-        assert_eq!(verdicts, [missed, met, Verdict::Unmeasured, Verdict::Unmeasured, missed, met]);
+        let verdicts: Vec<GoalStatus> = goals(&figures).into_iter().map(|goal| goal.verdict).collect();
+        let [met, missed] = [GoalStatus::Met, GoalStatus::Missed];
+        assert_eq!(verdicts, [missed, met, GoalStatus::Unmeasured, GoalStatus::Unmeasured, missed, met]);
     }
 }

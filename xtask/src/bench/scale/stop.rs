@@ -1,16 +1,17 @@
-//! A node is told to stop while records come to every partition: how long one of them waited at most.
+//! Stops a node while every partition receives records, and measures the longest time that a record waits to
+//! be mirrored.
 
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
-use super::records::Cluster;
-use super::stage::Stage;
+use super::cluster::ClusterProcess;
+use super::testbed::ScaleTestbed;
 
 /// A node that comes back gets its share within this, though what has just moved rests for a minute.
-const SHARE_LIMIT: Duration = Duration::from_secs(180);
-const SHARE_POLL: Duration = Duration::from_secs(1);
+const REBALANCE_TIMEOUT: Duration = Duration::from_secs(180);
+const REBALANCE_POLL: Duration = Duration::from_secs(1);
 const ROUND_LIMIT: Duration = Duration::from_secs(60);
 /// A look at 20,000 log ends costs the embedded brokers some milliseconds.
 const ROUND_POLL: Duration = Duration::from_millis(50);
@@ -20,7 +21,7 @@ const ROUNDS_BEFORE: usize = 5;
 
 /// A record for each partition once a second, or when those before it were mirrored.
 #[derive(Clone, Debug, serde::Serialize)]
-pub struct Stopped {
+pub struct NodeStopResult {
     pub what: String,
     /// While nothing happened: the longest until all were mirrored.
     pub before_seconds: f64,
@@ -30,26 +31,26 @@ pub struct Stopped {
 }
 
 /// Until each of the nodes has about as many partitions as the others.
-pub fn wait_shared(stage: &Stage) -> Result<()> {
+pub fn wait_until_balanced(testbed: &ScaleTestbed) -> Result<()> {
     let begun = Instant::now();
     loop {
-        let members = stage.fleet.members()?;
+        let members = testbed.fleet.members()?;
         let total: u64 = members.iter().map(|member| member.owned).sum();
         let share = total / members.len().max(1) as u64;
         if members.iter().all(|member| member.moving == 0 && member.owned >= share - share / 20) {
             eprintln!("each node has its share after {:.1?}", begun.elapsed());
             return Ok(());
         }
-        ensure!(begun.elapsed() < SHARE_LIMIT, "not shared after {SHARE_LIMIT:?}: {members:?}");
-        thread::sleep(SHARE_POLL);
+        ensure!(begun.elapsed() < REBALANCE_TIMEOUT, "not shared after {REBALANCE_TIMEOUT:?}: {members:?}");
+        thread::sleep(REBALANCE_POLL);
     }
 }
 
-pub fn stop(stage: &mut Stage, name: &str, age: Duration) -> Result<Stopped> {
-    let owned = stage.fleet.member(name)?.owned;
+pub fn stop(testbed: &mut ScaleTestbed, name: &str, age: Duration) -> Result<NodeStopResult> {
+    let owned = testbed.fleet.member(name)?.owned;
     let what = format!("{name} stopped with {owned} partitions");
     eprintln!("{what} …");
-    let Stage { source, destination, fleet, .. } = stage;
+    let ScaleTestbed { source, destination, fleet, .. } = testbed;
     let mut round = || round(source, destination, age);
     let before = (0..ROUNDS_BEFORE).map(|_| round()).collect::<Result<Vec<_>>>()?;
     let (ended, during) = thread::scope(|scope| {
@@ -71,7 +72,7 @@ pub fn stop(stage: &mut Stage, name: &str, age: Duration) -> Result<Stopped> {
     })?;
     eprintln!("rounds before {before:.2?}, during {during:.2?}");
     let longest = |rounds: &[Duration]| rounds.iter().max().map_or(0.0, Duration::as_secs_f64);
-    let stopped = Stopped {
+    let stopped = NodeStopResult {
         what,
         before_seconds: longest(&before),
         longest_seconds: longest(&during),
@@ -82,17 +83,17 @@ pub fn stop(stage: &mut Stage, name: &str, age: Duration) -> Result<Stopped> {
 }
 
 /// A record for every partition, until each is mirrored.
-fn round(source: &mut Cluster, destination: &mut Cluster, age: Duration) -> Result<Duration> {
+fn round(source: &mut ClusterProcess, destination: &mut ClusterProcess, age: Duration) -> Result<Duration> {
     let begun = Instant::now();
     let end = source.append_everywhere(4, age)?;
-    let mut behind = destination.behind(end, |_| true)?;
+    let mut behind = destination.lagging_topics(end, |_| true)?;
     while !behind.is_empty() {
         ensure!(
             begun.elapsed() < ROUND_LIMIT,
             "records of {behind:?} weren't mirrored within {ROUND_LIMIT:?}"
         );
         thread::sleep(ROUND_POLL);
-        behind = destination.behind(end, |topic| behind.contains(topic))?;
+        behind = destination.lagging_topics(end, |topic| behind.contains(topic))?;
     }
     let took = begun.elapsed();
     thread::sleep(ROUND_EVERY.saturating_sub(took));

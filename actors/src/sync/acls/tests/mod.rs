@@ -1,4 +1,4 @@
-//! Rounds and stops against clusters that know only ACLs, and fail on request.
+//! Tests sync rounds and stops against fake clusters that support only ACLs and can inject faults.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -7,24 +7,24 @@ use catalog::acls::{ACL_CHANGES_MAX, ACLS_MAX, AclChange, AclRecord, AclState};
 use catalog::stop::{Stop, StopKind};
 use catalog::{Catalog, Link, MirrorKey, MirrorStatus};
 use consensus::Applied;
-use kafka::connection::Gate;
+use kafka::net::connection::Gate;
 use kafka_protocol::messages::ApiKey;
 use tokio::sync::watch;
 
-use super::at_stop::{AtStop, last_look};
-use super::fake::{FakeDial, FakeKafka, Fault};
+use super::at_stop::{StopAclWriter, final_source_read};
+use super::fake_kafka::{FakeDial, FakeKafka, Fault};
 use super::fixture::{acl, acls};
 use super::read::principals_of_others;
-use super::settings::{ENABLE, FILTERS, MODE, Mode, OWN_PRINCIPALS};
+use super::settings::{AclSyncMode, ENABLE, FILTERS, MODE, OWN_PRINCIPALS};
 use super::*;
-use crate::clock::{Uptime, WallClock};
-use crate::credit::CreditLimits;
-use crate::fixture;
-use crate::fixture::{FakeCatalog, HERE};
-use crate::fleet::lease::LeaseKeeper;
-use crate::pace::LinkPace;
-use crate::plane::{Bounds, PlaneMeters};
-use crate::settings::LinkSettings;
+use crate::config::link::LinkSettings;
+use crate::fleet::lease::NodeLease;
+use crate::pipeline::credit::CreditLimits;
+use crate::pipeline::plane::{FlowLimits, LinkMetrics};
+use crate::support::clock::{Uptime, WallClock};
+use crate::support::fixture;
+use crate::support::fixture::{FakeCatalog, HERE};
+use crate::throttle::pacer::LinkPacer;
 
 use AclState::{Intended, Withheld, Written};
 
@@ -40,7 +40,7 @@ const GROUP: &str = "ALLOW User:a READ GROUP LITERAL app *";
 const DENY: &str = "DENY User:* READ TOPIC LITERAL orders 10.0.0.1";
 const WRITE: &str = "ALLOW User:a WRITE TOPIC LITERAL orders *";
 const EVERY: &str = "ALLOW User:b WRITE TOPIC LITERAL * *";
-const EVERY_FOR_IT: &str = "ALLOW User:b WRITE TOPIC LITERAL orders *";
+const EVERY_NARROWED: &str = "ALLOW User:b WRITE TOPIC LITERAL orders *";
 
 struct World {
     source: FakeKafka,
@@ -48,15 +48,15 @@ struct World {
     sync: AclSync,
     catalog: Arc<dyn CatalogPort>,
     applied: watch::Sender<Arc<Applied>>,
-    memory: Memory,
+    state: AclSyncState,
     key: MirrorKey,
 }
 
-/// A link with the mirror 'orders', whose ACLs follow.
+/// Returns a world with one link that syncs ACLs and has the mirror 'orders'.
 fn world(brokers: i32, configs: &[(&str, &str)]) -> World {
     let mut link = fixture::link(&[("orders", vec![fixture::owned_by(HERE, false)])]);
     (link.source_cluster_id, link.destination_cluster_id) = ("east".into(), "west".into());
-    let configs = [&[(ENABLE, "true"), (FILTERS, filters::FORM)], configs].concat();
+    let configs = [&[(ENABLE, "true"), (FILTERS, filters::EXAMPLE)], configs].concat();
     link.configs = configs.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect();
     let key = link.key(&"orders".into());
     let mut catalog = Catalog::default();
@@ -65,30 +65,30 @@ fn world(brokers: i32, configs: &[(&str, &str)]) -> World {
     let applied = watch::Sender::new(Arc::new(Applied { index: 1, catalog }));
     let (source, destination) = (FakeKafka::new("east", brokers), FakeKafka::new("west", brokers));
     let dial: Arc<dyn Dial> = Arc::new(FakeDial([source.clone(), destination.clone()]));
-    let (clock, lease) = (WallClock::new(|| NOW_MS), LeaseKeeper::alone(Uptime::new(|| Duration::ZERO)));
+    let (clock, lease) = (WallClock::new(|| NOW_MS), NodeLease::alone(Uptime::new(|| Duration::ZERO)));
     let plane = LinkPlane::new(
-        PlaneMeters::of_link("l"),
+        LinkMetrics::for_link("l"),
         source.client(&dial),
         destination.client(&dial),
         LinkSettings::from_configs(&link.configs),
-        Bounds { credit: CreditLimits::default(), pace: LinkPace::new(None) },
+        FlowLimits { credit: CreditLimits::default(), pace: LinkPacer::new(None) },
         clock.clone(),
         lease.clone(),
     );
     let catalog: Arc<dyn CatalogPort> = Arc::new(FakeCatalog(applied.clone()));
-    let observatory = Arc::new(Observatory::new(clock, lease));
-    let sync = AclSync { link: link.id, node: HERE, plane, catalog: catalog.clone(), observatory, dial };
-    World { source, destination, sync, catalog, applied, memory: Memory::default(), key }
+    let registry = Arc::new(StatusRegistry::new(clock, lease));
+    let sync = AclSync { link: link.id, node: HERE, plane, catalog: catalog.clone(), registry, dial };
+    World { source, destination, sync, catalog, applied, state: AclSyncState::default(), key }
 }
 
 impl World {
-    async fn round(&mut self) -> Found {
+    async fn round(&mut self) -> RoundReport {
         let configs = self.applied.borrow().catalog.links[&self.sync.link].configs.clone();
         let settings = AclSettings::of(&configs).expect("enabled");
-        let mut found = Found::default();
-        if let Err(error) = self.sync.round(&settings, &mut self.memory, &mut found).await {
-            self.memory.forget_absent();
-            found.tell(error);
+        let mut found = RoundReport::default();
+        if let Err(error) = self.sync.round(&settings, &mut self.state, &mut found).await {
+            self.state.clear_pending_removals();
+            found.add_general_error(error);
         }
         found
     }
@@ -109,22 +109,29 @@ impl World {
         self.change(|catalog| drop(catalog.acls.insert(self.sync.link.clone(), Arc::new(record))));
     }
 
-    /// The mirror is about to stop, behind its fence.
-    fn stops(&self, kind: StopKind) {
+    /// Marks the mirror as fenced and PENDING_STOPPED.
+    fn begin_stop(&self, kind: StopKind) {
         self.change(|catalog| {
             let link = Arc::make_mut(catalog.links.get_mut(&self.key.link).expect("a link"));
             let mirror = Arc::make_mut(link.mirrors.get_mut(&self.key.topic).expect("a mirror"));
             mirror.status = MirrorStatus::PendingStopped;
             let (before, fenced_at_ms) = (MirrorStatus::Active, Some(NOW_MS));
             let (ends, remarks) = (Vec::new(), Vec::new());
-            mirror.stop =
-                Some(Stop { kind, asked_at_ms: NOW_MS, before, fenced_at_ms, ends, remarks, reversal: None });
+            mirror.stop = Some(Stop {
+                kind,
+                requested_at_ms: NOW_MS,
+                before,
+                fenced_at_ms,
+                ends,
+                remarks,
+                reversal: None,
+            });
         });
     }
 
     async fn stop(&self, at_source: Option<&[&str]>, gate: &Gate) -> Result<Vec<String>, String> {
         let at_source = at_source.map(acls);
         let (plane, catalog, key) = (&self.sync.plane, &self.catalog, &self.key);
-        AtStop { plane, catalog, key, gate, at_source: at_source.as_ref() }.write().await
+        StopAclWriter { plane, catalog, key, gate, at_source: at_source.as_ref() }.write().await
     }
 }

@@ -1,9 +1,9 @@
-//! Rounds.
+//! Tests of the periodic sync rounds.
 
 use super::*;
 
 #[tokio::test(start_paused = true)]
-async fn what_the_source_has_is_written_and_recorded_as_ours() {
+async fn source_acls_are_written_and_recorded() {
     let mut world = world(1, &[]);
     world.source.set(&[READ, GROUP, DENY, WRITE]);
     let found = world.round().await;
@@ -17,10 +17,10 @@ async fn what_the_source_has_is_written_and_recorded_as_ours() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_broker_refuses_isnt_ours_and_stays_when_somebody_else_writes_it() {
+async fn a_rejected_acl_is_kept_when_another_client_creates_it() {
     let mut world = world(1, &[]);
     world.source.set(&[READ]);
-    world.destination.fails(1, ApiKey::CreateAcls, Fault::Refuses(INVALID_REQUEST), 1);
+    world.destination.inject(1, ApiKey::CreateAcls, Fault::Reject(INVALID_REQUEST), 1);
     let found = world.round().await;
     assert!(found.errors.values().any(|error| error.message.contains("42")), "{:?}", found.errors);
     assert_eq!(world.recorded(), []);
@@ -33,40 +33,40 @@ async fn what_a_broker_refuses_isnt_ours_and_stays_when_somebody_else_writes_it(
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refused_one_isnt_tried_in_every_round() {
+async fn a_rejected_acl_is_not_retried_in_every_round() {
     let mut world = world(1, &[]);
     world.source.set(&[READ]);
-    world.destination.fails(1, ApiKey::CreateAcls, Fault::Refuses(INVALID_REQUEST), 9);
+    world.destination.inject(1, ApiKey::CreateAcls, Fault::Reject(INVALID_REQUEST), 9);
     for _ in 0..5 {
         assert_eq!(world.round().await.errors.len(), 1);
     }
-    assert_eq!(world.destination.was_asked(1, ApiKey::CreateAcls), 1);
+    assert_eq!(world.destination.request_count(1, ApiKey::CreateAcls), 1);
     tokio::time::sleep(Duration::from_secs(61)).await;
     world.round().await;
-    assert_eq!(world.destination.was_asked(1, ApiKey::CreateAcls), 2);
+    assert_eq!(world.destination.request_count(1, ApiKey::CreateAcls), 2);
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_allows_waits_when_what_denies_was_refused() {
+async fn an_allow_waits_when_its_deny_was_rejected() {
     let mut world = world(1, &[]);
     world.source.set(&[READ, GROUP, DENY]);
-    world.destination.fails(1, ApiKey::CreateAcls, Fault::Refuses(INVALID_REQUEST), 1);
+    world.destination.inject(1, ApiKey::CreateAcls, Fault::Reject(INVALID_REQUEST), 1);
     let found = world.round().await;
     assert_eq!(world.destination.acls(), acls(&[GROUP]));
     assert!(found.remarks[&*acl(READ).to_string()].contains("DENY User:* READ"), "{:?}", found.remarks);
-    assert_eq!(world.recorded(), [(acl(DENY), Withheld), (acl(GROUP), Written)], "a failover is to know it");
+    assert_eq!(world.recorded(), [(acl(DENY), Withheld), (acl(GROUP), Written)], "a failover needs the DENY");
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_allows_waits_for_what_another_node_is_to_deny() {
+async fn an_allow_waits_for_a_deny_that_another_node_writes() {
     const EVERY_READ: &str = "ALLOW User:a READ TOPIC LITERAL * *";
     let mut world = world(1, &[]);
     world.change(|catalog| {
-        let ours = fixture::link(&[("a", vec![fixture::owned_by(HERE, false)])]).mirrors;
+        let local = fixture::link(&[("a", vec![fixture::owned_by(HERE, false)])]).mirrors;
         let link = Arc::make_mut(catalog.links.get_mut(&world.key.link).expect("a link"));
-        let theirs = link.mirrors.get_mut(&world.key.topic).expect("a mirror");
-        Arc::make_mut(theirs).partitions = vec![fixture::owned_by(NodeId(2), false)];
-        link.mirrors.extend(ours);
+        let remote = link.mirrors.get_mut(&world.key.topic).expect("a mirror");
+        Arc::make_mut(remote).partitions = vec![fixture::owned_by(NodeId(2), false)];
+        link.mirrors.extend(local);
     });
     world.source.set(&[EVERY_READ, GROUP, DENY]);
     world.round().await;
@@ -77,27 +77,27 @@ async fn what_allows_waits_for_what_another_node_is_to_deny() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_denies_stays_as_long_as_what_comes_in_its_place_may_be_missing() {
+async fn a_deny_is_kept_until_its_replacement_is_written() {
     const WIDER: &str = "DENY User:* READ TOPIC LITERAL orders *";
     let mut world = world(1, &[]);
     world.source.set(&[DENY, GROUP]);
     world.round().await;
     world.source.set(&[WIDER]);
-    world.destination.fails(1, ApiKey::CreateAcls, Fault::Refuses(INVALID_REQUEST), 1);
+    world.destination.inject(1, ApiKey::CreateAcls, Fault::Reject(INVALID_REQUEST), 1);
     for _ in 0..3 {
         world.round().await;
     }
-    assert_eq!(world.destination.acls(), acls(&[DENY]), "what allowed is gone");
+    assert_eq!(world.destination.acls(), acls(&[DENY]), "only the ALLOW was deleted");
     tokio::time::sleep(Duration::from_secs(61)).await;
     world.round().await;
     assert_eq!(world.destination.acls(), acls(&[WIDER]));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_write_without_an_answer_is_known_by_the_next_round() {
+async fn the_next_round_confirms_a_write_without_a_response() {
     let mut world = world(1, &[]);
     world.source.set(&[READ]);
-    world.destination.fails(1, ApiKey::CreateAcls, Fault::ActsAndCloses, 1);
+    world.destination.inject(1, ApiKey::CreateAcls, Fault::ApplyAndClose, 1);
     assert!(!world.round().await.errors.is_empty());
     assert_eq!(world.recorded(), [(acl(READ), Intended)]);
     assert!(world.round().await.errors.is_empty());
@@ -105,16 +105,16 @@ async fn a_write_without_an_answer_is_known_by_the_next_round() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_list_deletes_only_what_another_broker_doesnt_have_either() {
+async fn a_second_broker_must_confirm_a_deletion() {
     let mut world = world(2, &[]);
     world.source.set(&[READ, GROUP]);
     world.round().await;
-    world.source.doesnt_tell(1, &[READ]);
+    world.source.hide(1, &[READ]);
     for _ in 0..4 {
         world.round().await;
         assert_eq!(world.destination.acls(), acls(&[READ, GROUP]), "the second broker has it");
     }
-    world.source.fails(2, ApiKey::DescribeAcls, Fault::Closes, 1);
+    world.source.inject(2, ApiKey::DescribeAcls, Fault::Close, 1);
     world.source.set(&[GROUP]);
     let found = world.round().await;
     assert!(found.remarks[""].contains("no second broker confirms it"), "{:?}", found.remarks);
@@ -124,7 +124,7 @@ async fn a_list_deletes_only_what_another_broker_doesnt_have_either() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn where_there_is_one_broker_a_second_round_confirms() {
+async fn with_one_broker_a_second_round_confirms_a_deletion() {
     let mut world = world(1, &[]);
     world.source.set(&[READ, GROUP]);
     world.round().await;
@@ -136,7 +136,7 @@ async fn where_there_is_one_broker_a_second_round_confirms() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_list_that_is_whole_and_wrong_deletes_nothing_and_is_an_error() {
+async fn a_suddenly_empty_source_list_deletes_nothing_and_is_an_error() {
     let mut world = world(1, &[]);
     let many: Vec<String> = (0..12).map(|i| format!("ALLOW User:a READ GROUP LITERAL g{i} *")).collect();
     let many: Vec<&str> = many.iter().map(String::as_str).collect();
@@ -147,8 +147,11 @@ async fn a_list_that_is_whole_and_wrong_deletes_nothing_and_is_an_error() {
         let errors = world.round().await.errors;
         assert_eq!(world.destination.acls().len(), 12);
         assert!(world.recorded().len() == 12);
-        let told = errors.get("").map(|error| error.message.as_str()).unwrap_or_default();
-        assert!(told.is_empty() || told.contains("no longer 12 of the link's 12 ACLs"), "{told}");
+        let message = errors.get("").map(|error| error.message.as_str()).unwrap_or_default();
+        assert!(
+            message.is_empty() || message.contains("no longer has 12 of the link's 12 ACLs"),
+            "{message}"
+        );
     }
     assert!(world.round().await.errors.contains_key(""));
 }
@@ -165,7 +168,7 @@ async fn nothing_is_written_while_names_of_stopped_mirrors_are_lost() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn at_the_limit_what_is_forgotten_makes_room() {
+async fn removals_make_room_in_a_full_record() {
     let world = world(1, &[]);
     let name = |i: usize| acl(&format!("ALLOW User:a READ GROUP LITERAL g{i:05} *"));
     let full = (0..ACLS_MAX).map(|i| (record::binding(&name(i)), Written)).collect();
@@ -183,8 +186,8 @@ async fn mode_mirror_spares_principals_of_the_destinations_other_links() {
     let mut world = world(1, &[(MODE, "mirror")]);
     let of_other = "ALLOW User:other READ TOPIC LITERAL x *";
     let of_reader = "ALLOW User:reader READ TOPIC LITERAL x *";
-    let of_nobody = "ALLOW User:nobody READ TOPIC LITERAL x *";
-    world.destination.set(&[of_other, of_reader, of_nobody]);
+    let of_stranger = "ALLOW User:nobody READ TOPIC LITERAL x *";
+    world.destination.set(&[of_other, of_reader, of_stranger]);
     world.change(|catalog| {
         let cluster = |name: &str| catalog::Cluster {
             name: name.into(),
@@ -224,12 +227,12 @@ async fn mode_mirror_spares_principals_of_the_destinations_other_links() {
     assert_eq!(world.destination.acls(), acls(&[of_other, of_reader]));
     let applied = world.applied.borrow().clone();
     let link = &applied.catalog.links[&world.sync.link];
-    let owned = principals_of_others(&world.sync.dial, &applied.catalog, link, Mode::Owned).await;
-    assert_eq!(owned, Ok(BTreeSet::new()), "they aren't touched anyway");
+    let owned = principals_of_others(&world.sync.dial, &applied.catalog, link, AclSyncMode::Owned).await;
+    assert_eq!(owned, Ok(BTreeSet::new()), "owned mode never deletes their ACLs");
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_record_is_as_old_as_what_is_kept_in_it() {
+async fn the_timestamp_advances_only_when_the_record_matches_the_source() {
     let mut world = world(1, &[]);
     world.record(&[(READ, Written), (GROUP, Written)]);
     let long_ago = NOW_MS - 120_000;
@@ -240,13 +243,13 @@ async fn the_record_is_as_old_as_what_is_kept_in_it() {
     world.source.set(&[GROUP]);
     let as_of_ms = |world: &World| world.applied.borrow().catalog.acls[&world.sync.link].as_of_ms;
     world.round().await;
-    assert_eq!(as_of_ms(&world), long_ago, "one that may be revoked is in it");
+    assert_eq!(as_of_ms(&world), long_ago, "the record has an ACL that may be revoked");
     world.round().await;
     assert_eq!((as_of_ms(&world), world.destination.acls()), (NOW_MS, acls(&[GROUP])));
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_another_link_still_has_stays_when_the_source_takes_it_back() {
+async fn a_revoked_acl_is_kept_while_another_link_has_it() {
     let mut world = world(1, &[]);
     world.record(&[(READ, Written)]);
     world.destination.set(&[READ]);

@@ -1,0 +1,62 @@
+//! Decides whether one set of topic configs deletes records that another set keeps.
+
+use std::collections::BTreeSet;
+
+use super::{Changes, POLICY, Values, changed};
+
+/// The configs that limit how long a topic keeps records. `cleanup.policy` decides which of them apply.
+pub const LIMITS: [&str; 4] =
+    ["retention.ms", "retention.bytes", "delete.retention.ms", "min.compaction.lag.ms"];
+
+/// Returns the item of `cleanup.policy` under which brokers apply the limit `key`.
+fn applies_under(key: &str) -> &'static str {
+    if key.starts_with("retention.") { "delete" } else { "compact" }
+}
+
+fn applies(key: &str, configs: &Values) -> bool {
+    let policy = configs.get(POLICY).map_or("delete", String::as_str);
+    policy.split(',').any(|item| item.trim() == applies_under(key))
+}
+
+/// Returns the limit `key` in milliseconds or bytes: `i64::MAX` if nothing is deleted by it, `None` if it is not known.
+fn limit(key: &str, configs: &Values) -> Option<i64> {
+    if !applies(key, configs) {
+        return Some(i64::MAX);
+    }
+    let value: i64 = configs.get(key)?.trim().parse().ok()?;
+    Some(if value < 0 { i64::MAX } else { value })
+}
+
+/// Returns the keys through which a topic with `actual` deletes records that a topic with `wanted` keeps.
+///
+/// A limit that `wanted` does not name asks for nothing. A limit that `actual` does not name may have any value.
+pub fn shortfalls(wanted: &Values, actual: &Values) -> BTreeSet<&'static str> {
+    let shortfall = |key: &'static str| {
+        let is_short = limit(key, actual).unwrap_or(0) < limit(key, wanted)?;
+        is_short.then(|| if applies(key, wanted) { key } else { POLICY })
+    };
+    LIMITS.into_iter().filter_map(shortfall).collect()
+}
+
+/// Returns the keys among `accepted` that must not be set while the rest of `changes` is refused.
+///
+/// For example, a topic must not change from `compact` to `delete` while its unlimited retention is refused. The topic
+/// would then delete records that neither its old nor its wanted configs delete.
+pub fn unsafe_alone(actual: &Values, changes: &Changes, accepted: &Changes) -> BTreeSet<&'static str> {
+    let (wanted, after) = (changed(actual, changes), changed(actual, accepted));
+    let deletes_more = |key: &&'static str| {
+        let before = limit(key, actual).unwrap_or(0);
+        limit(key, &after).unwrap_or(0) < before.min(limit(key, &wanted).unwrap_or(0))
+    };
+    let mut held_back = BTreeSet::new();
+    if accepted.contains_key(POLICY) && LIMITS.iter().any(deletes_more) {
+        // The limits were assessed under the new policy, so they are assessed again under the old policy.
+        let mut rest = accepted.clone();
+        rest.remove(POLICY);
+        held_back = unsafe_alone(actual, changes, &rest);
+        held_back.insert(POLICY);
+    } else {
+        held_back.extend(LIMITS.into_iter().filter(deletes_more));
+    }
+    held_back
+}

@@ -1,0 +1,143 @@
+//! Sends this node's heartbeats to the coordinator, and records the lease grants in the responses.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use catalog::{NodeId, codec};
+use peers::{Call, Service};
+use tokio::task::JoinSet;
+use tokio::time::MissedTickBehavior;
+
+use crate::fleet::coordinator::Coordinator;
+use crate::fleet::heartbeat::{CoordinatorRequest, CoordinatorResponse, Heartbeat, NoLeaseReason};
+use crate::fleet::lease::{Grant, NodeLease};
+use crate::fleet::rates::MeasuredRates;
+use crate::fleet::reachability::{REACHABILITY_REPORT_INTERVAL, ReachableLinks};
+use crate::status::registry::StatusRegistry;
+use crate::support::catalog_port::CatalogPort;
+use crate::support::clock::Uptime;
+
+/// The heartbeat interval. At least five heartbeats fit into the time after which a node counts as lost.
+pub const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(400);
+
+/// The timeout of a heartbeat. A later response would barely extend the lease.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The maximum number of requests in flight. It is above one so that a slow response does not delay the next
+/// heartbeat.
+const IN_FLIGHT_MAX: usize = 3;
+
+pub struct HeartbeatSender {
+    pub port: Arc<dyn CatalogPort>,
+    pub clock: Uptime,
+    pub peers: Arc<dyn Call>,
+    pub coordinator: Arc<Coordinator>,
+    pub lease: Arc<NodeLease>,
+    pub status_registry: Arc<StatusRegistry>,
+    /// The number of other live nodes that can accept partitions, from the last lease grant.
+    pub live_peers: Arc<Mutex<u32>>,
+}
+
+impl HeartbeatSender {
+    /// Runs until the future is dropped.
+    pub async fn run(&self) {
+        let mut measured = MeasuredRates::default();
+        let mut in_flight = JoinSet::new();
+        let mut last_leader: Option<(NodeId, u64)> = None;
+        let mut last_reachability: Option<(Duration, ReachableLinks)> = None;
+        let mut running = 0;
+        let mut ticks = tokio::time::interval(HEARTBEAT_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            let mut has_failed = false;
+            while let Some(done) = in_flight.try_join_next() {
+                has_failed |= !done.unwrap_or(false);
+            }
+            let status = self.port.status();
+            let leader = status.leader.map(|leader| (leader, status.term));
+            if has_failed || leader != last_leader {
+                measured.reset_reported();
+                last_reachability = None;
+                last_leader = leader;
+            }
+            let now = self.clock.now();
+            if measured.is_due(now) {
+                measured.sample(now, self.status_registry.appended_bytes());
+                running = self.status_registry.running();
+            }
+            let Some((leader, _)) = leader.filter(|_| in_flight.len() < IN_FLIGHT_MAX) else { continue };
+            let applied = self.port.applied();
+            let node = self.port.node();
+            let Some(starts) = applied.catalog.nodes.get(&node).map(|node| node.starts) else { continue };
+            let heartbeat =
+                Heartbeat { starts, applied: applied.index, running, rates: measured.take_changes() };
+            let reachable = self.status_registry.reachable_links();
+            let is_known = last_reachability
+                .as_ref()
+                .is_some_and(|(at, sent)| *sent == reachable && now < *at + REACHABILITY_REPORT_INTERVAL);
+            // Send this before the heartbeat, because the coordinator may assign partitions as soon as the
+            // node is live.
+            if !is_known {
+                last_reachability = Some((now, reachable.clone()));
+                if leader == node {
+                    self.coordinator.on_reachability(node, reachable);
+                } else {
+                    in_flight.spawn(self.send(leader, &CoordinatorRequest::Reachability(reachable), now));
+                }
+            }
+            if leader == node {
+                let response = self.coordinator.on_heartbeat(node, heartbeat);
+                on_response(&self.lease, &self.live_peers, response, now);
+            } else {
+                in_flight.spawn(self.send(leader, &CoordinatorRequest::Heartbeat(heartbeat), now));
+            }
+        }
+    }
+
+    /// Sends a request to the coordinator. The future returns true if the coordinator accepted it.
+    fn send(
+        &self,
+        leader: NodeId,
+        request: &CoordinatorRequest,
+        now: Duration,
+    ) -> impl Future<Output = bool> + use<> {
+        let call = self.peers.call(leader, Service::Fleet, request.encode().into(), RESPONSE_TIMEOUT);
+        let (lease, live_peers) = (self.lease.clone(), self.live_peers.clone());
+        async move {
+            let response = match call.await {
+                Ok(bytes) => codec::decode::<CoordinatorResponse>(&bytes).map_err(|error| error.to_string()),
+                Err(error) => Err(error.to_string()),
+            };
+            match response {
+                Ok(answer) => on_response(&lease, &live_peers, answer, now),
+                Err(error) => {
+                    tracing::debug!(coordinator = %leader, error, "no valid response from the coordinator");
+                    false
+                }
+            }
+        }
+    }
+}
+
+fn on_response(
+    lease: &NodeLease,
+    live_peers: &Mutex<u32>,
+    response: CoordinatorResponse,
+    requested_at: Duration,
+) -> bool {
+    match response {
+        CoordinatorResponse::Lease { applied, live_peers: live } => {
+            lease.on_grant(Grant { applied, requested_at });
+            *live_peers.lock().unwrap_or_else(PoisonError::into_inner) = live;
+            true
+        }
+        // `Malformed` comes from a version that does not know the request, so repeating the request would not
+        // help.
+        CoordinatorResponse::Recorded | CoordinatorResponse::NoLease(NoLeaseReason::Malformed(_)) => true,
+        CoordinatorResponse::NoLease(reason) => {
+            tracing::debug!(%reason, "the coordinator granted no lease");
+            false
+        }
+    }
+}

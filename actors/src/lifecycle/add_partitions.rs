@@ -1,0 +1,212 @@
+//! Adds partitions to a mirror when its source topic gains partitions.
+//!
+//! The destination topic gets the partitions first, and then the catalog records them. Every step is
+//! idempotent. A failed step is retried at the next metadata refresh.
+
+use std::sync::Arc;
+
+use catalog::{Action, Link, MirrorKey, MirrorTopic, NodeId};
+use kafka::api::topics::{self, TopicAdminError};
+use kafka::{ErrorCode, Metadata};
+
+use crate::pipeline::plane::LinkPlane;
+use crate::status::registry::{StatusRegistry, TaskError};
+use crate::support::catalog_port::CatalogPort;
+use crate::sync::SyncWriter;
+use crate::sync::topic_configs::ConfigSync;
+
+const INVALID_PARTITIONS: ErrorCode = ErrorCode(37);
+
+/// A mirror topic that has fewer partitions than its source, and the source's partition count.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PartitionIncrease {
+    pub topic: Arc<str>,
+    pub partitions: u32,
+}
+
+/// Returns the mirrors to which `node` must add partitions. The owner of a mirror's partition 0 adds them.
+pub fn pending_increases(link: &Link, node: NodeId, source: &Metadata) -> Vec<PartitionIncrease> {
+    let mirrors = link.mirrors.values().filter(|m| link.is_mirroring(m) && m.is_managed_by(node));
+    mirrors
+        .filter_map(|m| {
+            Some(PartitionIncrease { topic: m.name.clone(), partitions: target_partition_count(m, source)? })
+        })
+        .collect()
+}
+
+/// Returns the partition count of the source topic if it is higher than the mirror's.
+pub fn target_partition_count(mirror: &MirrorTopic, source: &Metadata) -> Option<u32> {
+    let Some(Ok(found)) = source.topics.get(&*mirror.source_topic) else { return None };
+    // A recreated topic with the same name is not followed. The mirror's partitions report the changed topic
+    // id.
+    let is_same_topic =
+        mirror.source_topic_id.is_none() || *found.topic_id.as_bytes() == mirror.source_topic_id.0;
+    (is_same_topic && found.partitions.len() > mirror.partitions.len())
+        .then_some(found.partitions.len() as u32)
+}
+
+/// Returns true if the topic already has the partitions, for example from an earlier attempt. Partitions
+/// beyond the source's count never become mirror partitions, and Lockstep writes nothing to them.
+fn already_has_partitions(error: &TopicAdminError) -> bool {
+    matches!(error, TopicAdminError::Refused { code: INVALID_PARTITIONS, .. })
+}
+
+/// Converts a failed CreatePartitions request to the task error that the user sees.
+fn to_task_error(partitions: u32, error: &TopicAdminError) -> TaskError {
+    let what =
+        format!("the source topic now has {partitions} partitions, and the new partitions are not mirrored");
+    match error {
+        TopicAdminError::Refused { code: ErrorCode::TOPIC_AUTHORIZATION_FAILED, .. } => {
+            TaskError::authorization(format!("{what}: grant ALTER on the topic at the destination"))
+        }
+        error => TaskError::internal(format!("{what}: the destination did not add them: {error}")),
+    }
+}
+
+/// Adds partitions to the destination topic and then records them in the catalog. Failures appear among the
+/// link's task errors.
+pub async fn add_partitions(
+    plane: Arc<LinkPlane>,
+    catalog: Arc<dyn CatalogPort>,
+    observatory: Arc<StatusRegistry>,
+    mirror: MirrorKey,
+    partitions: u32,
+) {
+    let topic = &*mirror.topic;
+    let applied = catalog.applied();
+    let Some(known) = applied.catalog.mirror(&mirror) else { return };
+    let found = match plane.destination().metadata(Some(&[topic])).await {
+        Ok(mut metadata) => metadata.topics.remove(topic).and_then(Result::ok),
+        Err(_) => None,
+    };
+    // Partitions cannot be removed, so none are added to another topic with the same name or to a mirror that
+    // has stopped in the meantime.
+    if !found.is_some_and(|found| known.destination_topic_id.may_match(found.topic_id.as_bytes())) {
+        tracing::info!(
+            topic,
+            "cannot add partitions: the mirror topic was not found or its topic id has changed"
+        );
+        return;
+    }
+    let (link, node) = (mirror.link.clone(), catalog.node());
+    let (sync_plane, sync_catalog) = (plane.clone(), catalog.clone());
+    let configs = ConfigSync {
+        link: link.clone(),
+        node,
+        plane: sync_plane,
+        catalog: sync_catalog,
+        observatory: observatory.clone(),
+    };
+    if let Err(error) = configs.sync_before_adding_partitions(&mirror).await {
+        tracing::warn!(topic, partitions, error = error.message, "cannot add partitions yet");
+        observatory.set_add_partition_error(&mirror, error);
+        return;
+    }
+    let writer = SyncWriter::Sync { catalog: catalog.clone(), link, node };
+    let gate = writer.gate(&plane, [(mirror.topic.clone(), known.producer)].into(), |_| true);
+    let write_guard = writer.write_guard(&plane).await;
+    let added = topics::create_partitions(plane.destination(), topic, partitions as i32, Some(gate)).await;
+    drop(write_guard);
+    if let Err(error) = added
+        && !already_has_partitions(&error)
+    {
+        tracing::warn!(topic, partitions, %error, "cannot add partitions to the mirror topic; retrying");
+        observatory.set_add_partition_error(&mirror, to_task_error(partitions, &error));
+        return;
+    }
+    tracing::info!(topic, partitions, "added partitions to the mirror topic to match its source");
+    if let Err(refusal) = catalog.submit_with_retry(Action::AddPartitions { mirror, partitions }).await {
+        tracing::info!(%refusal, "the catalog rejected the added partitions");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use catalog::model::MirrorPartition;
+    use catalog::{Assignment, LinkId, MirrorStatus, ProducerIdentity, TopicId};
+    use kafka::{PartitionMetadata, TopicMetadata};
+    use std::collections::BTreeMap;
+
+    const HERE: NodeId = NodeId(1);
+
+    fn link(partitions: usize) -> Link {
+        let assignment = Some(Assignment { node: HERE, epoch: 1, unclean: false });
+        let partition = MirrorPartition { assignment, ..MirrorPartition::default() };
+        let mirror = MirrorTopic {
+            name: "orders".into(),
+            source_topic: "orders".into(),
+            source_topic_id: TopicId([7; 16]),
+            destination_topic_id: TopicId::NONE,
+            replication_factor: None,
+            configs: Default::default(),
+            status: MirrorStatus::Active,
+            status_since_ms: 0,
+            producer: Some(ProducerIdentity { producer_id: 1, producer_epoch: 0 }),
+            stop: None,
+            partitions: vec![partition; partitions],
+            history: Default::default(),
+            former_source: None,
+            adopted: None,
+            overridden_source_configs: Default::default(),
+            writers: Default::default(),
+        };
+        Link {
+            id: LinkId("l".into()),
+            name: "l".into(),
+            destination: "west".into(),
+            source: None,
+            source_cluster_id: "a".into(),
+            destination_cluster_id: "b".into(),
+            configs: Default::default(),
+            mirrors: BTreeMap::from([("orders".into(), Arc::new(mirror))]),
+        }
+    }
+
+    fn source(partitions: i32, topic_id: u8) -> Metadata {
+        let partition = PartitionMetadata {
+            leader: Some(1),
+            leader_epoch: 0,
+            replicas: vec![1],
+            in_sync_replicas: vec![1],
+        };
+        let topic = TopicMetadata {
+            topic_id: uuid::Uuid::from_bytes([topic_id; 16]),
+            is_internal: false,
+            partitions: (0..partitions).map(|index| (index, partition.clone())).collect(),
+        };
+        Metadata { topics: BTreeMap::from([("orders".into(), Ok(topic))]), ..Metadata::default() }
+    }
+
+    #[test]
+    fn every_error_code_except_invalid_partitions_is_retried() {
+        for code in kafka::ErrorCode::every() {
+            let refused = TopicAdminError::Refused { code, message: String::new() };
+            assert_eq!(already_has_partitions(&refused), code.0 == 37, "{code}");
+        }
+        let lost = kafka::Error::Closed { address: "west:9092".into(), reason: "closed".into() };
+        assert!(!already_has_partitions(&TopicAdminError::Failed(lost)));
+    }
+
+    #[test]
+    fn a_missing_grant_is_named() {
+        let refused = |code| to_task_error(4, &TopicAdminError::Refused { code, message: String::new() });
+        let missing = refused(ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+        assert_eq!(missing.code, "AUTHORIZATION_ERROR");
+        assert!(missing.message.contains("4 partitions") && missing.message.contains("grant ALTER"));
+        assert_eq!(refused(ErrorCode(44)).code, "INTERNAL_ERROR");
+    }
+
+    #[test]
+    fn the_owner_of_partition_0_follows_added_source_partitions() {
+        let grown = [PartitionIncrease { topic: "orders".into(), partitions: 3 }];
+        assert_eq!(pending_increases(&link(2), HERE, &source(3, 7)), grown);
+        assert_eq!(pending_increases(&link(2), NodeId(2), &source(3, 7)), []);
+        assert_eq!(pending_increases(&link(3), HERE, &source(3, 7)), []);
+    }
+
+    #[test]
+    fn a_recreated_source_topic_is_not_followed() {
+        assert_eq!(pending_increases(&link(2), HERE, &source(3, 8)), []);
+    }
+}

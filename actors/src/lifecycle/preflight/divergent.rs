@@ -1,0 +1,150 @@
+//! Reads the records that only a mirror's former source has, so that a user can export them before the topic
+//! is deleted.
+
+use std::sync::Arc;
+
+use catalog::Catalog;
+use kafka::Error;
+use kafka::api::fetch::{self, FetchPosition};
+use kafka::api::offsets;
+use kafka::client::{Client, Dial};
+use kafka::record::batch;
+use kafka::record::records::{Records, decompress};
+
+use super::fail_back::FailbackRoute;
+use super::{PreflightError, client_configs, source_topic, unreachable};
+use crate::partition::topic_partition;
+
+/// The byte limit of one fetch. A broker still returns a larger batch whole.
+const READ_BYTES: i32 = 1024 * 1024;
+/// The byte limit for the keys, values and headers in one response. A single larger record is still returned.
+const RESPONSE_BYTES: usize = 4 * 1024 * 1024;
+
+/// A record as it is stored in the log. It may belong to an aborted or open transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ExportedRecord {
+    pub offset: i64,
+    pub timestamp_ms: i64,
+    pub key: Option<Vec<u8>>,
+    pub value: Option<Vec<u8>>,
+    pub headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
+    pub is_transactional: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ExportedRecordPage {
+    pub records: Vec<ExportedRecord>,
+    /// The offset at which the next read starts.
+    pub next_offset: i64,
+}
+
+/// Reads one page of records from a partition of the former source, starting at offset `from`.
+///
+/// # Errors
+/// Returns a [`PreflightError`] if the partition cannot be read.
+pub async fn read(
+    dial: Arc<dyn Dial>,
+    catalog: &Catalog,
+    FailbackRoute { stopped, back, .. }: FailbackRoute<'_>,
+    partition: u32,
+    from: i64,
+) -> Result<ExportedRecordPage, PreflightError> {
+    let (_, cluster) = client_configs(catalog, back)?;
+    let client = Client::for_cluster(cluster, dial, back.destination_cluster_id.clone());
+    let name = format!("cluster '{}'", back.destination);
+    let topic = source_topic(&client, &name, &stopped.source_topic).await?;
+    let at = topic_partition(&stopped.source_topic, partition);
+    let Some((leader, leader_epoch)) =
+        topic.partitions.get(&at.partition).and_then(|found| Some((found.leader?, found.leader_epoch)))
+    else {
+        let message = format!("{}[{partition}] has no partition leader", at.topic);
+        return Err(PreflightError::Unreachable { cluster: name, message });
+    };
+    let read = async {
+        let connection = client.control(leader).await?;
+        let ends = offsets::log_ends(&connection, &at.topic, at.partition, leader_epoch).await?;
+        let offset = from.max(ends.start_offset);
+        if offset >= ends.high_watermark {
+            return Ok(ExportedRecordPage { records: Vec::new(), next_offset: offset });
+        }
+        let position = FetchPosition { topic_id: topic.topic_id, offset, leader_epoch: -1, bytes_max: None };
+        let fetched = fetch::fetch_once(&connection, &at, position, READ_BYTES).await?;
+        if let Some(code) = fetched.error {
+            let what = format!("Fetch of {}[{partition}] at offset {offset}", at.topic);
+            return Err(Error::Broker { what, code });
+        }
+        let found = records(&fetched.records, offset);
+        found.map_err(|reason| Error::Protocol { address: connection.address().to_owned(), reason })
+    };
+    read.await.map_err(|error| unreachable(&name, &error))
+}
+
+/// Decodes the fetched records from offset `from`, up to the byte limit of a response.
+///
+/// # Errors
+/// Returns the reason if a batch cannot be decoded or the data holds no batch at or after `from`.
+fn records(fetched: &bytes::Bytes, from: i64) -> Result<ExportedRecordPage, String> {
+    let mut page = ExportedRecordPage { records: Vec::new(), next_offset: from };
+    let mut bytes = 0;
+    while let Some(batch) = batch::at_or_after(fetched, page.next_offset) {
+        if !batch.header.is_control() {
+            let plain = decompress(&batch)?;
+            for record in Records::new(&batch.header, &plain)? {
+                let record = record?;
+                if record.offset < page.next_offset {
+                    continue;
+                }
+                if bytes > 0 && bytes + record.body.len() > RESPONSE_BYTES {
+                    return Ok(page);
+                }
+                bytes += record.body.len();
+                let owned = |bytes: &[u8]| bytes.to_vec();
+                page.records.push(ExportedRecord {
+                    offset: record.offset,
+                    timestamp_ms: record.timestamp_ms,
+                    key: record.key.map(owned),
+                    value: record.value.map(owned),
+                    headers: record.headers.map(|(name, value)| (owned(name), value.map(owned))).collect(),
+                    is_transactional: batch.header.is_transactional(),
+                });
+                page.next_offset = record.offset + 1;
+            }
+        }
+        page.next_offset = batch.header.next_offset();
+    }
+    match page.next_offset > from {
+        true => Ok(page),
+        false => Err(format!("no intact batch at offset {from}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+
+    /// Returns a batch of ten fillers for each offset, encoded as a broker sends it.
+    fn fetched(offsets: &[i64]) -> Bytes {
+        let batches = offsets.iter().flat_map(|offset| {
+            let out = kafka::record::filler::gap_filler_batch(*offset, 10, 7, false).rewrite_header(5, 0, 0);
+            let mut bytes = [out.head, out.payload].concat();
+            bytes[0..8].copy_from_slice(&offset.to_be_bytes());
+            bytes
+        });
+        batches.collect::<Vec<u8>>().into()
+    }
+
+    #[test]
+    fn records_are_read_from_the_offset_on_across_batches_and_holes() {
+        let read = records(&fetched(&[20, 40]), 25).expect("readable");
+        let offsets: Vec<i64> = read.records.iter().map(|record| record.offset).collect();
+        assert_eq!(offsets, (25..30).chain(40..50).collect::<Vec<i64>>());
+        assert_eq!(read.next_offset, 50);
+        let first = &read.records[0];
+        assert_eq!((first.timestamp_ms, first.is_transactional), (7, false));
+        assert_eq!(first.headers[0].0, b"__lockstep.filler");
+        records(&fetched(&[20]), 30)
+            .expect_err("an empty page would make the caller repeat the same read forever");
+    }
+}

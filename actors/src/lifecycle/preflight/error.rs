@@ -1,0 +1,34 @@
+//! The errors of preflight checks.
+
+use kafka::ConfigError;
+
+/// The reason why a command cannot be planned or completed. Each message names the object and, where there is
+/// one, the next step.
+#[derive(Debug, thiserror::Error)]
+pub enum PreflightError {
+    /// A field of the request is invalid.
+    #[error("{field}: {message}")]
+    Invalid { field: String, message: String },
+    #[error("topic '{topic}' does not exist on {cluster}")]
+    TopicNotFound { topic: String, cluster: String },
+    #[error("topic '{topic}' exists on {cluster}: {message}")]
+    TopicExists { topic: String, cluster: String, message: String },
+    #[error("topic '{topic}' was not deleted from {cluster}: {message}")]
+    TopicNotDeleted { topic: String, cluster: String, message: String },
+    #[error("topic '{topic}' on {cluster} is not fenced: {message}")]
+    NotFenced { topic: String, cluster: String, message: String },
+    #[error("topic '{topic}' on {cluster} is not quiet: {message}")]
+    NotQuiet { topic: String, cluster: String, message: String },
+    #[error("group '{group}' has members on {cluster}: stop them first")]
+    GroupInUse { group: String, cluster: String },
+    #[error("{cluster} cannot be used: {message}")]
+    Unreachable { cluster: String, message: String },
+    #[error("{cluster} denied access: {message}")]
+    Unauthorized { cluster: String, message: String },
+}
+
+impl From<ConfigError> for PreflightError {
+    fn from(error: ConfigError) -> Self {
+        Self::Invalid { field: error.key, message: error.message }
+    }
+}

@@ -1,0 +1,328 @@
+//! Plans a failback: checks a mirror and its source before they swap roles.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::command::NewMirror;
+use catalog::fail_back::{FailBack, FailbackMode};
+use catalog::{Catalog, Link, MirrorStatus, MirrorTopic, TopicId};
+use kafka::api::offsets::LogEnds;
+use kafka::api::topics::ConfigSource;
+use kafka::client::{Client, Dial};
+use kafka::{ConfigError, TopicMetadata};
+
+use super::divergence_point::{ComparedPartition, PartitionPair};
+use super::{
+    MirrorPlan, MirrorRequest, PreflightError, client_configs, describe_configs, source_topic, topic_configs,
+    unreachable,
+};
+use crate::clusters::partition_leaders;
+use crate::config::link;
+use crate::lifecycle::create::held_keys;
+use crate::lifecycle::start_offset;
+use crate::partition::topic_partition;
+use crate::support::concurrency;
+
+/// A source that grows within this interval is rejected at once. The promotion's own quiet time detects
+/// slower producers.
+const QUIET_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The number of partitions of one topic that are compared concurrently. Each comparison holds a batch of
+/// both logs in memory, and dozens of topics are checked at a time.
+const COMPARED_AT_ONCE: usize = 16;
+/// The time limit of the comparison. It is below the API's limit for a topic, so that the user gets the error
+/// that suggests `--skip-comparison`.
+const COMPARISON_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// The mirror that has stopped or is about to stop, its link, and the link in the opposite direction.
+#[derive(Clone, Copy)]
+pub struct FailbackRoute<'a> {
+    pub link: &'a Link,
+    pub stopped: &'a MirrorTopic,
+    pub back: &'a Link,
+}
+
+/// Returns the links on which the mirror's source can become a mirror. They lead from the mirror's
+/// destination to its source, and their prefix allows the topic name.
+pub fn reverse_links<'a>(catalog: &'a Catalog, link: &Link, stopped: &MirrorTopic) -> Vec<&'a Arc<Link>> {
+    let leads_back = |back: &&Arc<Link>| {
+        back.source_cluster_id == link.destination_cluster_id
+            && back.destination_cluster_id == link.source_cluster_id
+            && stopped.source_topic.starts_with(back.prefix())
+    };
+    catalog.links.values().filter(leads_back).collect()
+}
+
+/// Returns advice to fail back if the planned mirror would replace the topic that its source was mirrored
+/// from. That topic may hold the only copy of records that were never mirrored.
+pub fn failback_hint(catalog: &Catalog, link: &Link, plan: &MirrorPlan) -> Option<String> {
+    let is_forward = |forward_link: &&Arc<Link>| {
+        forward_link.source_cluster_id == link.destination_cluster_id
+            && forward_link.destination_cluster_id == link.source_cluster_id
+    };
+    let there = catalog.links.values().filter(is_forward).find(|there| {
+        let mirror = there.mirrors.get(&*plan.source_topic);
+        mirror.is_some_and(|mirror| {
+            mirror.status == MirrorStatus::Stopped && *mirror.source_topic == *plan.mirror_topic
+        })
+    })?;
+    let (topic, name, cluster) = (&plan.source_topic, &there.name, &there.destination);
+    Some(format!(
+        "it was the source of the stopped mirror topic '{topic}' of link '{name}', and may have records \
+         that were never mirrored. If it has none, 'lockstep mirror reverse-and-start {topic} --link {name} \
+         --cluster {cluster}' makes it the mirror. Otherwise 'truncate-and-restore' counts those records, \
+         optionally exports them, and mirrors the topic again"
+    ))
+}
+
+/// Clients for the source and the destination of the reverse link.
+pub struct FailbackClients {
+    source: Client,
+    destination: Client,
+}
+
+impl FailbackClients {
+    /// Creates the clients for the reverse link `back`.
+    ///
+    /// # Errors
+    /// Returns [`ConfigError`] if a cluster of `back` is not registered or its client configs are invalid.
+    pub fn new(dial: Arc<dyn Dial>, catalog: &Catalog, back: &Link) -> Result<Self, ConfigError> {
+        let (source, destination) = client_configs(catalog, back)?;
+        let source = Client::for_cluster(source, dial.clone(), back.source_cluster_id.clone());
+        let destination = Client::for_cluster(destination, dial, back.destination_cluster_id.clone());
+        Ok(Self { source, destination })
+    }
+}
+
+/// The user's options for a failback.
+#[derive(Clone, Copy, Debug)]
+pub struct FailbackOptions {
+    pub way: FailbackMode,
+    /// For a restore: true if both logs are read to find where they diverge. Otherwise they are assumed to
+    /// diverge where mirroring ended.
+    pub compare_logs: bool,
+}
+
+/// The catalog command for a failback, and the offsets that show which records it would delete.
+#[derive(Clone, Debug)]
+pub struct FailbackPlan {
+    pub command: FailBack,
+    /// The overlap of each partition, indexed by partition. It is empty unless the failback is a restore.
+    pub overlaps: Vec<Overlap>,
+}
+
+/// The part of a former source partition that the new source also has.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Overlap {
+    pub log_start: i64,
+    /// The mirrored offsets. The new source lacks the former source's records outside this range.
+    pub mirrored: Range<i64>,
+}
+
+/// Checks both topics and plans the failback. The plan is valid only while the former source's log end
+/// offsets do not change.
+///
+/// # Errors
+/// Returns a [`PreflightError`] that says why the failback cannot run.
+pub async fn plan(
+    clusters: &FailbackClients,
+    sides: FailbackRoute<'_>,
+    FailbackOptions { way: mode, compare_logs }: FailbackOptions,
+) -> Result<FailbackPlan, PreflightError> {
+    let FailbackClients { source, destination } = clusters;
+    let FailbackRoute { link, stopped, back } = sides;
+    let source_name = format!("cluster '{}'", link.destination);
+    let destination_name = format!("cluster '{}'", back.destination);
+
+    let new = source_topic(source, &source_name, &stopped.name).await?;
+    check_id(&new, stopped.destination_topic_id, &stopped.name, &source_name)?;
+    let old = source_topic(destination, &destination_name, &stopped.source_topic).await?;
+    check_id(&old, stopped.source_topic_id, &stopped.source_topic, &destination_name)?;
+    let logs = logs(destination, &destination_name, &stopped.source_topic, &old).await?;
+    if stopped.status != MirrorStatus::Stopped {
+        tokio::time::sleep(QUIET_CHECK_INTERVAL).await;
+        let later = self::logs(destination, &destination_name, &stopped.source_topic, &old).await?;
+        if let Some(message) = describe_growth(&logs, &later) {
+            let topic = stopped.source_topic.to_string();
+            return Err(PreflightError::NotQuiet { topic, cluster: destination_name, message });
+        }
+    }
+    let ends = known_ends(&logs, &destination_name, &stopped.source_topic)?;
+    let configs = match mode {
+        FailbackMode::Reverse => BTreeMap::new(),
+        FailbackMode::Restore => {
+            own_configs(destination, &destination_name, &stopped.source_topic, back).await?
+        }
+    };
+    let request = MirrorRequest {
+        source_topic: stopped.name.to_string(),
+        mirror_topic: stopped.source_topic.to_string(),
+        replication_factor: old.partitions.values().next().map(|partition| partition.replicas.len() as i16),
+        configs,
+        adopt: false,
+    };
+    let include = link::synced_topic_configs(&back.configs);
+    // A mirror that has not stopped may still have a temporary cleanup policy. It ends with its source's
+    // configs, so those are read instead.
+    let found = match stopped.status {
+        MirrorStatus::Stopped => describe_configs(source, &source_name, &stopped.name).await?,
+        _ => describe_configs(destination, &destination_name, &stopped.source_topic).await?,
+    };
+    let mirror = NewMirror {
+        mirror: back.key(&stopped.source_topic),
+        source_topic: stopped.name.clone(),
+        source_topic_id: TopicId(*new.topic_id.as_bytes()),
+        partitions: match mode {
+            // Partitions that the new source has gained since are added later, as for any mirror.
+            FailbackMode::Reverse => ends.len() as u32,
+            FailbackMode::Restore => new.partitions.len() as u32,
+        },
+        replication_factor: request.replication_factor,
+        configs: topic_configs(&found, &request, &include)?,
+    };
+    if mode == FailbackMode::Reverse {
+        super::configs::check_reversal(
+            destination,
+            &destination_name,
+            &stopped.source_topic,
+            &mirror.configs,
+        )
+        .await?;
+    }
+    let overlaps = match mode {
+        FailbackMode::Reverse => Vec::new(),
+        FailbackMode::Restore => {
+            let new_logs = self::logs(source, &source_name, &stopped.name, &new).await?;
+            let found = [(&old, &logs[..]), (&new, &new_logs[..])];
+            overlaps(clusters, sides, found, start_offset::is_compacted(&mirror.configs), compare_logs)
+                .await?
+        }
+    };
+    let command = FailBack {
+        stopped: link.key(&stopped.name),
+        producer: stopped.producer,
+        mode,
+        topic_id: TopicId(*old.topic_id.as_bytes()),
+        ends,
+        mirror,
+        is_paused: false,
+    };
+    Ok(FailbackPlan { command, overlaps })
+}
+
+/// Returns the overlap of each partition of the former source with the new source.
+async fn overlaps(
+    FailbackClients { source, destination }: &FailbackClients,
+    FailbackRoute { stopped, back, .. }: FailbackRoute<'_>,
+    [(old, old_logs), (new, new_logs)]: [(&TopicMetadata, &[LogEnds]); 2],
+    is_compacted: bool,
+    compare_logs: bool,
+) -> Result<Vec<Overlap>, PreflightError> {
+    let overlap = |(index, log): (usize, &LogEnds)| {
+        let (log_start, log_end) = (log.start_offset, log.end_offset);
+        let ended = stopped.stop.as_ref().and_then(|stop| stop.ends.get(index));
+        let mirrored = ended.zip(new_logs.get(index)).map_or(0..0, |(ended, new)| {
+            new.start_offset.max(stopped.start_offset(index))..ended.records_end.min(new.high_watermark)
+        });
+        let side = |name, client, topic, at| ComparedPartition {
+            name,
+            client,
+            topic,
+            at: topic_partition(at, index as u32),
+        };
+        let pair = PartitionPair {
+            former: side("former source", destination, old, &stopped.source_topic),
+            mirror: side("new source", source, new, &stopped.name),
+            shared: mirrored.start.max(log_start)..mirrored.end.min(log_end),
+            is_compacted,
+        };
+        async move {
+            let end = if compare_logs && !pair.shared.is_empty() {
+                pair.divergence_point().await?
+            } else {
+                mirrored.end
+            };
+            Ok(Overlap { log_start, mirrored: mirrored.start..end })
+        }
+    };
+    let found =
+        concurrency::try_join_ordered(COMPARED_AT_ONCE, old_logs.iter().enumerate().map(overlap).collect());
+    let found = tokio::time::timeout(COMPARISON_TIMEOUT, found).await;
+    let found = found
+        .unwrap_or_else(|_| Err(format!("the two logs could not be compared within {COMPARISON_TIMEOUT:?}")));
+    found.map_err(|why| PreflightError::Unreachable {
+        cluster: format!("source or destination of link '{}'", back.name),
+        message: format!(
+            "{why}. If this persists, use --skip-comparison, which counts from where mirroring ended and \
+             misses records that the source wrote in place of records that it lost"
+        ),
+    })
+}
+
+/// Returns a message about the first partition whose log end changed between two reads.
+fn describe_growth(before: &[LogEnds], later: &[LogEnds]) -> Option<String> {
+    let grown = before.iter().zip(later).map(|(before, later)| later.end_offset - before.end_offset);
+    let (partition, offsets) = grown.enumerate().find(|(_, offsets)| *offsets != 0)?;
+    Some(format!(
+        "partition {partition} grew by {offsets} offsets in {QUIET_CHECK_INTERVAL:?}; stop its producers \
+         first"
+    ))
+}
+
+/// Checks that the topic still has the topic id that it had while it was mirrored.
+fn check_id(found: &TopicMetadata, id: TopicId, topic: &str, cluster: &str) -> Result<(), PreflightError> {
+    if id.is_none() || found.topic_id.as_bytes() == &id.0 {
+        return Ok(());
+    }
+    Err(PreflightError::TopicExists {
+        topic: topic.to_owned(),
+        cluster: cluster.to_owned(),
+        message:
+            "its topic id differs from that of the topic that was mirrored; delete the topic that you do \
+             not need, and create a mirror"
+                .into(),
+    })
+}
+
+async fn logs(
+    client: &Client,
+    cluster: &str,
+    topic: &str,
+    metadata: &TopicMetadata,
+) -> Result<Vec<LogEnds>, PreflightError> {
+    let logs = partition_leaders::log_ends(client, topic, &metadata.partitions).await;
+    let logs = logs.map_err(|error| unreachable(cluster, &error))?;
+    let confirmed = partition_leaders::confirm(client, topic, metadata).await;
+    confirmed.map_err(|message| PreflightError::Unreachable { cluster: cluster.to_owned(), message })?;
+    Ok(logs.into_values().collect())
+}
+
+fn known_ends(logs: &[LogEnds], cluster: &str, topic: &str) -> Result<Vec<i64>, PreflightError> {
+    let known = |(index, log): (usize, &LogEnds)| {
+        let message = || format!("the followers of {topic}[{index}] have not replicated the whole log yet");
+        log.known_end()
+            .ok_or_else(|| PreflightError::Unreachable { cluster: cluster.to_owned(), message: message() })
+    };
+    logs.iter().enumerate().map(known).collect()
+}
+
+/// Returns the topic-level configs that are neither synced nor held. The restored topic is created with them.
+async fn own_configs(
+    client: &Client,
+    cluster: &str,
+    topic: &str,
+    back: &Link,
+) -> Result<BTreeMap<String, String>, PreflightError> {
+    let include = link::synced_topic_configs(&back.configs);
+    let found = describe_configs(client, cluster, topic).await?;
+    let is_kept = |key: &str| {
+        !include.contains(key)
+            && !super::ALWAYS.contains(&key)
+            && !held_keys().any(|held| held == key)
+            && !key.ends_with(".replication.throttled.replicas")
+    };
+    let kept = found.into_iter().filter(|(key, found)| found.source == ConfigSource::Topic && is_kept(key));
+    Ok(kept.map(|(key, found)| (key, found.value)).collect())
+}

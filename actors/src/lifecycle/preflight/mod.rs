@@ -1,0 +1,334 @@
+//! Checks a command against both clusters before it is submitted to the catalog.
+//!
+//! A preflight check returns a plan of what the command would do, or the reason why the command cannot run.
+//! Submodules also plan a failback, read the records that only a former source has, and delete or fence a
+//! topic after its mirror was deleted.
+
+pub mod after_delete;
+mod configs;
+mod divergence_point;
+pub mod divergent;
+mod error;
+mod existing;
+pub mod fail_back;
+mod plan;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use catalog::{Catalog, Link, TopicId};
+use kafka::api::topics::{self, ConfigValue, TopicAdminError};
+use kafka::client::{Client, Dial};
+use kafka::{ClientConfig, ConfigError, Error, ErrorCode, TopicMetadata};
+
+use crate::clusters::partition_leaders;
+use crate::clusters::temporary_cleanup_policy;
+use crate::clusters::topic_configs::{LeftOut, overrides, retention};
+use crate::config::link;
+use crate::lifecycle::create;
+use crate::lifecycle::start_offset::{self, StartOffsetSpec};
+use crate::sync::topic_configs::ALWAYS;
+
+pub use error::PreflightError;
+pub use existing::{Adoption, ExistingTopic};
+pub use plan::MirrorPlan;
+use plan::draft;
+
+#[derive(Clone, Debug)]
+pub struct MirrorRequest {
+    pub source_topic: String,
+    pub mirror_topic: String,
+    pub replication_factor: Option<i16>,
+    pub configs: BTreeMap<String, String>,
+    /// Adopts an existing destination topic that has records, provided that they match the source's records.
+    pub adopt: bool,
+}
+
+#[derive(Clone, Debug)]
+pub struct ProbedCluster {
+    pub cluster_id: String,
+    pub brokers: usize,
+}
+
+/// Connects to a cluster with the given client configs and returns its cluster id and broker count.
+///
+/// # Errors
+/// Returns [`PreflightError::Invalid`] with the name of an invalid config key, or
+/// [`PreflightError::Unreachable`].
+pub async fn probe_cluster(
+    dial: Arc<dyn Dial>,
+    name: &str,
+    configs: &BTreeMap<String, String>,
+) -> Result<ProbedCluster, PreflightError> {
+    let client = Client::new(ClientConfig::from_configs(configs)?, dial);
+    let cluster = format!("cluster '{name}'");
+    let metadata = client.metadata(Some(&[])).await.map_err(|e| unreachable(&cluster, &e))?;
+    let cluster_id = metadata.cluster_id.ok_or_else(|| PreflightError::Unreachable {
+        cluster,
+        message: "its brokers report no cluster id, which Lockstep needs to identify a cluster".into(),
+    })?;
+    Ok(ProbedCluster { cluster_id, brokers: metadata.brokers.len() })
+}
+
+/// Returns the client configs of a link's source and destination.
+///
+/// # Errors
+/// Returns [`ConfigError`] if a key is invalid or a cluster is not registered.
+pub fn client_configs(catalog: &Catalog, link: &Link) -> Result<(ClientConfig, ClientConfig), ConfigError> {
+    let registered = |name: &str| {
+        catalog.clusters.get(name).map(|c| &c.configs).ok_or_else(|| ConfigError {
+            key: "source.cluster".into(),
+            message: format!("cluster '{name}' is not registered"),
+        })
+    };
+    let source = match &link.source {
+        Some(name) => registered(name)?,
+        None => &link.configs,
+    };
+    Ok((ClientConfig::from_configs(source)?, ClientConfig::from_configs(registered(&link.destination)?)?))
+}
+
+/// Plans one mirror topic on a link. It checks the source and the destination and changes neither.
+///
+/// # Errors
+/// Returns a [`PreflightError`] that says why the mirror cannot be created.
+pub async fn plan_mirror(
+    dial: Arc<dyn Dial>,
+    catalog: &Catalog,
+    link: &Link,
+    request: &MirrorRequest,
+) -> Result<MirrorPlan, PreflightError> {
+    let (source, destination) = client_configs(catalog, link)?;
+    let client =
+        |config, cluster_id: &Arc<str>| Client::for_cluster(config, dial.clone(), cluster_id.clone());
+    let source = client(source, &link.source_cluster_id);
+    let destination = client(destination, &link.destination_cluster_id);
+    plan_mirror_with_clients(&source, &destination, (catalog, link), request).await
+}
+
+/// Plans one mirror topic like [`plan_mirror`], using existing clients of the link's two clusters.
+///
+/// # Errors
+/// Returns a [`PreflightError`] that says why the mirror cannot be created.
+pub async fn plan_mirror_with_clients(
+    source: &Client,
+    destination: &Client,
+    (catalog, link): (&Catalog, &Link),
+    request: &MirrorRequest,
+) -> Result<MirrorPlan, PreflightError> {
+    let source_name = format!("the source of link '{}'", link.name);
+    let destination_name = format!("cluster '{}'", link.destination);
+
+    let partitions = source_topic(source, &source_name, &request.source_topic).await?.partitions.len();
+    let synced = link::synced_topic_configs(&link.configs);
+    let mut found = describe_configs(source, &source_name, &request.source_topic).await?;
+    crate::clusters::chained_source::undo_temporary_configs(catalog, link, &request.source_topic, &mut found);
+    let mut topic_configs = topic_configs(&found, request, &synced)?;
+    configs::check_level(&topic_configs, catalog.level())?;
+    let start = start_offset_spec(link, request)?;
+    if start != StartOffsetSpec::Earliest {
+        topic_configs.insert(start_offset::KEY.to_owned(), start.to_string());
+    }
+    let read_source = partition_leaders::retry_until_known(|| async {
+        let topic = partition_leaders::topic(source, &request.source_topic).await?;
+        let of = (&*request.source_topic, topic.topic_id);
+        let logs = start_offset::read_source_logs(source, of, &topic.partitions, &topic_configs).await?;
+        Ok((topic, logs))
+    });
+    // Reading many partitions takes several round trips, so the destination connections are opened in the
+    // meantime.
+    let read = match partitions > partition_leaders::CONCURRENT_REQUESTS_MAX {
+        true => while_connecting(destination, read_source).await,
+        false => read_source.await,
+    };
+    let (topic, logs) = read.map_err(|e| unreachable(&source_name, &e))?;
+    let mut plan = MirrorPlan {
+        source_topic: request.source_topic.clone(),
+        source_topic_id: TopicId(*topic.topic_id.as_bytes()),
+        mirror_topic: request.mirror_topic.clone(),
+        partitions: topic.partitions.len() as u32,
+        replication_factor: request.replication_factor,
+        topic_configs,
+        source_logs: logs.into_values().collect(),
+        markers_max: temporary_cleanup_policy::markers_max(&link.configs),
+        existing: None,
+        left_out: Vec::new(),
+    };
+    let left_out = if let Some(left_out) =
+        validate_creation(destination, &destination_name, request, &plan, &synced).await?
+    {
+        left_out
+    } else {
+        let next_step = fail_back::failback_hint(catalog, link, &plan).unwrap_or_else(|| match request.adopt {
+            true => "delete it or choose another name".to_owned(),
+            false => "delete it or choose another name; if it holds the source's records, adopt it with 'mirror \
+                 create --adopt'".to_owned(),
+        });
+        plan.set_existing(
+            existing::inspect(destination, (&destination_name, &next_step), request, &plan).await?,
+        );
+        configs::left_out_of_existing_topic(
+            destination,
+            &destination_name,
+            &plan.mirror_topic,
+            &plan.topic_configs,
+        )
+        .await?
+    };
+    configs::accept(&mut plan, request, &destination_name, left_out)?;
+    Ok(plan)
+}
+
+/// Runs `work` while `client` opens its connections. The client's next request reports a connection that fails.
+async fn while_connecting<T>(client: &Client, work: impl Future<Output = T>) -> T {
+    let mut work = std::pin::pin!(work);
+    tokio::select! {
+        biased;
+        done = &mut work => done,
+        _ = client.metadata(Some(&[])) => work.await,
+    }
+}
+
+fn unreachable(cluster: &str, error: &Error) -> PreflightError {
+    cluster_error(cluster, error.code(), error.to_string())
+}
+
+fn cluster_error(cluster: &str, code: Option<ErrorCode>, message: String) -> PreflightError {
+    let cluster = cluster.to_owned();
+    match code {
+        Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
+            PreflightError::Unauthorized { cluster, message }
+        }
+        _ => PreflightError::Unreachable { cluster, message },
+    }
+}
+
+/// Returns the metadata of a source topic. Fails if the topic does not exist or is internal.
+async fn source_topic(source: &Client, name: &str, topic: &str) -> Result<TopicMetadata, PreflightError> {
+    let metadata = source.metadata(Some(&[topic])).await.map_err(|e| unreachable(name, &e))?;
+    let found = match metadata.topics.get(topic) {
+        Some(Ok(found)) => found,
+        None | Some(Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)) => {
+            return Err(PreflightError::TopicNotFound { topic: topic.to_owned(), cluster: name.to_owned() });
+        }
+        Some(Err(code)) => {
+            return Err(cluster_error(name, Some(*code), format!("topic '{topic}': {code}")));
+        }
+    };
+    if found.is_internal {
+        let message =
+            format!("'{topic}' is an internal topic of the source, and internal topics are never mirrored");
+        return Err(PreflightError::Invalid { field: "source_topic_name".into(), message });
+    }
+    Ok(found.clone())
+}
+
+/// Returns the start offset spec of the request or, if it has none, the link's current spec.
+fn start_offset_spec(link: &Link, request: &MirrorRequest) -> Result<StartOffsetSpec, PreflightError> {
+    let Some(requested) = request.configs.get(start_offset::KEY) else {
+        return Ok(StartOffsetSpec::from_configs(&link.configs));
+    };
+    StartOffsetSpec::parse(requested).map_err(|problem| PreflightError::Invalid {
+        field: "configs".into(),
+        message: format!("{}={requested}: {problem}", start_offset::KEY),
+    })
+}
+
+async fn describe_configs(
+    cluster: &Client,
+    name: &str,
+    topic: &str,
+) -> Result<BTreeMap<String, ConfigValue>, PreflightError> {
+    topics::topic_configs(cluster, topic).await.map_err(|e| unreachable(name, &e))
+}
+
+/// Returns the configs of the mirror topic: the source's values of the synced keys, the user's values, and
+/// the held configs.
+fn topic_configs(
+    found: &BTreeMap<String, ConfigValue>,
+    request: &MirrorRequest,
+    include: &BTreeSet<String>,
+) -> Result<BTreeMap<String, String>, PreflightError> {
+    let synced = ALWAYS.into_iter().chain(include.iter().map(String::as_str));
+    let synced = synced.filter_map(|key| Some((key.to_owned(), found.get(key)?.value.clone())));
+    let mut configs: BTreeMap<String, String> = synced.collect();
+    for (key, value) in request.configs.iter().filter(|(key, _)| *key != start_offset::KEY) {
+        let why = if create::HELD.iter().any(|(held, _)| held == key) {
+            Some("an exact copy requires Lockstep's value")
+        } else if ALWAYS.contains(&key.as_str()) {
+            Some("it always follows the source")
+        } else if key == overrides::KEY {
+            Some("Lockstep manages this key")
+        } else if retention::LIMITS.contains(&key.as_str()) {
+            if include.contains(key) {
+                overrides::add(&mut configs, key);
+            }
+            None
+        } else {
+            let follows = "it follows the source; remove it from the link's topic.config.sync.include first";
+            include.contains(key).then_some(follows)
+        };
+        if let Some(why) = why {
+            let message = format!("'{key}' cannot be set on a mirror topic: {why}");
+            return Err(PreflightError::Invalid { field: "configs".into(), message });
+        }
+        configs.insert(key.clone(), value.clone());
+    }
+    configs.extend(create::HELD.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
+    Ok(configs)
+}
+
+/// Asks the destination whether it would create the topic. Returns the configs that the topic would not get, or `None` if a
+/// topic of that name exists.
+async fn validate_creation(
+    destination: &Client,
+    name: &str,
+    request: &MirrorRequest,
+    plan: &MirrorPlan,
+    include: &BTreeSet<String>,
+) -> Result<Option<Vec<LeftOut>>, PreflightError> {
+    match create::configs::create(destination, &draft(plan), include, true).await {
+        Ok((refused, effective)) => {
+            Ok(Some(configs::left_out_of_new_topic(&plan.topic_configs, include, refused, &effective)))
+        }
+        Err(TopicAdminError::Refused { code: ErrorCode::TOPIC_ALREADY_EXISTS, .. }) => Ok(None),
+        Err(TopicAdminError::Refused { code, message }) => {
+            Err(on_create_refused(code, &configs::with_next_step(code, message, request), name))
+        }
+        Err(TopicAdminError::Failed(error)) => {
+            Err(PreflightError::Unreachable { cluster: name.to_owned(), message: error.to_string() })
+        }
+    }
+}
+
+/// Maps a rejected CreateTopics request to the request field that caused it, or else to the cluster.
+/// `cluster` names the destination.
+fn on_create_refused(code: ErrorCode, message: &str, cluster: &str) -> PreflightError {
+    let field = match code.0 {
+        17 => "mirror_topic_name",
+        38 => "replication_factor",
+        40 | 44 => "configs",
+        _ => return cluster_error(cluster, Some(code), format!("{code}: {message}")),
+    };
+    PreflightError::Invalid { field: field.into(), message: format!("{cluster}: {code}: {message}") }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_error_code_of_a_dry_run_names_the_field_or_the_cluster() {
+        for code in ErrorCode::every() {
+            let text = on_create_refused(code, "why", "cluster 'west'").to_string();
+            let begins = match code.0 {
+                17 => "mirror_topic_name: cluster 'west': ",
+                38 => "replication_factor: cluster 'west': ",
+                40 | 44 => "configs: cluster 'west': ",
+                29 | 31 => "cluster 'west' denied access: ",
+                _ => "cluster 'west' cannot be used: ",
+            };
+            assert_eq!(text, format!("{begins}{code}: why"));
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! The plan for creating a mirror, with estimates of how long its gaps take to fill.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use catalog::command::NewMirror;
+use catalog::{Action, Link, MirrorStatus, MirrorTopic, TopicId};
+
+use super::{Adoption, ExistingTopic};
+use crate::clusters::topic_configs::LeftOut;
+use crate::lifecycle::start_offset::{self, SourceLog};
+use crate::partition::TRIM_SETTLES_AFTER;
+
+/// A description of what creating a mirror would do. A dry run shows the plan, and a real run records it in
+/// the catalog.
+#[derive(Clone, Debug)]
+pub struct MirrorPlan {
+    pub source_topic: String,
+    pub source_topic_id: TopicId,
+    pub mirror_topic: String,
+    pub partitions: u32,
+    pub replication_factor: Option<i16>,
+    /// Configs the destination topic is created with.
+    pub topic_configs: BTreeMap<String, String>,
+    /// The source log of each partition, indexed by partition.
+    pub source_logs: Vec<SourceLog>,
+    /// The link's value of `gap.fill.markers.max`.
+    pub markers_max: i64,
+    /// The existing destination topic that the mirror would use, if there is one.
+    pub existing: Option<ExistingTopic>,
+    /// The synced and held configs that the destination refuses or ignores.
+    pub left_out: Vec<LeftOut>,
+}
+
+/// Measured fill rates in offsets per second, for filler records and for markers (`cargo xtask bench fills`).
+/// Each pair holds the rate of one partition and the rate of a whole destination.
+const FILLERS_PER_SECOND: [i64; 2] = [3_000_000, 6_000_000];
+const MARKERS_PER_SECOND: [i64; 2] = [10_000, 30_000];
+/// The fill rates for gaps of one offset. Each such gap needs its own round trips, and so does the record
+/// after it.
+const SINGLE_GAPS_PER_SECOND: [i64; 2] = [1_000, 2_000];
+
+impl MirrorPlan {
+    /// Records the existing destination topic in the plan. An adopted topic continues from its log end and
+    /// ignores the link's start offset spec.
+    pub(super) fn set_existing(&mut self, existing: ExistingTopic) {
+        if let ExistingTopic::Adopted(Adoption { ends, .. }) = &existing {
+            self.topic_configs.remove(start_offset::KEY);
+            for (log, end) in self.source_logs.iter_mut().zip(ends.iter().chain(std::iter::repeat(&0))) {
+                log.first_offset = log.start_offset.max(*end);
+            }
+        }
+        self.existing = Some(existing);
+    }
+
+    pub fn adoption(&self) -> Option<&Adoption> {
+        match &self.existing {
+            Some(ExistingTopic::Adopted(adoption)) => Some(adoption),
+            Some(ExistingTopic::Empty) | None => None,
+        }
+    }
+
+    /// Returns, for each partition, the number of offsets between the destination's log end and the first
+    /// mirrored offset.
+    pub fn offsets_to_fill(&self) -> impl Iterator<Item = i64> + Clone {
+        let ends =
+            self.adoption().map_or(&[][..], |adoption| &adoption.ends).iter().chain(std::iter::repeat(&0));
+        self.source_logs.iter().zip(ends).map(|(log, end)| log.first_offset - end)
+    }
+
+    /// Returns an estimate of the time until the first record is mirrored.
+    pub fn prefix_fill_time(&self) -> Duration {
+        match start_offset::can_trim(&self.topic_configs) {
+            true => fill_time(FILLERS_PER_SECOND, self.offsets_to_fill()),
+            false if self.offsets_to_fill().any(|offsets| offsets > self.markers_max) => {
+                fill_time(FILLERS_PER_SECOND, self.offsets_to_fill()) + TRIM_SETTLES_AFTER
+            }
+            false => fill_time(MARKERS_PER_SECOND, self.offsets_to_fill()),
+        }
+    }
+
+    /// Returns an upper estimate of the time to fill the gaps that compaction has left. It assumes that every
+    /// second offset is a gap, because only a read of the whole log gives the real number.
+    pub fn gap_fill_time_max(&self) -> Duration {
+        match start_offset::is_compacted(&self.topic_configs) {
+            true => fill_time(
+                SINGLE_GAPS_PER_SECOND,
+                self.source_logs.iter().map(|log| (log.end_offset - log.first_offset) / 2),
+            ),
+            false => Duration::ZERO,
+        }
+    }
+
+    /// Returns the catalog action that creates or adopts the mirror at a user's request.
+    pub fn into_action(mut self, link: &Link) -> Action {
+        match (self.existing.take(), self.into_new_mirror(link)) {
+            (Some(ExistingTopic::Adopted(Adoption { topic_id, ends, .. })), new) => Action::AdoptTopic {
+                mirror: NewMirror { partitions: ends.len() as u32, ..new },
+                topic_id,
+                ends,
+            },
+            (Some(ExistingTopic::Empty) | None, new) => Action::CreateMirror(new),
+        }
+    }
+
+    /// Returns the mirror to record in the catalog.
+    pub fn into_new_mirror(self, link: &Link) -> NewMirror {
+        NewMirror {
+            mirror: link.key(&self.mirror_topic.as_str().into()),
+            source_topic: self.source_topic.as_str().into(),
+            source_topic_id: self.source_topic_id,
+            partitions: self.partitions,
+            replication_factor: self.replication_factor,
+            configs: self.topic_configs,
+        }
+    }
+}
+
+fn fill_time([partition, all]: [i64; 2], offsets: impl Iterator<Item = i64> + Clone) -> Duration {
+    let seconds = (offsets.clone().max().unwrap_or(0) / partition).max(offsets.sum::<i64>() / all);
+    Duration::from_secs(u64::try_from(seconds).unwrap_or(0))
+}
+
+/// The mirror topic as it would be recorded.
+pub(super) fn draft(plan: &MirrorPlan) -> MirrorTopic {
+    MirrorTopic {
+        name: plan.mirror_topic.as_str().into(),
+        source_topic: plan.source_topic.as_str().into(),
+        source_topic_id: plan.source_topic_id,
+        destination_topic_id: TopicId::NONE,
+        replication_factor: plan.replication_factor,
+        configs: plan.topic_configs.clone(),
+        status: MirrorStatus::PendingMirror,
+        status_since_ms: 0,
+        producer: None,
+        stop: None,
+        partitions: vec![Default::default(); plan.partitions as usize],
+        history: Default::default(),
+        former_source: None,
+        adopted: None,
+        overridden_source_configs: BTreeMap::new(),
+        writers: Default::default(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fill_estimates_allow_for_the_gaps_of_a_compacted_topic() {
+        let plan = |policy: &str, first_offset| MirrorPlan {
+            source_topic: "orders".into(),
+            source_topic_id: TopicId::NONE,
+            mirror_topic: "orders".into(),
+            partitions: 4,
+            replication_factor: None,
+            topic_configs: [("cleanup.policy".to_owned(), policy.to_owned())].into(),
+            source_logs: vec![SourceLog { start_offset: 0, end_offset: 3_000_000, first_offset }; 4],
+            markers_max: 1_000_000,
+            existing: None,
+            left_out: Vec::new(),
+        };
+        assert_eq!(plan("delete", 0).gap_fill_time_max(), Duration::ZERO);
+        assert_eq!(plan("compact", 0).gap_fill_time_max(), Duration::from_secs(3_000));
+        let fill_takes = |policy, first_offset| plan(policy, first_offset).prefix_fill_time().as_secs();
+        assert_eq!(fill_takes("compact", 900_000), 120, "markers, at the rate of the whole destination");
+        assert_eq!(
+            fill_takes("compact", 3_000_000),
+            72,
+            "filler records, plus the wait for the trim to become durable"
+        );
+        assert_eq!(fill_takes("compact,delete", 3_000_000), 2);
+    }
+}

@@ -1,0 +1,452 @@
+//! Stops a mirror topic. A promotion first catches up with the source and then fences the topic. A failover
+//! starts with the fence.
+//!
+//! The owner of partition 0 runs the stop, as it runs the set-up. The next owner can repeat every step, and
+//! two nodes can safely run the stop at the same time. Lockstep writes nothing for the topic once it is
+//! STOPPED.
+//!
+//! - [`catch_up`] decides when a promotion may proceed.
+//! - `source_producers` names the producers that still write to the source.
+//! - `confirm` checks that other brokers agree on the leaders and coordinators that were read.
+//! - `fence_decision` waits for the catalog to decide whether a fence is needed.
+//! - [`fence`] keeps late writes out.
+//! - `log_starts` checks whether the topic lacks records at its start.
+//! - [`configs`] restores the configs that were held while mirroring.
+//! - [`reports`] ensures that a result reaches the catalog before a restarted job fences again.
+
+pub mod catch_up;
+pub mod configs;
+mod confirm;
+pub mod fence;
+mod fence_decision;
+mod log_starts;
+pub mod reports;
+mod source_producers;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::stop::{StopKind, StoppedPartition, total_lost};
+use catalog::writers::FenceDecision;
+use catalog::{Action, MirrorKey, MirrorStatus, MirrorTopic, NodeId, ProducerIdentity};
+use kafka::api::acls::Acl;
+use kafka::api::fetch::TopicPartition;
+use kafka::api::offsets;
+use kafka::net::connection::Gate;
+use kafka::{Client, Metadata, TopicMetadata};
+use tokio::time::Instant;
+
+use crate::clusters::chained_source;
+use crate::config::link;
+use crate::partition::topic_partition;
+use crate::pipeline::plane::LinkPlane;
+use crate::status::registry::StatusRegistry;
+use crate::support::catalog_port::CatalogPort;
+use crate::sync;
+use crate::sync::acls::at_stop::{self, StopAclWriter};
+use crate::sync::group_offsets::settings::{ENABLE, FILTERS, OffsetSettings};
+use catch_up::{CatchUp, CatchUpProgress, LogEndPair};
+use confirm::{LogEndReading, NEXT_STEP};
+use reports::StopReports;
+use source_producers::SourceProducers;
+
+/// The interval between two catch-up checks of a promotion.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+const RETRY_FIRST: Duration = Duration::from_millis(200);
+const RETRY_MAX: Duration = Duration::from_secs(5);
+
+/// The time limit for a promotion's final topic config sync. The final group offset sync has its own limit.
+const LAST_CONFIGS_MAX: Duration = Duration::from_secs(10);
+
+/// The time limit for a request to the source. A failover asks only once for the source's log ends, because
+/// the source may be lost.
+const SOURCE_LIMIT: Duration = Duration::from_secs(2);
+
+/// The job that stops one mirror, with the services that it needs.
+#[derive(Clone)]
+pub struct StopJob {
+    pub plane: Arc<LinkPlane>,
+    pub catalog: Arc<dyn CatalogPort>,
+    pub observatory: Arc<StatusRegistry>,
+    pub reports: StopReports,
+    pub key: MirrorKey,
+}
+
+impl StopJob {
+    /// Returns the mirror if this node is responsible for stopping it and its fenced state equals
+    /// `is_fenced`.
+    fn mirror(&self, is_fenced: bool) -> Option<Arc<MirrorTopic>> {
+        let watch = self.catalog.watch();
+        let applied = watch.borrow();
+        let mirror = applied.catalog.mirror(&self.key)?;
+        (is_stopped_by(mirror, self.catalog.node()) && mirror.is_fenced() == is_fenced)
+            .then(|| mirror.clone())
+    }
+
+    /// Returns a gate that is open while this node keeps its current lease and its applied catalog says that
+    /// it must fence the mirror. A node that was isolated or paused therefore writes nothing after another
+    /// node has finished the stop.
+    fn gate(&self, producer: ProducerIdentity) -> Gate {
+        let lease = self.plane.lease().gate(self.plane.lease().current_generation(), Duration::ZERO);
+        let (applied, key, node) = (self.catalog.watch(), self.key.clone(), self.catalog.node());
+        Arc::new(move || {
+            let applied = applied.borrow();
+            let is_managed_here = |m: &Arc<MirrorTopic>| {
+                m.producer == Some(producer) && m.is_fenced() && is_stopped_by(m, node)
+            };
+            lease() && applied.catalog.mirror(&key).is_some_and(is_managed_here)
+        })
+    }
+
+    fn is_link_paused(&self) -> bool {
+        let watch = self.catalog.watch();
+        watch.borrow().catalog.links.get(&self.key.link).is_some_and(|link| link.is_paused())
+    }
+
+    /// Runs until every partition has caught up with its source, or until the caller drops the future.
+    pub async fn catch_up(self) {
+        let (mut state, mut source_producers) = (CatchUp::default(), SourceProducers::default());
+        while let Some(mirror) = self.mirror(false) {
+            let progress = match self.read_log_ends(&mirror).await {
+                Ok(reading) => match state.update(reading.requested_at, Instant::now(), &reading.ends) {
+                    CatchUpProgress::Waiting { message, partition } => {
+                        let writers = source_producers.describe(&self.plane, &mirror, partition).await;
+                        CatchUpProgress::Waiting { message: message + writers, partition }
+                    }
+                    CatchUpProgress::Done => match self.confirm(&mirror, &reading, &mut state).await {
+                        CatchUpProgress::Done => self.check_group_sync(),
+                        waits @ CatchUpProgress::Waiting { .. } => waits,
+                    },
+                },
+                Err(waits_for) => {
+                    // The source may have received records in the meantime, so the quiet time restarts.
+                    state = CatchUp::default();
+                    CatchUpProgress::Waiting { message: waits_for, partition: 0 }
+                }
+            };
+            match (progress, mirror.producer, &mirror.stop) {
+                (CatchUpProgress::Done, Some(producer), Some(stop)) => {
+                    let reverses = stop.reversal.is_some();
+                    tracing::info!(topic = %self.key.topic, reverses, "promotion: the mirror has caught up with a quiet source");
+                    let asked_at_ms = stop.requested_at_ms;
+                    let action = Action::FenceMirror {
+                        mirror: self.key.clone(),
+                        producer,
+                        requested_at_ms: asked_at_ms,
+                    };
+                    // The action is submitted only once, because the reading would be stale at a retry.
+                    if let Err(error) = self.catalog.submit(action).await {
+                        tracing::info!(topic = %self.key.topic, %error, "the promotion's fence is not recorded in the catalog yet");
+                        state = CatchUp::default();
+                    }
+                }
+                (CatchUpProgress::Done, ..) => break,
+                (CatchUpProgress::Waiting { message, .. }, ..) => self.set_waiting(message),
+            }
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+        self.observatory.set_waiting(&self.key, None);
+    }
+
+    /// Returns `Waiting` while the group offset sync has an error. After the fence, a stop can neither wait
+    /// long nor be undone, so a promotion waits beforehand for anything that would fail the final sync.
+    fn check_group_sync(&self) -> CatchUpProgress {
+        let Some(why) = self.plane.group_sync_error().borrow().clone() else { return CatchUpProgress::Done };
+        let message = format!(
+            "consumer groups to be synced: {why}; to proceed without them, narrow {FILTERS} or turn \
+             {ENABLE} off"
+        );
+        CatchUpProgress::Waiting { message, partition: 0 }
+    }
+
+    /// Reads the log ends of every partition, first at the mirror and then at the source. An error says what
+    /// the promotion waits for.
+    async fn read_log_ends(&self, mirror: &MirrorTopic) -> Result<LogEndReading, String> {
+        let unsettled = |p: &catalog::model::MirrorPartition| p.prefix.is_some_and(|prefix| !prefix.settled);
+        if self.is_link_paused() {
+            return Err("the link to be resumed".into());
+        }
+        if mirror.partitions.iter().any(unsettled) {
+            return Err("the missing prefix to be filled and durably trimmed".into());
+        }
+        let (source, destination) = (self.plane.source(), self.plane.destination());
+        let at_destination = destination.metadata(Some(&[&mirror.name])).await;
+        let at_destination = at_destination.map_err(|e| format!("the destination to respond: {e}"))?;
+        let at_source = source.metadata(Some(&[&mirror.source_topic])).await;
+        let at_source = at_source.map_err(|e| format!("the source to respond: {e}"))?;
+        let source_topic = topic(&at_source, &mirror.source_topic, "source")?;
+        if !mirror.source_topic_id.may_match(source_topic.topic_id.as_bytes()) {
+            return Err(format!(
+                "topic '{}' at the source was recreated: its topic id has changed",
+                mirror.source_topic
+            ));
+        }
+        let at_source = source_topic.partitions.len();
+        let count = mirror.partitions.len();
+        if at_source != count {
+            return Err(format!("the mirror's {count} partitions to become {at_source}, as the source has"));
+        }
+        let mirror_topic = topic(&at_destination, &mirror.name, "destination")?;
+        if !mirror.destination_topic_id.may_match(mirror_topic.topic_id.as_bytes()) {
+            return Err(format!(
+                "topic '{}' at the destination was recreated: its topic id has changed",
+                mirror.name
+            ));
+        }
+        if let Some(message) = confirm::leaderless(source_topic) {
+            return Err(message);
+        }
+        // Records above the high watermark can still be lost. They do not count at the mirror, but they do
+        // count at the source.
+        let mirror_ends =
+            read_end_offsets(destination, mirror_topic, &mirror.name, EndOffsetKind::HighWatermark).await;
+        let ours = mirror_ends.map_err(|e| format!("the destination: {e}"))?;
+        let asked = Instant::now();
+        let source_ends =
+            read_end_offsets(source, source_topic, &mirror.source_topic, EndOffsetKind::LogEnd).await;
+        let theirs = source_ends.map_err(|e| format!("the source: {e}. {NEXT_STEP}"))?;
+        let both = |partition: &u32| {
+            let (mirror, source) = (*ours.get(partition)?, *theirs.get(partition)?);
+            Some(LogEndPair { mirror, source })
+        };
+        let ends = (0..count as u32).map(|partition| (partition, both(&partition))).collect();
+        Ok(LogEndReading {
+            requested_at: asked,
+            ends,
+            source: source_topic.clone(),
+            destination: mirror_topic.clone(),
+        })
+    }
+
+    /// Fences and stops the mirror. Runs until the mirror is STOPPED or this node is no longer responsible
+    /// for the stop.
+    pub async fn fence(self) {
+        self.reports.wait_until_idle().await;
+        self.await_fence_decision().await;
+        let mut back_off = RETRY_FIRST;
+        let mut retry_state = fence::FenceRetryState::default();
+        // A completed fence is not repeated, because each fence uses an offset in every partition.
+        let mut fenced = None;
+        loop {
+            if self.plane.lease().current_generation().is_none() {
+                self.set_waiting("its node to hold a lease: the Raft leader does not respond".into());
+                self.plane.lease().wait_until_held().await;
+            }
+            let Some(mirror) = self.mirror(true) else { break };
+            let (Some(producer), Some(stop)) = (mirror.producer, &mirror.stop) else { break };
+            let Some(assignment_epoch) = mirror.first_assignment().map(|assignment| assignment.epoch) else {
+                break;
+            };
+            let gate = self.gate(producer);
+            match self.try_to_stop(&mirror, &gate, &mut retry_state, &mut fenced).await {
+                Ok((ends, remarks)) => {
+                    let kind = match stop.kind {
+                        StopKind::Promote => "promoted",
+                        StopKind::FailOver => "failed over",
+                    };
+                    let (topic, fence) = (&self.key.topic, &mirror.writers.fence);
+                    match fence {
+                        FenceDecision::Needed(reason) => {
+                            tracing::info!(%topic, %reason, "mirror topic {kind} with a fence");
+                        }
+                        _ => tracing::info!(%topic, "mirror topic {kind} without a fence"),
+                    }
+                    // A reversal replaces the stopped mirror at once, and only its remarks stay visible.
+                    let notice = fence.notice(&ends).filter(|_| stop.reversal.is_some());
+                    let remarks = remarks.into_iter().chain(notice).map(Into::into).collect();
+                    let mirror = self.key.clone();
+                    let action = Action::MirrorStopped { mirror, producer, assignment_epoch, ends, remarks };
+                    let catalog = self.catalog.clone();
+                    let report = async move { catalog.submit_with_retry(action).await };
+                    if let Some(Err(refusal)) = self.reports.run(report).await {
+                        tracing::info!(topic = %self.key.topic, %refusal, "the catalog rejected the mirror's stop");
+                    }
+                    break;
+                }
+                Err(waits_for) => {
+                    tracing::info!(topic = %self.key.topic, "the mirror has not stopped yet: {waits_for}");
+                    self.set_waiting(waits_for);
+                    tokio::time::sleep(back_off).await;
+                    back_off = (back_off * 2).min(RETRY_MAX);
+                }
+            }
+        }
+        self.observatory.set_waiting(&self.key, None);
+    }
+
+    async fn try_to_stop(
+        &self,
+        mirror: &Arc<MirrorTopic>,
+        gate: &Gate,
+        retry_state: &mut fence::FenceRetryState,
+        fenced: &mut Option<(fence::FenceResult, Option<BTreeSet<Acl>>)>,
+    ) -> Result<(Vec<StoppedPartition>, Vec<String>), String> {
+        let (result, acls) = match fenced {
+            Some(fenced) => fenced,
+            None => {
+                let mut stands =
+                    fence::end_mirror(self.plane.destination(), &self.key, mirror, gate, retry_state).await?;
+                let ends = tokio::time::timeout(SOURCE_LIMIT, self.source_ends(mirror)).await;
+                let ends = ends.ok().flatten().unwrap_or_default();
+                for (partition, end) in (0..).zip(&mut stands.ends) {
+                    end.source_end = ends.get(&partition).copied();
+                }
+                stands.remarks.extend(never_mirrored(mirror.partitions.len(), &ends));
+                // The topic ends like its source, so only its start can still make it incomplete.
+                if !stands.is_gone && total_lost(&stands.ends) == Some(0) {
+                    stands.remarks.extend(log_starts::missing_offsets(&self.plane, mirror).await);
+                }
+                let is_promotion = mirror.stop.as_ref().is_some_and(|stop| stop.kind == StopKind::Promote);
+                let mut acls = None;
+                if is_promotion && !stands.is_gone {
+                    let (left, found) = self.final_sync(mirror, gate).await;
+                    stands.remarks.extend(left);
+                    acls = found;
+                }
+                fenced.insert((stands, acls))
+            }
+        };
+        let mut remarks = result.remarks.clone();
+        if !result.is_gone {
+            // The upstream mirror is checked first, because it may stop while the source's configs are read.
+            let applied = self.catalog.applied();
+            let link = applied.catalog.links.get(&self.key.link);
+            let upstream = link.and_then(|link| {
+                chained_source::held_configs_after_stop(&applied.catalog, link, &mirror.source_topic)
+            });
+            let source = configs::read_held_at_source(self.plane.source(), mirror);
+            let source = tokio::time::timeout(SOURCE_LIMIT, source).await.ok().flatten();
+            let source = source.map(|source| upstream.unwrap_or(source));
+            let _writes = self.plane.sync_writes().write().await;
+            let Self { plane, catalog, key, .. } = self;
+            remarks
+                .extend(StopAclWriter { plane, catalog, key, gate, at_source: acls.as_ref() }.write().await?);
+            let destination = plane.destination();
+            remarks.extend(configs::release_held(destination, mirror, source.as_ref(), gate).await?);
+        }
+        Ok((result.ends.clone(), remarks))
+    }
+
+    /// Runs the final sync of topic configs and group offsets. Returns remarks about what could not be
+    /// synced, and the source's current ACLs.
+    async fn final_sync(
+        &self,
+        mirror: &Arc<MirrorTopic>,
+        gate: &Gate,
+    ) -> (Vec<String>, Option<BTreeSet<Acl>>) {
+        let link = self.catalog.watch().borrow().catalog.links.get(&self.key.link).cloned();
+        let Some(link) = link else { return (Vec::new(), None) };
+        if link.is_paused() {
+            const REMARK: &str =
+                "the link was paused, so the final sync of topic configs, group offsets and ACLs was skipped";
+            return (vec![REMARK.into()], None);
+        }
+        // Syncs start no write for a fenced mirror. Taking the lock waits for the writes that they started
+        // earlier.
+        drop(self.plane.sync_writes().write().await);
+        let include = link::synced_topic_configs(&link.configs);
+        self.set_waiting("the final sync of its topic configs".into());
+        let configs = sync::topic_configs::final_sync(&self.plane, mirror, &include, gate);
+        let configs = tokio::time::timeout(LAST_CONFIGS_MAX, configs).await;
+        let configs = configs.unwrap_or_else(|_| vec!["it timed out".into()]);
+        let mut remarks: Vec<String> =
+            configs.into_iter().map(|why| format!("the last sync of topic configs: {why}")).collect();
+        if let Some(settings) = OffsetSettings::of(&link.configs) {
+            self.set_waiting("the final sync of its consumer group offsets".into());
+            let offsets = sync::group_offsets::final_sync(
+                &self.plane,
+                &*self.catalog,
+                &link.id,
+                mirror,
+                &settings,
+                gate,
+            )
+            .await;
+            remarks.extend(offsets.into_iter().map(|why| format!("the last sync of group offsets: {why}")));
+        }
+        self.set_waiting("the final read of the source's ACLs".into());
+        let (acls, remark) = at_stop::final_source_read(&self.plane, &*self.catalog, &self.key).await;
+        remarks.extend(remark);
+        (remarks, acls)
+    }
+
+    /// Returns the source's log end offsets for the partitions whose leaders respond and are confirmed.
+    async fn source_ends(&self, mirror: &MirrorTopic) -> Option<BTreeMap<u32, i64>> {
+        let (source, name) = (self.plane.source(), &mirror.source_topic);
+        let metadata = source.metadata(Some(&[name])).await.ok()?;
+        let topic = topic(&metadata, name, "source").ok()?;
+        if !mirror.source_topic_id.may_match(topic.topic_id.as_bytes()) {
+            return None;
+        }
+        let ends = read_end_offsets(source, topic, name, EndOffsetKind::LogEnd).await.ok()?;
+        // The confirmation also checks that the name still belongs to this topic id.
+        Some(confirm::keep_confirmed(source, name, topic, ends).await)
+    }
+
+    fn set_waiting(&self, message: String) {
+        self.observatory.set_waiting(&self.key, Some(message));
+    }
+}
+
+/// Returns a remark about source partitions that the mirror does not have. The log ends of the other
+/// partitions do not show that loss.
+fn never_mirrored(partitions: usize, source_ends: &BTreeMap<u32, i64>) -> Option<String> {
+    let more = || source_ends.iter().filter(|(partition, _)| **partition as usize >= partitions);
+    let offsets: i64 = more().map(|(_, end)| end).sum();
+    (more().count() > 0).then(|| {
+        let more = more().count();
+        format!(
+            "but the source has {more} more partitions, with {offsets} offsets, of which nothing was mirrored"
+        )
+    })
+}
+
+fn topic<'a>(metadata: &'a Metadata, name: &str, side: &str) -> Result<&'a TopicMetadata, String> {
+    match metadata.topics.get(name) {
+        Some(Ok(found)) => Ok(found),
+        Some(Err(code)) => Err(format!("topic '{name}' at the {side}: {code}")),
+        None => Err(format!("topic '{name}' to be in the {side}'s metadata")),
+    }
+}
+
+#[derive(Clone, Copy)]
+enum EndOffsetKind {
+    LogEnd,
+    HighWatermark,
+}
+
+/// Returns the end offset of each partition. A partition without a leader or without a result is omitted. An
+/// error names the leader that failed.
+async fn read_end_offsets(
+    client: &Client,
+    topic: &TopicMetadata,
+    name: &Arc<str>,
+    kind: EndOffsetKind,
+) -> Result<BTreeMap<u32, i64>, String> {
+    let mut by_leader: BTreeMap<i32, Vec<(TopicPartition, i32)>> = BTreeMap::new();
+    for (partition, found) in &topic.partitions {
+        let Some(leader) = found.leader else { continue };
+        let at = topic_partition(name, *partition as u32);
+        by_leader.entry(leader).or_default().push((at, found.leader_epoch));
+    }
+    let mut all = BTreeMap::new();
+    for (leader, partitions) in by_leader {
+        let failed =
+            |error| format!("broker {leader} leads partitions of '{name}' and did not respond: {error}");
+        let connection = client.control(leader).await.map_err(failed)?;
+        let ends = match kind {
+            EndOffsetKind::LogEnd => offsets::end_offsets(&connection, &partitions).await,
+            EndOffsetKind::HighWatermark => offsets::high_watermarks(&connection, &partitions).await,
+        };
+        let ends = ends.map_err(failed)?;
+        all.extend(ends.into_iter().map(|(at, end)| (at.partition as u32, end)));
+    }
+    Ok(all)
+}
+
+/// Returns true if the mirror is PENDING_STOPPED and `node` is responsible for stopping it.
+fn is_stopped_by(mirror: &MirrorTopic, node: NodeId) -> bool {
+    mirror.status == MirrorStatus::PendingStopped && mirror.is_managed_by(node)
+}

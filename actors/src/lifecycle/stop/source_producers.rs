@@ -1,0 +1,113 @@
+//! Names the producers that still write to the source of a mirror that is being promoted, so that the
+//! operator can stop them.
+
+use std::time::Duration;
+
+use catalog::MirrorTopic;
+use kafka::api::producers::{self, ProducerState};
+use tokio::time::Instant;
+
+use super::catch_up::QUIET;
+use crate::pipeline::plane::LinkPlane;
+
+/// The interval between DescribeProducers requests. They use separate connections, because a partition may
+/// have state for tens of thousands of producers.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The maximum number of producers that the message names.
+const NAMED_MAX: usize = 3;
+
+/// The cached description of the source's producers, and the time at which it was read.
+#[derive(Default)]
+pub struct SourceProducers(Option<(Instant, String)>);
+
+impl SourceProducers {
+    /// Returns a description of the active producers to append to a message, or an empty string.
+    pub async fn describe(&mut self, plane: &LinkPlane, mirror: &MirrorTopic, partition: u32) -> &str {
+        if self.0.as_ref().is_none_or(|(at, _)| at.elapsed() >= REFRESH_INTERVAL) {
+            let description = at_source(plane, mirror, partition).await.unwrap_or_default();
+            self.0 = Some((Instant::now(), description));
+        }
+        self.0.as_ref().map_or("", |(_, told)| told)
+    }
+}
+
+/// Asks the source's partition leader for its producers. The leader knows only idempotent and transactional
+/// producers.
+async fn at_source(plane: &LinkPlane, mirror: &MirrorTopic, partition: u32) -> Option<String> {
+    let known = plane.metadata();
+    let topic = known.source.topics.get(&*mirror.source_topic)?.as_ref().ok()?;
+    let partition = i32::try_from(partition).ok()?;
+    let leader = topic.partitions.get(&partition)?.leader?;
+    let connection = plane.group_source().control(leader).await.ok()?;
+    let found = producers::describe_producers(&connection, &mirror.source_topic, partition).await.ok()?;
+    format_producers(found, partition, plane.now_ms())
+}
+
+/// Formats the active producers. An open transaction takes precedence, because the records after its start
+/// are not mirrored until it ends.
+fn format_producers(mut producers: Vec<ProducerState>, partition: i32, now_ms: i64) -> Option<String> {
+    let silent_s = |producer: &ProducerState| (now_ms - producer.last_timestamp_ms).max(0) / 1_000;
+    if let Some(open) = producers.iter().find(|producer| producer.is_in_transaction) {
+        return Some(format!(
+            "; producer id {} has a transaction open in partition {partition} at the source, and wrote to \
+             it {} s ago (kafka-transactions.sh can abort a hanging transaction)",
+            open.producer_id,
+            silent_s(open)
+        ));
+    }
+    producers.retain(|producer| silent_s(producer) < QUIET.as_secs() as i64);
+    producers.sort_by_key(|producer| (silent_s(producer), producer.producer_id));
+    let named = producers.iter().take(NAMED_MAX);
+    let named: Vec<String> =
+        named.map(|producer| format!("{} ({} s ago)", producer.producer_id, silent_s(producer))).collect();
+    let more = match producers.len().saturating_sub(NAMED_MAX) {
+        0 => String::new(),
+        more => format!(" and {more} more"),
+    };
+    let word = if producers.len() == 1 { "producer id" } else { "producer ids" };
+    (!named.is_empty())
+        .then(|| format!("; recently wrote to partition {partition}: {word} {}{more}", named.join(", ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW_MS: i64 = 100_000;
+
+    fn producer(producer_id: i64, silent_ms: i64) -> ProducerState {
+        let last_timestamp_ms = NOW_MS - silent_ms;
+        ProducerState {
+            producer_id,
+            producer_epoch: 0,
+            last_sequence: 5,
+            last_timestamp_ms,
+            is_in_transaction: false,
+        }
+    }
+
+    fn words(producers: &[ProducerState]) -> String {
+        format_producers(producers.to_vec(), 2, NOW_MS).unwrap_or_default()
+    }
+
+    #[test]
+    fn producers_active_within_the_quiet_time_are_named_latest_first() {
+        let one = [producer(7, 3_000), producer(8, 60_000)];
+        assert_eq!(words(&one), "; recently wrote to partition 2: producer id 7 (3 s ago)");
+        let many: Vec<_> = (0..5).map(|id| producer(id, (9 - id) * 1_000)).collect();
+        assert_eq!(
+            words(&many),
+            "; recently wrote to partition 2: producer ids 4 (5 s ago), 3 (6 s ago), 2 (7 s ago) and 2 more"
+        );
+        assert_eq!(words(&[producer(8, 60_000)]), "");
+    }
+
+    #[test]
+    fn an_open_transaction_takes_precedence_over_other_producers() {
+        let open = ProducerState { is_in_transaction: true, ..producer(9, 45_000) };
+        let words = words(&[producer(7, 0), open]);
+        assert!(words.starts_with("; producer id 9 has a transaction open in partition 2"), "{words}");
+        assert!(words.contains("45 s ago"), "{words}");
+    }
+}

@@ -1,0 +1,72 @@
+//! Raises the mirror topic's `max.message.bytes` for a batch that exceeds it.
+//!
+//! The source keeps batches that were written before its own limit was lowered. The mirror's limit must
+//! therefore be raised, and it is not lowered while the topic is mirrored.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::MirrorError;
+use kafka::api::fetch::TopicPartition;
+use kafka::api::topics::{self, TopicAdminError};
+use kafka::net::connection::Gate;
+
+use crate::lifecycle::stop::configs::NON_RETRIABLE;
+use crate::partition::error_policy::ErrorAction;
+use crate::partition::gaps::{self, OwnedPartition};
+use crate::partition::machine::ResumeError;
+use crate::partition::resume::point::{ResumeFailure, retry};
+use crate::pipeline::plane::LinkPlane;
+use crate::support::catalog_port::CatalogPort;
+
+const LIMIT: &str = "max.message.bytes";
+
+/// Ensures that the mirror topic accepts a batch of `bytes` bytes.
+///
+/// # Errors
+/// Parks the partition if the destination rejects the change permanently. Other errors are retried.
+pub async fn raise_limit(
+    plane: &LinkPlane,
+    catalog: &Arc<dyn CatalogPort>,
+    mirror: &TopicPartition,
+    owned: &OwnedPartition<'_>,
+    bytes: usize,
+) -> Result<(), ResumeFailure> {
+    let limit = gaps::configs(plane, mirror).await?.get(LIMIT).and_then(|limit| limit.parse().ok());
+    // The limit may have just been raised. Brokers learn about config changes with a delay.
+    if limit.is_some_and(|limit: usize| limit >= bytes) {
+        return Ok(());
+    }
+    let _guard = plane.sync_writes().read().await;
+    // Round up, so that partitions that raise the limit concurrently set the same value.
+    let limit = bytes.next_power_of_two();
+    let change = [(LIMIT.to_owned(), Some(limit.to_string()))].into();
+    let gate = gate(plane, catalog, owned);
+    match topics::alter_topic_configs(plane.destination(), &mirror.topic, &change, Some(gate)).await {
+        Ok(()) => {
+            let (topic, partition) = (&mirror.topic, mirror.partition);
+            tracing::info!(%topic, partition, "raised {LIMIT} of the mirror topic to {limit} for a source batch of {bytes} bytes");
+            Ok(())
+        }
+        Err(TopicAdminError::Refused { code, message }) if NON_RETRIABLE.contains(&code.0) => {
+            let message = format!(
+                "cannot raise {LIMIT} of the mirror topic for the next batch of {bytes} bytes: {code}: \
+                 {message}; grant ALTER_CONFIGS on the topic at the destination, or raise the limit there"
+            );
+            Err(ResumeError::Action(ErrorAction::Park { error: MirrorError::RecordTooLarge, message }))
+        }
+        Err(error) => Err(retry(error.to_string())),
+    }
+}
+
+/// Returns a gate that is open while this node holds its lease, owns the partition and the topic is still
+/// mirrored.
+fn gate(plane: &LinkPlane, catalog: &Arc<dyn CatalogPort>, owned: &OwnedPartition<'_>) -> Gate {
+    let lease = plane.lease().gate(plane.lease().current_generation(), Duration::ZERO);
+    let OwnedPartition { mirror, partition, assignment_epoch } = *owned;
+    let (catalog, mirror) = (catalog.clone(), mirror.clone());
+    Arc::new(move || {
+        let is_mirrored = catalog.applied().catalog.mirror(&mirror).is_some_and(|m| m.is_mirrored());
+        lease() && is_mirrored && catalog.owns(&mirror, partition, assignment_epoch)
+    })
+}

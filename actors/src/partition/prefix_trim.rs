@@ -1,0 +1,144 @@
+//! Watches the trim of a mirror's filler prefix until no broker can lose the trim, and until a compact-only
+//! topic has its own cleanup policy back. Trims again if the fillers reappear. Writes no records.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::{Action, MirrorKey, Prefix};
+use kafka::api::fetch::TopicPartition;
+use kafka::api::offsets;
+use tokio::time::Instant;
+
+use crate::clusters::temporary_cleanup_policy;
+use crate::partition::actor::PartitionArguments;
+use crate::partition::gaps;
+use crate::partition::prefix::trim_offset;
+use crate::partition::resume::context::ResumeContext;
+use crate::partition::resume::point::{Feed, ResumePoint};
+use crate::pipeline::fetcher::{FetchOwner, FetchStopReason};
+use crate::pipeline::plane::LinkPlane;
+use crate::support::catalog_port::CatalogPort;
+
+/// How often a new trim is checked until it is settled.
+const TRIM_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// How long a trim must hold before it is settled. Brokers checkpoint log start offsets every minute
+/// (`log.flush.start.offset.checkpoint.interval.ms`), so a broker crash cannot undo an older trim.
+pub const TRIM_SETTLES_AFTER: Duration = Duration::from_secs(70);
+
+/// Keeps the mirror trimmed to its intended log start until the trim has held long enough, then submits
+/// `settle`. Errors are retried. The task is aborted when the run ends.
+async fn trim_until_settled(
+    plane: Arc<LinkPlane>,
+    mirror: TopicPartition,
+    (leader, leader_epoch): (i32, i32),
+    prefix: Prefix,
+    catalog: Arc<dyn CatalogPort>,
+    settle: Action,
+) {
+    let TopicPartition { topic, partition } = &mirror;
+    let mut trimmed_since = None;
+    loop {
+        tokio::time::sleep(TRIM_CHECK_INTERVAL).await;
+        let Ok(connection) = plane.destination().control(leader).await else { continue };
+        let Ok(ends) = offsets::log_ends(&connection, topic, *partition, leader_epoch).await else {
+            continue;
+        };
+        if let Some(log_start) = trim_offset(Feed::Source, ends, Some(prefix)) {
+            trimmed_since = None;
+            tracing::info!(%topic, partition, log_start, "trimming the fillers below the mirror's log start");
+            if let Err(error) = offsets::delete_records(&connection, topic, *partition, log_start).await {
+                tracing::warn!(%topic, partition, %error, "cannot trim the fillers, retrying");
+            }
+            continue;
+        }
+        if ends.start_offset >= prefix.log_start {
+            let since = *trimmed_since.get_or_insert_with(Instant::now);
+            if since.elapsed() >= TRIM_SETTLES_AFTER + plane.limits().checkpoint_excess {
+                let _ = catalog.submit_with_retry(settle).await;
+                return;
+            }
+        }
+    }
+}
+
+/// How often to check whether the mirror topic has its own cleanup policy back.
+const POLICY_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// The longest wait for the policy before the next resume check. The source topic may have been recreated in
+/// the meantime.
+const POLICY_WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// Waits until the mirror topic no longer deletes records that its source keeps, or until the next resume
+/// check is due.
+///
+/// Returns `PolicyNotRestored` if the policy is overdue, which probably needs an operator.
+async fn wait_for_restored_policy(
+    plane: &LinkPlane,
+    context: &ResumeContext,
+    catalog: &dyn CatalogPort,
+    key: &MirrorKey,
+) -> FetchStopReason {
+    let started_at = Instant::now();
+    let mut due_since = None;
+    while started_at.elapsed() < POLICY_WAIT_MAX {
+        // The policy is not due while another partition's trim can still be lost.
+        let is_due = catalog
+            .applied()
+            .catalog
+            .mirror(key)
+            .is_some_and(|mirror| !temporary_cleanup_policy::needs_delete(mirror));
+        if is_due {
+            let may_lose = async {
+                let policy = gaps::policy(plane, &context.mirror).await?;
+                gaps::deletes_more_than_source(plane, context, policy).await
+            };
+            if !matches!(may_lose.await, Ok(true)) {
+                return FetchStopReason::Filled;
+            }
+            due_since.get_or_insert_with(Instant::now);
+            plane.config_sync_requests().notify_one();
+        }
+        tokio::time::sleep(POLICY_CHECK_INTERVAL).await;
+    }
+    // Restoring the policy usually takes one or two rounds of the topic config sync.
+    match due_since.is_some_and(|since| since.elapsed() >= POLICY_WAIT_MAX / 2) {
+        true => FetchStopReason::PolicyNotRestored,
+        false => FetchStopReason::Filled,
+    }
+}
+
+/// Returns the task that maintains the trim, or `None` if there is no unsettled prefix.
+pub fn maintain_trim(
+    arguments: &PartitionArguments,
+    resume_point: &ResumePoint,
+) -> Option<impl Future<Output = ()> + Send + use<>> {
+    let prefix = resume_point.prefix.filter(|p| !p.settled)?;
+    let PartitionArguments { plane, context, mirror, partition, catalog, .. } = arguments;
+    let (mirror, partition, log_start) = (mirror.clone(), *partition, prefix.log_start);
+    let settle = Action::SettlePrefix { mirror, partition, log_start };
+    let leader = (resume_point.destination_leader, resume_point.destination_leader_epoch);
+    let (plane, catalog) = (plane.clone(), catalog.clone());
+    Some(trim_until_settled(plane, context.mirror.clone(), leader, prefix, catalog, settle))
+}
+
+/// Returns a task that keeps the mirror free of source records and ends the run once they may be appended.
+pub fn keep_empty(
+    arguments: &PartitionArguments,
+    resume_point: &ResumePoint,
+    mut owner: FetchOwner,
+) -> impl Future<Output = ()> + Send + use<> {
+    // If the source has deleted more in the meantime, the next resume check fills those offsets first.
+    let is_filled =
+        resume_point.prefix.is_none_or(|prefix| resume_point.queue_start.position >= prefix.log_start);
+    let trim = maintain_trim(arguments, resume_point).filter(|_| is_filled);
+    let PartitionArguments { plane, context, mirror, catalog, .. } = arguments;
+    let (plane, question) = (plane.clone(), context.clone());
+    let (mirror, catalog) = (mirror.clone(), catalog.clone());
+    async move {
+        if let Some(cut) = trim {
+            cut.await;
+        }
+        owner.report(&wait_for_restored_policy(&plane, &question, &*catalog, &mirror).await);
+    }
+}

@@ -1,0 +1,164 @@
+//! The input of a partition's resume check, including what the partition has learned from earlier runs.
+
+use std::time::Duration;
+
+use catalog::{Divergence, Fill, FillIdentity, Prefix, ProducerIdentity, TopicId};
+use kafka::ErrorCode;
+use kafka::api::fetch::TopicPartition;
+
+use crate::clusters::log::tail_check::WriterIdentity;
+use crate::partition::keyless::KeylessState;
+use crate::partition::machine::InFlightExpiry;
+use crate::partition::resume::point::ResumePoint;
+use crate::pipeline::append_queue::{BatchSizeLimits, GapFillMethod, QueueEnd, QueueStopReason};
+
+/// Kafka's default of `max.message.bytes`.
+pub const MESSAGE_BYTES_MAX_DEFAULT: usize = 1_048_588;
+
+/// The source leader epoch under which this owner last mirrored, and the offset it reached. Another owner may
+/// have mirrored more since.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MirroredPosition {
+    pub leader_epoch: i32,
+    pub end: i64,
+}
+
+/// The identity of a mirror partition, and the state that it carries from one run to the next.
+#[derive(Clone, Debug)]
+pub struct ResumeContext {
+    pub source: TopicPartition,
+    pub source_topic_id: TopicId,
+    pub mirror: TopicPartition,
+    pub destination_topic_id: TopicId,
+    pub producer: ProducerIdentity,
+    pub in_flight_expiry: InFlightExpiry,
+    /// True if this node held a lease when the resume check began.
+    pub has_lease: bool,
+    /// The time at which the resume check began, on the uptime clock.
+    pub checked_at: Duration,
+    /// The intended log start of the mirror, if it is above zero.
+    pub prefix: Option<Prefix>,
+    /// True if the mirror was created from a compact-only source topic.
+    pub is_compact_only: bool,
+    /// For a compact-only topic, true while any partition's prefix is not trimmed yet or its trim can still
+    /// be lost.
+    pub awaits_trim: bool,
+    /// The identities under which gaps were filled with markers. If this is set, sequences lag behind
+    /// offsets, because they count only records.
+    pub fill: Option<Fill>,
+    /// The fill identity that this owner has acquired. Cleared when a run ends in doubt.
+    pub identity: Option<FillIdentity>,
+    /// True once a run has met a gap.
+    pub needs_fill_method: bool,
+    /// The progress of this owner's last run.
+    pub mirrored: Option<MirroredPosition>,
+    /// The divergence that failed the partition before it was resumed.
+    pub divergence: Option<Divergence>,
+    pub batch_bytes: BatchSizeLimits,
+    /// The offset and size of a batch that exceeded the mirror topic's size limit.
+    pub over_limit: Option<(i64, usize)>,
+    /// The last run expected the mirror's log to end at this offset and found it longer.
+    pub displaced_at: Option<i64>,
+    /// The log end offset at the time when the topic became a mirror.
+    pub adopted_end: i64,
+    pub keyless: KeylessState,
+}
+
+impl ResumeContext {
+    /// Records the result of a successful resume check.
+    pub(crate) fn on_resumed(&mut self, resume_point: &ResumePoint) {
+        self.prefix = resume_point.prefix;
+        self.over_limit = None;
+        self.displaced_at = None;
+        let (leader_epoch, end) = (resume_point.source_leader_epoch, resume_point.queue_start.position);
+        self.mirrored = Some(MirroredPosition { leader_epoch, end });
+        if let GapFillMethod::Control(identity) = resume_point.queue_start.fill_method {
+            self.identity = Some(identity);
+        }
+    }
+
+    /// Returns the size of the batch that exceeded the topic's limit, if it still has to be mirrored. The
+    /// source may have deleted it since.
+    pub(crate) fn oversized_batch_bytes(&self, next_offset: i64) -> Option<usize> {
+        self.over_limit.filter(|(offset, _)| next_offset <= *offset).map(|(_, bytes)| bytes)
+    }
+
+    /// Records how an append queue ended.
+    pub(crate) fn on_queue_ended(&mut self, end: &QueueEnd) {
+        // Markers under this identity may be in doubt, so the next ones must use a higher epoch.
+        self.identity.take_if(|_| end.in_doubt);
+        match end.reason {
+            QueueStopReason::UnexpectedOffset { expected, actual } if actual > expected => {
+                self.displaced_at = Some(expected)
+            }
+            QueueStopReason::NeedsFillMethod => self.needs_fill_method = true,
+            QueueStopReason::ExceedsTopicLimit { offset, bytes } => self.over_limit = Some((offset, bytes)),
+            QueueStopReason::RebuiltBatchRejected { bytes, code, .. } => {
+                self.batch_bytes.coalesced_max = bytes / 2;
+                if code == ErrorCode::MESSAGE_TOO_LARGE {
+                    self.batch_bytes.max = self.batch_bytes.max.min(bytes / 2);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    pub(crate) fn writer_identity(&self) -> WriterIdentity<'_> {
+        let Self { producer, fill, adopted_end, .. } = self;
+        WriterIdentity { producer: *producer, fill: fill.as_ref(), adopted_end: *adopted_end }
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use tokio::time::Instant;
+
+    use super::*;
+    use crate::partition::topic_partition;
+
+    /// Returns the context of a mirror that has the same name as its source and has no filled gaps.
+    pub fn test_context() -> ResumeContext {
+        let partition = topic_partition(&"orders".into(), 0);
+        ResumeContext {
+            source: partition.clone(),
+            source_topic_id: TopicId::NONE,
+            mirror: partition,
+            destination_topic_id: TopicId::NONE,
+            producer: ProducerIdentity { producer_id: 7, producer_epoch: 0 },
+            in_flight_expiry: InFlightExpiry::At(Instant::now()),
+            has_lease: true,
+            checked_at: Duration::ZERO,
+            prefix: None,
+            is_compact_only: false,
+            awaits_trim: false,
+            fill: None,
+            identity: None,
+            needs_fill_method: false,
+            mirrored: None,
+            divergence: None,
+            adopted_end: 0,
+            batch_bytes: BatchSizeLimits { max: 1_048_588, coalesced_max: 512 * 1024 },
+            over_limit: None,
+            keyless: KeylessState::default(),
+            displaced_at: None,
+        }
+    }
+
+    /// A partition must not stay parked for a batch that retention has deleted.
+    #[test]
+    fn the_limit_is_raised_only_while_the_oversized_batch_is_pending() {
+        let mut context = test_context();
+        assert_eq!(context.oversized_batch_bytes(0), None);
+        let reason = QueueStopReason::ExceedsTopicLimit { offset: 10, bytes: 2_000 };
+        context.on_queue_ended(&QueueEnd {
+            reason,
+            in_doubt: false,
+            other_owner_until: None,
+            unread_until: None,
+        });
+        assert_eq!(
+            [8, 10, 11].map(|next| context.oversized_batch_bytes(next)),
+            [Some(2_000), Some(2_000), None]
+        );
+    }
+}

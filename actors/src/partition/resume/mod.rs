@@ -1,0 +1,6 @@
+//! Finds the offset and producer state from which a mirror partition continues.
+
+pub(crate) mod context;
+pub(crate) mod point;
+pub(crate) mod producer_state;
+pub(crate) mod task;

@@ -1,0 +1,492 @@
+//! Finds the resume point before a run. The check reads both logs to learn where the mirror ends, whether it
+//! still matches the source, and which producer state the destination has.
+//!
+//! The destination's log end is the only checkpoint. No position is stored anywhere else.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use catalog::{MirrorError, Prefix};
+use kafka::api::fetch::TopicPartition;
+use kafka::api::offsets;
+use kafka::api::producers::ProducerState;
+use kafka::record::batch::{self, RawBatch};
+use kafka::record::filler_timestamp::{self, NO_TIMESTAMP};
+use kafka::{Error, ErrorCode};
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use crate::clusters::log::{invisible_tail, tail_check};
+use crate::partition::divergence::LogPair;
+use crate::partition::error_policy::ErrorAction;
+use crate::partition::gaps::CleanupPolicy;
+use crate::partition::leader::{self, ConnectedLeader};
+use crate::partition::machine::ResumeError;
+use crate::partition::prefix::PrefixFillOptions;
+use crate::partition::resume::context::ResumeContext;
+use crate::partition::resume::producer_state;
+use crate::partition::{gaps, keyless, late_write, prefix};
+use crate::pipeline::append_queue::{AppendQueue, QueueStart};
+use crate::pipeline::plane::LinkPlane;
+
+/// The bytes of the source's first batches that decide the timestamp of prefix fillers.
+const FIRST_BATCHES_BYTES: i32 = 64 * 1024;
+
+/// The origin of a run's batches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Feed {
+    Source,
+    /// Fillers up to this offset, exclusive.
+    Filler {
+        to: i64,
+    },
+    /// No batches. The run waits until a compact-only topic has its own cleanup policy back.
+    Nothing,
+}
+
+/// Everything a run needs to begin.
+#[derive(Clone, Debug)]
+pub struct ResumePoint {
+    pub feed: Feed,
+    /// The prefix that the catalog must have before the run begins.
+    pub prefix: Option<Prefix>,
+    pub source_log_start: i64,
+    /// The earliest offset to mirror.
+    pub first_offset: i64,
+    /// True if the mirror is trimmed at `first_offset`, so that consumers see nothing below it.
+    pub is_trimmed_at_first_offset: bool,
+    /// True if the mirror topic is compacted. The policy is read only if this run depends on it, and this is
+    /// false otherwise.
+    pub is_compacted: bool,
+    /// The timestamp of the fillers that this run writes below the first record.
+    pub filler_timestamp_ms: i64,
+    /// This run leaves out the records without a key below this offset.
+    pub keyless_below: i64,
+    pub queue_start: QueueStart,
+    pub source: TopicPartition,
+    pub source_topic_id: Uuid,
+    pub source_leader: i32,
+    pub source_leader_epoch: i32,
+    pub destination_leader: i32,
+    pub destination_leader_epoch: i32,
+    pub source_high_watermark: i64,
+    /// The newest timestamp of the last source records in the mirror, in milliseconds since the Unix epoch.
+    pub newest_ms: Option<i64>,
+    /// True if the mirror has ever held source records, even if retention has deleted them since.
+    pub has_mirrored: bool,
+}
+
+impl ResumePoint {
+    /// Returns the offsets between the mirror's log end and the source's log start, if retention deleted them
+    /// before they were mirrored.
+    pub fn lost_to_retention(&self) -> Option<Range<i64>> {
+        let lost = self.queue_start.position..self.source_log_start;
+        // A prefix was never meant to be mirrored, and the batch that contains the source's log start is
+        // fetched whole.
+        let is_prefix = prefix::has_only_prefix(lost.start, self.prefix);
+        // Offsets that are missing before the mirror's first record are not a loss either.
+        let is_loss = self.feed == Feed::Source && self.has_mirrored && !is_prefix;
+        (is_loss && !lost.is_empty()).then_some(lost)
+    }
+
+    /// Returns the first offset at which the mirror may hold a record.
+    ///
+    /// The range to mirror may begin inside a batch, for example after DeleteRecords at the source. That
+    /// batch is mirrored whole only if the mirror is trimmed at the same offset.
+    pub fn visible_from(&self) -> i64 {
+        if self.is_trimmed_at_first_offset { 0 } else { self.first_offset }
+    }
+}
+
+/// The reason why no resume point was found.
+pub type ResumeFailure = ResumeError;
+
+pub(crate) fn fail(error: MirrorError, offset: i64, message: String) -> ResumeFailure {
+    ResumeError::Action(ErrorAction::Fail { error, offset, message })
+}
+
+pub(crate) fn retry(message: impl Into<String>) -> ResumeFailure {
+    ResumeError::Action(ErrorAction::Retry { message: message.into() })
+}
+
+/// Maps a Kafka error to the next action. An authorization error parks the partition and names the missing
+/// ACLs. Any other error is retried.
+pub(crate) fn on_error(error: &Error, side: &str) -> ResumeFailure {
+    match error.code() {
+        Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
+            let message = format!("{side}: {error}; grant READ and DESCRIBE on the topic there");
+            ResumeError::Action(ErrorAction::Park { error: MirrorError::AuthorizationError, message })
+        }
+        _ => retry(format!("{side}: {error}")),
+    }
+}
+
+/// The facts that a resume check collects, whether or not it succeeds.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct ResumeFindings {
+    /// The time after which no earlier request can arrive. Set at the partition leader's first response.
+    pub in_flight_expires_at: Option<Instant>,
+    /// The mirror's log end and the source's high watermark.
+    pub ends: Option<(i64, i64)>,
+    /// True if the destination has recent producer state for the mirror.
+    pub guarded: bool,
+}
+
+/// Reads both logs and returns the point at which the next run starts. `record` stores a prefix in the
+/// catalog before any filler is written for it.
+///
+/// # Errors
+/// Returns what the partition must do instead of starting a run.
+pub async fn find_resume_point(
+    plane: &LinkPlane,
+    context: &ResumeContext,
+    findings: &mut ResumeFindings,
+    record: impl AsyncFnOnce(Prefix) -> Result<catalog::Outcome, String>,
+) -> Result<ResumePoint, ResumeFailure> {
+    let (source, destination) = leader::connect_both(plane, context).await?;
+    let started_at = Instant::now();
+    let (mirror_ends, producers) = producer_state::read(&destination, context).await?;
+    let in_flight_expires_at = context.in_flight_expiry.on_response(Instant::now());
+    findings.in_flight_expires_at = Some(in_flight_expires_at);
+    // Read the source's offsets after the mirror's, so that they cover everything that another owner has
+    // mirrored by then.
+    let TopicPartition { topic: source_topic, partition: source_partition } = &context.source;
+    let source_ends =
+        offsets::log_ends(&source.connection, source_topic, *source_partition, source.epoch).await;
+    let source_ends = source_ends.map_err(|e| on_error(&e, "source"))?;
+    let position = mirror_ends.known_end().ok_or_else(|| {
+        let (end, high_watermark) = (mirror_ends.end_offset, mirror_ends.high_watermark);
+        retry(format!("the mirror's log end {end} is not replicated yet (high watermark {high_watermark})"))
+    })?;
+    findings.ends = Some((position, source_ends.high_watermark));
+
+    // Check the last writer first, because a foreign write also makes the log end and the producer state
+    // disagree.
+    let tail = own_tail(&destination, context, mirror_ends, &producers).await?;
+    let queue_start = producer_state::build_queue_start(
+        context,
+        position,
+        &producers,
+        plane.limits(),
+        in_flight_expires_at,
+    )?;
+    let lane = QueueStart { is_end_read_after_expiry: started_at >= in_flight_expires_at, ..queue_start };
+    findings.guarded = AppendQueue::new(lane).is_guarded(plane.now_ms());
+    // For a new mirror, the append queue decides whether the first batch may be sent.
+    let is_unguarded = !lane.is_new() && !findings.guarded;
+    if is_unguarded && !context.has_lease {
+        return Err(ResumeError::NoLease);
+    }
+    if is_unguarded && Instant::now() < in_flight_expires_at {
+        return Err(ResumeError::AmbiguityWait { until: in_flight_expires_at });
+    }
+    let is_unsettled = context.prefix.is_some_and(|prefix| !prefix.settled);
+    let must_keep_all = context.is_compact_only && prefix::has_only_prefix(position, context.prefix);
+    let first_batch = match must_keep_all && is_unsettled {
+        // The mirror is trimmed at this offset before any record is appended.
+        true => prefix::first_offset(position, source_ends, context.prefix),
+        false => first_batch(&source, &context.source, source_ends, position, context.prefix).await?,
+    };
+    let needs_policy = must_keep_all
+        || prefix::needs_fill(position, source_ends, context.prefix)
+        || prefix::trim_offset(Feed::Source, mirror_ends, context.prefix).is_some();
+    let policy = if needs_policy { checked_policy(plane, context).await? } else { CleanupPolicy::DELETE };
+    let options = PrefixFillOptions { gap_fill: plane.gap_fill(), policy };
+    let logs = LogPair { source: &source, destination: &destination, context, source_ends, mirror_ends };
+    let compared = compare(plane, &logs, (position, first_batch), options, tail.as_ref()).await;
+    if first_batch.max(source_ends.start_offset) > position
+        || matches!(compared, Err(ResumeError::Action(ErrorAction::Fail { .. })))
+    {
+        leader::confirm_source(plane, context).await?;
+    }
+    if matches!(compared, Err(ResumeError::Action(ErrorAction::Fail { .. }))) {
+        leader::confirm_both(plane, context, (&source, &destination)).await?;
+    }
+    let (feed, records) = match compared {
+        Ok(compared) => compared,
+        Err(failure) => {
+            return Err(late_write::explain(
+                &destination,
+                context,
+                mirror_ends.start_offset,
+                tail.as_ref(),
+                failure,
+            )
+            .await);
+        }
+    };
+    let prefix = prefix::to_record(position, source_ends, context.prefix, options);
+    if let Some(prefix) = prefix.filter(|p| Some(*p) != context.prefix) {
+        record(prefix).await.map_err(retry)?;
+    }
+    let trim_to =
+        prefix::trim_offset(feed, mirror_ends, prefix).filter(|_| prefix::is_trimmed(prefix, policy));
+    // DeleteRecords at the current log start deletes nothing. It checks that trimming is allowed before the
+    // first filler becomes visible.
+    let begins_to_fill = feed != Feed::Source && position == mirror_ends.start_offset;
+    if let Some(log_start) = trim_to.or(begins_to_fill.then_some(position)) {
+        trim_prefix(&destination, &context.mirror, log_start, trim_to.is_some()).await?;
+    }
+    let has_own_policy = !must_keep_all
+        || !context.awaits_trim && !gaps::deletes_more_than_source(plane, context, policy).await?;
+    let is_filled = !is_unsettled || feed == Feed::Source;
+    let feed = if is_filled && !has_own_policy { Feed::Nothing } else { feed };
+
+    let first_offset = prefix::first_offset(position, source_ends, prefix);
+    let last_records = records.or(tail).filter(|_| !prefix::has_only_prefix(position, prefix));
+    let has_mirrored = has_mirrored(mirror_ends, last_records.as_ref())
+        || (source_ends.start_offset > position
+            && begins_with_records(&destination, context, mirror_ends).await?);
+    let filler_timestamp_ms = match feed {
+        Feed::Filler { .. } if first_offset < source_ends.high_watermark => {
+            let (connection, at) = (&source.connection, &context.source);
+            let first =
+                tail_check::read_some(connection, at, source.topic_id, first_offset, FIRST_BATCHES_BYTES)
+                    .await;
+            filler_timestamp::prefix_timestamp(&first.map_err(|e| on_error(&e, "source"))?)
+        }
+        _ => NO_TIMESTAMP,
+    };
+    Ok(ResumePoint {
+        feed,
+        prefix,
+        source_log_start: source_ends.start_offset,
+        first_offset,
+        is_trimmed_at_first_offset: prefix::is_trimmed(prefix, policy)
+            && prefix.is_some_and(|p| p.log_start >= first_offset),
+        is_compacted: policy.is_compacted,
+        filler_timestamp_ms,
+        keyless_below: 0,
+        queue_start: lane,
+        source: context.source.clone(),
+        source_topic_id: source.topic_id,
+        source_leader: source.broker,
+        source_leader_epoch: source.epoch,
+        destination_leader: destination.broker,
+        destination_leader_epoch: destination.epoch,
+        source_high_watermark: source_ends.high_watermark,
+        newest_ms: last_records.map(|batch| batch.header.max_timestamp),
+        has_mirrored,
+    })
+}
+
+/// Returns true if the mirror has held source records. A mirror emptied by its own retention has, and a
+/// mirror with only markers has not.
+fn has_mirrored(mirror: offsets::LogEnds, last: Option<&RawBatch>) -> bool {
+    let is_emptied = mirror.start_offset > 0 && mirror.start_offset == mirror.end_offset;
+    is_emptied || last.is_some_and(invisible_tail::has_records)
+}
+
+/// Returns the mirror topic's cleanup policy. Retries if the prefix is unsettled and the policy does not
+/// allow a trim.
+async fn checked_policy(plane: &LinkPlane, context: &ResumeContext) -> Result<CleanupPolicy, ResumeFailure> {
+    let policy = gaps::policy(plane, &context.mirror).await?;
+    if context.prefix.is_some_and(|prefix| !prefix.settled) && !policy.deletes {
+        plane.config_sync_requests().notify_one();
+        return Err(retry(
+            "the mirror topic's cleanup.policy does not include delete, which is required until its \
+             fillers are trimmed",
+        ));
+    }
+    Ok(policy)
+}
+
+/// Compares the ends of both logs. If they match, returns the next feed and, if the tail has no records, the
+/// last batch with records below it.
+async fn compare(
+    plane: &LinkPlane,
+    logs: &LogPair<'_>,
+    (position, first_batch): (i64, i64),
+    options: PrefixFillOptions,
+    tail: Option<&RawBatch>,
+) -> Result<(Feed, Option<RawBatch>), ResumeFailure> {
+    let LogPair { source, destination, context, source_ends, mirror_ends } = *logs;
+    let has_only_prefix = prefix::has_only_prefix(position, context.prefix);
+    if !has_only_prefix {
+        logs.check_no_divergence().await?;
+    }
+    let records = records_below(destination, context, mirror_ends, tail).await?;
+    let compared = async {
+        let feed = prefix::feed(position, source_ends, first_batch, context.prefix, options)?;
+        // A mirror that holds only its prefix has no source records to compare.
+        for batch in [tail, records.as_ref()].into_iter().flatten().filter(|_| !has_only_prefix) {
+            let offsets = (source_ends, first_batch);
+            let checked = tail_check::verify(
+                &source.connection,
+                &context.source,
+                source.topic_id,
+                offsets,
+                Some(batch),
+            );
+            match checked.await {
+                // Source replicas compact independently. A new leader may still have a record that the
+                // previous leader had already removed.
+                Err(failure)
+                    if tail_check::lacks_a_record(batch, &failure)
+                        && gaps::policy(plane, &context.mirror).await?.is_compacted => {}
+                Err(why) if is_keyless_gap(plane, logs, batch, &why).await? => {}
+                checked => checked?,
+            }
+        }
+        late_write::check_displaced_markers(logs, position, first_batch).await?;
+        Ok(feed)
+    };
+    match compared.await {
+        Err(why) if !has_only_prefix => Err(logs.locate_divergence(why).await),
+        compared => compared.map(|feed| (feed, records)),
+    }
+}
+
+/// Returns whether the tail check failed only because of a record without a key that was left out: by this mirror, or
+/// by the opposite mirror before a reversal.
+async fn is_keyless_gap(
+    plane: &LinkPlane,
+    LogPair { source, context, .. }: &LogPair<'_>,
+    tail: &RawBatch,
+    failure: &ResumeFailure,
+) -> Result<bool, ResumeFailure> {
+    let last = tail.header.last_offset();
+    let may_be_left_out = last < context.keyless.counted_to
+        || (last < context.adopted_end && gaps::policy(plane, &context.mirror).await?.is_compacted);
+    if !may_be_left_out {
+        return Ok(false);
+    }
+    let explained =
+        keyless::explains(failure, &source.connection, (&context.source, source.topic_id), tail).await;
+    explained.map_err(|e| on_error(&e, "source"))
+}
+
+async fn trim_prefix(
+    destination: &ConnectedLeader,
+    mirror: &TopicPartition,
+    log_start: i64,
+    should_log: bool,
+) -> Result<(), ResumeFailure> {
+    let TopicPartition { topic, partition } = mirror;
+    if should_log {
+        tracing::info!(%topic, partition, log_start, "trimming the fillers below the mirror's log start");
+    }
+    let result = offsets::delete_records(&destination.connection, topic, *partition, log_start).await;
+    result.map_err(|e| prefix::on_trim_error(&e))
+}
+
+/// Returns the mirror's last batch. Fails if Lockstep did not write it, or if it is at the wrong offset.
+async fn own_tail(
+    destination: &ConnectedLeader,
+    context: &ResumeContext,
+    ends: offsets::LogEnds,
+    producers: &[ProducerState],
+) -> Result<Option<RawBatch>, ResumeFailure> {
+    let (connection, topic_id) = (&destination.connection, destination.topic_id);
+    let tail = tail_check::read_tail(connection, &context.mirror, topic_id, ends).await;
+    let tail = tail.map_err(|e| on_error(&e, "destination"))?;
+    let Err(detail) = tail_check::check_writer(tail.as_ref(), context.writer_identity()) else {
+        return Ok(tail);
+    };
+    let known = tail.as_ref().map_or(ends.end_offset, |tail| tail.header.base_offset);
+    let range = (ends.start_offset, known);
+    let first =
+        tail_check::first_foreign(connection, &context.mirror, context.writer_identity(), topic_id, range)
+            .await;
+    if let Some(copy) = late_write::copy_at(destination, context, ends.start_offset, first).await {
+        return Err(copy);
+    }
+    let own_state = producer_state::own_producer_state(context, producers).filter(|_| context.fill.is_none());
+    Err(tail_check::foreign_write(&detail, first, ends, own_state))
+}
+
+/// Returns the mirror's last batch with source records, if the tail has none. Prefix fillers do not count.
+async fn records_below(
+    destination: &ConnectedLeader,
+    context: &ResumeContext,
+    ends: offsets::LogEnds,
+    tail: Option<&RawBatch>,
+) -> Result<Option<RawBatch>, ResumeFailure> {
+    let Some(tail) = tail else { return Ok(None) };
+    let start = context.prefix.map_or(0, |prefix| prefix.log_start).max(ends.start_offset);
+    let (connection, topic_id) = (&destination.connection, destination.topic_id);
+    let found = invisible_tail::read_records_below(connection, &context.mirror, topic_id, start, tail).await;
+    found.map_err(|e| on_error(&e, "destination"))
+}
+
+/// Returns the base offset of the first batch to mirror. The source is read only if a prefix must be filled
+/// up to that batch.
+async fn first_batch(
+    source: &ConnectedLeader,
+    partition: &TopicPartition,
+    ends: offsets::LogEnds,
+    position: i64,
+    prefix: Option<Prefix>,
+) -> Result<i64, ResumeFailure> {
+    let start = prefix::first_offset(position, ends, prefix);
+    if !prefix::has_only_prefix(position, prefix) || start <= position || start >= ends.high_watermark {
+        return Ok(start);
+    }
+    let batch = tail_check::read_at(&source.connection, partition, source.topic_id, start).await;
+    let batch = batch.map_err(|e| on_error(&e, "source"))?;
+    Ok(batch.map_or(start, |b| b.header.base_offset))
+}
+
+pub fn topic_partition(topic: &Arc<str>, partition: u32) -> TopicPartition {
+    TopicPartition { topic: topic.clone(), partition: partition as i32 }
+}
+
+/// Returns true if the mirror's first batch has records. This covers a retention gap that is longer than the
+/// backward search from the log end.
+async fn begins_with_records(
+    destination: &ConnectedLeader,
+    context: &ResumeContext,
+    ends: offsets::LogEnds,
+) -> Result<bool, ResumeFailure> {
+    if ends.start_offset >= ends.end_offset {
+        return Ok(false);
+    }
+    let (connection, topic_id) = (&destination.connection, destination.topic_id);
+    let first = tail_check::read_some(connection, &context.mirror, topic_id, ends.start_offset, 1).await;
+    let first = first.map_err(|e| on_error(&e, "destination"))?;
+    Ok(batch::at_or_after(&first, ends.start_offset).is_some_and(|batch| invisible_tail::has_records(&batch)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_mirror_that_has_held_records_can_lose_any() {
+        let ends = |start_offset| offsets::LogEnds { start_offset, high_watermark: 20, end_offset: 20 };
+        let batch = |attributes| {
+            let bytes: bytes::Bytes =
+                crate::clusters::log::batch_compare::tests::batch_bytes(attributes, 10, 9).into();
+            kafka::record::batch::at_or_after(&bytes, 10).expect("a batch")
+        };
+        const CONTROL: i16 = 0x30;
+        assert!(has_mirrored(ends(0), Some(&batch(0))));
+        assert!(!has_mirrored(ends(0), Some(&batch(CONTROL))), "the mirror has only markers");
+        assert!(has_mirrored(ends(20), None), "emptied by its own retention");
+        assert!(!has_mirrored(offsets::LogEnds { start_offset: 0, high_watermark: 0, end_offset: 0 }, None));
+    }
+
+    /// No error from the ListOffsets, DescribeProducers, Metadata or Fetch requests of a resume check may
+    /// fail a partition.
+    #[test]
+    fn every_error_code_of_a_resume_check_retries_or_parks() {
+        for code in ErrorCode::every() {
+            let error = Error::Broker { what: "ListOffsets of orders[0]".into(), code };
+            let ResumeError::Action(action) = on_error(&error, "source") else { panic!("{code}") };
+            let message = match action {
+                ErrorAction::Park { error: MirrorError::AuthorizationError, message } => {
+                    assert!([29, 31].contains(&code.0), "{code} parks");
+                    assert!(message.contains("grant READ and DESCRIBE"), "{message}");
+                    message
+                }
+                ErrorAction::Retry { message } => {
+                    assert!(![29, 31].contains(&code.0), "{code} is retried");
+                    message
+                }
+                other => panic!("{code}: {other:?}"),
+            };
+            assert!(message.starts_with("source: ListOffsets of orders[0]: "), "{message}");
+            assert!(message.contains(&code.to_string()), "{code} is not named: {message}");
+        }
+    }
+}

@@ -1,0 +1,197 @@
+//! Runs a partition's resume check as a task, and sends the result to the actor as a message.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use catalog::{Action, Prefix};
+use ractor::ActorRef;
+use tokio::task::AbortHandle;
+
+use crate::clusters::temporary_cleanup_policy;
+use crate::fleet::lease::LeaseGeneration;
+use crate::partition::actor::{PartitionArguments, PartitionMessage};
+use crate::partition::error_policy::ErrorAction;
+use crate::partition::gaps::{self, OwnedPartition};
+use crate::partition::machine::{InFlightExpiry, PartitionEvent, ResumeError};
+use crate::partition::resume::context::ResumeContext;
+use crate::partition::resume::point::{self, Feed, ResumeFindings, ResumePoint};
+use crate::partition::{keyless, message_size, tasks};
+use crate::pipeline::appender::Appender;
+use crate::pipeline::fetcher::{self, Fetcher};
+use crate::pipeline::plane::{FetchGroup, LinkPlane};
+use crate::support::catalog_port::CatalogPort;
+
+/// The time limit of a resume check, which is about six requests. After a timeout, the check restarts with
+/// newer metadata. All of its steps are safe to repeat.
+const RESUME_CHECK_TIMEOUT: Duration = Duration::from_secs(60);
+
+pub struct Resumed {
+    pub resume_point: ResumePoint,
+    pub(crate) feeder: Feeder,
+    pub appender: Appender,
+    /// The lease generation that the node held when the resume check began.
+    pub lease_generation: Option<LeaseGeneration>,
+}
+
+/// The task that feeds the current run's append queue.
+pub(crate) enum Feeder {
+    Fetcher(Fetcher),
+    /// The handle is set when the run begins.
+    Filler(Option<AbortHandle>),
+}
+
+impl std::fmt::Debug for Resumed {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.resume_point.fmt(f)
+    }
+}
+
+/// The resume check in progress, with its run number.
+#[derive(Default)]
+pub(crate) struct ResumeTask(Option<(u64, AbortHandle)>);
+
+impl ResumeTask {
+    pub fn begin(&mut self, run: u64, task: AbortHandle) {
+        self.0 = Some((run, task));
+    }
+
+    /// Drops the task handle when the result for `run` arrives. The handle keeps the task's allocation alive,
+    /// and that is larger than all other state of an idle partition.
+    pub fn on_result(&mut self, run: u64) {
+        self.0.take_if(|(task_run, _)| *task_run == run);
+    }
+
+    pub fn stop(&self) {
+        self.0.iter().for_each(|(_, task)| task.abort());
+    }
+}
+
+/// Spawns the resume check, so that the actor can keep handling messages.
+pub(crate) fn start(
+    arguments: &PartitionArguments,
+    myself: &ActorRef<PartitionMessage>,
+    run: u64,
+    in_flight_expiry: InFlightExpiry,
+) -> AbortHandle {
+    // Read the lease before the catalog. A lease holder's catalog already shows every partition that was
+    // taken from the node before the lease was granted.
+    let lease = arguments.plane.lease();
+    let (checked_at, lease_generation) = (lease.now(), lease.current_generation());
+    let has_lease = lease_generation.is_some();
+    let fill = arguments.catalog.fill(&arguments.mirror, arguments.partition);
+    let mut context =
+        ResumeContext { in_flight_expiry, has_lease, checked_at, fill, ..arguments.context.clone() };
+    context.keyless.counted_to =
+        keyless::counted_to(&*arguments.catalog, &arguments.mirror, arguments.partition);
+    if context.is_compact_only {
+        let applied = arguments.catalog.applied();
+        context.awaits_trim = applied
+            .catalog
+            .mirror(&arguments.mirror)
+            .is_some_and(|m| temporary_cleanup_policy::needs_delete(m));
+    }
+    if let Some(prefix) = &mut context.prefix {
+        prefix.settled |=
+            arguments.catalog.is_settled(&arguments.mirror, arguments.partition, prefix.log_start);
+    }
+    if let Some(mirrored) = &mut context.mirrored {
+        mirrored.end = mirrored.end.max(arguments.stats.fetch_offset.load(Ordering::Relaxed));
+    }
+    let PartitionArguments { plane, catalog, stats, mirror, partition, assignment_epoch, .. } = arguments;
+    let (plane, catalog, stats, myself) = (plane.clone(), catalog.clone(), stats.clone(), myself.clone());
+    let assignment = (mirror.clone(), *partition, *assignment_epoch);
+    let set_prefix = {
+        let (mirror, partition, assignment_epoch) = (mirror.clone(), *partition, *assignment_epoch);
+        move |log_start| Action::SetPrefix { mirror, partition, assignment_epoch, log_start }
+    };
+    tasks::spawn("PartitionCheck", myself.clone(), async move {
+        let mut findings = ResumeFindings::default();
+        let check = async {
+            let (mirror, partition, assignment_epoch) = &assignment;
+            if !catalog.owns(mirror, *partition, *assignment_epoch) {
+                let message = "this node no longer owns the partition under this assignment epoch".into();
+                return Err(ResumeError::Action(ErrorAction::Retry { message }));
+            }
+            plane.first_metadata().await;
+            let owned = OwnedPartition { mirror, partition: *partition, assignment_epoch: *assignment_epoch };
+            let mut resumed =
+                resume_and_connect(&plane, &*catalog, &context, &mut findings, lease_generation, set_prefix)
+                    .await?;
+            let leader = resumed.resume_point.destination_leader;
+            let ResumePoint { queue_start, source_log_start, .. } = &resumed.resume_point;
+            if let Some(bytes) = context.oversized_batch_bytes(queue_start.position.max(*source_log_start)) {
+                message_size::raise_limit(&plane, &catalog, &context.mirror, &owned, bytes).await?;
+            }
+            resumed.resume_point.keyless_below =
+                keyless::skip_below(&plane, &*catalog, &context, &resumed.resume_point, &owned).await?;
+            resumed.resume_point.queue_start.fill_method =
+                gaps::acquire_fill_method(&plane, &*catalog, &context, leader, owned).await?;
+            Ok(resumed)
+        };
+        let found = tokio::time::timeout(RESUME_CHECK_TIMEOUT, check).await.unwrap_or_else(|_| {
+            let message = format!("cannot read the source and mirror logs within {RESUME_CHECK_TIMEOUT:?}");
+            Err(ResumeError::Action(ErrorAction::Retry { message }))
+        });
+        let ResumeFindings { in_flight_expires_at, ends, guarded } = findings;
+        // Publish the offsets even if the partition has to wait.
+        if let Some((mirror_end, source_high_watermark)) = ends {
+            stats.record_log_ends(mirror_end, source_high_watermark, plane.now_ms());
+            stats.guarded.store(guarded, Ordering::Relaxed);
+        }
+        let message = match found {
+            Ok(footed) => PartitionMessage::Resumed { run, resumed: Box::new(footed), in_flight_expires_at },
+            Err(error) => {
+                plane.request_refresh();
+                PartitionMessage::Event(PartitionEvent::ResumeFailed { run, error, in_flight_expires_at })
+            }
+        };
+        let _ = myself.cast(message);
+    })
+}
+
+async fn resume_and_connect(
+    plane: &LinkPlane,
+    catalog: &dyn CatalogPort,
+    context: &ResumeContext,
+    findings: &mut ResumeFindings,
+    lease_generation: Option<LeaseGeneration>,
+    set_prefix: impl FnOnce(i64) -> Action,
+) -> Result<Resumed, ResumeError> {
+    let resume_point = point::find_resume_point(plane, context, findings, async |prefix: Prefix| {
+        catalog.submit_with_retry(set_prefix(prefix.log_start)).await.map_err(|e| e.to_string())
+    })
+    .await?;
+    let retry = |e: kafka::Error| ResumeError::Action(ErrorAction::Retry { message: e.to_string() });
+    let appender = plane.appender(resume_point.destination_leader).await.map_err(retry)?;
+    let feeder = match resume_point.feed {
+        Feed::Source => {
+            let (source, destination) = (resume_point.source_leader, resume_point.destination_leader);
+            let round_trip = plane.source().control(source).await.map_err(retry)?.round_trip();
+            let group_count =
+                fetcher::fetch_group_count(round_trip, plane.metadata().destination.brokers.len());
+            let group = FetchGroup::new(source, destination, &context.mirror, group_count);
+            Feeder::Fetcher(plane.fetcher(group).await.map_err(retry)?)
+        }
+        Feed::Filler { .. } | Feed::Nothing => Feeder::Filler(None),
+    };
+    Ok(Resumed { resume_point, feeder, appender, lease_generation })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_resume_task_can_be_stopped_until_its_own_result_arrives() {
+        let mut resume_task = ResumeTask::default();
+        let task = tokio::spawn(std::future::pending::<()>());
+        resume_task.begin(2, task.abort_handle());
+        resume_task.on_result(1);
+        assert!(resume_task.0.is_some(), "the result belongs to the previous run");
+        resume_task.stop();
+        assert!(task.await.expect_err("stopped").is_cancelled());
+        resume_task.on_result(2);
+        assert!(resume_task.0.is_none(), "the handle is dropped");
+        resume_task.stop();
+    }
+}

@@ -1,0 +1,107 @@
+//! The commands that an appender accepts, and the types through which it reports to partitions.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use kafka::record::split::{AppendPath, Piece};
+use metrics::Counter;
+
+use crate::fleet::lease::LeaseGeneration;
+use crate::partition::PartitionHandle;
+use crate::pipeline::append_queue::{AppendQueue, AppendedBatch, QueueEnd, QueueStopReason};
+use crate::pipeline::credit::ChunkCredit;
+use crate::status::registry::{FillerKind, PartitionStats};
+
+/// Identifies a mirror partition within one appender.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct QueueKey {
+    /// The mirror topic at the destination.
+    pub topic: Arc<str>,
+    pub partition: i32,
+}
+
+/// The arguments for opening an append queue.
+pub struct OpenQueue {
+    pub key: QueueKey,
+    pub queue: AppendQueue,
+    pub stats: Arc<PartitionStats>,
+    pub owner: QueueOwner,
+    pub metrics: AppendMetrics,
+    /// The lease generation under which the run began, if the node held a lease.
+    pub lease_generation: Option<LeaseGeneration>,
+    /// The destination's leader epoch when the run began.
+    pub leader_epoch: i32,
+}
+
+/// Reports the end of an append queue to its partition exactly once, even if the queue is dropped before it
+/// is opened.
+pub struct QueueOwner {
+    partition: PartitionHandle,
+    pub(super) run: u64,
+    has_reported: bool,
+}
+
+impl QueueOwner {
+    pub fn new(partition: PartitionHandle, run: u64) -> Self {
+        Self { partition, run, has_reported: false }
+    }
+
+    pub(super) fn report(&mut self, end: QueueEnd) {
+        if !std::mem::replace(&mut self.has_reported, true) {
+            self.partition.queue_ended(self.run, end);
+        }
+    }
+}
+
+impl Drop for QueueOwner {
+    fn drop(&mut self) {
+        let stop = QueueStopReason::ConnectionLost { reason: "the appender ended".into() };
+        self.report(QueueEnd { reason: stop, in_doubt: false, other_owner_until: None, unread_until: None });
+    }
+}
+
+/// The append counters of one mirror topic.
+#[derive(Clone)]
+pub struct AppendMetrics {
+    /// The bytes of source records. Fillers are not counted.
+    pub bytes: Counter,
+    pub records: Counter,
+    pub batches: BTreeMap<AppendPath, Counter>,
+    /// The gap offsets filled with markers. `fillers` counts those filled with filler records.
+    pub markers: Counter,
+    pub fillers: (FillerKind, Counter),
+}
+
+impl AppendMetrics {
+    pub(super) fn record_append(&self, appended: &AppendedBatch, stats: &PartitionStats) {
+        self.batches.get(&appended.path).iter().for_each(|batches| batches.increment(1));
+        if appended.path == AppendPath::Filler {
+            let (filler, count) = &self.fillers;
+            count.increment(appended.records as u64);
+            stats.record_filled(*filler, appended.records as u64);
+        } else {
+            self.bytes.increment(appended.bytes as u64);
+            self.records.increment(appended.records as u64);
+        }
+    }
+}
+
+pub enum AppenderCommand {
+    Open(Box<OpenQueue>),
+    /// Stops sending. The queue reports its end once nothing is in flight.
+    Close {
+        key: QueueKey,
+        run: u64,
+    },
+    /// Sends the pending data, then ends the queue.
+    Finish {
+        key: QueueKey,
+        run: u64,
+    },
+    Enqueue {
+        key: QueueKey,
+        run: u64,
+        pieces: Vec<Piece>,
+        credit: Arc<ChunkCredit>,
+    },
+}

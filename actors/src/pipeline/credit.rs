@@ -1,0 +1,378 @@
+//! Credit bounds the bytes held between a fetch and the destination's acknowledgement (DP-5).
+//!
+//! A fetch reserves credit for its whole response before it is sent. The response frame stays reserved until
+//! its last batch is acknowledged or dropped. One partition's part of a frame is called a *chunk*.
+//!
+//! A frame carries data for one destination broker only. If the destination has several brokers, each may
+//! hold at most half of the link's credit, so a slow broker cannot block the others.
+//!
+//! A partition that has reached its limit is left out of fetches until the destination has accepted some of
+//! its data. A partition that fills gaps has a lower limit, because fills are slow and must not delay other
+//! partitions. Its data is copied out of the frame, so that it does not keep the other partitions' data in
+//! memory.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use kafka::net::frame;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+
+/// One semaphore permit represents this many bytes.
+const UNIT_BYTES: usize = 1024;
+
+const MIB: usize = 1024 * 1024;
+
+/// The most that a partition may hold while it fills gaps. This is enough to keep the partition busy.
+const GAP_FILLING_BYTES_MAX: usize = MIB;
+
+/// The limits on the bytes held between fetch and acknowledgement on this node.
+///
+/// They are part of the node's memory bound, so no link config changes them. Only the simulation uses values
+/// other than the [default](Self::default).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CreditLimits {
+    /// The limit for one link.
+    pub link_bytes_max: usize,
+    /// The limit for one partition. A partition that has reached it is left out of the next fetch.
+    pub partition_bytes_max: usize,
+}
+
+impl Default for CreditLimits {
+    /// With 80 MiB per link, a node stays below 100 MiB while it catches up, and sixteen responses of 4 MiB
+    /// can be in flight from a distant source (`xtask bench`). A partition may hold two full responses, so
+    /// that one is fetched while the other is appended.
+    fn default() -> Self {
+        Self { link_bytes_max: 80 * MIB, partition_bytes_max: 16 * MIB }
+    }
+}
+
+/// The credit of one link on this node.
+#[derive(Clone, Debug)]
+pub struct LinkCredit {
+    pool: CreditPool,
+    partition_bytes_max: usize,
+    fetchers: Arc<AtomicUsize>,
+    slow_bytes: Arc<AtomicUsize>,
+}
+
+/// One destination broker's part of a link's credit. Clones share the same credit.
+#[derive(Clone, Debug)]
+pub struct BrokerCredit {
+    link: CreditPool,
+    broker: CreditPool,
+    fetchers: Arc<AtomicUsize>,
+    /// The number of fetchers across all brokers of the link.
+    link_fetchers: Arc<AtomicUsize>,
+    partition_bytes_max: usize,
+    /// The bytes of all slow chunks of the link. A chunk is slow if its gaps take long to fill.
+    slow_bytes: Arc<AtomicUsize>,
+}
+
+#[derive(Clone, Debug)]
+struct CreditPool {
+    free: Arc<Semaphore>,
+    bytes_max: usize,
+}
+
+/// Counts one fetcher among those that share a destination broker's credit, until it is dropped.
+#[derive(Debug)]
+pub struct FetcherRegistration([Arc<AtomicUsize>; 2]);
+
+/// The credit for one response frame. It is released when the frame's last chunk is dropped.
+#[derive(Debug)]
+pub struct FrameCredit {
+    broker: OwnedSemaphorePermit,
+    link: OwnedSemaphorePermit,
+}
+
+/// The credit for one partition's part of a frame.
+#[derive(Debug)]
+pub struct ChunkCredit {
+    _frame: Arc<FrameCredit>,
+    outstanding_bytes: Arc<AtomicUsize>,
+    bytes: usize,
+    slow: Option<SlowChunkCounters>,
+}
+
+/// The counters that include a slow chunk until it is dropped.
+#[derive(Debug)]
+struct SlowChunkCounters {
+    partition_chunks: Arc<AtomicUsize>,
+    link_bytes: Arc<AtomicUsize>,
+}
+
+impl CreditPool {
+    fn new(bytes_max: usize) -> Self {
+        Self { free: Arc::new(Semaphore::new(bytes_max / UNIT_BYTES)), bytes_max }
+    }
+
+    async fn acquire(&self, bytes: usize) -> OwnedSemaphorePermit {
+        // A request for more than the pool's capacity would wait forever.
+        let units = bytes.min(self.bytes_max).div_ceil(UNIT_BYTES).min(self.bytes_max / UNIT_BYTES);
+        let units = u32::try_from(units).unwrap_or(u32::MAX);
+        self.free.clone().acquire_many_owned(units).await.expect("the semaphore is never closed")
+    }
+
+    fn in_use_bytes(&self) -> usize {
+        self.bytes_max.saturating_sub(self.free.available_permits() * UNIT_BYTES)
+    }
+
+    /// Resizes `permit` to `bytes`. Releases any surplus, or acquires as much of the shortfall as is free.
+    fn fit(&self, permit: &mut OwnedSemaphorePermit, bytes: usize) {
+        let (held, needed) = (permit.num_permits(), bytes.div_ceil(UNIT_BYTES));
+        if held > needed {
+            drop(permit.split(held - needed));
+            return;
+        }
+        let more = (needed - held).min(self.free.available_permits());
+        let more = self.free.clone().try_acquire_many_owned(u32::try_from(more).unwrap_or(u32::MAX));
+        // If another task took the permits first, the pool is empty and no fetch can start anyway.
+        if let Ok(more) = more {
+            permit.merge(more);
+        }
+    }
+}
+
+impl LinkCredit {
+    pub fn new(limits: CreditLimits) -> Self {
+        let CreditLimits { link_bytes_max, partition_bytes_max } = limits;
+        let pool = CreditPool::new(link_bytes_max);
+        Self { pool, partition_bytes_max, fetchers: Arc::default(), slow_bytes: Arc::default() }
+    }
+
+    /// Returns the credit for one destination broker: all of the link's credit if it is the only broker,
+    /// otherwise half.
+    pub fn for_broker(&self, is_only_broker: bool) -> BrokerCredit {
+        let bytes_max = self.pool.bytes_max / if is_only_broker { 1 } else { 2 };
+        BrokerCredit {
+            link: self.pool.clone(),
+            broker: CreditPool::new(bytes_max),
+            fetchers: Arc::default(),
+            link_fetchers: self.fetchers.clone(),
+            partition_bytes_max: self.partition_bytes_max,
+            slow_bytes: self.slow_bytes.clone(),
+        }
+    }
+
+    pub fn in_use_bytes(&self) -> usize {
+        self.pool.in_use_bytes()
+    }
+}
+
+impl BrokerCredit {
+    pub fn register_fetcher(&self) -> FetcherRegistration {
+        let counts = [self.fetchers.clone(), self.link_fetchers.clone()];
+        for count in &counts {
+            count.fetch_add(1, Ordering::Relaxed);
+        }
+        FetcherRegistration(counts)
+    }
+
+    /// Returns how many bytes of records one registered fetcher may request, at most `wanted`.
+    ///
+    /// Together, the fetchers reserve at most five sixths of the broker's credit and of the link's. The rest
+    /// can be in flight to the destination, and no fetcher waits for credit behind one that waits for data.
+    /// Fetches get the larger part because nodes run near the destination, so the source has the longer round
+    /// trip.
+    pub fn response_bytes_max(&self, wanted: usize) -> usize {
+        let part = |bytes_max: usize, fetchers: &AtomicUsize| {
+            bytes_max / 6 * 5 / fetchers.load(Ordering::Relaxed).max(1)
+        };
+        let broker = part(self.broker.bytes_max, &self.fetchers);
+        wanted.min(frame::fetch_bytes_within(broker.min(part(self.link.bytes_max, &self.link_fetchers))))
+    }
+
+    /// Returns true if a partition that holds `outstanding_bytes` may be fetched.
+    ///
+    /// All partitions that fill gaps share half of the link's credit. They release it slowly, and no
+    /// partition can be fetched once all credit is in use.
+    pub fn has_room(&self, outstanding_bytes: usize, fills_gaps: bool) -> bool {
+        if !fills_gaps {
+            return outstanding_bytes < self.partition_bytes_max;
+        }
+        outstanding_bytes < self.partition_bytes_max.min(GAP_FILLING_BYTES_MAX)
+            && self.slow_bytes.load(Ordering::Relaxed) < self.link.bytes_max / 2
+    }
+
+    /// Takes credit for data that is copied out of its frame. Returns `None` if not enough is free right now.
+    pub fn try_reserve(&self, bytes: usize) -> Option<Arc<FrameCredit>> {
+        let units = u32::try_from(bytes.div_ceil(UNIT_BYTES)).ok()?;
+        let take = |pool: &CreditPool| pool.free.clone().try_acquire_many_owned(units).ok();
+        Some(Arc::new(FrameCredit { broker: take(&self.broker)?, link: take(&self.link)? }))
+    }
+
+    /// Waits for the credit for a response with `bytes` of records, or for the whole pool if the pool is
+    /// smaller.
+    pub async fn reserve(&self, bytes: usize) -> CreditReservation {
+        // Acquire the broker's credit first, so that a fetcher that waits for it holds no link credit that
+        // other brokers could use.
+        let kept_bytes = frame::retained_bytes(bytes);
+        let broker = self.broker.acquire(kept_bytes).await;
+        let link = self.link.acquire(kept_bytes).await;
+        CreditReservation { credit: self.clone(), frame: FrameCredit { broker, link } }
+    }
+}
+
+impl Drop for FetcherRegistration {
+    fn drop(&mut self) {
+        for count in &self.0 {
+            count.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+}
+
+/// The credit reserved for a response that has not arrived yet.
+#[derive(Debug)]
+pub struct CreditReservation {
+    credit: BrokerCredit,
+    frame: FrameCredit,
+}
+
+impl CreditReservation {
+    /// Releases the credit that the response did not need.
+    ///
+    /// A response can also exceed its reservation, because its first batch is always returned whole (KIP-74).
+    /// The excess then takes whatever credit is free, and no other fetch starts until credit is released.
+    pub fn fit(mut self, bytes: usize) -> Arc<FrameCredit> {
+        let bytes = frame::retained_bytes(bytes);
+        self.credit.broker.fit(&mut self.frame.broker, bytes);
+        self.credit.link.fit(&mut self.frame.link, bytes);
+        Arc::new(self.frame)
+    }
+}
+
+impl ChunkCredit {
+    pub fn new(frame: &Arc<FrameCredit>, outstanding_bytes: &Arc<AtomicUsize>, bytes: usize) -> Arc<Self> {
+        Arc::new(Self::counted(frame, outstanding_bytes, bytes, None))
+    }
+
+    /// Creates the credit for a slow chunk, and counts the chunk in the partition's `slow_chunks`.
+    pub fn slow(
+        credit: &BrokerCredit,
+        frame: &Arc<FrameCredit>,
+        outstanding_bytes: &Arc<AtomicUsize>,
+        bytes: usize,
+        slow_chunks: &Arc<AtomicUsize>,
+    ) -> Arc<Self> {
+        slow_chunks.fetch_add(1, Ordering::Relaxed);
+        credit.slow_bytes.fetch_add(bytes, Ordering::Relaxed);
+        let slow = SlowChunkCounters {
+            partition_chunks: slow_chunks.clone(),
+            link_bytes: credit.slow_bytes.clone(),
+        };
+        Arc::new(Self::counted(frame, outstanding_bytes, bytes, Some(slow)))
+    }
+
+    pub fn is_slow(&self) -> bool {
+        self.slow.is_some()
+    }
+
+    fn counted(
+        frame: &Arc<FrameCredit>,
+        outstanding_bytes: &Arc<AtomicUsize>,
+        bytes: usize,
+        slow: Option<SlowChunkCounters>,
+    ) -> Self {
+        outstanding_bytes.fetch_add(bytes, Ordering::Relaxed);
+        let outstanding_bytes = outstanding_bytes.clone();
+        Self { _frame: frame.clone(), outstanding_bytes, bytes, slow }
+    }
+}
+
+impl Drop for ChunkCredit {
+    fn drop(&mut self) {
+        self.outstanding_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+        if let Some(SlowChunkCounters { partition_chunks, link_bytes }) = &self.slow {
+            partition_chunks.fetch_sub(1, Ordering::Relaxed);
+            link_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const KIB: usize = UNIT_BYTES;
+
+    fn link_limits(link_bytes_max: usize) -> CreditLimits {
+        CreditLimits { link_bytes_max, ..CreditLimits::default() }
+    }
+
+    #[tokio::test]
+    async fn a_frame_stays_reserved_until_its_last_chunk_is_dropped() {
+        let link = LinkCredit::new(link_limits(64 * KIB));
+        let frame = link.for_broker(true).reserve(10 * KIB).await.fit(4 * KIB);
+        assert_eq!(link.in_use_bytes(), 4 * KIB);
+        let outstanding = Arc::new(AtomicUsize::new(0));
+        let (a, b) =
+            (ChunkCredit::new(&frame, &outstanding, 1000), ChunkCredit::new(&frame, &outstanding, 500));
+        drop((frame, a));
+        assert_eq!((outstanding.load(Ordering::Relaxed), link.in_use_bytes()), (500, 4 * KIB));
+        drop(b);
+        assert_eq!((outstanding.load(Ordering::Relaxed), link.in_use_bytes()), (0, 0));
+    }
+
+    #[tokio::test]
+    async fn a_response_larger_than_its_reservation_takes_what_is_free() {
+        let link = LinkCredit::new(link_limits(64 * KIB));
+        let broker = link.for_broker(true);
+        let large = broker.reserve(KIB).await.fit(50 * KIB);
+        assert_eq!(link.in_use_bytes(), 50 * KIB);
+        let larger = broker.reserve(KIB).await.fit(100 * KIB);
+        assert_eq!(link.in_use_bytes(), 64 * KIB);
+        drop((large, larger));
+        assert_eq!(link.in_use_bytes(), 0);
+    }
+
+    /// A destination broker that hangs must not block the whole link.
+    #[tokio::test]
+    async fn a_hung_broker_holds_at_most_half_of_the_link_credit() {
+        let link = LinkCredit::new(link_limits(64 * KIB));
+        let (hung, healthy) = (link.for_broker(false), link.for_broker(false));
+        let mut pinned = Vec::new();
+        let mut next = Box::pin(hung.reserve(8 * KIB));
+        while let std::task::Poll::Ready(reserved) = futures_poll(&mut next).await {
+            pinned.push(reserved.fit(8 * KIB));
+            next = Box::pin(hung.reserve(8 * KIB));
+        }
+        assert_eq!((pinned.len(), link.in_use_bytes()), (4, 32 * KIB));
+        for _ in 0..10 {
+            drop(healthy.reserve(16 * KIB).await.fit(16 * KIB));
+        }
+    }
+
+    async fn futures_poll<F: Future + Unpin>(future: &mut F) -> std::task::Poll<F::Output> {
+        std::future::poll_fn(|cx| std::task::Poll::Ready(std::pin::Pin::new(&mut *future).poll(cx))).await
+    }
+
+    #[test]
+    fn fetchers_that_share_a_broker_leave_a_sixth_of_its_credit() {
+        let broker = LinkCredit::new(link_limits(80 * MIB)).for_broker(true);
+        let mut fetchers: Vec<FetcherRegistration> = (0..8).map(|_| broker.register_fetcher()).collect();
+        assert_eq!(
+            broker.response_bytes_max(100 * MIB),
+            8 * MIB,
+            "eight fetches saturate a round trip of 80 ms"
+        );
+        fetchers.push(broker.register_fetcher());
+        assert_eq!(broker.response_bytes_max(100 * MIB), 4 * MIB);
+        fetchers.truncate(1);
+        assert_eq!(broker.response_bytes_max(100 * MIB), 16 * MIB);
+        assert_eq!(broker.response_bytes_max(8 * KIB), 8 * KIB);
+    }
+
+    /// With many destination brokers, idle fetches must not hold all of the link's credit.
+    #[tokio::test]
+    async fn fetchers_of_many_brokers_never_wait_behind_each_other() {
+        let link = LinkCredit::new(link_limits(64 * MIB));
+        let brokers: Vec<BrokerCredit> = (0..40).map(|_| link.for_broker(false)).collect();
+        let _fetchers: Vec<FetcherRegistration> =
+            brokers.iter().map(BrokerCredit::register_fetcher).collect();
+        let mut idle = Vec::new();
+        for broker in &brokers {
+            idle.push(broker.reserve(broker.response_bytes_max(8 * MIB)).await);
+        }
+        assert!(link.in_use_bytes() <= 64 * MIB / 6 * 5, "{}", link.in_use_bytes());
+    }
+}

@@ -1,0 +1,28 @@
+//! Groups the partitions that are fetched together.
+
+use kafka::api::fetch::TopicPartition;
+
+/// Identifies the fetcher that serves a partition. Only partitions with the same destination broker share a
+/// fetch response, so that a slow broker does not delay the partitions of other brokers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct FetchGroup {
+    pub(crate) source_broker: i32,
+    pub(crate) destination_broker: i32,
+    pub(crate) index: u32,
+}
+
+impl FetchGroup {
+    /// Assigns a topic's partitions to groups round robin. The first group depends on the topic name, which
+    /// spreads single-partition topics too.
+    pub fn new(
+        source_broker: i32,
+        destination_broker: i32,
+        mirror: &TopicPartition,
+        group_count: u32,
+    ) -> Self {
+        let first =
+            mirror.topic.bytes().fold(0u32, |sum, byte| sum.wrapping_mul(31).wrapping_add(byte.into()));
+        let index = first.wrapping_add(mirror.partition.unsigned_abs()) % group_count.max(1);
+        Self { source_broker, destination_broker, index }
+    }
+}

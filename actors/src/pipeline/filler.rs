@@ -1,0 +1,72 @@
+//! The filler task feeds an append queue with filler batches up to the mirror's first record.
+//!
+//! It takes the place of a fetcher. It is bounded by the same per-partition credit and reports its end in the
+//! same way. It does not decide whether a fill is needed, and it does not trim the fillers.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use kafka::record::filler::{prefix_filler_batch, records_max};
+use kafka::record::split::{AppendPath, Piece};
+use tokio::task::AbortHandle;
+
+use crate::pipeline::appender::{Appender, AppenderCommand, QueueKey};
+use crate::pipeline::credit::{BrokerCredit, ChunkCredit};
+use crate::pipeline::fetcher::{FetchOwner, FetchStopReason};
+use crate::status::registry::PartitionStats;
+
+/// The polling interval while the partition is out of credit.
+const CREDIT_WAIT: Duration = Duration::from_millis(5);
+
+/// The range of offsets to fill, and the append queue that receives the fillers.
+pub struct PrefixFill {
+    pub queue_key: QueueKey,
+    pub run: u64,
+    pub from: i64,
+    /// The end of the range, exclusive.
+    pub to: i64,
+    /// The mirror topic's `max.message.bytes`.
+    pub batch_bytes_max: usize,
+    /// True if the mirror topic is compacted. Each filler then needs a key.
+    pub is_compacted: bool,
+    /// The timestamp of every filler ([`kafka::record::filler_timestamp::prefix_timestamp`]).
+    pub timestamp_ms: i64,
+    pub appender: Appender,
+    pub credit: BrokerCredit,
+    pub stats: Arc<PartitionStats>,
+    pub owner: FetchOwner,
+}
+
+/// Spawns the filler task. Aborting the task stops the fill.
+pub fn start(fill: PrefixFill) -> AbortHandle {
+    tokio::spawn(run(fill)).abort_handle()
+}
+
+async fn run(mut fill: PrefixFill) {
+    let mut next = fill.from;
+    while next < fill.to {
+        if !fill.credit.has_room(fill.stats.outstanding_bytes.load(Ordering::Relaxed), false) {
+            tokio::time::sleep(CREDIT_WAIT).await;
+            continue;
+        }
+        let count =
+            (fill.to - next).min(i64::from(records_max(fill.batch_bytes_max, fill.is_compacted))) as i32;
+        let batch = prefix_filler_batch(next, count, fill.timestamp_ms, fill.is_compacted);
+        let bytes = batch.size_bytes();
+        let frame = fill.credit.reserve(bytes).await.fit(bytes);
+        let credit = ChunkCredit::new(&frame, &fill.stats.outstanding_bytes, bytes);
+        next = batch.header.next_offset();
+        let command = AppenderCommand::Enqueue {
+            key: fill.queue_key.clone(),
+            run: fill.run,
+            pieces: vec![Piece::Batch(batch, AppendPath::Filler)],
+            credit,
+        };
+        if !fill.appender.send(command).await {
+            // The append queue reports why it ended.
+            return;
+        }
+    }
+    fill.owner.report(&FetchStopReason::Filled);
+}

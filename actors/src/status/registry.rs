@@ -1,0 +1,393 @@
+//! The status of everything that runs on this node. It can be read at any time without a message to an actor.
+//!
+//! The data plane updates atomics as it works. The REST API, the metrics and tests all read the same values.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use catalog::command::LagSamples;
+use catalog::{Catalog, LinkId, MirrorKey, MirrorTopic, NodeId, PartitionKey};
+
+use crate::clusters::topic_configs::LeftOut;
+use crate::fleet::lease::NodeLease;
+use crate::fleet::reachability::ReachableLinks;
+use crate::pipeline::credit::LinkCredit;
+use crate::pipeline::plane::LinkPlane;
+use crate::status::outages;
+use crate::status::progress;
+use crate::supervisor::link::availability::Outage;
+use crate::throttle::pacer::LinkPacer;
+
+pub use crate::status::partition::{
+    FilledCounts, FillerKind, LateGap, PartitionState, PartitionStats, PartitionView,
+};
+pub use crate::status::progress::ProgressView;
+pub use crate::status::throttle::THROTTLED;
+pub use crate::status::transactions::FetchedRange;
+
+/// How long the node must be without a lease before a link's tasks report that their writes are blocked. A
+/// Raft leader election takes less time.
+const NO_LEASE_ERROR_AFTER: Duration = Duration::from_secs(10);
+
+/// Link health as this node sees it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LinkView {
+    /// One of `ACTIVE`, `UNAVAILABLE`, `FAILED` and `UNKNOWN`.
+    pub state: &'static str,
+    pub error: &'static str,
+    pub error_message: Option<String>,
+    /// True if the source cluster is available.
+    pub source_available: bool,
+    /// The reason why the destination is unavailable. `error_message` names only the source when both are down.
+    pub destination_error: Option<String>,
+    /// The time at which the [`StatusRegistry`] first saw the link in this state, in milliseconds since the
+    /// Unix epoch.
+    pub since_ms: i64,
+}
+
+/// The status of one of a link's tasks on this node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TaskView {
+    pub name: &'static str,
+    /// The errors of the last round, by mirror topic or consumer group. The empty name holds an error that
+    /// concerns neither.
+    pub errors: BTreeMap<Arc<str>, TaskError>,
+    /// Informational notes, with the same keys as `errors`.
+    pub remarks: BTreeMap<Arc<str>, String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TaskError {
+    /// The error name that the API shows, such as `AUTHORIZATION_ERROR` or `CONSUMER_GROUP_IN_USE_ERROR`.
+    pub code: &'static str,
+    pub message: String,
+}
+
+const GROUP_IN_USE: &str = "CONSUMER_GROUP_IN_USE_ERROR";
+const MISCONFIGURATION: &str = "MISCONFIGURATION_ERROR";
+
+impl TaskError {
+    /// Creates an error for a missing permission. The message names the permission.
+    pub fn authorization(message: String) -> Self {
+        Self { code: "AUTHORIZATION_ERROR", message }
+    }
+
+    pub fn misconfiguration(message: String) -> Self {
+        Self { code: MISCONFIGURATION, message }
+    }
+
+    pub fn group_in_use(message: String) -> Self {
+        Self { code: GROUP_IN_USE, message }
+    }
+
+    pub fn topic_exists(message: String) -> Self {
+        Self { code: "TOPIC_EXISTS_ERROR", message }
+    }
+
+    /// Returns true for a configuration error, which only an operator can fix.
+    pub fn is_misconfiguration(&self) -> bool {
+        self.code == MISCONFIGURATION
+    }
+
+    pub fn is_group_in_use(&self) -> bool {
+        self.code == GROUP_IN_USE
+    }
+
+    pub fn internal(message: String) -> Self {
+        Self { code: "INTERNAL_ERROR", message }
+    }
+}
+
+/// The registry of the status of this node's links, tasks and partitions.
+pub struct StatusRegistry {
+    clock: crate::support::clock::WallClock,
+    lease: Arc<NodeLease>,
+    pub(super) inner: Mutex<Inner>,
+    outages: Mutex<outages::OutageLog>,
+}
+
+#[derive(Default)]
+pub(super) struct Inner {
+    pub(super) mirrors: BTreeMap<MirrorKey, BTreeMap<u32, Arc<PartitionStats>>>,
+    pub(super) links: BTreeMap<LinkId, LinkView>,
+    planes: BTreeMap<LinkId, (LinkCredit, Arc<LinkPacer>)>,
+    waiting: BTreeMap<MirrorKey, String>,
+    tasks: BTreeMap<LinkId, BTreeMap<&'static str, TaskView>>,
+    /// The reason why the source's new partitions cannot be added to a mirror topic.
+    add_partition_errors: BTreeMap<MirrorKey, TaskError>,
+    left_out: BTreeMap<MirrorKey, Vec<LeftOut>>,
+}
+
+impl StatusRegistry {
+    pub fn new(clock: crate::support::clock::WallClock, lease: Arc<NodeLease>) -> Self {
+        Self { clock: clock, lease, inner: Mutex::default(), outages: Mutex::default() }
+    }
+
+    /// Returns the status rows of a mirror topic's partitions on this node, in partition order.
+    pub fn partitions(&self, mirror: &MirrorKey) -> Vec<PartitionView> {
+        let now_ms = self.clock.now_ms();
+        let inner = lock(&self.inner);
+        let source_available = inner.links.get(&mirror.link).is_none_or(|link| link.source_available);
+        let rows = inner.mirrors.get(mirror).into_iter().flatten();
+        let without_lease = self.lease.expired_for();
+        let write_throttle =
+            inner.planes.get(&mirror.link).and_then(|(_, pacer)| pacer.throttled_within(progress::RECENT));
+        let view = |(partition, stats): (&u32, &Arc<PartitionStats>)| {
+            let mut view = stats.view(*partition, now_ms);
+            view.progress.write_throttle = write_throttle;
+            if let Some(without) = without_lease.filter(|_| stats.needs_lease()) {
+                view.state = PartitionState::WaitingForLease.name();
+                let ended_ms = now_ms - i64::try_from(without.as_millis()).unwrap_or(i64::MAX);
+                view.since_ms = view.since_ms.max(ended_ms);
+            }
+            if source_available { view } else { view.without_source() }
+        };
+        rows.map(view).collect()
+    }
+
+    /// Returns the link's mirror topics for which [`take_late_gaps`](Self::take_late_gaps) would return a
+    /// gap.
+    pub(crate) fn mirrors_with_late_gaps(&self, link: &LinkId) -> Vec<Arc<str>> {
+        let inner = lock(&self.inner);
+        let is_late = |stats: &Arc<PartitionStats>| stats.has_late_gap();
+        let late =
+            inner.mirrors.iter().filter(|(mirror, all)| mirror.link == *link && all.values().any(is_late));
+        late.map(|(mirror, _)| mirror.topic.clone()).collect()
+    }
+
+    /// Removes and returns, for each partition on this node, the gap that the mirror reached with the longest
+    /// delay since the last call.
+    pub(crate) fn take_late_gaps(&self, mirror: &MirrorKey) -> Vec<(u32, LateGap)> {
+        let inner = lock(&self.inner);
+        let all = inner.mirrors.get(mirror).into_iter().flatten();
+        all.filter_map(|(partition, stats)| Some((*partition, stats.take_late_gap()?))).collect()
+    }
+
+    /// Returns the lag history of each partition of `node` for which the catalog's copy would mislead the
+    /// next owner.
+    pub(crate) fn long_lags(&self, catalog: &Catalog, node: NodeId) -> Vec<LagSamples> {
+        let now_ms = self.clock.now_ms();
+        let inner = lock(&self.inner);
+        let of_mirror = |(mirror, all): (&MirrorKey, &BTreeMap<u32, Arc<PartitionStats>>)| {
+            let known = catalog.mirror(mirror)?;
+            let lag = |(partition, stats): (&u32, &Arc<PartitionStats>)| {
+                let known = known.partitions.get(*partition as usize)?;
+                let assignment = known.assignment.as_ref().filter(|a| a.node == node)?;
+                let steps = stats.long_lag(known.lag_history.as_deref().unwrap_or_default(), now_ms)?;
+                let key = PartitionKey { mirror: mirror.clone(), partition: *partition };
+                Some(LagSamples { key, assignment_epoch: assignment.epoch, samples: steps })
+            };
+            Some(all.iter().filter_map(lag).collect::<Vec<_>>())
+        };
+        inner.mirrors.iter().filter_map(of_mirror).flatten().collect()
+    }
+
+    /// Returns the link's bytes between fetch and acknowledgement on this node, or `None` if the link does
+    /// not run here.
+    pub fn credit_in_use_bytes(&self, link: &LinkId) -> Option<usize> {
+        lock(&self.inner).planes.get(link).map(|(credit, _)| credit.in_use_bytes())
+    }
+
+    /// Returns the link's write limits on this node, or `None` if the link does not run here.
+    pub fn pacer(&self, link: &LinkId) -> Option<Arc<LinkPacer>> {
+        lock(&self.inner).planes.get(link).map(|(_, pacer)| pacer.clone())
+    }
+
+    pub fn link(&self, link: &LinkId) -> Option<LinkView> {
+        lock(&self.inner).links.get(link).cloned()
+    }
+
+    /// Returns, for each link on this node, whether both of its clusters are reachable.
+    pub(crate) fn reachable_links(&self) -> ReachableLinks {
+        lock(&self.inner).links.iter().map(|(id, link)| (id.clone(), link.state == "ACTIVE")).collect()
+    }
+
+    /// Returns the wait reason of a mirror topic, for example during its setup or its stop.
+    pub fn waiting_for(&self, mirror: &MirrorKey) -> Option<String> {
+        lock(&self.inner).waiting.get(mirror).cloned()
+    }
+
+    /// Returns the bytes appended by each partition that runs on this node or is temporarily stopped here.
+    pub fn appended_bytes(&self) -> Vec<(PartitionKey, u64)> {
+        let inner = lock(&self.inner);
+        let all = inner.mirrors.iter().flat_map(|(mirror, all)| all.iter().map(move |(p, s)| (mirror, p, s)));
+        let total = |(mirror, partition, stats): (&MirrorKey, &u32, &Arc<PartitionStats>)| {
+            let key = PartitionKey { mirror: mirror.clone(), partition: *partition };
+            (key, stats.appended_bytes.load(Ordering::Relaxed))
+        };
+        all.map(total).collect()
+    }
+
+    /// Returns the number of mirror partitions that run on this node.
+    pub fn running(&self) -> u32 {
+        let inner = lock(&self.inner);
+        let all = inner.mirrors.values().flat_map(BTreeMap::values);
+        let has_lease = self.lease.current_generation().is_some();
+        let running = all.filter(|stats| stats.is_running() && (has_lease || !stats.needs_lease()));
+        u32::try_from(running.count()).unwrap_or(u32::MAX)
+    }
+
+    pub(crate) fn set_link(&self, link: &LinkId, view: Option<LinkView>) {
+        let mut inner = lock(&self.inner);
+        match view {
+            Some(view) => {
+                let before = inner.links.get(link).filter(|before| before.state == view.state);
+                let since_ms = before.map_or_else(|| self.clock.now_ms(), |before| before.since_ms);
+                inner.links.insert(link.clone(), LinkView { since_ms, ..view })
+            }
+            None => {
+                inner.tasks.remove(link);
+                inner.links.remove(link)
+            }
+        };
+    }
+
+    /// Logs each outage of the link's source and destination that has begun or ended since the last call.
+    pub(crate) fn log_outages(&self, link: &catalog::Link, outages: &[Option<Outage>; 2]) {
+        lock(&self.outages).update(&link.id, &link.name, outages);
+    }
+
+    /// Forgets the outages of deleted links.
+    pub(crate) fn retain_outages(&self, catalog: &Catalog) {
+        lock(&self.outages).retain(|id| catalog.links.contains_key(id));
+    }
+
+    pub(crate) fn set_plane(&self, link: &LinkId, plane: Option<&LinkPlane>) {
+        let mut inner = lock(&self.inner);
+        match plane {
+            Some(plane) => inner.planes.insert(link.clone(), (plane.credit().clone(), plane.pace().clone())),
+            None => inner.planes.remove(link),
+        };
+    }
+
+    /// Returns the status of the link's background tasks on this node.
+    pub fn tasks(&self, link: &LinkId) -> Vec<TaskView> {
+        let inner = lock(&self.inner);
+        let mut tasks: Vec<TaskView> =
+            inner.tasks.get(link).into_iter().flat_map(BTreeMap::values).cloned().collect();
+        if let Some(configs) = tasks.iter_mut().find(|task| task.name == crate::sync::topic_configs::TASK) {
+            let errors = inner.add_partition_errors.iter().filter(|(mirror, _)| mirror.link == *link);
+            configs.errors.extend(errors.map(|(mirror, error)| (mirror.topic.clone(), error.clone())));
+        }
+        tasks
+    }
+
+    /// Returns the configs that the mirror topic did not get, or `None` if this node has not checked the topic.
+    pub fn left_out(&self, mirror: &MirrorKey) -> Option<Vec<LeftOut>> {
+        lock(&self.inner).left_out.get(mirror).cloned()
+    }
+
+    pub(crate) fn set_left_out(&self, mirror: &MirrorKey, configs: Vec<LeftOut>) {
+        lock(&self.inner).left_out.insert(mirror.clone(), configs);
+    }
+
+    pub(crate) fn set_add_partition_error(&self, mirror: &MirrorKey, error: TaskError) {
+        lock(&self.inner).add_partition_errors.insert(mirror.clone(), error);
+    }
+
+    /// Clears the errors of the link's mirror topics that no longer need more partitions.
+    pub(crate) fn retain_add_partition_errors(&self, link: &LinkId, is_wanted: impl Fn(&Arc<str>) -> bool) {
+        lock(&self.inner)
+            .add_partition_errors
+            .retain(|mirror, _| mirror.link != *link || is_wanted(&mirror.topic));
+    }
+
+    /// Returns the error to show if the tasks of this node cannot write because the node has had no lease for
+    /// longer than a Raft leader election takes.
+    pub fn no_lease_error(&self) -> Option<TaskError> {
+        let is_long = self.lease.expired_for()? >= NO_LEASE_ERROR_AFTER;
+        let message = "writes to the destination are suspended because no Raft leader is reachable from this node. \
+             Run 'lockstep node list' to see which nodes are missing";
+        is_long.then(|| TaskError::internal(message.into()))
+    }
+
+    pub(crate) fn set_task(&self, link: &LinkId, task: TaskView) {
+        lock(&self.inner).tasks.entry(link.clone()).or_default().insert(task.name, task);
+    }
+
+    /// Removes the status of a task that no longer runs on this node.
+    pub(crate) fn clear_task(&self, link: &LinkId, task: &'static str) {
+        if let Some(tasks) = lock(&self.inner).tasks.get_mut(link) {
+            tasks.remove(task);
+        }
+    }
+
+    pub(crate) fn set_waiting(&self, mirror: &MirrorKey, waits_for: Option<String>) {
+        let mut inner = lock(&self.inner);
+        match waits_for {
+            Some(text) => inner.waiting.insert(mirror.clone(), text),
+            None => inner.waiting.remove(mirror),
+        };
+    }
+
+    /// Returns the shared statistics of a partition that starts on this node, and creates them if necessary.
+    pub(crate) fn register_partition(
+        &self,
+        key: &MirrorKey,
+        mirror: &MirrorTopic,
+        partition: u32,
+    ) -> Arc<PartitionStats> {
+        let mut inner = lock(&self.inner);
+        let stats = inner.mirrors.entry(key.clone()).or_default().entry(partition).or_default().clone();
+        if let Some(known) = mirror.partitions.get(partition as usize).and_then(|p| p.lag_history.as_deref())
+        {
+            stats.restore_lag_history(known);
+        }
+        stats
+    }
+
+    /// Removes the link's partitions for which `keep` returns false. The state of a whole topic, such as its
+    /// wait reason, is removed with partition 0, because the owner of that partition runs the topic's jobs.
+    pub(crate) fn retain(&self, link: &LinkId, keep: impl Fn(&Arc<str>, u32) -> bool) {
+        let mut inner = lock(&self.inner);
+        inner.waiting.retain(|mirror, _| mirror.link != *link || keep(&mirror.topic, 0));
+        inner.add_partition_errors.retain(|mirror, _| mirror.link != *link || keep(&mirror.topic, 0));
+        inner.left_out.retain(|mirror, _| mirror.link != *link || keep(&mirror.topic, 0));
+        inner.mirrors.retain(|mirror, partitions| {
+            if mirror.link == *link {
+                partitions.retain(|partition, _| keep(&mirror.topic, *partition));
+            }
+            !partitions.is_empty()
+        });
+    }
+}
+
+pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::support::clock::{Uptime, WallClock};
+
+    #[test]
+    fn removing_a_mirror_removes_its_wait_reason() {
+        let registry =
+            StatusRegistry::new(WallClock::new(|| 0), NodeLease::new(Uptime::new(|| Duration::ZERO)));
+        let key = |topic: &str| MirrorKey { link: LinkId("l".into()), topic: topic.into() };
+        for topic in ["gone", "stays"] {
+            registry.set_waiting(&key(topic), Some("the destination".into()));
+        }
+        registry.retain(&LinkId("l".into()), |topic, _| &**topic == "stays");
+        assert_eq!(registry.waiting_for(&key("gone")), None);
+        assert_eq!(registry.waiting_for(&key("stays")).as_deref(), Some("the destination"));
+        registry.retain(&LinkId("another".into()), |_, _| false);
+        assert!(registry.waiting_for(&key("stays")).is_some(), "the mirror belongs to another link");
+    }
+
+    #[test]
+    fn a_long_time_without_a_lease_is_reported_as_an_error() {
+        let now = Arc::new(Mutex::new(Duration::ZERO));
+        let clock = now.clone();
+        let lease = NodeLease::new(Uptime::new(move || *lock(&clock)));
+        let registry = StatusRegistry::new(WallClock::new(|| 0), lease.clone());
+        assert_eq!(registry.no_lease_error(), None);
+        *lock(&now) = NO_LEASE_ERROR_AFTER;
+        assert!(registry.no_lease_error().expect("an error").message.contains("no Raft leader"));
+        lease.on_applied(0, true);
+        assert_eq!(registry.no_lease_error(), None);
+    }
+}

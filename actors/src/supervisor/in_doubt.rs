@@ -1,0 +1,135 @@
+//! Tracks the partitions of a link that are in doubt: a produce request from an earlier owner may still reach
+//! the broker.
+//!
+//! The link's supervisor holds this state and passes it to the supervisor that replaces it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use catalog::Link;
+use tokio::time::Instant;
+
+use crate::partition::machine::TAKEOVER_WAIT;
+use crate::supervisor::plan::{AssignedPartition, LinkPartitionKey};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct InDoubtPartitions {
+    /// The partitions whose last actor on this node did not confirm that it stopped with no request in
+    /// flight.
+    unresolved: BTreeSet<LinkPartitionKey>,
+    /// The assignment epoch under which each partition last started on this node. The requests of the owner
+    /// before that assignment have either expired since, or the partition is in `unresolved`.
+    started: BTreeMap<LinkPartitionKey, u64>,
+    /// By topic, the time at which the requests expire that this node left in doubt on partitions that it no longer owns.
+    /// A node that was cut off may have sent them long after the new owner stopped waiting.
+    moved: BTreeMap<Arc<str>, Instant>,
+}
+
+impl InDoubtPartitions {
+    /// Marks every partition of a link as in doubt. This applies when the link's supervisor did not confirm a
+    /// clean stop.
+    pub fn all_of_link(link: &Link) -> Self {
+        let partitions = |mirror: &catalog::MirrorTopic| 0..mirror.partitions.len() as u32;
+        let keys = link.mirrors.values().flat_map(|m| partitions(m).map(|index| (m.name.clone(), index)));
+        Self { unresolved: keys.collect(), ..Self::default() }
+    }
+
+    pub fn add(&mut self, key: LinkPartitionKey) {
+        self.unresolved.insert(key);
+    }
+
+    /// Records that a partition starts, and returns true if its new actor must wait for earlier requests to
+    /// expire. If the actor stops before the wait is over, it reports the partition as in doubt again.
+    pub fn take(&mut self, start: &AssignedPartition) -> bool {
+        let is_first =
+            self.started.insert(start.key.clone(), start.assignment_epoch) != Some(start.assignment_epoch);
+        let is_unresolved = self.unresolved.remove(&start.key);
+        is_unresolved || (start.unclean && is_first)
+    }
+
+    /// Returns true if an actor that started now would have to wait for earlier requests to expire.
+    pub fn must_wait(&self, start: &AssignedPartition) -> bool {
+        let is_first = self.started.get(&start.key) != Some(&start.assignment_epoch);
+        self.unresolved.contains(&start.key) || (start.unclean && is_first)
+    }
+
+    /// Forgets the partitions that other nodes own now, because the catalog records whether those are in
+    /// doubt. Only the expiry time of this node's requests is kept, by topic.
+    pub fn forget_moved(&mut self, now: Instant, is_elsewhere: impl Fn(&Arc<str>, u32) -> bool) {
+        self.moved.retain(|_, expires_at| now < *expires_at);
+        for (topic, _) in self.unresolved.extract_if(.., |(topic, partition)| is_elsewhere(topic, *partition))
+        {
+            self.moved.insert(topic, now + TAKEOVER_WAIT);
+        }
+    }
+
+    /// Returns true if a request may still arrive that this node sent to a partition of the topic before the
+    /// partition moved away.
+    pub fn has_requests_as_former_owner(&self, topic: &str, now: Instant) -> bool {
+        self.moved.get(topic).is_some_and(|expires_at| now < *expires_at)
+    }
+
+    /// Forgets the start epochs of the partitions for which `keep` returns false.
+    pub fn forget_starts(&mut self, keep: impl Fn(&Arc<str>, u32) -> bool) {
+        self.started.retain(|(topic, partition), _| keep(topic, *partition));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::support::fixture;
+
+    fn start(topic: &str, partition: u32, assignment_epoch: u64, unclean: bool) -> AssignedPartition {
+        AssignedPartition { key: (topic.into(), partition), assignment_epoch, unclean }
+    }
+
+    #[test]
+    fn only_the_next_owner_waits_for_a_partition_in_doubt() {
+        let mut in_doubt = InDoubtPartitions::default();
+        in_doubt.add(("orders".into(), 1));
+        assert!(!in_doubt.take(&start("orders", 0, 1, false)));
+        assert!(in_doubt.take(&start("orders", 1, 1, false)));
+        assert!(!in_doubt.take(&start("orders", 1, 1, false)));
+    }
+
+    #[test]
+    fn an_unclean_takeover_causes_one_wait_per_assignment() {
+        let mut in_doubt = InDoubtPartitions::default();
+        assert!(in_doubt.take(&start("orders", 0, 2, true)));
+        assert!(!in_doubt.take(&start("orders", 0, 2, true)));
+        assert!(in_doubt.take(&start("orders", 0, 3, true)));
+        in_doubt.add(("orders".into(), 0));
+        assert!(in_doubt.take(&start("orders", 0, 3, true)), "the actor stopped before its wait was over");
+    }
+
+    #[test]
+    fn a_partition_handed_over_before_its_wait_ends_is_reported_in_doubt() {
+        let mut in_doubt = InDoubtPartitions::default();
+        assert!(in_doubt.must_wait(&start("orders", 0, 2, true)), "never started here");
+        in_doubt.take(&start("orders", 0, 2, true));
+        assert!(
+            !in_doubt.must_wait(&start("orders", 0, 2, true)),
+            "the actor reports the state when it stops"
+        );
+        in_doubt.add(("orders".into(), 0));
+        assert!(in_doubt.must_wait(&start("orders", 0, 2, true)));
+        in_doubt.forget_moved(Instant::now(), |topic, partition| &**topic == "orders" && partition == 0);
+        assert!(
+            !in_doubt.must_wait(&start("orders", 0, 4, false)),
+            "the catalog has informed the next owner"
+        );
+    }
+
+    #[test]
+    fn a_supervisor_that_vanished_leaves_every_partition_in_doubt() {
+        let mut in_doubt = InDoubtPartitions::all_of_link(&fixture::link(&[
+            ("clicks", vec![Default::default(); 1]),
+            ("orders", vec![Default::default(); 2]),
+        ]));
+        for (topic, partition) in [("clicks", 0), ("orders", 0), ("orders", 1)] {
+            assert!(in_doubt.take(&start(topic, partition, 1, false)), "{topic} {partition}");
+        }
+        assert!(!in_doubt.take(&start("orders", 2, 1, false)));
+    }
+}

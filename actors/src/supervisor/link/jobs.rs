@@ -1,0 +1,86 @@
+//! Starts the tasks that act on a whole mirror topic. They run on the node that owns the topic's first
+//! partition.
+
+use std::sync::Arc;
+
+use super::{LinkSupervisorState, NodeContext};
+use crate::lifecycle::add_partitions;
+use crate::lifecycle::create;
+use crate::lifecycle::stop::StopJob;
+use crate::status::registry::TaskError;
+use crate::supervisor::plan::TopicJob;
+use crate::support::supervision::{TaskHealth, TaskLabel, TaskSpec};
+
+impl LinkSupervisorState {
+    pub(super) fn start_job(&mut self, topic: Arc<str>, job: TopicJob) {
+        let Some(mirror) = self.link.mirrors.get(&topic).cloned() else { return };
+        if self.jobs.contains(&(topic.clone(), job)) {
+            return;
+        }
+        let (plane, key) = (self.plane.clone(), self.link.key(&topic));
+        let NodeContext { catalog, status_registry, reports, .. } = self.node_context.clone();
+        // Clear the wait reason of the previous job.
+        status_registry.set_waiting(&key, None);
+        let (health_registry, health_key) = (status_registry.clone(), key.clone());
+        let start = move || {
+            let (plane, catalog, observatory) = (plane.clone(), catalog.clone(), status_registry.clone());
+            let (reports, key, mirror) = (reports.clone(), key.clone(), mirror.clone());
+            async move {
+                match job {
+                    TopicJob::SetUp => create::run(plane, catalog, observatory, key, mirror).await,
+                    TopicJob::CatchUp => {
+                        StopJob { plane, catalog, observatory, reports, key }.catch_up().await
+                    }
+                    TopicJob::Fence => StopJob { plane, catalog, observatory, reports, key }.fence().await,
+                }
+            }
+        };
+        let name = match job {
+            TopicJob::SetUp => "MirrorSetUp",
+            TopicJob::CatchUp => "MirrorCatchUp",
+            TopicJob::Fence => "MirrorFence",
+        };
+        // After its restart, the job replaces this message with its own wait reason.
+        let spec = TaskSpec::new(TaskLabel::for_topic(name, &self.link.name, &topic), start).on_health(
+            move |health| {
+                if let TaskHealth::Failed(failure) = health {
+                    health_registry.set_waiting(
+                        &health_key,
+                        Some(format!("a restart after an internal error: {failure}")),
+                    );
+                }
+            },
+        );
+        self.jobs.start((topic, job), spec);
+    }
+
+    /// Starts the task that adds the source's new partitions to a mirror topic, unless that task runs already.
+    pub(super) fn start_adding_partitions(&mut self, topic: Arc<str>) {
+        if self.add_partition_tasks.contains(&topic) {
+            return;
+        }
+        let (plane, key) = (self.plane.clone(), self.link.key(&topic));
+        let NodeContext { catalog, status_registry, .. } = self.node_context.clone();
+        let (health_registry, health_key) = (status_registry.clone(), key.clone());
+        let start = move || {
+            let (plane, catalog, observatory) = (plane.clone(), catalog.clone(), status_registry.clone());
+            let key = key.clone();
+            async move {
+                // Each run counts the partitions again: the mirror may have been replaced before a restart.
+                let mirror = catalog.applied().catalog.mirror(&key).cloned();
+                if let Some(partitions) =
+                    mirror.and_then(|m| add_partitions::target_partition_count(&m, &plane.metadata().source))
+                {
+                    add_partitions::add_partitions(plane, catalog, observatory, key, partitions).await;
+                }
+            }
+        };
+        let label = TaskLabel::for_topic("PartitionGrowth", &self.link.name, &topic);
+        let spec = TaskSpec::new(label, start).on_health(move |health| {
+            if let TaskHealth::Failed(failure) = health {
+                health_registry.set_add_partition_error(&health_key, TaskError::internal(failure));
+            }
+        });
+        self.add_partition_tasks.start(topic, spec);
+    }
+}

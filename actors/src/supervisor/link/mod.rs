@@ -1,0 +1,396 @@
+//! The supervisor of one link. It owns the link's clients and pipeline and one actor per mirror partition,
+//! and it runs exactly the partitions that the catalog assigns to this node.
+
+mod acknowledge;
+pub mod availability;
+mod availability_check;
+pub mod idle_check;
+mod jobs;
+mod partitions;
+pub mod paused_lag;
+mod periodic_checks;
+mod state_report;
+mod syncs;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::{Link, MirrorStatus, NodeId};
+use kafka::ClientConfig;
+use kafka::client::{Client, Dial};
+use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
+use tokio::sync::oneshot;
+use tokio::time::Instant;
+
+use crate::config::link::LinkSettings;
+use crate::fleet::lease::NodeLease;
+use crate::fleet::release::ReleaseQueue;
+use crate::lifecycle::add_partitions::{self, PartitionIncrease};
+use crate::lifecycle::stop::reports::StopReports;
+use crate::partition::PartitionMessage;
+use crate::pipeline::credit::CreditLimits;
+use crate::pipeline::plane::{FlowLimits, LinkMetrics, LinkPlane, LinkTopics};
+use crate::status::registry::{PartitionStats, StatusRegistry};
+use crate::supervisor::in_doubt::InDoubtPartitions;
+use crate::supervisor::link::availability::LinkAvailability;
+use crate::supervisor::link::idle_check::CheckRound;
+use crate::supervisor::plan::{
+    self, AssignedPartition, LeavingPartitions, LinkPartitionKey, RunningEpochs, TopicJob,
+};
+use crate::support::catalog_port::CatalogPort;
+use crate::support::clock::WallClock;
+use crate::support::supervision::{Backoff, Tasks, named};
+use crate::throttle::governor::Governors;
+use crate::throttle::pacer::LinkPacer;
+
+use acknowledge::Acknowledgements;
+use state_report::LinkStateReporter;
+
+pub use partitions::released;
+
+/// The delay before another attempt to start a partition whose release is still in flight.
+const RELEASE_WAIT: Duration = Duration::from_millis(50);
+
+/// The pause before a reconciliation, as a multiple of the duration of the previous one. With thousands of
+/// partitions, reconciling without a pause would starve the partition actors.
+const RECONCILE_PAUSE_FACTOR: u32 = 2;
+const RECONCILE_PAUSE_MIN: Duration = Duration::from_millis(1);
+const RECONCILE_PAUSE_MAX: Duration = Duration::from_millis(30);
+
+/// The dependencies that all links of a node share.
+#[derive(Clone)]
+pub struct NodeContext {
+    pub node: NodeId,
+    pub catalog: Arc<dyn CatalogPort>,
+    pub status_registry: Arc<StatusRegistry>,
+    pub clock: WallClock,
+    pub dial: Arc<dyn Dial>,
+    pub lease: Arc<NodeLease>,
+    pub releases: Arc<ReleaseQueue>,
+    pub credit: CreditLimits,
+    pub governors: Arc<Governors>,
+    pub reports: StopReports,
+    /// The time at which this process started its engine.
+    pub started_at: Instant,
+}
+
+pub struct LinkArguments {
+    pub link: Arc<Link>,
+    pub source: ClientConfig,
+    pub destination: ClientConfig,
+    pub node_context: NodeContext,
+    pub leaving: LeavingPartitions,
+    /// The in-doubt partitions from the link's previous supervisor, if one ran in this process.
+    pub in_doubt: InDoubtPartitions,
+}
+
+pub enum LinkMessage {
+    /// The link or its set of pending handovers has changed in the catalog.
+    Update(Arc<Link>, LeavingPartitions),
+    MetadataChanged,
+    /// The result of the periodic availability check, with the error of each cluster that failed it.
+    AvailabilityChecked {
+        source: Option<kafka::Error>,
+        destination: Option<kafka::Error>,
+    },
+    PartitionStopped {
+        key: LinkPartitionKey,
+        assignment_epoch: u64,
+        in_doubt: bool,
+    },
+    Reconcile,
+    /// Requests a clean stop. The supervisor replies with the in-doubt partitions once nothing runs any more.
+    Stop(oneshot::Sender<InDoubtPartitions>),
+}
+
+pub struct LinkSupervisor;
+
+struct RunningPartition {
+    actor: ActorRef<PartitionMessage>,
+    stats: Arc<PartitionStats>,
+    assignment_epoch: u64,
+    stopping: bool,
+}
+
+pub struct LinkSupervisorState {
+    link: Arc<Link>,
+    node_context: NodeContext,
+    plane: Arc<LinkPlane>,
+    partitions: BTreeMap<LinkPartitionKey, RunningPartition>,
+    leaving: LeavingPartitions,
+    /// The partitions whose actors have failed recently.
+    backoffs: BTreeMap<LinkPartitionKey, Backoff>,
+    jobs: Tasks<(Arc<str>, TopicJob)>,
+    /// Topics to which partitions are being added.
+    add_partition_tasks: Tasks<Arc<str>>,
+    in_doubt: InDoubtPartitions,
+    availability: LinkAvailability,
+    state_reporter: LinkStateReporter,
+    acknowledgements: Acknowledgements,
+    /// The number of partition actors started so far.
+    instances: u32,
+    is_reconcile_due: bool,
+    /// The duration of the last reconciliation.
+    reconcile_duration: Duration,
+    idle_check: Option<CheckRound>,
+    lag_check: Option<CheckRound>,
+    /// The link's long-running tasks. Like `jobs` and `add_partition_tasks`, they are cancelled when this
+    /// state is dropped, even after a panic. A pipeline that kept running beside the next supervisor's
+    /// pipeline would be a second writer.
+    tasks: Tasks<&'static str>,
+    stop: Option<oneshot::Sender<InDoubtPartitions>>,
+}
+
+impl Actor for LinkSupervisor {
+    type Msg = LinkMessage;
+    type State = LinkSupervisorState;
+    type Arguments = LinkArguments;
+
+    async fn pre_start(
+        &self,
+        myself: ActorRef<LinkMessage>,
+        arguments: LinkArguments,
+    ) -> Result<LinkSupervisorState, ActorProcessingErr> {
+        let LinkArguments { link, source, destination, node_context, leaving, in_doubt } = arguments;
+        let client = |config: ClientConfig, cluster_id: &Arc<str>| {
+            Client::for_cluster(config, node_context.dial.clone(), cluster_id.clone())
+        };
+        let settings = LinkSettings::from_configs(&link.configs);
+        let (source_id, destination_id) = (&link.source_cluster_id, &link.destination_cluster_id);
+        let every = settings.availability_check;
+        let checked_source = client(availability_check::config(&source, every), source_id);
+        let checked_destination = client(availability_check::config(&destination, every), destination_id);
+        let (source, destination) = (client(source, source_id), client(destination, destination_id));
+        let metrics = LinkMetrics::for_link(&link.name);
+        let NodeContext { node, catalog, clock, lease, credit, .. } = node_context.clone();
+        let pacer =
+            LinkPacer::new(Some(node_context.governors.register(destination_id, &destination, &catalog)));
+        pacer.configure(&link, node);
+        let bounds = FlowLimits { credit, pace: pacer };
+        let plane = LinkPlane::new(metrics, source, destination, settings, bounds, clock, lease);
+        node_context.status_registry.set_plane(&link.id, Some(&plane));
+        // Set the topics before the first metadata refresh, so that its response is enough to start the
+        // partitions.
+        plane.set_topics(topics(&link));
+        let context = syncs::LinkTaskContext::new(&link, &plane, &node_context);
+        let (checked_for, watched_for, metadata) = (myself.clone(), myself.clone(), plane.watch_metadata());
+        let internal = [
+            context.internal("AvailabilityCheck", move |_| {
+                availability_check::run(
+                    checked_source.clone(),
+                    checked_destination.clone(),
+                    every,
+                    checked_for.clone(),
+                )
+            }),
+            context.internal("MetadataRefresh", |context| context.plane.refresh_metadata_loop()),
+            context.internal("MetadataWatch", move |_| {
+                let (mut metadata, myself) = (metadata.clone(), watched_for.clone());
+                async move {
+                    while metadata.changed().await.is_ok()
+                        && myself.cast(LinkMessage::MetadataChanged).is_ok()
+                    {}
+                }
+            }),
+        ];
+        let mut tasks = Tasks::new(myself.get_cell());
+        for spec in internal.into_iter().chain(context.syncs()) {
+            tasks.start(spec.name(), spec);
+        }
+        myself.cast(LinkMessage::Reconcile)?;
+        Ok(LinkSupervisorState {
+            link,
+            node_context,
+            plane,
+            partitions: BTreeMap::new(),
+            leaving,
+            backoffs: BTreeMap::new(),
+            jobs: Tasks::new(myself.get_cell()),
+            add_partition_tasks: Tasks::new(myself.get_cell()),
+            in_doubt,
+            availability: LinkAvailability::new(settings.availability_failures_max),
+            state_reporter: LinkStateReporter::default(),
+            acknowledgements: Acknowledgements::default(),
+            instances: 0,
+            is_reconcile_due: false,
+            reconcile_duration: Duration::ZERO,
+            idle_check: None,
+            lag_check: None,
+            tasks,
+            stop: None,
+        })
+    }
+
+    async fn handle(
+        &self,
+        myself: ActorRef<LinkMessage>,
+        message: LinkMessage,
+        state: &mut LinkSupervisorState,
+    ) -> Result<(), ActorProcessingErr> {
+        match message {
+            LinkMessage::Update(link, leaving) => {
+                state.link = link;
+                state.leaving = leaving;
+                state.plane.pace().configure(&state.link, state.node_context.node);
+            }
+            LinkMessage::MetadataChanged => {
+                state.metadata_changed();
+                state.add_new_partitions();
+                state.start_idle_check();
+                state.start_lag_check();
+                return Ok(());
+            }
+            LinkMessage::AvailabilityChecked { source, destination } => {
+                state.availability.record_check(source, destination);
+                if state.plane.has_outage() {
+                    // Only a metadata refresh clears its own error, and the next regular one may be far off.
+                    state.plane.request_refresh();
+                }
+                state.publish_status();
+                state.state_reporter.report_if_changed(&state.node_context, &state.link, &state.availability);
+                state.start_lag_check();
+                return Ok(());
+            }
+            LinkMessage::PartitionStopped { key, assignment_epoch, in_doubt } => {
+                if in_doubt {
+                    state.in_doubt.add(key.clone());
+                }
+                if state.partitions.get(&key).is_some_and(|p| p.assignment_epoch == assignment_epoch) {
+                    state.partitions.remove(&key);
+                }
+            }
+            LinkMessage::Reconcile => {
+                state.is_reconcile_due = false;
+                let begun = Instant::now();
+                named("LinkSupervisor", state.reconcile(&myself)).await;
+                state.reconcile_duration = begun.elapsed();
+                return Ok(());
+            }
+            LinkMessage::Stop(reply) => state.stop = Some(reply),
+        }
+        state.schedule_reconcile(&myself);
+        Ok(())
+    }
+
+    async fn handle_supervisor_evt(
+        &self,
+        myself: ActorRef<LinkMessage>,
+        event: SupervisionEvent,
+        state: &mut LinkSupervisorState,
+    ) -> Result<(), ActorProcessingErr> {
+        if state.jobs.handle(&event) {
+            state.schedule_reconcile(&myself);
+        } else if !state.tasks.handle(&event)
+            && !state.add_partition_tasks.handle(&event)
+            && let SupervisionEvent::ActorFailed(cell, error) = event
+        {
+            state.partition_failed(&myself, &cell, &error);
+        }
+        Ok(())
+    }
+}
+
+impl LinkSupervisorState {
+    /// Schedules one reconciliation for all events so far, because thousands of partitions may stop at the
+    /// same time.
+    fn schedule_reconcile(&mut self, myself: &ActorRef<LinkMessage>) {
+        if !std::mem::replace(&mut self.is_reconcile_due, true) {
+            match (self.reconcile_duration * RECONCILE_PAUSE_FACTOR).min(RECONCILE_PAUSE_MAX) {
+                pause if pause < RECONCILE_PAUSE_MIN => drop(myself.cast(LinkMessage::Reconcile)),
+                pause => drop(myself.send_after(pause, || LinkMessage::Reconcile)),
+            }
+        }
+    }
+
+    async fn reconcile(&mut self, myself: &ActorRef<LinkMessage>) {
+        if self.stop.is_some() {
+            self.stop_all(myself);
+            return;
+        }
+        self.plane.set_topics(topics(&self.link));
+        let running: RunningEpochs =
+            self.partitions.iter().map(|(key, p)| (key.clone(), p.assignment_epoch)).collect();
+        let plan = plan::plan(&self.link, self.node_context.node, &running, &self.leaving);
+        if !plan.is_empty() {
+            tracing::info!(link = %self.link.name, "plan: {plan}");
+        }
+        for key in &plan.stops {
+            self.stop_partition(myself, key);
+        }
+        for start in plan.starts {
+            let AssignedPartition { key: (topic, partition), .. } = &start;
+            let key = catalog::PartitionKey { mirror: self.link.key(topic), partition: *partition };
+            if self.node_context.releases.try_cancel(&key) {
+                self.start_partition(myself, start).await;
+            } else {
+                myself.send_after(RELEASE_WAIT, || LinkMessage::Reconcile);
+            }
+        }
+        let released = plan.releases.iter().map(|owned| released(&self.link, owned, &self.in_doubt));
+        self.node_context.releases.add(released);
+        self.remove_stale_state();
+        self.acknowledge_stops();
+        self.jobs.retain(|job| plan.jobs.contains(job));
+        for (topic, job) in plan.jobs {
+            self.start_job(topic, job);
+        }
+    }
+
+    fn stop_all(&mut self, myself: &ActorRef<LinkMessage>) {
+        self.jobs.cancel_all();
+        let keys: Vec<LinkPartitionKey> = self.partitions.keys().cloned().collect();
+        for key in &keys {
+            self.stop_partition(myself, key);
+        }
+        if keys.is_empty()
+            && let Some(reply) = self.stop.take()
+        {
+            self.add_partition_tasks.cancel_all();
+            self.tasks.cancel_all();
+            let _ = reply.send(std::mem::take(&mut self.in_doubt));
+            myself.stop(None);
+        }
+    }
+
+    /// Starts adding partitions to each mirror topic whose source has gained some. At most one task runs per
+    /// topic.
+    fn add_new_partitions(&mut self) {
+        if self.stop.is_some() {
+            return;
+        }
+        let source = self.plane.metadata().source;
+        self.report_new_partitions_while_paused(&source);
+        let wanted = add_partitions::pending_increases(&self.link, self.node_context.node, &source);
+        let is_wanted = |topic: &Arc<str>| wanted.iter().any(|growth| growth.topic == *topic);
+        self.node_context.status_registry.retain_add_partition_errors(&self.link.id, is_wanted);
+        for PartitionIncrease { topic, .. } in wanted {
+            self.start_adding_partitions(topic);
+        }
+    }
+
+    fn metadata_changed(&mut self) {
+        for partition in self.partitions.values() {
+            let _ = partition.actor.cast(PartitionMessage::MetadataChanged);
+        }
+        let metadata = self.plane.metadata();
+        self.availability.record_metadata_refresh(metadata.source_error, metadata.destination_error);
+        self.publish_status();
+    }
+
+    fn publish_status(&self) {
+        let status_registry = &self.node_context.status_registry;
+        status_registry.log_outages(&self.link, &self.availability.outages());
+        status_registry.set_link(&self.link.id, Some(self.availability.view()));
+    }
+}
+
+fn topics(link: &Link) -> LinkTopics {
+    let mirrors = || link.mirrors.values().filter(|m| m.status != MirrorStatus::Stopped);
+    LinkTopics {
+        source: mirrors().map(|m| m.source_topic.clone()).collect(),
+        destination: mirrors().filter(|m| m.producer.is_some()).map(|m| m.name.clone()).collect(),
+    }
+}

@@ -1,0 +1,246 @@
+//! Measures the lag of partitions that are not fetching.
+//!
+//! A paused or failed partition receives no fetch responses, but operators still need its lag. A throttled
+//! partition may also fetch nothing for minutes. This check only reads high watermarks, with one or a few
+//! requests per broker.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use catalog::{Link, MirrorStatus, MirrorTopic, NodeId, TopicId};
+use kafka::api::fetch::TopicPartition;
+use kafka::api::offsets;
+use kafka::{Client, Metadata, TopicMetadata};
+
+use crate::pipeline::plane::LinkPlane;
+use crate::status::registry::PartitionStats;
+use crate::supervisor::plan::LinkPartitionKey;
+
+/// The number of partitions per request. It keeps responses well below the size limit of a control
+/// connection.
+const PARTITIONS_PER_REQUEST: usize = 2_000;
+
+/// A paused or failed mirror partition, with its statistics.
+pub struct InactivePartition {
+    pub source: (TopicPartition, TopicId),
+    pub mirror: (TopicPartition, TopicId),
+    pub stats: Arc<PartitionStats>,
+    /// The time at which the partition stopped, in milliseconds since the Unix epoch.
+    pub since_ms: i64,
+}
+
+impl InactivePartition {
+    /// Records the end offsets, unless the partition has run since they were requested. A run produces newer
+    /// offsets, even if the partition has stopped again.
+    fn record_ends(&self, mirror_end: i64, source_high_watermark: i64, now_ms: i64) {
+        if self.stats.stopped_since() == Some(self.since_ms) {
+            self.stats.record_log_ends(mirror_end, source_high_watermark, now_ms);
+        }
+    }
+}
+
+/// A running partition that has not been able to fetch for some time.
+pub struct UnfetchedPartition {
+    pub source: (TopicPartition, TopicId),
+    pub stats: Arc<PartitionStats>,
+}
+
+/// Returns the partitions of `node` that are not being mirrored now but may be resumed.
+pub fn inactive_partitions(link: &Link, node: NodeId) -> Vec<LinkPartitionKey> {
+    let mirrors = link.mirrors.values().filter(|mirror| is_resumable(mirror));
+    let partitions = mirrors.flat_map(|mirror| {
+        let all = (0..).zip(&mirror.partitions);
+        let is_inactive = move |failed: bool| failed || !link.is_mirroring(mirror);
+        let local = all.filter(move |(_, partition)| {
+            partition.assignment.as_ref().is_some_and(|a| a.node == node)
+                && is_inactive(partition.failure.is_some())
+        });
+        local.map(|(index, _)| (mirror.name.clone(), index))
+    });
+    partitions.collect()
+}
+
+/// Returns true if the topic is being mirrored, or will be once the topic or its link is resumed.
+pub fn is_resumable(mirror: &MirrorTopic) -> bool {
+    mirror.is_mirrored() || (mirror.status == MirrorStatus::Paused && mirror.producer.is_some())
+}
+
+/// Reads and records the current end offsets of source and mirror. An offset that cannot be read keeps its
+/// old value, which soon expires.
+pub async fn check(
+    plane: Arc<LinkPlane>,
+    inactive: Vec<InactivePartition>,
+    unfetched: Vec<UnfetchedPartition>,
+) {
+    let (known, requested_ms) = (plane.metadata(), plane.now_ms());
+    let sources = inactive.iter().map(|entry| &entry.source).chain(unfetched.iter().map(|one| &one.source));
+    let sources: Vec<_> = sources.collect();
+    let (source, mirror) = tokio::join!(
+        high_watermarks(plane.source(), &known.source, sources.into_iter()),
+        high_watermarks(plane.destination(), &known.destination, inactive.iter().map(|one| &one.mirror))
+    );
+    for one in unfetched {
+        if let Some(source) = source.get(&one.source.0) {
+            one.stats.record_polled_high_watermark(*source, requested_ms, plane.now_ms());
+        }
+    }
+    for one in inactive {
+        if let (Some(mirror), Some(source)) = (mirror.get(&one.mirror.0), source.get(&one.source.0)) {
+            one.record_ends(*mirror, *source, plane.now_ms());
+        }
+    }
+}
+
+async fn high_watermarks(
+    client: &Client,
+    metadata: &Metadata,
+    partitions: impl Iterator<Item = &(TopicPartition, TopicId)>,
+) -> BTreeMap<TopicPartition, i64> {
+    let mut by_leader: BTreeMap<i32, Vec<(TopicPartition, i32)>> = BTreeMap::new();
+    for (partition, id) in partitions {
+        let Some(Ok(topic)) = metadata.topics.get(&*partition.topic) else { continue };
+        if !is_same_topic(topic, *id) {
+            continue;
+        }
+        let Some(found) = topic.partitions.get(&partition.partition) else { continue };
+        let Some(leader) = found.leader else { continue };
+        by_leader.entry(leader).or_default().push((partition.clone(), found.leader_epoch));
+    }
+    let mut all = BTreeMap::new();
+    for (leader, partitions) in by_leader {
+        let Ok(connection) = client.control(leader).await else { continue };
+        for chunk in partitions.chunks(PARTITIONS_PER_REQUEST) {
+            match offsets::high_watermarks(&connection, chunk).await {
+                Ok(found) => all.extend(found),
+                Err(error) => {
+                    tracing::debug!(%error, "cannot read the high watermarks of partitions that are not fetching");
+                    break;
+                }
+            }
+        }
+    }
+    all
+}
+
+/// Returns true unless the topic was recreated, in which case its offsets say nothing about the lag. Old
+/// brokers have no topic ids.
+fn is_same_topic(topic: &TopicMetadata, id: TopicId) -> bool {
+    id.is_none() || topic.topic_id.is_nil() || *topic.topic_id.as_bytes() == id.0
+}
+
+#[cfg(test)]
+mod tests {
+    use catalog::model::MirrorPartition;
+    use catalog::stop::{Stop, StopKind};
+    use catalog::{Failure, MirrorError};
+
+    use super::*;
+    use crate::status::registry::PartitionState;
+    use crate::support::fixture::{self, owned_by};
+
+    const HERE: NodeId = NodeId(1);
+
+    fn failed() -> MirrorPartition {
+        let (error, message) = (MirrorError::ForeignWrite, "another wrote".to_owned());
+        let failure = Failure { error, offset: 5, message, at_ms: 1 };
+        MirrorPartition { failure: Some(failure), ..owned_by(HERE, false) }
+    }
+
+    fn found(link: &Link) -> Vec<(String, u32)> {
+        inactive_partitions(link, HERE).into_iter().map(|(topic, index)| (topic.to_string(), index)).collect()
+    }
+
+    fn set_status(link: &mut Link, status: MirrorStatus) {
+        Arc::make_mut(link.mirrors.get_mut("orders").expect("there")).status = status;
+    }
+
+    #[test]
+    fn a_recreated_topic_is_not_used_for_the_lag() {
+        let topic = |id: u8| TopicMetadata {
+            topic_id: uuid::Uuid::from_bytes([id; 16]),
+            is_internal: false,
+            partitions: BTreeMap::new(),
+        };
+        let known = TopicId([7; 16]);
+        assert!(is_same_topic(&topic(7), known) && !is_same_topic(&topic(8), known));
+        assert!(is_same_topic(&topic(0), known) && is_same_topic(&topic(8), TopicId::NONE), "without ids");
+    }
+
+    #[test]
+    fn a_late_response_is_ignored_if_the_partition_has_run_since() {
+        let stats = Arc::new(PartitionStats::default());
+        stats.set_state(PartitionState::Stopped, 1_000);
+        let orders = || (TopicPartition { topic: "orders".into(), partition: 0 }, TopicId::NONE);
+        let inactive = |since_ms| InactivePartition {
+            source: orders(),
+            mirror: orders(),
+            stats: stats.clone(),
+            since_ms,
+        };
+        let end = || stats.view(0, 5_000).mirror_end_offset;
+        let pending = inactive(1_000);
+        pending.record_ends(10, 12, 2_000);
+        assert_eq!(end(), Some(10));
+        stats.set_state(PartitionState::Running, 2_000);
+        stats.appended_to(20, 2_500);
+        pending.record_ends(10, 12, 2_600);
+        assert_eq!(end(), Some(20), "the partition is running");
+        stats.set_state(PartitionState::Stopped, 3_000);
+        pending.record_ends(10, 12, 3_100);
+        assert_eq!(end(), Some(20), "the partition has stopped again");
+        inactive(3_000).record_ends(21, 22, 3_200);
+        assert_eq!(end(), Some(21));
+    }
+
+    #[test]
+    fn paused_and_failed_partitions_of_this_node_are_inactive() {
+        let local = || owned_by(HERE, false);
+        let mut link = fixture::link(&[("orders", vec![local(), owned_by(NodeId(2), false), failed()])]);
+        assert_eq!(found(&link), [("orders".into(), 2)]);
+        set_status(&mut link, MirrorStatus::Paused);
+        assert_eq!(found(&link), [("orders".into(), 0), ("orders".into(), 2)]);
+        set_status(&mut link, MirrorStatus::Stopped);
+        assert_eq!(found(&link), []);
+        set_status(&mut link, MirrorStatus::Active);
+        link.configs.insert(Link::PAUSED_KEY.into(), "true".into());
+        assert_eq!(found(&link), [("orders".into(), 0), ("orders".into(), 2)]);
+    }
+
+    #[test]
+    fn a_promotion_on_a_paused_link_is_inactive_until_it_is_fenced() {
+        let mut link = fixture::link(&[("orders", vec![owned_by(HERE, false)])]);
+        link.configs.insert(Link::PAUSED_KEY.into(), "true".into());
+        set_status(&mut link, MirrorStatus::PendingStopped);
+        for (fenced_at_ms, inactive) in [(None, 1), (Some(2), 0)] {
+            let stop = Stop {
+                kind: StopKind::Promote,
+                requested_at_ms: 1,
+                before: MirrorStatus::Active,
+                fenced_at_ms,
+                ends: Vec::new(),
+                remarks: Vec::new(),
+                reversal: None,
+            };
+            Arc::make_mut(link.mirrors.get_mut("orders").expect("there")).stop = Some(stop);
+            assert_eq!(found(&link).len(), inactive);
+        }
+    }
+
+    /// Without this check, the lag of a partition under a throughput cap would be unknown most of the time.
+    #[test]
+    fn a_throttled_partition_has_a_lag_without_a_fetch() {
+        let stats = PartitionStats::default();
+        stats.set_state(PartitionState::Running, 0);
+        stats.record_log_ends(10, 50, 1_000);
+        let shown = |now_ms| {
+            let view = stats.view(0, now_ms);
+            (view.lag, view.source_last_stable_offset)
+        };
+        assert_eq!(shown(20_000), (None, None));
+        stats.record_polled_high_watermark(70, 19_000, 20_000);
+        assert_eq!(shown(20_000), (Some(60), None), "no transaction appears to be open");
+        stats.record_fetch_response(90, 85, 22_000);
+        stats.record_polled_high_watermark(80, 21_000, 23_000);
+        assert_eq!(shown(23_000), (Some(80), Some(85)), "a newer fetch response takes precedence");
+    }
+}

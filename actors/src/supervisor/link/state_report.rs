@@ -1,0 +1,50 @@
+//! Records in the fleet's event history when a link's clusters become unavailable or available again. Only
+//! the node that runs the link-wide tasks reports this.
+
+use catalog::{Action, Link};
+use tokio::task::AbortHandle;
+
+use super::NodeContext;
+use crate::supervisor::link::availability::LinkAvailability;
+use crate::support::supervision::TaskLabel;
+use crate::sync::link_task_owner;
+
+/// Submits changes of the link's state, one at a time. A change that occurs while a report is in flight is
+/// submitted after the next check.
+#[derive(Default)]
+pub struct LinkStateReporter(Option<AbortHandle>);
+
+impl LinkStateReporter {
+    pub fn report_if_changed(
+        &mut self,
+        node_context: &NodeContext,
+        link: &Link,
+        availability: &LinkAvailability,
+    ) {
+        if link.is_paused() || self.0.as_ref().is_some_and(|task| !task.is_finished()) {
+            return;
+        }
+        let NodeContext { node, catalog, .. } = node_context.clone();
+        let (applied, report) = (catalog.applied(), availability.report());
+        if link_task_owner(&applied.catalog, link) != Some(node)
+            || applied.catalog.reported_state(link) == report.state
+        {
+            return;
+        }
+        let action = Action::ReportLink { node, link: link.id.clone(), report };
+        let submit = async move {
+            if let Err(error) = catalog.submit(action).await {
+                tracing::debug!(%error, "cannot record the link's state in the event history yet");
+            }
+        };
+        self.0 = Some(
+            tokio::spawn(TaskLabel::for_link("LinkReport", &link.name).run_round(submit)).abort_handle(),
+        );
+    }
+}
+
+impl Drop for LinkStateReporter {
+    fn drop(&mut self) {
+        self.0.iter().for_each(AbortHandle::abort);
+    }
+}

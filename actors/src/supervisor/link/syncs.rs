@@ -1,0 +1,130 @@
+//! The tasks that run for as long as a link's supervisor does.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use catalog::{Link, LinkId, NodeId};
+use kafka::client::Dial;
+
+use super::NodeContext;
+use crate::lifecycle::auto_create::{self, AutoCreate};
+use crate::lifecycle::transactional_id_refresh::TransactionalIdRefresher;
+use crate::pipeline::plane::LinkPlane;
+use crate::status::registry::{StatusRegistry, TaskError, TaskView};
+use crate::support::catalog_port::CatalogPort;
+use crate::support::supervision::{TaskHealth, TaskLabel, TaskSpec};
+use crate::sync::acls::{self, AclSync};
+use crate::sync::early_deletions::EarlyDeletionWatch;
+use crate::sync::group_offsets::{self, OffsetSync};
+use crate::sync::log_starts::{self, LogStartSync};
+use crate::sync::missed_tombstones::MissedTombstoneWatch;
+use crate::sync::topic_configs::{self, ConfigSync};
+
+/// The values that each run of a link's task starts from.
+#[derive(Clone)]
+pub(super) struct LinkTaskContext {
+    link: LinkId,
+    link_name: Arc<str>,
+    node: NodeId,
+    pub plane: Arc<LinkPlane>,
+    catalog: Arc<dyn CatalogPort>,
+    status_registry: Arc<StatusRegistry>,
+    dial: Arc<dyn Dial>,
+}
+
+impl LinkTaskContext {
+    pub fn new(link: &Link, plane: &Arc<LinkPlane>, node_context: &NodeContext) -> Self {
+        let NodeContext { node, catalog, status_registry, dial, .. } = node_context.clone();
+        let (link, link_name, plane) = (link.id.clone(), link.name.clone(), plane.clone());
+        Self { link, link_name, node, plane, catalog, status_registry, dial }
+    }
+
+    /// Returns the tasks that keep the destination in step with the source.
+    pub fn syncs(&self) -> [TaskSpec; 8] {
+        [
+            self.listed(
+                topic_configs::TASK,
+                |Self { link, node, plane, catalog, status_registry, .. }| {
+                    ConfigSync { link, node, plane, catalog, observatory: status_registry }.run()
+                },
+            ),
+            self.listed(
+                group_offsets::TASK,
+                |Self { link, node, plane, catalog, status_registry: observatory, .. }| {
+                    OffsetSync { link, node, plane, catalog, registry: observatory }.run()
+                },
+            ),
+            self.listed(
+                acls::TASK,
+                |Self { link, node, plane, catalog, status_registry: observatory, dial, .. }| {
+                    AclSync { link, node, plane, catalog, registry: observatory, dial }.run()
+                },
+            ),
+            self.listed(
+                auto_create::TASK,
+                |Self { link, node, plane, catalog, status_registry: observatory, .. }| {
+                    AutoCreate { link, node, plane, catalog, observatory }.run()
+                },
+            ),
+            self.listed(
+                log_starts::TASK,
+                |Self { link, node, plane, catalog, status_registry: observatory, .. }| {
+                    LogStartSync { link, node, plane, catalog, observatory }.run()
+                },
+            ),
+            self.internal(
+                "DeletionWatch",
+                |Self { link, plane, catalog, status_registry: observatory, .. }| {
+                    MissedTombstoneWatch { link, plane, catalog, observatory }.run()
+                },
+            ),
+            self.internal("IdentityKeeper", |Self { link, node, plane, catalog, .. }| {
+                TransactionalIdRefresher { link, node, plane, catalog }.run()
+            }),
+            self.internal("EarlyDeletionWatch", |Self { link, node, plane, catalog, .. }| {
+                EarlyDeletionWatch { link, node, plane, catalog }.run()
+            }),
+        ]
+    }
+
+    /// Describes a task that has its own row in the task list. Its next complete round replaces the error of a panic.
+    fn listed<F>(&self, name: &'static str, run: impl Fn(Self) -> F + Send + Sync + 'static) -> TaskSpec
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let context = self.clone();
+        self.spec(name, run).on_health(move |health| {
+            let TaskHealth::Failed(failure) = health else { return };
+            if name == group_offsets::TASK {
+                // A promotion must not rely on the last round before the panic.
+                context.plane.group_sync_error().send_replace(Some(failure.clone()));
+            }
+            context.show_failure(name, failure);
+        })
+    }
+
+    /// Describes a task that appears in the task list only from a panic until it has recovered.
+    pub fn internal<F>(&self, name: &'static str, run: impl Fn(Self) -> F + Send + Sync + 'static) -> TaskSpec
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let context = self.clone();
+        self.spec(name, run).on_health(move |health| match health {
+            TaskHealth::Failed(failure) => context.show_failure(name, failure),
+            TaskHealth::Recovered => context.status_registry.clear_task(&context.link, name),
+        })
+    }
+
+    fn spec<F>(&self, name: &'static str, run: impl Fn(Self) -> F + Send + Sync + 'static) -> TaskSpec
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let context = self.clone();
+        TaskSpec::new(TaskLabel::for_link(name, &self.link_name), move || run(context.clone()))
+    }
+
+    fn show_failure(&self, name: &'static str, failure: String) {
+        let errors = BTreeMap::from([("".into(), TaskError::internal(failure))]);
+        self.status_registry.set_task(&self.link, TaskView { name, errors, remarks: BTreeMap::new() });
+    }
+}

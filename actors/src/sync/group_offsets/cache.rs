@@ -1,0 +1,134 @@
+//! Caches the state of groups between rounds. Losing the cache is harmless and only causes extra requests.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::plan::{KeptOffset, Targets};
+
+/// A group that is in sync is not read from the destination again for this long, unless its source offsets
+/// change.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The interval at which unchanged offsets are committed again. Lockstep's commits are retained for thirty
+/// days, and renewing them makes that period start at the source's last response instead of the group's last
+/// change.
+pub const RENEW_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
+
+/// The delay before retrying a group that has members at the destination.
+const IN_USE_WAIT: Duration = Duration::from_secs(5);
+
+#[derive(Default)]
+pub struct GroupCache {
+    pub groups: BTreeMap<String, CachedGroup>,
+    pub coordinators: BTreeMap<String, i32>,
+}
+
+#[derive(Default)]
+pub struct CachedGroup {
+    /// The targets that the destination matched at its last read, and the time of that read.
+    pub in_sync: Option<(Targets, Instant)>,
+    /// The time at which all of Lockstep's offsets for the group were last committed.
+    pub committed_at: Option<Instant>,
+    /// The time at which the group was found to have members at the destination.
+    pub in_use_at: Option<Instant>,
+    /// The destination positions that differ from the source's and are not overwritten.
+    pub kept: Vec<KeptOffset>,
+}
+
+impl GroupCache {
+    pub fn invalidate(&mut self) {
+        self.groups.values_mut().for_each(|group| group.in_sync = None);
+    }
+
+    pub fn retain(&mut self, is_known: impl Fn(&str) -> bool) {
+        self.groups.retain(|group, _| is_known(group));
+        self.coordinators.retain(|group, _| is_known(group));
+    }
+}
+
+impl CachedGroup {
+    pub fn needs_check(&mut self, targets: &Targets, now: Instant) -> bool {
+        if targets.is_empty() {
+            // The group has no offsets left that this node syncs.
+            (self.in_use_at, self.kept) = (None, Vec::new());
+            return false;
+        }
+        if self.in_use_at.is_some_and(|at| now - at < IN_USE_WAIT) {
+            return false;
+        }
+        let is_in_sync = self
+            .in_sync
+            .as_ref()
+            .is_some_and(|(cached, at)| cached == targets && now - *at < RECHECK_INTERVAL);
+        !is_in_sync || self.needs_renewal(now)
+    }
+
+    /// Returns true if the offsets must be committed again, which is the case on the first round and then at
+    /// each renewal interval.
+    pub fn needs_renewal(&self, now: Instant) -> bool {
+        self.committed_at.is_none_or(|at| now - at >= RENEW_INTERVAL)
+    }
+
+    pub fn mark_in_sync(&mut self, targets: Targets, now: Instant) {
+        self.in_use_at = None;
+        if self.needs_renewal(now) {
+            self.committed_at = Some(now);
+        }
+        self.in_sync = Some((targets, now));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kafka::api::fetch::TopicPartition;
+    use kafka::api::groups::GroupOffset;
+
+    use super::super::plan::Author;
+    use super::*;
+
+    fn targets(offset: i64) -> Targets {
+        [(TopicPartition { topic: "orders".into(), partition: 0 }, GroupOffset::new(offset, ""))].into()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_group_in_sync_is_rechecked_rarely_and_renewed_in_time() {
+        let mut group = CachedGroup::default();
+        let started = Instant::now();
+        assert!(
+            group.needs_check(&targets(5), started) && group.needs_renewal(started),
+            "a new group is checked and renewed"
+        );
+        group.mark_in_sync(targets(5), started);
+        assert!(!group.needs_check(&targets(5), started + RECHECK_INTERVAL / 2));
+        assert!(group.needs_check(&targets(6), started + RECHECK_INTERVAL / 2), "the source has moved");
+        assert!(
+            group.needs_check(&targets(5), started + RECHECK_INTERVAL),
+            "the destination may have changed"
+        );
+        let day = started + RENEW_INTERVAL;
+        group.mark_in_sync(targets(5), day - RECHECK_INTERVAL / 2);
+        assert!(group.needs_renewal(day) && group.needs_check(&targets(5), day), "a check is not a renewal");
+        group.mark_in_sync(targets(5), day);
+        assert!(!group.needs_renewal(day + RENEW_INTERVAL / 2));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_group_with_members_is_left_alone_for_a_while() {
+        let now = Instant::now();
+        let mut group = CachedGroup { in_use_at: Some(now), ..CachedGroup::default() };
+        assert!(!group.needs_check(&targets(5), now + IN_USE_WAIT / 2));
+        assert!(group.needs_check(&targets(5), now + IN_USE_WAIT));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_group_without_targets_has_its_problems_cleared() {
+        let now = Instant::now();
+        let partition = TopicPartition { topic: "orders".into(), partition: 0 };
+        let kept = vec![KeptOffset { partition, offset: 7, author: Author::Other, is_metadata_only: false }];
+        let mut group = CachedGroup { in_use_at: Some(now), kept, ..CachedGroup::default() };
+        assert!(!group.needs_check(&Targets::new(), now));
+        assert_eq!((group.in_use_at, group.kept), (None, Vec::new()));
+    }
+}

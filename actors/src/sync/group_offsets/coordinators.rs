@@ -1,0 +1,95 @@
+//! Finds the broker to read each group's offsets from (ADR 18).
+//!
+//! A former coordinator that has lost contact with the controller still lists its groups, with stale offsets.
+//! The new coordinator lists them too. A broker is therefore trusted if every broker has responded and no
+//! other broker lists the group. Otherwise a majority of the brokers must name it as the coordinator.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kafka::api::groups::{self, ListedGroup};
+use kafka::client::confirm;
+use kafka::{Client, Error, Metadata};
+
+use super::read::{COORDINATORS_PER_REQUEST, REQUESTS_MAX};
+use crate::support::concurrency::join_unordered;
+use crate::sync::filters::Filters;
+
+/// Share groups (KIP-932) have no committed offsets that could be copied.
+const SHARE_GROUP: &str = "share";
+
+#[derive(Debug, Default)]
+pub struct Listing {
+    /// The groups of each confirmed coordinator.
+    pub confirmed: BTreeMap<i32, Vec<String>>,
+    /// The groups that a broker lists but that have no confirmed coordinator, each with the reason.
+    pub unconfirmed: BTreeMap<String, String>,
+    /// The brokers that did not list their groups.
+    pub failures: BTreeMap<i32, Error>,
+}
+
+/// Lists the wanted groups on every broker of `metadata`, and confirms their coordinators.
+pub async fn list(client: &Client, metadata: &Metadata, is_wanted: impl Fn(&str) -> bool) -> Listing {
+    let brokers: BTreeSet<i32> = metadata.brokers.keys().copied().collect();
+    let mut listing = Listing::default();
+    let mut claims: BTreeMap<String, BTreeSet<i32>> = BTreeMap::new();
+    let requests = brokers.iter().map(|broker| list_at(client.clone(), *broker)).collect();
+    for (broker, groups) in join_unordered(REQUESTS_MAX, requests).await {
+        match groups {
+            Ok(groups) => {
+                let has_offsets =
+                    |group: &ListedGroup| group.protocol_type != SHARE_GROUP && is_wanted(&group.id);
+                for group in groups.into_iter().filter(has_offsets) {
+                    claims.entry(group.id).or_default().insert(broker);
+                }
+            }
+            Err(error) => drop(listing.failures.insert(broker, error)),
+        }
+    }
+    let mut disputed = Vec::new();
+    for (group, claimants) in &claims {
+        match claimants.first().filter(|_| claimants.len() == 1 && listing.failures.is_empty()) {
+            Some(broker) => listing.confirmed.entry(*broker).or_default().push(group.clone()),
+            None => disputed.push(group.as_str()),
+        }
+    }
+    // A broker that responded with an error code, such as one that is still loading offsets, can vote.
+    let is_reachable = |broker: &i32| listing.failures.get(broker).is_none_or(|error| error.code().is_some());
+    let reachable = brokers.iter().copied().filter(is_reachable).collect();
+    for groups in disputed.chunks(COORDINATORS_PER_REQUEST) {
+        for (group, coordinator) in confirm::coordinators(client, &brokers, &reachable, groups).await {
+            match coordinator {
+                Ok(broker) if claims[&group].contains(&broker) => {
+                    listing.confirmed.entry(broker).or_default().push(group);
+                }
+                Ok(broker) => {
+                    let why = format!("broker {broker} is the group's coordinator but did not list it");
+                    listing.unconfirmed.insert(group, why);
+                }
+                Err(why) => drop(listing.unconfirmed.insert(group, why)),
+            }
+        }
+    }
+    listing
+}
+
+/// Checks that every group that matches `filters` can be read from a confirmed coordinator.
+///
+/// # Errors
+/// Returns a message about the first broker or group that fails the check.
+pub async fn confirm_all(client: &Client, filters: &Filters) -> Result<(), String> {
+    if filters.is_empty() {
+        return Ok(());
+    }
+    let metadata = client.metadata(Some(&[])).await.map_err(|error| error.to_string())?;
+    let Listing { unconfirmed, failures, .. } =
+        list(client, &metadata, |group| filters.includes(group)).await;
+    if let Some((broker, error)) = failures.first_key_value() {
+        return Err(format!("broker {broker} did not list its groups: {error}"));
+    }
+    unconfirmed.first_key_value().map_or(Ok(()), |(group, why)| Err(format!("'{group}': {why}")))
+}
+
+async fn list_at(client: Client, broker: i32) -> (i32, Result<Vec<ListedGroup>, Error>) {
+    let groups = async { groups::list(&client.control(broker).await?).await };
+    (broker, groups.await)
+}

@@ -1,0 +1,74 @@
+//! Formats the remark that lists the destination offsets of a group that the sync does not overwrite, and the
+//! reason.
+
+use super::plan::{Author, KeptOffset};
+
+/// Every remark about kept positions starts with this word.
+pub const AHEAD: &str = "AHEAD";
+
+/// The largest number of partitions that are named for one cause.
+const NAMED_MAX: usize = 8;
+
+pub fn remark(kept: &[KeptOffset]) -> Option<String> {
+    let other = named(kept, Author::Other).map(|named| format!("Another client committed {named}. "));
+    let unknown =
+        named(kept, Author::Unknown).map(|named| format!("It is not known who committed {named}. "));
+    let causes: String = other.into_iter().chain(unknown).collect();
+    (!causes.is_empty()).then(|| {
+        format!(
+            "{AHEAD} of the source. {causes}Lockstep rewinds only its own commits. The group follows the source again \
+             when the source passes it, or after 'lockstep link sync-offsets LINK --reset GROUP'"
+        )
+    })
+}
+
+/// Returns the remark for a promoted mirror, which can no longer be reset. A position of unknown origin may be
+/// Lockstep's own from before a reset at the source, and consumers would then skip records.
+pub fn after_promotion(kept: &[KeptOffset]) -> Option<String> {
+    named(kept, Author::Unknown).map(|named| {
+        format!(
+            "{AHEAD} of the source and not rewound, because it is not known who committed {named}. If the group was \
+             reset at the source, reset it at the destination too"
+        )
+    })
+}
+
+fn named(kept: &[KeptOffset], author: Author) -> Option<String> {
+    let all: Vec<&KeptOffset> = kept.iter().filter(|kept| kept.author == author).collect();
+    let name = |kept: &&KeptOffset| {
+        let detail = if kept.is_metadata_only { " (same offset, other metadata)" } else { "" };
+        format!("{}[{}] at {}{detail}", kept.partition.topic, kept.partition.partition, kept.offset)
+    };
+    let names: Vec<String> = all.iter().take(NAMED_MAX).map(name).collect();
+    let more = match all.len() - names.len() {
+        0 => String::new(),
+        more => format!(" and {more} more"),
+    };
+    (!names.is_empty()).then(|| format!("{}{more}", names.join(", ")))
+}
+
+#[cfg(test)]
+mod tests {
+    use kafka::api::fetch::TopicPartition;
+
+    use super::*;
+
+    #[test]
+    fn kept_positions_are_named_by_cause() {
+        let kept = |partition, author| KeptOffset {
+            partition: TopicPartition { topic: "orders".into(), partition },
+            offset: 7,
+            author,
+            is_metadata_only: partition == 10,
+        };
+        assert_eq!(remark(&[]), None);
+        let mut all: Vec<KeptOffset> = (0..10).map(|partition| kept(partition, Author::Other)).collect();
+        assert_eq!(after_promotion(&all), None);
+        all.push(kept(10, Author::Unknown));
+        let text = remark(&all).expect("a remark");
+        assert!(text.starts_with(AHEAD) && text.contains("orders[7] at 7 and 2 more. "), "{text}");
+        let unknown = "not known who committed orders[10] at 7 (same offset, other metadata).";
+        assert!(text.contains(unknown), "{text}");
+        assert!(after_promotion(&all).is_some_and(|text| text.contains(unknown)));
+    }
+}

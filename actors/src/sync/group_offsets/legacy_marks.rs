@@ -1,0 +1,202 @@
+//! Replaces the legacy mark, which earlier versions wrote as the metadata of every commit (ADR 9).
+//!
+//! A sync round replaces the marks of the groups that it syncs. A sweep finds all other marks by listing the
+//! destination's groups. These marks belong to groups that are excluded or no longer exist at the source, and
+//! to paused or failed mirrors. A sweep changes no offset and sends no request to the source.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::{Link, MirrorStatus, MirrorTopic, NodeId};
+use tokio::time::Instant;
+
+use super::OffsetSyncContext;
+use super::commit::{self, GroupCommitError, GroupJob, GroupWork, MakeGate};
+use super::plan::{LEGACY_MARK, is_marked};
+use super::read::{self, Side};
+use super::settings::{ENABLE, FILTERS};
+use crate::sync::round_report::RoundReport;
+use crate::sync::{ExpectedProducers, SyncWriter};
+
+/// The shortest time between two sweeps. It doubles after each sweep that leaves work, up to [`RETRY_MAX`].
+const RETRY_FIRST: Duration = Duration::from_secs(5);
+const RETRY_MAX: Duration = Duration::from_secs(60);
+/// A sweep is repeated after this long, because a commit of an earlier version can arrive late, and because the
+/// destination lists only the groups that Lockstep may describe.
+const REPEAT: Duration = Duration::from_secs(3_600);
+
+/// Reasons why marks may remain, by group. The empty name holds a reason that concerns no single group.
+pub type Remaining = BTreeMap<Arc<str>, String>;
+
+pub struct SweepResult {
+    pub remaining: Remaining,
+    /// True if at least one cause may be transient, so that an immediate retry can succeed.
+    pub is_retriable: bool,
+}
+
+/// Returns true if `node` may replace marks in this mirror. Once a mirror is fenced, only the final sync of
+/// its promotion commits offsets for it.
+fn may_sweep(mirror: &MirrorTopic, node: NodeId) -> bool {
+    let is_running = mirror.producer.is_some() && mirror.status != MirrorStatus::Stopped;
+    is_running && !mirror.is_fenced() && mirror.is_managed_by(node)
+}
+
+/// Returns the mirrors that `node` sweeps. A link that was never configured to sync offsets has no marks.
+pub fn mirrors(link: &Link, node: NodeId) -> Vec<Arc<MirrorTopic>> {
+    if ![ENABLE, FILTERS].iter().any(|key| link.configs.contains_key(*key)) {
+        return Vec::new();
+    }
+    link.mirrors.values().filter(|mirror| may_sweep(mirror, node)).cloned().collect()
+}
+
+/// Decides when the next sweep is due.
+#[derive(Default)]
+pub struct Schedule {
+    /// The mirrors in which the last sweep left no mark.
+    clean: BTreeSet<Arc<str>>,
+    /// The end of the last sweep, and the shortest time until the next.
+    last: Option<(Instant, Duration)>,
+}
+
+impl Schedule {
+    pub fn is_due(&self, mirrors: &[Arc<MirrorTopic>], now: Instant) -> bool {
+        let has_work = mirrors.iter().any(|mirror| !self.clean.contains(&mirror.name));
+        let is_time = |(at, wait)| now - at >= if has_work { wait } else { REPEAT };
+        !mirrors.is_empty() && self.last.is_none_or(is_time)
+    }
+
+    pub fn swept(&mut self, mirrors: &[Arc<MirrorTopic>], is_clean: bool, now: Instant) {
+        self.clean = mirrors.iter().filter(|_| is_clean).map(|mirror| mirror.name.clone()).collect();
+        let longer = self.last.filter(|_| !is_clean).map(|(_, wait)| (wait * 2).min(RETRY_MAX));
+        self.last = Some((now, longer.unwrap_or(RETRY_FIRST)));
+    }
+}
+
+/// Replaces every mark in these mirrors by empty metadata.
+pub async fn sweep(context: &OffsetSyncContext, mirrors: &[Arc<MirrorTopic>]) -> SweepResult {
+    context.plane.commit_ledger().open(mirrors);
+    let (marked, found) = find(context, mirrors).await;
+    let (results, errors) = commit::run_all(context, gate(context), marked, &mut BTreeMap::new()).await;
+    let unchecked = found.errors.into_iter().chain(errors).map(|(group, error)| {
+        let message = error.message;
+        (
+            group,
+            format!("cannot check for the commit metadata '{LEGACY_MARK}' of an earlier version: {message}"),
+        )
+    });
+    let mut remaining: Remaining = unchecked.collect();
+    let mut is_retriable = !remaining.is_empty();
+    for result in results {
+        is_retriable |=
+            matches!(result.outcome, Err(GroupCommitError::NotSent | GroupCommitError::Failed(_)));
+        let cause = match result.outcome {
+            Ok(()) => continue,
+            Err(GroupCommitError::InUse) => "the group has members at the destination".to_owned(),
+            Err(GroupCommitError::NotSent) => {
+                "this node may not write for the mirror at the moment".to_owned()
+            }
+            Err(GroupCommitError::Failed(error)) => error.message,
+        };
+        let message =
+            format!("cannot replace the commit metadata '{LEGACY_MARK}' of an earlier version: {cause}");
+        remaining.insert(result.group.into(), message);
+    }
+    SweepResult { remaining, is_retriable }
+}
+
+/// Returns the groups that have marks in these mirrors.
+async fn find(context: &OffsetSyncContext, mirrors: &[Arc<MirrorTopic>]) -> (Vec<GroupJob>, RoundReport) {
+    let destination = context.plane.group_destination();
+    let names: Vec<&str> = mirrors.iter().map(|mirror| &*mirror.name).collect();
+    let mut found = RoundReport::default();
+    let metadata = match destination.metadata(Some(&names)).await {
+        Ok(metadata) => metadata,
+        Err(error) => {
+            found.add_general_error(read::cluster_error(Side::Destination, &error));
+            return (Vec::new(), found);
+        }
+    };
+    let groups = read::groups(Side::Destination, destination, &metadata, |_| true).await;
+    found.add(groups.errors);
+    let by_name: BTreeMap<&str, &Arc<MirrorTopic>> = names.iter().copied().zip(mirrors).collect();
+    let mut marked = Vec::new();
+    for (group, offsets) in groups.positions {
+        let mut partitions = Vec::new();
+        for (at, _) in offsets.into_iter().filter(|(_, position)| is_marked(position)) {
+            let Some(mirror) = by_name.get(&*at.topic) else { continue };
+            match read::topic_mismatch(
+                &metadata,
+                &mirror.name,
+                mirror.destination_topic_id,
+                Side::Destination,
+            ) {
+                Some(error) => drop(found.errors.insert(group.as_str().into(), error)),
+                None => partitions.push(at),
+            }
+        }
+        if !partitions.is_empty() {
+            marked.push(GroupJob { group, work: GroupWork::ReplaceMarks(partitions) });
+        }
+    }
+    (marked, found)
+}
+
+/// Unlike the gate of a round, this gate is also open for a paused mirror and a paused link.
+fn gate(context: &OffsetSyncContext) -> MakeGate {
+    let (plane, writer) = (context.plane.clone(), context.writer.clone());
+    Arc::new(move |mirrors: ExpectedProducers| match &writer {
+        SyncWriter::Stop(gate) => gate.clone(),
+        SyncWriter::Sync { catalog, link, node } => {
+            let lease = plane.lease().gate(plane.lease().current_generation(), Duration::ZERO);
+            let (applied, link, node) = (catalog.watch(), link.clone(), *node);
+            Arc::new(move || {
+                let applied = applied.borrow();
+                let Some(link) = applied.catalog.links.get(&link) else { return false };
+                lease()
+                    && mirrors.iter().all(|(topic, producer)| {
+                        link.mirrors.get(topic).is_some_and(|m| m.producer == *producer && may_sweep(m, node))
+                    })
+            })
+        }
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::support::fixture::{self, HERE};
+
+    fn link(topics: &[&str]) -> Link {
+        let topics: Vec<_> =
+            topics.iter().map(|name| (*name, vec![fixture::owned_by(HERE, false)])).collect();
+        let mut link = fixture::link(&topics);
+        link.configs.insert(ENABLE.into(), "false".into());
+        link
+    }
+
+    #[test]
+    fn paused_and_failed_mirrors_are_swept_and_stopped_mirrors_are_not() {
+        let is_swept = |status| {
+            let mut link = link(&["orders"]);
+            link.mirrors.values_mut().for_each(|mirror| Arc::make_mut(mirror).status = status);
+            !mirrors(&link, HERE).is_empty()
+        };
+        let statuses =
+            [MirrorStatus::Active, MirrorStatus::Paused, MirrorStatus::Failed, MirrorStatus::Stopped];
+        assert_eq!(statuses.map(is_swept), [true, true, true, false]);
+        assert!(mirrors(&link(&["orders"]), NodeId(2)).is_empty(), "another node owns the mirror");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_sweep_is_due_for_a_new_mirror_and_after_a_failure() {
+        let (one, two) = (mirrors(&link(&["a"]), HERE), mirrors(&link(&["a", "b"]), HERE));
+        let (mut schedule, now) = (Schedule::default(), Instant::now());
+        assert!(schedule.is_due(&one, now) && !schedule.is_due(&[], now));
+        schedule.swept(&one, true, now);
+        assert!(!schedule.is_due(&one, now + RETRY_MAX) && schedule.is_due(&one, now + REPEAT));
+        assert!(!schedule.is_due(&two, now) && schedule.is_due(&two, now + RETRY_FIRST));
+        (0..10).for_each(|_| schedule.swept(&one, false, now));
+        assert!(!schedule.is_due(&one, now + RETRY_MAX / 2) && schedule.is_due(&one, now + RETRY_MAX));
+    }
+}

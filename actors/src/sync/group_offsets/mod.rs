@@ -1,0 +1,292 @@
+//! The group offset sync (task `ConsumerOffsetSync`) copies the committed offsets of the groups that match
+//! the link's filters to the destination. It never commits an offset beyond the mirror's end. In this module,
+//! a position is a committed offset together with its metadata.
+//!
+//! Each node syncs the mirrors whose partition 0 it owns, because it is also the node that stops them. It
+//! commits only while it holds a lease, and only for mirrors that are running. A promotion waits while groups
+//! cannot be synced, and runs a final sync after its fence.
+//!
+//! The sync never joins a group. Brokers reject its commits for a group that has members, so such a group is
+//! skipped and reported.
+//!
+//! - [`plan`]: decides which offsets to commit, without I/O.
+//! - [`settings`]: the config keys.
+//! - `round`: syncs all groups once.
+//! - `commit`: reads and commits a batch of groups at one coordinator.
+//! - `read`: reads groups and log end offsets in bulk.
+//! - `coordinators`: finds the broker to read each group from.
+//! - `cache`: the state of groups between rounds.
+//! - `ledger`: tracks who committed a position.
+//! - [`kept`]: the remark about positions that are not overwritten.
+//! - `maintenance`: the work between rounds.
+//! - `legacy_marks`: replaces the commit metadata of earlier versions.
+//! - [`report`]: compares the offsets of both clusters on request.
+//! - [`reset`]: makes a group that is ahead follow the source again.
+
+mod cache;
+mod commit;
+pub(crate) mod coordinators;
+pub mod kept;
+pub(crate) mod ledger;
+mod legacy_marks;
+mod maintenance;
+pub mod plan;
+pub(in crate::sync) mod read;
+pub mod report;
+pub mod reset;
+mod round;
+pub mod settings;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::positions::SAVED_FROM_LEVEL;
+use catalog::{Link, LinkId, MirrorStatus, MirrorTopic, NodeId};
+use consensus::Applied;
+use kafka::net::connection::Gate;
+use tokio::time::Instant;
+
+use self::cache::{GroupCache, RENEW_INTERVAL};
+use self::maintenance::Maintenance;
+use self::round::{RoundOutcome, round};
+use self::settings::OffsetSettings;
+use crate::pipeline::plane::LinkPlane;
+use crate::status::registry::{StatusRegistry, TaskError, TaskView};
+use crate::support::catalog_port::CatalogPort;
+use crate::sync::SyncWriter;
+use crate::sync::round_report::RoundReport;
+
+/// The task name that users see.
+pub const TASK: &str = "ConsumerOffsetSync";
+
+/// The interval at which the task rereads the link's configs and checks whether a round is due.
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The longest interval between rounds during a promotion. A promotion relies on the result of the latest
+/// round, so a round must fall within its quiet period.
+const WHILE_PROMOTING_MAX: Duration = Duration::from_secs(5);
+
+/// The maximum number of errors and remarks that are reported. The rest are only counted.
+const REPORTED_MAX: usize = 50;
+
+/// The time limit for a promotion's final sync.
+const FINAL_SYNC_TIMEOUT: Duration = Duration::from_secs(10);
+const FINAL_SYNC_RETRY_DELAY: Duration = Duration::from_millis(500);
+/// The longest time that a final sync waits for its permit. After that it runs concurrently with the others.
+const FINAL_SYNC_PERMIT_TIMEOUT: Duration = Duration::from_secs(60);
+
+pub struct OffsetSync {
+    pub link: LinkId,
+    pub node: NodeId,
+    pub plane: Arc<LinkPlane>,
+    pub catalog: Arc<dyn CatalogPort>,
+    pub registry: Arc<StatusRegistry>,
+}
+
+/// The dependencies of one round or one sweep.
+#[derive(Clone)]
+struct OffsetSyncContext {
+    plane: Arc<LinkPlane>,
+    writer: SyncWriter,
+    link: LinkId,
+    /// The catalog before any position was read.
+    applied: Arc<Applied>,
+}
+
+impl OffsetSync {
+    fn context(&self) -> OffsetSyncContext {
+        let (catalog, link, node) = (self.catalog.clone(), self.link.clone(), self.node);
+        let writer = SyncWriter::Sync { catalog, link: link.clone(), node };
+        OffsetSyncContext { plane: self.plane.clone(), writer, link, applied: self.catalog.applied() }
+    }
+
+    /// Runs sync rounds until the task is aborted.
+    pub async fn run(self) {
+        let mut cache = GroupCache::default();
+        let mut last: Option<(Instant, OffsetSettings)> = None;
+        let mut logged = BTreeMap::new();
+        let mut took = Duration::ZERO;
+        let (mut upkeep, started) = (Maintenance::default(), Instant::now());
+        // The value of `keeps_marks` in the previous iteration. A round runs before the first sweep, because
+        // a round can replace a mark with the source's metadata.
+        let mut kept_marks = None;
+        loop {
+            if kept_marks.is_some() && upkeep.run(&self).await {
+                cache.invalidate();
+            }
+            let wait = last
+                .as_ref()
+                .map(|(at, settings)| round_period(settings.interval, took).saturating_sub(at.elapsed()));
+            tokio::time::sleep(wait.unwrap_or(POLL_INTERVAL).min(POLL_INTERVAL)).await;
+            let context = self.context();
+            // A marked position cannot be renewed without replacing its mark, and it must not expire.
+            let keeps_marks =
+                context.applied.catalog.level() < SAVED_FROM_LEVEL && started.elapsed() < RENEW_INTERVAL;
+            let is_new_rule = kept_marks.replace(keeps_marks) != Some(keeps_marks);
+            let link = context.applied.catalog.links.get(&self.link).cloned();
+            let enabled =
+                link.and_then(|link| OffsetSettings::of(&link.configs).map(|settings| (link, settings)));
+            let Some((link, settings)) = enabled else {
+                (cache, last) = (GroupCache::default(), None);
+                self.plane.group_sync_error().send_replace(None);
+                self.registry.clear_task(&self.link, TASK);
+                continue;
+            };
+            let is_changed = is_new_rule || last.as_ref().is_none_or(|(_, known)| *known != settings);
+            if is_changed {
+                cache.invalidate();
+            } else if last.as_ref().is_some_and(|(at, _)| {
+                at.elapsed() < round_period(effective_interval(settings.interval, &link), took)
+            }) {
+                continue;
+            }
+            last = Some((Instant::now(), settings.clone()));
+            let owned = link.mirrors.values().filter(|m| super::is_synced_by(&link, m, self.node));
+            let ours: Vec<Arc<MirrorTopic>> = owned.cloned().collect();
+            let begun = Instant::now();
+            let RoundOutcome { mut found, blocker } =
+                round(&context, &ours, &settings, &mut cache, keeps_marks).await;
+            for (group, cause) in &upkeep.remaining_marks {
+                found.remarks.entry(group.clone()).or_insert_with(|| cause.clone());
+            }
+            took = begun.elapsed();
+            self.plane.group_sync_error().send_replace(blocker);
+            let RoundReport { errors, remarks } = found.bounded(REPORTED_MAX);
+            let loggable = errors.iter().filter(|_| !self.plane.has_outage());
+            for (group, error) in loggable.filter(|(group, error)| logged.get(*group) != Some(*error)) {
+                tracing::warn!(%group, "{TASK}: {}", error.message);
+            }
+            logged = errors.clone();
+            self.registry.set_task(&self.link, TaskView { name: TASK, errors, remarks });
+        }
+    }
+}
+
+/// Returns the time from the start of one round to the start of the next.
+///
+/// An offset that changes just after a round starts must be synced by the end of the next round, within
+/// `every`. A quarter of `every` is held in reserve, because a round takes longer when many offsets have
+/// changed. The result is at least half of `every`, however long the rounds take.
+fn round_period(every: Duration, took: Duration) -> Duration {
+    every.saturating_sub(took + every / 4).max(every / 2)
+}
+
+fn effective_interval(wanted: Duration, link: &Link) -> Duration {
+    let is_promoting = || link.mirrors.values().any(|mirror| mirror.status == MirrorStatus::PendingStopped);
+    if wanted > WHILE_PROMOTING_MAX && is_promoting() { WHILE_PROMOTING_MAX } else { wanted }
+}
+
+/// Runs the final sync of a stopping mirror, for a limited time. Returns remarks about anything that was not
+/// synced.
+pub async fn final_sync(
+    plane: &Arc<LinkPlane>,
+    catalog: &dyn CatalogPort,
+    link: &LinkId,
+    mirror: &Arc<MirrorTopic>,
+    settings: &OffsetSettings,
+    gate: &Gate,
+) -> Vec<String> {
+    let _permit = tokio::time::timeout(FINAL_SYNC_PERMIT_TIMEOUT, plane.final_syncs().acquire()).await;
+    let writer = SyncWriter::Stop(gate.clone());
+    let context =
+        OffsetSyncContext { plane: plane.clone(), writer, link: link.clone(), applied: catalog.applied() };
+    let mirrors = std::slice::from_ref(mirror);
+    let mut left = final_rounds(&context, mirrors, settings).await;
+    left.extend(final_sweeps(&context, mirrors).await);
+    left
+}
+
+async fn final_rounds(
+    context: &OffsetSyncContext,
+    mirrors: &[Arc<MirrorTopic>],
+    settings: &OffsetSettings,
+) -> Vec<String> {
+    let (mut cache, mut left) = (GroupCache::default(), None);
+    let attempts = async {
+        loop {
+            let RoundOutcome { found, .. } = round(context, mirrors, settings, &mut cache, false).await;
+            let is_done = found.errors.values().all(TaskError::is_group_in_use);
+            left = Some(found.bounded(REPORTED_MAX).errors);
+            if is_done {
+                return;
+            }
+            tokio::time::sleep(FINAL_SYNC_RETRY_DELAY).await;
+        }
+    };
+    let in_time = tokio::time::timeout(FINAL_SYNC_TIMEOUT, attempts).await.is_ok();
+    let mut left: Vec<String> = match left {
+        Some(left) if in_time || !left.is_empty() => left.into_iter().map(format_error).collect(),
+        _ => vec![format!("the sync did not finish within {} s", FINAL_SYNC_TIMEOUT.as_secs())],
+    };
+    let unknown =
+        cache.groups.iter().filter_map(|(group, known)| Some((group, kept::after_promotion(&known.kept)?)));
+    left.extend(listed(unknown.map(|(group, remark)| with_group(group, remark))));
+    left
+}
+
+/// Replaces the remaining marks, even if some nodes are not upgraded yet. After the stop, no node needs the
+/// marks and no node may replace them.
+async fn final_sweeps(context: &OffsetSyncContext, mirrors: &[Arc<MirrorTopic>]) -> Vec<String> {
+    let unchecked = format!(
+        "the check for the commit metadata '{}' of an earlier version did not end within {} s",
+        plan::LEGACY_MARK,
+        FINAL_SYNC_TIMEOUT.as_secs()
+    );
+    let mut left = vec![unchecked];
+    let attempts = async {
+        loop {
+            let legacy_marks::SweepResult { remaining, is_retriable } =
+                legacy_marks::sweep(context, mirrors).await;
+            left = listed(remaining.into_iter().map(|(group, cause)| with_group(&group, cause)));
+            if !is_retriable {
+                return;
+            }
+            tokio::time::sleep(FINAL_SYNC_RETRY_DELAY).await;
+        }
+    };
+    // After a timeout, `left` holds the result of the last complete sweep.
+    let _ = tokio::time::timeout(FINAL_SYNC_TIMEOUT, attempts).await;
+    left
+}
+
+/// Returns the first [`REPORTED_MAX`] remarks and a count of the rest.
+fn listed(mut remarks: impl Iterator<Item = String>) -> Vec<String> {
+    let mut first: Vec<String> = remarks.by_ref().take(REPORTED_MAX).collect();
+    first
+        .extend(Some(remarks.count()).filter(|more| *more > 0).map(|more| format!("and {more} more groups")));
+    first
+}
+
+fn with_group(group: &str, text: String) -> String {
+    if group.is_empty() { text } else { format!("'{group}': {text}") }
+}
+
+fn format_error((group, error): (Arc<str>, TaskError)) -> String {
+    with_group(&group, error.message)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn rounds_come_sooner_while_a_mirror_is_promoted() {
+        let (second, hour) = (Duration::from_secs(1), Duration::from_secs(3_600));
+        let mut link = crate::support::fixture::link(&[("orders", vec![])]);
+        assert_eq!(effective_interval(hour, &link), hour);
+        link.mirrors
+            .values_mut()
+            .for_each(|mirror| Arc::make_mut(mirror).status = MirrorStatus::PendingStopped);
+        assert_eq!(
+            [effective_interval(second, &link), effective_interval(hour, &link)],
+            [second, WHILE_PROMOTING_MAX]
+        );
+    }
+
+    #[test]
+    fn rounds_begin_early_enough_to_end_in_time() {
+        let ms = Duration::from_millis;
+        assert_eq!([0, 200, 900].map(|took| round_period(ms(1_000), ms(took))), [750, 550, 500].map(ms));
+    }
+}

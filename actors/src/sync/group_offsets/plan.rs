@@ -1,0 +1,152 @@
+//! Decides which positions to commit at the destination (ADR 9).
+//!
+//! A commit carries the source's metadata, so the destination does not show who made it. The caller supplies the
+//! [`Author`] of each position, and only Lockstep's own positions are rewound under `no-rewind`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kafka::api::fetch::TopicPartition;
+use kafka::api::groups::{GroupOffset, GroupOffsets};
+
+/// The metadata that earlier versions put on each of their commits. This version reads it and never writes it.
+pub const LEGACY_MARK: &str = "lockstep";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OffsetSyncPolicy {
+    /// Keeps a destination offset that is ahead of the source, unless Lockstep committed it.
+    NoRewind,
+    /// Always overwrites the destination offset with the source's.
+    Source,
+}
+
+/// The client that committed a position at the destination.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Author {
+    Lockstep,
+    /// A consumer or a tool at the destination.
+    Other,
+    Unknown,
+}
+
+/// The mirror partition of a source partition, and its valid offset range.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MirrorRange {
+    pub mirror: TopicPartition,
+    /// The offset at which mirroring started. A consumer with a lower committed offset would apply
+    /// `auto.offset.reset`, which usually skips to the log end.
+    pub start_offset: i64,
+    /// The mirror's high watermark. `None` if it is unknown, in which case the partition is not synced.
+    pub log_end: Option<i64>,
+}
+
+/// The desired positions of one group, by mirror partition.
+pub type Targets = GroupOffsets;
+
+pub fn is_marked(position: &GroupOffset) -> bool {
+    position.metadata == LEGACY_MARK
+}
+
+/// Returns the position to commit for a source position, clamped to `start_offset..=log_end`.
+///
+/// Metadata describes one offset, so a clamped position has none. A source that was once the destination of
+/// an earlier version can hold the legacy mark, which is not copied either.
+pub fn target(source: &GroupOffset, start_offset: i64, log_end: i64) -> GroupOffset {
+    let offset = source.offset.max(start_offset).min(log_end);
+    let has_metadata = offset == source.offset && !is_marked(source);
+    GroupOffset::new(offset, if has_metadata { &source.metadata } else { "" })
+}
+
+/// Returns the desired destination positions for a group's source positions. `mirrors` is keyed by source
+/// partition. A partition without a source position gets no target, because a missing position is not a
+/// reset.
+pub fn targets(at_source: &GroupOffsets, mirrors: &BTreeMap<TopicPartition, Vec<MirrorRange>>) -> Targets {
+    let mirrored = at_source
+        .iter()
+        .flat_map(|(at, source)| mirrors.get(at).into_iter().flatten().map(move |range| (source, range)));
+    let clamped = |(source, of): (&GroupOffset, &MirrorRange)| {
+        let log_end = of.log_end?;
+        Some((of.mirror.clone(), target(source, of.start_offset, log_end)))
+    };
+    mirrored.filter_map(clamped).collect()
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Rules {
+    pub policy: OffsetSyncPolicy,
+    /// Positions that are in sync are committed again, so that they do not expire.
+    pub renews: bool,
+    /// A legacy mark stays while its offset is right, because a node of an earlier version may still need it.
+    pub keeps_marks: bool,
+}
+
+/// A destination position that differs from the source's and is not overwritten.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeptOffset {
+    pub partition: TopicPartition,
+    pub offset: i64,
+    pub author: Author,
+    /// The offset equals the source's, and only the metadata differs.
+    pub is_metadata_only: bool,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct CommitPlan {
+    /// The positions to commit.
+    pub commits: GroupOffsets,
+    /// The commits that only renew a position which is not known to be Lockstep's. Renewing does not change that.
+    pub unclaimed: BTreeSet<TopicPartition>,
+    pub kept: Vec<KeptOffset>,
+}
+
+/// Plans the commits of one group. `author` is called once for each target that has a position at the destination.
+pub fn plan(
+    targets: &Targets,
+    at_destination: &GroupOffsets,
+    rules: Rules,
+    mut author: impl FnMut(&TopicPartition, &GroupOffset) -> Author,
+) -> CommitPlan {
+    let mut plan = CommitPlan::default();
+    for (mirror, target) in targets {
+        let Some(found) = at_destination.get(mirror) else {
+            plan.commits.insert(mirror.clone(), target.clone());
+            continue;
+        };
+        let author = author(mirror, found);
+        let is_same_offset = found.offset == target.offset;
+        let commits = if is_same_offset && is_marked(found) {
+            !rules.keeps_marks
+        } else if is_same_offset && found.metadata == target.metadata {
+            // A position of unknown origin may be Lockstep's, and would expire without a renewal.
+            if rules.renews && author == Author::Unknown {
+                plan.unclaimed.insert(mirror.clone());
+            }
+            rules.renews && author != Author::Other
+        } else if found.offset < target.offset
+            || author == Author::Lockstep
+            || rules.policy == OffsetSyncPolicy::Source
+        {
+            true
+        } else {
+            // At the same offset, a source without metadata has nothing that the destination lacks.
+            if !is_same_offset || !target.metadata.is_empty() {
+                let (partition, offset) = (mirror.clone(), found.offset);
+                plan.kept.push(KeptOffset { partition, offset, author, is_metadata_only: is_same_offset });
+            }
+            false
+        };
+        if commits {
+            plan.commits.insert(mirror.clone(), target.clone());
+        }
+    }
+    plan
+}
+
+/// Plans commits that replace each legacy mark by empty metadata and move no offset.
+pub fn replace_marks(at_destination: &GroupOffsets) -> CommitPlan {
+    let marked = at_destination.iter().filter(|(_, found)| is_marked(found));
+    let commits = marked.map(|(at, found)| (at.clone(), GroupOffset::new(found.offset, ""))).collect();
+    CommitPlan { commits, ..CommitPlan::default() }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,281 @@
+//! The bulk reads of the offset sync: groups, their committed offsets in both clusters, and the mirrors' log
+//! end offsets. Anything that cannot be read is skipped and reported as an error.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use catalog::{MirrorTopic, TopicId};
+use kafka::api::fetch::TopicPartition;
+use kafka::api::groups::{self, GroupOffsets, OffsetQuery};
+use kafka::api::{coordinator, offsets};
+use kafka::{Client, Error, ErrorCode, Metadata};
+
+use super::coordinators::{self, Listing};
+use super::plan::MirrorRange;
+use crate::partition::topic_partition;
+use crate::status::registry::TaskError;
+use crate::support::concurrency::join_unordered;
+use crate::sync::round_report::{Errors, add_general_error};
+
+/// The maximum number of groups in one request.
+pub const GROUPS_PER_REQUEST: usize = 20;
+pub const COORDINATORS_PER_REQUEST: usize = 200;
+
+/// The maximum number of requests in flight.
+pub const REQUESTS_MAX: usize = 16;
+
+pub const GROUP_ID_NOT_FOUND: ErrorCode = ErrorCode(69);
+
+type Positions = BTreeMap<String, Result<GroupOffsets, ErrorCode>>;
+
+#[derive(Clone, Copy)]
+pub enum Side {
+    Source,
+    Destination,
+}
+
+impl Side {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Source => "source",
+            Self::Destination => "destination",
+        }
+    }
+}
+
+/// Fetches the metadata of both clusters, and returns it with the mirrors whose topic ids are unchanged.
+/// Offsets are committed by topic name, so a recreated topic must be left out.
+pub async fn verify_topics<'a>(
+    source: &Client,
+    destination: &Client,
+    mirrors: &'a [Arc<MirrorTopic>],
+) -> Result<(Metadata, Metadata, Vec<&'a Arc<MirrorTopic>>, Errors), TaskError> {
+    let source_topics: Vec<&str> = mirrors.iter().map(|mirror| &*mirror.source_topic).collect();
+    let mirror_topics: Vec<&str> = mirrors.iter().map(|mirror| &*mirror.name).collect();
+    let (source, destination) =
+        tokio::join!(source.metadata(Some(&source_topics)), destination.metadata(Some(&mirror_topics)));
+    let source = source.map_err(|error| cluster_error(Side::Source, &error))?;
+    let destination = destination.map_err(|error| cluster_error(Side::Destination, &error))?;
+    let mut errors = Errors::new();
+    let mut unchanged = Vec::with_capacity(mirrors.len());
+    for mirror in mirrors {
+        let at_source = topic_mismatch(&source, &mirror.source_topic, mirror.source_topic_id, Side::Source);
+        let mismatch = at_source.or_else(|| {
+            topic_mismatch(&destination, &mirror.name, mirror.destination_topic_id, Side::Destination)
+        });
+        match mismatch {
+            Some(error) => drop(errors.insert(mirror.name.clone(), error)),
+            None => unchanged.push(mirror),
+        }
+    }
+    Ok((source, destination, unchanged, errors))
+}
+
+/// Returns an error if the topic is missing or has a different id. The id is not compared if none was
+/// recorded, as with old sources.
+pub fn topic_mismatch(metadata: &Metadata, topic: &str, id: TopicId, side: Side) -> Option<TaskError> {
+    let side = side.name();
+    let why = match metadata.topics.get(topic) {
+        Some(Ok(found)) if id.is_none() || *found.topic_id.as_bytes() == id.0 => return None,
+        Some(Ok(_)) => {
+            format!(
+                "topic '{topic}' at the {side} was recreated with a different topic id, so its group \
+                 offsets are not synced"
+            )
+        }
+        Some(Err(code)) => format!("topic '{topic}' at the {side}: {code}"),
+        None => format!("topic '{topic}' is missing from the {side}'s metadata"),
+    };
+    Some(TaskError::internal(why))
+}
+
+/// The selected groups of one cluster, as far as they could be read.
+#[derive(Default)]
+pub struct ClusterGroups {
+    pub positions: BTreeMap<String, GroupOffsets>,
+    pub listed: BTreeSet<String>,
+    /// True if every broker has listed its groups.
+    pub is_complete: bool,
+    pub errors: Errors,
+}
+
+/// Reads the committed offsets of the selected groups from one cluster.
+pub async fn groups(
+    side: Side,
+    client: &Client,
+    brokers: &Metadata,
+    is_selected: impl Fn(&str) -> bool,
+) -> ClusterGroups {
+    let Listing { confirmed, unconfirmed, failures } = coordinators::list(client, brokers, is_selected).await;
+    let mut found = ClusterGroups { is_complete: failures.is_empty(), ..ClusterGroups::default() };
+    for error in failures.values() {
+        add_general_error(&mut found.errors, cluster_error(side, error));
+    }
+    for (group, why) in unconfirmed {
+        found
+            .errors
+            .insert(group.as_str().into(), TaskError::internal(format!("the {}: {why}", side.name())));
+        found.listed.insert(group);
+    }
+    let mut requests = Vec::new();
+    for (broker, groups) in confirmed {
+        let chunk = groups.chunks(GROUPS_PER_REQUEST);
+        requests.extend(chunk.map(|some| positions(client.clone(), broker, some.to_vec())));
+        found.listed.extend(groups);
+    }
+    for response in join_unordered(REQUESTS_MAX, requests).await {
+        match response {
+            Ok(groups) => {
+                for (group, offsets) in groups {
+                    match offsets {
+                        Ok(offsets) => drop(found.positions.insert(group, offsets)),
+                        Err(GROUP_ID_NOT_FOUND) => {}
+                        Err(code) => drop(found.errors.insert(group.into(), group_error(side, code))),
+                    }
+                }
+            }
+            Err(error) => add_general_error(&mut found.errors, cluster_error(side, &error)),
+        }
+    }
+    found
+}
+
+/// Keeps only the offsets of mirrored topics, and drops the groups that have none left.
+pub fn keep_mirrored(positions: &mut BTreeMap<String, GroupOffsets>, mirrors: &[&Arc<MirrorTopic>]) {
+    let topics: BTreeSet<&Arc<str>> = mirrors.iter().map(|mirror| &mirror.source_topic).collect();
+    positions.retain(|_, offsets| {
+        offsets.retain(|at, _| topics.contains(&at.topic));
+        !offsets.is_empty()
+    });
+}
+
+/// Looks up the coordinator of each group that is not in `known` yet, and adds it.
+pub async fn find_coordinators(
+    destination: &Client,
+    groups: &[&str],
+    known: &mut BTreeMap<String, i32>,
+) -> Errors {
+    let mut errors = Errors::new();
+    let unknown: Vec<&str> = groups.iter().copied().filter(|group| !known.contains_key(*group)).collect();
+    for chunk in unknown.chunks(COORDINATORS_PER_REQUEST) {
+        match coordinator::find_for_groups(destination, chunk).await {
+            Ok(found) => {
+                for (group, coordinator) in found {
+                    match coordinator {
+                        Ok(broker) => drop(known.insert(group, broker)),
+                        Err(code) => drop(errors.insert(group.into(), group_error(Side::Destination, code))),
+                    }
+                }
+            }
+            Err(error) => add_general_error(&mut errors, cluster_error(Side::Destination, &error)),
+        }
+    }
+    errors
+}
+
+/// Returns the mirror partitions of the wanted source partitions, with their high watermarks. Failed
+/// partitions are left out, because their contents can no longer be trusted.
+pub async fn log_ends(
+    client: &Client,
+    destination: &Metadata,
+    mirrors: &[&Arc<MirrorTopic>],
+    wanted: &BTreeSet<&TopicPartition>,
+) -> (BTreeMap<TopicPartition, Vec<MirrorRange>>, Errors) {
+    let mut by_leader: BTreeMap<i32, Vec<(TopicPartition, i32)>> = BTreeMap::new();
+    let mut mirrored: Vec<(TopicPartition, TopicPartition, i64)> = Vec::new();
+    for mirror in mirrors {
+        let found = destination.topics.get(&*mirror.name).and_then(|topic| topic.as_ref().ok());
+        for (number, partition) in (0..).zip(&mirror.partitions) {
+            let source = topic_partition(&mirror.source_topic, number);
+            if partition.failure.is_some() || !wanted.contains(&source) {
+                continue;
+            }
+            let at = topic_partition(&mirror.name, number);
+            let leader = found.and_then(|topic| topic.partitions.get(&at.partition));
+            if let Some((leader, leader_epoch)) = leader.and_then(|p| Some((p.leader?, p.leader_epoch))) {
+                by_leader.entry(leader).or_default().push((at.clone(), leader_epoch));
+            }
+            mirrored.push((source, at, mirror.start_offset(number as usize)));
+        }
+    }
+    let requests = by_leader.into_iter();
+    let asked =
+        requests.map(|(leader, partitions)| high_watermarks(client.clone(), leader, partitions)).collect();
+    let (mut ends, mut errors) = (BTreeMap::new(), Errors::new());
+    for response in join_unordered(REQUESTS_MAX, asked).await {
+        match response {
+            Ok(chunk) => ends.extend(chunk),
+            Err(error) => add_general_error(&mut errors, cluster_error(Side::Destination, &error)),
+        }
+    }
+    let mut by_source: BTreeMap<TopicPartition, Vec<MirrorRange>> = BTreeMap::new();
+    for (source, mirror, start_offset) in mirrored {
+        let log_end = ends.get(&mirror).copied();
+        if log_end.is_none() {
+            let message = format!(
+                "the end offset of {}[{}] is unknown, so its group offsets are not synced yet",
+                mirror.topic, mirror.partition
+            );
+            errors.entry(mirror.topic.clone()).or_insert_with(|| TaskError::internal(message));
+        }
+        by_source.entry(source).or_default().push(MirrorRange { mirror, start_offset, log_end });
+    }
+    (by_source, errors)
+}
+
+async fn positions(client: Client, broker: i32, groups: Vec<String>) -> Result<Positions, Error> {
+    let query = |group| OffsetQuery { group, partitions: None };
+    let queries: Vec<OffsetQuery<'_>> = groups.iter().map(|group| query(group)).collect();
+    groups::offsets(&client.control(broker).await?, &queries, false).await
+}
+
+async fn high_watermarks(
+    client: Client,
+    leader: i32,
+    partitions: Vec<(TopicPartition, i32)>,
+) -> Result<Vec<(TopicPartition, i64)>, Error> {
+    offsets::high_watermarks(&client.control(leader).await?, &partitions).await
+}
+
+pub fn cluster_error(side: Side, error: &Error) -> TaskError {
+    TaskError::internal(format!("the {}: {error}", side.name()))
+}
+
+pub fn group_error(side: Side, code: ErrorCode) -> TaskError {
+    let message = format!("the {}: {code}", side.name());
+    match code {
+        ErrorCode::GROUP_AUTHORIZATION_FAILED => {
+            TaskError::authorization(format!("{message}; grant DESCRIBE on the group"))
+        }
+        _ => TaskError::internal(message),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kafka::TopicMetadata;
+    use uuid::Uuid;
+
+    use super::*;
+
+    #[test]
+    fn a_recreated_topic_is_reported_if_brokers_have_topic_ids() {
+        let found = TopicMetadata {
+            topic_id: Uuid::from_bytes([7; 16]),
+            is_internal: false,
+            partitions: BTreeMap::new(),
+        };
+        let topics = BTreeMap::from([("orders".to_owned(), Ok(found))]);
+        let metadata = Metadata { topics, ..Metadata::default() };
+        let why = |topic, id| topic_mismatch(&metadata, topic, id, Side::Source).map(|error| error.message);
+        assert_eq!(why("orders", TopicId([7; 16])), None);
+        assert_eq!(why("orders", TopicId::NONE), None, "no topic id was recorded at setup");
+        let message = why("orders", TopicId([8; 16])).expect("an error");
+        assert!(message.contains("'orders' at the source was recreated"), "{message}");
+        assert!(
+            why("gone", TopicId([7; 16]))
+                .expect("an error")
+                .contains("is missing from the source's metadata")
+        );
+    }
+}

@@ -1,0 +1,138 @@
+//! `link sync-offsets --reset`: makes a group that is ahead at the destination follow the source again (ADR 9).
+
+use std::sync::Arc;
+
+use catalog::positions::{PositionUpdate, SAVED_FROM_LEVEL};
+use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
+use kafka::api::coordinator;
+use kafka::api::fetch::TopicPartition;
+use kafka::api::groups::{self, GroupOffsets, OffsetQuery};
+use kafka::client::{Client, Dial};
+use kafka::{Connection, Error, ErrorCode};
+
+use super::commit::IN_USE;
+use super::ledger::fingerprint;
+use super::plan::{self, Targets};
+use super::read::{self, GROUP_ID_NOT_FOUND};
+use super::report::{clients, mirrors, settings};
+use super::settings::FILTERS;
+use crate::lifecycle::preflight::PreflightError;
+use crate::partition::topic_partition;
+
+/// Returns the group's positions in the link's mirrors. Once the caller has saved them in the catalog, they
+/// count as Lockstep's own, and the owners of the mirrors rewind them.
+///
+/// The catalog cannot hold positions before all nodes are upgraded. Until then this function commits the
+/// source's positions itself and returns none.
+///
+/// # Errors
+/// Returns an error if the group has members at the destination, the link does not sync the group, or a
+/// cluster does not respond.
+pub async fn reset(
+    dial: Arc<dyn Dial>,
+    catalog: &Catalog,
+    link: &Link,
+    group: &str,
+) -> Result<Vec<PositionUpdate>, PreflightError> {
+    let settings = settings(link)?;
+    let Some(source_group) = settings.at_source(group) else {
+        let message = match settings.filters.includes(group) {
+            true => format!("use the group's name at the destination: '{}'", settings.at_destination(group)),
+            false => format!("the link does not sync group '{group}': it does not match {FILTERS}"),
+        };
+        return Err(PreflightError::Invalid { field: "consumer_group_id".into(), message });
+    };
+    let (source, destination) = clients(dial, catalog, link)?;
+    let mut mirrors = mirrors(link);
+    mirrors.retain(|mirror| !mirror.is_fenced());
+    let failed = |error| destination_error(link, group, &error);
+    if catalog.level() < SAVED_FROM_LEVEL {
+        // No gate guards this commit, so it leaves out mirrors that are about to stop.
+        mirrors.retain(|mirror| link.is_mirroring(mirror) && mirror.status != MirrorStatus::PendingStopped);
+        let mut targets =
+            targets(&source, &destination, &mirrors, source_group).await.map_err(|message| {
+                let cluster = format!("source or destination of link '{}'", link.name);
+                PreflightError::Unreachable { cluster, message }
+            })?;
+        let requested = Some(targets.keys().collect());
+        let (connection, current) = fetch(&destination, group, requested).await.map_err(failed)?;
+        // The owners move the positions that are missing or behind.
+        targets.retain(|at, target| current.get(at).is_some_and(|found| found.offset >= target.offset));
+        groups::commit(&connection, group, &targets, None).await.map_err(failed)?;
+        return Ok(Vec::new());
+    }
+    let partitions = |mirror: &Arc<MirrorTopic>| {
+        let name = mirror.name.clone();
+        (0..mirror.partitions.len() as u32).map(move |index| topic_partition(&name, index))
+    };
+    let partitions: Vec<TopicPartition> = mirrors.iter().flat_map(partitions).collect();
+    let asked = Some(partitions.iter().collect());
+    let (connection, mut there) = fetch(&destination, group, asked).await.map_err(failed)?;
+    there.retain(|_, position| !plan::is_marked(position));
+    // This commit moves no offset. It fails if the group has members, and it clears the consumers' leader epochs.
+    groups::commit(&connection, group, &there, None).await.map_err(failed)?;
+    let updates = there.iter().filter_map(|(at, position)| {
+        Some(PositionUpdate {
+            topic: at.topic.clone(),
+            producer: link.mirrors.get(&at.topic)?.producer?,
+            assignment_epoch: None,
+            group: group.into(),
+            partition: at.partition,
+            fingerprint: fingerprint(position),
+        })
+    });
+    Ok(updates.collect())
+}
+
+/// Returns the group's positions at the source, clamped to the mirrors.
+async fn targets(
+    source: &Client,
+    destination: &Client,
+    mirrors: &[Arc<MirrorTopic>],
+    group: &str,
+) -> Result<Targets, String> {
+    let at_source = fetch(source, group, None).await;
+    let (_, at_source) = at_source.map_err(|error| format!("group '{group}' at the source: {error}"))?;
+    let (_, metadata, mirrors, _) =
+        read::verify_topics(source, destination, mirrors).await.map_err(|error| error.message)?;
+    let wanted = at_source.keys().collect();
+    let (ends, errors) = read::log_ends(destination, &metadata, &mirrors, &wanted).await;
+    match errors.into_values().next() {
+        Some(error) => Err(error.message),
+        None => Ok(plan::targets(&at_source, &ends)),
+    }
+}
+
+/// Returns a connection to the group's coordinator, and the group's positions in `partitions` (`None`: in all).
+async fn fetch(
+    client: &Client,
+    group: &str,
+    partitions: Option<Vec<&TopicPartition>>,
+) -> Result<(Connection, GroupOffsets), Error> {
+    let broker_error = |what: &'static str| move |code| Error::Broker { what: what.to_owned(), code };
+    let found = coordinator::find_for_groups(client, &[group]).await?.remove(group);
+    let found = found.unwrap_or(Err(ErrorCode::COORDINATOR_NOT_AVAILABLE));
+    let connection = client.control(found.map_err(broker_error("FindCoordinator"))?).await?;
+    let stable = partitions.is_some();
+    let offsets =
+        match groups::offsets(&connection, &[OffsetQuery { group, partitions }], stable).await?.remove(group)
+        {
+            None | Some(Err(GROUP_ID_NOT_FOUND)) => GroupOffsets::new(),
+            Some(offsets) => offsets.map_err(broker_error("OffsetFetch"))?,
+        };
+    Ok((connection, offsets))
+}
+
+fn destination_error(link: &Link, group: &str, error: &Error) -> PreflightError {
+    let (cluster, message) = (format!("cluster '{}'", link.destination), format!("group '{group}': {error}"));
+    match error.code() {
+        Some(code) if IN_USE.contains(&code) => {
+            PreflightError::GroupInUse { group: group.to_owned(), cluster }
+        }
+        Some(ErrorCode::GROUP_AUTHORIZATION_FAILED | ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
+            let message = format!("{message}; grant READ on the group and on the mirror topics there");
+            PreflightError::Unauthorized { cluster, message }
+        }
+        _ => PreflightError::Unreachable { cluster, message },
+    }
+}

@@ -1,0 +1,220 @@
+//! One round of the offset sync: reads the source's offsets, commits them at the destination and reports the
+//! result. The caller schedules the rounds.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use catalog::MirrorTopic;
+use tokio::time::Instant;
+
+use super::cache::GroupCache;
+use super::commit::{self, GroupCommitError, GroupJob, GroupWork, MakeGate};
+use super::plan::{self, Rules, Targets};
+use super::read::{self, Side};
+use super::settings::{self, OffsetSettings};
+use super::{OffsetSyncContext, kept};
+use crate::status::registry::TaskError;
+use crate::sync::round_report::RoundReport;
+use crate::sync::{SyncWriter, filters};
+
+pub struct RoundOutcome {
+    pub found: RoundReport,
+    /// An error that kept a group from being synced, which makes promotions wait. Errors of a single topic
+    /// are excluded, because that topic's own promotion detects them and other promotions need not wait.
+    pub blocker: Option<String>,
+}
+
+/// Syncs every selected group once. For `keeps_marks`, see [`Rules::keeps_marks`].
+pub async fn round(
+    context: &OffsetSyncContext,
+    mirrors: &[Arc<MirrorTopic>],
+    settings: &OffsetSettings,
+    cache: &mut GroupCache,
+    keeps_marks: bool,
+) -> RoundOutcome {
+    let mut topic_errors = RoundReport::default();
+    context.plane.commit_ledger().open(mirrors);
+    let mut found = all_groups(context, mirrors, settings, cache, keeps_marks, &mut topic_errors).await;
+    let blocker = promotion_blocker(&found);
+    found.add(topic_errors.errors);
+    RoundOutcome { found, blocker }
+}
+
+/// Returns the first error that must delay a promotion. Misconfigurations do not count, and neither does a
+/// group with members at the destination, which has already migrated.
+fn promotion_blocker(found: &RoundReport) -> Option<String> {
+    let (group, error) =
+        found.errors.iter().find(|(_, error)| !error.is_group_in_use() && !error.is_misconfiguration())?;
+    Some(super::format_error((group.clone(), error.clone())))
+}
+
+async fn all_groups(
+    context: &OffsetSyncContext,
+    mirrors: &[Arc<MirrorTopic>],
+    settings: &OffsetSettings,
+    cache: &mut GroupCache,
+    keeps_marks: bool,
+    topic_errors: &mut RoundReport,
+) -> RoundReport {
+    let plane = &context.plane;
+    let mut found = RoundReport::default();
+    if settings.filters.is_empty() {
+        let message = format!(
+            "no group filter is configured: set {} to, for example, {}",
+            settings::FILTERS,
+            filters::EVERY_GROUP
+        );
+        found.errors.insert("".into(), TaskError::misconfiguration(message));
+        return found;
+    }
+    if mirrors.is_empty() {
+        *cache = GroupCache::default();
+        return found;
+    }
+    let read = async {
+        let source = plane.group_source();
+        let brokers =
+            source.metadata(Some(&[])).await.map_err(|error| read::cluster_error(Side::Source, &error))?;
+        let groups =
+            read::groups(Side::Source, source, &brokers, |group| settings.filters.includes(group)).await;
+        // Check the topic ids after reading the offsets. If a topic was recreated in between, the offsets may
+        // belong to the new topic.
+        Ok((groups, read::verify_topics(source, plane.group_destination(), mirrors).await?))
+    };
+    let (at_source, (_, destination, mirrors, errors)) = match read.await {
+        Ok(read) => read,
+        Err(error) => {
+            found.errors.insert("".into(), error);
+            return found;
+        }
+    };
+    // A fenced broker may still respond as the coordinator.
+    cache.coordinators.retain(|_, broker| destination.brokers.contains_key(broker));
+    topic_errors.add(errors);
+    found.add(at_source.errors);
+    let mut positions = at_source.positions;
+    read::keep_mirrored(&mut positions, &mirrors);
+    let positions: BTreeMap<_, _> =
+        positions.into_iter().map(|(group, offsets)| (settings.at_destination(&group), offsets)).collect();
+    // If the listing is incomplete, keep the cached groups, because they may still exist.
+    let is_known = |group: &str| {
+        settings
+            .at_source(group)
+            .is_some_and(|group| !at_source.is_complete || at_source.listed.contains(group))
+    };
+    cache.retain(is_known);
+    if at_source.is_complete {
+        // Brokers silently omit the groups that Lockstep may not describe.
+        for group in settings.filters.literal_names().filter(|group| !at_source.listed.contains(*group)) {
+            let remark = "is not listed by the source: either it does not exist yet, or Lockstep needs DESCRIBE on \
+                 it there";
+            found.remarks.insert(group.into(), remark.into());
+        }
+    }
+    let wanted = positions.values().flat_map(|offsets| offsets.keys()).collect();
+    let (ends, errors) = read::log_ends(plane.group_destination(), &destination, &mirrors, &wanted).await;
+    topic_errors.add(errors);
+    let now = Instant::now();
+    let mut groups = BTreeMap::new();
+    for (group, offsets) in &positions {
+        let targets = plan::targets(offsets, &ends);
+        let cached = cache.groups.entry(group.clone()).or_default();
+        if cached.needs_check(&targets, now) {
+            let rules = Rules { policy: settings.policy, renews: cached.needs_renewal(now), keeps_marks };
+            groups.insert(group.clone(), (targets, rules));
+        }
+    }
+    let round = Round { context, settings, now };
+    round.sync_groups(groups, cache, &mut found).await;
+    for (group, known) in cache.groups.iter().filter(|(group, _)| positions.contains_key(*group)) {
+        if let Some(remark) = kept::remark(&known.kept) {
+            found.remarks.insert(group.as_str().into(), remark);
+        }
+        if known.in_use_at.is_some() {
+            let message = "has members at the destination, so its offsets are not synced: stop those consumers, or \
+                 exclude the group to let it continue from its current offsets";
+            found.errors.insert(group.as_str().into(), TaskError::group_in_use(message.into()));
+        }
+    }
+    found
+}
+
+struct Round<'a> {
+    context: &'a OffsetSyncContext,
+    settings: &'a OffsetSettings,
+    now: Instant,
+}
+
+impl Round<'_> {
+    async fn sync_groups(
+        &self,
+        mut groups: BTreeMap<String, (Targets, Rules)>,
+        cache: &mut GroupCache,
+        found: &mut RoundReport,
+    ) {
+        let wanted = groups.iter().map(|(group, (targets, rules))| GroupJob {
+            group: group.clone(),
+            work: GroupWork::Follow(targets.clone(), *rules),
+        });
+        let wanted: Vec<GroupJob> = wanted.collect();
+        let (results, errors) =
+            commit::run_all(self.context, self.gate(), wanted, &mut cache.coordinators).await;
+        found.add(errors);
+        for result in results {
+            let Some((targets, _)) = groups.remove(&result.group) else { continue };
+            let cached = cache.groups.entry(result.group.clone()).or_default();
+            cached.kept = result.kept;
+            match result.outcome {
+                Ok(()) => cached.mark_in_sync(targets, self.now),
+                Err(GroupCommitError::InUse) => cached.in_use_at = Some(self.now),
+                Err(GroupCommitError::NotSent) => {
+                    if let SyncWriter::Stop(_) = self.context.writer {
+                        let message = "the commit was not sent: this node currently holds no lease";
+                        found.errors.insert(result.group.into(), TaskError::internal(message.into()));
+                    }
+                }
+                Err(GroupCommitError::Failed(error)) => {
+                    cache.coordinators.remove(&result.group);
+                    found.errors.insert(result.group.into(), error);
+                }
+            }
+        }
+    }
+
+    /// Returns a factory for gates that also close when the settings change. A group that was just excluded
+    /// belongs to its consumers at the destination.
+    fn gate(&self) -> MakeGate {
+        let (OffsetSyncContext { plane, writer, .. }, settings) =
+            (self.context.clone(), self.settings.clone());
+        Arc::new(move |mirrors| {
+            let settings = settings.clone();
+            let is_wanted =
+                move |link: &catalog::Link| OffsetSettings::of(&link.configs).as_ref() == Some(&settings);
+            writer.gate(&plane, mirrors, is_wanted)
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_unsynced_group_blocks_a_promotion() {
+        let mut found = RoundReport::default();
+        found.errors.insert("".into(), TaskError::misconfiguration("no group is named".into()));
+        found.errors.insert("moved".into(), TaskError::group_in_use("has members".into()));
+        assert_eq!(promotion_blocker(&found), None);
+        found.errors.insert("readers".into(), TaskError::authorization("grant READ".into()));
+        assert_eq!(promotion_blocker(&found).as_deref(), Some("'readers': grant READ"));
+    }
+
+    #[test]
+    fn errors_without_a_group_are_joined_and_deduplicated() {
+        let mut found = RoundReport::default();
+        for message in ["the source: a", "the source: b", "the source: b"] {
+            found.add([("".into(), TaskError::internal(message.into()))].into());
+        }
+        assert_eq!(found.errors[""].message, "the source: a; the source: b");
+    }
+}

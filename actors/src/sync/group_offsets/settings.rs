@@ -1,0 +1,98 @@
+//! The config keys of the group offset sync. Each round reads them again, so a change does not restart any
+//! mirror.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use catalog::Link;
+
+use super::plan::OffsetSyncPolicy;
+use crate::sync::filters::Filters;
+
+pub const ENABLE: &str = "consumer.offset.sync.enable";
+pub const MS: &str = "consumer.offset.sync.ms";
+pub const FILTERS: &str = "consumer.offset.group.filters";
+pub const POLICY: &str = "consumer.offset.sync.policy";
+
+pub const POLICIES: [&str; 2] = ["no-rewind", "source"];
+
+/// All config keys of this sync.
+pub const KEYS: [&str; 4] = [ENABLE, MS, FILTERS, POLICY];
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OffsetSettings {
+    pub interval: Duration,
+    pub filters: Filters,
+    pub policy: OffsetSyncPolicy,
+    /// The prefix of group ids at the destination. The filters match the ids at the source.
+    prefix: String,
+}
+
+impl OffsetSettings {
+    /// Returns the settings, or `None` if the sync is disabled. The values were validated when they were set.
+    pub fn of(configs: &BTreeMap<String, String>) -> Option<Self> {
+        let get = |key| configs.get(key).map(|value| value.trim());
+        if !get(ENABLE).is_some_and(|value| value.eq_ignore_ascii_case("true")) {
+            return None;
+        }
+        let interval_ms =
+            get(MS).and_then(|value| value.parse().ok()).unwrap_or(crate::config::defaults::OFFSET_SYNC_MS);
+        Some(Self {
+            interval: Duration::from_millis(interval_ms),
+            filters: get(FILTERS).and_then(|json| Filters::parse_groups(json).ok()).unwrap_or_default(),
+            policy: match get(POLICY).is_some_and(|value| value.eq_ignore_ascii_case("source")) {
+                true => OffsetSyncPolicy::Source,
+                false => OffsetSyncPolicy::NoRewind,
+            },
+            prefix: Link::group_prefix(configs).to_owned(),
+        })
+    }
+
+    /// Returns the destination id of a source group.
+    pub fn at_destination(&self, group: &str) -> String {
+        format!("{}{group}", self.prefix)
+    }
+
+    /// Returns the source group that a destination group is synced from, if there is one.
+    pub fn at_source<'a>(&self, group: &'a str) -> Option<&'a str> {
+        group.strip_prefix(&self.prefix).filter(|group| self.filters.includes(group))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_sync_is_off_by_default_and_every_policy_is_parsed() {
+        let configs =
+            |of: &[(&str, &str)]| of.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
+        assert_eq!(OffsetSettings::of(&configs(&[(MS, "5")])), None);
+        assert_eq!(OffsetSettings::of(&configs(&[(ENABLE, "false")])), None);
+        let of =
+            |policy| OffsetSettings::of(&configs(&[(ENABLE, "TRUE"), (POLICY, policy)])).expect("enabled");
+        assert_eq!(
+            POLICIES.map(|policy| of(policy).policy),
+            [OffsetSyncPolicy::NoRewind, OffsetSyncPolicy::Source]
+        );
+        assert_eq!(of("Source").policy, OffsetSyncPolicy::Source);
+        assert_eq!(of("source").interval, Duration::from_secs(1));
+    }
+
+    #[test]
+    fn groups_get_the_links_prefix_only_if_enabled() {
+        let filters = r#"{"groupFilters":[{"name":"app","patternType":"LITERAL","filterType":"INCLUDE"}]}"#;
+        let of = |enable| {
+            let keys = [
+                (ENABLE, "true"),
+                (FILTERS, filters),
+                (Link::PREFIX_KEY, "east."),
+                (Link::GROUP_PREFIX_KEY, enable),
+            ];
+            OffsetSettings::of(&keys.map(|(k, v)| (k.to_owned(), v.to_owned())).into()).expect("enabled")
+        };
+        assert_eq!(["false", "true"].map(|enable| of(enable).at_destination("app")), ["app", "east.app"]);
+        let followed = ["east.app", "app", "east.other"].map(|group| of("true").at_source(group));
+        assert_eq!(followed, [Some("app"), None, None]);
+    }
+}

@@ -1,0 +1,34 @@
+//! Records the source's values of the held configs in the catalog, so that a stop can restore them when the
+//! source is unavailable.
+
+use catalog::{Action, MirrorKey, MirrorTopic};
+
+use super::{ConfigSyncRound, Configs};
+use crate::clusters::chained_source;
+use crate::lifecycle::stop::configs::explicit_held_values;
+use crate::sync::SyncWriter;
+
+impl ConfigSyncRound<'_> {
+    /// Records the source's values of the held configs if they have changed.
+    pub(super) async fn record_held_at_source(&self, mirror: &MirrorTopic, source_configs: &Configs) {
+        let SyncWriter::Sync { catalog, link, .. } = self.writer else { return };
+        let applied = catalog.applied();
+        let Some(current_link) = applied.catalog.links.get(link) else { return };
+        let upstream =
+            chained_source::held_configs_after_stop(&applied.catalog, current_link, &mirror.source_topic);
+        let at_source = upstream.unwrap_or_else(|| explicit_held_values(source_configs));
+        let owner = mirror.partitions.first().and_then(|partition| partition.assignment.as_ref());
+        let Some(assignment_epoch) =
+            owner.map(|owner| owner.epoch).filter(|_| at_source != mirror.overridden_source_configs)
+        else {
+            return;
+        };
+        let mirror = MirrorKey { link: link.clone(), topic: mirror.name.clone() };
+        let action = Action::RecordOverriddenConfigs { mirror, assignment_epoch, at_source };
+        if action.level() <= applied.catalog.level() {
+            // The catalog rejects the action if the mirror has a new owner. That owner records the values
+            // instead.
+            let _ = catalog.submit(action).await;
+        }
+    }
+}

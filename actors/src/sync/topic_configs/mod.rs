@@ -1,0 +1,459 @@
+//! The task `TopicConfigsSync`, which copies the synced topic configs from the source and resets the held
+//! configs if a user has changed them.
+//!
+//! The owner of a mirror's partition 0 runs the sync. A change is sent only while that node holds its lease
+//! and the topic is still mirrored. The gate checks both when the request is sent. Nothing is changed if the
+//! source could not be read.
+
+mod held_at_source;
+mod outcome;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::{Link, LinkId, MirrorKey, MirrorTopic, NodeId, TopicId};
+use consensus::Applied;
+use kafka::api::topics::{self, ConfigValue};
+use kafka::net::connection::Gate;
+use kafka::{Client, Error, ErrorCode, Metadata};
+use tokio::sync::{Notify, watch};
+use tokio::time::Instant;
+
+use self::outcome::ConfigSyncOutcome;
+use crate::clusters::topic_configs::alter::{self, Altered};
+use crate::clusters::topic_configs::{self, Changes, POLICY, overrides, same};
+use crate::clusters::{chained_source, temporary_cleanup_policy};
+use crate::config::link::{self, LinkSettings};
+use crate::lifecycle::create;
+use crate::pipeline::plane::LinkPlane;
+use crate::status::registry::{StatusRegistry, TaskError, TaskView};
+use crate::support::catalog_port::CatalogPort;
+use crate::sync::{SyncWriter, is_synced_by};
+
+/// The link configs that this task reads.
+pub const KEYS: [&str; 2] = [link::TOPIC_CONFIG_SYNC_MS, link::TOPIC_CONFIG_SYNC_INCLUDE];
+
+/// The task name that users see.
+pub const TASK: &str = "TopicConfigsSync";
+
+/// The minimum interval between two rounds when a round is requested early.
+const REQUESTED_ROUND_INTERVAL_MIN: Duration = Duration::from_secs(1);
+
+/// The number of topics in one DescribeConfigs request. With the requested keys, the response stays far below
+/// the frame size limit.
+pub const TOPICS_PER_REQUEST: usize = 200;
+
+/// The topic configs that follow the source regardless of the link's configs.
+pub const ALWAYS: [&str; 2] = [POLICY, "max.message.bytes"];
+
+pub(super) type Configs = BTreeMap<String, ConfigValue>;
+
+pub struct ConfigSync {
+    pub link: LinkId,
+    pub node: NodeId,
+    pub plane: Arc<LinkPlane>,
+    pub catalog: Arc<dyn CatalogPort>,
+    pub observatory: Arc<StatusRegistry>,
+}
+
+impl ConfigSync {
+    /// Runs until the task is aborted or the link is deleted.
+    pub async fn run(self) {
+        loop {
+            let Some(link) =
+                wait_for_next_round(self.catalog.watch(), &self.link, self.plane.config_sync_requests())
+                    .await
+            else {
+                return;
+            };
+            let errors = self.round(&link).await;
+            for (topic, error) in errors.iter().filter(|_| !self.plane.has_outage()) {
+                tracing::warn!(%topic, "{TASK}: {}", error.message);
+            }
+            self.observatory.set_task(&self.link, TaskView { name: TASK, errors, remarks: BTreeMap::new() });
+        }
+    }
+
+    /// Runs one round and returns its errors by topic. The empty name holds errors that concern no single
+    /// topic.
+    async fn round(&self, link: &Link) -> BTreeMap<Arc<str>, TaskError> {
+        let managed: Vec<&Arc<MirrorTopic>> =
+            link.mirrors.values().filter(|mirror| self.syncs(link, mirror)).collect();
+        let mut errors = BTreeMap::new();
+        for chunk in managed.chunks(TOPICS_PER_REQUEST) {
+            errors.extend(self.sync(link, chunk).await.errors);
+        }
+        errors
+    }
+
+    fn syncs(&self, link: &Link, mirror: &MirrorTopic) -> bool {
+        // Without topic ids, only a partition failure shows that the source topic was recreated. The new
+        // topic's retention could delete the only copy of the records.
+        is_synced_by(link, mirror, self.node)
+            && (!mirror.source_topic_id.is_none() || mirror.first_failure().is_none())
+    }
+
+    /// Syncs these mirrors and publishes the configs that each of them did not get.
+    async fn sync(&self, link: &Link, mirrors: &[&Arc<MirrorTopic>]) -> ConfigSyncOutcome {
+        let include = link::synced_topic_configs(&link.configs);
+        let writer =
+            SyncWriter::Sync { catalog: self.catalog.clone(), link: self.link.clone(), node: self.node };
+        let outcome =
+            ConfigSyncRound { plane: &self.plane, include: &include, writer: &writer }.run(mirrors).await;
+        for (topic, left_out) in &outcome.left_out {
+            self.observatory.set_left_out(&link.key(topic), left_out.clone());
+        }
+        outcome
+    }
+
+    /// Syncs one mirror now, so that partitions that are added to it start with the source's current
+    /// retention.
+    ///
+    /// A config that the destination refuses does not hold the partitions back. The mirror shows that config,
+    /// as it does for the partitions that already run.
+    ///
+    /// # Errors
+    /// Returns the reason why the configs cannot be read or set at the moment.
+    pub(crate) async fn sync_before_adding_partitions(&self, key: &MirrorKey) -> Result<(), TaskError> {
+        let applied = self.catalog.applied();
+        let found = applied.catalog.links.get(&key.link).zip(applied.catalog.mirror(key));
+        let Some((link, mirror)) = found.filter(|(link, mirror)| self.syncs(link, mirror)) else {
+            return Ok(());
+        };
+        let ConfigSyncOutcome { errors, left_out } = self.sync(link, &[mirror]).await;
+        let waits =
+            |config: &topic_configs::LeftOut| config.blocks_first_record() && config.reason.is_retriable();
+        if left_out.get(&key.topic).is_some_and(|left_out| !left_out.iter().any(waits)) {
+            return Ok(());
+        }
+        let error = errors.into_values().next_back();
+        let mut error =
+            error.unwrap_or_else(|| TaskError::internal("the configs could not be set yet".into()));
+        error.message = format!("new partitions wait for the topic's configs: {}", error.message);
+        Err(error)
+    }
+}
+
+/// Waits until the next round is due or requested, and returns the current link. The interval is read again
+/// whenever the catalog changes. Returns `None` once the link is deleted.
+async fn wait_for_next_round(
+    mut applied: watch::Receiver<Arc<Applied>>,
+    link: &LinkId,
+    requested: &Notify,
+) -> Option<Arc<Link>> {
+    let started = Instant::now();
+    loop {
+        let link = applied.borrow_and_update().catalog.links.get(link).cloned()?;
+        let interval = LinkSettings::from_configs(&link.configs).topic_config_sync;
+        let left = interval.saturating_sub(started.elapsed());
+        if left.is_zero() {
+            return Some(link);
+        }
+        tokio::select! {
+            () = async { requested.notified().await; tokio::time::sleep_until(started + REQUESTED_ROUND_INTERVAL_MIN).await } => {
+                return Some(link);
+            }
+            changed = tokio::time::timeout(left, applied.changed()) => if let Ok(Err(_)) = changed {
+                return None;
+            }
+        }
+    }
+}
+
+/// Runs the final sync for a mirror that is being stopped, and returns its error messages.
+pub async fn final_sync(
+    plane: &Arc<LinkPlane>,
+    mirror: &Arc<MirrorTopic>,
+    include: &BTreeSet<String>,
+    gate: &Gate,
+) -> Vec<String> {
+    let round = ConfigSyncRound { plane, include, writer: &SyncWriter::Stop(gate.clone()) };
+    round.run(&[mirror]).await.errors.into_values().map(|error| error.message).collect()
+}
+
+/// One round of the sync: it reads the configs of some mirrors and applies the differences.
+struct ConfigSyncRound<'a> {
+    plane: &'a Arc<LinkPlane>,
+    include: &'a BTreeSet<String>,
+    writer: &'a SyncWriter,
+}
+
+impl ConfigSyncRound<'_> {
+    async fn run(&self, mirrors: &[&Arc<MirrorTopic>]) -> ConfigSyncOutcome {
+        let mut outcome = ConfigSyncOutcome::default();
+        let errors = &mut outcome.errors;
+        let (mut altered, mut by_default) = (BTreeMap::new(), BTreeMap::new());
+        match self.read_configs(mirrors).await {
+            Ok(found) => {
+                let one = found.iter().find_map(|(_, found)| found.as_ref().ok());
+                let unknown =
+                    one.and_then(|found| unknown_keys_error(self.include, &found.source, &found.destination));
+                errors.extend(unknown.map(|error| ("".into(), error)));
+                for (mirror, found) in found {
+                    let more = found.as_ref().ok().and_then(|found| extra_partitions_error(found.partitions));
+                    errors.extend(more.map(|error| (mirror.name.clone(), error)));
+                    if let Ok(ConfigPair {
+                        source: source_configs, destination: destination_configs, ..
+                    }) = &found
+                    {
+                        self.record_held_at_source(mirror, source_configs).await;
+                        by_default.insert(
+                            mirror.name.to_string(),
+                            self.left_to_defaults(mirror, source_configs, destination_configs),
+                        );
+                    }
+                    match self.apply_differences(mirror, found).await {
+                        Ok(done) => altered.extend(done.map(|done| (mirror.name.to_string(), done))),
+                        Err(error) => drop(errors.insert(mirror.name.clone(), error)),
+                    }
+                }
+            }
+            Err(message) => drop(errors.insert("".into(), TaskError::internal(message))),
+        }
+        self.read_back(&altered, by_default, &mut outcome).await;
+        outcome
+    }
+
+    /// Reads each mirror's configs at the source and at the destination. A mirror that cannot be read has an
+    /// error in place of its configs.
+    async fn read_configs<'a>(
+        &self,
+        mirrors: &[&'a Arc<MirrorTopic>],
+    ) -> Result<Vec<(&'a MirrorTopic, Result<ConfigPair, TaskError>)>, String> {
+        let mut keys: Vec<&str> = self.synced().collect();
+        for key in create::held_keys().chain(temporary_cleanup_policy::CONFIGS.map(|(key, _)| key)) {
+            if !keys.contains(&key) {
+                keys.push(key);
+            }
+        }
+        let at_source: Vec<&str> = mirrors.iter().map(|mirror| &*mirror.source_topic).collect();
+        let at_destination: Vec<&str> = mirrors.iter().map(|mirror| &*mirror.name).collect();
+        let (source, destination) = tokio::join!(
+            describe_topics(self.plane.source(), &at_source, &keys),
+            describe_topics(self.plane.destination(), &at_destination, &keys)
+        );
+        let source = source.map_err(|error| format!("the source: {error}"))?;
+        let destination = destination.map_err(|error| format!("the destination: {error}"))?;
+        let both = |mirror: &'a Arc<MirrorTopic>| {
+            let source_configs =
+                configs_of_topic(&source, &mirror.source_topic, mirror.source_topic_id, "source");
+            let theirs = source_configs
+                .map(|(theirs, partitions)| (self.without_temporary_configs(mirror, theirs), partitions));
+            let at_mirror =
+                configs_of_topic(&destination, &mirror.name, mirror.destination_topic_id, "destination");
+            let found = theirs.and_then(|(theirs, at_source)| {
+                let (destination_configs, at_destination) = at_mirror?;
+                Ok(ConfigPair {
+                    source: theirs,
+                    destination: destination_configs,
+                    partitions: [at_source, at_destination],
+                })
+            });
+            (&**mirror, found)
+        };
+        Ok(mirrors.iter().map(|mirror| both(mirror)).collect())
+    }
+
+    /// Removes the temporary configs of a source that is itself a mirror, so that they are not copied.
+    fn without_temporary_configs(&self, mirror: &MirrorTopic, mut source_configs: Configs) -> Configs {
+        let SyncWriter::Sync { catalog, link, .. } = self.writer else { return source_configs };
+        let applied = catalog.applied();
+        if let Some(link) = applied.catalog.links.get(link) {
+            chained_source::undo_temporary_configs(
+                &applied.catalog,
+                link,
+                &mirror.source_topic,
+                &mut source_configs,
+            );
+        }
+        source_configs
+    }
+
+    /// Returns the keys that follow the source.
+    fn synced(&self) -> impl Iterator<Item = &str> {
+        let include = self.include.iter().map(|key| key.as_str());
+        ALWAYS.iter().copied().chain(include)
+    }
+
+    async fn apply_differences(
+        &self,
+        mirror: &MirrorTopic,
+        found: Result<ConfigPair, TaskError>,
+    ) -> Result<Option<Altered>, TaskError> {
+        let ConfigPair { source: mut source_configs, destination: destination_configs, .. } = found?;
+        overrides::apply(&mirror.configs, &mut source_configs);
+        let mut changes = changes(self.synced(), &source_configs, &destination_configs);
+        let is_sync = matches!(self.writer, SyncWriter::Sync { .. });
+        if is_sync {
+            changes.retain(|key, value| !lowers_limit(key, value.as_deref(), &destination_configs));
+        }
+        adjust_for_temporary_policy(mirror, &source_configs, &destination_configs, is_sync, &mut changes);
+        let before = topic_configs::values(&destination_configs);
+        if changes.is_empty() {
+            return Ok(Some(Altered { before, ..Altered::default() }));
+        }
+        self.alter(mirror, before, changes).await
+    }
+
+    /// Returns `None` if this node may not write to the topic now.
+    async fn alter(
+        &self,
+        mirror: &MirrorTopic,
+        before: topic_configs::Values,
+        changes: Changes,
+    ) -> Result<Option<Altered>, TaskError> {
+        let keys = changes.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
+        let _turn = self.writer.write_guard(self.plane).await;
+        let gate = self.writer.gate(self.plane, [(mirror.name.clone(), mirror.producer)].into(), |_| true);
+        match alter::apply(self.plane.destination(), &mirror.name, before, changes, Some(&gate)).await {
+            // The gate is closed: this node may not write to the topic at the moment.
+            Err(Error::NotSent { .. }) => Ok(None),
+            Err(error) => Err(TaskError::internal(format!("{keys} cannot be set: {error}"))),
+            Ok(altered) => {
+                let shown: Vec<String> = altered
+                    .accepted()
+                    .iter()
+                    .map(|(key, value)| format!("{key}={}", value.as_deref().unwrap_or("")))
+                    .collect();
+                if !shown.is_empty() {
+                    tracing::info!(topic = %mirror.name, "{TASK}: set {}", shown.join(", "));
+                    metrics::counter!("lockstep_topic_config_updates_total").increment(shown.len() as u64);
+                }
+                Ok(Some(altered))
+            }
+        }
+    }
+}
+
+/// The configs and partition counts of a mirror's source topic and destination topic.
+struct ConfigPair {
+    source: Configs,
+    destination: Configs,
+    /// The partition counts at the source and at the destination.
+    partitions: [usize; 2],
+}
+
+/// Returns an error if a user has added partitions to the mirror topic. Nothing is mirrored to them, and
+/// after the stop, producers would map keys to different partitions than at the source.
+fn extra_partitions_error([at_source, at_destination]: [usize; 2]) -> Option<TaskError> {
+    (at_destination > at_source).then(|| {
+        TaskError::misconfiguration(format!(
+            "the mirror topic has {at_destination} partitions and its source has {at_source}: add the same \
+             number to the source, or delete the mirror topic and mirror it again"
+        ))
+    })
+}
+
+/// The metadata and configs of some topics of one cluster.
+struct DescribedTopics {
+    metadata: Metadata,
+    configs: BTreeMap<String, Result<Configs, ErrorCode>>,
+}
+
+/// Reads the configs first and the topic ids last, so that a topic that is recreated in between is detected.
+async fn describe_topics(client: &Client, topics: &[&str], keys: &[&str]) -> Result<DescribedTopics, Error> {
+    let configs = topics::topics_configs(client, topics, keys).await?;
+    Ok(DescribedTopics { configs, metadata: client.metadata(Some(topics)).await? })
+}
+
+/// Returns a topic's configs and partition count. Configs are read by name, so the function fails if the
+/// topic does not have the expected `id`.
+fn configs_of_topic(
+    all: &DescribedTopics,
+    topic: &str,
+    id: TopicId,
+    side: &str,
+) -> Result<(Configs, usize), TaskError> {
+    let internal = |message| Err(TaskError::internal(message));
+    let partitions = match all.metadata.topics.get(topic) {
+        Some(Ok(found)) if id.is_none() || *found.topic_id.as_bytes() == id.0 => found.partitions.len(),
+        Some(Ok(_)) => {
+            return internal(format!(
+                "topic '{topic}' at the {side} was recreated: its topic id has changed"
+            ));
+        }
+        Some(Err(code)) => return internal(format!("topic '{topic}' at the {side}: {code}")),
+        None => return internal(format!("topic '{topic}': the {side} returned no metadata for it")),
+    };
+    match all.configs.get(topic) {
+        Some(Ok(configs)) => Ok((configs.clone(), partitions)),
+        Some(Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED)) => {
+            let message = format!("topic '{topic}' at the {side}: grant DESCRIBE_CONFIGS on it");
+            Err(TaskError::authorization(message))
+        }
+        Some(Err(code)) => internal(format!("topic '{topic}' at the {side}: {code}")),
+        None => internal(format!("topic '{topic}': the {side} returned no configs for it")),
+    }
+}
+
+/// Returns an error that names the included keys that one of the clusters does not know. Such keys are not
+/// synced.
+fn unknown_keys_error(
+    include: &BTreeSet<String>,
+    source_configs: &Configs,
+    destination_configs: &Configs,
+) -> Option<TaskError> {
+    let unknown = |(side, configs): (&str, &Configs)| {
+        let keys = include.iter().filter(|key| !configs.contains_key(*key));
+        let keys: Vec<&str> = keys.map(String::as_str).collect();
+        (!keys.is_empty()).then(|| format!("the {side}'s brokers know no topic config {}", keys.join(", ")))
+    };
+    let messages: Vec<String> = [("source", source_configs), ("destination", destination_configs)]
+        .into_iter()
+        .filter_map(unknown)
+        .collect();
+    let message = format!("{}: {}", link::TOPIC_CONFIG_SYNC_INCLUDE, messages.join("; "));
+    (!messages.is_empty()).then(|| TaskError::misconfiguration(message))
+}
+
+/// Returns the changes that give the destination the source's synced values and the held values. A key that
+/// either cluster does not know is skipped.
+pub fn changes<'a>(
+    synced: impl Iterator<Item = &'a str>,
+    source_configs: &Configs,
+    destination_configs: &Configs,
+) -> BTreeMap<String, Option<String>> {
+    let follows = synced.filter(|key| !topic_configs::is_held(key)).filter_map(|key| {
+        let (source_value, destination_value) = (source_configs.get(key)?, destination_configs.get(key)?);
+        (!same(key, &source_value.value, &destination_value.value))
+            .then(|| (key.to_owned(), Some(source_value.value.clone())))
+    });
+    follows.chain(topic_configs::held_difference(&topic_configs::values(destination_configs))).collect()
+}
+
+/// Adjusts `changes` for a mirror of a topic that is only compacted. The topic keeps the temporary cleanup
+/// policy and unlimited retention until its prefix is trimmed, and then gets its own configs back.
+fn adjust_for_temporary_policy(
+    mirror: &MirrorTopic,
+    source_configs: &Configs,
+    destination_configs: &Configs,
+    is_sync: bool,
+    changes: &mut BTreeMap<String, Option<String>>,
+) {
+    let deletes = source_configs.get(POLICY).is_none_or(|policy| policy.value.contains("delete"));
+    if is_sync && !deletes && temporary_cleanup_policy::needs_delete(mirror) {
+        for (key, value) in temporary_cleanup_policy::CONFIGS {
+            match destination_configs.get(key).is_some_and(|config| same(key, &config.value, value)) {
+                true => drop(changes.remove(key)),
+                false => drop(changes.insert(key.to_owned(), Some(value.to_owned()))),
+            }
+        }
+    } else if !deletes && temporary_cleanup_policy::is_in_effect(mirror, destination_configs) {
+        // A retention that is synced already has the source's value in `changes`, and keeps it.
+        for (key, value) in temporary_cleanup_policy::original_retention(mirror) {
+            changes.entry(key).or_insert(value);
+        }
+    }
+}
+
+/// Returns true if the change lowers `max.message.bytes`. The source may still hold batches that it accepted
+/// under a higher limit, so the mirror's limit is lowered only when it stops.
+fn lowers_limit(key: &str, to: Option<&str>, destination_configs: &Configs) -> bool {
+    let number = |value: &str| value.parse::<u64>().ok();
+    let now = destination_configs.get(key).and_then(|config| number(&config.value));
+    key == "max.message.bytes" && to.and_then(number) < now
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,90 @@
+//! Reads back what a round of the topic config sync has changed, and reports the configs that a mirror topic did not get.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use catalog::MirrorTopic;
+use kafka::api::topics::ConfigSource;
+
+use super::{ConfigSyncRound, Configs};
+use crate::clusters::topic_configs::alter::{self, Altered};
+use crate::clusters::topic_configs::{self, Effect, LeftOut, Reason};
+use crate::lifecycle::create::HELD;
+use crate::status::registry::TaskError;
+
+/// The result of a round.
+#[derive(Default)]
+pub(super) struct ConfigSyncOutcome {
+    /// Errors by mirror topic. The empty name stands for errors that concern no single topic.
+    pub errors: BTreeMap<Arc<str>, TaskError>,
+    /// An entry for each mirror topic whose configs could be read.
+    pub left_out: BTreeMap<Arc<str>, Vec<LeftOut>>,
+}
+
+impl ConfigSyncRound<'_> {
+    /// Reads all topics back together, so that a round waits for the brokers only once. `by_default` holds the result of
+    /// [`ConfigSyncRound::left_to_defaults`] for each topic.
+    pub(super) async fn read_back(
+        &self,
+        altered: &BTreeMap<String, Altered>,
+        mut by_default: BTreeMap<String, Vec<LeftOut>>,
+        outcome: &mut ConfigSyncOutcome,
+    ) {
+        let actual = match alter::read_back(self.plane.destination(), altered).await {
+            Ok(actual) => actual,
+            Err(error) => {
+                let message = format!("the destination's topic configs could not be read back: {error}");
+                outcome.errors.insert("".into(), TaskError::internal(message));
+                return;
+            }
+        };
+        for (topic, actual) in actual {
+            let mut left_out = altered[&topic].left_out(&actual);
+            outcome.errors.extend(error(&left_out).map(|error| (topic.as_str().into(), error)));
+            let by_default = by_default.remove(&topic).into_iter().flatten();
+            left_out.extend(by_default.filter(|config| !altered[&topic].changes.contains_key(&config.key)));
+            outcome.left_out.insert(topic.into(), left_out);
+        }
+    }
+
+    /// Returns the synced and held configs that were left out of the mirror at its creation and that the topic has from its
+    /// brokers. The sync sends no request for such a config while its value is right.
+    pub(super) fn left_to_defaults(
+        &self,
+        mirror: &MirrorTopic,
+        source_configs: &Configs,
+        destination_configs: &Configs,
+    ) -> Vec<LeftOut> {
+        let synced = self.synced().filter(|key| source_configs.contains_key(*key));
+        let mut keys: Vec<&str> = synced.chain(HELD.map(|(key, _)| key)).collect();
+        keys.sort_unstable();
+        keys.dedup();
+        let by_default = |key: &str| {
+            let has = destination_configs.get(key).filter(|has| has.source != ConfigSource::Topic)?;
+            let (wanted, actual) = (Some(has.value.clone()), Some(has.value.clone()));
+            let is_right = topic_configs::is_held(key)
+                || topic_configs::same(key, &source_configs[key].value, &has.value);
+            let (reason, effect) = (Reason::NotSetAtCreation, Effect::SameValue);
+            is_right.then(|| LeftOut { key: key.to_owned(), wanted, actual, reason, effect })
+        };
+        keys.into_iter().filter(|key| !mirror.configs.contains_key(*key)).filter_map(by_default).collect()
+    }
+}
+
+/// Returns the task's error for a topic that did not get these configs.
+fn error(left_out: &[LeftOut]) -> Option<TaskError> {
+    let one = |LeftOut { key, reason, effect, .. }: &LeftOut| match effect {
+        Effect::DeletesRecords => {
+            format!(
+                "{key} cannot be set, so the mirror topic deletes records that its source keeps: {reason}"
+            )
+        }
+        _ => format!("{key} cannot be set: {reason}"),
+    };
+    let message = left_out.iter().map(one).collect::<Vec<_>>().join("; ");
+    match left_out.iter().any(|config| config.reason.is_unauthorized()) {
+        _ if left_out.is_empty() => None,
+        true => Some(TaskError::authorization(message)),
+        false => Some(TaskError::internal(message)),
+    }
+}

@@ -1,0 +1,230 @@
+//! A fake of consensus. It has one catalog that commits every command immediately, and its nodes can be cut
+//! off from the catalog and from each other.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
+
+use actors::supervisor::engine::Engine;
+use actors::support::catalog_port::{CatalogPort, ChangeFuture, ReadFuture, SubmitFuture};
+use bytes::Bytes;
+use catalog::voters::{MembershipChange, RaftMembers};
+use catalog::{Action, Command, NodeId};
+use consensus::{Applied, Status, SubmitError};
+use peers::{Call, CallError, CallFuture, Service};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::panics::{InjectionPoint, Panics};
+
+/// The latency of a commit.
+const COMMIT_LATENCY: Duration = Duration::from_millis(3);
+const NETWORK_DELAY: Duration = Duration::from_micros(500);
+
+pub struct FakeConsensus {
+    inner: Mutex<Inner>,
+    pub panics: Panics,
+}
+
+struct Inner {
+    applied: Applied,
+    leader: Option<NodeId>,
+    term: u64,
+    cut: BTreeMap<NodeId, Instant>,
+    /// The nodes that can exchange messages but receive no log entries.
+    behind: BTreeSet<NodeId>,
+    /// The nodes whose commands fail, although they receive log entries and send heartbeats.
+    mute: BTreeSet<NodeId>,
+    watchers: BTreeMap<NodeId, watch::Sender<Arc<Applied>>>,
+    engines: BTreeMap<NodeId, Engine>,
+}
+
+impl Inner {
+    fn publish(&self) {
+        for (node, watcher) in &self.watchers {
+            if !self.cut.contains_key(node) && !self.behind.contains(node) {
+                watcher.send_replace(Arc::new(self.applied.clone()));
+            }
+        }
+    }
+
+    fn is_cut(&self, node: NodeId) -> bool {
+        self.cut.contains_key(&node)
+    }
+}
+
+impl FakeConsensus {
+    pub fn new(nodes: impl Iterator<Item = NodeId>) -> Arc<Self> {
+        let watchers: BTreeMap<NodeId, _> = nodes.map(|node| (node, watch::Sender::default())).collect();
+        let leader = watchers.keys().next().copied();
+        let (cut, behind, mute) = (BTreeMap::new(), BTreeSet::new(), BTreeSet::new());
+        let (applied, engines) = (Applied::default(), BTreeMap::new());
+        let inner = Mutex::new(Inner { applied, leader, term: 1, cut, behind, mute, watchers, engines });
+        Arc::new(Self { inner, panics: Panics::default() })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.inner.lock().expect("the mutex is not poisoned")
+    }
+
+    pub fn apply(&self, action: Action) -> Result<catalog::Outcome, catalog::CommandError> {
+        let mut inner = self.lock();
+        inner.applied.index += 1;
+        let outcome = inner.applied.catalog.apply(Command { at_ms: 0, action });
+        inner.publish();
+        outcome
+    }
+
+    pub fn catalog(&self) -> catalog::Catalog {
+        self.lock().applied.catalog.clone()
+    }
+
+    pub fn entries(&self) -> u64 {
+        self.lock().applied.index
+    }
+
+    pub fn add(&self, node: NodeId, engine: Engine) {
+        self.lock().engines.insert(node, engine);
+    }
+
+    pub fn engine(&self, node: NodeId) -> Engine {
+        self.lock().engines[&node].clone()
+    }
+
+    /// Isolates the node, so that it neither sends nor receives anything.
+    pub fn cut_off(&self, node: NodeId) {
+        self.lock().cut.insert(node, Instant::now());
+    }
+
+    pub fn reconnect(&self, node: NodeId) {
+        let mut inner = self.lock();
+        inner.cut.remove(&node);
+        inner.publish();
+    }
+
+    /// Stops applying log entries on the node. Its other messages still get through.
+    pub fn stop_applying(&self, node: NodeId) {
+        self.lock().behind.insert(node);
+    }
+
+    pub fn catch_up(&self, node: NodeId) {
+        let mut inner = self.lock();
+        inner.behind.remove(&node);
+        inner.publish();
+    }
+
+    pub fn mute(&self, node: NodeId) {
+        self.lock().mute.insert(node);
+    }
+
+    pub fn unmute(&self, node: NodeId) {
+        self.lock().mute.remove(&node);
+    }
+
+    pub fn set_leader(&self, node: Option<NodeId>) {
+        let mut inner = self.lock();
+        inner.leader = node;
+        inner.term += 1;
+    }
+}
+
+pub struct FakeCatalogPort {
+    pub group: Arc<FakeConsensus>,
+    pub node: NodeId,
+}
+
+impl FakeCatalogPort {
+    fn available(&self) -> Result<(), SubmitError> {
+        let inner = self.group.lock();
+        if inner.leader.is_none() || inner.is_cut(self.node) {
+            return Err(SubmitError::NoLeader { leader: None });
+        }
+        Ok(())
+    }
+}
+
+impl CatalogPort for FakeCatalogPort {
+    fn node(&self) -> NodeId {
+        self.node
+    }
+
+    fn submit(&self, action: Action) -> SubmitFuture<'_> {
+        self.group.panics.maybe_panic(InjectionPoint::Submit);
+        Box::pin(async move {
+            tokio::time::sleep(COMMIT_LATENCY).await;
+            self.available()?;
+            if self.group.lock().mute.contains(&self.node) {
+                return Err(SubmitError::NoLeader { leader: None });
+            }
+            Ok(self.group.apply(action)?)
+        })
+    }
+
+    fn watch(&self) -> watch::Receiver<Arc<Applied>> {
+        self.group.panics.maybe_panic(InjectionPoint::WatchCatalog);
+        self.group.lock().watchers[&self.node].subscribe()
+    }
+
+    fn read(&self) -> ReadFuture<'_> {
+        Box::pin(async {
+            tokio::time::sleep(COMMIT_LATENCY).await;
+            self.available()?;
+            Ok(self.watch().borrow().clone())
+        })
+    }
+
+    fn status(&self) -> Status {
+        let inner = self.group.lock();
+        let is_leader = inner.leader == Some(self.node);
+        let cut = inner.cut.get(&self.node).map(|at| at.elapsed().as_millis() as u64);
+        Status {
+            node_id: self.node,
+            node_name: self.node.to_string(),
+            is_leader,
+            leader: inner.leader,
+            term: inner.term,
+            last_applied: inner.watchers[&self.node].borrow().index,
+            millis_since_quorum_ack: is_leader.then(|| cut.unwrap_or(0)),
+            voters: inner.watchers.keys().copied().collect(),
+            settled_voters: inner.watchers.keys().copied().collect(),
+            stopped: None,
+            removed: false,
+        }
+    }
+
+    fn members(&self) -> Option<RaftMembers> {
+        // Other tests cover changes of the voters.
+        None
+    }
+
+    fn change(&self, _: MembershipChange) -> ChangeFuture<'_> {
+        Box::pin(async { Ok(()) })
+    }
+}
+
+pub struct FakePeerCalls {
+    pub group: Arc<FakeConsensus>,
+    pub from: NodeId,
+}
+
+impl Call for FakePeerCalls {
+    fn call(&self, to: NodeId, service: Service, request: Bytes, within: Duration) -> CallFuture {
+        let (group, from) = (self.group.clone(), self.from);
+        Box::pin(async move {
+            assert_eq!(service, Service::Fleet);
+            let reach = || {
+                let inner = group.lock();
+                let lost = inner.is_cut(from) || inner.is_cut(to);
+                (!lost).then(|| inner.engines.get(&to).cloned()).flatten()
+            };
+            tokio::time::sleep(NETWORK_DELAY).await;
+            let Some(engine) = reach() else {
+                tokio::time::sleep(within).await;
+                return Err(CallError::Deadline { node: to, within });
+            };
+            let response = engine.serve(from, request);
+            tokio::time::sleep(NETWORK_DELAY).await;
+            Ok(response)
+        })
+    }
+}

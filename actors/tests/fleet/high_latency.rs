@@ -1,0 +1,53 @@
+//! Tests topics with many partitions on distant clusters, with a round-trip time of 100 ms.
+
+use std::time::Duration;
+
+use actors::lifecycle::preflight::{self, MirrorRequest};
+use tokio::time::Instant;
+
+use crate::SECOND;
+use crate::clusters::TOPIC;
+use crate::world::TestFleet;
+
+const ONE_WAY: Duration = Duration::from_millis(50);
+const PARTITIONS: u32 = 200;
+/// A partition count that puts about 2,000 partitions into one fetch request, because the source has two
+/// brokers.
+const MANY: u32 = 4_000;
+
+/// The API times out after 20 s, so the partitions must not be queried one at a time.
+#[tokio::test(start_paused = true)]
+async fn planning_a_mirror_takes_less_than_two_seconds() {
+    let world = TestFleet::start_with_delay(1, PARTITIONS, ONE_WAY).await;
+    let catalog = world.consensus.catalog();
+    let link = catalog.links.values().next().expect("a link");
+    let request = MirrorRequest {
+        source_topic: TOPIC.into(),
+        mirror_topic: "copy".into(),
+        replication_factor: None,
+        configs: [("mirror.start.offset.spec".to_owned(), "latest".to_owned())].into(),
+        adopt: false,
+    };
+    let begun = Instant::now();
+    let plan = preflight::plan_mirror(world.dial(), &catalog, link, &request).await.expect("a valid plan");
+    assert_eq!(plan.source_logs.len(), PARTITIONS as usize);
+    assert!(begun.elapsed() < 2 * SECOND, "{:?}", begun.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_mirror_replicates_within_five_seconds() {
+    assert_replicates(PARTITIONS, ONE_WAY).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn thousands_of_partitions_are_fetched_together() {
+    assert_replicates(MANY, Duration::ZERO).await;
+}
+
+async fn assert_replicates(partitions: u32, delay: Duration) {
+    let world = TestFleet::start_with_delay(1, partitions, delay).await;
+    world.write_once();
+    let all = || (0..partitions).all(|partition| world.mirror_end(partition) > 0);
+    world.until("every partition replicates", 5 * SECOND, all).await;
+    world.wait_until_exact(10 * SECOND).await;
+}

@@ -1,0 +1,71 @@
+//! Applies the automatic creation of mirrors. A link does not recreate a mirror that an operator has deleted.
+
+use std::sync::Arc;
+
+use super::ApplyResult;
+use crate::command::{CommandError, NewMirror};
+use crate::model::{Catalog, Link, LinkId};
+
+/// The maximum number of source topics that one link excludes from auto-creation because their mirrors were
+/// deleted.
+pub const DELETED_MIRRORS_MAX: usize = 20_000;
+
+/// The first command level with auto-creation. Older members do not track deleted mirrors.
+const TRACKED_FROM_LEVEL: u32 = 4;
+/// The first command level at which deleted mirrors stay tracked while auto-creation is disabled.
+const KEPT_WHILE_OFF_FROM_LEVEL: u32 = 13;
+
+impl Catalog {
+    pub(super) fn auto_create_mirror(&mut self, new: NewMirror, at_ms: i64) -> ApplyResult {
+        let id = &new.mirror.link;
+        let link = self.links.get(id).ok_or_else(|| CommandError::not_found("link", &id.0))?;
+        if !link.auto_creates_mirrors() || link.is_paused() {
+            return Err(CommandError::Stale(format!("link '{}'", link.name)));
+        }
+        if let Some(mirror) = link.mirrors.values().find(|mirror| mirror.source_topic == new.source_topic) {
+            return Err(CommandError::exists("mirror topic", &mirror.name));
+        }
+        if self.was_mirror_deleted(id, &new.source_topic) {
+            let message = format!("topic '{}' was mirrored, and its mirror was deleted", new.source_topic);
+            return Err(CommandError::Illegal(message));
+        }
+        self.create_mirror(new, at_ms)
+    }
+
+    /// Returns true if a mirror of the source topic was deleted, in which case the link does not auto-create
+    /// another.
+    pub fn was_mirror_deleted(&self, link: &LinkId, source_topic: &str) -> bool {
+        self.deleted_mirrors.get(link).is_some_and(|topics| topics.contains(source_topic))
+    }
+
+    /// Returns true if the link tracks its deleted mirrors. It does so while it has auto-create filters, even
+    /// if auto-creation is disabled.
+    pub(super) fn tracks_deleted_mirrors(&self, id: &LinkId) -> bool {
+        self.links.get(id).is_some_and(|link| match self.level() {
+            ..TRACKED_FROM_LEVEL => false,
+            TRACKED_FROM_LEVEL..KEPT_WHILE_OFF_FROM_LEVEL => link.auto_creates_mirrors(),
+            _ => link.configs.contains_key(Link::AUTO_CREATE_FILTERS_KEY),
+        })
+    }
+
+    /// Records that a mirror of the source topic is being deleted, so that it is not auto-created again.
+    pub(super) fn record_deleted_mirror(
+        &mut self,
+        id: &LinkId,
+        source_topic: Arc<str>,
+    ) -> Result<(), CommandError> {
+        if !self.tracks_deleted_mirrors(id) {
+            return Ok(());
+        }
+        let topics = self.deleted_mirrors.entry(id.clone()).or_default();
+        if topics.len() >= DELETED_MIRRORS_MAX && !topics.contains(&source_topic) {
+            return Err(CommandError::Illegal(format!(
+                "this link already excludes {DELETED_MIRRORS_MAX} deleted mirrors from auto-creation, \
+                 which is the limit; remove {} from the link first, which clears the list",
+                Link::AUTO_CREATE_FILTERS_KEY
+            )));
+        }
+        Arc::make_mut(topics).insert(source_topic);
+        Ok(())
+    }
+}

@@ -1,0 +1,454 @@
+//! Applies commands to the catalog. `apply` is the only way to change the catalog. It is deterministic and
+//! handles every command, and a rejected command changes nothing.
+
+mod acls;
+mod adoption;
+mod auto_create;
+mod events;
+mod fail_back;
+mod fleet;
+mod lifecycle;
+mod ownership;
+mod writers;
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use crate::command::{Action, Command, CommandError, NewLink, NewMirror, Outcome};
+use crate::fill::{Fill, FillIdentity};
+use crate::model::{
+    Catalog, Cluster, Divergence, KeylessRecords, Link, LinkId, LostOffsets, MirrorKey, MirrorPartition,
+    MirrorStatus, MirrorTopic, Prefix, TopicId,
+};
+
+pub use auto_create::DELETED_MIRRORS_MAX;
+pub use fleet::{JOIN_TOKENS_MAX, REMOVED_MAX};
+
+/// The maximum number of partitions in a mirror topic. It is enough for any reasonable Kafka topic, and it
+/// bounds how much one command can add to the catalog.
+pub const PARTITIONS_MAX: u32 = 100_000;
+
+/// The first command level at which every member enforces the limit on links per destination.
+const LINK_LIMIT_FROM_LEVEL: u32 = 4;
+/// The first command level at which a fenced mirror cannot acquire new fill identities.
+const FILLS_END_FROM_LEVEL: u32 = 10;
+
+type ApplyResult = Result<Outcome, CommandError>;
+
+impl Catalog {
+    /// Applies one committed command. On `Err` the catalog is unchanged.
+    pub fn apply(&mut self, command: Command) -> ApplyResult {
+        let at_ms = command.at_ms;
+        let (via_node, action) = events::unwrap_request(command.action)?;
+        let pending_event = self.pending_event(via_node, &action);
+        let stopped_mirror = match &action {
+            Action::MirrorStopped { mirror, .. } => Some(mirror.clone()),
+            _ => None,
+        };
+        let outcome = self.apply_action(action, at_ms)?;
+        if let Some(watched) = pending_event {
+            self.record_event(watched, &outcome, at_ms);
+        }
+        if let Some(mirror) = stopped_mirror {
+            self.continue_reversal(&mirror, at_ms);
+        }
+        Ok(outcome)
+    }
+
+    fn apply_action(&mut self, action: Action, at_ms: i64) -> ApplyResult {
+        match action {
+            Action::StartNode { node, name } => self.start_node(node, name),
+            Action::CreateCluster { name, cluster_id, configs } => {
+                self.create_cluster(Cluster { name, cluster_id, configs })
+            }
+            Action::UpdateCluster { name, expected, configs } => {
+                let cluster =
+                    self.clusters.get_mut(&name).ok_or_else(|| CommandError::not_found("cluster", &name))?;
+                if cluster.configs != expected {
+                    return Err(CommandError::Stale(format!("cluster '{name}'")));
+                }
+                Ok(replace(&mut Arc::make_mut(cluster).configs, configs))
+            }
+            Action::DeleteCluster { name } => self.delete_cluster(&name),
+            Action::CreateLink(link) => self.create_link(link),
+            Action::CreateBidirectionalLink { forward, reverse } => {
+                self.create_link_both_ways(forward, reverse)
+            }
+            Action::AlterLinkConfigs { link: id, expected, configs } => {
+                let link = self.link_mut(&id)?;
+                if link.configs != expected {
+                    return Err(CommandError::Stale(format!("link '{}'", link.name)));
+                }
+                let outcome = replace(&mut link.configs, configs);
+                if !self.tracks_deleted_mirrors(&id) {
+                    self.deleted_mirrors.remove(&id);
+                }
+                Ok(outcome)
+            }
+            Action::DeleteLink { link } => self.delete_link(&link),
+            Action::CreateMirror(mirror) => self.create_mirror(mirror, at_ms),
+            Action::MirrorReady { mirror, .. }
+                if self.mirror(&mirror).is_some_and(|m| m.is_unverified_adoption()) =>
+            {
+                Err(CommandError::Stale(format!("mirror topic '{}'", mirror.topic)))
+            }
+            Action::MirrorReady { mirror, destination_topic_id, producer } => {
+                self.mirror_ready(&mirror, destination_topic_id, producer, at_ms)
+            }
+            Action::Assign { moves } => self.assign(&moves),
+            Action::FailPartition { mirror, partition, assignment_epoch, failure } => {
+                self.fail_partition(&mirror, partition, assignment_epoch, failure, at_ms)
+            }
+            Action::FailMirror { mirror, failure } => self.fail_mirror(&mirror, failure, at_ms),
+            Action::PauseMirror { mirror } => self.pause_mirror(&mirror, at_ms),
+            Action::ResumeMirror { mirror } => self.resume_mirror(&mirror, at_ms),
+            Action::DeleteMirror { mirror } => self.delete_mirror(&mirror),
+            Action::AbandonMirror { mirror } => self.abandon_mirror(&mirror),
+            Action::AddPartitions { mirror, partitions } => self.add_partitions(&mirror, partitions),
+            Action::SetPrefix { mirror, partition, assignment_epoch, log_start } => {
+                self.set_prefix(&mirror, partition, assignment_epoch, log_start)
+            }
+            Action::SettlePrefix { mirror, partition, log_start } => {
+                self.settle_prefix(&mirror, partition, log_start)
+            }
+            Action::BeginFill { mirror, partition, assignment_epoch, identity } => {
+                self.begin_fill(&mirror, partition, assignment_epoch, identity)
+            }
+            Action::RecordMissedDeletions { mirror, partition, assignment_epoch, missed } => {
+                let partition = self.owned_partition(&mirror, partition, assignment_epoch)?;
+                let first = partition.missed_deletions.unwrap_or(missed);
+                Ok(replace(&mut partition.missed_deletions, Some(first)))
+            }
+            Action::RecordLostOffsets { mirror, partition, assignment_epoch, offsets } => {
+                let partition = self.owned_partition(&mirror, partition, assignment_epoch)?;
+                Ok(count_lost(&mut partition.lost, &offsets, at_ms))
+            }
+            Action::ClearDivergence { mirror, partition, assignment_epoch } => {
+                let partition = self.owned_partition(&mirror, partition, assignment_epoch)?;
+                // This command may arrive late, after the partition has failed with a new divergence.
+                let is_resolved = partition.failure.as_ref().and_then(Divergence::from_failure).is_none();
+                Ok(if is_resolved { replace(&mut partition.divergence, None) } else { Outcome::Unchanged })
+            }
+            Action::RecordOverriddenConfigs { mirror, assignment_epoch, at_source } => {
+                self.owned_partition(&mirror, 0, assignment_epoch)?;
+                Ok(replace(&mut self.mirror_mut(&mirror)?.overridden_source_configs, at_source))
+            }
+            Action::RecordLags { node, lags } => Ok(self.record_lags(node, lags)),
+            Action::ReportLink { link, report, .. } => self.report_link(&link, report.state),
+            Action::CreateFleet { fleet, authority } => self.create_fleet(fleet, authority),
+            Action::RecordStart { node, description } => self.record_start(node, description),
+            Action::AdmitNode { node, description, token } => {
+                self.admit_node(node, description, token, at_ms)
+            }
+            Action::SetNodeState { node, state } => self.set_node_state(node, state),
+            Action::RemoveNode { node, lost } => self.remove_node(node, lost, at_ms),
+            Action::IssueToken { id, token } => self.issue_token(id, token, at_ms),
+            Action::AddAuthority { authority } => self.add_authority(authority),
+            Action::RemoveAuthority { certificate } => self.remove_authority(&certificate),
+            Action::HandOver { moves } => self.hand_over(&moves),
+            Action::Release { node, released } => self.release(node, &released),
+            Action::PromoteMirror { mirror } => self.promote(&mirror, at_ms),
+            Action::CancelPromotion { mirror } => self.cancel_promotion(&mirror, at_ms),
+            Action::FailOverMirror { mirror } => self.fail_over(&mirror, at_ms),
+            Action::FenceMirror { mirror, producer, requested_at_ms } => {
+                self.fence(&mirror, producer, requested_at_ms, at_ms)
+            }
+            Action::MirrorStopped { mirror, producer, assignment_epoch, ends, remarks } => {
+                self.complete_stop(&mirror, (producer, assignment_epoch), (ends, remarks), at_ms)
+            }
+            Action::RecordAcls { link, as_of_ms, changes } => self.record_acls(&link, as_of_ms, changes),
+            Action::AutoCreateMirror(mirror) => self.auto_create_mirror(mirror, at_ms),
+            Action::FailBack(request) => self.fail_back(request, at_ms),
+            Action::AdoptTopic { mirror, topic_id, ends } => self.adopt(mirror, topic_id, ends, at_ms),
+            Action::AdoptionVerified { mirror, round, producer } => {
+                self.adoption_verified(&mirror, round, producer, at_ms)
+            }
+            Action::AcknowledgeStops { node, stops: stopped_mirror } => {
+                Ok(self.acknowledge_stops(node, &stopped_mirror))
+            }
+            Action::DecideFence { mirror, producer } => self.decide_fence(&mirror, producer),
+            Action::RecordSourceEnds { ends } => Ok(self.record_source_ends(ends)),
+            Action::SkipKeylessRecords { mirror, partition, assignment_epoch, count, offsets } => {
+                let partition = self.owned_partition(&mirror, partition, assignment_epoch)?;
+                Ok(count_keyless(&mut partition.keyless, count, &offsets))
+            }
+            Action::SavePositions { link, updates } => self.save_positions(&link, updates, at_ms),
+            Action::RecordEarlyDeletions { mirror, producer, partitions } => {
+                let mirror = self.mirror_with_producer(&mirror, producer)?;
+                let mut outcome = Outcome::Unchanged;
+                for (index, deleted) in partitions {
+                    if let Some(partition) = mirror.partitions.get_mut(index as usize)
+                        && replace(&mut partition.deleted_early, deleted) == Outcome::Done
+                    {
+                        outcome = Outcome::Done;
+                    }
+                }
+                Ok(outcome)
+            }
+            // `apply` has already unwrapped the outer request, so this one is nested.
+            Action::OperatorRequest { .. } => Err(events::nested_request_error()),
+        }
+    }
+
+    fn link_mut(&mut self, id: &LinkId) -> Result<&mut Link, CommandError> {
+        self.links.get_mut(id).map(Arc::make_mut).ok_or_else(|| CommandError::not_found("link", &id.0))
+    }
+
+    fn mirror_mut(&mut self, key: &MirrorKey) -> Result<&mut MirrorTopic, CommandError> {
+        let mirror = self.link_mut(&key.link)?.mirrors.get_mut(&key.topic);
+        mirror.map(Arc::make_mut).ok_or_else(|| CommandError::not_found("mirror topic", &key.topic))
+    }
+
+    fn create_cluster(&mut self, cluster: Cluster) -> ApplyResult {
+        if self.clusters.contains_key(&cluster.name) {
+            return Err(CommandError::exists("cluster", &cluster.name));
+        }
+        if let Some(other) = self.clusters.values().find(|c| c.cluster_id == cluster.cluster_id) {
+            let what = format!(
+                "cluster with Kafka cluster id {} (registered as '{}')",
+                cluster.cluster_id, other.name
+            );
+            return Err(CommandError::exists(&what, &cluster.name));
+        }
+        self.clusters.insert(cluster.name.clone(), Arc::new(cluster));
+        Ok(Outcome::Done)
+    }
+
+    fn delete_cluster(&mut self, name: &Arc<str>) -> ApplyResult {
+        let uses = |l: &&Arc<Link>| l.destination == *name || l.source.as_ref() == Some(name);
+        if let Some(link) = self.links.values().find(uses) {
+            let by = format!("link '{}' on '{}'; delete the link first", link.name, link.destination);
+            return Err(CommandError::InUse { what: "cluster".into(), name: name.to_string(), by });
+        }
+        self.clusters.remove(name).ok_or_else(|| CommandError::not_found("cluster", name))?;
+        Ok(Outcome::Done)
+    }
+
+    fn create_link(&mut self, new: NewLink) -> ApplyResult {
+        let destination = self
+            .clusters
+            .get(&new.destination)
+            .ok_or_else(|| CommandError::not_found("cluster", &new.destination))?;
+        let destination_cluster_id = destination.cluster_id.clone();
+        let links = self.links.values().filter(|link| link.destination == new.destination).count();
+        // Members that run older builds do not enforce the limit.
+        if links >= destination.links_max() && self.level() >= LINK_LIMIT_FROM_LEVEL {
+            return Err(CommandError::Illegal(format!(
+                "cluster '{}' is already the destination of {links} links, and the limit is {}: raise its \
+                 {} (lockstep cluster update {} --config {}=N)",
+                new.destination,
+                destination.links_max(),
+                Cluster::LINKS_MAX_KEY,
+                new.destination,
+                Cluster::LINKS_MAX_KEY
+            )));
+        }
+        if let Some(source) = &new.source
+            && !self.clusters.contains_key(source)
+        {
+            return Err(CommandError::not_found("cluster", source));
+        }
+        if self.link_on(&new.destination, &new.name).is_some() {
+            return Err(CommandError::exists("link", &new.name));
+        }
+        if self.links.contains_key(&new.id) {
+            return Err(CommandError::exists("link id", &new.id.0));
+        }
+        if new.source_cluster_id == destination_cluster_id {
+            return Err(CommandError::Invalid {
+                field: "source_cluster_id".into(),
+                message: format!(
+                    "source and destination are the same Kafka cluster ({destination_cluster_id})"
+                ),
+            });
+        }
+        let link = Link {
+            id: new.id.clone(),
+            name: new.name,
+            destination: new.destination,
+            source: new.source,
+            source_cluster_id: new.source_cluster_id,
+            destination_cluster_id,
+            configs: new.configs,
+            mirrors: Default::default(),
+        };
+        self.links.insert(new.id, Arc::new(link));
+        Ok(Outcome::Done)
+    }
+
+    fn create_link_both_ways(&mut self, forward: NewLink, reverse: NewLink) -> ApplyResult {
+        let is_reverse = forward.name == reverse.name
+            && forward.source.as_ref() == Some(&reverse.destination)
+            && reverse.source.as_ref() == Some(&forward.destination);
+        if !is_reverse {
+            return Err(CommandError::Illegal(format!(
+                "link '{}' is not the reverse of the other link: both need the same name, with source and \
+                 destination swapped",
+                reverse.name
+            )));
+        }
+        // Work on a copy, so that both links are created or neither. The clone copies only pointers.
+        let mut changed = self.clone();
+        changed.create_link(forward)?;
+        changed.create_link(reverse)?;
+        *self = changed;
+        Ok(Outcome::Done)
+    }
+
+    fn delete_link(&mut self, id: &LinkId) -> ApplyResult {
+        let link = self.links.get(id).ok_or_else(|| CommandError::not_found("link", &id.0))?;
+        let mut mirroring = link.mirrors.values().filter(|m| m.status != MirrorStatus::Stopped).peekable();
+        if let Some(first) = mirroring.peek().map(|m| m.name.clone()) {
+            let by = format!(
+                "{} mirror topic(s) not STOPPED, first '{first}'; promote, fail over or delete them first",
+                mirroring.count()
+            );
+            return Err(CommandError::InUse { what: "link".into(), name: link.name.to_string(), by });
+        }
+        self.links.remove(id);
+        self.acls.remove(id);
+        self.deleted_mirrors.remove(id);
+        Ok(Outcome::Done)
+    }
+
+    fn create_mirror(&mut self, new: NewMirror, at_ms: i64) -> ApplyResult {
+        let topic = new.mirror.topic.clone();
+        if !(1..=PARTITIONS_MAX).contains(&new.partitions) {
+            let message =
+                format!("a mirror topic must have 1 to {PARTITIONS_MAX} partitions, not {}", new.partitions);
+            return Err(CommandError::Invalid { field: "partitions".into(), message });
+        }
+        let destination = self.links.get(&new.mirror.link).map(|l| l.destination.clone());
+        let same_destination = |l: &&Arc<Link>| Some(&l.destination) == destination.as_ref();
+        if let Some(other) =
+            self.links.values().filter(same_destination).find(|l| l.mirrors.contains_key(&topic))
+        {
+            return Err(CommandError::exists(&format!("mirror topic (link '{}')", other.name), &topic));
+        }
+        let mirror = MirrorTopic {
+            name: topic.clone(),
+            source_topic: new.source_topic,
+            source_topic_id: new.source_topic_id,
+            destination_topic_id: TopicId::NONE,
+            replication_factor: new.replication_factor,
+            configs: new.configs,
+            status: MirrorStatus::PendingMirror,
+            status_since_ms: at_ms,
+            producer: None,
+            stop: None,
+            partitions: vec![MirrorPartition::default(); new.partitions as usize],
+            history: Default::default(),
+            former_source: None,
+            adopted: None,
+            overridden_source_configs: Default::default(),
+            writers: self.new_writers(),
+        };
+        self.link_mut(&new.mirror.link)?.mirrors.insert(topic, Arc::new(mirror));
+        self.forget_stopped(&new.mirror);
+        Ok(Outcome::Done)
+    }
+
+    fn set_prefix(&mut self, key: &MirrorKey, index: u32, epoch: u64, log_start: i64) -> ApplyResult {
+        let partition = self.owned_partition(key, index, epoch)?;
+        // The log start only rises, because everything below the recorded value is already due to be trimmed.
+        if partition.prefix.is_some_and(|p| log_start < p.log_start) {
+            return Err(stale_partition(key, index));
+        }
+        if partition.prefix.is_some_and(|p| p.log_start == log_start) {
+            return Ok(Outcome::Unchanged);
+        }
+        partition.prefix = Some(Prefix { log_start, settled: false });
+        Ok(Outcome::Done)
+    }
+
+    fn settle_prefix(&mut self, key: &MirrorKey, index: u32, log_start: i64) -> ApplyResult {
+        let mirror = self.mirror_mut(key)?;
+        let prefix = mirror.partitions.get_mut(index as usize).and_then(|p| p.prefix.as_mut());
+        match prefix.filter(|p| p.log_start == log_start) {
+            Some(prefix) => Ok(replace(&mut prefix.settled, true)),
+            None => Err(stale_partition(key, index)),
+        }
+    }
+
+    fn begin_fill(
+        &mut self,
+        key: &MirrorKey,
+        index: u32,
+        assignment_epoch: u64,
+        identity: FillIdentity,
+    ) -> ApplyResult {
+        // A stop in progress fences only the identities that existed when it began.
+        let is_fenced = self.mirror(key).is_some_and(|mirror| mirror.is_fenced());
+        if is_fenced && self.level() >= FILLS_END_FROM_LEVEL {
+            return Err(stale_partition(key, index));
+        }
+        let partition = self.owned_partition(key, index, assignment_epoch)?;
+        let taken = Fill::reserve(partition.fill.as_ref(), identity);
+        partition.fill = Some(taken.ok_or_else(|| stale_partition(key, index))?);
+        Ok(Outcome::Done)
+    }
+
+    /// Returns the partition if its assignment still has this epoch.
+    fn owned_partition(
+        &mut self,
+        key: &MirrorKey,
+        index: u32,
+        assignment_epoch: u64,
+    ) -> Result<&mut MirrorPartition, CommandError> {
+        let partition = self.mirror_mut(key)?.partitions.get_mut(index as usize);
+        let has_epoch =
+            |p: &&mut MirrorPartition| p.assignment.as_ref().is_some_and(|a| a.epoch == assignment_epoch);
+        partition.filter(has_epoch).ok_or_else(|| stale_partition(key, index))
+    }
+
+    fn add_partitions(&mut self, key: &MirrorKey, partitions: u32) -> ApplyResult {
+        let mirror = self.mirror_mut(key)?;
+        if mirror.is_fenced() {
+            return Err(CommandError::Stale(format!("mirror topic '{}'", mirror.name)));
+        }
+        let current = mirror.partitions.len();
+        if partitions > PARTITIONS_MAX {
+            let message =
+                format!("a mirror topic can have at most {PARTITIONS_MAX} partitions, not {partitions}");
+            return Err(CommandError::Invalid { field: "partitions".into(), message });
+        }
+        match (partitions as usize).cmp(&current) {
+            std::cmp::Ordering::Less => Err(CommandError::Stale(format!("mirror topic '{}'", mirror.name))),
+            std::cmp::Ordering::Equal => Ok(Outcome::Unchanged),
+            std::cmp::Ordering::Greater => {
+                mirror.partitions.resize_with(partitions as usize, MirrorPartition::default);
+                Ok(Outcome::Done)
+            }
+        }
+    }
+}
+
+fn stale_partition(key: &MirrorKey, index: u32) -> CommandError {
+    CommandError::Stale(format!("mirror topic '{}' partition {index}", key.topic))
+}
+
+/// Adds `offsets` to the count of lost offsets. Offsets that were already reported are not counted again.
+fn count_lost(lost: &mut Option<LostOffsets>, offsets: &Range<i64>, at_ms: i64) -> Outcome {
+    let from = lost.map_or(offsets.start, |known| offsets.start.max(known.last + 1));
+    let Ok(more @ 1..) = u64::try_from(offsets.end.saturating_sub(from)) else { return Outcome::Unchanged };
+    let count = lost.map_or(0, |known| known.count).saturating_add(more);
+    *lost = Some(LostOffsets { count, last: offsets.end - 1, at_ms });
+    Outcome::Done
+}
+
+fn count_keyless(keyless: &mut Option<KeylessRecords>, count: u64, offsets: &Range<i64>) -> Outcome {
+    if offsets.is_empty() || keyless.is_some_and(|known| offsets.start <= known.last) {
+        return Outcome::Unchanged;
+    }
+    let count = keyless.map_or(0, |known| known.count).saturating_add(count);
+    *keyless = Some(KeylessRecords { count, last: offsets.end - 1 });
+    Outcome::Done
+}
+
+fn replace<T: PartialEq>(slot: &mut T, value: T) -> Outcome {
+    if *slot == value {
+        return Outcome::Unchanged;
+    }
+    *slot = value;
+    Outcome::Done
+}

@@ -1,0 +1,291 @@
+//! Describes, creates and deletes ACLs. A failed describe request is always an error, never an empty list.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::Arc;
+
+use kafka_protocol::messages::create_acls_request::AclCreation;
+use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
+use kafka_protocol::messages::{ApiKey, CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
+use kafka_protocol::protocol::StrBytes;
+
+use crate::error::{Error, ErrorCode};
+use crate::net::bounds_check;
+use crate::net::connection::{Api, Connection, Gate};
+
+static DESCRIBE_ACLS: Api = Api {
+    key: ApiKey::DescribeAcls as i16,
+    name: "DescribeAcls",
+    versions: &[(3, true, bounds_check::DESCRIBE_ACLS_V2), (2, true, bounds_check::DESCRIBE_ACLS_V2)],
+};
+static CREATE_ACLS: Api = Api {
+    key: ApiKey::CreateAcls as i16,
+    name: "CreateAcls",
+    versions: &[(3, true, bounds_check::CREATE_ACLS_V2), (2, true, bounds_check::CREATE_ACLS_V2)],
+};
+static DELETE_ACLS: Api = Api {
+    key: ApiKey::DeleteAcls as i16,
+    name: "DeleteAcls",
+    versions: &[(3, true, bounds_check::DELETE_ACLS_V2), (2, true, bounds_check::DELETE_ACLS_V2)],
+};
+
+/// The size limit of a DescribeAcls response. About 50,000 ACLs fit.
+const FRAME_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// The filter value that matches everything.
+const ANY: i8 = 1;
+
+/// Defines an enum with Kafka's codes and names. `UNKNOWN` and the values that only filters use are left out.
+macro_rules! kinds {
+    ($(#[$about:meta])* $name:ident { $($kind:ident = $code:literal $text:literal,)* }) => {
+        $(#[$about])*
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum $name { $($kind = $code,)* }
+
+        impl $name {
+            pub const EVERY: &[Self] = &[$(Self::$kind,)*];
+
+            pub fn code(self) -> i8 {
+                self as i8
+            }
+
+            pub fn name(self) -> &'static str {
+                match self { $(Self::$kind => $text,)* }
+            }
+
+            /// Returns the variant with this code, or `None` if this version of Lockstep does not know the
+            /// code.
+            pub fn of_code(code: i8) -> Option<Self> {
+                Self::EVERY.iter().copied().find(|kind| kind.code() == code)
+            }
+
+            /// Returns the variant with this name, ignoring case.
+            pub fn of_name(name: &str) -> Option<Self> {
+                Self::EVERY.iter().copied().find(|kind| kind.name().eq_ignore_ascii_case(name))
+            }
+        }
+
+        impl fmt::Display for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str(self.name())
+            }
+        }
+    };
+}
+
+kinds!(ResourceType {
+    Topic = 2 "TOPIC",
+    Group = 3 "GROUP",
+    Cluster = 4 "CLUSTER",
+    TransactionalId = 5 "TRANSACTIONAL_ID",
+    DelegationToken = 6 "DELEGATION_TOKEN",
+    User = 7 "USER",
+});
+kinds!(PatternType {
+    Literal = 3 "LITERAL",
+    Prefixed = 4 "PREFIXED",
+});
+kinds!(Operation {
+    All = 2 "ALL",
+    Read = 3 "READ",
+    Write = 4 "WRITE",
+    Create = 5 "CREATE",
+    Delete = 6 "DELETE",
+    Alter = 7 "ALTER",
+    Describe = 8 "DESCRIBE",
+    ClusterAction = 9 "CLUSTER_ACTION",
+    DescribeConfigs = 10 "DESCRIBE_CONFIGS",
+    AlterConfigs = 11 "ALTER_CONFIGS",
+    IdempotentWrite = 12 "IDEMPOTENT_WRITE",
+    CreateTokens = 13 "CREATE_TOKENS",
+    DescribeTokens = 14 "DESCRIBE_TOKENS",
+    TwoPhaseCommit = 15 "TWO_PHASE_COMMIT",
+});
+kinds!(Permission {
+    Deny = 2 "DENY",
+    Allow = 3 "ALLOW",
+});
+
+/// One ACL. An ACL has no id, so two ACLs with equal fields are the same ACL.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Acl {
+    pub resource_type: ResourceType,
+    pub pattern_type: PatternType,
+    /// The resource name or prefix. With the pattern type `LITERAL`, `*` matches every name.
+    pub resource_name: Arc<str>,
+    pub principal: Arc<str>,
+    pub host: Arc<str>,
+    pub operation: Operation,
+    pub permission: Permission,
+}
+
+/// Formats the ACL as in `ALLOW User:app WRITE on TOPIC LITERAL 'orders' from *`.
+impl fmt::Display for Acl {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { resource_type, pattern_type, resource_name, principal, host, operation, permission } =
+            self;
+        write!(
+            f,
+            "{permission} {principal} {operation} on {resource_type} {pattern_type} '{resource_name}' from \
+             {host}"
+        )
+    }
+}
+
+/// All ACLs of a cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DescribedAcls {
+    pub acls: BTreeSet<Acl>,
+    /// The number of ACLs that contain a code that this version of Lockstep does not know.
+    pub unknown: usize,
+}
+
+/// The result of creating or deleting each ACL.
+pub type AclResults = BTreeMap<Acl, Result<(), AclError>>;
+
+/// The error with which a broker rejected one ACL.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AclError {
+    pub code: ErrorCode,
+    pub message: Option<String>,
+}
+
+impl fmt::Display for AclError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.message {
+            Some(message) => write!(f, "{}: {message}", self.code),
+            None => write!(f, "{}", self.code),
+        }
+    }
+}
+
+/// Returns all ACLs of the cluster, read with one request.
+///
+/// # Errors
+/// Returns [`Error::Broker`] with `CLUSTER_AUTHORIZATION_FAILED` without DESCRIBE on the cluster, or with
+/// `SECURITY_DISABLED` if the cluster has no authorizer.
+pub async fn describe(connection: &Connection) -> Result<DescribedAcls, Error> {
+    let request = DescribeAclsRequest::default()
+        .with_resource_type_filter(ANY)
+        .with_resource_name_filter(None)
+        .with_pattern_type_filter(ANY)
+        .with_principal_filter(None)
+        .with_host_filter(None)
+        .with_operation(ANY)
+        .with_permission_type(ANY);
+    let timeout = connection.request_timeout();
+    let response = connection.call_bounded(&DESCRIBE_ACLS, &request, timeout, FRAME_BYTES_MAX).await?;
+    ErrorCode::check(response.error_code, "DescribeAcls")?;
+    let mut described = DescribedAcls::default();
+    for resource in &response.resources {
+        for acl in &resource.acls {
+            let known = || {
+                Some(Acl {
+                    resource_type: ResourceType::of_code(resource.resource_type)?,
+                    pattern_type: PatternType::of_code(resource.pattern_type)?,
+                    resource_name: resource.resource_name.as_str().into(),
+                    principal: acl.principal.as_str().into(),
+                    host: acl.host.as_str().into(),
+                    operation: Operation::of_code(acl.operation)?,
+                    permission: Permission::of_code(acl.permission_type)?,
+                })
+            };
+            match known() {
+                Some(acl) => drop(described.acls.insert(acl)),
+                None => described.unknown += 1,
+            }
+        }
+    }
+    Ok(described)
+}
+
+/// Creates the ACLs and returns a separate result for each. An ACL that already exists is not an error. The
+/// request is sent only while `gate` is open.
+///
+/// # Errors
+/// Returns the errors of [`Connection::call`], after which it is unknown which ACLs were created. Returns
+/// [`Error::Protocol`] if the response has the wrong number of results.
+pub async fn create(connection: &Connection, acls: &[Acl], gate: Gate) -> Result<AclResults, Error> {
+    let creation = |acl: &Acl| {
+        AclCreation::default()
+            .with_resource_type(acl.resource_type.code())
+            .with_resource_name(text(&acl.resource_name))
+            .with_resource_pattern_type(acl.pattern_type.code())
+            .with_principal(text(&acl.principal))
+            .with_host(text(&acl.host))
+            .with_operation(acl.operation.code())
+            .with_permission_type(acl.permission.code())
+    };
+    let request = CreateAclsRequest::default().with_creations(acls.iter().map(creation).collect());
+    let response = connection.call_gated(&CREATE_ACLS, &request, Some(gate)).await?;
+    let results = response.results.into_iter().map(|r| outcome(r.error_code, r.error_message));
+    outcomes(connection, "CreateAcls", acls, results.collect())
+}
+
+/// Deletes exactly these ACLs and returns a separate result for each. An ACL that does not exist is not an
+/// error. The request is sent only while `gate` is open.
+///
+/// # Errors
+/// Returns the same errors as [`create`].
+pub async fn delete(connection: &Connection, acls: &[Acl], gate: Gate) -> Result<AclResults, Error> {
+    let filter = |acl: &Acl| {
+        DeleteAclsFilter::default()
+            .with_resource_type_filter(acl.resource_type.code())
+            .with_resource_name_filter(Some(text(&acl.resource_name)))
+            .with_pattern_type_filter(acl.pattern_type.code())
+            .with_principal_filter(Some(text(&acl.principal)))
+            .with_host_filter(Some(text(&acl.host)))
+            .with_operation(acl.operation.code())
+            .with_permission_type(acl.permission.code())
+    };
+    let request = DeleteAclsRequest::default().with_filters(acls.iter().map(filter).collect());
+    let response = connection.call_gated(&DELETE_ACLS, &request, Some(gate)).await?;
+    let results = response.filter_results.into_iter().map(|filter_result| {
+        outcome(filter_result.error_code, filter_result.error_message)?;
+        let mut matching = filter_result.matching_acls.into_iter();
+        matching.try_for_each(|acl| outcome(acl.error_code, acl.error_message))
+    });
+    outcomes(connection, "DeleteAcls", acls, results.collect())
+}
+
+fn text(text: &str) -> StrBytes {
+    StrBytes::from_string(text.to_owned())
+}
+
+fn outcome(code: i16, message: Option<StrBytes>) -> Result<(), AclError> {
+    let message = message.map(|message| message.to_string()).filter(|message| !message.is_empty());
+    ErrorCode::of(code).map_or(Ok(()), |code| Err(AclError { code, message }))
+}
+
+/// Pairs each ACL with its result. The broker returns the results in request order.
+fn outcomes(
+    connection: &Connection,
+    api_name: &str,
+    acls: &[Acl],
+    results: Vec<Result<(), AclError>>,
+) -> Result<AclResults, Error> {
+    if results.len() != acls.len() {
+        let reason = format!("{api_name} response with {} results for {} ACLs", results.len(), acls.len());
+        return Err(Error::Protocol { address: connection.address().to_owned(), reason });
+    }
+    Ok(acls.iter().cloned().zip(results).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn variants_are_found_by_code_and_by_case_insensitive_name() {
+        for kind in Operation::EVERY {
+            assert_eq!(Operation::of_code(kind.code()), Some(*kind));
+            assert_eq!(Operation::of_name(&kind.name().to_lowercase()), Some(*kind));
+        }
+        let codes = |codes: &mut dyn Iterator<Item = i8>| codes.collect::<Vec<_>>();
+        assert_eq!(codes(&mut ResourceType::EVERY.iter().map(|k| k.code())), (2..=7).collect::<Vec<_>>());
+        assert_eq!(codes(&mut Operation::EVERY.iter().map(|k| k.code())), (2..=15).collect::<Vec<_>>());
+        // `UNKNOWN` and the filter values `ANY` and `MATCH` have no variant.
+        assert_eq!([0, 1, 2, 5].map(PatternType::of_code), [None; 4]);
+        assert_eq!((Permission::of_code(1), ResourceType::of_name("any")), (None, None));
+    }
+}

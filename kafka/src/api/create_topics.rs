@@ -1,0 +1,221 @@
+//! Creates topics. Topics that are requested while a CreateTopics request is in flight are batched into the
+//! next request. A controller creates 100 topics almost as fast as one, and a broker handles the requests of
+//! a connection one at a time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Mutex, PoisonError};
+
+use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use kafka_protocol::messages::{ApiKey, CreateTopicsRequest, CreateTopicsResponse};
+use kafka_protocol::protocol::StrBytes;
+use tokio::sync::oneshot;
+use uuid::Uuid;
+
+use crate::api::topics::{CREATE_DEADLINE, CREATE_TIMEOUT, TopicAdminError, check_admin_result};
+use crate::client::{Client, topic_name};
+use crate::error::Error;
+use crate::net::bounds_check;
+use crate::net::connection::{Api, Connection};
+
+static CREATE_TOPICS: Api = Api {
+    key: ApiKey::CreateTopics as i16,
+    name: "CreateTopics",
+    versions: &[(7, true, bounds_check::CREATE_TOPICS_V7)],
+};
+
+/// The value that selects the broker's default replication factor (KIP-464).
+const BROKER_DEFAULT: i16 = -1;
+
+/// The limit for the metadata records of one request, which counts topics, partitions and configs. A
+/// controller accepts 10,000 records and rejects all topics of a larger request (`MAX_RECORDS_PER_USER_OP`).
+const RECORDS_MAX: usize = 5_000;
+
+/// The topics that a client's callers have requested and that have not been sent yet.
+#[derive(Default)]
+pub(crate) struct CreateTopicsQueue {
+    pending: Mutex<Vec<PendingTopic>>,
+    /// The lock is held while a request is in flight.
+    in_flight: tokio::sync::Mutex<()>,
+}
+
+struct PendingTopic {
+    topic: CreatableTopic,
+    validate_only: bool,
+    result_sender: oneshot::Sender<Result<CreatedTopic, TopicAdminError>>,
+}
+
+impl PendingTopic {
+    fn is_awaited(&self) -> bool {
+        !self.result_sender.is_closed()
+    }
+}
+
+/// A topic that was created, or that would be created without `validate_only`.
+#[derive(Clone, Debug)]
+pub struct CreatedTopic {
+    pub topic_id: Uuid,
+    /// The topic's effective configs as the controller computes them (KIP-525). The map is empty without the
+    /// DESCRIBE_CONFIGS permission.
+    pub configs: BTreeMap<String, String>,
+}
+
+/// Creates a topic and returns its id. With `validate_only`, it only checks that the topic could be created.
+///
+/// # Errors
+/// Returns [`TopicAdminError::Refused`] with the broker's reason.
+pub async fn create_topic(
+    client: &Client,
+    topic: &str,
+    partitions: i32,
+    replication_factor: Option<i16>,
+    configs: &BTreeMap<String, String>,
+    validate_only: bool,
+) -> Result<Uuid, TopicAdminError> {
+    let created = create(client, topic, partitions, replication_factor, configs, validate_only).await;
+    created.map(|created| created.topic_id)
+}
+
+/// Works like [`create_topic`], and also returns the topic's configs.
+///
+/// # Errors
+/// Returns [`TopicAdminError::Refused`] with the broker's reason.
+pub async fn create(
+    client: &Client,
+    topic: &str,
+    partitions: i32,
+    replication_factor: Option<i16>,
+    configs: &BTreeMap<String, String>,
+    validate_only: bool,
+) -> Result<CreatedTopic, TopicAdminError> {
+    let text = |s: &str| StrBytes::from_string(s.to_owned());
+    let configs = configs.iter().map(|(name, value)| {
+        CreatableTopicConfig::default().with_name(text(name)).with_value(Some(text(value)))
+    });
+    let topic = CreatableTopic::default()
+        .with_name(topic_name(topic))
+        .with_num_partitions(partitions)
+        .with_replication_factor(replication_factor.unwrap_or(BROKER_DEFAULT))
+        .with_configs(configs.collect());
+    let (result_sender, receiver) = oneshot::channel();
+    client.create_topics_queue().pending().push(PendingTopic { topic, validate_only, result_sender });
+    // A separate task sends the request, because this caller may be cancelled while other callers wait for
+    // the same request.
+    let task = tokio::spawn(send_queued(client.clone()));
+    let result = tokio::select! {
+        biased;
+        answer = receiver => answer.ok(),
+        // A task that panics may leave the topic in the queue, where it would never get a result.
+        Err(_) = task => None,
+    };
+    result.unwrap_or_else(|| {
+        let reason = "the CreateTopics request was aborted".to_owned();
+        Err(Error::Closed { address: client.bootstrap(), reason }.into())
+    })
+}
+
+/// Waits until no request is in flight, and then sends one request for the topics that are queued.
+async fn send_queued(client: Client) {
+    let creations = client.create_topics_queue();
+    let _in_flight = creations.in_flight.lock().await;
+    creations.pending().retain(PendingTopic::is_awaited);
+    if creations.pending().is_empty() {
+        return;
+    }
+    // A dial can take a long time. It comes first, so that topics whose callers cancel in the meantime are
+    // not sent.
+    let dialled = client.any_broker().await;
+    let pending = take_next_batch(&mut creations.pending());
+    let Some(first) = pending.first() else { return };
+    let request = CreateTopicsRequest::default()
+        .with_topics(pending.iter().map(|entry| entry.topic.clone()).collect())
+        .with_timeout_ms(CREATE_TIMEOUT.as_millis() as i32)
+        .with_validate_only(first.validate_only);
+    let request = &request;
+    let create = |connection: Connection| async move {
+        connection.call_within(&CREATE_TOPICS, request, CREATE_DEADLINE).await
+    };
+    let code =
+        |response: &CreateTopicsResponse| response.topics.first().map_or(0, |result| result.error_code);
+    let response = match dialled {
+        Ok(_) => client.send_to_controller(create, code).await,
+        Err(error) => Err(error),
+    };
+    for PendingTopic { topic, result_sender: answer, .. } in pending {
+        let outcome = response.as_ref().map_err(|error| error.clone().into()).and_then(|response| {
+            let told = response.topics.iter().find(|told| told.name == topic.name);
+            let told = told.ok_or_else(|| Error::Protocol {
+                address: client.bootstrap(),
+                reason: format!("CreateTopics response without topic '{}'", topic.name.as_str()),
+            })?;
+            check_admin_result(told.error_code, told.error_message.as_ref())?;
+            let configs = told.configs.iter().flatten();
+            let configs = configs
+                .filter_map(|config| Some((config.name.to_string(), config.value.as_ref()?.to_string())));
+            Ok(CreatedTopic { topic_id: told.topic_id, configs: configs.collect() })
+        });
+        let _ = answer.send(outcome);
+    }
+}
+
+/// Removes and returns the topics for the next request, which always include the first one. Topics whose
+/// callers have cancelled are dropped. A duplicate name stays in the queue, because the broker would reject
+/// it.
+fn take_next_batch(pending: &mut Vec<PendingTopic>) -> Vec<PendingTopic> {
+    pending.retain(PendingTopic::is_awaited);
+    let validate_only = pending.first().is_some_and(|first| first.validate_only);
+    let (mut names, mut records) = (BTreeSet::new(), 0);
+    let (now, later) = std::mem::take(pending).into_iter().partition(
+        |PendingTopic { topic, validate_only: only, .. }| {
+            let more = 1 + topic.num_partitions.max(0) as usize + topic.configs.len();
+            let fits = *only == validate_only
+                && (names.is_empty() || records + more <= RECORDS_MAX)
+                && names.insert(topic.name.clone());
+            records += if fits { more } else { 0 };
+            fits
+        },
+    );
+    *pending = later;
+    now
+}
+
+impl CreateTopicsQueue {
+    fn pending(&self) -> std::sync::MutexGuard<'_, Vec<PendingTopic>> {
+        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    type ResultReceiver = oneshot::Receiver<Result<CreatedTopic, TopicAdminError>>;
+
+    fn pending_topic(name: &str, partitions: i32, validate_only: bool) -> (PendingTopic, ResultReceiver) {
+        let (result_sender, receiver) = oneshot::channel();
+        let topic = CreatableTopic::default().with_name(topic_name(name)).with_num_partitions(partitions);
+        (PendingTopic { topic, validate_only, result_sender }, receiver)
+    }
+
+    #[test]
+    fn a_batch_omits_duplicate_and_cancelled_topics_and_respects_the_record_limit() {
+        let (mut pending, mut waiting): (Vec<PendingTopic>, Vec<ResultReceiver>) = [
+            pending_topic("given-up", 1, false),
+            pending_topic("huge", 9_000, false),
+            pending_topic("a", 1, false),
+            pending_topic("a", 1, false),
+            pending_topic("could-be", 1, true),
+            pending_topic("large", 4_990, false),
+            pending_topic("b", 1, false),
+        ]
+        .into_iter()
+        .unzip();
+        waiting.remove(0);
+        let mut requests = Vec::new();
+        while !pending.is_empty() {
+            let request = take_next_batch(&mut pending);
+            requests
+                .push(request.iter().map(|entry| entry.topic.name.to_string()).collect::<Vec<_>>().join(" "));
+        }
+        assert_eq!(requests, ["huge", "a large b", "a", "could-be"]);
+    }
+}

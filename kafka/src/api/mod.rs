@@ -1,0 +1,15 @@
+//! Typed Kafka requests, grouped by subject. Each module encodes its requests, lists the versions that
+//! Lockstep supports and converts the responses. The caller decides whether to retry.
+
+pub mod acls;
+pub mod coordinator;
+pub mod create_topics;
+pub mod fetch;
+pub mod groups;
+pub mod log_dirs;
+pub mod metadata;
+pub mod offsets;
+pub mod produce;
+pub mod producers;
+pub mod topics;
+pub mod transactions;

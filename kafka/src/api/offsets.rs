@@ -1,0 +1,301 @@
+//! Reads offsets from partition leaders, such as the log start offset, the high watermark and the log end
+//! offset. Also moves the log start offset with DeleteRecords.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kafka_protocol::messages::offset_for_leader_epoch_request::{
+    OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use kafka_protocol::messages::{
+    ApiKey, BrokerId, DeleteRecordsRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest,
+};
+
+use crate::api::fetch::TopicPartition;
+use crate::client::topic_name;
+use crate::error::{Error, ErrorCode};
+use crate::net::bounds_check;
+use crate::net::connection::{Api, Connection, Gate};
+
+static LIST_OFFSETS: Api = Api {
+    key: ApiKey::ListOffsets as i16,
+    name: "ListOffsets",
+    versions: &[(5, false, bounds_check::LIST_OFFSETS_V5)],
+};
+
+static OFFSET_FOR_LEADER_EPOCH: Api = Api {
+    key: ApiKey::OffsetForLeaderEpoch as i16,
+    name: "OffsetForLeaderEpoch",
+    versions: &[(3, false, bounds_check::OFFSET_FOR_LEADER_EPOCH_V3)],
+};
+
+static DELETE_RECORDS: Api = Api {
+    key: ApiKey::DeleteRecords as i16,
+    name: "DeleteRecords",
+    versions: &[(1, false, bounds_check::DELETE_RECORDS_V1)],
+};
+
+/// The timeout in a DeleteRecords request. The broker responds when every replica has the new log start
+/// offset, or after this time.
+const DELETE_TIMEOUT: Duration = Duration::from_secs(20);
+/// The client's deadline, which adds a margin for the broker's overhead to [`DELETE_TIMEOUT`].
+const DELETE_DEADLINE: Duration = Duration::from_secs(25);
+
+const LATEST: i64 = -1;
+const EARLIEST: i64 = -2;
+/// The replica ids for ListOffsets. A consumer gets the high watermark, and `DEBUGGING_REPLICA_ID` gets the
+/// log end offset (`ReplicaManager.fetchOffset`, verified on Kafka 3.9 to 4.4).
+const CONSUMER: BrokerId = BrokerId(-1);
+const DEBUGGING_REPLICA: BrokerId = BrokerId(-2);
+/// The replica id and isolation level of a consumer with `isolation.level=read_committed`.
+const COMMITTED: (BrokerId, i8) = (CONSUMER, 1);
+
+/// The offsets that a partition leader reports for one log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct LogEnds {
+    pub start_offset: i64,
+    pub high_watermark: i64,
+    /// The log end offset, which is read just before the high watermark. It is above the high watermark while
+    /// followers lag.
+    pub end_offset: i64,
+}
+
+impl LogEnds {
+    /// Returns the log end offset if it equals the high watermark, which means that no record is waiting for
+    /// replication.
+    pub fn known_end(&self) -> Option<i64> {
+        (self.end_offset == self.high_watermark).then_some(self.end_offset)
+    }
+}
+
+/// Returns the log start offset, the high watermark and the log end offset, all at the given leader epoch.
+///
+/// # Errors
+/// Returns [`Error::Broker`] with `FENCED_LEADER_EPOCH`, `UNKNOWN_LEADER_EPOCH` or `NOT_LEADER_OR_FOLLOWER`
+/// if the leader or its epoch has changed.
+pub async fn log_ends(
+    connection: &Connection,
+    topic: &str,
+    partition: i32,
+    leader_epoch: i32,
+) -> Result<LogEnds, Error> {
+    let query = |replica, timestamp| {
+        list_offset(connection, (topic, partition, leader_epoch), (replica, 0), timestamp)
+    };
+    // The broker handles the requests in this order. If the high watermark equals the log end offset that was
+    // read before it, the whole log up to that offset is replicated.
+    let (start_offset, end_offset, high_watermark) = tokio::try_join!(
+        query(CONSUMER, EARLIEST),
+        query(DEBUGGING_REPLICA, LATEST),
+        query(CONSUMER, LATEST)
+    )?;
+    Ok(LogEnds { start_offset, high_watermark, end_offset })
+}
+
+/// Returns the last stable offset, which is the end of the log for a `read_committed` consumer.
+///
+/// # Errors
+/// Returns the same errors as [`log_ends`].
+pub async fn last_stable_offset(
+    connection: &Connection,
+    topic: &str,
+    partition: i32,
+    leader_epoch: i32,
+) -> Result<i64, Error> {
+    list_offset(connection, (topic, partition, leader_epoch), COMMITTED, LATEST).await
+}
+
+/// Returns the first stable offset whose record has a timestamp of at least `time_ms` (milliseconds since
+/// 1970), if there is one.
+///
+/// # Errors
+/// Returns the same errors as [`log_ends`].
+pub async fn offset_at(
+    connection: &Connection,
+    topic: &str,
+    partition: i32,
+    leader_epoch: i32,
+    time_ms: i64,
+) -> Result<Option<i64>, Error> {
+    const NONE: i64 = -1;
+    let found = list_offset(connection, (topic, partition, leader_epoch), COMMITTED, time_ms).await?;
+    Ok((found != NONE).then_some(found))
+}
+
+async fn list_offset(
+    connection: &Connection,
+    (topic, partition, leader_epoch): (&str, i32, i32),
+    (replica, isolation): (BrokerId, i8),
+    timestamp: i64,
+) -> Result<i64, Error> {
+    let wanted = ListOffsetsPartition::default()
+        .with_partition_index(partition)
+        .with_current_leader_epoch(leader_epoch)
+        .with_timestamp(timestamp);
+    let topics = vec![ListOffsetsTopic::default().with_name(topic_name(topic)).with_partitions(vec![wanted])];
+    let request = ListOffsetsRequest::default()
+        .with_replica_id(replica)
+        .with_isolation_level(isolation)
+        .with_topics(topics);
+    let (response, _) = connection.call(&LIST_OFFSETS, &request).await?;
+    let result = response.topics.first().and_then(|t| t.partitions.first());
+    let answer = result.filter(|p| p.partition_index == partition).ok_or_else(|| Error::Protocol {
+        address: connection.address().to_owned(),
+        reason: format!("ListOffsets response without {topic}[{partition}]"),
+    })?;
+    ErrorCode::check(answer.error_code, format!("ListOffsets of {topic}[{partition}]"))?;
+    Ok(answer.offset)
+}
+
+/// The end of the records that were written up to a given leader epoch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct EpochEnd {
+    /// The highest epoch up to the requested one in which records were written.
+    pub leader_epoch: i32,
+    pub end_offset: i64,
+}
+
+/// Returns the end offset of `earlier_epoch` in the current leader's log (KIP-320). Below that offset the log
+/// matches the log of the earlier leader, and the next epoch starts there. Returns `None` if the broker does
+/// not know the epoch.
+///
+/// # Errors
+/// Returns the errors of [`Connection::call`]. Returns [`Error::Broker`] with `TOPIC_AUTHORIZATION_FAILED`
+/// without DESCRIBE on the topic, or with `NOT_LEADER_OR_FOLLOWER`, `FENCED_LEADER_EPOCH` or
+/// `UNKNOWN_LEADER_EPOCH` if the leader has changed.
+pub async fn epoch_end(
+    connection: &Connection,
+    topic_partition: &TopicPartition,
+    leader_epoch: i32,
+    earlier_epoch: i32,
+) -> Result<Option<EpochEnd>, Error> {
+    let TopicPartition { topic, partition } = topic_partition;
+    let wanted = OffsetForLeaderPartition::default()
+        .with_partition(*partition)
+        .with_current_leader_epoch(leader_epoch)
+        .with_leader_epoch(earlier_epoch);
+    let topics =
+        vec![OffsetForLeaderTopic::default().with_topic(topic_name(topic)).with_partitions(vec![wanted])];
+    let request = OffsetForLeaderEpochRequest::default().with_replica_id(CONSUMER).with_topics(topics);
+    let (response, _) = connection.call(&OFFSET_FOR_LEADER_EPOCH, &request).await?;
+    let result = response.topics.first().and_then(|t| t.partitions.first());
+    let answer = result.filter(|p| p.partition == *partition).ok_or_else(|| Error::Protocol {
+        address: connection.address().to_owned(),
+        reason: format!("OffsetForLeaderEpoch response without {topic}[{partition}]"),
+    })?;
+    ErrorCode::check(answer.error_code, format!("OffsetForLeaderEpoch of {topic}[{partition}]"))?;
+    let (leader_epoch, end_offset) = (answer.leader_epoch, answer.end_offset);
+    Ok((end_offset >= 0).then_some(EpochEnd { leader_epoch, end_offset }))
+}
+
+/// Returns the log end offsets of many partitions on one leader, read with one request. Each partition is
+/// given with its leader epoch. A partition with any error, such as a changed leader or epoch, is omitted.
+///
+/// # Errors
+/// Returns the errors of [`Connection::call`].
+pub async fn end_offsets(
+    connection: &Connection,
+    partitions: &[(TopicPartition, i32)],
+) -> Result<Vec<(TopicPartition, i64)>, Error> {
+    list_all(connection, partitions, (DEBUGGING_REPLICA, LATEST)).await
+}
+
+/// Works like [`end_offsets`], but returns high watermarks. Records below the high watermark survive the loss
+/// of the leader.
+///
+/// # Errors
+/// Returns the errors of [`Connection::call`].
+pub async fn high_watermarks(
+    connection: &Connection,
+    partitions: &[(TopicPartition, i32)],
+) -> Result<Vec<(TopicPartition, i64)>, Error> {
+    list_all(connection, partitions, (CONSUMER, LATEST)).await
+}
+
+/// Works like [`end_offsets`], but returns log start offsets.
+///
+/// # Errors
+/// Returns the errors of [`Connection::call`].
+pub async fn start_offsets(
+    connection: &Connection,
+    partitions: &[(TopicPartition, i32)],
+) -> Result<Vec<(TopicPartition, i64)>, Error> {
+    list_all(connection, partitions, (CONSUMER, EARLIEST)).await
+}
+
+async fn list_all(
+    connection: &Connection,
+    partitions: &[(TopicPartition, i32)],
+    (replica, timestamp): (BrokerId, i64),
+) -> Result<Vec<(TopicPartition, i64)>, Error> {
+    let names: BTreeMap<&str, &Arc<str>> = partitions.iter().map(|(p, _)| (&*p.topic, &p.topic)).collect();
+    let topic = |name: &&str| {
+        let wanted = partitions.iter().filter(|(partition, _)| *partition.topic == **name);
+        let wanted = wanted.map(|(partition, leader_epoch)| {
+            ListOffsetsPartition::default()
+                .with_partition_index(partition.partition)
+                .with_current_leader_epoch(*leader_epoch)
+                .with_timestamp(timestamp)
+        });
+        ListOffsetsTopic::default().with_name(topic_name(name)).with_partitions(wanted.collect())
+    };
+    let topics = names.keys().map(topic).collect();
+    let request = ListOffsetsRequest::default().with_replica_id(replica).with_topics(topics);
+    let (response, _) = connection.call(&LIST_OFFSETS, &request).await?;
+    let mut ends = Vec::with_capacity(partitions.len());
+    for topic in response.topics {
+        let Some(name) = names.get(topic.name.as_str()) else { continue };
+        let found = topic.partitions.iter().filter(|p| ErrorCode::of(p.error_code).is_none());
+        ends.extend(
+            found
+                .map(|p| (TopicPartition { topic: (*name).clone(), partition: p.partition_index }, p.offset)),
+        );
+    }
+    Ok(ends)
+}
+
+/// Advances the log start offset (KIP-107). A broker that is killed within a minute may lose the change,
+/// because it checkpoints log start offsets only every `log.flush.start.offset.checkpoint.interval.ms`.
+///
+/// # Errors
+/// Returns [`Error::Broker`] with:
+/// - `OFFSET_OUT_OF_RANGE` if `log_start` is above the high watermark.
+/// - `TOPIC_AUTHORIZATION_FAILED` without DELETE on the topic.
+/// - `POLICY_VIOLATION` if the topic's `cleanup.policy` does not contain `delete`.
+pub async fn delete_records(
+    connection: &Connection,
+    topic: &str,
+    partition: i32,
+    log_start: i64,
+) -> Result<(), Error> {
+    delete_records_gated(connection, topic, partition, log_start, None).await
+}
+
+/// Works like [`delete_records`], but sends the request only while the optional `gate` is open.
+///
+/// # Errors
+/// Returns the same errors as [`delete_records`].
+pub async fn delete_records_gated(
+    connection: &Connection,
+    topic: &str,
+    partition: i32,
+    log_start: i64,
+    gate: Option<Gate>,
+) -> Result<(), Error> {
+    let wanted = DeleteRecordsPartition::default().with_partition_index(partition).with_offset(log_start);
+    let topics =
+        vec![DeleteRecordsTopic::default().with_name(topic_name(topic)).with_partitions(vec![wanted])];
+    let request = DeleteRecordsRequest::default()
+        .with_topics(topics)
+        .with_timeout_ms(DELETE_TIMEOUT.as_millis() as i32);
+    let response = connection.call_gated_within(&DELETE_RECORDS, &request, DELETE_DEADLINE, gate).await?;
+    let result = response.topics.first().and_then(|t| t.partitions.first());
+    let answer = result.filter(|p| p.partition_index == partition).ok_or_else(|| Error::Protocol {
+        address: connection.address().to_owned(),
+        reason: format!("DeleteRecords response without {topic}[{partition}]"),
+    })?;
+    ErrorCode::check(answer.error_code, format!("DeleteRecords of {topic}[{partition}] up to {log_start}"))
+}

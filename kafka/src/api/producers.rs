@@ -1,0 +1,113 @@
+//! Obtains producer ids, and reads the producer state that a partition leader keeps for them.
+
+use std::time::Duration;
+
+use kafka_protocol::messages::describe_producers_request::TopicRequest;
+use kafka_protocol::messages::{ApiKey, DescribeProducersRequest, InitProducerIdRequest, TransactionalId};
+use kafka_protocol::protocol::StrBytes;
+
+use crate::api::coordinator;
+use crate::client::{Client, topic_name};
+use crate::error::{Error, ErrorCode};
+use crate::net::bounds_check;
+use crate::net::connection::{Api, Connection, Gate, METADATA_FRAME_BYTES_MAX};
+
+static INIT_PRODUCER_ID: Api = Api {
+    key: ApiKey::InitProducerId as i16,
+    name: "InitProducerId",
+    versions: &[(1, false, bounds_check::INIT_PRODUCER_ID_V1)],
+};
+static DESCRIBE_PRODUCERS: Api = Api {
+    key: ApiKey::DescribeProducers as i16,
+    name: "DescribeProducers",
+    versions: &[(0, true, bounds_check::DESCRIBE_PRODUCERS_V0)],
+};
+
+/// Lockstep opens a transaction under these ids only to write a fence, and ends it at once.
+const TRANSACTION_TIMEOUT_MS: i32 = 60_000;
+
+/// Returns the producer id and the new producer epoch of a transactional id. The request is sent only while
+/// the optional `gate` is open.
+///
+/// # Errors
+/// Returns [`Error::Broker`]. `COORDINATOR_LOAD_IN_PROGRESS`, `COORDINATOR_NOT_AVAILABLE`, `NOT_COORDINATOR`
+/// and `CONCURRENT_TRANSACTIONS` are retriable. `TRANSACTIONAL_ID_AUTHORIZATION_FAILED` means that an ACL is
+/// missing.
+pub async fn init_producer_id(
+    client: &Client,
+    transactional_id: &str,
+    gate: Option<Gate>,
+) -> Result<(i64, i16), Error> {
+    let connection = coordinator::connect_for_transactional_id(client, transactional_id).await?;
+    let id = TransactionalId(StrBytes::from_string(transactional_id.to_owned()));
+    let request = InitProducerIdRequest::default()
+        .with_transactional_id(Some(id))
+        .with_transaction_timeout_ms(TRANSACTION_TIMEOUT_MS);
+    let response = connection.call_gated(&INIT_PRODUCER_ID, &request, gate).await?;
+    ErrorCode::check(response.error_code, format!("InitProducerId of {transactional_id}"))?;
+    Ok((response.producer_id.0, response.producer_epoch))
+}
+
+/// Returns an unused producer id that has no transactional id. Any broker can allocate one. The request is
+/// sent only while the optional `gate` is open.
+///
+/// # Errors
+/// Returns [`Error::Broker`] with `CLUSTER_AUTHORIZATION_FAILED` if the client has neither WRITE on any topic
+/// nor IDEMPOTENT_WRITE on the cluster.
+pub async fn fresh_producer_id(connection: &Connection, gate: Option<Gate>) -> Result<i64, Error> {
+    let request = InitProducerIdRequest::default()
+        .with_transactional_id(None)
+        .with_transaction_timeout_ms(TRANSACTION_TIMEOUT_MS);
+    let response = connection.call_gated(&INIT_PRODUCER_ID, &request, gate).await?;
+    ErrorCode::check(response.error_code, "InitProducerId without a transactional id".to_owned())?;
+    Ok(response.producer_id.0)
+}
+
+/// The state that a partition leader keeps for one producer id.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ProducerState {
+    pub producer_id: i64,
+    pub producer_epoch: i32,
+    /// The sequence number of the producer's last appended record, or -1 if only a marker was written.
+    pub last_sequence: i32,
+    /// The max timestamp of the producer's last batch, in milliseconds since 1970. The broker expires the
+    /// state based on this timestamp.
+    pub last_timestamp_ms: i64,
+    /// True if the producer has an open transaction in this partition.
+    pub is_in_transaction: bool,
+}
+
+/// Returns all producer state that the partition leader keeps (KIP-664, Kafka 2.8 and later). An entry takes
+/// 37 bytes, so about 200,000 producers fit into a response.
+///
+/// # Errors
+/// Returns [`Error::Broker`], for example with `NOT_LEADER_OR_FOLLOWER`.
+pub async fn describe_producers(
+    connection: &Connection,
+    topic: &str,
+    partition: i32,
+) -> Result<Vec<ProducerState>, Error> {
+    let topics =
+        vec![TopicRequest::default().with_name(topic_name(topic)).with_partition_indexes(vec![partition])];
+    let request = DescribeProducersRequest::default().with_topics(topics);
+    let timeout = connection.request_timeout();
+    let response =
+        connection.call_bounded(&DESCRIBE_PRODUCERS, &request, timeout, METADATA_FRAME_BYTES_MAX).await?;
+    let result = response.topics.first().and_then(|t| t.partitions.first());
+    let answer = result.filter(|p| p.partition_index == partition).ok_or_else(|| Error::Protocol {
+        address: connection.address().to_owned(),
+        reason: format!("DescribeProducers response without {topic}[{partition}]"),
+    })?;
+    ErrorCode::check(answer.error_code, format!("DescribeProducers of {topic}[{partition}]"))?;
+    let state = |p: &kafka_protocol::messages::describe_producers_response::ProducerState| ProducerState {
+        producer_id: p.producer_id.0,
+        producer_epoch: p.producer_epoch,
+        last_sequence: p.last_sequence,
+        last_timestamp_ms: p.last_timestamp,
+        is_in_transaction: p.current_txn_start_offset >= 0,
+    };
+    Ok(answer.active_producers.iter().map(state).collect())
+}
+
+/// The default time for which brokers keep producer state (`producer.id.expiration.ms`).
+pub const PRODUCER_ID_EXPIRATION_DEFAULT: Duration = Duration::from_secs(24 * 3600);

@@ -1,0 +1,155 @@
+//! Parses Kafka client configs into the settings of a client.
+//!
+//! An error names the key and the fix, and never includes a value that may be a secret.
+//!
+//! [`ClientConfig::from_configs`] validates every literal value, including whether a private key matches its
+//! certificate. It reads no file and no environment variable, because the node that validates a config may
+//! not be the node that connects. References (`file:PATH`, `env:NAME`) and `.location` files are read and
+//! validated at each dial.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+mod jaas;
+pub mod secret;
+mod security;
+
+pub use jaas::parse as parse_jaas;
+pub use security::{ClientIdentity, Credentials, Mechanism, SaslSettings, Security, TlsSettings};
+
+/// The default of `request.timeout.ms`, which is the same as in the Java client.
+pub const REQUEST_TIMEOUT_DEFAULT_MS: u64 = 30_000;
+/// A shorter timeout would fail requests to healthy brokers under load.
+const REQUEST_TIMEOUT_MIN_MS: u64 = 1_000;
+const REQUEST_TIMEOUT_MAX_MS: u64 = 600_000;
+/// The client id that is sent to brokers if `client.id` is not set.
+pub const CLIENT_ID_DEFAULT: &str = "lockstep";
+
+/// The settings for connecting to one cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClientConfig {
+    /// At least one address in the form `host:port`.
+    pub bootstrap: Vec<Arc<str>>,
+    pub client_id: Arc<str>,
+    pub request_timeout: Duration,
+    pub security: Security,
+}
+
+/// An error for a config key whose value cannot be used.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{key}: {message}")]
+pub struct ConfigError {
+    pub key: String,
+    pub message: String,
+}
+
+impl ConfigError {
+    pub(crate) fn new(key: &str, message: impl Into<String>) -> Self {
+        Self { key: key.to_owned(), message: message.into() }
+    }
+}
+
+impl ClientConfig {
+    /// Parses the client keys in `configs` and ignores all other keys.
+    ///
+    /// # Errors
+    /// Returns [`ConfigError`] if `bootstrap.servers` is missing, or for the first invalid key.
+    pub fn from_configs(configs: &BTreeMap<String, String>) -> Result<Self, ConfigError> {
+        let get = |key: &str| configs.get(key).map(|v| v.trim()).filter(|v| !v.is_empty());
+        for key in ["bootstrap.servers", "client.id", "request.timeout.ms"] {
+            if get(key).is_some_and(is_reference) {
+                return Err(ConfigError::new(key, NO_REFERENCE));
+            }
+        }
+        let bootstrap = get("bootstrap.servers")
+            .ok_or_else(|| {
+                ConfigError::new("bootstrap.servers", "required: host:port, or several separated by commas")
+            })?
+            .split(',')
+            .map(|entry| parse_host_port(entry.trim()))
+            .collect::<Result<Vec<_>, _>>()?;
+        let request_timeout_ms = match get("request.timeout.ms") {
+            None => REQUEST_TIMEOUT_DEFAULT_MS,
+            Some(text) => text
+                .parse()
+                .ok()
+                .filter(|ms| (REQUEST_TIMEOUT_MIN_MS..=REQUEST_TIMEOUT_MAX_MS).contains(ms))
+                .ok_or_else(|| {
+                    let range = format!("{REQUEST_TIMEOUT_MIN_MS} to {REQUEST_TIMEOUT_MAX_MS}");
+                    ConfigError::new(
+                        "request.timeout.ms",
+                        format!("must be a number of milliseconds, {range}"),
+                    )
+                })?,
+        };
+        Ok(Self {
+            bootstrap,
+            client_id: get("client.id").unwrap_or(CLIENT_ID_DEFAULT).into(),
+            request_timeout: Duration::from_millis(request_timeout_ms),
+            security: Security::from_configs(configs)?,
+        })
+    }
+}
+
+/// The error for a reference in a key that must be literal. Lockstep detects changes of these keys by
+/// comparing configs, and a reference would hide a change.
+const NO_REFERENCE: &str =
+    "must be a literal value; file: and env: are only for credentials and certificates";
+
+fn is_reference(text: &str) -> bool {
+    text.starts_with("file:") || text.starts_with("env:")
+}
+
+fn parse_host_port(entry: &str) -> Result<Arc<str>, ConfigError> {
+    let invalid = || ConfigError::new("bootstrap.servers", format!("'{entry}' is not host:port"));
+    let (host, port) = entry.rsplit_once(':').ok_or_else(invalid)?;
+    let bare_ipv6 = host.contains(':') && !host.starts_with('[');
+    if host.is_empty()
+        || bare_ipv6
+        || port.parse::<u16>().is_ok_and(|p| p == 0)
+        || port.parse::<u16>().is_err()
+    {
+        return Err(invalid());
+    }
+    Ok(entry.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(pairs: &[(&str, &str)]) -> Result<ClientConfig, String> {
+        let configs = pairs.iter().map(|(k, v)| (k.to_string(), v.to_string())).collect();
+        ClientConfig::from_configs(&configs).map_err(|e| e.to_string())
+    }
+
+    #[test]
+    fn a_bootstrap_list_and_a_timeout_are_read() {
+        let config =
+            read(&[("bootstrap.servers", "a:9092, [::1]:9093"), ("request.timeout.ms", "5000")]).expect("ok");
+        assert_eq!(config.bootstrap, ["a:9092".into(), "[::1]:9093".into()]);
+        assert_eq!(config.request_timeout, Duration::from_secs(5));
+    }
+
+    #[test]
+    fn errors_name_the_key_and_the_fix() {
+        for (pairs, message) in [
+            (vec![], "bootstrap.servers: required: host:port, or several separated by commas"),
+            (vec![("bootstrap.servers", "a")], "bootstrap.servers: 'a' is not host:port"),
+            (vec![("bootstrap.servers", "a:0")], "bootstrap.servers: 'a:0' is not host:port"),
+            (vec![("bootstrap.servers", "::1:9092")], "bootstrap.servers: '::1:9092' is not host:port"),
+            (
+                vec![("bootstrap.servers", "a:1"), ("request.timeout.ms", "5s")],
+                "request.timeout.ms: must be a number of milliseconds, 1000 to 600000",
+            ),
+            (
+                vec![("bootstrap.servers", "env:BROKERS")],
+                "bootstrap.servers: must be a literal value; file: and env: are only for credentials and \
+                 certificates",
+            ),
+        ] {
+            assert_eq!(read(&pairs).expect_err("wrong"), message);
+        }
+    }
+}

@@ -1,0 +1,539 @@
+//! One connection to a broker. It pipelines requests over any byte stream and gives each request a deadline.
+//!
+//! A broker responds to the requests of one connection in order. Responses are therefore matched by position,
+//! and the correlation id is only verified. A missed deadline, a wrong correlation id or an invalid frame
+//! closes the connection, because later responses could not be trusted. All requests in flight then fail, and
+//! each of them may or may not have taken effect.
+//!
+//! Nothing is written while the broker has muted the connection because of a quota.
+//!
+//! A connection never retries and never reconnects. The caller decides whether to do so.
+
+mod mute;
+mod panic_guard;
+mod pending_response;
+mod stream;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::time::Duration;
+
+use bytes::{Buf, Bytes, BytesMut};
+use kafka_protocol::messages::ApiVersionsRequest;
+use kafka_protocol::protocol::{Decodable, Request};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::task::AbortHandle;
+use tokio::time::Instant;
+
+use crate::error::{Error, ErrorCode};
+use crate::net::bounds_check::{self, Field};
+use crate::net::frame::FramePool;
+use crate::net::tls;
+
+use mute::{Mute, RequestKind, WriteTiming};
+use pending_response::Deadline;
+pub use pending_response::PendingResponse;
+use stream::{Writer, run_reader, run_writer};
+
+/// The limit for requests in flight on one connection. Further callers wait for a permit.
+const IN_FLIGHT_MAX: usize = 64;
+
+/// The size limit of a control response. The log end offsets of 30,000 partitions fit. When it is decoded, a
+/// response of empty elements takes 14 times its wire size.
+pub const CONTROL_FRAME_BYTES_MAX: usize = 1024 * 1024;
+/// The size limit of a Metadata response and similar lists. The metadata of 100,000 partitions takes about 6
+/// MiB.
+pub(crate) const METADATA_FRAME_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// Any byte stream that a connection can run over, such as TCP, TLS or a simulated network.
+pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for S {}
+
+pub type BoxedStream = Box<dyn ByteStream>;
+
+/// A check that returns true ("open") while a request may be sent. The connection calls it before each write
+/// of the request's bytes.
+///
+/// If the gate closes before the first byte is written, the request fails with [`Error::NotSent`]. If it
+/// closes later, the connection is closed and the unsent bytes are discarded.
+pub type Gate = Arc<dyn Fn() -> bool + Send + Sync>;
+
+#[derive(Clone)]
+pub struct ConnectionOptions {
+    pub client_id: Arc<str>,
+    pub request_timeout: Duration,
+    pub frames: FramePool,
+}
+
+/// A request type and the versions of it that Lockstep supports.
+#[derive(Debug)]
+pub struct Api {
+    pub key: i16,
+    pub name: &'static str,
+    /// The supported versions, most preferred first. Each entry has the version, whether its header is
+    /// flexible (KIP-482), and the schema of its response.
+    pub versions: &'static [(i16, bool, &'static [Field])],
+}
+
+/// A handle to a connection. Dropping the last handle closes the connection.
+#[derive(Clone)]
+pub struct Connection {
+    shared: Arc<Shared>,
+    _tasks: Arc<CloseOnDrop>,
+}
+
+struct Shared {
+    address: Arc<str>,
+    request_timeout: Duration,
+    /// The write half of the stream. A caller that finds it unlocked writes its request at once, as far as
+    /// the stream accepts it, and the writer task writes the rest. The writer task owns the only lasting
+    /// strong reference, so a closed connection releases its stream.
+    writer: Weak<tokio::sync::Mutex<Writer>>,
+    outgoing: mpsc::Sender<WriterCommand>,
+    /// The shortest response time so far, in microseconds.
+    round_trip_us: AtomicU64,
+    /// The number of requests that wait for the writer task. A new request must not overtake them.
+    queued: AtomicUsize,
+    permits: Arc<Semaphore>,
+    /// Wakes the writer task after each response.
+    responded: Notify,
+    state: Mutex<State>,
+    ended: tokio::sync::watch::Sender<bool>,
+    /// The lowest and the highest version that the broker supports, by API key.
+    versions: OnceLock<BTreeMap<i16, (i16, i16)>>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The number of responses received so far.
+    responses_received: u64,
+    in_flight: VecDeque<SentRequest>,
+    mute: Mute,
+    /// The value of [`Connection::unread_until`] when the connection ended.
+    unread_until: Option<Instant>,
+    closed: Option<Error>,
+    aborts: Vec<AbortHandle>,
+}
+
+impl State {
+    fn in_flight_kinds(&self) -> impl Iterator<Item = RequestKind> {
+        self.in_flight.iter().map(|request| request.kind)
+    }
+}
+
+struct SentRequest {
+    correlation_id: i32,
+    kind: RequestKind,
+    flexible: bool,
+    sent_at: Instant,
+    frame_bytes_max: usize,
+    reply: oneshot::Sender<Result<Bytes, Error>>,
+    _permit: OwnedSemaphorePermit,
+}
+
+/// A command for the writer task.
+enum WriterCommand {
+    Write(OutgoingRequest),
+    /// Finishes writing a request that a caller has partly written.
+    Finish,
+}
+
+struct OutgoingRequest {
+    key: i16,
+    version: i16,
+    flexible: bool,
+    body: Vec<Bytes>,
+    frame_bytes_max: usize,
+    gate: Option<Gate>,
+    reply: oneshot::Sender<Result<Bytes, Error>>,
+    permit: OwnedSemaphorePermit,
+}
+
+struct CloseOnDrop(Arc<Shared>);
+
+impl Drop for CloseOnDrop {
+    fn drop(&mut self) {
+        self.0.close(Error::Closed { address: self.0.address.to_string(), reason: "no longer used".into() });
+    }
+}
+
+impl Connection {
+    /// Starts a connection on a new byte stream and requests the API versions that the broker supports.
+    ///
+    /// # Errors
+    /// Returns [`Error::Closed`], [`Error::Deadline`] or [`Error::Protocol`] if the ApiVersions request
+    /// fails.
+    pub async fn open(
+        stream: BoxedStream,
+        address: Arc<str>,
+        options: &ConnectionOptions,
+    ) -> Result<Self, Error> {
+        let (read, write) = tokio::io::split(stream);
+        let (outgoing, to_write) = mpsc::channel(IN_FLIGHT_MAX);
+        let writer = Arc::new(tokio::sync::Mutex::new(Writer::new(write, options.client_id.clone())));
+        let shared = Arc::new(Shared {
+            address,
+            request_timeout: options.request_timeout,
+            writer: Arc::downgrade(&writer),
+            outgoing,
+            round_trip_us: AtomicU64::new(u64::MAX),
+            queued: AtomicUsize::new(0),
+            permits: Arc::new(Semaphore::new(IN_FLIGHT_MAX)),
+            responded: Notify::new(),
+            state: Mutex::default(),
+            ended: tokio::sync::watch::Sender::new(false),
+            versions: OnceLock::new(),
+        });
+        let reader = panic_guard::spawn(&shared, run_reader(shared.clone(), read, options.frames.clone()));
+        let writer = panic_guard::spawn(&shared, run_writer(shared.clone(), writer, to_write));
+        shared.abort_on_close(reader.abort_handle());
+        shared.abort_on_close(writer.abort_handle());
+        let connection = Self { _tasks: Arc::new(CloseOnDrop(shared.clone())), shared };
+        let (response, _) = connection.call(&API_VERSIONS, &ApiVersionsRequest::default()).await?;
+        ErrorCode::check(response.error_code, "ApiVersions")?;
+        let versions = response.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version)));
+        let _ = connection.shared.versions.set(versions.collect());
+        Ok(connection)
+    }
+
+    pub(crate) fn request_timeout(&self) -> Duration {
+        self.shared.request_timeout
+    }
+
+    pub fn address(&self) -> &str {
+        &self.shared.address
+    }
+
+    /// Returns the shortest response time so far, which includes the broker's processing time. Returns `None`
+    /// before the first response.
+    pub fn round_trip(&self) -> Option<Duration> {
+        let us = self.shared.round_trip_us.load(Ordering::Relaxed);
+        (us != u64::MAX).then(|| Duration::from_micros(us))
+    }
+
+    /// Returns the end of the mute while the broker does not read this connection because of a quota.
+    pub fn muted_until(&self) -> Option<Instant> {
+        self.shared.state().mute.until(Instant::now())
+    }
+
+    /// Returns the time until which a quota may keep the broker from reading a write request that is in
+    /// flight. The broker can execute that write even after the connection has been closed.
+    pub fn unread_until(&self) -> Option<Instant> {
+        let state = self.shared.state();
+        state.unread_until.or_else(|| state.mute.unread_until(Instant::now(), state.in_flight_kinds()))
+    }
+
+    /// Returns the reason why the connection was closed, or `None` if it is open.
+    pub fn closed(&self) -> Option<Error> {
+        self.shared.state().closed.clone()
+    }
+
+    /// Waits until the connection is closed and returns the reason. This also works on an idle connection.
+    pub async fn wait_closed(&self) -> Error {
+        let mut ended = self.shared.ended.subscribe();
+        // An error is impossible while `self` holds the sender.
+        let _ = ended.wait_for(|ended| *ended).await;
+        self.shared.close_reason()
+    }
+
+    /// Closes the connection after `lifetime`. Requests that are in flight at that time fail.
+    pub(crate) fn close_after(&self, lifetime: Duration) {
+        let shared = Arc::downgrade(&self.shared);
+        let timer = tokio::spawn(async move {
+            tokio::time::sleep(lifetime).await;
+            if let Some(shared) = shared.upgrade() {
+                shared.close(shared.closed_error("its SASL session is about to expire"));
+            }
+        });
+        self.shared.abort_on_close(timer.abort_handle());
+    }
+
+    /// Returns the most preferred version that the broker supports, whether its header is flexible, and its
+    /// response schema.
+    ///
+    /// # Errors
+    /// Returns [`Error::Unsupported`] if the broker supports none of Lockstep's versions.
+    pub fn version(&self, api: &'static Api) -> Result<(i16, bool, &'static [Field]), Error> {
+        let Some(versions) = self.shared.versions.get() else {
+            return Ok(api.versions[0]);
+        };
+        let offered = versions.get(&api.key).map(|(min, max)| *min..=*max);
+        let is_offered = |version: &i16| offered.as_ref().is_some_and(|offered| offered.contains(version));
+        let usable = api.versions.iter().find(|(version, ..)| is_offered(version));
+        usable.copied().ok_or_else(|| Error::Unsupported {
+            address: self.shared.address.to_string(),
+            api: api.name,
+            offered: offered.map_or("in no version".to_owned(), |offered| {
+                format!("only in versions {} to {}", offered.start(), offered.end())
+            }),
+            needed: api.versions.iter().map(|v| v.0.to_string()).collect::<Vec<_>>().join(" or "),
+        })
+    }
+
+    /// Sends a request and returns the decoded response with the version that was used.
+    ///
+    /// # Errors
+    /// Returns any [`Error`] except [`Error::Broker`]. The caller checks the error codes in the response.
+    pub async fn call<R: Request>(
+        &self,
+        api: &'static Api,
+        request: &R,
+    ) -> Result<(R::Response, i16), Error> {
+        let (version, ..) = self.version(api)?;
+        Ok((self.call_within(api, request, self.shared.request_timeout).await?, version))
+    }
+
+    /// Works like [`call`](Self::call), with the given timeout.
+    pub async fn call_within<R: Request>(
+        &self,
+        api: &'static Api,
+        request: &R,
+        timeout: Duration,
+    ) -> Result<R::Response, Error> {
+        self.call_bounded(api, request, timeout, CONTROL_FRAME_BYTES_MAX).await
+    }
+
+    /// Works like [`call`](Self::call), but sends the request only while its gate is open.
+    pub(crate) async fn call_gated<R: Request>(
+        &self,
+        api: &'static Api,
+        request: &R,
+        gate: Option<Gate>,
+    ) -> Result<R::Response, Error> {
+        self.call_gated_within(api, request, self.shared.request_timeout, gate).await
+    }
+
+    /// Works like [`call_gated`](Self::call_gated), with the given timeout.
+    pub(crate) async fn call_gated_within<R: Request>(
+        &self,
+        api: &'static Api,
+        request: &R,
+        timeout: Duration,
+        gate: Option<Gate>,
+    ) -> Result<R::Response, Error> {
+        self.send_and_decode(api, request, timeout, CONTROL_FRAME_BYTES_MAX, gate).await
+    }
+
+    /// Works like [`call_within`](Self::call_within), with the given size limit for the response.
+    pub(crate) async fn call_bounded<R: Request>(
+        &self,
+        api: &'static Api,
+        request: &R,
+        timeout: Duration,
+        frame_bytes_max: usize,
+    ) -> Result<R::Response, Error> {
+        self.send_and_decode(api, request, timeout, frame_bytes_max, None).await
+    }
+
+    async fn send_and_decode<R: Request>(
+        &self,
+        api: &'static Api,
+        request: &R,
+        timeout: Duration,
+        frame_bytes_max: usize,
+        gate: Option<Gate>,
+    ) -> Result<R::Response, Error> {
+        let (version, ..) = self.version(api)?;
+        let mut body = BytesMut::new();
+        request
+            .encode(&mut body, version)
+            .map_err(|e| self.protocol_error(format!("cannot encode the {} request: {e}", api.name)))?;
+        let mut reply = self.start_gated(api, vec![body.freeze()], frame_bytes_max, timeout, gate).await?;
+        self.decode::<R::Response>(api, reply.wait().await?)
+    }
+
+    /// Submits a request without waiting for its response. The caller awaits the response through the
+    /// returned handle.
+    ///
+    /// # Errors
+    /// Returns an error if the connection is closed or no in-flight permit becomes available in time.
+    pub async fn start(
+        &self,
+        api: &'static Api,
+        body: Vec<Bytes>,
+        frame_bytes_max: usize,
+        timeout: Duration,
+    ) -> Result<PendingResponse, Error> {
+        self.start_gated(api, body, frame_bytes_max, timeout, None).await
+    }
+
+    /// Works like [`start`](Self::start), but sends the request only while its gate is open.
+    ///
+    /// # Errors
+    /// Returns the same errors as [`start`](Self::start). A closed gate is reported through the returned
+    /// handle.
+    pub async fn start_gated(
+        &self,
+        api: &'static Api,
+        body: Vec<Bytes>,
+        frame_bytes_max: usize,
+        timeout: Duration,
+        gate: Option<Gate>,
+    ) -> Result<PendingResponse, Error> {
+        let (version, flexible, _) = self.version(api)?;
+        let mut deadline = Deadline::new(api, timeout);
+        let submit = async {
+            let permit =
+                self.shared.permits.clone().acquire_owned().await.map_err(|_| self.shared.close_reason())?;
+            let (reply, receiver) = oneshot::channel();
+            let request = OutgoingRequest {
+                key: api.key,
+                version,
+                flexible,
+                body,
+                frame_bytes_max,
+                gate,
+                reply,
+                permit,
+            };
+            self.shared.submit(request).await?;
+            Ok::<_, Error>(receiver)
+        };
+        let receiver = self.shared.within(&mut deadline, submit).await??;
+        Ok(PendingResponse { receiver, deadline, shared: self.shared.clone() })
+    }
+
+    /// Checks a response body against its schema and decodes it. Byte fields in the result share the frame.
+    ///
+    /// # Errors
+    /// Returns [`Error::Protocol`] and closes the connection, because later responses cannot be trusted.
+    pub fn decode<T: Decodable>(&self, api: &'static Api, mut body: Bytes) -> Result<T, Error> {
+        let (version, flexible, shape) = self.version(api)?;
+        let decoded = (|| {
+            // Response header v1 is v0 plus tagged fields. The correlation id has already been read.
+            let header_bytes = if flexible { bounds_check::tags_bytes(&body)? } else { 0 };
+            body.advance(header_bytes);
+            bounds_check::check(&body, shape)
+        })();
+        let decoded = decoded
+            .map_err(|e| e.to_string())
+            .and_then(|()| T::decode(&mut body, version).map_err(|e| e.to_string()));
+        decoded.map_err(|e| {
+            let error = self.protocol_error(format!("{} response: {e}", api.name));
+            self.shared.close(error.clone());
+            error
+        })
+    }
+
+    fn protocol_error(&self, reason: String) -> Error {
+        Error::Protocol { address: self.shared.address.to_string(), reason }
+    }
+}
+
+static API_VERSIONS: Api = Api {
+    key: ApiVersionsRequest::KEY,
+    name: "ApiVersions",
+    versions: &[(0, false, bounds_check::API_VERSIONS_V0)],
+};
+
+impl Shared {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Writes the request directly if the writer is free, and otherwise queues it for the writer task. A
+    /// small request then needs no task switch.
+    async fn submit(&self, request: OutgoingRequest) -> Result<(), Error> {
+        let writer = self.writer.upgrade().ok_or_else(|| self.close_reason())?;
+        match writer.try_lock() {
+            Ok(mut writer)
+                if writer.is_idle()
+                    && self.queued.load(Ordering::Acquire) == 0
+                    && self.write_timing(&request) == WriteTiming::Now =>
+            {
+                match writer.begin(self, request) {
+                    Ok(true) => {}
+                    // If the queue is full, the writer task finishes this request before it starts the next
+                    // queued one.
+                    Ok(false) => drop(self.outgoing.try_send(WriterCommand::Finish)),
+                    Err(error) => {
+                        self.close(self.stream_error(error));
+                        return Err(self.close_reason());
+                    }
+                }
+                return Ok(());
+            }
+            _ => {}
+        }
+        drop(writer);
+        let permit = self.outgoing.reserve().await.map_err(|_| self.close_reason())?;
+        self.queued.fetch_add(1, Ordering::AcqRel);
+        permit.send(WriterCommand::Write(request));
+        Ok(())
+    }
+
+    fn write_timing(&self, request: &OutgoingRequest) -> WriteTiming {
+        let state = self.state();
+        state.mute.write_timing(Instant::now(), RequestKind::of(request.key), state.in_flight_kinds())
+    }
+
+    fn close_reason(&self) -> Error {
+        let closed = self.state().closed.clone();
+        closed.unwrap_or_else(|| Error::Closed { address: self.address.to_string(), reason: "closed".into() })
+    }
+
+    /// Fails a request that was withdrawn before any of its bytes were written.
+    fn fail_unsent(&self, correlation_id: i32) {
+        let mut state = self.state();
+        let Some(index) = state.in_flight.iter().position(|w| w.correlation_id == correlation_id) else {
+            return;
+        };
+        if let Some(request) = state.in_flight.remove(index) {
+            let _ = request.reply.send(Err(Error::NotSent { address: self.address.to_string() }));
+        }
+    }
+
+    /// Closes the connection unless it is already closed. This fails all requests in flight and aborts the
+    /// connection's tasks, which closes the stream.
+    fn close(&self, cause: Error) {
+        let (in_flight, aborts) = {
+            let mut state = self.state();
+            if state.closed.is_some() {
+                return;
+            }
+            state.closed = Some(cause.clone());
+            state.unread_until = state.mute.unread_until(Instant::now(), state.in_flight_kinds());
+            (std::mem::take(&mut state.in_flight), std::mem::take(&mut state.aborts))
+        };
+        self.permits.close();
+        self.ended.send_replace(true);
+        for request in in_flight {
+            let _ = request.reply.send(Err(cause.clone()));
+        }
+        aborts.iter().for_each(AbortHandle::abort);
+    }
+
+    /// Aborts the task when the connection is closed, or at once if it is already closed.
+    fn abort_on_close(&self, task: AbortHandle) {
+        let mut state = self.state();
+        match state.closed {
+            Some(_) => task.abort(),
+            None => state.aborts.push(task),
+        }
+    }
+
+    fn closed_error(&self, reason: impl ToString) -> Error {
+        Error::Closed { address: self.address.to_string(), reason: reason.to_string() }
+    }
+
+    /// Converts an I/O error of the stream into the error that callers get.
+    fn stream_error(&self, error: std::io::Error) -> Error {
+        if let Some(reason) = tls::describe_stream_error(&error) {
+            return Error::Tls { address: self.address.to_string(), reason };
+        }
+        if error.kind() != std::io::ErrorKind::UnexpectedEof {
+            return self.closed_error(error);
+        }
+        let state = self.state();
+        // ApiVersions is the only request that a SASL listener serves before authentication.
+        if state.responses_received == 1 && !state.in_flight.is_empty() {
+            return self.closed_error(
+                "the broker closed it at the first request; the listener may require SASL (see \
+                 security.protocol)",
+            );
+        }
+        self.closed_error("the broker closed it")
+    }
+}

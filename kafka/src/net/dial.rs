@@ -1,0 +1,241 @@
+//! Opens a usable connection to an address. The steps are the byte stream, TLS, ApiVersions and SASL, and
+//! each step has its own timeout.
+//!
+//! A dial never retries. Secrets are read again at each dial, and only the last TLS configuration is cached.
+
+use std::future::Future;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::net::TcpStream;
+
+use crate::config::{ClientConfig, ConfigError, SaslSettings};
+use crate::error::Error;
+use crate::net::connection::{BoxedStream, Connection, ConnectionOptions};
+pub use crate::net::sasl::NONCE_BYTES;
+use crate::net::sasl::{self, Login};
+use crate::net::tls::{self, Tls};
+
+/// A broker that does not accept a connection within this time is considered down.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The TCP user timeout. The kernel drops a connection if sent data stays unacknowledged for this long.
+///
+/// By default the kernel retransmits for about 15 minutes. After a network partition heals, it could then
+/// deliver an old request of a frozen process, although other nodes have stopped waiting for that request.
+/// The value equals the total time that a Produce request may take. A node that takes over a partition waits
+/// longer than this.
+pub const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(15);
+
+/// The timeout for reading secrets. They are expected on a local disk, and a hanging network file system must
+/// not block the dial.
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The percentage of a SASL session's lifetime after which the connection is closed. The Java client
+/// reauthenticates in the same range. The random spread keeps connections that were opened together from
+/// closing together.
+const LIFETIME_PERCENT: std::ops::RangeInclusive<u32> = 85..=95;
+
+/// The principal of a client that uses neither SASL nor a client certificate.
+const ANONYMOUS: &str = "User:ANONYMOUS";
+
+pub type DialFuture = Pin<Box<dyn Future<Output = std::io::Result<BoxedStream>> + Send>>;
+
+/// Provides byte streams to `host:port` addresses, and randomness. The simulation injects its own
+/// implementation. TLS and SASL run on top of the returned stream.
+pub trait Dial: Send + Sync {
+    fn dial(&self, address: Arc<str>) -> DialFuture;
+
+    /// Returns unpredictable bytes for nonces and jitter. The simulation derives them from its seed.
+    #[expect(clippy::disallowed_methods, reason = "the production source of randomness")]
+    fn random(&self) -> [u8; NONCE_BYTES] {
+        rand::random()
+    }
+}
+
+/// Dials plain TCP connections.
+pub struct TcpDial;
+
+impl Dial for TcpDial {
+    #[expect(clippy::disallowed_methods, reason = "the production network")]
+    fn dial(&self, address: Arc<str>) -> DialFuture {
+        Box::pin(async move {
+            let found =
+                tokio::net::lookup_host(&*address).await.map_err(|e| io::Error::other(Unresolved(e)))?;
+            let stream = TcpStream::connect(&found.collect::<Vec<_>>()[..]).await?;
+            set_socket_options(&stream)?;
+            Ok(Box::new(stream) as BoxedStream)
+        })
+    }
+}
+
+/// The error of a failed host name lookup.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+struct Unresolved(io::Error);
+
+/// Sets the socket options of a broker connection.
+fn set_socket_options(stream: &TcpStream) -> std::io::Result<()> {
+    stream.set_nodelay(true)?;
+    // Unsent bytes are discarded when the socket is closed. Otherwise the kernel would keep trying to deliver
+    // a request long after its sender has counted it as lost.
+    stream.set_zero_linger()?;
+    let ms = u32::try_from(UNACKNOWLEDGED_MAX.as_millis()).unwrap_or(u32::MAX);
+    Ok(rustix::net::sockopt::set_tcp_user_timeout(stream, ms)?)
+}
+
+/// Opens the connections to one cluster.
+pub(crate) struct Dialer {
+    dial: Arc<dyn Dial>,
+    tls: Option<Arc<Tls>>,
+    sasl: Option<SaslSettings>,
+    options: ConnectionOptions,
+}
+
+/// The TLS configuration and the SASL credentials as they were resolved for one dial.
+struct ResolvedSecurity {
+    tls: Option<Arc<rustls::ClientConfig>>,
+    login: Option<Login>,
+}
+
+impl Dialer {
+    pub(crate) fn transport(&self) -> Arc<dyn Dial> {
+        self.dial.clone()
+    }
+
+    pub fn new(config: &ClientConfig, dial: Arc<dyn Dial>, options: ConnectionOptions) -> Self {
+        let tls = config.security.tls.clone().map(|settings| Arc::new(Tls::new(settings)));
+        Self { dial, tls, sasl: config.security.sasl.clone(), options }
+    }
+
+    /// Opens a connection that is ready for requests.
+    ///
+    /// # Errors
+    /// Returns [`Error::Config`] if a reference cannot be resolved. Also returns [`Error::Resolve`],
+    /// [`Error::Connect`], [`Error::Tls`], [`Error::Authentication`] and the errors of [`Connection::open`].
+    pub async fn open(&self, address: Arc<str>) -> Result<Connection, Error> {
+        let security = self.resolve_security().await?;
+        let stream = self.connect(&address).await?;
+        let over_tls = security.tls.is_some();
+        let stream = match security.tls {
+            Some(config) => tls::handshake(config, &address, stream).await?,
+            None => stream,
+        };
+        let opened = Connection::open(stream, address, &self.options).await;
+        let connection = opened.map_err(|error| if over_tls { error } else { add_tls_hint(error) })?;
+        if let Some(login) = &security.login {
+            let lifetime = sasl::authenticate(&connection, login, self.dial.random()).await?;
+            if let Some(lifetime) = lifetime {
+                connection.close_after(jittered_lifetime(lifetime, self.dial.random()));
+            }
+        }
+        Ok(connection)
+    }
+
+    /// Returns the principal that brokers assign to this client by default, which is the current SASL user or
+    /// the anonymous user. Returns `None` if the client authenticates only with a certificate, because each
+    /// broker derives that principal by its own rules.
+    ///
+    /// # Errors
+    /// Returns [`Error::Config`] if a reference cannot be resolved.
+    pub async fn principal(&self) -> Result<Option<String>, Error> {
+        let has_client_certificate = self.tls.as_ref().is_some_and(|tls| tls.has_client_certificate());
+        match self.resolve_security().await?.login {
+            Some(login) => Ok(Some(login.principal())),
+            None => Ok((!has_client_certificate).then(|| ANONYMOUS.to_owned())),
+        }
+    }
+
+    async fn connect(&self, address: &Arc<str>) -> Result<BoxedStream, Error> {
+        let failed = |reason: String| Error::Connect { address: address.to_string(), reason };
+        match tokio::time::timeout(CONNECT_TIMEOUT, self.dial.dial(address.clone())).await {
+            Ok(Ok(stream)) => Ok(stream),
+            Ok(Err(error)) if error.get_ref().is_some_and(|inner| inner.is::<Unresolved>()) => {
+                Err(Error::Resolve { address: address.to_string(), reason: error.to_string() })
+            }
+            Ok(Err(error)) => Err(failed(error.to_string())),
+            Err(_) => Err(failed(format!("timed out after {CONNECT_TIMEOUT:?}"))),
+        }
+    }
+
+    /// Reads the current secrets. If that needs the file system, it runs on a blocking thread.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "used only for secrets in files, which the simulation does not have"
+    )]
+    async fn resolve_security(&self) -> Result<ResolvedSecurity, Error> {
+        let (tls, sasl) = (self.tls.clone(), self.sasl.clone());
+        let reads_files =
+            tls.as_ref().is_some_and(|t| t.reads_files()) || sasl.as_ref().is_some_and(|s| s.reads_files());
+        let read = move || -> Result<ResolvedSecurity, ConfigError> {
+            Ok(ResolvedSecurity {
+                tls: tls.map(|tls| tls.prepare()).transpose()?,
+                login: sasl.map(|sasl| Login::read(&sasl)).transpose()?,
+            })
+        };
+        if !reads_files {
+            return Ok(read()?);
+        }
+        let read_error = |reason: String| ConfigError::new("security.protocol", reason);
+        match tokio::time::timeout(READ_TIMEOUT, tokio::task::spawn_blocking(read)).await {
+            Ok(Ok(security)) => Ok(security?),
+            Ok(Err(_)) => {
+                Err(read_error("reading the certificates and credentials was aborted".into()).into())
+            }
+            Err(_) => {
+                let reason =
+                    format!("reading the certificates and credentials timed out after {READ_TIMEOUT:?}");
+                Err(read_error(reason).into())
+            }
+        }
+    }
+}
+
+/// Adds a hint to the error of a plaintext connection that the peer closed. A TLS listener may close such a
+/// connection without sending an alert.
+fn add_tls_hint(error: Error) -> Error {
+    match error {
+        Error::Closed { address, reason } => {
+            let hint = "the listener may require TLS (see security.protocol)";
+            Error::Closed { address, reason: format!("{reason}; {hint}") }
+        }
+        other => other,
+    }
+}
+
+fn jittered_lifetime(lifetime: Duration, random: [u8; NONCE_BYTES]) -> Duration {
+    let (low, high) = (*LIFETIME_PERCENT.start() * 255, *LIFETIME_PERCENT.end() * 255);
+    let fraction = low + (high - low) / 255 * u32::from(random[0]);
+    lifetime.mul_f64(f64::from(fraction) / (255.0 * 100.0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    #[expect(clippy::disallowed_methods, reason = "a real socket")]
+    async fn socket_options_limit_how_long_the_kernel_keeps_a_request() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let stream = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("connected");
+        set_socket_options(&stream).expect("options");
+        let ms = rustix::net::sockopt::tcp_user_timeout(&stream).expect("an option");
+        assert_eq!(Duration::from_millis(ms.into()), UNACKNOWLEDGED_MAX);
+        assert_eq!(
+            stream.linger().expect("an option"),
+            Some(Duration::ZERO),
+            "closing discards unsent bytes"
+        );
+        assert!(stream.nodelay().expect("an option"));
+    }
+
+    #[test]
+    fn a_connection_closes_at_a_jittered_time_before_its_session_expires() {
+        let hour = Duration::from_secs(3600);
+        let minutes = |first: u8| jittered_lifetime(hour, [first; NONCE_BYTES]).as_secs_f64() / 60.0;
+        assert_eq!((minutes(0), minutes(255)), (51.0, 57.0));
+        assert!(minutes(0) < minutes(1) && minutes(1) < minutes(2));
+    }
+}

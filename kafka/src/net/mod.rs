@@ -1,0 +1,9 @@
+//! Opens and runs connections to brokers: TCP, TLS, SASL, request pipelining, response buffers and the bounds
+//! check of responses. The client and the request modules send everything through these connections.
+
+pub mod bounds_check;
+pub mod connection;
+pub mod dial;
+pub mod frame;
+pub(crate) mod sasl;
+pub(crate) mod tls;

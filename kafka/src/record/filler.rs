@@ -1,0 +1,242 @@
+//! Builds filler batches, whose records only occupy offsets. They use as few bytes and as little broker time
+//! as possible.
+//!
+//! Prefix fillers lie below a mirror's log start offset and are deleted before any consumer reads them. Gap
+//! fillers stay in the log and have a header that identifies them.
+
+use std::io::Write;
+use std::sync::OnceLock;
+
+use flate2::Compression;
+use flate2::write::GzEncoder;
+
+use crate::record::batch::{BatchHeader, RawBatch};
+use crate::record::compression::{GZIP, NONE};
+use crate::record::filler_timestamp::EPOCH_MS;
+use crate::record::records::{self, Record, Records, build_batch, put_record, put_varint};
+
+/// The number of records in a full filler batch. The compressed batch takes about 0.4 MB, which is below the
+/// smallest common `max.message.bytes` (1 MB). A broker validates it in a few dozen milliseconds.
+pub const RECORDS_MAX: i32 = 200_000;
+
+/// An upper bound for the compressed size of a full batch.
+const FULL_BYTES_MAX: usize = 900_000;
+
+/// An upper bound for the uncompressed size of a prefix filler without a key. The next constant includes the
+/// key.
+const RECORD_BYTES_MAX: usize = 11;
+const KEYED_BYTES_MAX: usize = RECORD_BYTES_MAX + GAP_KEY.len();
+
+/// The header key of every gap filler. In a compacted topic it is also the record key of every filler.
+pub const GAP_KEY: &str = "__lockstep.filler";
+
+/// An upper bound for the uncompressed size of a gap filler. Length, attributes and timestamp delta take 3
+/// bytes, and the offset delta takes 5. The key and the header key take 18 each. The null value, the header
+/// count and the empty header value take 3.
+const GAP_RECORD_BYTES_MAX: usize = 47;
+
+/// Gap filler batches up to this size are not compressed. Starting a codec on the client and on the broker
+/// would cost more than it saves.
+const UNCOMPRESSED_GAP_BYTES_MAX: usize = 1024;
+
+/// Returns the number of prefix fillers that fit into a batch of `batch_bytes_max`, however well they
+/// compress.
+pub fn records_max(batch_bytes_max: usize, is_compacted: bool) -> i32 {
+    records_that_fit(batch_bytes_max, if is_compacted { KEYED_BYTES_MAX } else { RECORD_BYTES_MAX })
+}
+
+/// Works like [`records_max`], for gap fillers.
+pub fn gap_records_max(batch_bytes_max: usize) -> i32 {
+    records_that_fit(batch_bytes_max, GAP_RECORD_BYTES_MAX)
+}
+
+fn records_that_fit(batch_bytes_max: usize, record_bytes_max: usize) -> i32 {
+    if batch_bytes_max >= FULL_BYTES_MAX {
+        return RECORDS_MAX;
+    }
+    // The batch header and the gzip overhead take up to 100 bytes.
+    (batch_bytes_max.saturating_sub(100) / record_bytes_max).clamp(1, RECORDS_MAX as usize) as i32
+}
+
+/// Returns [`prefix_filler_batch`] with the timestamp [`EPOCH_MS`].
+pub fn filler_batch(base_offset: i64, count: i32, is_compacted: bool) -> RawBatch {
+    prefix_filler_batch(base_offset, count, EPOCH_MS, is_compacted)
+}
+
+/// Returns a batch of `count` prefix fillers at `base_offset`, in the same form as a fetched batch. In a
+/// compacted topic the fillers have a key, because such a topic rejects records without one.
+/// `prefix_timestamp` chooses the timestamp.
+///
+/// # Panics
+/// Panics if `count` is not in 1..=[`RECORDS_MAX`].
+pub fn prefix_filler_batch(base_offset: i64, count: i32, timestamp_ms: i64, is_compacted: bool) -> RawBatch {
+    static FULL: [OnceLock<Vec<u8>>; 2] = [const { OnceLock::new() }; 2];
+    let build = || gzip(&encode_fillers(count, &body(is_compacted, 0)));
+    let header = header(base_offset, count, timestamp_ms, GZIP);
+    match count {
+        RECORDS_MAX => build_batch(&header, FULL[usize::from(is_compacted)].get_or_init(build)),
+        _ => build_batch(&header, &build()),
+    }
+}
+
+/// Returns a batch of `count` gap fillers at offset `from`, in the same form as a fetched batch. Each filler
+/// has a null key, a null value and a header that distinguishes it from real records. A compacted topic
+/// rejects records without a key, so it gets tombstones for one reserved key instead.
+///
+/// # Panics
+/// Panics if `count` is not in 1..=[`RECORDS_MAX`].
+pub fn gap_filler_batch(from: i64, count: i32, timestamp_ms: i64, is_compacted: bool) -> RawBatch {
+    let encoded = encode_fillers(count, &gap_body(is_compacted));
+    if encoded.len() <= UNCOMPRESSED_GAP_BYTES_MAX {
+        return build_batch(&header(from, count, timestamp_ms, NONE), &encoded);
+    }
+    build_batch(&header(from, count, timestamp_ms, GZIP), &gzip(&encoded))
+}
+
+/// Returns true if the batch consists of gap fillers. Only the first record is checked, because fillers never
+/// share a batch with real records.
+pub fn is_gap_filler(batch: &RawBatch) -> bool {
+    let Ok(encoded) = records::decompress(batch) else { return false };
+    let Ok(mut records) = Records::new(&batch.header, &encoded) else { return false };
+    let is_filler = |record: &Record<'_>| {
+        record.value.is_none() && Iterator::eq(record.headers, [(GAP_KEY.as_bytes(), Some([].as_slice()))])
+    };
+    records.next().is_some_and(|first| first.is_ok_and(|first| is_filler(&first)))
+}
+
+/// Encodes the key, the value and the headers of a gap filler.
+fn gap_body(is_compacted: bool) -> Vec<u8> {
+    let mut body = body(is_compacted, 1);
+    put_text(&mut body, GAP_KEY);
+    put_text(&mut body, "");
+    body
+}
+
+/// Encodes the key, the null value and the header count of a filler. The key is null unless the topic is
+/// compacted.
+fn body(is_compacted: bool, headers: i64) -> Vec<u8> {
+    let mut body = Vec::with_capacity(GAP_RECORD_BYTES_MAX);
+    if is_compacted {
+        put_text(&mut body, GAP_KEY)
+    } else {
+        put_varint(&mut body, -1)
+    }
+    put_varint(&mut body, -1);
+    put_varint(&mut body, headers);
+    body
+}
+
+fn put_text(out: &mut Vec<u8>, text: &str) {
+    put_varint(out, text.len() as i64);
+    out.extend_from_slice(text.as_bytes());
+}
+
+fn encode_fillers(count: i32, body: &[u8]) -> Vec<u8> {
+    assert!((1..=RECORDS_MAX).contains(&count), "{count} fillers in one batch");
+    let mut encoded = Vec::with_capacity(count as usize * (body.len() + 8));
+    for delta in 0..count {
+        put_record(&mut encoded, 0, 0, delta, body);
+    }
+    encoded
+}
+
+fn gzip(encoded: &[u8]) -> Vec<u8> {
+    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+    encoder.write_all(encoded).expect("writing to memory");
+    encoder.finish().expect("writing to memory")
+}
+
+fn header(base_offset: i64, count: i32, timestamp_ms: i64, codec: i16) -> BatchHeader {
+    BatchHeader {
+        base_offset,
+        attributes: codec,
+        last_offset_delta: count - 1,
+        base_timestamp: timestamp_ms,
+        max_timestamp: timestamp_ms,
+        producer_id: -1,
+        producer_epoch: -1,
+        base_sequence: -1,
+        record_count: count,
+        crc: 0,
+        leader_epoch: -1,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::record::records::tests::{TestRecord, decode_independently};
+
+    #[test]
+    fn a_full_filler_batch_fits_the_smallest_common_message_limit() {
+        for is_compacted in [false, true] {
+            let full = filler_batch(7_000_000_000, RECORDS_MAX, is_compacted);
+            assert!(full.size_bytes() < FULL_BYTES_MAX, "{} bytes", full.size_bytes());
+            assert_eq!(full.header.base_offset, 7_000_000_000);
+            assert_eq!(full.header.next_offset(), 7_000_000_000 + i64::from(RECORDS_MAX));
+            assert_eq!(full.header.record_count, RECORDS_MAX);
+        }
+    }
+
+    #[test]
+    fn a_topic_with_a_small_message_limit_is_filled_in_batches_that_fit() {
+        for is_compacted in [false, true] {
+            for limit in [200, 1_000, 50_000, 899_999, 900_000, 1_048_588] {
+                let batch = filler_batch(1 << 40, records_max(limit, is_compacted), is_compacted);
+                assert!(batch.size_bytes() <= limit, "{} bytes of {limit}", batch.size_bytes());
+            }
+        }
+        assert_eq!((records_max(0, false), records_max(1_048_588, false)), (1, RECORDS_MAX));
+    }
+
+    #[test]
+    fn one_filler_is_a_batch_too() {
+        let one = filler_batch(3, 1, false);
+        assert_eq!((one.header.base_offset, one.header.next_offset(), one.header.record_count), (3, 4, 1));
+    }
+
+    #[test]
+    fn gap_fillers_have_the_filler_header() {
+        for (is_compacted, count) in [(false, 1), (true, 1), (false, 3_000), (true, 3_000)] {
+            let batch = gap_filler_batch(1 << 40, count, 1_700_000_000_000, is_compacted);
+            assert_eq!(batch.header.attributes, if count == 1 { NONE } else { GZIP });
+            let key = is_compacted.then(|| b"__lockstep.filler".to_vec());
+            let headers = vec![("__lockstep.filler".to_owned(), Some(Vec::new()))];
+            let expected = (0..i64::from(count)).map(|i| TestRecord {
+                offset: (1 << 40) + i,
+                timestamp_ms: 1_700_000_000_000,
+                key: key.clone(),
+                value: None,
+                headers: headers.clone(),
+            });
+            assert_eq!(decode_independently(&batch), expected.collect::<Vec<_>>());
+            let times = (batch.header.base_timestamp, batch.header.max_timestamp);
+            assert_eq!(times, (1_700_000_000_000, 1_700_000_000_000));
+        }
+    }
+
+    #[test]
+    fn prefix_fillers_are_empty_except_for_the_key_in_a_compacted_topic() {
+        for is_compacted in [false, true] {
+            let key = is_compacted.then(|| b"__lockstep.filler".to_vec());
+            let expected =
+                (7..10).map(|offset| TestRecord { offset, key: key.clone(), ..TestRecord::default() });
+            assert_eq!(decode_independently(&filler_batch(7, 3, is_compacted)), expected.collect::<Vec<_>>());
+        }
+    }
+
+    #[test]
+    fn gap_records_max_fillers_fit_the_limit() {
+        for is_compacted in [false, true] {
+            for limit in [200, 1_000, 1_200, 50_000, 899_999, 900_000, 1_048_588] {
+                let batch = gap_filler_batch(1 << 40, gap_records_max(limit), i64::MAX, is_compacted);
+                assert!(batch.size_bytes() <= limit, "{} bytes of {limit}", batch.size_bytes());
+            }
+        }
+        assert_eq!((gap_records_max(0), gap_records_max(1_048_588)), (1, RECORDS_MAX));
+        // The longest possible filler must fit its bound without compression.
+        let mut longest = Vec::new();
+        put_record(&mut longest, 0, 0, RECORDS_MAX - 1, &gap_body(true));
+        assert!(longest.len() <= GAP_RECORD_BYTES_MAX, "{} bytes", longest.len());
+    }
+}

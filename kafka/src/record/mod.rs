@@ -1,0 +1,13 @@
+//! Reads and writes record batches. These modules split fetched bytes into batches and gaps, re-encode or
+//! coalesce batches, and build filler batches. They do no I/O.
+
+pub mod batch;
+pub mod coalesce;
+pub(crate) mod compression;
+pub mod filler;
+pub mod filler_timestamp;
+pub mod keyless;
+pub(crate) mod piece;
+pub mod records;
+pub mod reencode;
+pub mod split;

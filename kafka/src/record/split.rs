@@ -1,0 +1,349 @@
+//! Splits fetched bytes into pieces. A piece is either a batch to append or a gap, which is a range of
+//! offsets without a record that a consumer would see.
+//!
+//! Aborted records are identified as a consumer identifies them (KIP-98), from the list of aborted
+//! transactions in a `read_committed` fetch response and the markers in the log.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use crate::record::batch::{self, BatchHeader, CRC_START, HEADER_BYTES, RawBatch};
+use crate::record::keyless;
+pub use crate::record::piece::{AppendPath, Gap, Piece};
+use crate::record::reencode::{PIECES_MAX, reencode_without_keyless};
+
+/// The limit for the gaps in one fetched partition. Filling a gap takes several sequential round trips to the
+/// destination, so more gaps would hold memory for seconds.
+const GAPS_MAX: usize = PIECES_MAX / 2;
+
+/// The minimum memory budget for re-encoded pieces, however small the fetch was. It is enough for
+/// [`GAPS_MAX`] gaps with small records between them.
+const REENCODED_BYTES_MIN: usize = 512 * 1024;
+
+/// A batch that cannot be mirrored. Splitting stops at such a batch.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum UnmirrorableBatch {
+    /// The batch has magic 0 or 1, so it was written in the format from before Kafka 0.11.
+    OldFormat { offset: i64, magic: u8 },
+    /// The bytes are damaged or are not a valid batch.
+    Corrupt { offset: i64, reason: String },
+    /// The batch must be re-encoded, but its records cannot be read.
+    Unreadable { offset: i64, reason: String },
+}
+
+/// The result of splitting the records of one partition in a fetch response.
+#[derive(Debug, Default)]
+pub struct SplitRecords {
+    /// The pieces. The first one starts at the requested position, and each other one starts where the
+    /// previous one ends.
+    pub pieces: Vec<Piece>,
+    pub unmirrorable: Option<UnmirrorableBatch>,
+    /// The first range of offsets whose records were removed from the log.
+    pub first_removed: Option<RemovedOffsets>,
+    /// The max timestamp of the last batch in milliseconds since 1970, or `None` if there was no batch.
+    pub newest_ms: Option<i64>,
+    /// The number of bytes that were consumed, if splitting stopped at the gap limit.
+    pub bytes_at_gap_limit: Option<usize>,
+    /// The markers and the batches of committed transactions, in log order.
+    pub transaction_batches: Vec<TransactionBatch>,
+    budget: SplitBudget,
+}
+
+/// A transaction marker, or a batch of a committed transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct TransactionBatch {
+    pub producer_id: i64,
+    pub offsets: Range<i64>,
+    pub is_marker: bool,
+}
+
+/// The number of gaps and re-encoded bytes that may still be added.
+#[derive(Debug, Default)]
+struct SplitBudget {
+    gaps: usize,
+    reencoded_bytes: usize,
+}
+
+impl SplitBudget {
+    fn is_exhausted(&self) -> bool {
+        self.gaps == 0 || self.reencoded_bytes == 0
+    }
+}
+
+/// The start of a range of offsets from which compaction or retention has removed records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RemovedOffsets {
+    pub from: i64,
+    /// The max timestamp of the preceding batch in milliseconds since 1970, or `None` if no batch precedes
+    /// the range.
+    pub after_ms: Option<i64>,
+}
+
+/// An aborted transaction, identified by its producer id and its first offset in the partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AbortedTxn {
+    pub producer_id: i64,
+    pub first_offset: i64,
+}
+
+/// Splits fetched bytes into pieces from `position` on, and verifies the CRC of each batch. `aborted` is the
+/// list of aborted transactions from the same response.
+///
+/// Batches that end before `position` are skipped, and `position` may be inside a batch. A truncated last
+/// batch is normal and is left for the next fetch.
+///
+/// The remaining batches are also left for the next fetch once the gap limit is reached, or once the
+/// re-encoded pieces take twice the memory of `records`. Records that were compressed together can take many
+/// times their size when they are separated.
+pub fn split(records: &Bytes, position: i64, aborted: Vec<AbortedTxn>) -> SplitRecords {
+    split_without_keyless(records, position, aborted, 0)
+}
+
+/// Works like `split`, and also turns records without a key into gaps if their offset is below
+/// `keyless_below`. Batches that start at or above that offset are not decoded for this check.
+pub fn split_without_keyless(
+    records: &Bytes,
+    mut position: i64,
+    aborted: Vec<AbortedTxn>,
+    keyless_below: i64,
+) -> SplitRecords {
+    let budget = SplitBudget { gaps: GAPS_MAX, reencoded_bytes: REENCODED_BYTES_MIN.max(2 * records.len()) };
+    let mut split = SplitRecords { budget, ..SplitRecords::default() };
+    let mut transactions = AbortTracker::new(aborted);
+    let mut at = 0;
+    let mut previous_end = 0;
+    while !split.budget.is_exhausted()
+        && let Some((total_bytes, magic)) = batch::size_and_magic_at(records, at)
+    {
+        let total_bytes = match total_bytes {
+            Ok(total) if at + total <= records.len() => total,
+            Ok(_) => break,
+            Err(reason) => {
+                split.unmirrorable = Some(UnmirrorableBatch::Corrupt { offset: position, reason });
+                break;
+            }
+        };
+        let bytes = records.slice(at..at + total_bytes);
+        at += total_bytes;
+        if magic != 2 {
+            split.unmirrorable = Some(UnmirrorableBatch::OldFormat { offset: position, magic });
+            break;
+        }
+        let header = batch::parse(&bytes);
+        if let Err(reason) = check(&header, &bytes, previous_end) {
+            split.unmirrorable = Some(UnmirrorableBatch::Corrupt { offset: position, reason });
+            break;
+        }
+        previous_end = header.next_offset();
+        let is_aborted = transactions.advance(&header, &bytes[HEADER_BYTES..]);
+        let after_ms = split.newest_ms.replace(header.max_timestamp);
+        if header.last_offset() < position {
+            continue;
+        }
+        if header.is_transactional() && !is_aborted && header.record_count > 0 {
+            let (producer_id, is_marker) = (header.producer_id, header.is_control());
+            let offsets = header.base_offset..header.next_offset();
+            split.transaction_batches.push(TransactionBatch { producer_id, offsets, is_marker });
+        }
+        if header.base_offset > position || has_holes(&header) {
+            split.first_removed.get_or_insert(RemovedOffsets { from: position, after_ms });
+        }
+        if header.base_offset > position {
+            split.push_gap(position, header.base_offset, first_timestamp(&header));
+            position = header.base_offset;
+        }
+        let batch = RawBatch { header, bytes };
+        let needs_no_skip = || {
+            header.base_offset >= keyless_below
+                || keyless::offsets(&batch).is_ok_and(|found| found.is_empty())
+        };
+        if is_aborted || header.is_control() || header.record_count == 0 {
+            split.push_gap(position, header.next_offset(), header.max_timestamp);
+        } else if can_forward_raw(&header, position) && needs_no_skip() {
+            split.pieces.push(Piece::Batch(batch, AppendPath::Raw));
+        } else if let Err(reason) = split.reencode(&batch, position, keyless_below) {
+            split.unmirrorable = Some(UnmirrorableBatch::Unreadable { offset: position, reason });
+            break;
+        }
+        position = header.next_offset();
+    }
+    split.bytes_at_gap_limit = (split.budget.gaps == 0).then_some(at);
+    split
+}
+
+impl SplitRecords {
+    /// Removes the pieces that end beyond `end`, the high watermark in the same response. Returns the offset
+    /// at which the first removed piece starts, or `None` if nothing was removed.
+    ///
+    /// A broker reads its high watermark first and may then read records up to a later one
+    /// (`Partition.readRecords`), so the next response should cover the removed pieces. `left_before` is the
+    /// result of the previous call. If the same offset is removed twice, the batch is reported as corrupt.
+    /// The CRC does not cover a batch's base offset, and a damaged base offset could create a gap of any
+    /// size.
+    pub fn truncate_to_end(&mut self, end: i64, left_before: Option<i64>) -> Option<i64> {
+        let beyond = self.pieces.iter().position(|piece| piece.next_offset() > end)?;
+        let from = match &self.pieces[beyond] {
+            Piece::Batch(batch, _) => batch.header.base_offset,
+            Piece::Gap(gap) => gap.from,
+        };
+        self.pieces.truncate(beyond);
+        self.unmirrorable = (left_before == Some(from)).then(|| {
+            let reason = format!("the batch ends beyond the log end offset {end}");
+            UnmirrorableBatch::Corrupt { offset: from, reason }
+        });
+        Some(from)
+    }
+
+    /// Adds the offsets between `from` and the first piece as a gap.
+    pub fn begin_at(&mut self, from: i64) {
+        match self.pieces.first_mut() {
+            Some(Piece::Gap(gap)) => gap.from = gap.from.min(from),
+            Some(Piece::Batch(batch, _)) if batch.header.base_offset > from => {
+                let (to, timestamp_ms) = (batch.header.base_offset, batch.header.base_timestamp);
+                self.pieces.insert(0, Piece::Gap(Gap { from, to, timestamp_ms }));
+            }
+            _ => {}
+        }
+    }
+
+    fn reencode(&mut self, batch: &RawBatch, from: i64, keyless_below: i64) -> Result<(), String> {
+        let pieces = reencode_without_keyless(batch, from, keyless_below)?;
+        // Re-encoding stops early if the batch has too many pieces. The next fetch continues from there.
+        let is_whole = pieces.last().is_none_or(|last| last.next_offset() == batch.header.next_offset());
+        for piece in pieces {
+            if self.budget.is_exhausted() {
+                break;
+            }
+            match piece {
+                Piece::Batch(..) => {
+                    self.budget.reencoded_bytes =
+                        self.budget.reencoded_bytes.saturating_sub(piece.memory_bytes());
+                    self.pieces.push(piece);
+                }
+                Piece::Gap(Gap { from, to, timestamp_ms }) => self.push_gap(from, to, timestamp_ms),
+            }
+        }
+        if !is_whole {
+            self.budget.gaps = 0;
+        }
+        Ok(())
+    }
+
+    /// Appends a gap, or extends the last piece if that is already a gap.
+    pub fn push_gap(&mut self, from: i64, to: i64, timestamp_ms: i64) {
+        match self.pieces.last_mut() {
+            Some(Piece::Gap(gap)) => {
+                *gap = Gap { to, timestamp_ms: gap.timestamp_ms.max(timestamp_ms), ..*gap }
+            }
+            _ => {
+                self.budget.gaps = self.budget.gaps.saturating_sub(1);
+                self.pieces.push(Piece::Gap(Gap { from, to, timestamp_ms }));
+            }
+        }
+    }
+}
+
+/// Returns a timestamp of the batch's records. The base timestamp is not a record's timestamp if it holds a
+/// delete horizon, or if the batch uses LogAppendTime.
+fn first_timestamp(header: &BatchHeader) -> i64 {
+    let is_replaced = header.has_delete_horizon() || header.is_log_append_time();
+    if is_replaced { header.max_timestamp } else { header.base_timestamp }
+}
+
+/// Returns true if compaction has removed records from the batch.
+fn has_holes(header: &BatchHeader) -> bool {
+    i64::from(header.record_count) != i64::from(header.last_offset_delta) + 1
+}
+
+/// Returns true if the payload can be appended unchanged. The batch must start at `position`, have no holes
+/// and use CreateTime. It must also have no delete horizon (KIP-534), which only concerns the source's log
+/// cleaner.
+fn can_forward_raw(header: &BatchHeader, position: i64) -> bool {
+    header.base_offset == position
+        && !has_holes(header)
+        && !header.is_log_append_time()
+        && !header.has_delete_horizon()
+}
+
+/// Verifies the CRC, the offsets and the record count of a batch. The last argument is the offset after the
+/// previous batch.
+fn check(header: &BatchHeader, bytes: &[u8], previous_end: i64) -> Result<(), String> {
+    let found = crc32c::crc32c(&bytes[CRC_START..]);
+    if found != header.crc {
+        return Err(format!(
+            "the computed CRC32C is {found:08x}, but the batch header has {:08x}",
+            header.crc
+        ));
+    }
+    let BatchHeader { base_offset, last_offset_delta, record_count, .. } = *header;
+    let count_max = i64::from(last_offset_delta) + 1;
+    if base_offset < previous_end {
+        return Err(format!(
+            "the batch starts at offset {base_offset}, but the previous batch ends at {previous_end}"
+        ));
+    }
+    if last_offset_delta < 0 || !(0..=count_max).contains(&i64::from(record_count)) {
+        return Err(format!(
+            "inconsistent batch header: base offset {base_offset}, last offset delta {last_offset_delta}, \
+             {record_count} records"
+        ));
+    }
+    Ok(())
+}
+
+/// Tracks which batches belong to aborted transactions while the log is read in order.
+struct AbortTracker {
+    /// The aborted transactions that have not started yet, sorted by descending first offset.
+    upcoming: Vec<AbortedTxn>,
+    /// The ids of the producers whose open transaction will be aborted.
+    open: Vec<i64>,
+}
+
+impl AbortTracker {
+    fn new(mut aborted: Vec<AbortedTxn>) -> Self {
+        aborted.sort_by_key(|aborted| std::cmp::Reverse(aborted.first_offset));
+        Self { upcoming: aborted, open: Vec::new() }
+    }
+
+    /// Processes the next batch of the log and returns true if its records were aborted.
+    fn advance(&mut self, header: &BatchHeader, payload: &[u8]) -> bool {
+        while let Some(started) = self.upcoming.pop_if(|next| next.first_offset <= header.last_offset()) {
+            self.open.push(started.producer_id);
+        }
+        let open = self.open.iter().position(|id| *id == header.producer_id);
+        match open {
+            Some(index) if header.is_control() => {
+                if is_abort(payload) {
+                    self.open.swap_remove(index);
+                }
+                false
+            }
+            Some(_) => header.is_transactional(),
+            None => false,
+        }
+    }
+}
+
+/// Returns true if the payload of a control batch is an abort marker. Control batches are never compressed.
+///
+/// The record starts with its length, attributes, timestamp delta, offset delta and key length. The key has a
+/// version and a type of two bytes each, and type 0 is an abort (`ControlRecordType`).
+fn is_abort(payload: &[u8]) -> bool {
+    const ABORT: [u8; 2] = [0, 0];
+    let mut rest = payload;
+    let after_length = skip_varint(&mut rest).and_then(|_| rest.split_first());
+    let Some((_attributes, after)) = after_length else { return false };
+    rest = after;
+    let key = (0..3).try_for_each(|_| skip_varint(&mut rest));
+    key.is_some() && rest.get(2..4) == Some(&ABORT)
+}
+
+fn skip_varint(bytes: &mut &[u8]) -> Option<()> {
+    let end = bytes.iter().take(10).position(|byte| byte & 0x80 == 0)?;
+    *bytes = &bytes[end + 1..];
+    Some(())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,211 @@
+//! Reads and changes a link's configuration: `/kafka/v3/clusters/{cluster}/links/{link}/configs`. Changes
+//! apply without a restart.
+
+use std::collections::BTreeMap;
+
+use actors::sync::acls::settings as acls;
+use axum::Json;
+use axum::extract::State;
+use axum::http::{StatusCode, Uri};
+use catalog::{Action, Link};
+use serde::Deserialize;
+use utoipa::IntoParams;
+
+use crate::api::error::{ApiError, ApiResult};
+use crate::api::extract::{ApiJson, ApiPath, ApiQuery, LinkConfigPath, LinkPath, NoParameters};
+use crate::api::keys::{self, ValidatedConfigs};
+use crate::api::routes::clusters::check_cluster_id;
+use crate::api::types::{
+    AlterConfigs, AlteredConfigs, ConfigChange, ConfigOperation, LinkConfigRow, Page, PageMetadata, Resource,
+    SetConfig,
+};
+use crate::api::{Api, alter, find_link, paging, secrets, views};
+
+const KIND: &str = "KafkaLinkConfigData";
+
+/// Lists a link's configs: the keys that were set, and the defaults of the other link keys.
+#[utoipa::path(
+    get,
+    path = "/kafka/v3/clusters/{cluster}/links/{link}/configs",
+    operation_id = "listLinkConfigs",
+    tag = "link configuration",
+    params(LinkPath),
+    responses((status = 200, description = "All keys that have a value.", body = Page<LinkConfigRow>))
+)]
+pub async fn list(
+    State(api): State<Api>,
+    uri: Uri,
+    ApiPath(LinkPath { cluster, link }): ApiPath<LinkPath>,
+    ApiQuery(NoParameters {}): ApiQuery<NoParameters>,
+) -> ApiResult<Json<Page<LinkConfigRow>>> {
+    let applied = api.catalog();
+    let link = find_link(&applied.catalog, &cluster, &link)?;
+    let rows = config_rows(link).into_iter().map(|row| (row.body.name.clone(), row));
+    // A link has at most a few dozen keys, so they fit on one page.
+    Ok(Json(paging::select(rows, None, None)?.into_page(KIND, &uri, |row| row)))
+}
+
+/// Returns one config of a link.
+#[utoipa::path(
+    get,
+    path = "/kafka/v3/clusters/{cluster}/links/{link}/configs/{name}",
+    operation_id = "showLinkConfig",
+    tag = "link configuration",
+    params(LinkConfigPath),
+    responses((status = 200, description = "The config.", body = Resource<LinkConfigRow>))
+)]
+pub async fn show(
+    State(api): State<Api>,
+    ApiPath(LinkConfigPath { cluster, link, name }): ApiPath<LinkConfigPath>,
+    ApiQuery(NoParameters {}): ApiQuery<NoParameters>,
+) -> ApiResult<Json<Resource<LinkConfigRow>>> {
+    let applied = api.catalog();
+    let link = find_link(&applied.catalog, &cluster, &link)?;
+    if let Some(row) = config_rows(link).into_iter().find(|row| row.body.name == name) {
+        return Ok(Json(row));
+    }
+    let unknown = |error: ApiError| ApiError::new(StatusCode::NOT_FOUND, error.message);
+    keys::link_key(&name).map_err(unknown)?;
+    let message = format!("'{name}' is not set on link '{}' and has no default", link.name);
+    Err(ApiError::new(StatusCode::NOT_FOUND, message))
+}
+
+fn config_rows(link: &Link) -> Vec<Resource<LinkConfigRow>> {
+    let defaults: Vec<_> =
+        keys::LINK_KEYS.iter().filter_map(|key| Some((key.name, key.default()?))).collect();
+    let mut values: BTreeMap<&str, (&str, bool)> = BTreeMap::new();
+    values.extend(defaults.iter().map(|(name, default)| (*name, (default.as_str(), false))));
+    values.extend(link.source.as_deref().map(|source| (keys::SOURCE_CLUSTER, (source, true))));
+    values.extend(link.configs.iter().map(|(key, value)| (key.as_str(), (value.as_str(), true))));
+    let row = |(name, (value, was_set)): (&str, (&str, bool))| {
+        let row = LinkConfigRow {
+            cluster_id: link.destination_cluster_id.to_string(),
+            link_name: link.name.to_string(),
+            name: name.to_owned(),
+            value: secrets::redact(name, value),
+            read_only: keys::is_immutable(name),
+            sensitive: secrets::is_sensitive(name),
+            source: if was_set { "DYNAMIC_CLUSTER_LINK_CONFIG" } else { "DEFAULT_CONFIG" }.to_owned(),
+            synonyms: Vec::new(),
+        };
+        views::resource(KIND, format!("{}/configs/{name}", views::link_path(link)), row)
+    };
+    values.into_iter().map(row).collect()
+}
+
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields, default)]
+#[into_params(parameter_in = Query)]
+pub struct ChangeQuery {
+    /// Validates the request without changing anything.
+    validate_only: bool,
+    /// Connects to the source to validate changed client keys. The default is true.
+    validate_link: Option<bool>,
+}
+
+/// Changes several configs of a link atomically.
+#[utoipa::path(
+    put,
+    path = "/kafka/v3/clusters/{cluster}/links/{link}/configs:alter",
+    operation_id = "alterLinkConfigs",
+    tag = "link configuration",
+    params(LinkPath, ChangeQuery),
+    request_body = AlterConfigs,
+    responses((status = 200, description = "The altered keys with their new values.", body = AlteredConfigs))
+)]
+pub async fn alter(
+    State(api): State<Api>,
+    uri: Uri,
+    ApiPath(LinkPath { cluster, link }): ApiPath<LinkPath>,
+    ApiQuery(query): ApiQuery<ChangeQuery>,
+    ApiJson(body): ApiJson<AlterConfigs>,
+) -> ApiResult<Json<AlteredConfigs>> {
+    let (link, checked) = change(&api, (&cluster, &link), &query, &body.data).await?;
+    let altered = Link { configs: checked.configs, ..link };
+    let named = |row: &Resource<LinkConfigRow>| body.data.iter().any(|change| change.name == row.body.name);
+    Ok(Json(AlteredConfigs {
+        kind: format!("{KIND}List"),
+        metadata: PageMetadata { path: uri.to_string(), next: None },
+        data: config_rows(&altered).into_iter().filter(named).collect(),
+        warnings: checked.warnings,
+    }))
+}
+
+/// Sets one config of a link.
+#[utoipa::path(
+    put,
+    path = "/kafka/v3/clusters/{cluster}/links/{link}/configs/{name}",
+    operation_id = "setLinkConfig",
+    tag = "link configuration",
+    params(LinkConfigPath, ChangeQuery),
+    request_body = SetConfig,
+    responses((status = 204, description = "The key was set."))
+)]
+pub async fn set(
+    State(api): State<Api>,
+    ApiPath(LinkConfigPath { cluster, link, name }): ApiPath<LinkConfigPath>,
+    ApiQuery(query): ApiQuery<ChangeQuery>,
+    ApiJson(body): ApiJson<SetConfig>,
+) -> ApiResult<StatusCode> {
+    let change = ConfigChange { name, value: Some(body.value), operation: ConfigOperation::Set };
+    change_one(&api, (&cluster, &link), &query, change).await
+}
+
+/// Resets one config of a link to its default.
+#[utoipa::path(
+    delete,
+    path = "/kafka/v3/clusters/{cluster}/links/{link}/configs/{name}",
+    operation_id = "deleteLinkConfig",
+    tag = "link configuration",
+    params(LinkConfigPath, ChangeQuery),
+    responses((status = 204, description = "The key was reset to its default."))
+)]
+pub async fn delete(
+    State(api): State<Api>,
+    ApiPath(LinkConfigPath { cluster, link, name }): ApiPath<LinkConfigPath>,
+    ApiQuery(query): ApiQuery<ChangeQuery>,
+) -> ApiResult<StatusCode> {
+    let change = ConfigChange { name, value: None, operation: ConfigOperation::Delete };
+    change_one(&api, (&cluster, &link), &query, change).await
+}
+
+async fn change_one(
+    api: &Api,
+    target: (&str, &str),
+    query: &ChangeQuery,
+    change: ConfigChange,
+) -> ApiResult<StatusCode> {
+    if keys::link_key(&change.name)?.is_none() {
+        return Err(ApiError::invalid(&change.name, "has no effect in Lockstep"));
+    }
+    self::change(api, target, query, &[change]).await?;
+    Ok(StatusCode::NO_CONTENT)
+}
+
+/// Validates and submits `changes`. Returns the link before the change, and its new configs.
+async fn change(
+    api: &Api,
+    (cluster, link): (&str, &str),
+    query: &ChangeQuery,
+    changes: &[ConfigChange],
+) -> ApiResult<(Link, ValidatedConfigs)> {
+    let applied = api.catalog();
+    let link = find_link(&applied.catalog, cluster, link)?;
+    let mut checked = alter::link(link, changes)?;
+    let changes_client_keys = changes.iter().any(|change| keys::is_client_key(&change.name));
+    if changes_client_keys && query.validate_link.unwrap_or(true) {
+        let info = api.preflight.probe("source", &checked.configs).await.map_err(ApiError::from_probe)?;
+        check_cluster_id("bootstrap.servers", Some(&link.source_cluster_id), &info.cluster_id)?;
+    }
+    let action = Action::AlterLinkConfigs {
+        link: link.id.clone(),
+        expected: link.configs.clone(),
+        configs: checked.configs.clone(),
+    };
+    api.submit(action, query.validate_only).await?;
+    if query.validate_only && changes.iter().any(|change| acls::KEYS.contains(&&*change.name)) {
+        let altered = Link { configs: checked.configs.clone(), ..Link::clone(link) };
+        checked.warnings.extend(api.preflight.preview_acl_sync(&applied.catalog, &altered).await);
+    }
+    Ok((Link::clone(link), checked))
+}

@@ -1,0 +1,216 @@
+//! Creates, lists and describes links: `/kafka/v3/clusters/{cluster}/links`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::{StatusCode, Uri};
+use axum::response::{IntoResponse, Response};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use catalog::command::NewLink;
+use catalog::{Action, Catalog, Link, LinkId};
+use serde::Deserialize;
+use utoipa::IntoParams;
+
+use crate::api::error::{ApiError, ApiResult};
+use crate::api::extract::{ApiJson, ApiPath, ApiQuery, DestinationPath, LinkPath};
+use crate::api::names::check_name;
+use crate::api::paging::{self, PageQuery};
+use crate::api::routes::clusters::check_cluster_id;
+use crate::api::types::{CreateLink, LinkRow, Page, Resource};
+use crate::api::{Api, find_cluster, find_link, keys, links_on, views};
+use crate::status::FleetSnapshot;
+
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields, default)]
+#[into_params(parameter_in = Query)]
+pub struct CreateQuery {
+    /// The name of the new link. This parameter is required.
+    link_name: Option<String>,
+    /// Validates the request without changing anything.
+    validate_only: bool,
+    /// Connects to the source to validate the configuration. The default is true.
+    validate_link: Option<bool>,
+}
+
+/// Creates a link.
+#[utoipa::path(
+    post,
+    path = "/kafka/v3/clusters/{cluster}/links",
+    operation_id = "createLink",
+    tag = "links",
+    params(DestinationPath, CreateQuery),
+    request_body = CreateLink,
+    responses((status = 201, description = "The link was created.", body = Resource<LinkRow>), (status = 200, description = "The request is valid (`validate_only`).", body = Resource<LinkRow>))
+)]
+pub async fn create(
+    State(api): State<Api>,
+    ApiPath(DestinationPath { cluster }): ApiPath<DestinationPath>,
+    ApiQuery(query): ApiQuery<CreateQuery>,
+    ApiJson(body): ApiJson<CreateLink>,
+) -> ApiResult<Response> {
+    let missing =
+        || ApiError::invalid("link_name", "is required; pass the new link's name as a query parameter");
+    let name = query.link_name.ok_or_else(missing)?;
+    check_name("link_name", &name)?;
+    let applied = api.catalog();
+    let destination = find_cluster(&applied.catalog, &cluster)?;
+    let (checked, source) = keys::check_link(&body.configs)?;
+    let (source_cluster_id, source) = {
+        let should_probe = query.validate_link.unwrap_or(true);
+        let given = body.source_cluster_id.as_deref();
+        match source {
+            Some(name) => registered_source(&api, &applied.catalog, &name, given, should_probe).await?,
+            None => (inline_source_id(&api, &checked.configs, given, should_probe).await?, None),
+        }
+    };
+    let new = NewLink {
+        id: new_link_id(&api),
+        name: name.into(),
+        destination: destination.name.clone(),
+        source,
+        source_cluster_id: source_cluster_id.into(),
+        configs: checked.configs,
+    };
+    let link = Link {
+        id: new.id.clone(),
+        name: new.name.clone(),
+        destination: new.destination.clone(),
+        source: new.source.clone(),
+        source_cluster_id: new.source_cluster_id.clone(),
+        destination_cluster_id: destination.cluster_id.clone(),
+        configs: new.configs.clone(),
+        mirrors: BTreeMap::new(),
+    };
+    let mut row = views::link(&applied.catalog, &link, &FleetSnapshot::default(), false);
+    row.body.warnings = checked.warnings;
+    let action = match new.source.clone().filter(|_| keys::is_bidirectional(&new.configs)) {
+        Some(source) => {
+            row.body.warnings.push(format!(
+                "the link is bidirectional: an independent link '{}' with the same configuration also \
+                 exists on cluster '{source}'; use --cluster to select one of the two",
+                new.name
+            ));
+            let back = NewLink {
+                id: new_link_id(&api),
+                name: new.name.clone(),
+                destination: source,
+                source: Some(new.destination.clone()),
+                source_cluster_id: destination.cluster_id.clone(),
+                configs: new.configs.clone(),
+            };
+            Action::CreateBidirectionalLink { forward: new, reverse: back }
+        }
+        None => Action::CreateLink(new),
+    };
+    api.submit(action, query.validate_only).await?;
+    let status = if query.validate_only { StatusCode::OK } else { StatusCode::CREATED };
+    Ok((status, Json(row)).into_response())
+}
+
+/// Validates the registered cluster that `source.cluster` names. Returns its Kafka cluster id and registered
+/// name.
+async fn registered_source(
+    api: &Api,
+    catalog: &Catalog,
+    name: &str,
+    given: Option<&str>,
+    should_probe: bool,
+) -> ApiResult<(String, Option<Arc<str>>)> {
+    let unknown = || {
+        ApiError::invalid(
+            keys::SOURCE_CLUSTER,
+            format!("cluster '{name}' is not registered; register it first"),
+        )
+    };
+    let source = catalog.cluster(name).ok_or_else(unknown)?;
+    check_cluster_id("source_cluster_id", given, &source.cluster_id)?;
+    if should_probe {
+        let info = api.preflight.probe(&source.name, &source.configs).await;
+        let facts = info.map_err(|e| ApiError::invalid(keys::SOURCE_CLUSTER, e))?;
+        check_cluster_id(keys::SOURCE_CLUSTER, Some(&source.cluster_id), &facts.cluster_id)?;
+    }
+    Ok((source.cluster_id.to_string(), Some(source.name.clone())))
+}
+
+/// Returns the Kafka cluster id of a source that is defined by the link's own client keys.
+async fn inline_source_id(
+    api: &Api,
+    configs: &BTreeMap<String, String>,
+    given: Option<&str>,
+    should_probe: bool,
+) -> ApiResult<String> {
+    if should_probe {
+        let info = api.preflight.probe("source", configs).await.map_err(ApiError::from_probe)?;
+        check_cluster_id("source_cluster_id", given, &info.cluster_id)?;
+        return Ok(info.cluster_id);
+    }
+    let missing = || ApiError::invalid("source_cluster_id", "is required when validate_link is false");
+    let given = given.ok_or_else(missing)?;
+    check_name("source_cluster_id", given)?;
+    Ok(given.to_owned())
+}
+
+/// Returns a new link id: 16 random bytes in URL-safe base64, which is Kafka's format for ids.
+fn new_link_id(api: &Api) -> LinkId {
+    LinkId(URL_SAFE_NO_PAD.encode(api.entropy.bytes::<16>()).into())
+}
+
+/// Lists the links on a destination cluster.
+#[utoipa::path(
+    get,
+    path = "/kafka/v3/clusters/{cluster}/links",
+    operation_id = "listLinks",
+    tag = "links",
+    params(DestinationPath, PageQuery),
+    responses((status = 200, description = "The links on the cluster, or on all clusters.", body = Page<LinkRow>))
+)]
+pub async fn list(
+    State(api): State<Api>,
+    uri: Uri,
+    ApiPath(DestinationPath { cluster }): ApiPath<DestinationPath>,
+    ApiQuery(query): ApiQuery<PageQuery>,
+) -> ApiResult<Json<Page<LinkRow>>> {
+    let applied = api.catalog();
+    let links = links_on(&applied.catalog, &cluster)?.into_iter();
+    let links = links.map(|link| (format!("{} {}", link.name, link.destination), link));
+    let page = paging::select(links, query.page_size, query.page_token.as_deref())?;
+    let snapshot = api.fleet.overview(&applied.catalog, page.items().iter().copied()).await;
+    Ok(Json(
+        page.into_page("KafkaLinkData", &uri, |link| views::link(&applied.catalog, link, &snapshot, false)),
+    ))
+}
+
+pub async fn row(api: &Api, catalog: &Catalog, link: &Arc<Link>, include_tasks: bool) -> Resource<LinkRow> {
+    let snapshot = api.fleet.overview(catalog, std::iter::once(link)).await;
+    views::link(catalog, link, &snapshot, include_tasks)
+}
+
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields, default)]
+#[into_params(parameter_in = Query)]
+pub struct ShowQuery {
+    /// Includes the link's tasks in the response.
+    include_tasks: bool,
+}
+
+/// Returns one link.
+#[utoipa::path(
+    get,
+    path = "/kafka/v3/clusters/{cluster}/links/{link}",
+    operation_id = "showLink",
+    tag = "links",
+    params(LinkPath, ShowQuery),
+    responses((status = 200, description = "The link.", body = Resource<LinkRow>))
+)]
+pub async fn show(
+    State(api): State<Api>,
+    ApiPath(LinkPath { cluster, link }): ApiPath<LinkPath>,
+    ApiQuery(query): ApiQuery<ShowQuery>,
+) -> ApiResult<Json<Resource<LinkRow>>> {
+    let applied = api.catalog();
+    let link = find_link(&applied.catalog, &cluster, &link)?;
+    Ok(Json(row(&api, &applied.catalog, link, query.include_tasks).await))
+}

@@ -1,0 +1,284 @@
+//! Operations on several mirror topics at once: `mirrors:pause`, `mirrors:resume`, `mirrors:promote` and
+//! `mirrors:failover`.
+//!
+//! Each topic has its own result row. An error for one topic does not affect the others.
+
+use std::collections::BTreeSet;
+
+use axum::Json;
+use axum::extract::State;
+use axum::http::{StatusCode, Uri};
+use catalog::{Action, Catalog, Link, MirrorKey};
+use consensus::SubmitError;
+use regex::RegexBuilder;
+use serde::Deserialize;
+use utoipa::IntoParams;
+
+use crate::api::error::{ApiError, ApiResult, IN_DOUBT};
+use crate::api::extract::{ApiJson, ApiPath, ApiQuery, LinkPath};
+use crate::api::types::{AlterMirrorRow, AlterMirrors, Page, PageMetadata, Resource};
+use crate::api::{Api, find_link, views};
+
+/// The maximum number of topics in one request. Each topic needs one durable write, which takes a fraction of
+/// a millisecond.
+const TOPICS_MAX: usize = 1_000;
+/// The maximum compiled size of a name pattern. Patterns for Kafka topic names need far less.
+const PATTERN_BYTES_MAX: usize = 1024 * 1024;
+
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields, default)]
+#[into_params(parameter_in = Query)]
+pub struct ActionQuery {
+    /// Validates the request without changing anything.
+    validate_only: bool,
+}
+
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields, default)]
+#[into_params(parameter_in = Query)]
+pub struct PromoteQuery {
+    /// Validates the request without changing anything.
+    validate_only: bool,
+    /// Cancels a promotion that is still catching up.
+    cancel: bool,
+}
+
+pub(crate) type LinkTarget = ApiPath<LinkPath>;
+pub(crate) type AlterMirrorsResult = ApiResult<Json<Page<AlterMirrorRow>>>;
+
+/// Pauses mirror topics. Each one continues from the same offsets when it is resumed.
+#[utoipa::path(
+    post,
+    path = "/kafka/v3/clusters/{cluster}/links/{link}/mirrors:pause",
+    operation_id = "pauseMirrors",
+    tag = "mirrors",
+    params(LinkPath, ActionQuery),
+    request_body = AlterMirrors,
+    responses((status = 200, description = "One row for each topic. Each row has its own error fields.", body = Page<AlterMirrorRow>))
+)]
+pub async fn pause(
+    State(api): State<Api>,
+    uri: Uri,
+    target: LinkTarget,
+    ApiQuery(query): ApiQuery<ActionQuery>,
+    ApiJson(body): ApiJson<AlterMirrors>,
+) -> AlterMirrorsResult {
+    alter(&api, &uri, target, query, &body, |mirror| Action::PauseMirror { mirror }).await
+}
+
+/// Resumes paused mirror topics, and retries failed ones.
+#[utoipa::path(
+    post,
+    path = "/kafka/v3/clusters/{cluster}/links/{link}/mirrors:resume",
+    operation_id = "resumeMirrors",
+    tag = "mirrors",
+    params(LinkPath, ActionQuery),
+    request_body = AlterMirrors,
+    responses((status = 200, description = "One row for each topic. Each row has its own error fields.", body = Page<AlterMirrorRow>))
+)]
+pub async fn resume(
+    State(api): State<Api>,
+    uri: Uri,
+    target: LinkTarget,
+    ApiQuery(query): ApiQuery<ActionQuery>,
+    ApiJson(body): ApiJson<AlterMirrors>,
+) -> AlterMirrorsResult {
+    alter(&api, &uri, target, query, &body, |mirror| Action::ResumeMirror { mirror }).await
+}
+
+/// Promotes mirror topics to ordinary topics, after each has caught up with a source that is no longer
+/// written to.
+///
+/// A promotion cannot be canceled once the mirror has caught up and begins to stop.
+#[utoipa::path(
+    post,
+    path = "/kafka/v3/clusters/{cluster}/links/{link}/mirrors:promote",
+    operation_id = "promoteMirrors",
+    tag = "mirrors",
+    params(LinkPath, PromoteQuery),
+    request_body = AlterMirrors,
+    responses((status = 200, description = "One row for each topic. Each row has its own error fields.", body = Page<AlterMirrorRow>))
+)]
+pub async fn promote(
+    State(api): State<Api>,
+    uri: Uri,
+    target: LinkTarget,
+    ApiQuery(PromoteQuery { validate_only, cancel }): ApiQuery<PromoteQuery>,
+    ApiJson(body): ApiJson<AlterMirrors>,
+) -> AlterMirrorsResult {
+    let query = ActionQuery { validate_only };
+    let action = |mirror| match cancel {
+        true => Action::CancelPromotion { mirror },
+        false => Action::PromoteMirror { mirror },
+    };
+    alter(&api, &uri, target, query, &body, action).await
+}
+
+/// Turns mirror topics into ordinary topics immediately, with the records that they have. The source need not
+/// be reachable.
+///
+/// A failover cannot be undone.
+#[utoipa::path(
+    post,
+    path = "/kafka/v3/clusters/{cluster}/links/{link}/mirrors:failover",
+    operation_id = "failOverMirrors",
+    tag = "mirrors",
+    params(LinkPath, ActionQuery),
+    request_body = AlterMirrors,
+    responses((status = 200, description = "One row for each topic. Each row has its own error fields.", body = Page<AlterMirrorRow>))
+)]
+pub async fn failover(
+    State(api): State<Api>,
+    uri: Uri,
+    target: LinkTarget,
+    ApiQuery(query): ApiQuery<ActionQuery>,
+    ApiJson(body): ApiJson<AlterMirrors>,
+) -> AlterMirrorsResult {
+    alter(&api, &uri, target, query, &body, |mirror| Action::FailOverMirror { mirror }).await
+}
+
+async fn alter(
+    api: &Api,
+    uri: &Uri,
+    ApiPath(LinkPath { cluster, link }): LinkTarget,
+    query: ActionQuery,
+    body: &AlterMirrors,
+    action: impl Fn(MirrorKey) -> Action,
+) -> AlterMirrorsResult {
+    let applied = api.catalog();
+    let link = find_link(&applied.catalog, &cluster, &link)?;
+    let topics = select_topics(link, body, query.validate_only)?;
+    let mut rows = TopicResults::new(api, (&applied.catalog, link), query.validate_only, topics.len());
+    for topic in topics {
+        let action = match link.mirrors.contains_key(topic.as_str()) {
+            true => Ok(action(link.key(&topic.as_str().into()))),
+            false => Err(ApiError::no_mirror(&topic, &link.name)),
+        };
+        rows.submit(topic, action).await?;
+    }
+    Ok(rows.into_page(uri))
+}
+
+/// Submits one action for each topic of a request and collects the result rows.
+pub(crate) struct TopicResults<'a> {
+    pub api: &'a Api,
+    pub catalog: &'a Catalog,
+    pub link: &'a Link,
+    pub validate_only: bool,
+    pub data: Vec<Resource<AlterMirrorRow>>,
+    /// True if the request covers only one topic.
+    is_single_topic: bool,
+    /// True if submitting an earlier topic's action failed without a decision from the catalog.
+    has_submit_error: bool,
+    given_up: bool,
+}
+
+impl<'a> TopicResults<'a> {
+    /// Creates an empty result for a request that covers `topics` topics.
+    pub fn new(
+        api: &'a Api,
+        (catalog, link): (&'a Catalog, &'a Link),
+        validate_only: bool,
+        topics: usize,
+    ) -> Self {
+        let is_alone = topics == 1;
+        Self {
+            api,
+            catalog,
+            link,
+            validate_only,
+            data: vec![],
+            is_single_topic: is_alone,
+            has_submit_error: false,
+            given_up: false,
+        }
+    }
+
+    /// Proposes `action` and adds the topic's result row. With `validate_only`, only checks that the catalog
+    /// would accept the action.
+    ///
+    /// # Errors
+    /// Fails the whole request if consensus is unavailable and this is the only topic. Also fails if this is
+    /// the first topic and its action was certainly not applied, so that the request can be repeated
+    /// unchanged.
+    pub async fn submit(&mut self, topic: String, action: ApiResult<Action>) -> ApiResult<()> {
+        let outcome = match action {
+            Ok(action) if self.validate_only => self.api.dry_run(self.catalog, action),
+            Ok(_) if self.given_up => Err(ApiError::new(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "not attempted: the fleet did not respond for the preceding topics; repeat the request",
+            )),
+            Ok(action) => match self.api.propose(action).await {
+                Ok(_) => Ok(()),
+                Err(SubmitError::Refused(refusal)) => Err(refusal.into()),
+                Err(other) => {
+                    let error = ApiError::from(other);
+                    let is_in_doubt = error.code == IN_DOUBT;
+                    if self.is_single_topic || self.data.is_empty() && !is_in_doubt {
+                        return Err(error);
+                    }
+                    // The first unknown outcome may be a Raft election, so the next topic is still tried and
+                    // waits for the new leader. After a second error, or if there is no leader, the remaining
+                    // topics are skipped.
+                    self.given_up = std::mem::replace(&mut self.has_submit_error, true) || !is_in_doubt;
+                    Err(error)
+                }
+            },
+            Err(error) => Err(error),
+        };
+        let refusal = outcome.err();
+        let path = views::mirror_path(self.link, &topic);
+        let row = AlterMirrorRow {
+            mirror_topic_name: topic,
+            error_code: refusal.as_ref().map(|e| e.code),
+            error_message: refusal.map(|e| e.message),
+            source_partitions: None,
+            reversed_mirror: None,
+        };
+        self.data.push(views::resource("KafkaAlterMirrorData", path, row));
+        Ok(())
+    }
+
+    pub fn into_page(self, uri: &Uri) -> Json<Page<AlterMirrorRow>> {
+        let metadata = PageMetadata { path: uri.to_string(), next: None };
+        Json(Page { kind: "KafkaAlterMirrorDataList".into(), metadata, data: self.data })
+    }
+}
+
+/// Returns the topics that the request selects. The limit on their number does not apply with
+/// `validate_only`.
+pub(crate) fn select_topics(
+    link: &Link,
+    body: &AlterMirrors,
+    validate_only: bool,
+) -> ApiResult<BTreeSet<String>> {
+    let topics: BTreeSet<String> = match (&body.mirror_topic_names, &body.mirror_topic_name_pattern) {
+        (Some(names), None) if names.is_empty() => {
+            return Err(ApiError::invalid("mirror_topic_names", "must contain at least one mirror topic"));
+        }
+        (Some(names), None) => names.iter().cloned().collect(),
+        (None, Some(pattern)) => {
+            let invalid = |e: regex::Error| ApiError::invalid("mirror_topic_name_pattern", e);
+            // Compile the pattern without anchors first. An invalid pattern such as `a)|(b` would become
+            // valid inside the group.
+            let build = |text: &str| RegexBuilder::new(text).size_limit(PATTERN_BYTES_MAX).build();
+            build(pattern).map_err(invalid)?;
+            let anchored = build(&format!("^(?:{pattern})$")).map_err(invalid)?;
+            let names = link.mirrors.keys().filter(|name| anchored.is_match(name));
+            names.map(ToString::to_string).collect()
+        }
+        _ => {
+            let message = "specify exactly one of mirror_topic_names and mirror_topic_name_pattern";
+            return Err(ApiError::invalid("mirror_topic_names", message));
+        }
+    };
+    if topics.len() > TOPICS_MAX && !validate_only {
+        let message = format!(
+            "the request selects {} topics, but the limit is {TOPICS_MAX}; list the topics by name in \
+             several requests",
+            topics.len()
+        );
+        return Err(ApiError::invalid("mirror_topic_names", message));
+    }
+    Ok(topics)
+}

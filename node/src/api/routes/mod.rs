@@ -1,0 +1,19 @@
+//! The HTTP handlers, with one module for each resource or group of operations. The router in the parent
+//! module registers them.
+
+pub(crate) mod assignments;
+pub(crate) mod authorities;
+pub(crate) mod clusters;
+pub(crate) mod events;
+pub(crate) mod fail_back;
+pub(crate) mod fleet;
+pub(crate) mod group_offsets;
+pub(crate) mod health;
+pub(crate) mod link_configs;
+pub(crate) mod link_deletion;
+pub(crate) mod links;
+pub(crate) mod mirror_actions;
+pub(crate) mod mirror_deletion;
+pub(crate) mod mirrors;
+pub(crate) mod nodes;
+pub(crate) mod restore;

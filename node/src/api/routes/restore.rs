@@ -1,0 +1,142 @@
+//! Failback after a disaster: `mirrors:truncate-and-restore`.
+//!
+//! The former source topic has records that its mirror never received, so it is deleted and mirrored again.
+//! These divergent records can be exported first.
+
+use actors::lifecycle::preflight::divergent::ExportedRecord;
+use actors::lifecycle::preflight::fail_back::{FailbackOptions, FailbackPlan, Overlap};
+use axum::Json;
+use axum::extract::State;
+use axum::http::{StatusCode, Uri};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use catalog::Action;
+use catalog::fail_back::FailbackMode;
+use serde::Deserialize;
+use utoipa::IntoParams;
+
+use crate::api::error::{ApiError, ApiResult};
+use crate::api::extract::{ApiJson, ApiPath, ApiQuery, LinkPath, MirrorPath};
+use crate::api::routes::fail_back::{FailBackQuery, find_sides, plan_fail_back};
+use crate::api::routes::mirror_actions::{AlterMirrorsResult, LinkTarget, TopicResults, select_topics};
+use crate::api::types::{
+    AlterMirrorRow, AlterMirrors, DivergentPartition, DivergentRecords, Page, RecordHeader, RecordRow,
+    RestoreMirrors,
+};
+use crate::api::views::mirror_path_by_key;
+use crate::api::{Api, find_link};
+
+/// Deletes the source topics of stopped mirrors and recreates them as mirror topics in the reverse direction.
+///
+/// Records that exist only in the source topics are lost.
+#[utoipa::path(
+    post,
+    path = "/kafka/v3/clusters/{cluster}/links/{link}/mirrors:truncate-and-restore",
+    operation_id = "truncateAndRestoreMirrors",
+    tag = "mirrors",
+    params(LinkPath, FailBackQuery),
+    request_body = RestoreMirrors,
+    responses((status = 200, description = "One row for each topic. Each row has its own error fields.", body = Page<AlterMirrorRow>))
+)]
+pub async fn truncate_and_restore(
+    State(api): State<Api>,
+    uri: Uri,
+    ApiPath(LinkPath { cluster, link }): LinkTarget,
+    ApiQuery(query): ApiQuery<FailBackQuery>,
+    ApiJson(body): ApiJson<RestoreMirrors>,
+) -> AlterMirrorsResult {
+    let RestoreMirrors { mirror_topic_names, mirror_topic_name_pattern, source_log_ends, skip_comparison } =
+        body;
+    let applied = api.catalog();
+    let (catalog, validate_only) = (&applied.catalog, query.validate_only);
+    let link = find_link(catalog, &cluster, &link)?;
+    let topics = select_topics(link, &AlterMirrors { mirror_topic_names, mirror_topic_name_pattern }, false)?;
+    let mut rows = TopicResults::new(&api, (catalog, link), validate_only, topics.len());
+    let options = FailbackOptions { way: FailbackMode::Restore, compare_logs: !skip_comparison };
+    for (topic, plan) in
+        plan_fail_back(&api, catalog, link, topics, query.back_link.as_deref(), options).await
+    {
+        let source_partitions = plan.as_ref().ok().map(partitions);
+        let new_mirror = plan
+            .as_ref()
+            .ok()
+            .and_then(|planned| mirror_path_by_key(catalog, &planned.command.mirror.mirror));
+        let command = plan.and_then(|FailbackPlan { command: asked, .. }| match source_log_ends.get(&topic) {
+            Some(ends) if *ends != asked.ends => Err(ApiError::new(
+                StatusCode::CONFLICT,
+                format!("the source of mirror topic '{topic}' has changed since the preview; check again which \
+                     records would be deleted"),
+            )),
+            _ => Ok(asked),
+        });
+        rows.submit(topic, command.map(Action::FailBack)).await?;
+        if let Some(row) = rows.data.last_mut() {
+            row.body.source_partitions = source_partitions;
+            row.body.reversed_mirror = new_mirror.filter(|_| row.body.error_code.is_none());
+        }
+    }
+    Ok(rows.into_page(&uri))
+}
+
+fn partitions(FailbackPlan { command: asked, overlaps }: &FailbackPlan) -> Vec<DivergentPartition> {
+    let partition = |(partition, (overlap, end)): (u32, (&Overlap, &i64))| DivergentPartition {
+        partition,
+        log_start_offset: overlap.log_start,
+        mirrored_start_offset: overlap.mirrored.start,
+        mirrored_end_offset: overlap.mirrored.end,
+        log_end_offset: *end,
+    };
+    (0..).zip(overlaps.iter().zip(&asked.ends)).map(partition).collect()
+}
+
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+pub struct DivergentQuery {
+    partition: u32,
+    /// The first offset to read.
+    offset: i64,
+    /// The name of the reverse link, as in `mirrors:truncate-and-restore`.
+    #[serde(default)]
+    back_link: Option<String>,
+}
+
+/// Reads records from the source topic of a stopped mirror, a few megabytes per request.
+#[utoipa::path(
+    get,
+    path = "/lockstep/v1/clusters/{cluster}/links/{link}/mirrors/{topic}/divergent-records",
+    operation_id = "listDivergentRecords",
+    tag = "mirrors",
+    params(MirrorPath, DivergentQuery),
+    responses((status = 200, description = "The records, and the offset for the next request.", body = DivergentRecords))
+)]
+pub async fn divergent_records(
+    State(api): State<Api>,
+    ApiPath(MirrorPath { cluster, link, topic }): ApiPath<MirrorPath>,
+    ApiQuery(DivergentQuery { partition, offset, back_link }): ApiQuery<DivergentQuery>,
+) -> ApiResult<Json<DivergentRecords>> {
+    let applied = api.catalog();
+    let link = find_link(&applied.catalog, &cluster, &link)?;
+    let sides = find_sides(&applied.catalog, link, &topic, back_link.as_deref(), FailbackMode::Restore)?;
+    let found = api.preflight.read_divergent_records(&applied.catalog, sides, partition, offset).await?;
+    let records = found.records.into_iter().map(|record| row(partition, record)).collect();
+    Ok(Json(DivergentRecords { records, next_offset: found.next_offset }))
+}
+
+fn row(partition: u32, record: ExportedRecord) -> RecordRow {
+    let ExportedRecord { offset, timestamp_ms, key, value, headers, is_transactional } = record;
+    let text = |bytes: Vec<u8>| STANDARD.encode(bytes);
+    let header = |(key, value): (Vec<u8>, Option<Vec<u8>>)| RecordHeader {
+        key: String::from_utf8_lossy(&key).into_owned(),
+        value: value.map(text),
+    };
+    RecordRow {
+        partition,
+        offset,
+        timestamp_ms,
+        key: key.map(text),
+        value: value.map(text),
+        headers: headers.into_iter().map(header).collect(),
+        transactional: is_transactional,
+    }
+}

@@ -1,0 +1,478 @@
+//! The request and response bodies of the API, shared by the server and the CLI.
+//!
+//! Under `/kafka/v3`, names and structure follow Confluent's REST API v3. An unknown value is `null`, never a
+//! placeholder number.
+
+mod events;
+mod fail_back;
+mod fleet;
+mod group_offsets;
+mod omissions;
+mod stop;
+mod topic_configs;
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+pub use events::{EventRow, TransitionErrorRow};
+pub use fail_back::{DivergentPartition, DivergentRecords, RecordHeader, RecordRow, RestoreMirrors};
+pub use fleet::{AssignmentRow, AuthorityRow, CreateJoinToken, FleetBody, JoinTokenBody, NodeRow};
+pub use group_offsets::{GroupOffsetRow, GroupOffsets, ResetGroup};
+pub use omissions::{DeletedEarlyRow, KeylessRecordsRow};
+pub use stop::StopResult;
+pub use topic_configs::LeftOutConfig;
+
+/// The body of every error response.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ErrorBody {
+    /// The HTTP status, optionally followed by two digits that identify the error.
+    pub error_code: u32,
+    pub message: String,
+}
+
+/// One page of a list.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct Page<T> {
+    pub kind: String,
+    pub metadata: PageMetadata,
+    pub data: Vec<Resource<T>>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct PageMetadata {
+    #[serde(rename = "self")]
+    pub path: String,
+    /// The path and query of the next page. Null on the last page.
+    pub next: Option<String>,
+}
+
+/// An object together with its kind and its API path.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct Resource<T> {
+    pub kind: String,
+    pub metadata: ResourceMetadata,
+    #[serde(flatten)]
+    pub body: T,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct ResourceMetadata {
+    #[serde(rename = "self")]
+    pub path: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ConfigEntry {
+    pub name: String,
+    pub value: String,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CreateCluster {
+    pub name: String,
+    /// The Kafka client configs, including `bootstrap.servers`.
+    #[serde(default)]
+    pub configs: Vec<ConfigEntry>,
+    /// The expected Kafka cluster id. The request is rejected if the brokers report another id. Required if
+    /// `validate_cluster` is false.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cluster_id: Option<String>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct ClusterRow {
+    pub name: String,
+    pub cluster_id: String,
+    /// `ACTIVE`, `UNAVAILABLE`, or `FAILED` if the bootstrap servers belong to another cluster. `UNKNOWN` if
+    /// the brokers were not contacted.
+    pub state: String,
+    pub state_message: Option<String>,
+    /// The cluster's configs. Secrets are hidden, but references to secrets are shown.
+    pub configs: Vec<ConfigEntry>,
+    /// One warning for each config in the request that was ignored.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CreateLink {
+    /// The expected Kafka cluster id of the source. The request is rejected if the source reports another id.
+    /// If omitted, the reported id is stored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_cluster_id: Option<String>,
+    #[serde(default)]
+    pub configs: Vec<ConfigEntry>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct LinkRow {
+    pub link_name: String,
+    pub cluster_link_id: String,
+    /// The source's registered name. Null if the link's own configs define the source.
+    pub source_cluster: Option<String>,
+    pub source_cluster_id: String,
+    /// The destination's registered name.
+    pub destination_cluster: String,
+    pub destination_cluster_id: String,
+    pub topic_names: Vec<String>,
+    pub link_state: String,
+    pub link_error: String,
+    pub link_error_message: Option<String>,
+    /// The most urgent health of the link and its mirror topics. The values are those of a mirror topic.
+    #[serde(default)]
+    pub health: Option<String>,
+    /// The cause of `health`. Null when it is `OK` or `OFF`.
+    #[serde(default)]
+    pub health_reason: Option<String>,
+    /// The number of mirror topics with each health value, the most urgent first.
+    #[serde(default)]
+    pub health_counts: Vec<HealthCount>,
+    pub tasks: Vec<TaskRow>,
+    pub category_counts: Vec<CategoryCount>,
+    /// Warnings about the request, such as ignored configs or the effects of a forced deletion.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct TaskRow {
+    pub task_name: String,
+    pub state: String,
+    pub errors: Vec<ErrorRow>,
+    /// Notices that are not errors, such as consumer groups that are ahead of the source.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remarks: Vec<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct ErrorRow {
+    pub error_code: String,
+    pub error_message: String,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct HealthCount {
+    pub health: String,
+    pub count: u64,
+}
+
+/// The number of a link's mirror topics that have one status.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct CategoryCount {
+    pub state_category: String,
+    pub count: u64,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct LinkConfigRow {
+    pub cluster_id: String,
+    pub link_name: String,
+    pub name: String,
+    pub value: String,
+    pub read_only: bool,
+    pub sensitive: bool,
+    /// `DYNAMIC_CLUSTER_LINK_CONFIG` if the key was set, and `DEFAULT_CONFIG` otherwise.
+    pub source: String,
+    pub synonyms: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "UPPERCASE")]
+pub enum ConfigOperation {
+    #[default]
+    Set,
+    /// Resets the key to its default.
+    Delete,
+}
+
+/// A change to one configuration key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct ConfigChange {
+    pub name: String,
+    /// The new value. It is required for SET and must be omitted for DELETE.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub value: Option<String>,
+    /// The operation. The default is SET.
+    #[serde(default)]
+    pub operation: ConfigOperation,
+}
+
+/// Config changes that are applied atomically.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AlterConfigs {
+    pub data: Vec<ConfigChange>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct SetConfig {
+    pub value: String,
+}
+
+/// The altered configs with their new values.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct AlteredConfigs {
+    pub kind: String,
+    pub metadata: PageMetadata,
+    pub data: Vec<Resource<LinkConfigRow>>,
+    /// One warning for each ignored config. With `validate_only`, also a preview of the effect of changed ACL
+    /// sync keys.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
+}
+
+/// Changes to a registered cluster's configs, which are applied atomically.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct UpdateCluster {
+    pub configs: Vec<ConfigChange>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct CreateMirror {
+    pub source_topic_name: String,
+    /// The name of the mirror topic. The default is the source topic's name, preceded by the link's prefix if
+    /// it has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mirror_topic_name: Option<String>,
+    /// The replication factor. The default is that of the destination cluster.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication_factor: Option<i16>,
+    /// Topic configs to set in addition to the synced ones. `mirror.start.offset.spec` overrides the link's
+    /// value. `retention.ms`, `retention.bytes`, `delete.retention.ms` and `min.compaction.lag.ms` replace
+    /// the source's values for this mirror.
+    #[serde(default)]
+    pub configs: Vec<ConfigEntry>,
+    /// Adopts an existing destination topic that has records, after verifying that they all match the source.
+    /// The mirror is PENDING_MIRROR during the comparison. If the records differ, the mirror becomes FAILED
+    /// and the topic is left unchanged.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub adopt: bool,
+}
+
+/// The plan for creating a mirror topic.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct MirrorPlanBody {
+    pub link_name: String,
+    pub destination_cluster: String,
+    pub source_topic_name: String,
+    pub mirror_topic_name: String,
+    pub num_partitions: u32,
+    pub replication_factor: Option<i16>,
+    pub configs: Vec<ConfigEntry>,
+    /// The synced and held configs that the destination refuses or ignores.
+    #[serde(default)]
+    pub configs_left_out: Vec<LeftOutConfig>,
+    pub partitions: Vec<PlannedPartition>,
+    /// The number of offsets before the first mirrored offset, summed over all partitions. They are filled so
+    /// that offsets match, and contain no records afterwards.
+    pub offsets_to_fill: i64,
+    /// The estimated time to fill those offsets.
+    pub fill_seconds: u64,
+    /// For a compacted topic, the longest time needed to fill the offsets whose records compaction has
+    /// removed.
+    #[serde(default)]
+    pub holes_seconds_max: u64,
+    /// The number of offsets from the first mirrored offset to the source's log end, summed over all
+    /// partitions.
+    pub offsets_to_mirror: i64,
+    /// True if the destination topic already exists and would be used.
+    pub adopts_existing: bool,
+    /// The adoption plan. It is present only if the existing topic has records.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub adoption: Option<PlannedAdoption>,
+}
+
+/// The offset counts for adopting an existing topic, summed over all partitions.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, ToSchema)]
+pub struct PlannedAdoption {
+    /// The number of offsets that both the source and the existing topic have.
+    pub offsets_to_compare: i64,
+    /// The number of offsets that the existing topic has and the source has deleted. They cannot be verified.
+    /// The topic gets the source's retention settings, which will delete them too.
+    pub offsets_unproven: i64,
+    /// The number of offsets that the source has below the existing topic's log start. They are never
+    /// mirrored.
+    pub offsets_missing: i64,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct PlannedPartition {
+    pub partition: u32,
+    pub source_start_offset: i64,
+    pub source_end_offset: i64,
+    /// The first offset to mirror.
+    pub first_offset: i64,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct MirrorRow {
+    pub link_name: String,
+    /// The destination's registered name.
+    pub destination_cluster: String,
+    pub mirror_topic_name: String,
+    pub source_topic_name: String,
+    pub num_partitions: u32,
+    pub mirror_lags: Vec<LagRow>,
+    pub mirror_status: String,
+    /// `OK`, `OFF` or `WAITING` when nothing is wrong. Otherwise `DEGRADED`, `UNKNOWN`, `STALLED`, `PARKED`,
+    /// `SOURCE_UNAVAILABLE`, `DESTINATION_UNAVAILABLE` or `FAILED`.
+    #[serde(default)]
+    pub health: Option<String>,
+    /// The cause of `health`. Null when it is `OK` or `OFF`.
+    #[serde(default)]
+    pub health_reason: Option<String>,
+    pub mirror_topic_error: String,
+    pub mirror_topic_error_message: Option<String>,
+    /// True if the error occurred during setup. Nothing was mirrored, so there is nothing to fail over.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub set_up_failed: bool,
+    /// The time at which the mirror entered this status, in milliseconds since the Unix epoch. For an ACTIVE
+    /// mirror, it is no earlier than the end of the link's last pause or outage.
+    pub state_time_ms: i64,
+    /// The problems that Lockstep could not fix when it stopped the mirror. With
+    /// `include_state_transition_errors`, the failures from the mirror's history follow, newest first.
+    pub mirror_state_transition_errors: Vec<TransitionErrorRow>,
+    /// The result of the promotion or failover, once the mirror is STOPPED.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stop_result: Option<StopResult>,
+    /// The condition that a mirror waits for while it is being set up or stopped. For a paused mirror, a
+    /// notice that its source has grown.
+    pub waiting_for: Option<String>,
+    /// The path of the mirror topic that the source will become. It is present if the mirror is promoted in
+    /// order to be reversed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reversed_mirror: Option<String>,
+    /// The synced and held configs that the mirror topic did not get, as of the last topic config sync. Null when that is
+    /// not known, and once the mirror has stopped.
+    #[serde(default)]
+    pub configs_left_out: Option<Vec<LeftOutConfig>>,
+    /// Retention limits that were set for this mirror and do not follow the source.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub config_overrides: Vec<ConfigEntry>,
+    /// The method that fills offsets without a record: `control`, `record` or `fail`. Offsets before the
+    /// mirror's first record are filled and then deleted, regardless of this value.
+    #[serde(default)]
+    pub gap_fill: String,
+    /// The filled offsets, summed over all partitions. Null if the count of any partition is unknown.
+    #[serde(default)]
+    pub gap_offsets_filled: Option<FilledOffsets>,
+    /// A warning that names the partitions in which offset lookups by timestamp can differ from the source,
+    /// with the reason. Null if there are none.
+    #[serde(default)]
+    pub timestamp_lookups: Option<String>,
+    /// A warning that names the partitions that may contain keys that were deleted at the source, with the
+    /// reason. Null if there are none.
+    #[serde(default)]
+    pub missed_deletions: Option<String>,
+    /// A warning with the number of offsets that the source deleted before they were mirrored, and their
+    /// partitions. Null if there are none.
+    #[serde(default)]
+    pub lost_to_retention: Option<String>,
+    /// Offsets that the mirror has deleted early while the source still has them.
+    #[serde(default)]
+    pub deleted_early: Vec<DeletedEarlyRow>,
+    /// Records without a key that are left out because the topic is compacted.
+    #[serde(default)]
+    pub keyless_records_skipped: Vec<KeylessRecordsRow>,
+    /// True if the source's brokers do not support topic ids (KIP-516). A recreated source topic can then be
+    /// detected only from its log.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub source_without_topic_id: bool,
+}
+
+/// The number of offsets without a record that were filled since the partitions' owners started, by fill
+/// method.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct FilledOffsets {
+    /// Offsets filled with filler records before the mirror's first record. These records are deleted
+    /// afterwards.
+    pub prefix: u64,
+    /// Offsets filled with control batches, which consumers do not see.
+    pub control: u64,
+    /// Offsets filled with empty records, which consumers see.
+    pub record: u64,
+}
+
+/// A deleted mirror and the outcome for its topic.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct DeletedMirror {
+    #[serde(flatten)]
+    pub mirror: MirrorRow,
+    pub topic_deleted: bool,
+    /// Set if the topic could not be deleted as requested, or if a node may still write to it.
+    pub error_code: Option<u32>,
+    pub error_message: Option<String>,
+}
+
+/// The lag and state of one mirror partition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct LagRow {
+    pub partition: u32,
+    /// The lag in offsets. An unknown lag is null, never 0.
+    pub lag: Option<i64>,
+    pub last_source_fetch_offset: Option<i64>,
+    pub lag_ms: Option<i64>,
+    /// The lag relative to the log end in the source's last response.
+    #[serde(default)]
+    pub last_known_lag: Option<i64>,
+    /// The time of the source's last response, in RFC 3339 format.
+    #[serde(default)]
+    pub last_known_at: Option<String>,
+    pub source_end_offset: Option<i64>,
+    pub source_last_stable_offset: Option<i64>,
+    pub mirror_end_offset: Option<i64>,
+    /// The name of the node that owns the partition.
+    pub node: Option<String>,
+    pub state: String,
+    /// The partition's health. The values are those of a mirror topic.
+    #[serde(default)]
+    pub health: Option<String>,
+    /// The cause of `health`. Null when it is `OK` or `OFF`.
+    #[serde(default)]
+    pub health_reason: Option<String>,
+    pub guarded: Option<bool>,
+    /// True if the owner took over the partition without confirmation that the previous owner had stopped.
+    #[serde(default)]
+    pub unclean: bool,
+    /// The offset up to which a missing prefix is being filled. Null if no prefix is being filled.
+    #[serde(default)]
+    pub fills_to: Option<i64>,
+    #[serde(default)]
+    pub gap_offsets_filled: Option<FilledOffsets>,
+    pub error: Option<String>,
+    pub error_message: Option<String>,
+    /// The time at which the partition entered this state, in RFC 3339 format.
+    pub since: Option<String>,
+    /// The time of the next retry, in RFC 3339 format.
+    pub retry_at: Option<String>,
+}
+
+/// Selects mirror topics, either by name or by a regular expression that must match the whole name.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct AlterMirrors {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mirror_topic_names: Option<Vec<String>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mirror_topic_name_pattern: Option<String>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct AlterMirrorRow {
+    pub mirror_topic_name: String,
+    pub error_code: Option<u32>,
+    pub error_message: Option<String>,
+    /// For a restore, the offset range of each source partition and the part of it that was mirrored.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source_partitions: Option<Vec<DivergentPartition>>,
+    /// For a reversal or a restore, the path of the mirror topic that the source becomes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reversed_mirror: Option<String>,
+}

@@ -1,0 +1,27 @@
+//! Builds the rows for records that the source has and a mirror lacks.
+
+use catalog::MirrorTopic;
+
+use crate::api::types::{DeletedEarlyRow, KeylessRecordsRow};
+
+pub fn deleted_early(mirror: &MirrorTopic) -> Vec<DeletedEarlyRow> {
+    let deleted = (0..).zip(&mirror.partitions).filter_map(|(index, p)| Some((index, p.deleted_early?)));
+    deleted
+        .map(|(partition, offsets)| DeletedEarlyRow {
+            partition,
+            first_offset: offsets.from,
+            last_offset: offsets.to - 1,
+        })
+        .collect()
+}
+
+pub fn keyless_records(mirror: &MirrorTopic) -> Vec<KeylessRecordsRow> {
+    let skipped = (0..).zip(&mirror.partitions).filter_map(|(index, p)| Some((index, p.keyless?)));
+    skipped
+        .map(|(partition, records)| KeylessRecordsRow {
+            partition,
+            count: records.count,
+            last_offset: records.last,
+        })
+        .collect()
+}

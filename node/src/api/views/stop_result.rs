@@ -1,0 +1,217 @@
+//! Describes what a stopped topic holds and how it ends. The functions are pure.
+
+use actors::lifecycle::start_offset::StartOffsetSpec;
+use catalog::model::{MirrorPartition, SourceObservation};
+use catalog::stop::{Stop, StopKind, StoppedPartition, total_lost};
+use catalog::writers::FenceDecision;
+use catalog::{MirrorStatus, MirrorTopic};
+
+use crate::api::types::StopResult;
+use crate::api::views::{format_partitions, rfc3339};
+
+/// Returns `None` until the mirror has stopped.
+pub fn of(mirror: &MirrorTopic) -> Option<StopResult> {
+    let stop = mirror.stop.as_ref().filter(|_| mirror.status == MirrorStatus::Stopped)?;
+    let with_ends = || (0..).zip(mirror.partitions.iter().zip(&stop.ends));
+    let partitions_where = |expected| -> Vec<u32> {
+        let matching = with_ends().filter(|(_, (p, end))| ends_inside_transaction(stop, p, end) == expected);
+        matching.map(|(index, _)| index).collect()
+    };
+    let (inside, maybe_inside) = (partitions_where(Some(true)), partitions_where(None));
+    let missing = missing_inside(mirror);
+    let complete = total_lost(&stop.ends) == Some(0) && missing.is_empty() && stop.remarks.is_empty();
+    let mut sentences = vec![match total_lost(&stop.ends) {
+        Some(0) if complete => "the topic has all records that the source had".to_owned(),
+        Some(0) => "the topic ends at the same offsets as the source".to_owned(),
+        Some(lost) => format!("{lost} offsets of the source are missing from the topic"),
+        None => unreachable_source_summary(mirror, stop),
+    }];
+    sentences.extend(missing);
+    sentences.extend(format_partition_list(&inside).map(|named| {
+        format!(
+            "the topic ends inside a source transaction in {named}, so consumers see only a part of that \
+             transaction"
+        )
+    }));
+    // Gap markers are the only lasting sign that the source has transactions.
+    if !inside.is_empty() || mirror.partitions.iter().any(|partition| partition.fill.is_some()) {
+        sentences.extend(
+            format_partition_list(&maybe_inside)
+                .map(|named| format!("the topic may end inside a source transaction in {named}")),
+        );
+    }
+    let fence_reason = match &mirror.writers.fence {
+        FenceDecision::Needed(reason) => Some(reason.to_string()),
+        FenceDecision::Undecided | FenceDecision::NotNeeded => None,
+    };
+    sentences.extend(mirror.writers.fence.notice(&stop.ends));
+    Some(StopResult {
+        complete,
+        summary: sentences.join("; "),
+        fence_reason,
+        partitions_inside_transaction: inside,
+        partitions_maybe_inside_transaction: maybe_inside,
+    })
+}
+
+/// Returns a partition's lag according to the catalog's last observation of its source, and the time of that
+/// observation.
+pub fn last_known_lag(partition: &MirrorPartition, mirror_end: Option<i64>) -> Option<(i64, i64)> {
+    let SourceObservation { high_watermark, at_ms, mirror_end: observed_end, .. } = partition.last_seen?;
+    let lag = high_watermark - mirror_end.unwrap_or(observed_end);
+    // A mirror that has passed the observation proves that the source responded later.
+    (lag >= 0).then_some((lag, at_ms))
+}
+
+fn format_partition_list(partitions: &[u32]) -> Option<String> {
+    match partitions {
+        [only] => Some(format!("partition {only}")),
+        several => format_partitions(several),
+    }
+}
+
+fn unreachable_source_summary(mirror: &MirrorTopic, stop: &Stop) -> String {
+    const UNKNOWN: &str = "the source did not respond, so the number of missing offsets is unknown";
+    let of_partition = |(partition, end): (_, &StoppedPartition)| match end.lost() {
+        Some(lost) => Some((lost, mirror.status_since_ms)),
+        None => last_known_lag(partition, Some(end.records_end)),
+    };
+    let known: Vec<(i64, i64)> = mirror.partitions.iter().zip(&stop.ends).filter_map(of_partition).collect();
+    let Some(at) = known.iter().map(|(_, at_ms)| *at_ms).min().and_then(rfc3339) else {
+        return UNKNOWN.to_owned();
+    };
+    let lag: i64 = known.iter().map(|(lag, _)| lag).sum();
+    let scope = match (known.len(), stop.ends.len()) {
+        (known, all) if known == all => String::new(),
+        (known, all) => format!(" in {known} of {all} partitions (none is known for the others)"),
+    };
+    format!("{UNKNOWN}; the last known lag was {lag} offsets{scope}, at {at}")
+}
+
+fn ends_inside_transaction(stop: &Stop, partition: &MirrorPartition, end: &StoppedPartition) -> Option<bool> {
+    // A promotion reaches the source's log end, and that is possible only while no transaction is open.
+    if stop.kind == StopKind::Promote || end.lost() == Some(0) || end.records_end == 0 {
+        return Some(false);
+    }
+    partition.last_seen.filter(|observation| observation.mirror_end == end.records_end)?.in_transaction
+}
+
+/// Returns one sentence for each difference between the mirror and its source before the end of the log.
+fn missing_inside(mirror: &MirrorTopic) -> Vec<String> {
+    let partitions = &mirror.partitions;
+    let lost: u64 = partitions.iter().filter_map(|partition| partition.lost).map(|lost| lost.count).sum();
+    let keyless: u64 = partitions.iter().filter_map(|partition| partition.keyless).map(|k| k.count).sum();
+    let start = StartOffsetSpec::from_configs(&mirror.configs);
+    let begins_later =
+        start != StartOffsetSpec::Earliest && partitions.iter().any(|partition| partition.prefix.is_some());
+    let sentences = [
+        (lost > 0).then(|| format!("{lost} offsets were deleted at the source before they were mirrored")),
+        (keyless > 0).then(|| format!("{keyless} records without a key were left out")),
+        begins_later.then(|| format!("the topic has no records from before its start offset ({start})")),
+        partitions
+            .iter()
+            .any(|partition| partition.missed_deletions.is_some())
+            .then(|| "the topic may contain keys that were deleted at the source".to_owned()),
+    ];
+    sentences.into_iter().flatten().collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use catalog::writers::{FenceReason, Writers};
+    use catalog::{Fill, LostOffsets, TopicId};
+
+    use super::*;
+
+    fn stopped(kind: StopKind, source_end: Option<i64>) -> MirrorTopic {
+        let stop = Stop {
+            kind,
+            requested_at_ms: 1,
+            before: MirrorStatus::Active,
+            fenced_at_ms: Some(1),
+            ends: vec![StoppedPartition { records_end: 10, log_end: 10, source_end }; 2],
+            remarks: Vec::new(),
+            reversal: None,
+        };
+        MirrorTopic {
+            name: "orders".into(),
+            source_topic: "orders".into(),
+            source_topic_id: TopicId::NONE,
+            destination_topic_id: TopicId::NONE,
+            replication_factor: None,
+            configs: Default::default(),
+            status: MirrorStatus::Stopped,
+            status_since_ms: 5_000,
+            producer: None,
+            stop: Some(stop),
+            partitions: vec![MirrorPartition::default(); 2],
+            history: Default::default(),
+            former_source: None,
+            adopted: None,
+            overridden_source_configs: Default::default(),
+            writers: Writers { fence: FenceDecision::NotNeeded, ..Writers::default() },
+        }
+    }
+
+    #[test]
+    fn a_promotion_is_complete_only_if_nothing_was_lost() {
+        let mut mirror = stopped(StopKind::Promote, Some(10));
+        let whole = of(&mirror).unwrap();
+        assert_eq!(
+            (whole.complete, &*whole.summary),
+            (true, "the topic has all records that the source had")
+        );
+        mirror.partitions[1].lost = Some(LostOffsets { count: 4, last: 7, at_ms: 1 });
+        let incomplete = of(&mirror).unwrap();
+        let expected = "the topic ends at the same offsets as the source; 4 offsets were deleted at the source before \
+             they were mirrored";
+        assert_eq!((incomplete.complete, &*incomplete.summary), (false, expected));
+    }
+
+    #[test]
+    fn a_failover_keeps_the_last_known_lag_and_names_split_transactions() {
+        let mut mirror = stopped(StopKind::FailOver, None);
+        let observation = SourceObservation {
+            high_watermark: 25,
+            at_ms: 1_000,
+            mirror_end: 10,
+            in_transaction: Some(true),
+        };
+        mirror.partitions[0].last_seen = Some(observation);
+        mirror.partitions[1].fill = Some(Fill { producer_id: 1, next_epoch: 1, earlier: Vec::new() });
+        let result = of(&mirror).unwrap();
+        assert_eq!(
+            (result.partitions_inside_transaction, result.partitions_maybe_inside_transaction),
+            (vec![0], vec![1])
+        );
+        let lag =
+            "15 offsets in 1 of 2 partitions (none is known for the others), at 1970-01-01T00:00:01.000Z";
+        assert!(result.summary.contains(lag), "{}", result.summary);
+        assert!(
+            result.summary.contains("may end inside a source transaction in partition 1"),
+            "{}",
+            result.summary
+        );
+    }
+
+    #[test]
+    fn an_observation_that_the_mirror_has_passed_is_not_used() {
+        let observation =
+            SourceObservation { high_watermark: 8, at_ms: 1, mirror_end: 6, in_transaction: None };
+        let partition = MirrorPartition { last_seen: Some(observation), ..MirrorPartition::default() };
+        assert_eq!(
+            [None, Some(8), Some(9)].map(|end| last_known_lag(&partition, end)),
+            [Some((2, 1)), Some((0, 1)), None]
+        );
+    }
+
+    #[test]
+    fn a_fence_is_reported_with_its_reason() {
+        let mut mirror = stopped(StopKind::Promote, Some(10));
+        mirror.writers.fence = FenceDecision::Needed(FenceReason::NotAcknowledged { node: "n2".into() });
+        mirror.stop.as_mut().unwrap().ends[0].log_end = 11;
+        let result = of(&mirror).unwrap();
+        assert_eq!(result.fence_reason.as_deref(), Some("node 'n2' did not acknowledge the stop"));
+        assert!(result.summary.contains("ends in a fence marker, because node 'n2'"), "{}", result.summary);
+    }
+}

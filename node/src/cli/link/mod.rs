@@ -1,0 +1,402 @@
+//! `lockstep link`: manages links, each of which connects a source cluster to a destination cluster.
+
+pub mod delete;
+mod sync_offsets;
+
+use std::collections::BTreeMap;
+
+use clap::{Args, Subcommand};
+use serde_json::Value;
+
+use super::client::{Client, escaped, typed, typed_all};
+use super::configs::Changes;
+use super::failure::Failure;
+use super::output::{self, or_dash, print_message};
+use super::{Remote, Scope, configs};
+use crate::api::types::{
+    AlterConfigs, AlteredConfigs, ConfigChange, ConfigEntry, ConfigOperation, CreateLink, LinkConfigRow,
+    LinkRow, TaskRow,
+};
+
+const EXAMPLE: &str = "\
+Example:
+  lockstep link create east-west --source east --destination west";
+
+const UPDATE_EXAMPLE: &str = "\
+Examples:
+  lockstep link configuration list east-west
+  lockstep link update east-west --config replica.fetch.wait.max.ms=100
+  lockstep link update east-west --delete-config replica.fetch.wait.max.ms";
+
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLE)]
+pub struct LinkCommand {
+    #[command(flatten)]
+    remote: Remote,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Create a link
+    #[command(after_help = EXAMPLE)]
+    Create(Create),
+    /// List all links, or the links of one destination cluster
+    #[command(after_help = "Example:\n  lockstep link list --cluster west")]
+    List {
+        #[command(flatten)]
+        scope: Scope,
+    },
+    /// Show a link and its configuration
+    #[command(after_help = "Example:\n  lockstep link describe east-west")]
+    Describe {
+        name: String,
+        #[command(flatten)]
+        scope: Scope,
+    },
+    /// Change a link's configuration. The change takes effect immediately
+    #[command(after_help = UPDATE_EXAMPLE)]
+    Update(Update),
+    /// List or change a link's configuration
+    #[command(after_help = UPDATE_EXAMPLE)]
+    Configuration {
+        #[command(subcommand)]
+        verb: ConfigurationVerb,
+    },
+    /// Show a link's tasks that sync topic configs, consumer group offsets and ACLs
+    #[command(after_help = "Example:\n  lockstep link task list east-west")]
+    Task {
+        #[command(subcommand)]
+        verb: TaskVerb,
+    },
+    /// Wait until consumer group offsets at the destination match the source. Exits with 1 if some do not
+    #[command(after_help = "Examples:\n  lockstep link sync-offsets east-west\n  \
+                            lockstep link sync-offsets east-west --reset billing")]
+    SyncOffsets(sync_offsets::SyncOffsets),
+    /// Pause mirroring and syncing on a link. You can still fail over its mirror topics
+    #[command(after_help = "Example:\n  lockstep link pause east-west")]
+    Pause {
+        name: String,
+        #[command(flatten)]
+        scope: Scope,
+    },
+    /// Resume a paused link from where it stopped
+    #[command(after_help = "Example:\n  lockstep link resume east-west")]
+    Resume {
+        name: String,
+        #[command(flatten)]
+        scope: Scope,
+    },
+    /// Delete a link. Its mirror topics must be STOPPED, unless you use --failover-mirrors
+    #[command(after_help = "Examples:\n  lockstep link delete east-west --yes\n  \
+                            lockstep link delete east-west --failover-mirrors")]
+    Delete(delete::Delete),
+}
+
+#[derive(Debug, Args)]
+struct Create {
+    name: String,
+    /// Registered cluster to mirror from
+    #[arg(
+        long,
+        visible_alias = "source-cluster",
+        value_name = "CLUSTER",
+        required_unless_present = "source_bootstrap_server",
+        conflicts_with = "source_bootstrap_server"
+    )]
+    source: Option<String>,
+    /// Bootstrap servers of an unregistered source cluster (pass its client configuration in --config)
+    #[arg(long, value_name = "HOST:PORT,…")]
+    source_bootstrap_server: Option<String>,
+    /// Expected Kafka cluster id of the source
+    #[arg(long, value_name = "ID")]
+    source_cluster_id: Option<String>,
+    /// Registered cluster to mirror to
+    #[arg(long, visible_alias = "cluster", env = "LOCKSTEP_CLUSTER", value_name = "CLUSTER")]
+    destination: String,
+    /// Link configuration: key=value pairs, a properties file, or - for stdin (repeatable)
+    #[arg(long, value_name = "K=V,…|FILE")]
+    config: Vec<String>,
+    /// Do not connect to the source brokers to validate the configuration
+    #[arg(long)]
+    no_validate: bool,
+    /// Validate the request without applying it
+    #[arg(long)]
+    dry_run: bool,
+    /// Skip the confirmation prompt for acl.sync.mode=mirror (required for that mode without a terminal)
+    #[arg(long)]
+    yes: bool,
+}
+
+/// The two keys that together make a link delete ACLs that it did not create.
+const ACL_SYNC: [&str; 2] = ["acl.sync.enable", "acl.sync.mode"];
+const DELETES_ACLS: &str = "The link will delete every destination ACL that matches acl.filters and does not exist at the source, \
+     including ACLs that it did not create. Continue?";
+
+#[derive(Debug, Subcommand)]
+enum TaskVerb {
+    /// List a link's tasks with their state, errors and notes
+    #[command(after_help = "Example:\n  lockstep link task list east-west -o json")]
+    List {
+        name: String,
+        #[command(flatten)]
+        scope: Scope,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+enum ConfigurationVerb {
+    /// List a link's configuration, including default values
+    #[command(after_help = "Example:\n  lockstep link configuration list east-west -o json")]
+    List {
+        name: String,
+        #[command(flatten)]
+        scope: Scope,
+    },
+    /// Change a link's configuration (same as 'lockstep link update')
+    #[command(after_help = UPDATE_EXAMPLE)]
+    Update(Update),
+}
+
+#[derive(Debug, Args)]
+struct Update {
+    name: String,
+    #[command(flatten)]
+    scope: Scope,
+    #[command(flatten)]
+    changes: Changes,
+    /// Do not connect to the source brokers to validate a changed client configuration
+    #[arg(long)]
+    no_validate: bool,
+    /// Skip the confirmation prompt for acl.sync.mode=mirror (required for that mode without a terminal)
+    #[arg(long)]
+    yes: bool,
+    /// Validate the request without applying it. For ACL sync keys, also show their effect
+    #[arg(long)]
+    dry_run: bool,
+}
+
+/// Returns the API path of the links whose destination is `cluster`.
+fn links_path(cluster: &str) -> String {
+    format!("/kafka/v3/clusters/{}/links", escaped(cluster))
+}
+
+/// Returns the API path of the link called `name`. Without a cluster in `scope`, exactly one link must have
+/// that name.
+pub fn find(client: &Client, name: &str, scope: &Scope) -> Result<String, Failure> {
+    if let Some(cluster) = scope.cluster() {
+        return Ok(format!("{}/{}", links_path(cluster), escaped(name)));
+    }
+    let links: Vec<LinkRow> = typed_all(&client.list(&links_path("-"))?)?;
+    let found: Vec<&str> =
+        links.iter().filter(|l| l.link_name == name).map(|l| l.destination_cluster.as_str()).collect();
+    match found.as_slice() {
+        [] => Err(Failure::new(format!("link '{name}' does not exist"))
+            .hint("run 'lockstep link list' to see the existing links")),
+        [cluster] => Ok(format!("{}/{}", links_path(cluster), escaped(name))),
+        several => Err(Failure::usage(format!(
+            "link '{name}' is ambiguous: it exists on clusters {}; select one with --cluster",
+            several.join(", ")
+        ))),
+    }
+}
+
+impl LinkCommand {
+    pub fn run(self) -> Result<(), Failure> {
+        let Self { remote, verb } = self;
+        let client = remote.client();
+        match verb {
+            Verb::Create(create) => create.run(&remote, &client),
+            Verb::List { scope } => {
+                let found = client.list(&links_path(scope.cluster().unwrap_or("-")))?;
+                let rows: Vec<LinkRow> = typed_all(&found)?;
+                output::show(remote.output, &found.into(), || list(&rows))
+            }
+            Verb::Describe { name, scope } => describe(&remote, &client, &name, &scope),
+            Verb::Update(update) | Verb::Configuration { verb: ConfigurationVerb::Update(update) } => {
+                update.run(&remote, &client)
+            }
+            Verb::Configuration { verb: ConfigurationVerb::List { name, scope } } => {
+                let found = client.list(&format!("{}/configs", find(&client, &name, &scope)?))?;
+                let rows: Vec<LinkConfigRow> = typed_all(&found)?;
+                output::show(remote.output, &found.into(), || config_table(&rows))
+            }
+            Verb::Task { verb: TaskVerb::List { name, scope } } => {
+                let found = client.get(&format!("{}?include_tasks=true", find(&client, &name, &scope)?))?;
+                let row: LinkRow = typed(&found)?;
+                output::show(remote.output, &found["tasks"], || task_table(&row.tasks))
+            }
+            Verb::SyncOffsets(sync) => sync.run(&remote, &client),
+            Verb::Pause { name, scope } => set_paused(&remote, &client, &name, &scope, true),
+            Verb::Resume { name, scope } => set_paused(&remote, &client, &name, &scope, false),
+            Verb::Delete(delete) => delete.run(&remote, &client),
+        }
+    }
+}
+
+impl Create {
+    fn run(self, remote: &Remote, client: &Client) -> Result<(), Failure> {
+        let mut entries = configs::read_all(&self.config)?;
+        let entry = |name: &str, value| ConfigEntry { name: name.to_owned(), value };
+        entries.extend(self.source.map(|source| entry("source.cluster", source)));
+        entries.extend(self.source_bootstrap_server.map(|servers| entry("bootstrap.servers", servers)));
+        let configs = entries.iter().map(|entry| (entry.name.clone(), entry.value.clone()));
+        if !self.dry_run && deletes_foreign_acls(configs) {
+            output::confirm(DELETES_ACLS, self.yes)?;
+        }
+        let body = CreateLink { source_cluster_id: self.source_cluster_id, configs: entries };
+        let path = format!(
+            "{}?link_name={}&validate_only={}&validate_link={}",
+            links_path(&self.destination),
+            escaped(&self.name),
+            self.dry_run,
+            !self.no_validate
+        );
+        let created = client.post(&path, &body)?;
+        let row: LinkRow = typed(&created)?;
+        output::warn(&row.warnings);
+        let action = if self.dry_run { "Would create" } else { "Created" };
+        let (name, to) = (&row.link_name, &row.destination_cluster);
+        print_message(&format!("{action} link '{name}' from {} to {to}.", source(&row)));
+        output::show(remote.output, &created, String::new)
+    }
+}
+
+impl Update {
+    fn run(self, remote: &Remote, client: &Client) -> Result<(), Failure> {
+        let body = AlterConfigs { data: self.changes.read(None)? };
+        let link = find(client, &self.name, &self.scope)?;
+        let path = |dry_run: bool| {
+            let validate_link = !self.no_validate;
+            format!("{link}/configs:alter?validate_only={dry_run}&validate_link={validate_link}")
+        };
+        if !self.dry_run && body.data.iter().any(|change| ACL_SYNC.contains(&&*change.name)) {
+            let found = client.list(&format!("{link}/configs"))?;
+            let rows: Vec<LinkConfigRow> = typed_all(&found)?;
+            let current = || rows.iter().map(|row| (row.name.clone(), row.value.clone()));
+            // A deleted key returns to its default, and the defaults delete no ACLs.
+            let changes = body
+                .data
+                .iter()
+                .map(|change| (change.name.clone(), change.value.clone().unwrap_or_default()));
+            if !deletes_foreign_acls(current()) && deletes_foreign_acls(current().chain(changes)) {
+                let preview: AlteredConfigs = typed(&client.put(&path(true), &body)?)?;
+                output::warn(&preview.warnings);
+                output::confirm(DELETES_ACLS, self.yes)?;
+            }
+        }
+        let found = client.put(&path(self.dry_run), &body)?;
+        let altered: AlteredConfigs = typed(&found)?;
+        output::warn(&altered.warnings);
+        let action = if self.dry_run { "Would update" } else { "Updated" };
+        print_message(&format!("{action} the configuration of link '{}'.", self.name));
+        output::show(remote.output, &found["data"], || {
+            let rows: Vec<LinkConfigRow> = altered.data.into_iter().map(|row| row.body).collect();
+            if rows.is_empty() { String::new() } else { config_table(&rows) }
+        })
+    }
+}
+
+/// Returns true if a link with these configs deletes ACLs that it did not create. If a key repeats, its last
+/// value applies.
+pub(super) fn deletes_foreign_acls(configs: impl Iterator<Item = (String, String)>) -> bool {
+    let configs: BTreeMap<String, String> = configs.collect();
+    let wanted = ["true", "mirror"];
+    ACL_SYNC
+        .iter()
+        .zip(wanted)
+        .all(|(key, wanted)| configs.get(*key).is_some_and(|value| value.trim().eq_ignore_ascii_case(wanted)))
+}
+
+fn set_paused(
+    remote: &Remote,
+    client: &Client,
+    name: &str,
+    scope: &Scope,
+    paused: bool,
+) -> Result<(), Failure> {
+    let (value, operation) = match paused {
+        true => (Some("true".to_owned()), ConfigOperation::Set),
+        false => (None, ConfigOperation::Delete),
+    };
+    let change = ConfigChange { name: catalog::Link::PAUSED_KEY.to_owned(), value, operation };
+    let path = format!("{}/configs:alter", find(client, name, scope)?);
+    let found = client.put(&path, &AlterConfigs { data: vec![change] })?;
+    print_message(&format!("{} link '{name}'.", if paused { "Paused" } else { "Resumed" }));
+    output::show(remote.output, &found["data"], String::new)
+}
+
+fn config_table(rows: &[LinkConfigRow]) -> String {
+    let cells = rows.iter().map(|config| {
+        let origin = if config.source == "DEFAULT_CONFIG" { "default" } else { "set" };
+        vec![config.name.clone(), config.value.clone(), origin.to_owned()]
+    });
+    output::table(&["CONFIG", "VALUE", "ORIGIN"], cells)
+}
+
+/// Formats a link's tasks. A task's first error or note is in the task's row, and each further one gets its
+/// own row.
+fn task_table(rows: &[TaskRow]) -> String {
+    let cells = rows.iter().flat_map(|task| {
+        let errors = task.errors.iter().map(|error| format!("{}: {}", error.error_code, error.error_message));
+        let mut messages = errors.chain(task.remarks.iter().cloned());
+        let first = vec![task.task_name.clone(), task.state.clone(), or_dash(messages.next())];
+        let more = messages.map(|message| vec![String::new(), String::new(), message]);
+        std::iter::once(first).chain(more).collect::<Vec<_>>()
+    });
+    output::table(&["TASK", "STATE", "MESSAGE"], cells)
+}
+
+fn source(row: &LinkRow) -> &str {
+    row.source_cluster.as_deref().unwrap_or(&row.source_cluster_id)
+}
+
+/// Returns how many of a link's mirror topics have each health value.
+pub(super) fn health_counts(row: &LinkRow) -> String {
+    let counts: Vec<String> = row.health_counts.iter().map(|c| format!("{} {}", c.count, c.health)).collect();
+    or_dash(Some(counts.join(", ")).filter(|text| !text.is_empty()))
+}
+
+fn list(rows: &[LinkRow]) -> String {
+    let cells = rows.iter().map(|row| {
+        vec![
+            row.link_name.clone(),
+            source(row).to_owned(),
+            row.destination_cluster.clone(),
+            row.link_state.clone(),
+            row.topic_names.len().to_string(),
+            if row.link_error == "NO_ERROR" { "-".to_owned() } else { row.link_error.clone() },
+            output::health(row.health.as_ref(), row.health_reason.as_ref()),
+        ]
+    });
+    output::table(&["NAME", "SOURCE", "DESTINATION", "STATE", "MIRROR TOPICS", "ERROR", "HEALTH"], cells)
+}
+
+fn describe(remote: &Remote, client: &Client, name: &str, scope: &Scope) -> Result<(), Failure> {
+    let path = find(client, name, scope)?;
+    let mut found = client.get(&path)?;
+    let row: LinkRow = typed(&found)?;
+    let configs = client.list(&format!("{path}/configs"))?;
+    let config_rows: Vec<LinkConfigRow> = typed_all(&configs)?;
+    found["configs"] = Value::Array(configs);
+    output::show(remote.output, &found, || {
+        let counts = row.category_counts.iter().map(|c| format!("{} {}", c.count, c.state_category));
+        let counts: Vec<String> = counts.collect();
+        let fields = output::fields(&[
+            ("Name", row.link_name.clone()),
+            ("Link id", row.cluster_link_id.clone()),
+            ("Source", format!("{} (Kafka cluster id {})", source(&row), row.source_cluster_id)),
+            (
+                "Destination",
+                format!("{} (Kafka cluster id {})", row.destination_cluster, row.destination_cluster_id),
+            ),
+            ("State", row.link_state.clone()),
+            ("Health", output::health(row.health.as_ref(), row.health_reason.as_ref())),
+            ("Error", format!("{} {}", row.link_error, row.link_error_message.clone().unwrap_or_default())),
+            ("Mirror topics", or_dash(Some(counts.join(", ")).filter(|text| !text.is_empty()))),
+            ("Topic health", health_counts(&row)),
+        ]);
+        format!("{fields}\n\n{}", config_table(&config_rows))
+    })
+}

@@ -1,0 +1,329 @@
+//! `lockstep mirror`: manages mirror topics. This module defines the subcommands and implements pause, resume
+//! and delete. Its submodules implement the others.
+
+mod create;
+mod display;
+pub mod errors;
+mod omissions;
+pub mod restore;
+pub mod stop;
+
+use clap::{Args, Subcommand};
+use serde_json::Value;
+
+use super::client::{Client, escaped, typed, typed_all};
+use super::failure::Failure;
+use super::output::{self, print_message};
+use super::{Remote, Scope, link};
+use crate::api::types::{AlterMirrorRow, AlterMirrors, DeletedMirror, MirrorRow};
+use create::Create;
+use display::list;
+use restore::Restore;
+use stop::Stop;
+
+pub use display::describe;
+
+const EXAMPLE: &str = "\
+Examples:
+  lockstep mirror create orders --link east-west
+  lockstep mirror describe orders --link east-west";
+
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLE)]
+pub struct MirrorCommand {
+    #[command(flatten)]
+    remote: Remote,
+    #[command(subcommand)]
+    verb: Verb,
+}
+
+#[derive(Debug, Subcommand)]
+enum Verb {
+    /// Create a mirror topic
+    #[command(after_help = "Examples:\n  lockstep mirror create orders --link east-west --dry-run\n  \
+                            lockstep mirror create orders --link east-west --config mirror.start.offset.spec=latest\n  \
+                            lockstep mirror create orders --link east-west --adopt\n  \
+                            lockstep mirror create orders-copy --link east-west --source-topic orders")]
+    Create(Create),
+    /// List mirror topics
+    #[command(after_help = "Example:\n  lockstep mirror list --link east-west --mirror-status failed")]
+    List {
+        /// List only the mirror topics of this link
+        #[arg(long, value_name = "LINK")]
+        link: Option<String>,
+        /// List only the mirror topics with this status, such as active or failed
+        #[arg(long, value_name = "STATUS")]
+        mirror_status: Option<String>,
+        #[command(flatten)]
+        scope: Scope,
+    },
+    /// Show a mirror topic and each of its partitions
+    #[command(after_help = "Example:\n  lockstep mirror describe orders --link east-west")]
+    Describe {
+        topic: String,
+        #[command(flatten)]
+        of: LinkArgs,
+    },
+    /// Pause mirror topics. They resume from the same offsets
+    #[command(after_help = "Example:\n  lockstep mirror pause orders payments --link east-west")]
+    Pause(TopicSelection),
+    /// Resume paused mirror topics, or retry failed ones after you have fixed the cause
+    #[command(after_help = "Example:\n  lockstep mirror resume --pattern 'orders.*' --link east-west")]
+    Resume(TopicSelection),
+    /// Convert mirror topics to ordinary topics after they have caught up with an idle source
+    #[command(after_help = "Examples:\n  lockstep mirror promote orders --link east-west --wait\n  \
+                            lockstep mirror promote orders --link east-west --cancel")]
+    Promote {
+        #[command(flatten)]
+        stop: Stop,
+        /// Cancel a promotion or reversal that is still catching up
+        #[arg(long, conflicts_with_all = ["wait", "yes"])]
+        cancel: bool,
+    },
+    /// Convert mirror topics to ordinary topics immediately, without catching up. Works when the source is
+    /// down
+    #[command(after_help = "Examples:\n  lockstep mirror failover orders --link east-west --wait\n  \
+                            lockstep mirror failover --pattern '.*' --link east-west --yes --wait=5m")]
+    Failover(Stop),
+    /// Swap the roles of mirror topics and their source topics without copying data. Stop the source's
+    /// producers first
+    #[command(
+        after_help = "Example: produce to 'orders' in west and mirror it to east:\n  lockstep link create west-east \
+             --source west --destination east\n  lockstep mirror reverse-and-start orders --link east-west \
+             --wait"
+    )]
+    ReverseAndStart(Reverse),
+    /// Like reverse-and-start, but leave the new mirror topics paused
+    #[command(after_help = "Example:\n  lockstep mirror reverse-and-pause orders --link east-west")]
+    ReverseAndPause(Reverse),
+    /// Delete the source topics of stopped mirrors and recreate them as mirrors. Use this to fail back when a
+    /// source has records that were never mirrored
+    #[command(
+        after_help = "Examples:\n  lockstep mirror truncate-and-restore orders --link east-west --dry-run\n  \
+                            lockstep mirror truncate-and-restore orders --link east-west --export lost.jsonl --wait"
+    )]
+    TruncateAndRestore(Restore),
+    /// Show the error history of a mirror topic
+    #[command(after_help = "Example:\n  lockstep mirror state-transition-error list orders --link east-west")]
+    StateTransitionError {
+        #[command(subcommand)]
+        verb: errors::Verb,
+    },
+    /// Remove a mirror. The destination topic is kept unless you use --delete-topic
+    #[command(after_help = "Examples:\n  lockstep mirror delete orders --link east-west --yes\n  \
+                            lockstep mirror delete orders --link east-west --delete-topic")]
+    Delete {
+        topic: String,
+        #[command(flatten)]
+        of: LinkArgs,
+        /// Also delete the destination topic and all its records
+        #[arg(long)]
+        delete_topic: bool,
+        /// Abandon the stop of a mirror that is stuck in PENDING_STOPPED because its destination is
+        /// permanently lost
+        #[arg(long, conflicts_with = "delete_topic")]
+        abandon: bool,
+        /// Skip the confirmation prompt (required without a terminal)
+        #[arg(long)]
+        yes: bool,
+        /// Validate the request without applying it
+        #[arg(long)]
+        dry_run: bool,
+    },
+}
+
+#[derive(Debug, Args)]
+pub struct LinkArgs {
+    /// Link that the mirror topic belongs to
+    #[arg(long, value_name = "LINK")]
+    link: String,
+    #[command(flatten)]
+    scope: Scope,
+}
+
+#[derive(Debug, Args)]
+pub struct TopicSelection {
+    #[arg(required_unless_present = "pattern", value_name = "TOPIC")]
+    topics: Vec<String>,
+    /// Select every mirror topic of the link whose whole name matches. Fails if none matches
+    #[arg(long, value_name = "REGEX", conflicts_with = "topics")]
+    pattern: Option<String>,
+    #[command(flatten)]
+    of: LinkArgs,
+    /// Show what would be done without doing it
+    #[arg(long)]
+    dry_run: bool,
+}
+
+#[derive(Debug, Args)]
+struct Reverse {
+    #[command(flatten)]
+    stop: Stop,
+    /// Link in the reverse direction (needed if there are several and none has the same name as --link)
+    #[arg(long, value_name = "LINK")]
+    back_link: Option<String>,
+}
+
+impl Reverse {
+    fn run(self, remote: &Remote, client: &Client, kind: &stop::StopAction) -> Result<(), Failure> {
+        let back = self.back_link.map(|name| format!("&back_link={}", escaped(&name))).unwrap_or_default();
+        self.stop.run(remote, client, kind, &back)
+    }
+}
+
+impl LinkArgs {
+    fn path(&self, client: &Client) -> Result<String, Failure> {
+        Ok(format!("{}/mirrors", link::find(client, &self.link, &self.scope)?))
+    }
+
+    fn topic_path(&self, client: &Client, topic: &str) -> Result<String, Failure> {
+        Ok(format!("{}/{}", self.path(client)?, escaped(topic)))
+    }
+}
+
+impl MirrorCommand {
+    pub fn run(self) -> Result<(), Failure> {
+        let Self { remote, verb } = self;
+        let client = remote.client();
+        match verb {
+            Verb::Create(create) => create.run(&remote, &client),
+            Verb::List { link, mirror_status, scope } => {
+                list(&remote, &client, link.as_deref(), mirror_status.as_deref(), &scope)
+            }
+            Verb::Describe { topic, of } => {
+                let found = client.get(&of.topic_path(&client, &topic)?)?;
+                let row: MirrorRow = typed(&found)?;
+                output::show(remote.output, &found, || describe(&row))
+            }
+            Verb::Pause(several) => {
+                let action = ("pause", "");
+                several.run(&remote, &client, action, ["Would pause", "Paused"])
+            }
+            Verb::Resume(several) => {
+                let action = ("resume", "");
+                several.run(&remote, &client, action, ["Would resume", "Resumed"])
+            }
+            Verb::Promote { stop: Stop { several, .. }, cancel: true } => {
+                let did = ["Would cancel the promotion of", "Cancelled the promotion of"];
+                let action = ("promote", "&cancel=true");
+                several.run(&remote, &client, action, did)
+            }
+            Verb::Promote { stop, cancel: false } => stop.run(&remote, &client, &stop::PROMOTE, ""),
+            Verb::Failover(stop) => stop.run(&remote, &client, &stop::FAIL_OVER, ""),
+            Verb::ReverseAndStart(reverse) => reverse.run(&remote, &client, &stop::REVERSE_AND_START),
+            Verb::ReverseAndPause(reverse) => reverse.run(&remote, &client, &stop::REVERSE_AND_PAUSE),
+            Verb::TruncateAndRestore(restore) => restore.run(&remote, &client),
+            Verb::StateTransitionError { verb } => verb.run(&remote, &client),
+            Verb::Delete { topic, of, delete_topic, abandon, yes, dry_run } => {
+                let path = of.topic_path(&client, &topic)?;
+                if !dry_run {
+                    let prompt = format!("Remove the mirror of topic '{topic}' from link '{}'", of.link);
+                    let more = match (delete_topic, abandon) {
+                        (true, _) => " and delete the topic with all its records",
+                        (_, true) => {
+                            " and leave the topic partly stopped, with the configs and ACLs of a mirror"
+                        }
+                        _ => "",
+                    };
+                    output::confirm(&format!("{prompt}{more}?"), yes)?;
+                }
+                let abandon = if abandon { "&abandon=true" } else { "" };
+                let query = format!("validate_only={dry_run}&delete_topic={delete_topic}{abandon}");
+                let found = client.delete(&format!("{path}?{query}"))?;
+                let deleted: DeletedMirror = typed(&found)?;
+                let did = if dry_run { "Would remove" } else { "Removed" };
+                print_message(&format!(
+                    "{did} the mirror of topic '{topic}'; {}.",
+                    topic_outcome(&deleted, delete_topic, dry_run)
+                ));
+                output::show(remote.output, &found, String::new)?;
+                deleted.error_message.map_or(Ok(()), |message| Err(Failure::new(message)))
+            }
+        }
+    }
+}
+
+fn topic_outcome(deleted: &DeletedMirror, delete_topic: bool, dry_run: bool) -> &'static str {
+    match (delete_topic, dry_run, deleted.topic_deleted) {
+        (true, true, _) => "the destination topic would be deleted",
+        (true, false, true) => "the destination topic was deleted",
+        _ => "the destination topic is kept",
+    }
+}
+
+impl TopicSelection {
+    fn body(&self) -> AlterMirrors {
+        AlterMirrors {
+            mirror_topic_names: self.pattern.is_none().then(|| self.topics.clone()),
+            mirror_topic_name_pattern: self.pattern.clone(),
+        }
+    }
+
+    /// Replaces the pattern with the names that match it now. The caller can then split them into batches,
+    /// because a pattern may match more topics than the API accepts in one request.
+    fn resolve_pattern(self, client: &Client, (action, query): (&str, &str)) -> Result<Self, Failure> {
+        if self.pattern.is_none() || self.dry_run {
+            return Ok(self);
+        }
+        let path = format!("{}:{action}?validate_only=true{query}", self.of.path(client)?);
+        let rows: Vec<AlterMirrorRow> = typed(&client.post(&path, &self.body())?["data"])?;
+        if rows.is_empty() {
+            return Ok(self);
+        }
+        Ok(Self {
+            topics: rows.into_iter().map(|row| row.mirror_topic_name).collect(),
+            pattern: None,
+            ..self
+        })
+    }
+
+    /// Applies `action` to the selected topics and prints the result for each. `query` holds the query
+    /// parameters other than `validate_only`.
+    fn run(
+        self,
+        remote: &Remote,
+        client: &Client,
+        (action, query): (&str, &str),
+        verb: [&str; 2],
+    ) -> Result<(), Failure> {
+        let selection = self.resolve_pattern(client, (action, query))?;
+        let path =
+            format!("{}:{action}?validate_only={}{query}", selection.of.path(client)?, selection.dry_run);
+        let response = match selection.topics.is_empty() {
+            true => typed(&client.post(&path, &selection.body())?["data"])?,
+            false => stop::send_in_batches(&selection.topics, |body| client.post(&path, body))?,
+        };
+        let rows: Vec<AlterMirrorRow> = typed_all(&response)?;
+        let [would, done] = verb;
+        let did = if selection.dry_run { would } else { done };
+        selection.require_match(remote, &rows)?;
+        let mut failed = 0;
+        for row in &rows {
+            match &row.error_message {
+                None => print_message(&format!("{did} '{}'.", row.mirror_topic_name)),
+                Some(message) => {
+                    failed += 1;
+                    print_message(&format!("error: '{}': {message}", row.mirror_topic_name));
+                }
+            }
+        }
+        output::show(remote.output, &Value::Array(response), String::new)?;
+        if failed > 0 {
+            return Err(Failure::new(format!("{failed} of {} mirror topics failed", rows.len())));
+        }
+        Ok(())
+    }
+
+    /// Fails if the pattern matches no mirror topic. JSON output is still an empty list.
+    fn require_match(&self, remote: &Remote, rows: &[AlterMirrorRow]) -> Result<(), Failure> {
+        let Some(pattern) = self.pattern.as_ref().filter(|_| rows.is_empty()) else { return Ok(()) };
+        output::show(remote.output, &Value::Array(Vec::new()), String::new)?;
+        let link = &self.of.link;
+        let hint = format!(
+            "the pattern must match the whole topic name. Run 'lockstep mirror list --link {link}' to see \
+             the names"
+        );
+        Err(Failure::new(format!("no mirror topic of link '{link}' matches the pattern '{pattern}'"))
+            .hint(hint))
+    }
+}

@@ -1,0 +1,250 @@
+//! Runs `lockstep verify`: reads the link's topics and client configurations from the API, connects to both
+//! clusters and compares the topics.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{IsTerminal, Write};
+use std::time::{Duration, Instant};
+
+use kafka::ClientConfig;
+
+use super::VerifyCommand;
+use super::show::{conclude, show};
+use crate::api::secrets;
+use crate::api::types::{ClusterRow, ConfigEntry, LinkConfigRow, LinkRow, MirrorRow};
+use crate::cli::client::{Client, escaped, typed, typed_all};
+use crate::cli::failure::Failure;
+use crate::cli::output;
+use crate::cli::{Scope, link};
+use crate::verify::Side;
+use crate::verify::audit::{Audit, AuditAborted, MirrorTopic, Progress};
+use crate::verify::extent::Limit;
+use crate::verify::rate_limiter::ReadRateLimiter;
+use crate::verify::reader::{Reader, VerifyReadError};
+use crate::verify::report::{Report, TopicReport, overall_outcome};
+use crate::verify::settings::{self, Properties};
+
+const PROGRESS_EVERY: Duration = Duration::from_millis(500);
+/// Moves the cursor to the start of the line and clears the line.
+const CLEAR_LINE: &str = "\r\x1b[2K";
+
+/// The source or destination cluster, as the API describes it.
+struct ClusterTarget {
+    side: Side,
+    /// The name to use in messages.
+    name: String,
+    cluster_id: String,
+    properties: Properties,
+}
+
+/// The topics and clusters to compare.
+struct VerifyPlan {
+    link: LinkRow,
+    topics: Vec<MirrorTopic>,
+    source: ClusterTarget,
+    mirror: ClusterTarget,
+}
+
+impl VerifyCommand {
+    pub fn run(self) -> Result<(), Failure> {
+        let plan = plan(&self.remote.client(), &self.link, &self.scope, &self.topics)?;
+        let source = plan.source.open(self.timeout)?;
+        let mirror = plan.mirror.open(self.timeout)?;
+        let checked = plan.source.check(&source).and_then(|()| plan.mirror.check(&mirror));
+        let found = checked.map(|()| self.audit(&plan.topics, &source, &mirror));
+        source.close();
+        mirror.close();
+        let (topics, aborted) = found?;
+        let error = aborted.map(|AuditAborted(message)| message);
+        let report = Report {
+            link_name: plan.link.link_name,
+            source_cluster_id: plan.link.source_cluster_id,
+            destination_cluster_id: plan.link.destination_cluster_id,
+            result: overall_outcome(&topics, error.as_deref()),
+            topics,
+            error,
+        };
+        let data =
+            serde_json::to_value(&report).map_err(|e| Failure::new(format!("cannot serialize JSON: {e}")))?;
+        output::show(self.remote.output, &data, || show(&report))?;
+        conclude(&report)
+    }
+
+    fn audit(
+        &self,
+        topics: &[MirrorTopic],
+        source: &Reader,
+        mirror: &Reader,
+    ) -> (Vec<TopicReport>, Option<AuditAborted>) {
+        let terminal = std::io::stderr().is_terminal();
+        let mut shown_at = Instant::now();
+        let mut watch = |progress: &Progress<'_>| {
+            if terminal && shown_at.elapsed() >= PROGRESS_EVERY {
+                shown_at = Instant::now();
+                show_progress(progress);
+            }
+        };
+        let mut audit = Audit {
+            source,
+            mirror,
+            limit: if self.all { Limit::All } else { Limit::Last(self.last) },
+            rate_limiter: ReadRateLimiter::new(self.max_bytes_per_second, Instant::now()),
+            on_progress: &mut watch,
+        };
+        let found = audit.run(topics);
+        if terminal {
+            let _ = write!(std::io::stderr().lock(), "{CLEAR_LINE}");
+        }
+        found
+    }
+}
+
+impl ClusterTarget {
+    fn open(&self, timeout: Duration) -> Result<Reader, Failure> {
+        Reader::open(self.side, &self.properties, timeout).map_err(|error| self.unreadable(&error))
+    }
+
+    /// Checks that the connected cluster has the Kafka cluster id that the link expects.
+    fn check(&self, reader: &Reader) -> Result<(), Failure> {
+        let cluster_id = reader.cluster_id().map_err(|error| self.unreadable(&error))?;
+        if cluster_id == self.cluster_id {
+            return Ok(());
+        }
+        Err(Failure::new(format!(
+            "{} reports Kafka cluster id '{cluster_id}', but the link was created with '{}'",
+            self.name, self.cluster_id
+        )))
+    }
+
+    fn unreadable(&self, error: &VerifyReadError) -> Failure {
+        Failure::new(format!("cannot read from {}: {error}", self.name)).hint(
+            "verify connects to the brokers from this machine instead of from a node, so they must be \
+                 reachable from here",
+        )
+    }
+}
+
+fn plan(client: &Client, name: &str, scope: &Scope, names: &[String]) -> Result<VerifyPlan, Failure> {
+    let path = link::find(client, name, scope)?;
+    let link: LinkRow = typed(&client.get(&path)?)?;
+    let mirrors: Vec<MirrorRow> = typed_all(&client.list(&format!("{path}/mirrors"))?)?;
+    let topics = choose(name, &mirrors, names)?;
+    let cluster = |name: &str| -> Result<Vec<ConfigEntry>, Failure> {
+        let row: ClusterRow = typed(&client.get(&format!("/lockstep/v1/clusters/{}", escaped(name)))?)?;
+        Ok(row.configs)
+    };
+    let (source_name, source_configs) = match &link.source_cluster {
+        Some(source) => (format!("source cluster '{source}'"), cluster(source)?),
+        None => {
+            let rows: Vec<LinkConfigRow> = typed_all(&client.list(&format!("{path}/configs"))?)?;
+            let entries = rows.into_iter().map(|row| ConfigEntry { name: row.name, value: row.value });
+            (format!("the source of link '{name}'"), entries.collect())
+        }
+    };
+    let destination_name = format!("destination cluster '{}'", link.destination_cluster);
+    let destination_configs = cluster(&link.destination_cluster)?;
+    Ok(VerifyPlan {
+        source: ClusterTarget {
+            side: Side::Source,
+            cluster_id: link.source_cluster_id.clone(),
+            properties: properties(&source_name, source_configs)?,
+            name: source_name,
+        },
+        mirror: ClusterTarget {
+            side: Side::Mirror,
+            cluster_id: link.destination_cluster_id.clone(),
+            properties: properties(&destination_name, destination_configs)?,
+            name: destination_name,
+        },
+        link,
+        topics,
+    })
+}
+
+/// Returns the mirror topics with the given names, or all of them if `names` is empty.
+fn choose(link: &str, mirrors: &[MirrorRow], names: &[String]) -> Result<Vec<MirrorTopic>, Failure> {
+    let hint = format!("run 'lockstep mirror list --link {link}' to see the link's mirror topics");
+    let known: BTreeMap<&str, &MirrorRow> =
+        mirrors.iter().map(|row| (row.mirror_topic_name.as_str(), row)).collect();
+    if known.is_empty() {
+        return Err(Failure::new(format!("link '{link}' has no mirror topics to verify")));
+    }
+    let wanted: BTreeSet<&str> = match names {
+        [] => known.keys().copied().collect(),
+        names => names.iter().map(String::as_str).collect(),
+    };
+    let find = |name: &str| {
+        let missing = || Failure::new(format!("link '{link}' has no mirror topic '{name}'")).hint(&*hint);
+        let row = known.get(name).ok_or_else(missing)?;
+        let skipped = row.keyless_records_skipped.iter();
+        let last_keyless = skipped.map(|skipped| (skipped.partition as i32, skipped.last_offset)).collect();
+        Ok(MirrorTopic {
+            source_name: row.source_topic_name.clone(),
+            mirror_name: name.to_owned(),
+            last_keyless,
+        })
+    };
+    wanted.into_iter().map(find).collect()
+}
+
+/// Converts a cluster's client configuration to librdkafka properties. Secret references are resolved on this
+/// machine.
+fn properties(cluster: &str, configs: Vec<ConfigEntry>) -> Result<Properties, Failure> {
+    if let Some(entry) = configs.iter().find(|entry| entry.value == secrets::HIDDEN) {
+        let message = format!("{cluster}: {}: the API does not reveal stored secrets", entry.name);
+        return Err(Failure::new(message).hint("configure the secret as a reference: file:/PATH or env:NAME"));
+    }
+    let configs: BTreeMap<String, String> =
+        configs.into_iter().map(|entry| (entry.name, entry.value)).collect();
+    ClientConfig::from_configs(&configs).and_then(|config| settings::librdkafka(&config)).map_err(|error| {
+        Failure::new(format!("{cluster}: {error}")).hint(
+            "verify connects from this machine, so referenced files and environment variables must \
+                 exist here too",
+        )
+    })
+}
+
+fn show_progress(progress: &Progress<'_>) {
+    let Progress { topic, partition, position, to } = progress;
+    // A failure to write to stderr cannot be reported anywhere.
+    let _ = write!(
+        std::io::stderr().lock(),
+        "{CLEAR_LINE}{topic}, partition {partition}: equal up to offset {position} of {to}"
+    );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_topics_of_the_link_can_be_selected() {
+        let row = |name: &str| -> MirrorRow {
+            let text = serde_json::json!({
+                "link_name": "l", "destination_cluster": "west", "mirror_topic_name": name,
+                "source_topic_name": format!("{name}-s"), "num_partitions": 1, "mirror_lags": [],
+                "mirror_status": "ACTIVE", "mirror_topic_error": "NO_ERROR",
+                "mirror_topic_error_message": null, "state_time_ms": 0,
+                "mirror_state_transition_errors": [], "waiting_for": null
+            });
+            serde_json::from_value(text).expect("a row")
+        };
+        let rows = [row("a"), row("b")];
+        let chosen = |names: &[&str]| {
+            let names: Vec<String> = names.iter().map(ToString::to_string).collect();
+            let topics = choose("l", &rows, &names).map_err(|failure| failure.message)?;
+            Ok(topics.into_iter().map(|t| format!("{}<{}", t.mirror_name, t.source_name)).collect::<Vec<_>>())
+        };
+        assert_eq!(chosen(&[]), Ok(vec!["a<a-s".to_owned(), "b<b-s".to_owned()]));
+        assert_eq!(chosen(&["b", "b"]), Ok(vec!["b<b-s".to_owned()]));
+        assert_eq!(chosen(&["c"]), Err("link 'l' has no mirror topic 'c'".to_owned()));
+        assert!(choose("l", &[], &[]).is_err());
+    }
+
+    #[test]
+    fn hidden_secret_is_rejected() {
+        let entry = |name: &str, value: &str| ConfigEntry { name: name.into(), value: value.into() };
+        let configs = vec![entry("bootstrap.servers", "a:1"), entry("sasl.password", secrets::HIDDEN)];
+        let failure = properties("cluster 'west'", configs).expect_err("hidden");
+        assert_eq!(failure.message, "cluster 'west': sasl.password: the API does not reveal stored secrets");
+    }
+}

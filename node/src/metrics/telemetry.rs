@@ -1,0 +1,50 @@
+//! Sets up logging and the metrics recorder, once at process start.
+
+use std::io::IsTerminal as _;
+
+use metrics_exporter_prometheus::{Matcher, PrometheusBuilder, PrometheusHandle};
+use tracing_subscriber::EnvFilter;
+
+use crate::config::LogFormat;
+
+/// Log directives that precede the user's filter. openraft logs every heartbeat at `info`, late messages at
+/// `warn`, and every attempt to reach an unreachable member at `error`. Lockstep logs the relevant events
+/// itself, once each.
+const BASE_FILTER: &str = "openraft=error,openraft::replication=off";
+
+/// Starts logging to stderr.
+///
+/// # Errors
+/// Fails if the filter is invalid.
+pub fn start_log(format: LogFormat, filter: &str) -> anyhow::Result<()> {
+    let invalid_filter = |e| {
+        anyhow::anyhow!("LOCKSTEP_LOG: '{filter}' is not a valid filter, such as 'info,actors=debug': {e}")
+    };
+    // The last directive for a target wins, so the user's filter takes precedence.
+    let filter = EnvFilter::try_new(format!("{BASE_FILTER},{filter}")).map_err(invalid_filter)?;
+    let builder = tracing_subscriber::fmt()
+        .with_env_filter(filter)
+        .with_ansi(std::io::stderr().is_terminal())
+        .with_writer(std::io::stderr)
+        // Otherwise a failed write to stderr would be reported on stderr, which panics.
+        .log_internal_errors(false);
+    let result = match format {
+        LogFormat::Text => builder.try_init(),
+        LogFormat::Json => builder.json().try_init(),
+    };
+    result.map_err(|e| anyhow::anyhow!("cannot initialize logging: {e}"))
+}
+
+/// The bucket bounds of duration histograms. Mirroring a record on an idle link takes about a millisecond,
+/// and the longest request takes about fifteen seconds.
+const DURATION_BUCKETS: [f64; 14] =
+    [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 15.0];
+
+/// Installs the process-wide metrics recorder.
+///
+/// # Errors
+/// Fails if another recorder is already installed.
+pub fn install_metrics() -> anyhow::Result<PrometheusHandle> {
+    let seconds = Matcher::Suffix("_seconds".to_owned());
+    Ok(PrometheusBuilder::new().set_buckets_for_metric(seconds, &DURATION_BUCKETS)?.install_recorder()?)
+}

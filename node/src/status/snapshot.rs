@@ -1,0 +1,304 @@
+//! The status messages that nodes exchange, and the snapshot that merges their responses.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use actors::status::registry::{LinkView, StatusRegistry, TaskError, TaskView};
+use catalog::{Catalog, Link, LinkId, MirrorKey, MirrorTopic, NodeId};
+use peers::tls::Trust;
+use serde::{Deserialize, Serialize};
+
+use super::health::{self, Health};
+use crate::api::types::{ErrorRow, LagRow, LeftOutConfig};
+use crate::api::views;
+
+/// A request for a node's status. An empty request only checks that the node responds.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StatusRequest {
+    pub links: Vec<LinkId>,
+    pub mirrors: Vec<MirrorKey>,
+    /// Requests the authority that signed the node's certificate and the authorities that the node trusts.
+    pub trust: bool,
+    /// Requests only the indexes of healthy partitions instead of their rows. An older node ignores this and
+    /// sends every row.
+    pub brief: bool,
+}
+
+/// A node's status. Links and mirror topics that the node knows nothing about are omitted.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct StatusResponse {
+    pub links: Vec<(LinkId, ObservedLink)>,
+    pub mirrors: Vec<(MirrorKey, ObservedMirror)>,
+    /// `None` if trust was not requested, if the node's peer networking has not started, or if its version
+    /// does not report trust.
+    pub trust: Option<ObservedTrust>,
+    /// True if the node's data plane has not started yet.
+    pub is_starting: bool,
+}
+
+/// The serializable form of [`peers::tls::Trust`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ObservedTrust {
+    pub own: bool,
+    pub signed_by: Option<String>,
+    pub authorities: Vec<String>,
+}
+
+impl From<Trust> for ObservedTrust {
+    fn from(trust: Trust) -> Self {
+        let Trust { operator_supplied: own, signed_by, authorities } = trust;
+        Self { own, signed_by, authorities }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ObservedLink {
+    pub state: String,
+    pub error: String,
+    pub error_message: Option<String>,
+    pub source_available: bool,
+    /// The reason why the destination is unavailable. An older node does not send it.
+    #[serde(default)]
+    pub destination_error: Option<String>,
+    /// The time at which the link entered this state, in milliseconds since the Unix epoch.
+    #[serde(default)]
+    pub since_ms: i64,
+    /// The errors of the link's background tasks, by task name and then by mirror topic.
+    #[serde(default)]
+    pub tasks: BTreeMap<String, BTreeMap<String, ErrorRow>>,
+    /// The notices of the link's background tasks that are not errors, by task name and then by subject.
+    #[serde(default)]
+    pub remarks: BTreeMap<String, BTreeMap<String, String>>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ObservedMirror {
+    pub partitions: Vec<LagRow>,
+    /// The healthy partitions whose rows were omitted because the request set `brief`.
+    pub healthy: Vec<u32>,
+    /// The condition that the mirror is waiting for, if any.
+    pub waiting_for: Option<String>,
+    /// `None` if this node has not checked the topic's configs.
+    pub configs_left_out: Option<Vec<LeftOutConfig>>,
+}
+
+/// The merged status responses of the fleet's nodes.
+#[derive(Clone, Debug, Default)]
+pub struct FleetSnapshot {
+    /// The worst state of each link on any node, with the task errors and remarks of all nodes.
+    pub links: BTreeMap<LinkId, ObservedLink>,
+    /// Each link as each node sees it, without its tasks.
+    pub link_views: BTreeMap<LinkId, BTreeMap<NodeId, ObservedLink>>,
+    pub mirrors: BTreeMap<MirrorKey, BTreeMap<NodeId, ObservedMirror>>,
+    /// The trust state of each node that reported it.
+    pub trust: BTreeMap<NodeId, ObservedTrust>,
+    /// The nodes that did not respond, each with its error.
+    pub unresponsive: BTreeMap<NodeId, String>,
+    /// The nodes that responded but whose data plane has not started yet.
+    pub starting: BTreeSet<NodeId>,
+}
+
+impl StatusResponse {
+    /// Builds this node's response from its status registry.
+    pub fn from_registry(registry: &StatusRegistry, request: &StatusRequest) -> Self {
+        let link = |id: &LinkId| {
+            let mut observed = ObservedLink::from(registry.link(id)?);
+            let errors = |task: TaskView| {
+                task.errors.into_iter().map(|(topic, error)| (topic.to_string(), error.into())).collect()
+            };
+            for mut task in registry.tasks(id) {
+                let remarks = std::mem::take(&mut task.remarks).into_iter();
+                let remarks = remarks.map(|(subject, remark)| (subject.to_string(), remark)).collect();
+                observed.remarks.insert(task.name.to_owned(), remarks);
+                observed.tasks.insert(task.name.to_owned(), errors(task));
+            }
+            Some((id.clone(), observed))
+        };
+        let mirror = |key: &MirrorKey| {
+            let views = registry.partitions(key).into_iter();
+            let (healthy, others): (Vec<_>, Vec<_>) =
+                views.partition(|view| request.brief && health::of_view(view).health == Health::Ok);
+            let seen = ObservedMirror {
+                partitions: others.into_iter().map(views::observed).collect(),
+                healthy: healthy.iter().map(|view| view.partition).collect(),
+                waiting_for: registry.waiting_for(key),
+                configs_left_out: registry.left_out(key).map(|all| all.iter().map(Into::into).collect()),
+            };
+            (seen != ObservedMirror::default()).then(|| (key.clone(), seen))
+        };
+        Self {
+            links: request.links.iter().filter_map(link).collect(),
+            mirrors: request.mirrors.iter().filter_map(mirror).collect(),
+            ..Self::default()
+        }
+    }
+
+    /// Adds the reason why this node's tasks cannot write at the moment to the errors of every task.
+    pub fn mark_tasks_blocked(&mut self, reason: &ErrorRow) {
+        for errors in self.links.iter_mut().flat_map(|(_, link)| link.tasks.values_mut()) {
+            add_error(errors, String::new(), reason.clone());
+        }
+    }
+}
+
+impl From<TaskError> for ErrorRow {
+    fn from(error: TaskError) -> Self {
+        Self { error_code: error.code.to_owned(), error_message: error.message }
+    }
+}
+
+/// Adds an error for one subject. Different messages for the same subject are joined, so that none is lost.
+fn add_error(all: &mut BTreeMap<String, ErrorRow>, subject: String, error: ErrorRow) {
+    match all.get_mut(&subject) {
+        None => drop(all.insert(subject, error)),
+        Some(known) if known.error_message.contains(&error.error_message) => {}
+        Some(known) => known.error_message.push_str(&format!("; {}", error.error_message)),
+    }
+}
+
+impl From<LinkView> for ObservedLink {
+    fn from(view: LinkView) -> Self {
+        let LinkView { state, error, error_message, source_available, destination_error, since_ms } = view;
+        let (state, error) = (state.to_owned(), error.to_owned());
+        Self {
+            state,
+            error,
+            error_message,
+            source_available,
+            destination_error,
+            since_ms,
+            tasks: BTreeMap::new(),
+            remarks: BTreeMap::new(),
+        }
+    }
+}
+
+impl ObservedLink {
+    /// Ranks the link's state. A higher value needs more attention from an operator.
+    fn severity(&self) -> u8 {
+        match self.state.as_str() {
+            "FAILED" => 3,
+            "UNAVAILABLE" => 2,
+            "ACTIVE" => 1,
+            _ => 0,
+        }
+    }
+}
+
+impl FleetSnapshot {
+    /// Merges one node's response. `name` is the node name to add to link errors, or `None` in a single-node
+    /// fleet.
+    pub fn add(&mut self, node: NodeId, name: Option<&str>, response: StatusResponse) {
+        for (id, mut link) in response.links {
+            let (node_tasks, node_remarks) =
+                (std::mem::take(&mut link.tasks), std::mem::take(&mut link.remarks));
+            self.link_views.entry(id.clone()).or_default().insert(node, link.clone());
+            if let Some((message, name)) = link.error_message.as_mut().zip(name) {
+                message.push_str(&format!(" (seen by node {name})"));
+            }
+            let merged = self.links.entry(id).or_default();
+            // Each node runs its own part of a task, so the errors of all nodes are merged.
+            let mut tasks = std::mem::take(&mut merged.tasks);
+            for (name, errors) in node_tasks {
+                let all = tasks.entry(name).or_default();
+                errors.into_iter().for_each(|(subject, error)| add_error(all, subject, error));
+            }
+            let mut remarks = std::mem::take(&mut merged.remarks);
+            for (name, new_remarks) in node_remarks {
+                remarks.entry(name).or_default().extend(new_remarks);
+            }
+            if link.severity() > merged.severity() {
+                *merged = link;
+            }
+            (merged.tasks, merged.remarks) = (tasks, remarks);
+        }
+        for (key, mirror) in response.mirrors {
+            self.mirrors.entry(key).or_default().insert(node, mirror);
+        }
+        self.trust.extend(response.trust.map(|trust| (node, trust)));
+        self.starting.extend(response.is_starting.then_some(node));
+    }
+
+    /// Returns the link with the tasks of all nodes and the worst error of any node. Its state is that of
+    /// [`link_view`](Self::link_view).
+    pub fn link(&self, link: &Link) -> Option<ObservedLink> {
+        let (_, view) = self.link_view(link)?;
+        let ObservedLink { error, error_message, tasks, remarks, .. } = self.links.get(&link.id)?.clone();
+        Some(ObservedLink { error, error_message, tasks, remarks, ..view.clone() })
+    }
+
+    pub fn node_view(&self, id: &LinkId, node: NodeId) -> Option<&ObservedLink> {
+        self.link_views.get(id)?.get(&node)
+    }
+
+    /// Returns the view that decides a link's state: the worst among the nodes that own its partitions or, if none of
+    /// them has a view, among all nodes.
+    pub fn link_view(&self, link: &Link) -> Option<(NodeId, &ObservedLink)> {
+        let owners: BTreeSet<NodeId> = link.mirrors.values().flat_map(|mirror| owners(mirror)).collect();
+        self.worst_view(&link.id, |node| owners.contains(&node))
+            .or_else(|| self.worst_view(&link.id, |_| true))
+    }
+
+    /// Returns the view that decides a mirror topic's status: the worst among the nodes that own its partitions or, if
+    /// none of them has a view, that of its link.
+    pub fn mirror_view(&self, link: &Link, mirror: &MirrorTopic) -> Option<&ObservedLink> {
+        let owners = owners(mirror);
+        let view = self.worst_view(&link.id, |node| owners.contains(&node)).or_else(|| self.link_view(link));
+        view.map(|(_, view)| view)
+    }
+
+    /// Returns the worst view among the selected nodes. The lowest node id breaks a tie, so that every node
+    /// picks the same view.
+    fn worst_view(
+        &self,
+        id: &LinkId,
+        is_selected: impl Fn(NodeId) -> bool,
+    ) -> Option<(NodeId, &ObservedLink)> {
+        let views = self.link_views.get(id)?.iter().map(|(node, view)| (*node, view));
+        let views = views.filter(|(node, _)| is_selected(*node));
+        views.max_by_key(|(node, view)| (view.severity(), !view.source_available, Reverse(*node)))
+    }
+
+    /// Returns each partition's row as its owner reported it. Rows from other nodes are stale and are
+    /// ignored.
+    pub fn partitions(&self, link: &Link, mirror: &MirrorTopic) -> BTreeMap<u32, LagRow> {
+        let Some(by_node) = self.mirrors.get(&link.key(&mirror.name)) else { return BTreeMap::new() };
+        let owner =
+            |partition: u32| Some(mirror.partitions.get(partition as usize)?.assignment.as_ref()?.node);
+        let rows = by_node
+            .iter()
+            .flat_map(|(node, observed)| observed.partitions.iter().map(move |row| (*node, row)));
+        rows.filter(|(node, row)| owner(row.partition) == Some(*node))
+            .map(|(_, row)| (row.partition, row.clone()))
+            .collect()
+    }
+
+    /// Returns the configs that the mirror topic did not get, as the node that syncs them reports.
+    pub fn configs_left_out(&self, link: &Link, mirror: &MirrorTopic) -> Option<Vec<LeftOutConfig>> {
+        let owner = mirror.first_assignment().filter(|_| mirror.status != catalog::MirrorStatus::Stopped)?;
+        self.mirrors.get(&link.key(&mirror.name))?.get(&owner.node)?.configs_left_out.clone()
+    }
+
+    pub fn waiting_for(&self, key: &MirrorKey) -> Option<String> {
+        self.mirrors.get(key)?.values().find_map(|observed| observed.waiting_for.clone())
+    }
+
+    /// Returns a message with the error if `node` did not respond.
+    pub fn unresponsive_message(&self, catalog: &Catalog, node: NodeId) -> Option<String> {
+        let reason = self.unresponsive.get(&node)?;
+        Some(format!("node {} does not respond: {reason}", node_name(catalog, node)))
+    }
+}
+
+/// Returns the nodes that own partitions of a mirror topic.
+pub fn owners(mirror: &MirrorTopic) -> BTreeSet<NodeId> {
+    mirror.partitions.iter().filter_map(|p| Some(p.assignment.as_ref()?.node)).collect()
+}
+
+pub fn node_name(catalog: &Catalog, node: NodeId) -> String {
+    catalog.nodes.get(&node).map_or_else(|| node.to_string(), |node| node.name.to_string())
+}

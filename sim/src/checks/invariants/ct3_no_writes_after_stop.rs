@@ -1,0 +1,400 @@
+//! CT-3: Lockstep writes nothing for a topic after STOPPED.
+//!
+//! - No batch of the mirror's producer follows the fence marker. After the end offset recorded with STOPPED,
+//!   the log has no marker of that producer or of the gap producers, and only records that the topic's
+//!   clients sent.
+//! - Configs, ACLs and committed offsets do not change once in-flight requests must have arrived (ADR 8).
+//! - If a mirror was deleted without its topic, none of its batches follows the fence marker, if there is
+//!   one.
+//! - A stop that skipped its fence follows the same rules, starting at the log end that it recorded.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use broker::{Acl, State, TopicConfigs};
+use catalog::stop::StoppedPartition;
+use catalog::{Fill, MirrorStatus, MirrorTopic};
+use consensus::Applied;
+
+use super::Invariant;
+use crate::checks::checker::{ClusterLogs, Observation};
+use crate::env::clusters::DESTINATION;
+use crate::model::batches::StoredBatch;
+use crate::model::group_offsets::is_synced;
+use crate::model::source_history::TopicPartition;
+use crate::workload::acl_admin;
+
+/// What a node or the network held back has arrived by then.
+const IN_FLIGHT_MAX: Duration = Duration::from_secs(25);
+
+#[derive(Default)]
+pub struct NoWritesAfterStop {
+    /// By mirror topic that is fenced.
+    fenced: BTreeMap<String, FencedTopic>,
+    /// By one that isn't, as it was last: it may be deleted.
+    unfenced: BTreeMap<String, FencedTopic>,
+    /// Of the newest catalog.
+    index: u64,
+}
+
+struct FencedTopic {
+    producer_id: i64,
+    /// Index is the partition.
+    fills: Vec<Option<Fill>>,
+    /// As STOPPED has them, and which partitions had failed, or were resumed and not yet found mended: their records may end
+    /// below batches of ours.
+    ends: Option<Vec<(StoppedPartition, bool)>>,
+    /// STOPPED was seen.
+    since: Option<Duration>,
+    scans: BTreeMap<i32, FenceScan>,
+    /// What must not change any more.
+    frozen: Option<FrozenState>,
+}
+
+#[derive(Clone, Copy, Default)]
+struct FenceScan {
+    to: i64,
+    /// The fence's marker was met.
+    has_marker: bool,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct FrozenState {
+    configs: TopicConfigs,
+    /// By name or pattern.
+    acls: BTreeSet<Acl>,
+    /// By group and partition: offset, and when it was committed.
+    committed_offsets: BTreeMap<(String, i32), (i64, i64)>,
+}
+
+impl FrozenState {
+    /// Clients' own positions take the place of ours.
+    fn is_unchanged_from(&self, before: &Self) -> bool {
+        let is_from_before = |(key, position): (_, &_)| before.committed_offsets.get(key) == Some(position);
+        (&self.configs, &self.acls) == (&before.configs, &before.acls)
+            && self.committed_offsets.iter().all(is_from_before)
+    }
+}
+
+impl Invariant for NoWritesAfterStop {
+    fn id(&self) -> &'static str {
+        "CT-3"
+    }
+
+    fn observe(&mut self, observation: Observation<'_>) -> Result<(), String> {
+        match observation {
+            Observation::Applied(applied) => self.record_catalog(applied),
+            Observation::Logs(logs) => {
+                for (topic, fenced) in &mut self.fenced {
+                    fenced.check(topic, logs)?;
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+impl NoWritesAfterStop {
+    fn record_catalog(&mut self, applied: &Applied) {
+        if applied.index < self.index {
+            return;
+        }
+        self.index = applied.index;
+        // Those that are found again aren't.
+        let mut deleted = std::mem::take(&mut self.unfenced);
+        let links = applied.catalog.links.values().filter(|link| *link.destination == *DESTINATION.name);
+        for mirror in links.flat_map(|link| link.mirrors.values()) {
+            let (name, new) = (mirror.name.to_string(), FencedTopic::from_mirror(mirror));
+            deleted.remove(&name);
+            let Some(new) = new else { continue };
+            if !mirror.is_fenced() {
+                self.unfenced.insert(name, new);
+                continue;
+            }
+            let fenced = self.fenced.entry(name).or_insert(new);
+            if mirror.status == MirrorStatus::Stopped && fenced.ends.is_none() {
+                fenced.ends = ends(mirror);
+                // All is judged anew, by what is known now.
+                fenced.scans.clear();
+            }
+        }
+        self.fenced.extend(deleted);
+    }
+}
+
+fn ends(mirror: &MirrorTopic) -> Option<Vec<(StoppedPartition, bool)>> {
+    let stop = mirror.stop.as_ref()?;
+    // The product records no ends for a topic that it took to be gone.
+    let is_gone =
+        stop.remarks.iter().any(|remark| remark.contains("was deleted or recreated at the destination"));
+    let ends = stop.ends.iter().copied().filter(|_| !is_gone);
+    let failed = mirror
+        .partitions
+        .iter()
+        .map(|partition| partition.failure.is_some() || partition.divergence.is_some());
+    Some(ends.zip(failed).collect())
+}
+
+impl FencedTopic {
+    /// None of a mirror that isn't set up.
+    fn from_mirror(mirror: &MirrorTopic) -> Option<Self> {
+        Some(Self {
+            producer_id: mirror.producer?.producer_id,
+            fills: mirror.partitions.iter().map(|partition| partition.fill.clone()).collect(),
+            ends: None,
+            since: None,
+            scans: BTreeMap::new(),
+            frozen: None,
+        })
+    }
+
+    fn check(&mut self, topic: &str, logs: &ClusterLogs<'_>) -> Result<(), String> {
+        // Deleted since.
+        let Some(found) = logs.destination.topic(topic) else { return Ok(()) };
+        for (index, partition) in (0..).zip(&found.partitions) {
+            if logs.expected_failures.is_unclean_mirror(topic, index) {
+                continue;
+            }
+            let scan = self.scans.get(&index).copied().unwrap_or_default();
+            let walked = if partition.log.end() < scan.to { FenceScan::default() } else { scan };
+            let walked = self.scan_log(walked, &(topic.to_owned(), index), logs);
+            self.scans.insert(index, walked.map_err(|why| format!("{topic}[{index}]: {why}"))?);
+        }
+        if self.ends.is_none() {
+            return Ok(());
+        }
+        let since = *self.since.get_or_insert(logs.at);
+        if logs.at < since + IN_FLIGHT_MAX {
+            return Ok(());
+        }
+        let about = logs.destination.acls.iter().flatten().filter(|acl| acl_admin::matches_topic(acl, topic));
+        let now = FrozenState {
+            configs: found.configs.clone(),
+            acls: about.cloned().collect(),
+            committed_offsets: positions(logs.destination, topic),
+        };
+        match &self.frozen {
+            Some(before) if !now.is_unchanged_from(before) => {
+                Err(format!("{topic} has STOPPED, and {before:?} was changed to {now:?}"))
+            }
+            _ => {
+                self.frozen = Some(now);
+                Ok(())
+            }
+        }
+    }
+
+    fn scan_log(
+        &self,
+        mut scan: FenceScan,
+        key: &TopicPartition,
+        logs: &ClusterLogs<'_>,
+    ) -> Result<FenceScan, String> {
+        let Some(partition) = logs.destination.partition(&key.0, key.1) else { return Ok(scan) };
+        let new = partition.log.batches().rev().take_while(|batch| batch.header.last_offset() >= scan.to);
+        let new: Vec<_> = new.collect();
+        for batch in new.into_iter().rev() {
+            let stored = StoredBatch::read(&batch.bytes).ok_or("half a batch")?.0;
+            let (offset, is_ours) = (stored.base_offset, stored.producer_id == self.producer_id);
+            let (end, failed) = self.end(key.1);
+            if is_ours && stored.is_control() {
+                if offset >= end.log_end {
+                    return Err(format!(
+                        "a marker of ours at offset {offset}, where {} was the end",
+                        end.log_end
+                    ));
+                }
+                scan.has_marker = true;
+            } else if stored.is_control() && self.fills_gaps(key.1, stored.producer_id) {
+                if offset >= end.log_end {
+                    let at = end.log_end;
+                    return Err(format!("a gap's marker at offset {offset}, where {at} was the end"));
+                }
+            } else if is_ours && scan.has_marker {
+                return Err(format!("a batch of ours at offset {offset}, behind the fence"));
+            } else if is_ours && offset >= if failed { end.log_end } else { end.records_end } {
+                return Err(format!("a batch of ours at offset {offset}, where {end:?} was the end"));
+            } else if scan.has_marker || offset >= end.log_end {
+                let unknown = |record: &u64| !logs.stopped.was_sent(key, *record);
+                if stored.records().is_none_or(|records| records.iter().any(unknown)) {
+                    return Err(format!("what stands at offset {offset} was sent by no client"));
+                }
+            }
+        }
+        scan.to = partition.log.end();
+        Ok(scan)
+    }
+
+    fn fills_gaps(&self, partition: i32, producer_id: i64) -> bool {
+        let fill = usize::try_from(partition).ok().and_then(|index| self.fills.get(index)?.as_ref());
+        fill.is_some_and(|fill| fill.has_used(producer_id))
+    }
+
+    /// As far as it is known, and whether the partition had failed. A topic that the product took to be gone
+    /// has none.
+    fn end(&self, partition: i32) -> (StoppedPartition, bool) {
+        let unknown = StoppedPartition { records_end: i64::MAX, log_end: i64::MAX, source_end: None };
+        let place = usize::try_from(partition).unwrap_or_default();
+        let found = self.ends.as_ref().and_then(|ends| ends.get(place).copied());
+        found.unwrap_or((unknown, false))
+    }
+}
+
+fn positions(state: &State, topic: &str) -> BTreeMap<(String, i32), (i64, i64)> {
+    let of_group = |(group, found): (&str, &broker::Group)| {
+        let ours = found.offsets.iter().filter(|((of, _), at)| of == topic && is_synced(at));
+        let ours =
+            ours.map(|((_, partition), at)| ((group.to_owned(), *partition), (at.offset, at.committed_ms)));
+        ours.collect::<Vec<_>>()
+    };
+    state.groups.iter().flat_map(of_group).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use broker::{Cluster, Endpoint, Settings};
+
+    use super::*;
+    use crate::model::batches::{self, BatchIdentity, Record};
+    use crate::model::expected_failures::ExpectedFailures;
+    use crate::model::mirrors::MirrorModels;
+    use crate::model::source_history::SourceHistory;
+    use crate::workload::promotions::StoppedTopics;
+
+    const TOPIC: &str = "orders";
+    const MIRROR_PRODUCER: i64 = 7;
+    const GAP_PRODUCER: i64 = 70;
+
+    fn fenced(ends_at: Option<i64>) -> FencedTopic {
+        let end = |end| StoppedPartition { records_end: end, log_end: end + 1, source_end: None };
+        FencedTopic {
+            producer_id: MIRROR_PRODUCER,
+            fills: vec![Some(Fill { producer_id: GAP_PRODUCER, next_epoch: 1, earlier: Vec::new() })],
+            ends: ends_at.map(|at| vec![(end(at), false)]),
+            since: None,
+            scans: BTreeMap::new(),
+            frozen: None,
+        }
+    }
+
+    fn cluster() -> Cluster {
+        let endpoints = vec![Endpoint { id: 1, host: "broker".to_owned(), port: 9092 }];
+        let cluster = Cluster::new(Settings::new("id", endpoints, 1), Arc::new(|| 1_000));
+        cluster.with(|state| state.create_topic(TOPIC, 1, 1, TopicConfigs::default()));
+        cluster
+    }
+
+    fn with_logs<T>(
+        state: &State,
+        stopped: &StoppedTopics,
+        at: Duration,
+        checker: impl FnOnce(&ClusterLogs<'_>) -> T,
+    ) -> T {
+        let (mirrors, history, expected_failures) =
+            (MirrorModels::single(TOPIC, TOPIC), SourceHistory::default(), ExpectedFailures::default());
+        let (mirrors, history, struck) = (&mirrors, &history, &expected_failures);
+        checker(&ClusterLogs {
+            source: state,
+            destination: state,
+            mirrors,
+            history,
+            expected_failures: struck,
+            stopped,
+            at,
+        })
+    }
+
+    /// Judges a log of one record, of a producer with this id, at offset 0, sent by a client or not.
+    fn check_record(
+        producer_id: i64,
+        ends_at: Option<i64>,
+        has_marker: bool,
+        was_sent: bool,
+    ) -> Result<(), String> {
+        let record =
+            Record { timestamp_ms: 1_000, key: None, value: Some(b"a".to_vec()), headers: Vec::new() };
+        let identity = BatchIdentity { producer_id, producer_epoch: 0, base_sequence: 0 };
+        let batch = batches::write(&[record], identity);
+        let stopped = StoppedTopics::default();
+        if was_sent {
+            let records =
+                StoredBatch::read(&batch).and_then(|(stored, _)| stored.records()).expect("a record");
+            stopped.record_sent(&(TOPIC.to_owned(), 0), &records);
+        }
+        cluster().with(|state| {
+            let log = &mut state.partition_mut(TOPIC, 0).expect("created").log;
+            log.append(&batch, &TopicConfigs::default().rules(), 0, 1_000).expect("taken");
+            let scan = FenceScan { to: 0, has_marker };
+            with_logs(state, &stopped, Duration::ZERO, |logs| {
+                fenced(ends_at).scan_log(scan, &(TOPIC.to_owned(), 0), logs).map(|_| ())
+            })
+        })
+    }
+
+    /// A commit of ours that comes so many seconds after STOPPED.
+    fn committed(after_s: u64) -> Result<(), String> {
+        let (cluster, mut fenced) = (cluster(), fenced(Some(0)));
+        let mut look = |at_s: u64, committed_ms: i64| {
+            cluster.with(|state| {
+                let committer = broker::Committer { member_id: "", instance_id: None, generation: -1 };
+                let offsets = state.groups.committing("app", committer, 1_000).expect("taken");
+                let (leader_epoch, expires_ms) = (-1, Some(i64::MAX));
+                let metadata = kafka_protocol::protocol::StrBytes::default();
+                let committed =
+                    broker::Committed { offset: 0, leader_epoch, metadata, committed_ms, expires_ms };
+                offsets.commit((TOPIC.to_owned(), 0), committed);
+                let at = Duration::from_secs(at_s);
+                with_logs(state, &StoppedTopics::default(), at, |logs| fenced.check(TOPIC, logs))
+            })
+        };
+        look(0, 1)?;
+        look(after_s - 1, 1)?;
+        look(after_s, 2)
+    }
+
+    #[test]
+    fn detects_a_commit_after_the_in_flight_window() {
+        assert_eq!(committed(12), Ok(()));
+        assert!(committed(40).is_err());
+    }
+
+    #[test]
+    fn detects_a_mirror_batch_after_the_fence_or_end() {
+        assert_eq!(check_record(MIRROR_PRODUCER, None, false, false), Ok(()), "a mirror's record");
+        assert!(check_record(MIRROR_PRODUCER, None, true, false).is_err());
+        assert_eq!(check_record(MIRROR_PRODUCER, Some(1), false, false), Ok(()));
+        assert!(check_record(MIRROR_PRODUCER, Some(0), false, false).is_err());
+    }
+
+    /// So many markers of this producer id behind the fence, of a log that STOPPED with one.
+    fn check_markers(producer_id: i64, count: usize) -> Result<(), String> {
+        cluster().with(|state| {
+            let log = &mut state.partition_mut(TOPIC, 0).expect("created").log;
+            let marker =
+                broker::Marker { producer_id, producer_epoch: 0, commit: true, coordinator_epoch: 0 };
+            for _ in 0..count {
+                log.append_marker(marker, &TopicConfigs::default().rules(), 0, 1_000, 0).expect("taken");
+            }
+            let scan = FenceScan { to: 0, has_marker: true };
+            with_logs(state, &StoppedTopics::default(), Duration::ZERO, |logs| {
+                fenced(Some(0)).scan_log(scan, &(TOPIC.to_owned(), 0), logs).map(|_| ())
+            })
+        })
+    }
+
+    #[test]
+    fn detects_a_gap_marker_after_the_end() {
+        assert_eq!(check_markers(GAP_PRODUCER, 1), Ok(()), "what fences the gaps' producer, before STOPPED");
+        assert!(check_markers(GAP_PRODUCER, 2).is_err(), "a late one");
+        assert!(check_markers(GAP_PRODUCER + 1, 1).is_err(), "somebody's");
+    }
+
+    #[test]
+    fn detects_a_record_after_the_fence_that_no_client_sent() {
+        assert_eq!(check_record(MIRROR_PRODUCER + 1, Some(1), true, true), Ok(()));
+        assert!(check_record(MIRROR_PRODUCER + 1, Some(1), true, false).is_err());
+    }
+}

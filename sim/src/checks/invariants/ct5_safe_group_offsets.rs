@@ -1,0 +1,163 @@
+//! CT-5: a synced offset never passes the mirror's log end and never rewinds a commit of the destination's
+//! own consumers, either knowingly or more than 30 s after that commit. At the end of a run, each group that
+//! did not commit at the destination has its source offset, or the mirror's start offset.
+//!
+//! A synced offset carries the source's metadata for that offset, or none. An offset that Lockstep may no
+//! longer recognize as its own commit can stay ahead of the source.
+
+use std::collections::BTreeMap;
+
+use broker::{Committed, State};
+use catalog::positions::Fingerprint;
+use catalog::{Catalog, MirrorKey};
+
+use super::Invariant;
+use crate::checks::checker::{ClusterLogs, Observation};
+use crate::model::group_offsets::{LEGACY_MARK, OffsetRewind, is_synced, may_be_copied};
+use crate::model::source_history::TopicPartition;
+
+/// What a member's session was too short for: a commit that was decided on before it, and is late.
+const LATE_MS: i64 = 30_000;
+/// The source's leader epochs mean nothing at the destination: a consumer would take its log for truncated (KIP-320).
+const NO_LEADER_EPOCH: i32 = -1;
+
+#[derive(Clone, Copy, Debug)]
+struct ConsumerCommit {
+    offset: i64,
+    at_ms: i64,
+    /// The commit has no metadata and no leader epoch, like a commit of the product at the same offset.
+    is_plain: bool,
+}
+
+#[derive(Default)]
+pub struct SyncedOffsetsAreSafe {
+    /// The last that a group's consumers committed at the destination and that wasn't passed since.
+    consumer_commits: BTreeMap<(String, TopicPartition), ConsumerCommit>,
+    /// What was synced last.
+    synced: BTreeMap<(String, TopicPartition), i64>,
+    /// The highest offset of each group in each partition of its source topic. The product may have tried to commit
+    /// any offset up to it.
+    highest: BTreeMap<(String, i32), i64>,
+}
+
+impl Invariant for SyncedOffsetsAreSafe {
+    fn id(&self) -> &'static str {
+        "CT-5"
+    }
+
+    fn observe(&mut self, observation: Observation<'_>) -> Result<(), String> {
+        match observation {
+            Observation::Logs(logs) => self.check(logs),
+            Observation::OffsetRewound(OffsetRewind { group, key: (topic, partition), from, to }) => {
+                Err(format!(
+                    "{group} is at {from} of {topic}[{partition}] by itself, and who was told so puts it \
+                     back to {to}"
+                ))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+impl SyncedOffsetsAreSafe {
+    fn check(&mut self, logs: &ClusterLogs<'_>) -> Result<(), String> {
+        for (group, found) in logs.source.groups.iter() {
+            for ((_, partition), committed) in found.offsets.iter() {
+                let highest = self.highest.entry((group.to_owned(), *partition)).or_default();
+                *highest = committed.offset.max(*highest);
+            }
+        }
+        for (group, found) in logs.destination.groups.iter() {
+            for (key, committed) in found.offsets.iter() {
+                let place = (group.to_owned(), key.clone());
+                let (topic, partition) = key;
+                if !is_synced(committed) {
+                    self.synced.remove(&place);
+                    let is_plain = committed.metadata.is_empty() && committed.leader_epoch == NO_LEADER_EPOCH;
+                    self.consumer_commits.insert(
+                        place,
+                        ConsumerCommit { offset: committed.offset, at_ms: committed.committed_ms, is_plain },
+                    );
+                    continue;
+                }
+                if !may_be_copied(committed.offset, &committed.metadata) {
+                    let (offset, metadata) = (committed.offset, committed.metadata.as_str());
+                    return Err(format!(
+                        "{group} was given the metadata '{metadata}' at {offset} of {topic}[{partition}]"
+                    ));
+                }
+                if self.synced.insert(place.clone(), committed.offset) == Some(committed.offset) {
+                    continue;
+                }
+                tracing::info!("groups: {group} was put to {} of {topic}[{partition}]", committed.offset);
+                if committed.leader_epoch != NO_LEADER_EPOCH {
+                    return Err(format!("{group} was given a leader epoch in {topic}[{partition}]"));
+                }
+                let end = log_end(logs.destination, key).unwrap_or(i64::MAX);
+                if committed.offset > end && !logs.expected_failures.is_unclean_mirror(topic, *partition) {
+                    let offset = committed.offset;
+                    return Err(format!(
+                        "{group} was put to {offset} of {topic}[{partition}], which ends at {end}"
+                    ));
+                }
+                let Some(own) = self.consumer_commits.remove(&place) else { continue };
+                let highest = self.highest.get(&(group.to_owned(), *partition));
+                if own.is_plain && highest.is_some_and(|highest| own.offset <= *highest) {
+                    continue;
+                }
+                if committed.offset < own.offset && committed.committed_ms - own.at_ms > LATE_MS {
+                    let (to, from) = (committed.offset, own.offset);
+                    return Err(format!("{group} was put back from {from} to {to} of {topic}[{partition}]"));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+fn log_end(state: &State, (topic, partition): &TopicPartition) -> Option<i64> {
+    Some(state.partition(topic, *partition)?.log.end())
+}
+
+/// # Errors
+/// A group that isn't where it should be yet, of a mirror partition that goes on.
+pub fn check_converged(
+    logs: &ClusterLogs<'_>,
+    catalog: &Catalog,
+    key: &MirrorKey,
+    source: &TopicPartition,
+    mirror: &TopicPartition,
+) -> Result<(), String> {
+    for (group, found) in logs.source.groups.iter() {
+        let Some(at_source) = found.offsets.get(&source.0, source.1) else { continue };
+        let end = log_end(logs.destination, mirror).unwrap_or_default();
+        // Below where a mirror begins it never had anything.
+        let begins = logs.mirrors.get(&mirror.0).map_or(0, |known| known.fill_to(mirror.1));
+        let wanted = at_source.offset.max(begins).min(end);
+        let there =
+            logs.destination.groups.get(group).and_then(|group| group.offsets.get(&mirror.0, mirror.1));
+        let is_copied = wanted == at_source.offset && *at_source.metadata != *LEGACY_MARK;
+        let metadata = if is_copied { at_source.metadata.as_str() } else { "" };
+        // The product must know its commit if the catalog has it, or if the mirror's first owner still runs its link.
+        let is_known = |at: &Committed| {
+            let saved = catalog.saved_position(key, group, mirror.1);
+            let assignment = catalog.mirror(key).and_then(|mirror| mirror.first_assignment());
+            let commit = ((group.to_owned(), mirror.clone()), (at.offset, at.metadata.to_string()));
+            saved.is_some_and(|saved| saved.fingerprint == Fingerprint::new(at.offset, &at.metadata))
+                || (assignment.is_some_and(|assignment| assignment.epoch == 1)
+                    && logs.mirrors.remembered_commits.contains(&commit))
+        };
+        let is_right = there.is_some_and(|at| match is_synced(at) && is_known(at) {
+            true => at.offset == wanted && *at.metadata == *metadata,
+            false => at.offset >= wanted,
+        });
+        if !is_right {
+            let (topic, partition) = mirror;
+            let there = there.map(|at| (at.offset, at.metadata.to_string()));
+            return Err(format!(
+                "{group} is at {there:?} of {topic}[{partition}], and must be at {wanted} with '{metadata}'"
+            ));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,222 @@
+//! CT-7: an incomplete listing from the source never causes a deletion at the destination.
+//!
+//! An ACL that the source has had all along stays at the destination. The exception is an ACL that allows
+//! writes to a mirror topic, which is not created until the mirror stops. A topic is deleted only at the
+//! operator's request, and a committed offset only with its topic.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use broker::{Acl, State};
+use catalog::MirrorStatus;
+use consensus::Applied;
+
+use super::Invariant;
+use crate::checks::checker::{ClusterLogs, Observation};
+use crate::env::clusters::DESTINATION;
+use crate::model::intent::Intent;
+use crate::model::source_history::TopicPartition;
+use crate::workload::acl_admin::{allows_write_to, is_group_acl};
+
+/// What was on its way when a topic became a mirror has arrived by then.
+const IN_FLIGHT_MAX: Duration = Duration::from_secs(30);
+
+#[derive(Default)]
+pub struct KeepsAcls {
+    at_source: BTreeSet<Acl>,
+    at_destination: BTreeSet<Acl>,
+    /// Even once.
+    revoked: BTreeSet<Acl>,
+    /// Mirrors that aren't to stop, and since when that was seen.
+    mirrored: BTreeMap<String, Option<Duration>>,
+    /// All that ever were.
+    mirrors: BTreeSet<String>,
+}
+
+impl Invariant for KeepsAcls {
+    fn id(&self) -> &'static str {
+        "CT-7"
+    }
+
+    fn observe(&mut self, observation: Observation<'_>) -> Result<(), String> {
+        match observation {
+            Observation::Owners(applied, _) => self.record_catalog(applied),
+            Observation::Logs(logs) => {
+                if let (Some(source), Some(destination)) = (&logs.source.acls, &logs.destination.acls) {
+                    return self.check(source, destination, logs.at);
+                }
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+impl KeepsAcls {
+    fn record_catalog(&mut self, applied: &Applied) {
+        let links = applied.catalog.links.values().filter(|link| *link.destination == *DESTINATION.name);
+        let mirrors = links.flat_map(|link| link.mirrors.values());
+        let mirrors = mirrors.filter(|mirror| !mirror.is_fenced() && mirror.status != MirrorStatus::Stopped);
+        let names: BTreeSet<String> = mirrors.map(|mirror| mirror.name.to_string()).collect();
+        self.mirrored.retain(|name, _| names.contains(name));
+        for name in names {
+            self.mirrors.insert(name.clone());
+            self.mirrored.entry(name).or_default();
+        }
+    }
+
+    fn check(
+        &mut self,
+        source: &BTreeSet<Acl>,
+        destination: &BTreeSet<Acl>,
+        at: Duration,
+    ) -> Result<(), String> {
+        if self.at_source != *source {
+            self.revoked.extend(self.at_source.difference(source).cloned());
+            self.at_source = source.clone();
+        }
+        for since in self.mirrored.values_mut() {
+            since.get_or_insert(at);
+        }
+        if self.at_destination == *destination {
+            return Ok(());
+        }
+        let before = std::mem::replace(&mut self.at_destination, destination.clone());
+        let opened = |acl: &Acl| self.mirrors.iter().any(|mirror| allows_write_to(acl, mirror));
+        let is_wrong = |acl: &&Acl| source.contains(*acl) && !self.revoked.contains(*acl) && !opened(acl);
+        if let Some(acl) = before.difference(destination).find(is_wrong) {
+            return Err(format!("{acl:?} was deleted, and the source has had it all along"));
+        }
+        let is_known = |since: &Option<Duration>| since.is_some_and(|since| at >= since + IN_FLIGHT_MAX);
+        let known = self.mirrored.iter().filter(|(_, since)| is_known(since)).map(|(mirror, _)| mirror);
+        for mirror in known {
+            if let Some(acl) = destination.difference(&before).find(|acl| allows_write_to(acl, mirror)) {
+                return Err(format!("{acl:?} lets others write to {mirror}, which is a mirror"));
+            }
+        }
+        Ok(())
+    }
+}
+
+#[derive(Default)]
+pub struct KeepsTopics {
+    topics: BTreeSet<String>,
+    committed_offsets: BTreeMap<String, BTreeSet<TopicPartition>>,
+    /// Topics whose deletion was asked for, whatever the answer.
+    deleted: BTreeSet<String>,
+}
+
+impl Invariant for KeepsTopics {
+    fn id(&self) -> &'static str {
+        "CT-7"
+    }
+
+    fn observe(&mut self, observation: Observation<'_>) -> Result<(), String> {
+        match observation {
+            Observation::Submitting(Intent::DeleteMirror { mirror, with_topic: true }) => {
+                self.deleted.insert(mirror.topic.clone());
+            }
+            Observation::Logs(logs) => {
+                self.check(logs.destination)?;
+                self.record_state(logs.destination);
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+impl KeepsTopics {
+    fn check(&self, destination: &State) -> Result<(), String> {
+        let mut kept = self.topics.difference(&self.deleted);
+        if let Some(topic) = kept.find(|topic| destination.topic(topic).is_none()) {
+            return Err(format!("{topic} was deleted, and nobody had asked for it"));
+        }
+        for (group, keys) in &self.committed_offsets {
+            let offsets = destination.groups.get(group).map(|found| &found.offsets);
+            let is_gone = |(topic, partition): &&TopicPartition| {
+                offsets.and_then(|all| all.get(topic, *partition)).is_none() && !self.deleted.contains(topic)
+            };
+            if let Some((topic, partition)) = keys.iter().find(is_gone) {
+                return Err(format!("{group} has lost its position in {topic}[{partition}]"));
+            }
+        }
+        Ok(())
+    }
+
+    fn record_state(&mut self, destination: &State) {
+        for (topic, _) in destination.topics() {
+            if !self.topics.contains(topic) {
+                self.topics.insert(topic.to_owned());
+            }
+        }
+        for (group, found) in destination.groups.iter() {
+            let known = self.committed_offsets.entry(group.to_owned()).or_default();
+            for (key, _) in found.offsets.iter() {
+                if !known.contains(key) {
+                    known.insert(key.clone());
+                }
+            }
+        }
+    }
+}
+
+/// # Errors
+/// An ACL that should be at the destination by now. Mirrors may keep others from it.
+pub fn check_converged(logs: &ClusterLogs<'_>) -> Result<(), String> {
+    let (Some(source), Some(destination)) = (&logs.source.acls, &logs.destination.acls) else {
+        return Ok(());
+    };
+    match source.difference(destination).find(|acl| is_group_acl(acl)) {
+        Some(acl) => Err(format!("{acl:?} isn't at the destination")),
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Of a topic; 4 is to write.
+    fn acl(name: &str, operation: i8) -> Acl {
+        Acl {
+            resource_type: 2,
+            pattern_type: 3,
+            resource_name: name.to_owned(),
+            principal: "User:a".to_owned(),
+            host: "*".to_owned(),
+            operation,
+            permission: 3,
+        }
+    }
+
+    fn check_acls(
+        rights: &mut KeepsAcls,
+        at_s: u64,
+        source: &[&Acl],
+        destination: &[&Acl],
+    ) -> Result<(), String> {
+        let set = |acls: &[&Acl]| acls.iter().map(|acl| (*acl).clone()).collect();
+        rights.check(&set(source), &set(destination), Duration::from_secs(at_s))
+    }
+
+    #[test]
+    fn acl_that_the_source_always_had_must_stay() {
+        let (mut rights, kept, revoked) = (KeepsAcls::default(), acl("a", 3), acl("b", 3));
+        assert_eq!(check_acls(&mut rights, 0, &[&kept, &revoked], &[&kept, &revoked]), Ok(()));
+        assert_eq!(check_acls(&mut rights, 1, &[&kept], &[&kept, &revoked]), Ok(()));
+        assert_eq!(check_acls(&mut rights, 2, &[&kept, &revoked], &[&kept]), Ok(()), "late");
+        assert!(check_acls(&mut rights, 3, &[&kept, &revoked], &[]).is_err());
+    }
+
+    #[test]
+    fn no_acl_may_allow_writes_to_a_mirror() {
+        let (mut rights, opens) = (KeepsAcls::default(), acl("*", 4));
+        rights.mirrors.insert("m".to_owned());
+        rights.mirrored.insert("m".to_owned(), None);
+        assert_eq!(check_acls(&mut rights, 0, &[&opens], &[]), Ok(()));
+        assert_eq!(check_acls(&mut rights, 5, &[&opens], &[&opens]), Ok(()), "it was on its way");
+        assert_eq!(check_acls(&mut rights, 6, &[&opens], &[]), Ok(()), "taken back");
+        assert!(check_acls(&mut rights, 40, &[&opens], &[&opens]).is_err());
+    }
+}

@@ -1,0 +1,180 @@
+//! LV-1: after the faults end, every assigned partition runs and its lag reaches zero. A partition that a
+//! fault made impossible to mirror has failed with the matching error, and has not stopped any other
+//! partition.
+
+use broker::{Partition, State};
+use catalog::{Link, MirrorStatus, MirrorTopic};
+
+use super::{Invariant, ct5_safe_group_offsets, ct7_no_wrong_deletions, lv2_transitions_finish};
+use crate::checks::checker::{ClusterLogs, Observation, ReportedStatus};
+use crate::env::clusters::{DESTINATION, UNREACHABLE};
+use crate::model::batches::StoredBatch;
+use crate::model::mirrors::FillMethod;
+use crate::workload::config_admin;
+
+#[derive(Default)]
+pub struct Converges;
+
+impl Invariant for Converges {
+    fn id(&self) -> &'static str {
+        "LV-1"
+    }
+
+    fn observe(&mut self, observation: Observation<'_>) -> Result<(), String> {
+        match observation {
+            Observation::End(logs, reported) => check_converged(logs, reported),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// # Errors
+/// What isn't right yet.
+pub fn check_converged(logs: &ClusterLogs<'_>, reported: &ReportedStatus<'_>) -> Result<(), String> {
+    for link in reported.applied.catalog.links.values() {
+        let state = reported.links.get(&*link.name).copied();
+        let expected = if *link.destination == *UNREACHABLE.name { "UNAVAILABLE" } else { "ACTIVE" };
+        if state != Some(expected) {
+            return Err(format!("link {} is {state:?}, and must be {expected}", link.name));
+        }
+        if *link.destination == *DESTINATION.name {
+            link.mirrors.values().try_for_each(|mirror| check_mirror_runs(link, mirror, logs, reported))?;
+            ct7_no_wrong_deletions::check_converged(logs)?;
+        }
+    }
+    Ok(())
+}
+
+fn check_mirror_runs(
+    link: &Link,
+    mirror: &MirrorTopic,
+    logs: &ClusterLogs<'_>,
+    reported: &ReportedStatus<'_>,
+) -> Result<(), String> {
+    let name = &mirror.name;
+    if mirror.status == MirrorStatus::Stopped {
+        return Ok(());
+    }
+    let is_of_successor = Some(mirror.source_topic_id) == logs.mirrors.recreated_topic_id;
+    if is_of_successor && mirror.status != MirrorStatus::PendingStopped {
+        return Ok(());
+    }
+    let source = logs
+        .source
+        .topic(&mirror.source_topic)
+        .filter(|_| !logs.expected_failures.is_deleted(&mirror.source_topic));
+    let has = mirror.partitions.len();
+    let wants = source.map_or(has, |source| source.partitions.len());
+    // What was never set up doesn't grow.
+    if has != wants && mirror.producer.is_some() {
+        return Err(format!("{name} has {has} partitions, its source {wants}"));
+    }
+    let runs = matches!(mirror.status, MirrorStatus::Active | MirrorStatus::Failed);
+    if !runs && !lv2_transitions_finish::is_held_open(mirror, logs) {
+        return Err(format!("{name} of link {} is {}", link.name, mirror.status.name()));
+    }
+    for (index, partition) in (0..).zip(&mirror.partitions) {
+        let (key, source_key) = ((name.to_string(), index), (mirror.source_topic.to_string(), index));
+        if let Some(failure) = &partition.failure {
+            if !reported.expected_failures.allows(&key, &source_key, failure.error.name()) {
+                let (error, message) = (failure.error.name(), &failure.message);
+                return Err(format!("{name}[{index}] stopped with {error}: {message}"));
+            }
+            continue;
+        }
+        if source.is_none() {
+            return Err(format!("{name}[{index}] hasn't stopped, and its source is gone"));
+        }
+        let mirror_log = logs.destination.topic(name).map_or(0, |topic| topic.partitions.len());
+        if mirror_log != has {
+            return Err(format!("topic {name} has {mirror_log} partitions, its mirror {has}"));
+        }
+        for key in [config_admin::KEY, "cleanup.policy", "retention.ms"] {
+            let of = |state: &State, topic: &str| {
+                state.topic(topic).map(|found| found.configs.get(key).to_owned())
+            };
+            let (has, wants) = (of(logs.destination, name), of(logs.source, &mirror.source_topic));
+            if has != wants {
+                return Err(format!("{name} has {key}={has:?}, its source {wants:?}"));
+            }
+        }
+        check_partition_runs(&key, &source_key, logs, reported)
+            .map_err(|why| format!("{name}[{index}] {why}"))?;
+        if link.configs.get("consumer.offset.sync.enable").is_some_and(|value| value == "true") {
+            ct5_safe_group_offsets::check_converged(
+                logs,
+                &reported.applied.catalog,
+                &link.key(name),
+                &source_key,
+                &key,
+            )?;
+        }
+    }
+    Ok(())
+}
+
+/// Where a mirror of it ends. An unclean election may take the marker of a transaction, which then stays open for
+/// good, until a person aborts it (KIP-664): nobody who reads what is committed gets beyond. Who was beyond before, or
+/// begins behind what compaction has left of it, has nothing to wait for; nor has who is below a hole that ends there.
+fn expected_end(source: &Partition, mirror: &Partition, is_unclean: bool) -> i64 {
+    let end = source.log.end();
+    if !is_unclean {
+        return end;
+    }
+    let (stable_to, at) = (source.last_stable_offset(), mirror.log.end());
+    let mut batches = source.log.batches().map(|batch| &batch.header);
+    let has_more = batches.any(|header| header.last_offset() >= at && header.base_offset < stable_to);
+    if has_more { stable_to.max(at).min(end) } else { at.min(end) }
+}
+
+fn check_partition_runs(
+    key: &(String, i32),
+    source_key: &(String, i32),
+    logs: &ClusterLogs<'_>,
+    reported: &ReportedStatus<'_>,
+) -> Result<(), String> {
+    let row = reported.rows.iter().find(|row| row.is_owned && row.key == *key).ok_or("isn't shown")?;
+    let view = &row.view;
+    let (topic, index) = key;
+    let source = logs.source.partition(&source_key.0, *index).ok_or("has no source")?;
+    let mirror = logs.destination.partition(topic, *index).ok_or("isn't there")?;
+    let is_unclean = reported.expected_failures.is_unclean_source(&source_key.0, *index);
+    let wanted = expected_end(source, mirror, is_unclean);
+    // It ends with what was aborted, and the election took the marker: whether it is an image can't be known until a person ends that.
+    let awaits_a_person = is_unclean
+        && mirror.log.end() > source.last_stable_offset()
+        && view.error.as_ref().is_some_and(|(_, message)| message.contains("a hanging transaction"));
+    if (view.state != "RUNNING" && !awaits_a_person) || view.lag != Some(source.high_watermark() - wanted) {
+        let (stable_to, end) = (source.last_stable_offset(), source.high_watermark());
+        return Err(format!(
+            "is {} with lag {:?} ({:?}), its source stable up to {stable_to} of {end}",
+            view.state, view.lag, view.error
+        ));
+    }
+    let end = mirror.log.end();
+    if end != wanted {
+        return Err(format!("ends at offset {end}, its source at {wanted}"));
+    }
+    let first = mirror.log.batches().find(|batch| batch.header.last_offset() >= mirror.log.start());
+    // Where gaps are filled with records, a mirror may begin with such; and one that can't be cut with what it leaves out.
+    let left_out_to = reported.mirrors.get(topic).map_or(0, |mirror| match mirror.trim_offset(*index) {
+        0 => mirror.fill_to(*index),
+        _ => 0,
+    });
+    let is_gap = |stored: &StoredBatch| {
+        let partition_history = logs.history.partition(&source_key.0, *index);
+        let mut offsets = stored.base_offset.max(left_out_to)..stored.next_offset();
+        partition_history.is_some_and(|past| offsets.all(|at| past.may_be_gap(at)))
+            && reported.mirrors.get(topic).is_some_and(|mirror| mirror.fill_method() == FillMethod::Record)
+    };
+    let is_filler = |stored: &StoredBatch| stored.is_compressed() && !is_gap(stored);
+    if first.and_then(|first| StoredBatch::read(&first.bytes)).is_some_and(|(first, _)| is_filler(&first)) {
+        return Err(format!("shows fillers from offset {} on", mirror.log.start()));
+    }
+    let cut_at = reported.mirrors.get(topic).map_or(0, |mirror| mirror.trim_offset(*index));
+    let start = mirror.log.start();
+    if start < cut_at.min(end) {
+        return Err(format!("starts at offset {start}, and what stands below {cut_at} is no record"));
+    }
+    Ok(())
+}

@@ -1,0 +1,87 @@
+//! LV-3: while mirroring catches up, it and the destination's clients do not starve each other. The check
+//! applies only in the busy-destination scenario, because brokers have no throughput limit elsewhere.
+
+use std::time::Duration;
+
+use super::Invariant;
+use crate::checks::checker::{ClusterLogs, Observation};
+use crate::scenarios::busy_destination::BYTES_PER_SECOND;
+
+/// The most that mirroring sends at once while clients are there (ADR 11), and the longest way there and back: so
+/// long a client waits that meets one request of mirroring's, and no more.
+const YIELDING_REQUEST_BYTES: u64 = 512 * 1024;
+const ROUND_TRIP_MAX: Duration = Duration::from_millis(120);
+/// Of a hundred requests. Others are sent before mirroring knows what the brokers can do.
+const SERVED_PERCENT: usize = 90;
+
+/// What mirroring has in any case (ADR 11), over so long.
+const FLOOR_BYTES_PER_SECOND: u64 = 1024 * 1024;
+const SPAN: Duration = Duration::from_secs(5);
+/// What is sent last may be under way when a span ends: a batch has a megabyte at most.
+const IN_FLIGHT_MARGIN: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub struct NoStarvation {
+    /// How long clients' requests took since mirroring began to catch up.
+    latencies: Vec<Duration>,
+    /// While it does: since when, and the bytes that it had mirrored then.
+    span: Option<(Duration, u64)>,
+}
+
+impl Invariant for NoStarvation {
+    fn id(&self) -> &'static str {
+        "LV-3"
+    }
+
+    fn observe(&mut self, observation: Observation<'_>) -> Result<(), String> {
+        match observation {
+            Observation::ClientLatency(after) => self.latencies.push(after),
+            Observation::Logs(logs) if !self.latencies.is_empty() => return self.check_throughput(logs),
+            _ => {}
+        }
+        Ok(())
+    }
+}
+
+impl NoStarvation {
+    fn check_throughput(&mut self, logs: &ClusterLogs<'_>) -> Result<(), String> {
+        let mirrored_bytes: u64 =
+            logs.checked_mirror_logs().map(|mirror_log| mirror_log.partition.log.stored_bytes()).sum();
+        let is_behind =
+            logs.checked_mirror_logs().any(|image| image.partition.log.end() < image.source.stable_to());
+        if mirrored_bytes == 0 || !is_behind {
+            let latencies = std::mem::take(&mut self.latencies);
+            return if self.span.take().is_some() { check_client_latency(latencies) } else { Ok(()) };
+        }
+        let (since, before) = *self.span.get_or_insert((logs.at, mirrored_bytes));
+        if logs.at < since + SPAN {
+            return Ok(());
+        }
+        self.span = Some((logs.at, mirrored_bytes));
+        check_mirrored_bytes(mirrored_bytes - before)
+    }
+}
+
+fn check_client_latency(mut latencies: Vec<Duration>) -> Result<(), String> {
+    let (count, place) = (latencies.len(), (latencies.len() - 1) * SERVED_PERCENT / 100);
+    let most = *latencies.select_nth_unstable(place).1;
+    tracing::info!(
+        "crowd: {SERVED_PERCENT} % of {count} requests beside a backlog were answered within {most:?}"
+    );
+    let fair = ROUND_TRIP_MAX + Duration::from_secs(YIELDING_REQUEST_BYTES) / BYTES_PER_SECOND as u32;
+    if most <= fair {
+        return Ok(());
+    }
+    Err(format!(
+        "{SERVED_PERCENT} % of clients' requests were answered within {most:?}, and {fair:?} is fair"
+    ))
+}
+
+fn check_mirrored_bytes(bytes: u64) -> Result<(), String> {
+    let floor = FLOOR_BYTES_PER_SECOND * (SPAN - IN_FLIGHT_MARGIN).as_secs();
+    tracing::info!("crowd: {bytes} bytes were mirrored beside clients within {SPAN:?}");
+    if bytes >= floor {
+        return Ok(());
+    }
+    Err(format!("{bytes} bytes were mirrored beside clients within {SPAN:?}, and {floor} are the least"))
+}

@@ -1,0 +1,79 @@
+//! The invariants that every run must satisfy, one per file.
+//!
+//! Each invariant keeps its own record of what it observed and shares no code with the code that it checks.
+//! To add one, add a file, an entry in [`all`] and, if it needs new input, an `Observation` variant.
+
+mod ct1_catalogs_agree;
+mod ct2_epochs_rise;
+mod ct3_no_writes_after_stop;
+mod ct4_promotion_complete;
+mod ct5_safe_group_offsets;
+mod ct6_durable_commands;
+mod ct7_no_wrong_deletions;
+mod dp1_in_order_copy;
+mod dp2_no_duplicates;
+mod dp3_bytes_untouched;
+mod dp4_monotonic_position;
+mod dp5_within_credit;
+mod dp6_late_writes_reported;
+mod follows_state_table;
+mod ignores_recreated_topic;
+mod log_scan;
+mod lv1_mirrors_converge;
+mod lv2_transitions_finish;
+mod lv3_no_starvation;
+mod ow1_healthy_owners_keep_partitions;
+#[cfg(test)]
+mod tests;
+
+pub use dp5_within_credit::{in_flight, in_flight_by_link};
+pub use lv1_mirrors_converge::check_converged;
+
+use log_scan::PerPartition;
+
+use crate::checks::checker::Observation;
+
+pub trait Invariant: Send {
+    fn id(&self) -> &'static str;
+
+    /// Checks one observation.
+    ///
+    /// # Errors
+    /// Returns a description of the violation.
+    fn observe(&mut self, observation: Observation<'_>) -> Result<(), String>;
+}
+
+/// What holds of any mirror's log, whichever cluster it is at.
+pub fn log_invariants() -> Vec<Box<dyn Invariant>> {
+    vec![
+        Box::<PerPartition<dp1_in_order_copy::InOrderCopy>>::default(),
+        Box::<PerPartition<dp2_no_duplicates::NoDuplicates>>::default(),
+    ]
+}
+
+pub fn all() -> Vec<Box<dyn Invariant>> {
+    vec![
+        Box::<ct1_catalogs_agree::CatalogsAgree>::default(),
+        Box::<ct2_epochs_rise::EpochsRise>::default(),
+        Box::<ct3_no_writes_after_stop::NoWritesAfterStop>::default(),
+        Box::<ct4_promotion_complete::PromotionIsComplete>::default(),
+        Box::<ct5_safe_group_offsets::SyncedOffsetsAreSafe>::default(),
+        Box::<ct6_durable_commands::CommandsAreDurable>::default(),
+        Box::<ct7_no_wrong_deletions::KeepsAcls>::default(),
+        Box::<ct7_no_wrong_deletions::KeepsTopics>::default(),
+        Box::<follows_state_table::FollowsStateTable>::default(),
+        Box::<PerPartition<dp1_in_order_copy::InOrderCopy>>::default(),
+        Box::<dp1_in_order_copy::NoRecordsTrimmed>::default(),
+        Box::<dp1_in_order_copy::LogStartRespectsGroups>::default(),
+        Box::<PerPartition<dp2_no_duplicates::NoDuplicates>>::default(),
+        Box::<PerPartition<dp3_bytes_untouched::BytesUntouched>>::default(),
+        Box::<dp4_monotonic_position::PositionIsMonotonic>::default(),
+        Box::<dp5_within_credit::WithinCredit>::default(),
+        Box::<dp6_late_writes_reported::LateWritesAreNamed>::default(),
+        Box::<ignores_recreated_topic::IgnoresRecreatedTopic>::default(),
+        Box::<ow1_healthy_owners_keep_partitions::HealthyOwnersKeepPartitions>::default(),
+        Box::<lv2_transitions_finish::TransitionsFinish>::default(),
+        Box::<lv1_mirrors_converge::Converges>::default(),
+        Box::<lv3_no_starvation::NoStarvation>::default(),
+    ]
+}

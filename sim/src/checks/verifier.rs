@@ -1,0 +1,512 @@
+//! A client that reads the full logs of both clusters over the Kafka protocol at the end of a run. It reads
+//! like a `read_committed` consumer, up to the last stable offset, and skips markers, aborted records and
+//! fillers. It then compares the logs record by record, with each other and with what was acknowledged to
+//! producers.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use catalog::stop::StoppedPartition;
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kafka_protocol::messages::{FetchRequest, ListOffsetsRequest, MetadataRequest};
+
+use crate::env::clusters::Side;
+use crate::model::batches::StoredBatch;
+use crate::model::expected_failures::ExpectedFailures;
+use crate::model::mirrors::MirrorModels;
+use crate::model::oracle::Oracle;
+use crate::model::source_history::{PartitionHistory, SourceHistory, TopicPartition};
+use crate::workload::kafka_client::{KafkaConnection, topic_name};
+use crate::workload::promotions::StoppedTopics;
+
+pub const HOST: &str = "verifier";
+
+const EARLIEST: i64 = -2;
+const LATEST: i64 = -1;
+const READ_COMMITTED: i8 = 1;
+const READ_UNCOMMITTED: i8 = 0;
+const READ_BYTES_MAX: i32 = 1 << 20;
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The contents of one partition as the verifier read them.
+#[derive(Clone, Debug, Default)]
+struct PartitionContents {
+    start: i64,
+    end: i64,
+    /// By offset, what anybody sees at or above the log start.
+    records: BTreeMap<i64, u64>,
+}
+
+/// The result of one fetch.
+struct FetchResult {
+    records: Bytes,
+    /// By their first offset, with their producer id: transactions whose records aren't to be shown.
+    aborted: Vec<(i64, i64)>,
+}
+
+type ClusterContents = BTreeMap<TopicPartition, PartitionContents>;
+
+/// A handle to the verifier. Clones share their state.
+#[derive(Clone, Default)]
+pub struct Verifier(Arc<Mutex<VerifierState>>);
+
+#[derive(Default)]
+struct VerifierState {
+    is_requested: bool,
+    /// What is being read has changed meanwhile.
+    is_stale: bool,
+    /// The source's logs and the destination's.
+    read: Option<Result<(ClusterContents, ClusterContents), String>>,
+}
+
+impl Verifier {
+    /// Its host.
+    pub async fn run(self) -> turmoil::Result {
+        loop {
+            while !self.is_reading() {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            self.state().is_stale = false;
+            let read = async {
+                let source = read_all(Side::Source).await?;
+                Ok::<_, io::Error>((source, read_all(Side::Destination).await?))
+            };
+            let read = read.await.map_err(|error| error.to_string());
+            tracing::info!("verifier: has read both clusters");
+            let mut state = self.state();
+            state.read = Some(read).filter(|_| !state.is_stale);
+        }
+    }
+
+    /// To read everything now.
+    pub fn request_read(&self) {
+        self.state().is_requested = true;
+    }
+
+    pub fn is_requested(&self) -> bool {
+        self.state().is_requested
+    }
+
+    /// Something has changed since it was asked.
+    pub fn invalidate(&self) {
+        let mut state = self.state();
+        (state.is_requested, state.is_stale, state.read) = (false, true, None);
+    }
+
+    /// It was asked to, and hasn't yet.
+    pub fn is_reading(&self) -> bool {
+        let state = self.state();
+        state.is_requested && state.read.is_none()
+    }
+
+    pub fn has_read(&self) -> bool {
+        self.state().read.is_some()
+    }
+
+    /// This partition of the source showed no record when it was read.
+    pub fn was_empty(&self, topic: &str, partition: i32) -> bool {
+        let state = self.state();
+        let sources = state.read.as_ref().and_then(|read| Some(&read.as_ref().ok()?.0));
+        let read = sources.and_then(|sources| sources.get(&(topic.to_owned(), partition)));
+        read.is_some_and(|read| read.records.is_empty())
+    }
+
+    fn state(&self) -> MutexGuard<'_, VerifierState> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Compares each of these mirror partitions with its source and with the oracle. Returns how many
+    /// records were compared.
+    ///
+    /// # Errors
+    /// The first difference, in words.
+    pub fn compare(
+        &self,
+        wanted: &[TopicPartition],
+        mirrors: &MirrorModels,
+        oracle: &Oracle,
+        (history, expected_failures): (&SourceHistory, &ExpectedFailures),
+    ) -> Result<usize, String> {
+        let state = self.state();
+        let (sources, destinations) = state.read.as_ref().ok_or("the verifier hasn't read yet")?.as_ref()?;
+        let mut compared = 0;
+        for key in wanted {
+            let (topic, partition) = key;
+            let known = mirrors.get(topic).ok_or("no such mirror")?;
+            let source_topic = &known.source_topic;
+            let source_key = (source_topic.to_string(), *partition);
+            let source = sources.get(&source_key).ok_or_else(|| format!("{source_key:?} can't be read"))?;
+            let mirror =
+                destinations.get(key).ok_or_else(|| format!("{topic}[{partition}] can't be read"))?;
+            let leeway = AllowedDifferences {
+                starts_above: expected_failures.has_regained(source_topic, *partition),
+                ends_above: expected_failures.is_unclean_source(source_topic, *partition),
+                lost_to: lost_to(&source_key, key, history, expected_failures),
+            };
+            let first = source.start.max(known.start_offset(*partition));
+            let gone = gone(&source_key, history);
+            let mirror = &mirror.without(gone);
+            // The beginning of a log that holds no record may be cut off.
+            let holds_none = |mut offsets: Range<i64>| {
+                let partition_history = history.partition(source_topic, *partition);
+                partition_history.is_some_and(|past| offsets.all(|offset| past.has_no_record_at(offset)))
+            };
+            let first = if holds_none(first..mirror.start) { first.max(mirror.start) } else { first };
+            compared += check_equal((source, first), mirror, leeway)
+                .map_err(|why| format!("{topic}[{partition}]: {why}"))?;
+            if !expected_failures.is_unclean_source(source_topic, *partition) {
+                let mut acknowledged = oracle.acknowledged_in(&source_key);
+                let begins = known.start_offset(*partition);
+                acknowledged.retain(|offset, _| *offset >= begins && !gone.contains(offset));
+                check_has_acknowledged(mirror, &acknowledged, leeway.lost_to)
+                    .and_then(|()| check_has_no_aborted(mirror, &oracle.aborted_in(&source_key)))
+                    .map_err(|why| format!("{topic}[{partition}]: {why}"))?;
+            }
+        }
+        Ok(compared)
+    }
+}
+
+/// A partition of a topic that is no longer a mirror.
+pub struct StoppedMirrorPartition {
+    pub key: TopicPartition,
+    pub source: TopicPartition,
+    /// Below it stand fillers at most. A broker that crashes soon after a failover may show them again (ADR 8).
+    pub start_offset: i64,
+    pub end: StoppedPartition,
+}
+
+impl Verifier {
+    /// Compares each with its source as far as it was mirrored, and with what clients were told since.
+    /// Returns how many records were compared with the source.
+    ///
+    /// # Errors
+    /// The first difference, in words.
+    pub fn compare_stopped(
+        &self,
+        ended: &[StoppedMirrorPartition],
+        (history, expected_failures): (&SourceHistory, &ExpectedFailures),
+        stopped: &StoppedTopics,
+    ) -> Result<usize, String> {
+        let state = self.state();
+        let (sources, destinations) = state.read.as_ref().ok_or("the verifier hasn't read yet")?.as_ref()?;
+        let mut compared = 0;
+        for StoppedMirrorPartition { key, source, start_offset: begins, end } in ended {
+            let (topic, partition) = key;
+            // Its topic may be deleted by now.
+            let Some(mirror) =
+                destinations.get(key).filter(|_| !expected_failures.is_unclean_mirror(topic, *partition))
+            else {
+                continue;
+            };
+            let in_words = |why| format!("{topic}[{partition}], which has stopped: {why}");
+            if !expected_failures.is_unclean_source(&source.0, source.1)
+                && !expected_failures.is_deleted(&source.0)
+            {
+                let (lost_to, gone) =
+                    (lost_to(source, key, history, expected_failures), gone(source, history));
+                let source = sources.get(source).ok_or_else(|| format!("{source:?} can't be read"))?;
+                let from = source.start.max(mirror.start).max(*begins);
+                let equal = check_equal_within(source, &mirror.without(gone), from..end.records_end, lost_to);
+                compared += equal.map_err(in_words)?;
+            }
+            check_has_acknowledged(mirror, &stopped.acknowledged().acknowledged_in(key), 0)
+                .map_err(in_words)?;
+            if stopped.is_idempotent(key) {
+                check_no_duplicates(mirror, |record| stopped.was_sent(key, record)).map_err(in_words)?;
+            }
+        }
+        Ok(compared)
+    }
+}
+
+impl Verifier {
+    /// Compares each partition at the source with the one at the destination that it is the mirror of, and with what clients
+    /// were told of that, and of itself before, where nothing of that may be lost. Returns how many records are equal.
+    ///
+    /// # Errors
+    /// The first difference, in words.
+    pub fn compare_failback(
+        &self,
+        pairs: &[(TopicPartition, TopicPartition)],
+        stopped: &StoppedTopics,
+        before: Option<&Oracle>,
+    ) -> Result<usize, String> {
+        let state = self.state();
+        let (sources, destinations) = state.read.as_ref().ok_or("the verifier hasn't read yet")?.as_ref()?;
+        let mut compared = 0;
+        for (home, away) in pairs {
+            let in_words = |why| format!("{}[{}]: {why}", home.0, home.1);
+            let (Some(mirror), Some(source)) = (sources.get(home), destinations.get(away)) else {
+                return Err(in_words("it can't be read".to_owned()));
+            };
+            compared += check_equal((source, source.start), mirror, AllowedDifferences::default())
+                .map_err(in_words)?;
+            check_has_acknowledged(mirror, &stopped.acknowledged().acknowledged_in(away), 0)
+                .map_err(in_words)?;
+            if let Some(before) = before {
+                check_has_acknowledged(mirror, &before.acknowledged_in(home), 0).map_err(in_words)?;
+            }
+        }
+        Ok(compared)
+    }
+}
+
+/// Offsets of a source whose record is gone there, and may be in its mirrors or not.
+fn gone<'a>(source: &TopicPartition, history: &'a SourceHistory) -> &'a BTreeSet<i64> {
+    const NONE: &BTreeSet<i64> = &BTreeSet::new();
+    history.partition(&source.0, source.1).map_or(NONE, PartitionHistory::gone)
+}
+
+/// Below it a mirror may lack what its source had deleted before it held it, if that was so, or before it held it again:
+/// an unclean election takes from a mirror, too.
+fn lost_to(
+    source: &TopicPartition,
+    mirror: &TopicPartition,
+    history: &SourceHistory,
+    expected_failures: &ExpectedFailures,
+) -> i64 {
+    let is_lost = expected_failures.was_overtaken(&source.0, source.1)
+        || expected_failures.has_regained(&source.0, source.1)
+        || expected_failures.is_unclean_mirror(&mirror.0, mirror.1);
+    let partition_history = history.partition(&source.0, source.1).filter(|_| is_lost);
+    partition_history.map_or(0, |past| past.highest_start())
+}
+
+/// No record of these stands there twice.
+fn check_no_duplicates(mirror: &PartitionContents, is_of_these: impl Fn(u64) -> bool) -> Result<(), String> {
+    let mut met = BTreeSet::new();
+    match mirror.records.iter().find(|(_, record)| is_of_these(**record) && !met.insert(**record)) {
+        None => Ok(()),
+        Some((offset, record)) => Err(format!("record {record:x} stands there again at offset {offset}")),
+    }
+}
+
+/// The differences that faults at the source justify.
+#[derive(Clone, Copy, Debug, Default)]
+struct AllowedDifferences {
+    /// It got records back that were gone.
+    starts_above: bool,
+    /// An unclean election has left a transaction open, and what is committed ends there: below where the mirror may be.
+    ends_above: bool,
+    /// Below it a mirror may lack records.
+    lost_to: i64,
+}
+
+/// From where both logs hold records on they are equal up to their ends, which are equal. The mirror lacks
+/// nothing from `first` on. Returns how many records are equal.
+fn check_equal(
+    (source, first): (&PartitionContents, i64),
+    mirror: &PartitionContents,
+    leeway: AllowedDifferences,
+) -> Result<usize, String> {
+    if mirror.start > first && !leeway.starts_above {
+        return Err(format!("it is to start at offset {first}, and starts at {}", mirror.start));
+    }
+    if source.end > mirror.end || (source.end < mirror.end && !leeway.ends_above) {
+        return Err(format!("the source ends at offset {}, the mirror at {}", source.end, mirror.end));
+    }
+    check_equal_within(source, mirror, first.max(mirror.start)..source.end, leeway.lost_to)
+}
+
+/// An offset at which neither shows a record is equal, too, and isn't counted. Below `lost_to` the source may have a
+/// record again that was gone when the mirror came to it.
+fn check_equal_within(
+    source: &PartitionContents,
+    mirror: &PartitionContents,
+    offsets: Range<i64>,
+    lost_to: i64,
+) -> Result<usize, String> {
+    let mut count = 0;
+    for offset in offsets {
+        let (theirs, ours) = (source.records.get(&offset), mirror.records.get(&offset));
+        let is_lost = ours.is_none() && offset < lost_to;
+        if theirs != ours && !is_lost {
+            return Err(format!("at offset {offset} the source has {theirs:x?}, the mirror {ours:x?}"));
+        }
+        count += usize::from(ours.is_some());
+    }
+    Ok(count)
+}
+
+/// All that was acknowledged from the mirror's log start on is in it, but for what was lost below `lost_to`.
+fn check_has_acknowledged(
+    mirror: &PartitionContents,
+    acknowledged: &BTreeMap<i64, u64>,
+    lost_to: i64,
+) -> Result<(), String> {
+    let is_missing = |(offset, record): &(&i64, &u64)| match mirror.records.get(offset) {
+        None => **offset >= lost_to,
+        Some(found) => found != *record,
+    };
+    match acknowledged.range(mirror.start..).find(is_missing) {
+        None => Ok(()),
+        Some((offset, _)) => Err(format!("what was acknowledged at offset {offset} isn't there")),
+    }
+}
+
+/// Nothing of what was aborted is in it.
+fn check_has_no_aborted(mirror: &PartitionContents, aborted: &BTreeMap<i64, u64>) -> Result<(), String> {
+    let there = |(offset, record): &(&i64, &u64)| mirror.records.get(offset) == Some(record);
+    match aborted.iter().find(there) {
+        None => Ok(()),
+        Some((offset, _)) => Err(format!("what was aborted at offset {offset} is shown")),
+    }
+}
+
+async fn read_all(side: Side) -> io::Result<ClusterContents> {
+    let mut connection = KafkaConnection::connect(side.host(1), HOST).await?;
+    let found = connection.call(9, &MetadataRequest::default().with_topics(None)).await?;
+    let mut logs = ClusterContents::new();
+    for topic in &found.topics {
+        let name = topic.name.as_ref().map(|name| name.to_string()).unwrap_or_default();
+        for partition in &topic.partitions {
+            let mut leader = KafkaConnection::connect(side.host(partition.leader_id.0), HOST).await?;
+            let key = (name.clone(), partition.partition_index);
+            let read = read(&mut leader, &key).await?;
+            logs.insert(key, read);
+        }
+    }
+    Ok(logs)
+}
+
+async fn read(leader: &mut KafkaConnection, key: &TopicPartition) -> io::Result<PartitionContents> {
+    loop {
+        let start = offset(leader, key, EARLIEST).await?;
+        let read = read_from(leader, key, start).await;
+        // A mirror's log start may follow its source's at any time.
+        if read.is_ok() || offset(leader, key, EARLIEST).await? <= start {
+            return read;
+        }
+    }
+}
+
+async fn read_from(
+    leader: &mut KafkaConnection,
+    key: &TopicPartition,
+    start: i64,
+) -> io::Result<PartitionContents> {
+    let end = offset(leader, key, LATEST).await?;
+    let mut read = PartitionContents { start, end, records: BTreeMap::new() };
+    let mut position = start;
+    while position < end {
+        let fetched = fetch(leader, key, position, READ_COMMITTED).await?;
+        let before = position;
+        let next = read.add_fetched(fetched).map_err(|why| io::Error::other(format!("{key:?}: {why}")))?;
+        position = position.max(next);
+        if position == before {
+            // A hole may end where a transaction begins that stays open: nobody is shown that it does.
+            let behind = fetch(leader, key, position, READ_UNCOMMITTED).await?;
+            if StoredBatch::read(&behind.records).is_some_and(|(next, _)| next.base_offset >= end) {
+                read.end = position;
+                break;
+            }
+            return Err(io::Error::other(format!(
+                "nothing at offset {position} of {key:?}, which ends at {end}"
+            )));
+        }
+    }
+    Ok(read)
+}
+
+impl PartitionContents {
+    fn without(&self, offsets: &BTreeSet<i64>) -> Self {
+        let mut left = self.clone();
+        left.records.retain(|offset, _| !offsets.contains(offset));
+        left
+    }
+
+    /// What a consumer would show of it; returns where the next fetch begins.
+    fn add_fetched(
+        &mut self,
+        FetchResult { records: mut rest, mut aborted }: FetchResult,
+    ) -> Result<i64, String> {
+        let mut next = 0;
+        let mut is_aborted = BTreeSet::new();
+        while let Some((batch, behind)) = StoredBatch::read(&rest) {
+            (next, rest) = (batch.next_offset(), behind);
+            // Those that begin up to here are in the way of their producers' batches until their markers.
+            let begun = aborted.partition_point(|(first, _)| *first <= batch.last_offset);
+            is_aborted.extend(aborted.drain(..begun).map(|(_, producer_id)| producer_id));
+            if batch.is_control() {
+                if batch.is_commit_marker() == Some(false) {
+                    is_aborted.remove(&batch.producer_id);
+                }
+                continue;
+            }
+            if batch.is_transactional() && is_aborted.contains(&batch.producer_id) {
+                continue;
+            }
+            // Those hold fillers only.
+            if batch.is_compressed() {
+                continue;
+            }
+            let offset = batch.base_offset;
+            let records = batch.read_records().ok_or_else(|| format!("no records at offset {offset}"))?;
+            let shown = records.iter().filter(|record| record.offset >= self.start && !record.is_filler);
+            self.records.extend(shown.map(|record| (record.offset, record.content_hash)));
+        }
+        Ok(next)
+    }
+}
+
+async fn offset(
+    leader: &mut KafkaConnection,
+    (topic, partition): &TopicPartition,
+    at: i64,
+) -> io::Result<i64> {
+    let asked = ListOffsetsPartition::default().with_partition_index(*partition).with_timestamp(at);
+    let topic = ListOffsetsTopic::default().with_name(topic_name(topic)).with_partitions(vec![asked]);
+    let request = ListOffsetsRequest::default()
+        .with_replica_id((-1).into())
+        .with_isolation_level(READ_COMMITTED)
+        .with_topics(vec![topic]);
+    let response = leader.call(5, &request).await?;
+    let row = response.topics.first().and_then(|topic| topic.partitions.first());
+    match row {
+        Some(row) if row.error_code == 0 => Ok(row.offset),
+        row => Err(io::Error::other(format!("ListOffsets: {row:?}"))),
+    }
+}
+
+async fn fetch(
+    leader: &mut KafkaConnection,
+    (topic, partition): &TopicPartition,
+    position: i64,
+    isolation_level: i8,
+) -> io::Result<FetchResult> {
+    let asked = FetchPartition::default()
+        .with_partition(*partition)
+        .with_current_leader_epoch(-1)
+        .with_fetch_offset(position)
+        .with_partition_max_bytes(READ_BYTES_MAX);
+    let topic = FetchTopic::default().with_topic(topic_name(topic)).with_partitions(vec![asked]);
+    let request = FetchRequest::default()
+        .with_replica_id((-1).into())
+        .with_max_wait_ms(1)
+        .with_min_bytes(1)
+        .with_max_bytes(READ_BYTES_MAX)
+        .with_isolation_level(isolation_level)
+        .with_session_epoch(-1)
+        .with_topics(vec![topic]);
+    let response = leader.call(11, &request).await?;
+    let row = response.responses.into_iter().next().and_then(|topic| topic.partitions.into_iter().next());
+    match row {
+        Some(row) if row.error_code == 0 => {
+            let aborted = row.aborted_transactions.unwrap_or_default();
+            let mut aborted: Vec<_> =
+                aborted.iter().map(|listed| (listed.first_offset, listed.producer_id.0)).collect();
+            aborted.sort_unstable();
+            Ok(FetchResult { records: row.records.unwrap_or_default(), aborted })
+        }
+        row => Err(io::Error::other(format!("Fetch: {row:?}"))),
+    }
+}

@@ -1,0 +1,9 @@
+//! The deterministic environment of the nodes: randomness, time, disks, networking and in-memory Kafka
+//! clusters. All other folders use it.
+
+pub(crate) mod clusters;
+pub(crate) mod disk;
+pub(crate) mod network;
+pub(crate) mod peer_network;
+pub(crate) mod rng;
+pub(crate) mod time;

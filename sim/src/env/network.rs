@@ -1,0 +1,40 @@
+//! Connects Lockstep's Kafka client to the brokers over turmoil's simulated network.
+
+use std::sync::Arc;
+
+use kafka::client::{Dial, DialFuture};
+use kafka::net::dial::NONCE_BYTES;
+
+use crate::env::rng::SharedRng;
+
+pub struct SimDial {
+    rng: SharedRng,
+}
+
+impl SimDial {
+    pub fn new(rng: SharedRng) -> Self {
+        Self { rng }
+    }
+}
+
+impl Dial for SimDial {
+    fn dial(&self, address: Arc<str>) -> DialFuture {
+        Box::pin(async move {
+            let found = turmoil::net::TcpStream::connect(&*address).await;
+            match found {
+                Ok(stream) => {
+                    tracing::info!("dial: {address} is connected");
+                    Ok(Box::new(stream) as kafka::net::connection::BoxedStream)
+                }
+                Err(error) => {
+                    tracing::info!("dial: {address}: {}", error.kind());
+                    Err(error)
+                }
+            }
+        })
+    }
+
+    fn random(&self) -> [u8; NONCE_BYTES] {
+        self.rng.with(|rng| rng.bytes())
+    }
+}

@@ -1,0 +1,119 @@
+//! Connects nodes to each other over the simulated network and lets them join a fleet. It uses no TLS and no
+//! certificates.
+
+use std::io;
+use std::net::Ipv4Addr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::command::NodeDescription;
+use catalog::{FleetId, NodeId, fleet};
+use consensus::Consensus;
+use lockstep::peering::join_handler::JoinHandler;
+use peers::Token;
+use peers::dial::{AcceptFuture, Accepted, BoxedStream, Dial, DialFuture, Listen};
+use peers::join::{Admitted, Channel, Joiner};
+use peers::token::SHARED;
+use turmoil::net::{TcpListener, TcpStream};
+
+use crate::env::rng::SharedRng;
+
+const PORT: u16 = 7400;
+
+/// What all nodes were given: joining is proven as in production, but for the TLS session that the proof
+/// is bound to.
+const SECRET: &[u8] = b"the secret of a simulated fleet.";
+
+/// Between two rounds through the other nodes.
+const JOIN_RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// Where others reach the node on this host.
+pub fn address(host: &str) -> Arc<str> {
+    format!("{host}:{PORT}").into()
+}
+
+/// The fleet of every simulation.
+pub fn fleet_id() -> FleetId {
+    FleetId("simulated".into())
+}
+
+/// Nobody reads it: connections aren't protected.
+pub fn authority() -> fleet::Authority {
+    fleet::Authority { certificate: (*b"certificate").into(), key: (*b"key").into() }
+}
+
+pub struct PeerDial(pub SharedRng);
+
+impl Dial for PeerDial {
+    fn dial(&self, address: Arc<str>) -> DialFuture {
+        Box::pin(async move {
+            let stream = TcpStream::connect(&*address).await?;
+            Ok(Box::new(stream) as BoxedStream)
+        })
+    }
+
+    fn random(&self) -> u64 {
+        self.0.with(|rng| rng.next())
+    }
+}
+
+pub struct SimPeerListener(TcpListener);
+
+impl SimPeerListener {
+    /// # Errors
+    /// As turmoil's network has them.
+    pub async fn bind() -> io::Result<Self> {
+        Ok(Self(TcpListener::bind((Ipv4Addr::UNSPECIFIED, PORT)).await?))
+    }
+}
+
+impl Listen for SimPeerListener {
+    fn accept(&mut self) -> AcceptFuture<'_> {
+        Box::pin(async move {
+            let (stream, from) = self.0.accept().await?;
+            Ok(Accepted { stream: Box::new(stream), from: from.to_string() })
+        })
+    }
+}
+
+/// Who may join at this node: whoever knows what all nodes were given. Certificates aren't signed here.
+pub fn join_handler(consensus: &Consensus, address: Arc<str>) -> JoinHandler {
+    let shared = Some(Token { id: SHARED.into(), secret: SECRET.into() });
+    JoinHandler {
+        consensus: consensus.clone(),
+        node: consensus.node_id(),
+        address,
+        shared,
+        own_certificates: true,
+    }
+}
+
+/// Asks one node after the other, until one lets this one in.
+///
+/// # Errors
+/// When each of them refuses it: the binary ends with that, too.
+pub async fn join(
+    dial: &PeerDial,
+    others: &[&'static str],
+    node: NodeId,
+    description: NodeDescription,
+) -> anyhow::Result<Admitted> {
+    let token = Token { id: SHARED.into(), secret: SECRET.into() };
+    let joiner = Joiner { node, description, key: None, channel: Channel::UnprotectedForSimulation };
+    loop {
+        let mut refusals = 0;
+        for host in others {
+            match peers::join::join(dial, &address(host), &token, &joiner).await {
+                Ok(admitted) => return Ok(admitted),
+                Err(error) => {
+                    tracing::info!("node: {error}");
+                    refusals += usize::from(!error.is_retriable());
+                }
+            }
+        }
+        if refusals == others.len() {
+            anyhow::bail!("each of them refuses it");
+        }
+        tokio::time::sleep(JOIN_RETRY_DELAY).await;
+    }
+}

@@ -1,0 +1,398 @@
+//! Intercepts the requests to one cluster and injects faults into them. For a limited time, requests of one
+//! type arrive late, are dropped, lose their response, or return an error although they took effect.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use broker::{Caller, Change, Cluster, Fault, Late};
+use kafka_protocol::messages::{
+    AddPartitionsToTxnRequest, ApiKey, CreateAclsRequest, CreatePartitionsRequest, CreateTopicsRequest,
+    DeleteAclsRequest, DeleteRecordsRequest, DeleteTopicsRequest, DescribeAclsRequest, DescribeAclsResponse,
+    DescribeConfigsRequest, DescribeProducersRequest, EndTxnRequest, FetchRequest, FindCoordinatorRequest,
+    IncrementalAlterConfigsRequest, InitProducerIdRequest, ListGroupsRequest, ListOffsetsRequest,
+    MetadataRequest, OffsetCommitRequest, OffsetFetchRequest, OffsetForLeaderEpochRequest, ProduceRequest,
+    ProduceResponse, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
+};
+use tokio::sync::oneshot;
+
+use crate::env::rng::SharedRng;
+use crate::faults::error_responses::{self, FatalError, InjectableRequest};
+use crate::model::source_history::TopicPartition;
+
+/// Kinds of requests that something is put in the way of.
+pub const APIS: [ApiKey; 10] = [
+    ApiKey::Produce,
+    ApiKey::Fetch,
+    ApiKey::ListOffsets,
+    ApiKey::Metadata,
+    ApiKey::DescribeProducers,
+    ApiKey::InitProducerId,
+    ApiKey::CreateTopics,
+    ApiKey::DeleteRecords,
+    ApiKey::DescribeConfigs,
+    ApiKey::FindCoordinator,
+];
+
+/// Those of a link's tasks, and of who sets mirrors up or deletes them.
+pub const TASK_APIS: [ApiKey; 7] = [
+    ApiKey::ListGroups,
+    ApiKey::OffsetFetch,
+    ApiKey::OffsetCommit,
+    ApiKey::OffsetForLeaderEpoch,
+    ApiKey::IncrementalAlterConfigs,
+    ApiKey::CreatePartitions,
+    ApiKey::DeleteTopics,
+];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RequestFault {
+    /// The broker hears of it up to so much later.
+    Delay(Duration),
+    /// The connection ends, and the broker hears of it up to so much later all the same.
+    DelayAfterDisconnect(Duration),
+    /// The connection closes, and the broker receives the request at the worst moment: after the next
+    /// DescribeProducers request for its partition, and before the write that depends on that read.
+    HoldUntilRead,
+    /// The connection closes, and the request waits for this time before it behaves like `HoldUntilRead`. It
+    /// may outlast every wait.
+    TooLate(Duration),
+    /// No effect, and the connection ends.
+    Drop,
+    /// Effect, and the connection ends without an answer.
+    LoseResponse,
+    /// Effect, and an answer that says otherwise. Of produce requests and markers only; others lose their answers.
+    ErrorAfterEffect(i16),
+    /// No effect, and an error.
+    Reject(i16),
+    /// Effect, an answer that tells of it, and for up to so long the connection isn't heard.
+    Throttle(Duration),
+}
+
+/// Errors that a broker answers with though it appended: not leader, timed out, not enough replicas after
+/// the append, its disk failed.
+pub const ERRORS_AFTER_APPEND: [i16; 4] = [6, 7, 20, 56];
+/// Errors that it answers with most often when it didn't: not leader, not enough replicas.
+pub const ERRORS_BEFORE_APPEND: [i16; 2] = [6, 19];
+
+impl RequestFault {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Reject(_) => "requests refused",
+            Self::Throttle(_) => "requests throttled",
+            _ => "requests disturbed",
+        }
+    }
+}
+
+impl fmt::Display for RequestFault {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Delay(up_to) => write!(f, "come up to {up_to:?} late"),
+            Self::DelayAfterDisconnect(up_to) => {
+                write!(f, "lose their connection and come up to {up_to:?} after it")
+            }
+            Self::HoldUntilRead => {
+                f.write_str("lose their connection and come behind the next look at their log")
+            }
+            Self::TooLate(by) => write!(f, "lose their connection and are executed more than {by:?} later"),
+            Self::Drop => f.write_str("are dropped"),
+            Self::LoseResponse => f.write_str("take effect without an answer"),
+            Self::ErrorAfterEffect(code) => write!(f, "take effect and are answered with error {code}"),
+            Self::Reject(code) => write!(f, "are answered with error {code}"),
+            Self::Throttle(up_to) => write!(f, "are throttled for up to {up_to:?}"),
+        }
+    }
+}
+
+/// Injects request faults into one cluster. Clones share their state.
+#[derive(Clone)]
+pub struct RequestInterceptor(Arc<Mutex<InterceptorState>>);
+
+struct InterceptorState {
+    rng: SharedRng,
+    /// With how many requests of a hundred are hit.
+    active: Vec<(u64, ApiKey, RequestFault, u64)>,
+    begun: u64,
+    fatal_errors: Vec<FatalError>,
+    /// Partitions that somebody wants to write markers to.
+    marked: BTreeSet<TopicPartition>,
+    /// Partitions for which a request is held for too long.
+    too_late: BTreeSet<TopicPartition>,
+    /// Requests that wait for a look at one of these.
+    held: Vec<(BTreeSet<TopicPartition>, oneshot::Sender<()>)>,
+    /// The broker that tells only a part of the ACLs.
+    acls_behind: Option<i32>,
+    override_hook: Option<FaultHook>,
+}
+
+/// Hears of every request, and says what becomes of some.
+type FaultHook = Box<dyn Fn(&Caller) -> Option<RequestFault> + Send>;
+
+/// From a look to what is sent upon it some round trips go by, and a change of the catalog where markers are.
+const RELEASE_DELAY_MS: [std::ops::RangeInclusive<u64>; 2] = [0..=80, 0..=800];
+/// Nobody may look. The product counts on less than its ambiguity wait.
+const HOLD_MAX: Duration = Duration::from_secs(12);
+
+impl RequestInterceptor {
+    pub fn install(cluster: &Cluster, rng: SharedRng) -> Self {
+        let interceptor = Self(Arc::new(Mutex::new(InterceptorState::new(rng))));
+        let produce = interceptor.clone();
+        cluster.interceptors().add(move |caller: &Caller, request: &ProduceRequest| {
+            match produce.choose_fault(caller) {
+                Some(RequestFault::ErrorAfterEffect(code)) => {
+                    Fault::ApplyThenAnswer(Box::new(move |response| with_produce_error(response, code)))
+                }
+                request_fault => produce.apply(request_fault, request),
+            }
+        });
+        let markers = interceptor.clone();
+        cluster.interceptors().add(move |caller: &Caller, request: &WriteTxnMarkersRequest| {
+            markers.state().marked.extend(error_responses::marked_partitions(&request.markers));
+            match markers.choose_fault(caller) {
+                Some(RequestFault::ErrorAfterEffect(code)) => {
+                    Fault::ApplyThenAnswer(Box::new(move |answer| with_marker_error(answer, code)))
+                }
+                trick => markers.apply(trick, request),
+            }
+        });
+        let looks = interceptor.clone();
+        cluster.interceptors().add(move |_: &Caller, request: &DescribeProducersRequest| {
+            looks.state().release_held(request);
+            Fault::Pass
+        });
+        let lists = interceptor.clone();
+        cluster.interceptors().add(move |caller: &Caller, _: &DescribeAclsRequest| {
+            let state = lists.state();
+            match state.acls_behind == Some(caller.broker) {
+                true => Fault::ApplyThenAnswer(partial_acls(state.rng.clone())),
+                false => Fault::Pass,
+            }
+        });
+        interceptor.intercept::<DescribeAclsRequest>(cluster);
+        interceptor.intercept::<CreateAclsRequest>(cluster);
+        interceptor.intercept::<DeleteAclsRequest>(cluster);
+        interceptor.intercept::<FetchRequest>(cluster);
+        interceptor.intercept::<ListOffsetsRequest>(cluster);
+        interceptor.intercept::<MetadataRequest>(cluster);
+        interceptor.intercept::<DescribeProducersRequest>(cluster);
+        interceptor.intercept::<InitProducerIdRequest>(cluster);
+        interceptor.intercept::<CreateTopicsRequest>(cluster);
+        interceptor.intercept::<DeleteRecordsRequest>(cluster);
+        interceptor.intercept::<DescribeConfigsRequest>(cluster);
+        interceptor.intercept::<FindCoordinatorRequest>(cluster);
+        interceptor.intercept::<AddPartitionsToTxnRequest>(cluster);
+        interceptor.intercept::<EndTxnRequest>(cluster);
+        interceptor.intercept::<IncrementalAlterConfigsRequest>(cluster);
+        interceptor.intercept::<ListGroupsRequest>(cluster);
+        interceptor.intercept::<OffsetFetchRequest>(cluster);
+        interceptor.intercept::<OffsetCommitRequest>(cluster);
+        interceptor.intercept::<OffsetForLeaderEpochRequest>(cluster);
+        interceptor.intercept::<CreatePartitionsRequest>(cluster);
+        interceptor.intercept::<DeleteTopicsRequest>(cluster);
+        interceptor
+    }
+
+    fn intercept<Q: InjectableRequest>(&self, cluster: &Cluster) {
+        let own = self.clone();
+        cluster
+            .interceptors()
+            .add(move |caller: &Caller, request: &Q| own.apply(own.choose_fault(caller), request));
+    }
+
+    fn apply<Q: InjectableRequest>(
+        &self,
+        request_fault: Option<RequestFault>,
+        request: &Q,
+    ) -> Fault<Q::Response> {
+        match request_fault {
+            None => Fault::Pass,
+            Some(RequestFault::Delay(by)) => Fault::Delay(by),
+            Some(RequestFault::DelayAfterDisconnect(by)) => Fault::drop_then_apply(by),
+            Some(RequestFault::HoldUntilRead) => Fault::DropThenApply(self.state().hold(request.writes_to())),
+            Some(RequestFault::TooLate(by)) => {
+                let (interceptor, keys) = (self.clone(), request.writes_to());
+                self.state().too_late.extend(keys.clone());
+                Fault::DropThenApply(Box::pin(async move {
+                    tokio::time::sleep(by).await;
+                    let lurks = interceptor.state().hold(keys);
+                    lurks.await;
+                }))
+            }
+            Some(RequestFault::Drop) => Fault::Drop,
+            Some(RequestFault::LoseResponse | RequestFault::ErrorAfterEffect(_)) => Fault::ApplyThenDrop,
+            Some(RequestFault::Reject(code)) => {
+                self.state().fatal_errors.extend(request.fatal_errors(code));
+                request.reject(code)
+            }
+            Some(RequestFault::Throttle(by)) => {
+                let by_ms = i32::try_from(by.as_millis()).unwrap_or(i32::MAX);
+                Fault::Throttle(by, Box::new(move |response| Q::throttled(response, by_ms)))
+            }
+        }
+    }
+
+    /// What was said since the last call that only a person can mend.
+    pub fn take_fatal_errors(&self) -> Vec<FatalError> {
+        std::mem::take(&mut self.state().fatal_errors)
+    }
+
+    /// Partitions that markers were asked for since the last call, whatever became of them.
+    pub fn take_marked(&self) -> BTreeSet<TopicPartition> {
+        std::mem::take(&mut self.state().marked)
+    }
+
+    /// Returns the partitions for which a request has been held for too long since the last call.
+    pub fn take_too_late(&self) -> BTreeSet<TopicPartition> {
+        std::mem::take(&mut self.state().too_late)
+    }
+
+    /// Begins; the number ends it.
+    pub fn begin(&self, api: ApiKey, request_fault: RequestFault, percent: u64) -> u64 {
+        let mut state = self.state();
+        state.begun += 1;
+        let number = state.begun;
+        state.active.push((number, api, request_fault, percent));
+        number
+    }
+
+    pub fn end(&self, number: u64) {
+        self.state().active.retain(|(active, ..)| *active != number);
+    }
+
+    pub fn set_acls_behind(&self, broker: Option<i32>) {
+        self.state().acls_behind = broker;
+    }
+
+    /// Before anything is drawn.
+    pub fn set_override_hook(&self, hook: impl Fn(&Caller) -> Option<RequestFault> + Send + 'static) {
+        self.state().override_hook = Some(Box::new(hook));
+    }
+
+    fn choose_fault(&self, caller: &Caller) -> Option<RequestFault> {
+        let (state, api) = (self.state(), caller.api);
+        if let Some(request_fault) = state.override_hook.as_ref().and_then(|hook| hook(caller)) {
+            // What is to be refused has no effect, whatever becomes of the answer.
+            let trick = if state.active.iter().any(|(_, of, ..)| *of == api) {
+                RequestFault::Drop
+            } else {
+                request_fault
+            };
+            tracing::info!("mischief: {api:?} requests {trick}: this one");
+            return Some(trick);
+        }
+        let mut own = state.active.iter().filter(|(_, of, ..)| *of == api);
+        let trick = own.find_map(|(_, _, trick, percent)| {
+            state.rng.with(|rng| rng.percent(*percent)).then_some(*trick)
+        })?;
+        tracing::info!("mischief: {api:?} requests {trick}");
+        let within = |up_to: Duration| {
+            let up_to_ms = u64::try_from(up_to.as_millis()).unwrap_or(u64::MAX);
+            Duration::from_millis(state.rng.with(|chance| chance.between(1..=up_to_ms)))
+        };
+        Some(match trick {
+            RequestFault::Delay(up_to) => RequestFault::Delay(within(up_to)),
+            RequestFault::DelayAfterDisconnect(up_to) => RequestFault::DelayAfterDisconnect(within(up_to)),
+            RequestFault::Throttle(up_to) => RequestFault::Throttle(within(up_to)),
+            other => other,
+        })
+    }
+
+    fn state(&self) -> MutexGuard<'_, InterceptorState> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl InterceptorState {
+    fn new(rng: SharedRng) -> Self {
+        Self {
+            rng,
+            active: Vec::new(),
+            begun: 0,
+            fatal_errors: Vec::new(),
+            marked: BTreeSet::new(),
+            too_late: BTreeSet::new(),
+            held: Vec::new(),
+            acls_behind: None,
+            override_hook: None,
+        }
+    }
+
+    fn hold(&mut self, keys: BTreeSet<TopicPartition>) -> Late {
+        let (look, looked) = oneshot::channel();
+        self.held.push((keys, look));
+        let after = Duration::from_millis(self.rng.with(|rng| {
+            let range = rng.pick(&RELEASE_DELAY_MS).clone();
+            rng.between(range)
+        }));
+        let comes = async move {
+            let _ = looked.await;
+            tokio::time::sleep(after).await;
+        };
+        Box::pin(async move { drop(tokio::time::timeout(HOLD_MAX, comes).await) })
+    }
+
+    /// Only who is about to write asks what a partition remembers of producers.
+    fn release_held(&mut self, request: &DescribeProducersRequest) {
+        let looked_at: BTreeSet<TopicPartition> = error_responses::described_partitions(request).collect();
+        for (_, look) in self.held.extract_if(.., |(keys, _)| !keys.is_disjoint(&looked_at)) {
+            // Its broker may have stopped meanwhile.
+            let _ = look.send(());
+        }
+    }
+}
+
+/// Half of the resources, or thereabouts.
+fn partial_acls(rng: SharedRng) -> Change<DescribeAclsResponse> {
+    Box::new(move |mut response| {
+        let has = response.resources.len();
+        response.resources.retain(|_| rng.with(|chance| chance.percent(50)));
+        tracing::info!("mischief: ACLs of {} resources of {has} are told", response.resources.len());
+        response
+    })
+}
+
+fn with_produce_error(mut response: ProduceResponse, code: i16) -> ProduceResponse {
+    let rows = response.responses.iter_mut().flat_map(|topic| &mut topic.partition_responses);
+    for row in rows.filter(|row| row.error_code == 0) {
+        (row.error_code, row.base_offset) = (code, -1);
+    }
+    response
+}
+
+fn with_marker_error(mut response: WriteTxnMarkersResponse, code: i16) -> WriteTxnMarkersResponse {
+    let topics = response.markers.iter_mut().flat_map(|marker| &mut marker.topics);
+    for row in topics.flat_map(|topic| &mut topic.partitions).filter(|row| row.error_code == 0) {
+        row.error_code = code;
+    }
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use kafka_protocol::messages::describe_producers_request::TopicRequest;
+    use tokio::time::Instant;
+
+    use super::*;
+    use crate::workload::kafka_client::topic_name;
+
+    fn describe_producers(partition: i32) -> DescribeProducersRequest {
+        let topic = TopicRequest::default().with_name(topic_name("orders"));
+        DescribeProducersRequest::default().with_topics(vec![topic.with_partition_indexes(vec![partition])])
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn held_request_is_released_by_a_read_or_a_timeout() {
+        let mut state = InterceptorState::new(SharedRng::new(1, "test"));
+        let key = |partition| BTreeSet::from([("orders".to_owned(), partition)]);
+        let (first, second) = (tokio::spawn(state.hold(key(0))), tokio::spawn(state.hold(key(1))));
+        tokio::time::sleep(Duration::from_secs(2)).await;
+        state.release_held(&describe_producers(0));
+        let looked = Instant::now();
+        first.await.expect("it comes");
+        assert!(looked.elapsed() <= Duration::from_millis(*RELEASE_DELAY_MS[1].end()));
+        second.await.expect("it comes");
+        assert_eq!(looked.elapsed(), HOLD_MAX - Duration::from_secs(2));
+    }
+}

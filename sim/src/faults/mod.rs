@@ -1,0 +1,12 @@
+//! Generates the faults of a seed and injects them into nodes, brokers, requests and the network. The runner
+//! injects each fault when it is due.
+
+pub(crate) mod broker;
+pub(crate) mod controller_loss;
+pub(crate) mod epoch_exhaustion;
+pub(crate) mod error_responses;
+pub(crate) mod fleet;
+pub(crate) mod inject;
+pub(crate) mod interceptor;
+pub(crate) mod machine;
+pub(crate) mod plan;

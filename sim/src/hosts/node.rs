@@ -1,0 +1,347 @@
+//! A simulated node. It runs Lockstep's real consensus, peer transport, coordinator, actors and HTTP API,
+//! assembled by the binary's `wiring`. Only the disk, network, clock and randomness are simulated.
+
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use actors::pipeline::credit::CreditLimits;
+use actors::supervisor::engine::Engine;
+use actors::support::clock::{Clocks, Uptime, WallClock};
+use catalog::command::NodeDescription;
+use catalog::{Action, CommandError, NodeId, fleet};
+use consensus::{Consensus, DiskDelay, SubmitError};
+use lockstep::status;
+use lockstep::wiring::Wiring;
+use peers::address_book::Addresses;
+use peers::{Call, DeferredTransport, Security, Transport};
+use tokio::sync::watch;
+
+use crate::checks::checker::{Checker, ProcessObserver};
+use crate::env::disk::{Disk, DiskHandle};
+use crate::env::network::SimDial;
+use crate::env::peer_network::{self, PeerDial, SimPeerListener};
+use crate::env::rng::SharedRng;
+use crate::env::time::MachineClock;
+use crate::faults::epoch_exhaustion;
+use crate::hosts::node_api::{self, SimApiListener};
+use crate::hosts::node_handle::{self, NodeHandle, RaftStatus};
+use crate::operator::Operator;
+
+/// The first one founds the fleet, the others join it. A fleet has some of them.
+pub const HOSTS: [&str; 5] = ["node-1", "node-2", "node-3", "node-4", "node-5"];
+
+/// The host of a node, with the state that outlives its processes.
+pub struct NodeHost {
+    pub slot: usize,
+    pub name: &'static str,
+    /// Of its whole fleet.
+    pub hosts: &'static [&'static str],
+    pub disk: Disk,
+    pub clock: MachineClock,
+    pub rng: SharedRng,
+    pub checker: Checker,
+    pub operator: Operator,
+    pub credit: CreditLimits,
+    snapshot_policy: (u64, u64),
+    uses_up_fill_ids: bool,
+    /// Its store was founded: from then on it must open whatever happens.
+    founded: AtomicBool,
+    /// It is to join a fleet that there is, also the one that once founded it.
+    joins: AtomicBool,
+    /// What the binary has in files: a certificate of its fleet, and where the members are.
+    membership: Arc<Mutex<Option<Addresses>>>,
+    /// The process has ended by itself: it was told to stop, or removed.
+    exited: AtomicBool,
+    stop: watch::Sender<bool>,
+    view: Mutex<Option<NodeHandle>>,
+    id: Mutex<Option<NodeId>>,
+    /// Begun so far.
+    processes: AtomicU64,
+}
+
+/// The settings and handles that all nodes of a fleet share.
+#[derive(Clone)]
+pub struct SharedNodeConfig {
+    pub hosts: &'static [&'static str],
+    pub checker: Checker,
+    pub operator: Operator,
+    pub credit: CreditLimits,
+    /// Entries between snapshots, and kept behind one.
+    pub snapshot_policy: (u64, u64),
+    pub uses_up_fill_ids: bool,
+}
+
+impl NodeHost {
+    pub fn new(
+        place: usize,
+        disk: Disk,
+        clock: MachineClock,
+        rng: SharedRng,
+        common: SharedNodeConfig,
+    ) -> Arc<Self> {
+        let SharedNodeConfig { hosts, checker, operator, credit, snapshot_policy: log, uses_up_fill_ids } =
+            common;
+        Arc::new(Self {
+            slot: place,
+            name: hosts[place],
+            hosts,
+            disk,
+            clock,
+            rng,
+            checker,
+            operator,
+            credit,
+            snapshot_policy: log,
+            uses_up_fill_ids,
+            founded: AtomicBool::new(false),
+            joins: AtomicBool::new(place > 0),
+            membership: Arc::default(),
+            exited: AtomicBool::new(false),
+            stop: watch::Sender::new(false),
+            view: Mutex::default(),
+            id: Mutex::default(),
+            processes: AtomicU64::new(0),
+        })
+    }
+
+    /// One process of the node, until it is crashed.
+    pub async fn run(self: Arc<Self>) -> turmoil::Result {
+        let disk_handle = self.disk.handle();
+        match self.run_process(&disk_handle).await {
+            // Dead already, for want of its disk; what follows is a crash, or another disk.
+            Err(error) if disk_handle.has_crashed() || self.disk.is_full() || self.disk.is_damaged() => {
+                tracing::info!("node: {error}");
+            }
+            outcome => outcome?,
+        }
+        std::future::pending().await
+    }
+
+    async fn run_process(&self, disk_handle: &DiskHandle) -> turmoil::Result {
+        let mut stopping = self.stop.subscribe();
+        let (http, listener) = (SimApiListener::bind().await?, SimPeerListener::bind().await?);
+        let peers = DeferredTransport::default();
+        let consensus = self.open(disk_handle, &peers).await?;
+        let node = consensus.node_id();
+        *lock(&self.id) = Some(node);
+        self.founded.store(true, Ordering::Relaxed);
+        tracing::info!("node: {node} is open");
+        let standing = Arc::<Mutex<RaftStatus>>::default();
+        tokio::spawn(node_handle::publish_raft_status(consensus.clone(), standing.clone()));
+        let witness = ProcessObserver { checker: self.checker.clone(), disk_handle: disk_handle.clone() };
+        let view = NodeHandle {
+            node,
+            process: self.processes.fetch_add(1, Ordering::Relaxed),
+            applied: consensus.watch(),
+            reads: node_handle::spawn_checked_reads(consensus.clone(), witness),
+            raft_status: standing,
+            registry: None,
+        };
+        self.set_view(Some(view.clone()));
+        let dial = Arc::new(SimDial::new(self.rng.clone()));
+        let fleet = status::StatusCollector {
+            node_id: node,
+            peers: Arc::new(peers.clone()),
+            registry: Arc::default(),
+            tls: Arc::default(),
+        };
+        let (stop, stops) = watch::channel(false);
+        let api = node_api::api_state(&consensus, &fleet, dial.clone(), &self.clock, &self.rng);
+        let wiring = Wiring::new(consensus, peers, fleet);
+        let server = wiring
+            .critical
+            .spawn("ApiListener", lockstep::api::serve(http, lockstep::api::router(api), stops));
+        let started = async {
+            let (transport, engine) = self.start(&wiring, dial, listener).await?;
+            tracing::info!("node: data plane runs");
+            let registry = Some(engine.status_registry().clone());
+            self.set_view(Some(NodeHandle { registry, ..view }));
+            let member = wiring.spawn_member(&engine);
+            Ok::<_, anyhow::Error>((transport, member))
+        };
+        let running = tokio::select! {
+            biased;
+            started = started => match started {
+                Ok(running) => Some(running),
+                // The binary ends with this, too.
+                Err(error) => {
+                    tracing::info!("node: can't start: {error}");
+                    self.exited.store(true, Ordering::Relaxed);
+                    return Ok(());
+                }
+            },
+            _ = stopping.wait_for(|stops| *stops) => None,
+        };
+        let why = match &running {
+            Some((transport, _)) => tokio::select! {
+                biased;
+                _ = stopping.wait_for(|stops| *stops) => "is told to stop".to_owned(),
+                why = wiring.removed(transport) => format!("was removed: {why}"),
+                why = wiring.stopped() => format!("stops: {why}"),
+            },
+            None => "is told to stop".to_owned(),
+        };
+        tracing::info!("node: {why}");
+        wiring.shut_down(&stop, vec![server]).await;
+        if let Some((transport, member)) = running {
+            transport.stop();
+            member.abort();
+        }
+        tracing::info!("node: has stopped");
+        self.exited.store(true, Ordering::Relaxed);
+        Ok(())
+    }
+
+    async fn open(
+        &self,
+        disk_handle: &DiskHandle,
+        peers: &DeferredTransport,
+    ) -> Result<Consensus, consensus::OpenError> {
+        let options = self.options(peers);
+        if self.joins.load(Ordering::Relaxed) {
+            Consensus::join_on(disk_handle.clone(), options).await
+        } else {
+            Consensus::bootstrap_on(disk_handle.clone(), options).await
+        }
+    }
+
+    /// Founds, joins, or comes back; then runs the data plane.
+    async fn start(
+        &self,
+        wiring: &Wiring,
+        dial: Arc<SimDial>,
+        listener: SimPeerListener,
+    ) -> anyhow::Result<(Transport, Engine)> {
+        let consensus = &wiring.consensus;
+        let (node, address) = (consensus.node_id(), peer_network::address(self.name));
+        let description = NodeDescription {
+            name: self.name.into(),
+            address: Some(address.clone()),
+            level: fleet::LEVEL,
+            version: "simulated".into(),
+        };
+        let peer_dial = Arc::new(PeerDial(self.rng.clone()));
+        let is_founded = consensus.watch().borrow().catalog.fleet.id.is_some();
+        let let_in = lock(&self.membership).clone();
+        let is_member = is_founded || let_in.is_some();
+        let (mut members, mut recorded) = (let_in.unwrap_or_default(), false);
+        if !is_member && consensus.status().voters.is_empty() {
+            let others: Vec<_> = self.hosts.iter().copied().filter(|host| *host != self.name).collect();
+            let admitted = peer_network::join(&peer_dial, &others, node, description.clone()).await?;
+            members = admitted.members.into_iter().collect();
+            tracing::info!("node: was let in");
+        } else if !is_member {
+            wiring.record_start(&description).await?;
+            found_fleet(consensus).await?;
+            recorded = true;
+        }
+        lock(&self.membership).replace(members.clone());
+        let kept = self.membership.clone();
+        let options = peers::transport::Options {
+            node,
+            fleet: peer_network::fleet_id(),
+            address: address.clone(),
+            level: description.level,
+            version: description.version.clone(),
+            security: Security::UnprotectedForSimulation,
+            dial: peer_dial,
+            book: consensus::watch_address_book(consensus, members, move |addresses| {
+                lock(&kept).replace(addresses.clone());
+            }),
+        };
+        let door = peer_network::join_handler(consensus, address);
+        let transport = wiring.connect(options, Box::new(listener), door);
+        if !recorded {
+            wiring.record_restart(&transport, &description).await?;
+        }
+        let peers: Arc<dyn Call> = Arc::new(wiring.peers.clone());
+        let started = Engine::start(consensus.clone(), self.clocks(), dial, peers, self.credit).await;
+        let engine = started?;
+        wiring.attach_engine(&engine);
+        if self.uses_up_fill_ids {
+            tokio::spawn(epoch_exhaustion::exhaust_epochs(consensus.clone()));
+        }
+        Ok((transport, engine))
+    }
+
+    fn clocks(&self) -> Clocks {
+        let (wall, uptime) = (self.clock.clone(), self.clock.clone());
+        Clocks { wall: WallClock::new(move || wall.wall_ms()), uptime: Uptime::new(move || uptime.uptime()) }
+    }
+
+    fn options(&self, peers: &DeferredTransport) -> consensus::Options {
+        let (clock, rng, disk) = (self.clock.clone(), self.rng.clone(), self.disk.clone());
+        consensus::Options {
+            clock: Arc::new(move || clock.wall_ms()),
+            entropy: Arc::new(move || rng.with(|chance| chance.next())),
+            disk_delay: DiskDelay::new(move || disk.clone().wait_before_commit()),
+            peers: Arc::new(peers.clone()),
+            snapshot_after_entries: self.snapshot_policy.0,
+            log_kept_entries: self.snapshot_policy.1,
+            ..consensus::Options::new(PathBuf::from(self.name), self.name)
+        }
+    }
+
+    pub fn view(&self) -> Option<NodeHandle> {
+        lock(&self.view).clone()
+    }
+
+    /// Which one was the last to begin.
+    pub fn last_process(&self) -> Option<u64> {
+        self.processes.load(Ordering::Relaxed).checked_sub(1)
+    }
+
+    /// As which it was a member last.
+    pub fn id(&self) -> Option<NodeId> {
+        *lock(&self.id)
+    }
+
+    pub fn is_founded(&self) -> bool {
+        self.founded.load(Ordering::Relaxed)
+    }
+
+    /// Whether it has ended by itself since the last call.
+    pub fn take_exited(&self) -> bool {
+        self.exited.swap(false, Ordering::Relaxed)
+    }
+
+    /// As a signal does.
+    pub fn request_stop(&self) {
+        self.stop.send_replace(true);
+    }
+
+    pub fn end(&self) {
+        self.set_view(None);
+        self.stop.send_replace(false);
+        self.exited.store(false, Ordering::Relaxed);
+    }
+
+    /// It begins again with nothing, as another node.
+    pub fn replace(&self, joins: bool) {
+        self.disk.replace();
+        self.founded.store(false, Ordering::Relaxed);
+        lock(&self.membership).take();
+        self.joins.store(joins, Ordering::Relaxed);
+    }
+
+    pub fn joins(&self) -> bool {
+        self.joins.load(Ordering::Relaxed)
+    }
+
+    fn set_view(&self, view: Option<NodeHandle>) {
+        *lock(&self.view) = view;
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+async fn found_fleet(consensus: &Consensus) -> Result<(), SubmitError> {
+    let found = Action::CreateFleet { fleet: peer_network::fleet_id(), authority: peer_network::authority() };
+    match consensus.submit(found).await {
+        Ok(_) | Err(SubmitError::Refused(CommandError::Exists { .. })) => Ok(()),
+        Err(error) => Err(error),
+    }
+}

@@ -1,0 +1,86 @@
+//! A handle to a running node process. The simulation uses it to observe the node and to request linearizable
+//! reads for the checker.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use actors::status::registry::StatusRegistry;
+use catalog::NodeId;
+use consensus::{Applied, Consensus};
+use tokio::sync::{mpsc, oneshot, watch};
+
+use crate::checks::checker::{Observation, ProcessObserver};
+
+/// How often a node looks whether it is Raft leader.
+const RAFT_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Of the operator, which asks for one after the other.
+const READS_WAITING_MAX: usize = 1;
+
+#[derive(Clone)]
+pub struct NodeHandle {
+    pub node: NodeId,
+    /// Which of the node's.
+    pub process: u64,
+    pub applied: watch::Receiver<Arc<Applied>>,
+    /// Told once the judge has seen a linearizable read; dropped when that can't be had here.
+    pub reads: mpsc::Sender<oneshot::Sender<()>>,
+    pub raft_status: Arc<Mutex<RaftStatus>>,
+    /// None before the data plane runs.
+    pub registry: Option<Arc<StatusRegistry>>,
+}
+
+/// A node's view of the Raft group.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RaftStatus {
+    pub is_leader: bool,
+    pub voters: Vec<NodeId>,
+}
+
+impl NodeHandle {
+    pub fn raft_status(&self) -> RaftStatus {
+        lock(&self.raft_status).clone()
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+pub async fn publish_raft_status(consensus: Consensus, raft_status: Arc<Mutex<RaftStatus>>) {
+    loop {
+        let status = consensus.status();
+        let now = RaftStatus { is_leader: status.is_leader, voters: status.voters };
+        let before = std::mem::replace(&mut *lock(&raft_status), now.clone());
+        if before != now {
+            tracing::info!(
+                "node: {}, voters {:?}",
+                if now.is_leader { "is Raft leader" } else { "follows" },
+                now.voters
+            );
+        }
+        tokio::time::sleep(RAFT_POLL_INTERVAL).await;
+    }
+}
+
+/// The API has no linearizable read, so the judge has its own at the node that the operator talks to. It
+/// runs on the node's host, as moments of one host mean nothing on another.
+pub fn spawn_checked_reads(
+    consensus: Consensus,
+    checker: ProcessObserver,
+) -> mpsc::Sender<oneshot::Sender<()>> {
+    let (reads, mut asked) = mpsc::channel::<oneshot::Sender<()>>(READS_WAITING_MAX);
+    tokio::spawn(async move {
+        while let Some(done) = asked.recv().await {
+            match consensus.read().await {
+                Ok(applied) if !done.is_closed() => {
+                    checker.observe(Observation::Settled(&applied));
+                    // Whoever asked has gone meanwhile.
+                    let _ = done.send(());
+                }
+                Ok(_) => {}
+                Err(error) => tracing::info!("operator: can't read yet: {error}"),
+            }
+        }
+    });
+    reads
+}

@@ -1,0 +1,403 @@
+//! Encodes and decodes record batches (magic 2, KIP-98) for the simulation's clients. This codec shares no
+//! code with Lockstep or the broker, so it cannot hide a bug in either by repeating it.
+
+use bytes::{BufMut, Bytes, BytesMut};
+
+use crate::env::disk::Fnv;
+
+/// Base offset to record count: what precedes the records.
+pub const HEADER_BYTES: usize = 61;
+/// Base offset and length, which the length doesn't count.
+const OVERHEAD_BYTES: usize = 12;
+/// The checksum covers everything from here on.
+const CRC_START: usize = 21;
+const CODEC_MASK: i16 = 0x07;
+const APPEND_TIME: i16 = 0x08;
+const TRANSACTIONAL: i16 = 0x10;
+const CONTROL: i16 = 0x20;
+/// The header key that marks a filler record (`gap.fill`). On a compacted topic, it is the record key.
+const FILLER: &[u8] = b"__lockstep.filler";
+
+/// The producer id, epoch and base sequence of a batch.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BatchIdentity {
+    pub producer_id: i64,
+    pub producer_epoch: i16,
+    pub base_sequence: i32,
+}
+
+impl BatchIdentity {
+    /// Not idempotent.
+    pub const NONE: Self = Self { producer_id: -1, producer_epoch: -1, base_sequence: -1 };
+}
+
+#[derive(Clone, Debug)]
+pub struct Record {
+    pub timestamp_ms: i64,
+    pub key: Option<Vec<u8>>,
+    /// None: a tombstone.
+    pub value: Option<Vec<u8>>,
+    pub headers: Vec<(String, Vec<u8>)>,
+}
+
+/// One uncompressed batch as a producer sends it.
+pub fn write(records: &[Record], identity: BatchIdentity) -> Bytes {
+    write_with(0, records, identity)
+}
+
+/// As part of a transaction.
+pub fn write_transactional(records: &[Record], identity: BatchIdentity) -> Bytes {
+    write_with(TRANSACTIONAL, records, identity)
+}
+
+fn write_with(attributes: i16, records: &[Record], identity: BatchIdentity) -> Bytes {
+    let base_ms = records.first().map_or(-1, |record| record.timestamp_ms);
+    let max_ms = records.iter().map(|record| record.timestamp_ms).max().unwrap_or(-1);
+    let count = i32::try_from(records.len()).unwrap_or(i32::MAX);
+    let mut covered = BytesMut::new();
+    covered.put_i16(attributes);
+    covered.put_i32(count - 1);
+    covered.put_i64(base_ms);
+    covered.put_i64(max_ms);
+    covered.put_i64(identity.producer_id);
+    covered.put_i16(identity.producer_epoch);
+    covered.put_i32(identity.base_sequence);
+    covered.put_i32(count);
+    for (delta, record) in (0..).zip(records) {
+        let body = body(record, record.timestamp_ms - base_ms, delta);
+        put_varint(&mut covered, body.len() as i64);
+        covered.put_slice(&body);
+    }
+    let mut batch = BytesMut::new();
+    batch.put_i64(0);
+    batch.put_i32(i32::try_from(covered.len() + CRC_START - OVERHEAD_BYTES).unwrap_or(i32::MAX));
+    batch.put_i32(-1);
+    batch.put_i8(2);
+    batch.put_u32(crc32c::crc32c(&covered));
+    batch.put_slice(&covered);
+    batch.freeze()
+}
+
+fn body(record: &Record, timestamp_delta: i64, offset_delta: i64) -> BytesMut {
+    let mut body = BytesMut::new();
+    body.put_i8(0);
+    put_varint(&mut body, timestamp_delta);
+    put_varint(&mut body, offset_delta);
+    for nullable in [&record.key, &record.value] {
+        match nullable {
+            None => put_varint(&mut body, -1),
+            Some(bytes) => put_bytes(&mut body, bytes),
+        }
+    }
+    put_varint(&mut body, record.headers.len() as i64);
+    for (name, value) in &record.headers {
+        put_bytes(&mut body, name.as_bytes());
+        put_bytes(&mut body, value);
+    }
+    body
+}
+
+fn put_bytes(out: &mut BytesMut, bytes: &[u8]) {
+    put_varint(out, bytes.len() as i64);
+    out.put_slice(bytes);
+}
+
+fn put_varint(out: &mut BytesMut, value: i64) {
+    let mut rest = ((value << 1) ^ (value >> 63)).cast_unsigned();
+    while rest >= 0x80 {
+        out.put_u8((rest as u8 & 0x7f) | 0x80);
+        rest >>= 7;
+    }
+    out.put_u8(rest as u8);
+}
+
+/// A record batch as stored in a log.
+#[derive(Clone, Debug)]
+pub struct StoredBatch {
+    pub base_offset: i64,
+    pub last_offset: i64,
+    /// Of the partition leader that appended it.
+    pub leader_epoch: i32,
+    pub producer_id: i64,
+    /// Attributes, last offset delta, base and max timestamp, record count: everything in a header that
+    /// is neither identity, place nor checksum.
+    pub header_fields: (i16, i32, i64, i64, i32),
+    pub is_intact: bool,
+    pub payload: Bytes,
+}
+
+impl StoredBatch {
+    /// The batch at the start of `bytes`, and what follows it; None when no whole one is there.
+    pub fn read(bytes: &Bytes) -> Option<(Self, Bytes)> {
+        let injector = |at: usize| bytes.get(at..);
+        let i64_at = |at: usize| Some(i64::from_be_bytes(injector(at)?.get(..8)?.try_into().ok()?));
+        let i32_at = |at: usize| Some(i32::from_be_bytes(injector(at)?.get(..4)?.try_into().ok()?));
+        let i16_at = |at: usize| Some(i16::from_be_bytes(injector(at)?.get(..2)?.try_into().ok()?));
+        let total = usize::try_from(i32_at(8)?).ok()? + OVERHEAD_BYTES;
+        if total < HEADER_BYTES || total > bytes.len() {
+            return None;
+        }
+        let base_offset = i64_at(0)?;
+        let crc = i32_at(17)?.cast_unsigned();
+        let stored = Self {
+            base_offset,
+            last_offset: base_offset + i64::from(i32_at(23)?),
+            leader_epoch: i32_at(12)?,
+            producer_id: i64_at(43)?,
+            header_fields: (i16_at(21)?, i32_at(23)?, i64_at(27)?, i64_at(35)?, i32_at(57)?),
+            is_intact: crc32c::crc32c(&bytes[CRC_START..total]) == crc,
+            payload: bytes.slice(HEADER_BYTES..total),
+        };
+        Some((stored, bytes.slice(total..)))
+    }
+
+    pub fn next_offset(&self) -> i64 {
+        self.last_offset + 1
+    }
+
+    pub fn is_compressed(&self) -> bool {
+        self.header_fields.0 & CODEC_MASK != 0
+    }
+
+    /// A marker of a transaction, and no record.
+    pub fn is_control(&self) -> bool {
+        self.header_fields.0 & CONTROL != 0
+    }
+
+    /// Part of a transaction: a marker is, too.
+    pub fn is_transactional(&self) -> bool {
+        self.header_fields.0 & TRANSACTIONAL != 0
+    }
+
+    /// Its records have the time at which it was appended, whatever they say.
+    pub fn has_append_time(&self) -> bool {
+        self.header_fields.0 & APPEND_TIME != 0
+    }
+
+    /// As a broker keeps it that gives it the time of its append.
+    pub fn appended_at(mut self, time_ms: i64) -> Self {
+        (self.header_fields.0, self.header_fields.3) = (self.header_fields.0 | APPEND_TIME, time_ms);
+        self
+    }
+
+    /// What its header says in a mirror: it is part of no transaction there, and a time of its append is its records'.
+    pub fn mirrored_header_fields(&self) -> (i16, i32, i64, i64, i32) {
+        let (attributes, last_delta, base_ms, max_ms, count) = self.header_fields;
+        let base_ms = if self.has_append_time() { max_ms } else { base_ms };
+        (attributes & !(TRANSACTIONAL | APPEND_TIME), last_delta, base_ms, max_ms, count)
+    }
+
+    /// Of a marker: whether its transaction was committed.
+    pub fn is_commit_marker(&self) -> Option<bool> {
+        let read = self.read_records()?;
+        let [marker] = &read[..] else { return None };
+        // Version and type, 16 bits each.
+        let kind = marker.key.as_ref().filter(|key| self.is_control() && key.len() == 4)?;
+        Some(kind[3] == 1)
+    }
+
+    /// What each record says (its timestamp, key, value and headers), as a hash; None for what isn't an
+    /// uncompressed batch of whole records numbered 0, 1, 2, …
+    pub fn records(&self) -> Option<Vec<u64>> {
+        let read = self.read_records()?;
+        let is_whole = read.len() as i64 == self.next_offset() - self.base_offset;
+        is_whole.then(|| read.iter().map(|record| record.content_hash).collect())
+    }
+
+    /// The records that are there, each with its offset; None for what isn't an uncompressed batch of whole
+    /// records whose offsets rise.
+    pub fn read_records(&self) -> Option<Vec<StoredRecord>> {
+        let (_, last_delta, base_ms, max_ms, count) = self.header_fields;
+        if self.is_compressed() {
+            return None;
+        }
+        let mut rest: &[u8] = &self.payload;
+        let mut records = Vec::new();
+        let mut least = 0;
+        for _ in 0..count {
+            let length = usize::try_from(varint(&mut rest)?).ok()?;
+            let mut record = rest.get(..length)?;
+            rest = &rest[length..];
+            record = record.get(1..)?;
+            let own_ms = base_ms + varint(&mut record)?;
+            let timestamp_ms = if self.has_append_time() { max_ms } else { own_ms };
+            let delta = varint(&mut record)?;
+            if !(least..=i64::from(last_delta)).contains(&delta) {
+                return None;
+            }
+            least = delta + 1;
+            let mut hash = Fnv::default();
+            hash.add(&timestamp_ms.to_le_bytes());
+            hash.add(record);
+            let (key, has_filler_header) = key_and_headers(record)?;
+            let is_filler = has_filler_header || key.is_some_and(|key| key == FILLER);
+            let key = key.map(<[u8]>::to_vec);
+            records.push(StoredRecord {
+                offset: self.base_offset + delta,
+                content_hash: hash.0,
+                key,
+                is_filler,
+            });
+        }
+        rest.is_empty().then_some(records)
+    }
+}
+
+/// A record of a stored batch.
+#[derive(Clone, Debug)]
+pub struct StoredRecord {
+    pub offset: i64,
+    /// Its timestamp, key, value and headers, as a hash.
+    pub content_hash: u64,
+    pub key: Option<Vec<u8>>,
+    /// It says of itself that it only takes up an offset.
+    pub is_filler: bool,
+}
+
+/// Of a record behind its offset: the key, and whether a header says that it is a filler.
+fn key_and_headers(mut rest: &[u8]) -> Option<(Option<&[u8]>, bool)> {
+    let key = nullable(&mut rest)?;
+    nullable(&mut rest)?;
+    let mut is_filler = false;
+    for _ in 0..varint(&mut rest)? {
+        is_filler |= nullable(&mut rest)? == Some(FILLER);
+        nullable(&mut rest)?;
+    }
+    rest.is_empty().then_some((key, is_filler))
+}
+
+/// Bytes with their length before them; None inside for a null.
+fn nullable<'a>(rest: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
+    let Ok(length) = usize::try_from(varint(rest)?) else { return Some(None) };
+    let found = rest.get(..length)?;
+    *rest = &rest[length..];
+    Some(Some(found))
+}
+
+fn varint(rest: &mut &[u8]) -> Option<i64> {
+    let mut value: u64 = 0;
+    for shift in (0..64).step_by(7) {
+        let (byte, behind) = rest.split_first()?;
+        *rest = behind;
+        value |= u64::from(byte & 0x7f) << shift;
+        if byte & 0x80 == 0 {
+            return Some((value >> 1).cast_signed() ^ -(value & 1).cast_signed());
+        }
+    }
+    None
+}
+
+#[cfg(test)]
+pub mod tests {
+    use super::*;
+
+    /// A batch of records with these values, at an offset.
+    pub fn batch_at(offset: i64, values: &[&str], identity: BatchIdentity) -> StoredBatch {
+        let record = |value: &&str| Record {
+            timestamp_ms: 1_000,
+            key: Some(b"key".to_vec()),
+            value: Some(value.as_bytes().to_vec()),
+            headers: vec![("name".to_owned(), vec![0; 300])],
+        };
+        let mut bytes = BytesMut::from(&write(&values.iter().map(record).collect::<Vec<_>>(), identity)[..]);
+        bytes[..8].copy_from_slice(&offset.to_be_bytes());
+        StoredBatch::read(&bytes.freeze()).expect("whole").0
+    }
+
+    #[test]
+    fn batches_round_trip_and_record_hashes_ignore_offsets() {
+        let batch = batch_at(7, &["a", "b", "a"], BatchIdentity::NONE);
+        assert!(batch.is_intact);
+        assert_eq!((batch.base_offset, batch.last_offset, batch.header_fields.4), (7, 9, 3));
+        let records = batch.records().expect("plain");
+        assert_eq!(records[0], records[2]);
+        assert_ne!(records[0], records[1]);
+        let other = BatchIdentity { producer_id: 5, producer_epoch: 0, base_sequence: 9 };
+        assert_eq!(batch_at(0, &["b"], other).records().expect("plain"), [records[1]]);
+    }
+
+    /// The end of a transaction.
+    pub fn marker(producer_id: i64, commits: bool) -> Bytes {
+        let kind = u8::from(commits);
+        let record = Record {
+            timestamp_ms: 1_000,
+            key: Some(vec![0, 0, 0, kind]),
+            value: Some(vec![0; 6]),
+            headers: Vec::new(),
+        };
+        let identity = BatchIdentity { producer_id, producer_epoch: 0, base_sequence: -1 };
+        write_with(TRANSACTIONAL | CONTROL, &[record], identity)
+    }
+
+    #[test]
+    fn marker_shows_commit_or_abort() {
+        let read = |bytes: &Bytes| StoredBatch::read(bytes).expect("whole").0;
+        assert_eq!(read(&marker(7, true)).is_commit_marker(), Some(true));
+        assert_eq!(read(&marker(7, false)).is_commit_marker(), Some(false));
+        let key = |key: &[u8]| Record {
+            timestamp_ms: 0,
+            key: Some(key.to_vec()),
+            value: Some(vec![]),
+            headers: vec![],
+        };
+        assert_eq!(
+            read(&write(&[key(&[0, 0, 0, 1])], BatchIdentity::NONE)).is_commit_marker(),
+            None,
+            "a record"
+        );
+    }
+
+    /// A batch as `broker` would store it, with these offsets in it.
+    fn compacted_batch(kept: &[usize], values: &[&str]) -> StoredBatch {
+        let whole = batch_at(7, values, BatchIdentity::NONE);
+        let mut rest: &[u8] = &whole.payload;
+        let mut payload = BytesMut::new();
+        for place in 0..values.len() {
+            let before = rest;
+            let length = varint(&mut rest).expect("a length") as usize;
+            rest = &rest[length..];
+            if kept.contains(&place) {
+                payload.put_slice(&before[..before.len() - rest.len()]);
+            }
+        }
+        let mut shape = whole.header_fields;
+        shape.4 = kept.len() as i32;
+        StoredBatch { header_fields: shape, payload: payload.freeze(), ..whole }
+    }
+
+    #[test]
+    fn compacted_batch_keeps_remaining_offsets() {
+        let whole = batch_at(7, &["a", "b", "c"], BatchIdentity::NONE).records().expect("plain");
+        let batch = compacted_batch(&[0, 2], &["a", "b", "c"]);
+        let read = batch.read_records().expect("records");
+        assert_eq!(
+            read.iter().map(|r| (r.offset, r.content_hash)).collect::<Vec<_>>(),
+            [(7, whole[0]), (9, whole[2])]
+        );
+        assert_eq!((batch.records(), batch.last_offset), (None, 9));
+        assert!(compacted_batch(&[], &["a"]).read_records().expect("none").is_empty());
+    }
+
+    #[test]
+    fn fillers_are_recognized() {
+        let record = |key: Option<&[u8]>, headers: &[&str]| Record {
+            timestamp_ms: 1_000,
+            key: key.map(<[u8]>::to_vec),
+            value: Some(Vec::new()),
+            headers: headers.iter().map(|name| ((*name).to_owned(), vec![1])).collect(),
+        };
+        let is_filler = |of: Record| {
+            let stored = StoredBatch::read(&write(&[of], BatchIdentity::NONE)).expect("whole").0;
+            stored.read_records().expect("plain")[0].is_filler
+        };
+        assert!(is_filler(record(None, &["other", "__lockstep.filler"])));
+        assert!(is_filler(record(Some(b"__lockstep.filler"), &[])));
+        assert!(!is_filler(record(Some(b"__lockstep"), &["other"])));
+    }
+
+    #[test]
+    fn truncated_batch_is_not_decoded() {
+        let whole = write(&[], BatchIdentity::NONE);
+        assert!(StoredBatch::read(&whole.slice(..whole.len() - 1)).is_none());
+    }
+}

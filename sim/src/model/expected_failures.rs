@@ -1,0 +1,112 @@
+//! Records which failures the injected faults justify. For example, if a cluster loses acknowledged records,
+//! Lockstep must stop the mirror and report it, and until then the mirror may differ from its source.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::faults::error_responses::FatalError;
+use crate::model::source_history::TopicPartition;
+
+#[derive(Debug, Default)]
+pub struct ExpectedFailures {
+    /// Partitions of mirror topics whose broker lost acknowledged records.
+    unclean_mirrors: BTreeSet<TopicPartition>,
+    /// Mirror partitions that may get a write after every wait has ended. DP-6 checks these.
+    late_writes: BTreeSet<TopicPartition>,
+    /// Source partitions that lost acknowledged records.
+    unclean_sources: BTreeSet<TopicPartition>,
+    /// With which errors mirrors of a source partition may stop.
+    sources: BTreeMap<TopicPartition, BTreeSet<&'static str>>,
+    /// With which errors a mirror topic, or one partition of it, may stop after what its broker said.
+    fatal_errors: BTreeMap<(String, Option<i32>), BTreeSet<&'static str>>,
+    /// Source topics that were deleted, and with which error their mirrors stop.
+    deleted: BTreeMap<String, &'static str>,
+}
+
+/// What the product says of a mirror that lost what it had acknowledged.
+const LOST_AT_DESTINATION: [&str; 2] = ["DESTINATION_LOG_DIVERGED", "FOREIGN_WRITE"];
+const LOST_AT_SOURCE: [&str; 2] = ["UNEXPECTED_TRUNCATION", "DESTINATION_LOG_DIVERGED"];
+
+impl ExpectedFailures {
+    /// Acknowledged records of a mirror topic's partition are gone.
+    pub fn record_unclean_mirror(&mut self, key: TopicPartition) {
+        self.unclean_mirrors.insert(key);
+    }
+
+    pub fn record_late_writes(&mut self, keys: BTreeSet<TopicPartition>) {
+        self.unclean_mirrors.extend(keys.clone());
+        self.late_writes.extend(keys);
+    }
+
+    pub fn has_late_writes(&self) -> bool {
+        !self.late_writes.is_empty()
+    }
+
+    pub fn has_late_write(&self, key: &TopicPartition) -> bool {
+        self.late_writes.contains(key)
+    }
+
+    /// Acknowledged records of a source partition are gone, and others may come to stand there.
+    pub fn record_unclean_source(&mut self, key: TopicPartition) {
+        self.unclean_sources.insert(key.clone());
+        self.sources.entry(key).or_default().extend(LOST_AT_SOURCE);
+    }
+
+    /// Records were deleted that some mirror doesn't hold.
+    pub fn record_overtaken(&mut self, key: TopicPartition) {
+        self.sources.entry(key).or_default().insert("RETENTION_GAP");
+    }
+
+    /// A crash gave deleted records back: also where a mirror has filled their offsets.
+    pub fn record_undeleted(&mut self, key: TopicPartition) {
+        self.sources.entry(key).or_default().extend(LOST_AT_SOURCE);
+    }
+
+    /// `is_followed`: another topic has its name.
+    pub fn record_deleted(&mut self, topic: String, is_followed: bool) {
+        let error = if is_followed { "SOURCE_TOPIC_ID_CHANGED" } else { "SOURCE_TOPIC_MAY_BE_DELETED" };
+        self.deleted.insert(topic, error);
+    }
+
+    pub fn is_deleted(&self, source_topic: &str) -> bool {
+        self.deleted.contains_key(source_topic)
+    }
+
+    pub fn record_fatal_error(&mut self, (topic, partition, error): FatalError) {
+        self.fatal_errors.entry((topic, partition)).or_default().insert(error);
+    }
+
+    pub fn is_unclean_mirror(&self, topic: &str, partition: i32) -> bool {
+        self.unclean_mirrors.contains(&(topic.to_owned(), partition))
+    }
+
+    pub fn is_unclean_source(&self, topic: &str, partition: i32) -> bool {
+        self.unclean_sources.contains(&(topic.to_owned(), partition))
+    }
+
+    /// Records that were gone from a source partition may be there again.
+    pub fn has_regained(&self, topic: &str, partition: i32) -> bool {
+        let found = self.sources.get(&(topic.to_owned(), partition));
+        found.is_some_and(|errors| errors.contains(LOST_AT_SOURCE[0]))
+    }
+
+    /// Records were deleted before some mirror of a source partition held them: where it had others before, it has
+    /// none there.
+    pub fn was_overtaken(&self, topic: &str, partition: i32) -> bool {
+        let found = self.sources.get(&(topic.to_owned(), partition));
+        found.is_some_and(|errors| errors.contains("RETENTION_GAP"))
+    }
+
+    /// Whether a mirror partition may have stopped with this error.
+    pub fn allows(&self, mirror: &TopicPartition, source: &TopicPartition, error: &str) -> bool {
+        (self.unclean_mirrors.contains(mirror) && LOST_AT_DESTINATION.contains(&error))
+            || self.sources.get(source).is_some_and(|errors| errors.contains(error))
+            || self.deleted.get(&source.0) == Some(&error)
+            || self.had_fatal_error(&mirror.0, Some(mirror.1), error)
+            || self.had_fatal_error(&mirror.0, None, error)
+    }
+
+    fn had_fatal_error(&self, topic: &str, partition: Option<i32>, error: &str) -> bool {
+        let found = self.fatal_errors.get(&(topic.to_owned(), partition));
+        found.is_some_and(|errors| errors.contains(error))
+    }
+}

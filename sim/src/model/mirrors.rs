@@ -1,0 +1,217 @@
+//! Tracks every mirror that the catalog has had between the two clusters with data. It maps each destination
+//! topic to its source for as long as the topic exists.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use broker::State;
+use catalog::writers::FenceDecision;
+use catalog::{Prefix, TopicId};
+use consensus::Applied;
+
+use crate::env::clusters::ClusterSpec;
+use crate::model::group_offsets::{GroupPartition, OffsetAndMetadata};
+use crate::model::lifecycle;
+
+/// The `gap.fill` setting of a link.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum FillMethod {
+    /// With markers, which no consumer sees.
+    #[default]
+    Control,
+    /// With records that say that they are none.
+    Record,
+}
+
+#[derive(Debug, Default)]
+pub struct MirrorModels {
+    /// By mirror topic. The operator gives no name twice.
+    all: BTreeMap<Arc<str>, MirrorModel>,
+    /// The topic that has taken a deleted one's name. Histories go by names, so its own mirrors aren't judged.
+    pub recreated_topic_id: Option<TopicId>,
+    /// The result of `OffsetMonitor::remembered`.
+    pub remembered_commits: BTreeSet<(GroupPartition, OffsetAndMetadata)>,
+}
+
+#[derive(Debug)]
+pub struct MirrorModel {
+    pub source_topic: Arc<str>,
+    /// How its link keeps offsets without a record.
+    fill_method: FillMethod,
+    /// Of its records, and of its fence's markers.
+    producer_id: Option<i64>,
+    /// What follows its fence's marker isn't the mirror's; if one stands there.
+    is_fenced: bool,
+    /// Where that stands, by partition; it may be deleted since.
+    fences: BTreeMap<i32, i64>,
+    /// The log ends that a stop without a fence recorded, by partition.
+    unfenced_ends: BTreeMap<i32, i64>,
+    /// Below it there are no records, by partition: the source had none any more, or they were to be left out.
+    fill_to: BTreeMap<i32, i64>,
+    /// It was made to begin elsewhere than its source.
+    has_custom_start: bool,
+    /// What its source deletes is deleted there.
+    follows_log_start: bool,
+    /// Its topic is compacted, and no record of it can be deleted.
+    is_compact_only: bool,
+}
+
+/// Of a link, and among a mirror's configs.
+pub const START_OFFSET_KEY: &str = "mirror.start.offset.spec";
+pub const FOLLOW_LOG_START: &str = "log.start.offset.sync.enable";
+
+impl MirrorModels {
+    #[cfg(test)]
+    pub fn single(topic: &str, source_topic: &str) -> Self {
+        Self::with_fill_method(topic, source_topic, FillMethod::Control)
+    }
+
+    #[cfg(test)]
+    pub fn with_fill_method(topic: &str, source_topic: &str, fills: FillMethod) -> Self {
+        let mirror = MirrorModel::new(source_topic.into(), fills);
+        Self { all: BTreeMap::from([(topic.into(), mirror)]), ..Self::default() }
+    }
+
+    #[cfg(test)]
+    pub fn with_start_offset(mut self, topic: &str, offset: i64) -> Self {
+        let mirror = self.all.get_mut(topic).expect("there");
+        mirror.has_custom_start = true;
+        mirror.fill_to.insert(0, offset);
+        self
+    }
+
+    #[cfg(test)]
+    pub fn with_log_start_sync(mut self) -> Self {
+        self.all.values_mut().for_each(|mirror| mirror.follows_log_start = true);
+        self
+    }
+
+    /// Those at this cluster, of catalogs that only get newer. Whether a prefix is new, and is about to be filled.
+    pub fn record_catalog(&mut self, applied: &Applied, at: &ClusterSpec) -> bool {
+        let mut is_new = false;
+        let links = applied.catalog.links.values().filter(|link| *link.destination == *at.name);
+        let mirrors = links.flat_map(|link| link.mirrors.values().map(move |mirror| (link, mirror)));
+        let mirrors = mirrors.filter(|(_, mirror)| Some(mirror.source_topic_id) != self.recreated_topic_id);
+        // What was a source holds its own records until it is set up.
+        let mirrors: Vec<_> = mirrors.filter(|(_, mirror)| !lifecycle::is_failing_back(mirror)).collect();
+        // The topic of one that was deleted may be fenced.
+        let is_there = |name: &Arc<str>| mirrors.iter().any(|(_, mirror)| mirror.name == *name);
+        self.all.iter_mut().filter(|(name, _)| !is_there(name)).for_each(|(_, gone)| gone.is_fenced = true);
+        for (link, mirror) in mirrors {
+            let new =
+                || MirrorModel::new(mirror.source_topic.clone(), FillMethod::from_configs(&link.configs));
+            let known = self.all.entry(mirror.name.clone()).or_insert_with(new);
+            known.producer_id = mirror.producer.map(|producer| producer.producer_id).or(known.producer_id);
+            known.is_fenced |= mirror.is_fenced();
+            if let Some(stop) = &mirror.stop
+                && mirror.writers.fence == FenceDecision::NotNeeded
+            {
+                known.unfenced_ends.extend((0..).zip(stop.ends.iter().map(|end| end.log_end)));
+            }
+            known.has_custom_start |= mirror.configs.contains_key(START_OFFSET_KEY);
+            known.follows_log_start |=
+                link.configs.get(FOLLOW_LOG_START).is_some_and(|value| value == "true");
+            known.is_compact_only =
+                mirror.configs.get("cleanup.policy").is_some_and(|policy| policy == "compact");
+            for (index, partition) in (0..).zip(&mirror.partitions) {
+                let Some(Prefix { log_start, .. }) = partition.prefix else { continue };
+                let fill_to = known.fill_to.entry(index).or_default();
+                is_new |= log_start > *fill_to;
+                *fill_to = log_start.max(*fill_to);
+            }
+        }
+        is_new
+    }
+
+    /// Where the fence's first marker stands in each log of a mirror that is fenced: those that fill gaps are of
+    /// another producer.
+    pub fn find_fences(&mut self, destination: &State) {
+        for (name, mirror) in self.all.iter_mut().filter(|(_, mirror)| mirror.is_fenced) {
+            let partitions = destination.topic(name).map(|topic| &topic.partitions).into_iter().flatten();
+            for (index, partition) in (0..).zip(partitions) {
+                // What wasn't replicated is lost with a leader.
+                if mirror.fences.get(&index).is_some_and(|at| *at >= partition.log.end()) {
+                    mirror.fences.remove(&index);
+                }
+                let is_fence = |header: &broker::Header| {
+                    header.is_control() && Some(header.producer_id) == mirror.producer_id
+                };
+                if !mirror.fences.contains_key(&index)
+                    && let Some(marker) = partition.log.batches().find(|batch| is_fence(&batch.header))
+                {
+                    mirror.fences.insert(index, marker.header.base_offset);
+                }
+            }
+        }
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &MirrorModel)> {
+        self.all.iter()
+    }
+
+    pub fn get(&self, topic: &str) -> Option<&MirrorModel> {
+        self.all.get(topic)
+    }
+}
+
+impl MirrorModel {
+    fn new(source_topic: Arc<str>, fills: FillMethod) -> Self {
+        Self {
+            source_topic,
+            fill_method: fills,
+            producer_id: None,
+            is_fenced: false,
+            fences: BTreeMap::new(),
+            unfenced_ends: BTreeMap::new(),
+            fill_to: BTreeMap::new(),
+            has_custom_start: false,
+            follows_log_start: false,
+            is_compact_only: false,
+        }
+    }
+
+    /// Below it the source's records are left out.
+    pub fn start_offset(&self, partition: i32) -> i64 {
+        if self.has_custom_start { self.fill_to(partition) } else { 0 }
+    }
+
+    /// It may begin where its source ends.
+    pub fn has_custom_start(&self) -> bool {
+        self.has_custom_start
+    }
+
+    pub fn follows_log_start(&self) -> bool {
+        self.follows_log_start
+    }
+
+    pub fn fill_method(&self) -> FillMethod {
+        self.fill_method
+    }
+
+    pub fn is_fenced(&self) -> bool {
+        self.is_fenced
+    }
+
+    /// From there on what stands in the log isn't the mirror's.
+    pub fn fence(&self, partition: i32) -> Option<i64> {
+        self.fences.get(&partition).or(self.unfenced_ends.get(&partition)).copied()
+    }
+
+    pub fn fill_to(&self, partition: i32) -> i64 {
+        self.fill_to.get(&partition).copied().unwrap_or_default()
+    }
+
+    /// Below it the log is to be cut off in the end.
+    pub fn trim_offset(&self, partition: i32) -> i64 {
+        if self.is_compact_only { 0 } else { self.fill_to(partition) }
+    }
+}
+
+impl FillMethod {
+    fn from_configs(configs: &BTreeMap<String, String>) -> Self {
+        match configs.get("gap.fill").map(String::as_str) {
+            Some("record") => Self::Record,
+            _ => Self::Control,
+        }
+    }
+}

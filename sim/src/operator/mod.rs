@@ -1,0 +1,396 @@
+//! The simulated operator. It uses the HTTP API to register clusters, manage links and mirrors, and drain and
+//! remove nodes. It runs on its own host, sends one request at a time, and switches to another node when the
+//! current one stops responding.
+//!
+//! The operator reports to the checker only what a response proves: the command was applied, was not applied,
+//! or has an unknown outcome.
+
+pub(crate) mod http;
+pub(crate) mod next_command;
+pub(crate) mod requests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use catalog::NodeId;
+use tokio::sync::oneshot;
+
+use crate::checks::checker::{Checker, Observation};
+use crate::env::time::SimTime;
+use crate::hosts::node::NodeHost;
+use crate::hosts::node_handle::NodeHandle;
+use crate::model::intent::{self, Intent};
+use crate::operator::http::{HttpError, HttpResponse};
+use crate::operator::next_command::CommandGenerator;
+use crate::operator::requests::ApiRequest;
+use crate::runner::options::SimOptions;
+use crate::scenarios::transitions::driver::TransitionDriver;
+
+pub const HOST: &str = "operator";
+
+/// Before a node that couldn't be read at is asked again.
+const RETRY_DELAY: Duration = Duration::from_millis(200);
+/// Then it goes to another node.
+const READS_MAX: usize = 2;
+/// Above what consensus waits for a Raft leader.
+const READ_TIMEOUT: Duration = Duration::from_secs(6);
+/// Then a person gives up what isn't answered. Above what consensus waits, below what the API may wait for
+/// brokers.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
+/// Longer than this it doesn't wait before it asks another node, whatever an answer says.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(2);
+
+/// As the API's description has them.
+const NO_LINK: u64 = 40_404;
+const NOT_FOUND: u64 = 404;
+const IN_DOUBT: u64 = 50_301;
+
+/// A handle to the operator. Clones share their state.
+#[derive(Clone)]
+pub struct Operator(Arc<Mutex<OperatorState>>);
+
+struct OperatorState {
+    generator: CommandGenerator,
+    is_done: bool,
+    /// Wants nothing any more.
+    is_stopped: bool,
+}
+
+/// The outcome of a request, according to its response or the lack of one.
+#[derive(Debug, PartialEq)]
+enum RequestOutcome {
+    Done,
+    /// With what code, and why.
+    Rejected(u64, String),
+    /// And it never will be.
+    NotDone,
+    Unknown,
+    /// What no request may be answered with.
+    InvalidResponse,
+}
+
+/// The node that gets the next request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum NextNode {
+    Here,
+    /// Once it is known what there is.
+    HereAfterRead,
+    Elsewhere,
+}
+
+impl Operator {
+    pub fn new(options: &SimOptions, time: SimTime, driver: Option<TransitionDriver>) -> Self {
+        let wishes = CommandGenerator::new(options, time, driver);
+        Self(Arc::new(Mutex::new(OperatorState { generator: wishes, is_done: false, is_stopped: false })))
+    }
+
+    /// Everything it wanted was answered, and is as it wanted.
+    pub fn is_done(&self) -> bool {
+        self.state().is_done
+    }
+
+    /// What is read now is what is judged.
+    pub fn stop(&self) {
+        self.state().is_stopped = true;
+    }
+
+    /// This member is to be removed.
+    pub fn schedule_removal(&self, node: NodeId, lost: bool) {
+        self.state().generator.schedule_removal(node, lost);
+    }
+
+    /// # Errors
+    /// What no request may be answered with.
+    pub async fn run(self, node_hosts: Vec<Arc<NodeHost>>, checker: Checker) -> turmoil::Result {
+        let (mut place, mut settled) = (0, None::<NodeHandle>);
+        loop {
+            let node_host = &node_hosts[place];
+            let Some(view) = settled.take() else {
+                settled = linearizable_read(node_host).await;
+                if settled.is_none() {
+                    place = (place + 1) % node_hosts.len();
+                }
+                continue;
+            };
+            let session = ApiSession { node_host, view: &view, checker: &checker };
+            let next = self.send_next(&session).await?;
+            match next {
+                NextNode::Here => settled = Some(view),
+                NextNode::HereAfterRead => {}
+                NextNode::Elsewhere => {
+                    place = (place + 1) % node_hosts.len();
+                    tracing::info!("operator: goes to {}", node_hosts[place].name);
+                }
+            }
+        }
+    }
+
+    async fn send_next(&self, session: &ApiSession<'_>) -> turmoil::Result<NextNode> {
+        let pause = self.state().generator.next_delay(&session.catalog().catalog);
+        tokio::time::sleep(pause).await;
+        let found = session.catalog();
+        let wish = {
+            let mut state = self.state();
+            let wish = if state.is_stopped { None } else { state.generator.next(&found.catalog) };
+            state.is_done = wish.is_none() && !state.generator.waits(&found.catalog);
+            wish
+        };
+        let Some(wish) = wish else {
+            return Ok(if session.has_process_ended() { NextNode::HereAfterRead } else { NextNode::Here });
+        };
+        let next = session.send(&wish).await?;
+        if next != NextNode::Here {
+            return Ok(next);
+        }
+        let look = self.state().generator.random_query(&session.catalog().catalog);
+        match look {
+            Some(look) => session.send(&look).await,
+            None => Ok(next),
+        }
+    }
+
+    fn state(&self) -> MutexGuard<'_, OperatorState> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// What is seen there afterwards holds whatever was acknowledged before. None when it can't be read here.
+async fn linearizable_read(node_host: &NodeHost) -> Option<NodeHandle> {
+    for _ in 0..READS_MAX {
+        if let Some(view) = node_host.view() {
+            let (done, told) = oneshot::channel();
+            let is_asked = view.reads.try_send(done).is_ok();
+            if is_asked && tokio::time::timeout(READ_TIMEOUT, told).await.is_ok_and(|told| told.is_ok()) {
+                return Some(view);
+            }
+        }
+        tokio::time::sleep(RETRY_DELAY).await;
+    }
+    None
+}
+
+/// The operator's session with one process of a node.
+struct ApiSession<'a> {
+    node_host: &'a NodeHost,
+    view: &'a NodeHandle,
+    checker: &'a Checker,
+}
+
+impl ApiSession<'_> {
+    /// As applied there last.
+    fn catalog(&self) -> Arc<consensus::Applied> {
+        self.view.applied.borrow().clone()
+    }
+
+    /// Another process may have answered.
+    fn has_process_ended(&self) -> bool {
+        self.node_host.last_process() != Some(self.view.process)
+    }
+
+    async fn send(&self, request: &ApiRequest) -> turmoil::Result<NextNode> {
+        let name = self.node_host.name;
+        tracing::info!("operator: asks {name}: {request}");
+        if !request.intents.is_empty() {
+            self.checker.observe(Observation::PreparingCommand);
+        }
+        if let [intent] = &request.intents[..] {
+            self.checker.observe(Observation::Submitting(intent));
+        }
+        let late = |_| Err(HttpError::NoResponse(std::io::ErrorKind::TimedOut.into()));
+        let response =
+            tokio::time::timeout(REQUEST_TIMEOUT, http::send(name, request)).await.unwrap_or_else(late);
+        match &response {
+            Ok(answer) => trace_response(request, answer),
+            Err(HttpError::NoConnection(error)) => {
+                tracing::info!("operator: no connection to {name}: {}", error.kind())
+            }
+            Err(HttpError::NoResponse(error)) => {
+                tracing::info!("operator: no answer of {name}: {}", error.kind())
+            }
+        }
+        let outcome = outcome(&response);
+        if outcome == RequestOutcome::InvalidResponse {
+            return Err(format!("the API of {name} answers {response:?} to {request}").into());
+        }
+        if request.intents.len() > 1 {
+            self.report_each_outcome(request, &response, &outcome);
+        } else if !request.intents.is_empty() {
+            self.report_outcome(request, &outcome);
+        } else if let Some(answer) = response.as_ref().ok().filter(|answer| answer.status == 200) {
+            self.report_list(request, answer);
+        }
+        Ok(match outcome {
+            RequestOutcome::Done | RequestOutcome::Rejected(..) if self.has_process_ended() => {
+                NextNode::HereAfterRead
+            }
+            RequestOutcome::Done | RequestOutcome::Rejected(..) => NextNode::Here,
+            RequestOutcome::NotDone | RequestOutcome::Unknown | RequestOutcome::InvalidResponse => {
+                let seconds = response.ok().and_then(|answer| answer.retry_after_seconds).unwrap_or_default();
+                tokio::time::sleep(Duration::from_secs(seconds).min(RETRY_AFTER_MAX)).await;
+                NextNode::Elsewhere
+            }
+        })
+    }
+
+    fn report_outcome(&self, request: &ApiRequest, outcome: &RequestOutcome) {
+        match outcome {
+            RequestOutcome::Done => {
+                let seen = self.catalog();
+                self.checker
+                    .observe(Observation::Acknowledged((!self.has_process_ended()).then_some(&*seen)));
+            }
+            // A process that began meanwhile may not know yet what there is.
+            RequestOutcome::Rejected(code, why)
+                if !self.has_process_ended()
+                    && (!request.may_fail_for_other_reasons || [NO_LINK, NOT_FOUND].contains(code)) =>
+            {
+                self.checker.observe(Observation::Rejected(*code, why));
+            }
+            RequestOutcome::Rejected(..) | RequestOutcome::NotDone => {
+                self.checker.observe(Observation::NotProposed)
+            }
+            RequestOutcome::Unknown | RequestOutcome::InvalidResponse => {}
+        }
+    }
+
+    /// Of what is asked for at once each has an answer. None comes in between: the operator asks nothing else.
+    fn report_each_outcome(
+        &self,
+        request: &ApiRequest,
+        response: &Result<HttpResponse, HttpError>,
+        outcome: &RequestOutcome,
+    ) {
+        let rows = response.as_ref().map(rows).unwrap_or_default();
+        let mut done = Vec::new();
+        for intent in &request.intents {
+            let name = intent.mirror().map(|mirror| mirror.topic.as_str()).unwrap_or_default();
+            match rows.get(name) {
+                Some(None) => done.push(intent.clone()),
+                Some(Some((code, why))) => {
+                    self.checker.observe(Observation::Submitting(intent));
+                    self.report_outcome(request, &outcome_of_error(*code, why));
+                }
+                None if *outcome == RequestOutcome::Unknown => {
+                    self.checker.observe(Observation::Submitting(intent))
+                }
+                None => {}
+            }
+        }
+        if !done.is_empty() {
+            self.checker.observe(Observation::Submitting(&Intent::Several(done)));
+            self.report_outcome(request, &RequestOutcome::Done);
+        }
+    }
+
+    /// Every node lists what was acknowledged before it was read at.
+    fn report_list(&self, request: &ApiRequest, response: &HttpResponse) {
+        if request.target != requests::MIRRORS || self.has_process_ended() {
+            return;
+        }
+        let text = |row: &serde_json::Value, name: &str| row[name].as_str().unwrap_or_default().to_owned();
+        let rows = response.body["data"].as_array().into_iter().flatten();
+        let named = rows.map(|row| {
+            let [link, topic, source] =
+                ["link_name", "mirror_topic_name", "source_topic_name"].map(|name| text(row, name));
+            intent::mirror_label(&link, &topic, &source)
+        });
+        self.checker.observe(Observation::Listed(&named.collect::<BTreeSet<String>>()));
+    }
+}
+
+/// By mirror topic: with what code each was refused, and why, if it was.
+fn rows(response: &HttpResponse) -> BTreeMap<&str, Option<(u64, String)>> {
+    let rows = response.body["data"].as_array().into_iter().flatten();
+    let refused = |row: &serde_json::Value| {
+        let why = || row["error_message"].as_str().unwrap_or_default().to_owned();
+        row["error_code"].as_u64().map(|code| (code, why()))
+    };
+    rows.filter_map(|row| Some((row["mirror_topic_name"].as_str()?, refused(row)))).collect()
+}
+
+/// One line an answer.
+fn trace_response(request: &ApiRequest, response: &HttpResponse) {
+    let (status, ApiRequest { method, target, .. }) = (response.status, request);
+    match outcome_of(response) {
+        RequestOutcome::Rejected(code, why) => tracing::info!("operator: refused: {status} ({code}) {why}"),
+        RequestOutcome::Done => tracing::info!("operator: {status} to {method} {target}"),
+        _ => {
+            let (code, why) = response.error();
+            tracing::info!("operator: {status} ({code}) to {method} {target}: {why}");
+        }
+    }
+    let body = &response.body;
+    if body["topic_deleted"] == true {
+        tracing::info!("operator: topic {} is deleted", body["mirror_topic_name"]);
+    } else if let Some(why) = body["error_message"].as_str() {
+        tracing::info!("operator: {why}");
+    }
+}
+
+fn outcome(response: &Result<HttpResponse, HttpError>) -> RequestOutcome {
+    match response {
+        Ok(answer) => outcome_of(answer),
+        Err(HttpError::NoConnection(_)) => RequestOutcome::NotDone,
+        Err(HttpError::NoResponse(_)) => RequestOutcome::Unknown,
+    }
+}
+
+/// Of one mirror among several.
+fn outcome_of_error(code: u64, why: &str) -> RequestOutcome {
+    match code {
+        IN_DOUBT => RequestOutcome::Unknown,
+        503 => RequestOutcome::NotDone,
+        _ => RequestOutcome::Rejected(code, why.to_owned()),
+    }
+}
+
+fn outcome_of(response: &HttpResponse) -> RequestOutcome {
+    let (code, message) = response.error();
+    // Of what is done to several mirrors at once, each has a row: the first tells, unless another isn't known.
+    let rows = response.body["data"].as_array().into_iter().flatten();
+    let is_unknown = |row: &&serde_json::Value| row["error_code"] == IN_DOUBT;
+    let row = rows.clone().find(is_unknown).or_else(|| rows.clone().next());
+    let row = row.unwrap_or(&serde_json::Value::Null);
+    match (response.status, row["error_code"].as_u64()) {
+        (200..=299, Some(code)) => outcome_of_error(code, row["error_message"].as_str().unwrap_or_default()),
+        (200..=299, None) => RequestOutcome::Done,
+        (400..=499, _) => RequestOutcome::Rejected(code, message.to_owned()),
+        (503, _) if code == IN_DOUBT => RequestOutcome::Unknown,
+        (503, _) => RequestOutcome::NotDone,
+        _ => RequestOutcome::InvalidResponse,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn of(status: u16, body: serde_json::Value) -> RequestOutcome {
+        outcome_of(&HttpResponse { status, retry_after_seconds: None, body })
+    }
+
+    #[test]
+    fn outcome_claims_only_what_the_response_proves() {
+        let error = |code: u64| json!({"error_code": code, "message": "why"});
+        assert_eq!(of(201, json!({"name": "north"})), RequestOutcome::Done);
+        assert_eq!(of(204, serde_json::Value::Null), RequestOutcome::Done);
+        assert_eq!(of(200, json!({"data": [{"error_code": null}]})), RequestOutcome::Done);
+        let refused = RequestOutcome::Rejected(409, "why".into());
+        assert_eq!(of(200, json!({"data": [{"error_code": 409, "error_message": "why"}]})), refused);
+        assert_eq!(of(409, error(409)), refused);
+        let several = |code: u64| json!({"data": [{"error_code": null}, {"error_code": code}]});
+        assert_eq!(
+            [of(200, several(409)), of(200, several(IN_DOUBT))],
+            [RequestOutcome::Done, RequestOutcome::Unknown]
+        );
+        assert_eq!(of(503, error(503)), RequestOutcome::NotDone);
+        assert_eq!(of(503, error(IN_DOUBT)), RequestOutcome::Unknown);
+        assert_eq!(of(500, error(500)), RequestOutcome::InvalidResponse);
+        let timed_out = || std::io::ErrorKind::TimedOut.into();
+        assert_eq!(outcome(&Err(HttpError::NoConnection(timed_out()))), RequestOutcome::NotDone);
+        assert_eq!(outcome(&Err(HttpError::NoResponse(timed_out()))), RequestOutcome::Unknown);
+    }
+}

@@ -1,0 +1,232 @@
+//! Builds the operator's HTTP requests. They follow the API documentation and do not use Lockstep's own
+//! types.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use catalog::fail_back::FailbackMode;
+use catalog::{Link, NodeId};
+use serde_json::{Value, json};
+
+use crate::env::clusters::{BROKER_PORT, ClusterSpec};
+use crate::model::intent::{Intent, LinkName, MirrorName};
+
+#[derive(Clone, Debug, PartialEq)]
+pub struct ApiRequest {
+    pub method: &'static str,
+    pub target: String,
+    pub body: Option<Value>,
+    /// What the judge makes of it: several where each is answered by itself.
+    pub intents: Vec<Intent>,
+    /// It may be refused for what brokers say, or for what the node found out of a mirror.
+    pub may_fail_for_other_reasons: bool,
+}
+
+impl fmt::Display for ApiRequest {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} {}", self.method, self.target)?;
+        self.body.iter().try_for_each(|body| write!(f, " {body}"))
+    }
+}
+
+/// With which the fleet's members are spoken of.
+const NODES: &str = "/lockstep/v1/nodes";
+const CLUSTERS: &str = "/lockstep/v1/clusters";
+/// Every mirror in one page.
+pub const MIRRORS: &str = "/kafka/v3/clusters/-/links/-/mirrors?page_size=1000";
+
+impl ApiRequest {
+    fn new(method: &'static str, target: String) -> Self {
+        Self { method, target, body: None, intents: Vec::new(), may_fail_for_other_reasons: false }
+    }
+
+    pub fn get(target: impl Into<String>) -> Self {
+        Self::new("GET", target.into())
+    }
+
+    pub fn create_cluster(cluster: &ClusterSpec, request_timeout_ms: u64, asks_brokers: bool) -> Self {
+        let bootstrap: Vec<String> =
+            cluster.hosts.iter().map(|host| format!("{host}:{BROKER_PORT}")).collect();
+        let configs = BTreeMap::from([
+            ("bootstrap.servers".to_owned(), bootstrap.join(",")),
+            ("request.timeout.ms".to_owned(), request_timeout_ms.to_string()),
+        ]);
+        let mut body = json!({"name": cluster.name, "configs": entries(&configs)});
+        if !asks_brokers {
+            body["cluster_id"] = cluster.id.into();
+        }
+        let (name, cluster_id) = (cluster.name.to_owned(), cluster.id.to_owned());
+        Self {
+            body: Some(body),
+            intents: vec![Intent::CreateCluster { name, cluster_id, configs }],
+            may_fail_for_other_reasons: asks_brokers,
+            ..Self::new("POST", format!("{CLUSTERS}?validate_cluster={asks_brokers}"))
+        }
+    }
+
+    pub fn delete_cluster(cluster: &ClusterSpec) -> Self {
+        Self {
+            intents: vec![Intent::DeleteCluster { name: cluster.name.to_owned() }],
+            ..Self::new("DELETE", format!("{CLUSTERS}/{}", cluster.name))
+        }
+    }
+
+    pub fn create_link(
+        from: &ClusterSpec,
+        to: &ClusterSpec,
+        configs: &BTreeMap<String, String>,
+        asks_brokers: bool,
+    ) -> Self {
+        let (source, destination) = (from.name.to_owned(), to.name.to_owned());
+        let link = LinkName { name: format!("{source}-{destination}"), destination };
+        let mut all = configs.clone();
+        all.insert("source.cluster".to_owned(), source.clone());
+        let target = format!(
+            "/kafka/v3/clusters/{}/links?link_name={}&validate_link={asks_brokers}",
+            link.destination, link.name
+        );
+        Self {
+            body: Some(json!({"source_cluster_id": from.id, "configs": entries(&all)})),
+            intents: vec![Intent::CreateLink { link, source, configs: configs.clone() }],
+            may_fail_for_other_reasons: asks_brokers,
+            ..Self::new("POST", target)
+        }
+    }
+
+    /// Of one key, alone or among others.
+    pub fn alter_link(link: &Link, key: &str, value: String, alone: bool) -> Self {
+        let (path, intent) = (format!("{}/configs", path(link)), LinkName::from_link(link));
+        let (target, body) = match alone {
+            true => (format!("{path}/{key}"), json!({"value": value})),
+            false => (format!("{path}:alter"), json!({"data": [{"name": key, "value": value}]})),
+        };
+        Self {
+            body: Some(body),
+            intents: vec![Intent::AlterLink { link: intent, key: key.to_owned(), value }],
+            ..Self::new("PUT", target)
+        }
+    }
+
+    pub fn delete_link(link: &Link) -> Self {
+        Self {
+            intents: vec![Intent::DeleteLink(LinkName::from_link(link))],
+            ..Self::new("DELETE", path(link))
+        }
+    }
+
+    pub fn create_mirror(link: &Link, mirror: &str, source_topic: &str, replicas: Option<i16>) -> Self {
+        let mut body = json!({"source_topic_name": source_topic, "mirror_topic_name": mirror});
+        if let Some(replicas) = replicas {
+            body["replication_factor"] = replicas.into();
+        }
+        let (mirror, source_topic) = (mirror_name(link, mirror), source_topic.to_owned());
+        Self {
+            body: Some(body),
+            intents: vec![Intent::CreateMirror { mirror, source_topic }],
+            may_fail_for_other_reasons: true,
+            ..Self::new("POST", format!("{}/mirrors", path(link)))
+        }
+    }
+
+    pub fn adopt(link: &Link, mirror: &str, source_topic: &str) -> Self {
+        let body = json!({"source_topic_name": source_topic, "mirror_topic_name": mirror, "adopt": true});
+        Self { body: Some(body), ..Self::create_mirror(link, mirror, source_topic, None) }
+    }
+
+    pub fn pause(link: &Link, mirror: &str) -> Self {
+        Self::mirror_action(link, &[mirror], "pause", Intent::PauseMirror)
+    }
+
+    pub fn resume(link: &Link, mirror: &str) -> Self {
+        Self::mirror_action(link, &[mirror], "resume", Intent::ResumeMirror)
+    }
+
+    pub fn promote(link: &Link, mirrors: &[&str]) -> Self {
+        Self::mirror_action(link, mirrors, "promote", Intent::PromoteMirror)
+    }
+
+    pub fn cancel_promotion(link: &Link, mirrors: &[&str]) -> Self {
+        Self::mirror_action(link, mirrors, "promote?cancel=true", Intent::CancelPromotion)
+    }
+
+    pub fn fail_over(link: &Link, mirrors: &[&str]) -> Self {
+        Self::mirror_action(link, mirrors, "failover", Intent::FailOverMirror)
+    }
+
+    fn mirror_action(link: &Link, mirrors: &[&str], what: &str, intent: fn(MirrorName) -> Intent) -> Self {
+        Self {
+            body: Some(json!({"mirror_topic_names": mirrors})),
+            intents: mirrors.iter().map(|mirror| intent(mirror_name(link, mirror))).collect(),
+            ..Self::new("POST", format!("{}/mirrors:{what}", path(link)))
+        }
+    }
+
+    /// The source of a mirror that has stopped is to be the mirror, on a link that leads back. Only a reversal can be paused.
+    pub fn fail_back(
+        (link, mirror): (&Link, &str),
+        (back, topic): (&Link, &str),
+        way: FailbackMode,
+        is_paused: bool,
+    ) -> Self {
+        let (what, is_paused) = match way {
+            FailbackMode::Reverse if is_paused => ("reverse-and-pause-mirror", true),
+            FailbackMode::Reverse => ("reverse-and-start-mirror", false),
+            FailbackMode::Restore => ("truncate-and-restore", false),
+        };
+        let (stopped, topic) = (mirror_name(link, mirror), topic.to_owned());
+        Self {
+            body: Some(json!({"mirror_topic_names": [mirror]})),
+            intents: vec![Intent::FailBack {
+                stopped,
+                back: LinkName::from_link(back),
+                topic,
+                way,
+                is_paused,
+            }],
+            may_fail_for_other_reasons: true,
+            ..Self::new("POST", format!("{}/mirrors:{what}", path(link)))
+        }
+    }
+
+    /// With its topic at the destination, as `--delete-topic` has it, or without.
+    pub fn delete_mirror(link: &Link, mirror: &str, with_topic: bool) -> Self {
+        let target = format!("{}/mirrors/{mirror}?delete_topic={with_topic}", path(link));
+        Self {
+            intents: vec![Intent::DeleteMirror { mirror: mirror_name(link, mirror), with_topic }],
+            may_fail_for_other_reasons: with_topic,
+            ..Self::new("DELETE", target)
+        }
+    }
+
+    /// A mirror that waits for its fence is forgotten without.
+    pub fn abandon(link: &Link, mirror: &str) -> Self {
+        Self {
+            intents: vec![Intent::AbandonMirror(mirror_name(link, mirror))],
+            ..Self::new("DELETE", format!("{}/mirrors/{mirror}?abandon=true", path(link)))
+        }
+    }
+
+    pub fn drain(node: NodeId) -> Self {
+        Self::new("POST", format!("{NODES}/{node}:drain"))
+    }
+
+    pub fn undrain(node: NodeId) -> Self {
+        Self::new("POST", format!("{NODES}/{node}:undrain"))
+    }
+
+    pub fn remove(node: NodeId, lost: bool) -> Self {
+        Self::new("DELETE", format!("{NODES}/{node}?lost={lost}"))
+    }
+}
+
+pub fn path(link: &Link) -> String {
+    format!("/kafka/v3/clusters/{}/links/{}", link.destination, link.name)
+}
+
+fn mirror_name(link: &Link, topic: &str) -> MirrorName {
+    MirrorName { link: LinkName::from_link(link), topic: topic.to_owned() }
+}
+
+fn entries(configs: &BTreeMap<String, String>) -> Vec<Value> {
+    configs.iter().map(|(name, value)| json!({"name": name, "value": value})).collect()
+}

@@ -1,0 +1,457 @@
+//! The parameters that a seed generates before the run starts. They are printed first, so that a failure
+//! shows its configuration.
+
+mod display;
+mod minimal;
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use actors::pipeline::credit::CreditLimits;
+
+use catalog::Link;
+
+use crate::env::clusters::UnreachableMode;
+use crate::env::rng::SeededRng;
+use crate::env::time::ClockRate;
+use crate::faults::broker;
+use crate::faults::controller_loss;
+use crate::faults::fleet;
+use crate::faults::machine::{self, MachineFault};
+use crate::faults::plan::{self, FaultKind, ScheduledFault, TriggeredFault, UncleanElections};
+use crate::model::mirrors::{FOLLOW_LOG_START, START_OFFSET_KEY};
+use crate::scenarios::busy_destination::{self, BusyDestination};
+use crate::scenarios::failback::{self, FailbackScenario};
+use crate::scenarios::isolated_owner;
+use crate::scenarios::time_limits;
+use crate::scenarios::topic_recreated;
+use crate::scenarios::transitions::TransitionScenario;
+use crate::workload::acl_admin::AclPlan;
+use crate::workload::promotions::StopPlan;
+use crate::workload::transaction_plan::TransactionPlan;
+
+/// Time for the operator, for producers and for faults; what follows is quiet.
+const BUSY: RangeInclusive<u64> = 15..=45;
+
+/// Mostly three.
+const NODES: [u64; 10] = [1, 1, 3, 3, 3, 3, 3, 2, 3, 5];
+
+/// As in production, and so that members that were away are sent a snapshot.
+const SNAPSHOTS: [(u64, u64); 4] = [(5_000, 1_000), (100, 20), (20, 5), (8, 1)];
+
+/// Some fleets have more time: an unclean takeover of an unguarded partition takes half a minute.
+const LONG_PERCENT: u64 = 30;
+const EXTRA_BUSY_TIME: Duration = Duration::from_secs(40);
+
+/// Without faults, at the end, at least: what was under way may still arrive for 12 s, and the product
+/// waits for 20 s where it is in doubt.
+const QUIET_MIN: Duration = Duration::from_secs(25);
+/// And at most: longer than the slowest thing that must then come right. That is a request to the destination
+/// on a connection that lost a message (30 s at most), then the longest wait before the next look (30 s), both
+/// again for the source, then the ambiguity wait (20 s), then the records themselves.
+const QUIET_MAX: Duration = Duration::from_secs(170);
+
+/// Commands of the operator, beside those that found clusters and links.
+const COMMANDS: RangeInclusive<u64> = 8..=40;
+
+/// One way, between any two hosts.
+const LATENCY_MS: RangeInclusive<u64> = 5..=60;
+
+/// How soon a broker notices that it may forget a producer. Kafka's default is ten minutes; between two
+/// requests in flight it happens seldom then, and often here.
+const PRODUCER_CHECK_MS: [i64; 4] = [10, 50, 1_000, 20_000];
+
+/// Percent of seeds in which acknowledged records may be lost, for either cluster.
+const UNCLEAN_PERCENT: u64 = 12;
+
+/// Percent of seeds in which produce requests come when they do most harm, now and then.
+const HELD_REQUESTS_PERCENT: u64 = 50;
+
+/// Percent of topics whose logs begin above zero: a mirror's prefix must be filled.
+const DELETED_PREFIX_PERCENT: u64 = 40;
+
+/// Percent of topics that are compacted, how many keys their records have, and how often each broker looks whether there
+/// is something to compact.
+const COMPACTED_PERCENT: u64 = 15;
+const KEYS: RangeInclusive<u64> = 3..=60;
+const COMPACTION_MS: [u64; 3] = [300, 2_000, 8_000];
+
+/// Percent of topics whose records have the time of their append.
+const APPEND_TIME_PERCENT: u64 = 15;
+
+/// The size of a source topic's batches, at most. The largest that a producer here writes has some 21 KB;
+/// the less a filler batch may hold, the longer a fill lasts.
+const BATCH_BYTES_MAX: [u64; 3] = [32_768, 32_768, 1_048_588];
+
+/// Of a record, mostly.
+pub const VALUE_BYTES_MAX: u64 = 600;
+
+/// What a link may hold in memory, and what a partition, where they aren't as in production. Smaller than
+/// what a fetch waits for and what its source has ready; large enough for two fetches a destination broker.
+const LINK_BYTES_MAX: [usize; 3] = [288 << 10, 512 << 10, 2 << 20];
+const PARTITION_BYTES_MAX: [usize; 3] = [16 << 10, 64 << 10, 16 << 20];
+
+/// `replica.fetch.response.max.bytes` of links, its default and the least that a link takes.
+const RESPONSE_BYTES_MAX: [usize; 2] = [8 << 20, 64 << 10];
+/// `replica.fetch.max.bytes`; a batch may be larger, and comes whole then.
+const PARTITION_RESPONSE_BYTES_MAX: [u64; 3] = [1 << 20, 64 << 10, 32 << 10];
+/// `replica.fetch.wait.max.ms`. Where little credit is shared, fetches that wait for data keep others from
+/// theirs: it is always short there.
+const FETCH_WAIT_MAX_MS: [u64; 2] = [50, 500];
+
+/// In so many seeds of a hundred no batches are joined.
+const NO_COALESCING_PERCENT: u64 = 20;
+
+/// In so many seeds of a hundred there are consumer groups, and they are synced.
+const GROUPS_PERCENT: u64 = 50;
+const GROUPS_MAX: u64 = 3;
+const EVERY_GROUP: &str = r#"{"groupFilters":[{"name":"*","patternType":"LITERAL","filterType":"INCLUDE"}]}"#;
+
+/// In so many seeds of a hundred mirrors begin elsewhere than their sources, and lose what those delete.
+const STARTS_PERCENT: u64 = 25;
+const LOG_START_SYNC_PERCENT: u64 = 30;
+/// In so many a link makes mirrors by itself, and in so many people pause it.
+const AUTO_CREATE_PERCENT: u64 = 15;
+const LINK_PAUSES_PERCENT: u64 = 20;
+/// `gap.fill.markers.max`, where it isn't the default.
+const MARKERS_MAX: [Option<u64>; 3] = [None, Some(0), Some(30)];
+const EVERY_TOPIC: &str = r#"{"topicFilters":[{"name":"*","patternType":"LITERAL","filterType":"INCLUDE"}]}"#;
+/// The second is before anything runs, the third within the run.
+const STARTS: [&str; 4] = ["latest", "latest", "2025-12-31T00:00:00Z", "2026-01-01T00:00:20Z"];
+
+/// The age of a partition's records when they are sent. Destination brokers expire the producer state of
+/// records older than a day.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RecordAge {
+    Fresh,
+    Old,
+    /// Either, batch by batch.
+    Mixed,
+    /// Fresh until this time and old afterwards.
+    FreshUntil(Duration),
+}
+
+impl RecordAge {
+    pub const ALL: [RecordAge; 3] = [RecordAge::Fresh, RecordAge::Old, RecordAge::Mixed];
+}
+
+#[derive(Clone, Debug)]
+pub struct SourceTopic {
+    pub name: String,
+    pub partitions: i32,
+    pub replication: i16,
+    pub in_sync_min: i16,
+    pub age: RecordAge,
+    /// Producers with a producer id of their own.
+    pub is_idempotent: bool,
+    /// Between a producer's bursts, on average.
+    pub pause: Duration,
+    /// Batches in each of its partitions before anything runs, at most.
+    pub preloaded_max: u64,
+    pub batch_bytes_max: u64,
+    pub value_bytes_max: u64,
+    /// What each of its partitions has lost before anything runs, where its logs begin above zero.
+    pub deleted_prefix: Option<DeletedPrefix>,
+    /// Its brokers give each batch the time of its append.
+    pub has_append_time: bool,
+    pub compacted: Option<CompactionPlan>,
+}
+
+/// The settings of a topic that is compacted at the source. The destination never compacts.
+#[derive(Clone, Copy, Debug)]
+pub struct CompactionPlan {
+    /// Its records have so many.
+    pub keys: u64,
+    /// `cleanup.policy` is `compact,delete`.
+    pub deletes: bool,
+}
+
+/// The part of a log that is deleted before the run starts.
+#[derive(Clone, Copy, Debug)]
+pub struct DeletedPrefix {
+    /// So many batches of many small records, and then of what was preloaded so many hundredths: their end
+    /// may lie inside a batch.
+    pub batches: u64,
+    pub percent: u64,
+}
+
+/// The memory limits of a link.
+#[derive(Clone, Copy, Debug)]
+pub struct MemoryLimits {
+    pub credit: CreditLimits,
+    pub response_bytes_max: usize,
+}
+
+#[derive(Clone, Debug)]
+pub struct SimOptions {
+    pub seed: u64,
+    /// So many nodes are the fleet.
+    pub nodes: u64,
+    /// How their machines' clocks run.
+    pub clock_rates: Vec<ClockRate>,
+    /// Entries between two snapshots of the catalog, and kept behind one.
+    pub snapshot_policy: (u64, u64),
+    pub busy: Duration,
+    /// The run ends when all has come right, at the earliest and at the latest so long after.
+    pub quiet: RangeInclusive<Duration>,
+    pub latency_max: Duration,
+    pub commands: u64,
+    pub topics: Vec<SourceTopic>,
+    /// `request.timeout.ms` of the product's clients.
+    pub request_timeout_ms: u64,
+    pub producer_check_ms: i64,
+    pub compaction_every: Duration,
+    /// Of the cluster that never answers.
+    pub unreachable_mode: UnreachableMode,
+    pub memory: MemoryLimits,
+    /// Of the link between the clusters with data.
+    pub link_configs: BTreeMap<String, String>,
+    /// It is paused now and then.
+    pub pauses_link: bool,
+    /// The source topic of each consumer group.
+    pub groups: Vec<String>,
+    /// In the order in which they happen.
+    pub faults: Vec<ScheduledFault>,
+    /// Each waits for a prefix that is being filled.
+    pub prefix_triggers: Vec<TriggeredFault>,
+    /// Each waits for a partition that is to change hands.
+    pub handover_triggers: Vec<TriggeredFault>,
+    pub stops: StopPlan,
+    /// At the source.
+    pub transactions: TransactionPlan,
+    pub acls: Option<AclPlan>,
+    pub failback: Option<FailbackScenario>,
+    pub busy_destination: Option<BusyDestination>,
+    pub time_limit: Option<time_limits::TimeLimitScenario>,
+    pub transition: Option<TransitionScenario>,
+}
+
+impl SimOptions {
+    pub fn from_seed(seed: u64) -> Self {
+        let mut rng = SeededRng::new(seed, "options");
+        let mut fleet = SeededRng::new(seed, "fleet");
+        let nodes = *fleet.pick(&NODES);
+        let mut busy = Duration::from_secs(rng.between(BUSY));
+        let unclean = UncleanElections {
+            source: rng.percent(UNCLEAN_PERCENT),
+            destination: rng.percent(UNCLEAN_PERCENT),
+        };
+        let memory = memory(&mut SeededRng::new(seed, "memory"));
+        let mut options = Self {
+            seed,
+            nodes,
+            clock_rates: Vec::new(),
+            snapshot_policy: *SeededRng::new(seed, "snapshots").pick(&SNAPSHOTS),
+            busy,
+            quiet: QUIET_MIN..=QUIET_MAX,
+            latency_max: Duration::from_millis(rng.between(LATENCY_MS)),
+            commands: rng.between(COMMANDS),
+            topics: (1..=rng.between(1..=4)).map(|number| topic(number, seed, &mut rng)).collect(),
+            request_timeout_ms: *rng.pick(&[2_000, 5_000, 30_000]),
+            producer_check_ms: *rng.pick(&PRODUCER_CHECK_MS),
+            compaction_every: Duration::from_millis(*SeededRng::new(seed, "compaction").pick(&COMPACTION_MS)),
+            unreachable_mode: *rng.pick(&UnreachableMode::ALL),
+            memory,
+            link_configs: link_configs(memory, &mut SeededRng::new(seed, "link configs")),
+            pauses_link: false,
+            groups: Vec::new(),
+            faults: plan::random_faults(&mut rng, busy, unclean),
+            prefix_triggers: plan::random_prefix_triggers(&mut SeededRng::new(seed, "ambushes")),
+            handover_triggers: Vec::new(),
+            stops: StopPlan::default(),
+            transactions: TransactionPlan::default(),
+            acls: AclPlan::from_seed(seed, busy),
+            failback: None,
+            busy_destination: None,
+            time_limit: None,
+            transition: None,
+        };
+        options.generate_groups(&mut SeededRng::new(seed, "groups"));
+        options.generate_start_offsets(&mut SeededRng::new(seed, "log starts"));
+        options.generate_link_options(&mut SeededRng::new(seed, "the link itself"));
+        if nodes > 1 {
+            if fleet.percent(LONG_PERCENT) {
+                busy += EXTRA_BUSY_TIME;
+                options.busy = busy;
+            }
+            options.generate_fleet_faults(&mut fleet);
+            options.handover_triggers =
+                fleet::random_handover_triggers(&mut SeededRng::new(seed, "hand-overs"));
+            let isolated = fleet::random_isolation(&mut SeededRng::new(seed, "isolation"), busy);
+            options.faults.extend(isolated.filter(|_| nodes > 2));
+        }
+        let (rates, faults) =
+            machine::random_clocks_and_faults(&mut SeededRng::new(seed, "machine"), busy, nodes);
+        options.clock_rates = rates;
+        options.faults.extend(faults);
+        let mut lurking = SeededRng::new(seed, "lurks");
+        if lurking.percent(HELD_REQUESTS_PERCENT) {
+            options.faults.extend(plan::random_held_requests(&mut lurking, busy));
+        }
+        options.faults.extend(broker::random_faults(&mut SeededRng::new(seed, "answers"), busy));
+        options
+            .faults
+            .extend(broker::random_task_faults(&mut SeededRng::new(seed, "answers to tasks"), busy));
+        options.faults.extend(machine::random_disk_damage(&mut SeededRng::new(seed, "damage"), &options));
+        let topics: Vec<String> = options.topics.iter().map(|topic| topic.name.clone()).collect();
+        options.stops = StopPlan::from_seed(seed, busy, &topics);
+        // A mirror that has stopped gives what clients write then its source's kind of time, and they couldn't be told of.
+        options.topics.iter_mut().for_each(|topic| topic.has_append_time &= !options.stops.has_clients);
+        options.transactions = TransactionPlan::from_seed(seed, busy, &topics);
+        options.transactions.configure(&mut options.link_configs);
+        // Of topics that are only compacted: most begin with markers, some are cut.
+        if let Some(markers_max) = SeededRng::new(seed, "beginnings").pick(&MARKERS_MAX) {
+            options.link_configs.insert("gap.fill.markers.max".to_owned(), markers_max.to_string());
+        }
+        if SeededRng::new(seed, "small batches").percent(NO_COALESCING_PERCENT) {
+            options.link_configs.insert("batch.coalesce".to_owned(), "off".to_owned());
+        }
+        options.faults.extend(options.transactions.faults.iter().cloned());
+        if let Some(AclPlan { configs, faults, .. }) = &options.acls {
+            options.link_configs.extend(configs.clone());
+            options.faults.extend(faults.iter().cloned());
+        }
+        options.generate_failback(&mut SeededRng::new(seed, "round trip"));
+        options.faults.extend(broker::random_cluster_id_fault(
+            &mut SeededRng::new(seed, "another cluster"),
+            options.busy,
+        ));
+        isolated_owner::apply_scenario(&mut options, &mut SeededRng::new(seed, "alone"));
+        topic_recreated::apply_scenario(&mut options, &mut SeededRng::new(seed, "a successor"));
+        controller_loss::add_to_options(
+            &mut options,
+            &mut SeededRng::new(seed, "a broker without its controller"),
+        );
+        options.faults.sort_by_key(|fault| fault.at);
+        let options = busy_destination::apply_scenario(options, &mut SeededRng::new(seed, "a crowd"));
+        time_limits::apply_scenario(options, &mut SeededRng::new(seed, "time limits"))
+    }
+
+    /// Whatever producers were told of is in the topic that comes back.
+    pub fn failback_is_lossless(&self) -> bool {
+        self.failback.as_ref().is_some_and(FailbackScenario::was_promoted)
+            || self.transition.is_some_and(TransitionScenario::failback_is_lossless)
+    }
+
+    pub fn damages_a_disk(&self) -> bool {
+        self.faults
+            .iter()
+            .any(|fault| matches!(fault.kind, FaultKind::Machine(MachineFault::DamagedDisk { .. })))
+    }
+
+    fn generate_groups(&mut self, rng: &mut SeededRng) {
+        if !rng.percent(GROUPS_PERCENT) {
+            return;
+        }
+        let names: Vec<String> = self.topics.iter().map(|topic| topic.name.clone()).collect();
+        self.sync_groups((0..rng.between(1..=GROUPS_MAX)).map(|_| rng.pick(&names).clone()).collect());
+    }
+
+    /// One for each of these source topics.
+    pub fn sync_groups(&mut self, topics: Vec<String>) {
+        self.groups = topics;
+        let synced = [
+            ("consumer.offset.sync.enable", "true".to_owned()),
+            ("consumer.offset.group.filters", EVERY_GROUP.to_owned()),
+        ];
+        self.link_configs.extend(synced.map(|(key, value)| (key.to_owned(), value)));
+    }
+
+    fn generate_start_offsets(&mut self, rng: &mut SeededRng) {
+        if rng.percent(STARTS_PERCENT) {
+            self.link_configs.insert(START_OFFSET_KEY.to_owned(), (*rng.pick(&STARTS)).to_owned());
+        }
+        if rng.percent(LOG_START_SYNC_PERCENT) {
+            self.link_configs.insert(FOLLOW_LOG_START.to_owned(), "true".to_owned());
+        }
+    }
+
+    fn generate_link_options(&mut self, rng: &mut SeededRng) {
+        if rng.percent(AUTO_CREATE_PERCENT) {
+            self.link_configs.insert(Link::AUTO_CREATE_KEY.to_owned(), "true".to_owned());
+            self.link_configs.insert("auto.create.mirror.topics.filters".to_owned(), EVERY_TOPIC.to_owned());
+        }
+        self.pauses_link = rng.percent(LINK_PAUSES_PERCENT);
+    }
+
+    /// Where mirrors stop, and hold all that their sources have.
+    fn generate_failback(&mut self, rng: &mut SeededRng) {
+        let holds_all = !self.link_configs.contains_key(START_OFFSET_KEY)
+            && !self.link_configs.contains_key(Link::AUTO_CREATE_KEY);
+        if self.stops.commands_percent == 0 || !holds_all {
+            return;
+        }
+        let topic = topic(0, self.seed, rng);
+        self.failback = FailbackScenario::random(rng, self.busy, topic);
+        if let Some(FailbackScenario { topic, quiet_from, .. }) = &self.failback {
+            self.topics.push(topic.clone());
+            self.stops.quiet_from.insert(topic.name.clone(), *quiet_from);
+            self.busy += failback::EXTRA_BUSY_TIME;
+        }
+    }
+
+    fn generate_fleet_faults(&mut self, fleet: &mut SeededRng) {
+        let kinds = self.faults.iter_mut().map(|fault| &mut fault.kind);
+        for kind in kinds.chain(self.prefix_triggers.iter_mut().map(|trigger| &mut trigger.kind)) {
+            kind.set_target_node(fleet.next());
+        }
+        self.faults.extend(fleet::random_faults(fleet, self.busy, self.nodes));
+        self.faults.sort_by_key(|fault| fault.at);
+    }
+}
+
+fn memory(rng: &mut SeededRng) -> MemoryLimits {
+    let credit = if rng.percent(50) {
+        CreditLimits {
+            link_bytes_max: *rng.pick(&LINK_BYTES_MAX),
+            partition_bytes_max: *rng.pick(&PARTITION_BYTES_MAX),
+        }
+    } else {
+        CreditLimits::default()
+    };
+    MemoryLimits { credit, response_bytes_max: *rng.pick(&RESPONSE_BYTES_MAX) }
+}
+
+fn link_configs(memory: MemoryLimits, rng: &mut SeededRng) -> BTreeMap<String, String> {
+    let set = |key: &str, value: String| (key.to_owned(), value);
+    let has_plenty = memory.credit == CreditLimits::default();
+    let waits = if has_plenty { &FETCH_WAIT_MAX_MS[..] } else { &FETCH_WAIT_MAX_MS[..1] };
+    BTreeMap::from([
+        set("replica.fetch.response.max.bytes", memory.response_bytes_max.to_string()),
+        set("replica.fetch.max.bytes", rng.pick(&PARTITION_RESPONSE_BYTES_MAX).to_string()),
+        set("replica.fetch.wait.max.ms", rng.pick(waits).to_string()),
+    ])
+}
+
+/// Generates one source topic. Some properties use their own random streams, so that they do not shift the
+/// others.
+fn topic(number: u64, seed: u64, rng: &mut SeededRng) -> SourceTopic {
+    let mut later = SeededRng::new(seed, &format!("topic {number}"));
+    let lost = DeletedPrefix { batches: *later.pick(&[0, 3, 30]), percent: later.between(0..=100) };
+    let lost = later.percent(DELETED_PREFIX_PERCENT).then_some(lost);
+    let replication = *rng.pick(&[1, 1, 2, 3, 3]);
+    let mut topic = SourceTopic {
+        name: format!("topic-{number}"),
+        partitions: rng.between(1..=3) as i32,
+        replication,
+        in_sync_min: replication.min(*rng.pick(&[1, 1, 2])),
+        age: *rng.pick(&RecordAge::ALL),
+        is_idempotent: rng.percent(60),
+        pause: Duration::from_millis(rng.between(20..=1_500)),
+        preloaded_max: *rng.pick(&[0, 3, 40]),
+        batch_bytes_max: *later.pick(&BATCH_BYTES_MAX),
+        value_bytes_max: VALUE_BYTES_MAX,
+        deleted_prefix: lost,
+        has_append_time: later.percent(APPEND_TIME_PERCENT),
+        compacted: None,
+    };
+    if later.percent(COMPACTED_PERCENT) {
+        // Where records can't be deleted, what is gone is filled with markers, one an offset.
+        let deletes = later.percent(50) || topic.deleted_prefix.is_some();
+        topic.compacted = Some(CompactionPlan { keys: later.between(KEYS), deletes });
+        // What is compacted as soon as it is written is never seen here.
+        topic.age = RecordAge::Fresh;
+    }
+    topic
+}

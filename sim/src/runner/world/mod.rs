@@ -1,0 +1,477 @@
+//! The world of one seed. It creates the hosts on turmoil's network, injects each fault when it is due, and
+//! observes the nodes and logs between steps.
+
+mod transition;
+mod triggers;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Result, anyhow, bail, ensure};
+use catalog::{MirrorStatus, MirrorTopic, TopicId};
+use consensus::Applied;
+use turmoil::Sim;
+
+use transition::ActiveTransition;
+use triggers::PendingTriggers;
+
+use crate::checks::checker::{Checker, ClusterLogs, Observation, ReportedStatus};
+use crate::checks::invariants;
+use crate::checks::progress::{self, ProgressTracker};
+use crate::checks::verifier::{self, StoppedMirrorPartition, Verifier};
+use crate::env::clusters::{self, DESTINATION, Side, SimCluster, UNREACHABLE};
+use crate::env::rng::SeededRng;
+use crate::env::time::SimTime;
+use crate::faults::inject::FaultInjector;
+use crate::faults::plan::{FaultKind, ScheduledFault};
+use crate::hosts::fleet::SimFleet;
+use crate::hosts::node::{self, SharedNodeConfig};
+use crate::hosts::node_snapshot::NodeSnapshot;
+use crate::model::failback;
+use crate::model::mirrors::MirrorModel;
+use crate::model::oracle::Oracle;
+use crate::model::source_history::TopicPartition;
+use crate::operator::{self, Operator};
+use crate::runner::options::SimOptions;
+use crate::scenarios::busy_destination;
+use crate::trace::marks::CoverageMarks;
+use crate::workload::acl_admin::{self, AclAdmin};
+use crate::workload::config_admin::ConfigAdmin;
+use crate::workload::consumers::{self, Consumers};
+use crate::workload::producer::{self, Producers};
+use crate::workload::transaction_plan;
+
+/// Hosts run this long one after the other; messages arrive between.
+const STEP: Duration = Duration::from_millis(5);
+/// What the node shows and what logs hold is looked at this often: each look copies some of it.
+const OBSERVE_EVERY_STEPS: u64 = 2;
+/// Segments that wait at a socket, at most; turmoil panics beyond it.
+const SOCKET_SEGMENTS_MAX: usize = 65_536;
+/// Whether all has come right is looked at this often.
+const END_EVERY_STEPS: u64 = 100;
+/// The verifier reads everything within that, once all has come right, be it at the last moment.
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub struct World<'a> {
+    options: Arc<SimOptions>,
+    sim: Sim<'a>,
+    time: SimTime,
+    checker: Checker,
+    fleet: SimFleet,
+    operator: Operator,
+    injector: FaultInjector,
+    verifier: Verifier,
+    /// Not yet struck; the next one last.
+    faults: Vec<ScheduledFault>,
+    triggers: PendingTriggers,
+    transition: Option<ActiveTransition>,
+    config_admin: ConfigAdmin,
+    coverage_marks: CoverageMarks,
+    progress: ProgressTracker,
+    /// When north's logs are compacted next.
+    compacts_at: Duration,
+    steps: u64,
+}
+
+fn network<'a>(options: &SimOptions) -> Sim<'a> {
+    turmoil::Builder::new()
+        .rng_seed(SeededRng::new(options.seed, "network").next())
+        .enable_random_order()
+        .tick_duration(STEP)
+        .simulation_duration(
+            options.busy + *options.quiet.end() + progress::EXTENSION_MAX + VERIFY_TIMEOUT + STEP,
+        )
+        .min_message_latency(STEP)
+        .max_message_latency(options.latency_max)
+        .tcp_capacity(SOCKET_SEGMENTS_MAX)
+        .build()
+}
+
+impl World<'_> {
+    pub fn new(options: SimOptions, time: SimTime) -> Self {
+        let mut sim = network(&options);
+        let options = Arc::new(options);
+        let hosts = &node::HOSTS[..options.nodes as usize];
+        let injector = new_injector(&options, &time, hosts);
+        for side in Side::BOTH {
+            for (broker, host) in (1..).zip(side.spec().hosts) {
+                let embedded: SimCluster = injector.side(side).clone();
+                sim.host(*host, move || embedded.clone().serve(broker));
+            }
+        }
+        let mood = options.unreachable_mode;
+        sim.host(UNREACHABLE.hosts[0], move || clusters::serve_unreachable(mood));
+        let producers = Producers {
+            options: options.clone(),
+            time: time.clone(),
+            oracle: injector.oracle.clone(),
+            stopped: injector.stopped.clone(),
+        };
+        producers.preload(&injector.source);
+        let clients = producers.clone();
+        sim.host(producer::HOST, move || producers.clone().run());
+        let consumers = Consumers {
+            options: options.clone(),
+            time: time.clone(),
+            source: injector.source.clone(),
+            destination: injector.destination.clone(),
+        };
+        sim.host(consumers::HOST, move || consumers.clone().run());
+        if let Some(acls) = options.acls.clone() {
+            let administrator = AclAdmin {
+                seed: options.seed,
+                busy: options.busy,
+                acls,
+                topics: options.topics.iter().map(|topic| topic.name.clone()).collect(),
+                time: time.clone(),
+                source: injector.source.clone(),
+            };
+            administrator.create_initial_acls(&injector.destination);
+            sim.host(acl_admin::HOST, move || administrator.clone().run());
+        }
+        let verifier = Verifier::default();
+        let reader = verifier.clone();
+        sim.host(verifier::HOST, move || reader.clone().run());
+        let checker = Checker::with_all_invariants();
+        if let Some(crowd) = options.busy_destination.clone() {
+            crowd.limit_brokers(&injector.destination, &time);
+            let judge = checker.clone();
+            sim.host(busy_destination::HOST, move || crowd.clone().run(clients.clone(), judge.clone()));
+        }
+        options.time_limit.iter().for_each(|scenario| scenario.begin(&injector.destination, &time));
+        let staged = options.transition.map(|scene| ActiveTransition::install(&injector, scene));
+        let operator =
+            Operator::new(&options, time.clone(), staged.as_ref().map(|staged| staged.driver.clone()));
+        let common = SharedNodeConfig {
+            hosts,
+            checker: checker.clone(),
+            operator: operator.clone(),
+            credit: options.memory.credit,
+            snapshot_policy: options.snapshot_policy,
+            uses_up_fill_ids: options.transactions.uses_up_fill_ids,
+        };
+        let fleet = SimFleet::new(options.seed, &common, &time, &options.clock_rates);
+        for place in &fleet.slots {
+            let node_host = place.node_host.clone();
+            sim.host(node_host.name, move || node_host.clone().run());
+        }
+        let node_hosts: Vec<_> = fleet.slots.iter().map(|place| place.node_host.clone()).collect();
+        let (person, hearing) = (operator.clone(), checker.clone());
+        sim.host(operator::HOST, move || person.clone().run(node_hosts.clone(), hearing.clone()));
+        let faults = options.faults.iter().rev().cloned().collect();
+        let triggers = PendingTriggers::from_options(&options);
+        let sizes = ConfigAdmin::from_seed(options.seed, options.busy);
+        Self {
+            options,
+            sim,
+            time,
+            checker,
+            fleet,
+            operator,
+            injector,
+            verifier,
+            faults,
+            triggers,
+            transition: staged,
+            config_admin: sizes,
+            coverage_marks: CoverageMarks::default(),
+            progress: ProgressTracker::default(),
+            compacts_at: Duration::ZERO,
+            steps: 0,
+        }
+    }
+
+    /// One step; false when the time is over.
+    ///
+    /// # Errors
+    /// A violated invariant, a host that ended, or what isn't as it must be at the end.
+    pub fn step(&mut self) -> Result<bool> {
+        let now = self.sim.elapsed();
+        if self.is_over(now) {
+            self.check_end()?;
+            return Ok(false);
+        }
+        self.injector.end_due_faults(&mut self.sim, now);
+        while let Some(fault) = self.faults.pop_if(|fault| fault.at <= now) {
+            self.inject(&fault, now);
+        }
+        self.config_admin.alter_if_due(now, &self.injector.source);
+        self.fleet.before_step(&mut self.sim, now, now < self.options.busy);
+        self.time.step_begins();
+        let stepped = self.sim.step();
+        self.time.step_ends(self.sim.elapsed());
+        stepped.map_err(|error| anyhow!("a host ended: {error}"))?;
+        let now = self.sim.elapsed();
+        self.fleet.after_step(&mut self.sim, now);
+        self.observe();
+        self.advance_transition()?;
+        match self.checker.violation() {
+            Some(violation) => bail!(violation),
+            None => Ok(true),
+        }
+    }
+
+    /// All has come right and was read, or the time is over. Asks the verifier to read when it is time to.
+    fn is_over(&mut self, now: Duration) -> bool {
+        let (busy, quiet) = (self.options.busy, &self.options.quiet);
+        if now < busy + *quiet.start() || !self.steps.is_multiple_of(END_EVERY_STEPS) {
+            return now >= self.deadline();
+        }
+        self.track_progress(now);
+        let is_at_rest = self.injector.stopped.clients_are_done(self.options.stops.has_clients)
+            && self.injector.source.cluster.with(|source| transaction_plan::all_transactions_ended(source));
+        let has_come_right = self.operator.is_done() && is_at_rest && self.has_converged();
+        if has_come_right {
+            self.operator.stop();
+            self.verifier.request_read();
+        } else {
+            self.verifier.invalidate();
+        }
+        now >= self.deadline() || (has_come_right && self.verifier.has_read())
+    }
+
+    /// When all must have come right, and so much later where it is being read.
+    fn deadline(&self) -> Duration {
+        let latest = self.options.busy + *self.options.quiet.end();
+        let latest = self.progress.until().clamp(latest, latest + progress::EXTENSION_MAX);
+        if self.verifier.is_reading() { latest + VERIFY_TIMEOUT } else { latest }
+    }
+
+    fn track_progress(&mut self, now: Duration) {
+        let mut catching_up = std::mem::take(&mut self.progress);
+        catching_up.update(now, || {
+            let stands = self.fleet.check_converged();
+            stands
+                .map(|(applied, snapshot)| {
+                    progress::lagging_partitions(&self.reported_status(&snapshot, &applied))
+                })
+                .unwrap_or_default()
+        });
+        self.progress = catching_up;
+    }
+
+    fn has_converged(&self) -> bool {
+        let Ok((applied, snapshot)) = self.fleet.check_converged() else { return false };
+        let mut found = false;
+        with_logs(&self.injector, self.sim.elapsed(), |logs| {
+            let reported = self.reported_status(&snapshot, &applied);
+            found = invariants::check_converged(logs, &reported).is_ok()
+                && self.injector.failback.check_converged((logs.source, logs.destination), &reported).is_ok();
+        });
+        found
+    }
+
+    pub fn elapsed(&self) -> Duration {
+        self.sim.elapsed()
+    }
+
+    fn inject(&mut self, fault: &ScheduledFault, now: Duration) {
+        tracing::info!("fault: {}: {fault}", fault.kind.name());
+        // What stands in the logs now may be gone after it.
+        self.observe_logs();
+        match fault.kind {
+            FaultKind::Node { which, crash, changes, down_for } => {
+                self.fleet.inject_node_crash(&mut self.sim, (which, crash, changes, down_for), now);
+            }
+            FaultKind::Fleet(ref fault) => {
+                self.fleet.inject(&mut self.sim, &mut self.injector, fault, now, self.options.busy);
+            }
+            FaultKind::Machine(ref fault) => {
+                self.fleet.inject_machine_fault(&mut self.sim, fault, now, self.options.busy)
+            }
+            _ => {
+                self.injector.inject(&mut self.sim, &fault.kind, now, self.options.busy);
+                self.observe_logs();
+            }
+        }
+    }
+
+    fn observe(&mut self) {
+        self.steps += 1;
+        let events = self.fleet.observe_catalogs(&self.checker, &mut self.injector, self.sim.elapsed());
+        if events.has_prefix {
+            self.trigger_on_prefix_fill();
+        }
+        if events.has_handover {
+            self.trigger_on_handover();
+        }
+        if events.has_failback {
+            self.trigger_on_failback();
+        }
+        for source_topic in events.promoted {
+            self.trigger_on_promotion(source_topic);
+        }
+        for (topic, owner) in events.to_stop {
+            self.trigger_on_stop(&topic, owner);
+        }
+        for key in self.injector.destination.interceptor.take_marked() {
+            self.trigger_on_gap_fill(&key);
+        }
+        if self.steps.is_multiple_of(OBSERVE_EVERY_STEPS) {
+            self.observe_logs();
+            self.fleet.observe_status(&self.checker, &self.injector, self.options.memory);
+        }
+    }
+
+    fn insert(&mut self, fault: ScheduledFault) {
+        let place = self.faults.partition_point(|later| later.at > fault.at);
+        self.faults.insert(place, fault);
+    }
+
+    fn observe_logs(&mut self) {
+        let FaultInjector {
+            source,
+            destination,
+            mirrors,
+            history,
+            expected_failures,
+            offset_monitor: positions,
+            stopped,
+            failback: way_back,
+            ..
+        } = &mut self.injector;
+        for taken_back in positions.take_rewinds() {
+            self.checker.observe(Observation::OffsetRewound(&taken_back));
+        }
+        mirrors.remembered_commits = positions.remembered();
+        destination.cluster.with(|state| mirrors.find_fences(state));
+        for given_up in destination.interceptor.take_fatal_errors() {
+            tracing::info!("cluster south: {given_up:?} is told to be for a person to see to");
+            expected_failures.record_fatal_error(given_up);
+        }
+        expected_failures.record_late_writes(destination.interceptor.take_too_late());
+        let is_source = |topic: &str| !way_back.has(topic) && !expected_failures.is_deleted(topic);
+        let (now, every) = (self.sim.elapsed(), self.options.compaction_every);
+        // What nobody had seen before can't be judged; and what is read in the end stays.
+        let compacts = now >= self.compacts_at && !self.verifier.is_requested();
+        let undeleted = source.cluster.with(|state| {
+            let undeleted = history.update(state, is_source);
+            if compacts {
+                state.compact();
+                history.update(state, is_source);
+            }
+            undeleted
+        });
+        if compacts {
+            self.compacts_at = now + every;
+        }
+        for key in undeleted {
+            tracing::info!("cluster north: {}[{}] shows deleted records again", key.0, key.1);
+            expected_failures.record_undeleted(key);
+        }
+        let at = self.sim.elapsed();
+        let seen = source
+            .cluster
+            .with(|north| destination.cluster.with(|south| way_back.check((north, south), stopped, at)));
+        if let Err(why) = seen {
+            self.checker.report_violation(why);
+        }
+        with_logs(&self.injector, self.sim.elapsed(), |logs| {
+            self.checker.observe(Observation::Logs(logs));
+            self.coverage_marks.observe_logs(logs);
+        });
+    }
+
+    /// After the quiet time everything has come right.
+    fn check_end(&mut self) -> Result<()> {
+        ensure!(self.operator.is_done(), "the operator still waits for answers");
+        let (applied, snapshot) =
+            self.fleet.check_converged().map_err(|why| anyhow!("LV-1 is violated: {why}"))?;
+        self.observe_logs();
+        let reported = self.reported_status(&snapshot, &applied);
+        let mut comes_back = Ok(());
+        with_logs(&self.injector, self.sim.elapsed(), |logs| {
+            self.checker.observe(Observation::End(logs, &reported));
+            comes_back = self.injector.failback.check_converged((logs.source, logs.destination), &reported);
+        });
+        if let Some(violation) = self.checker.violation() {
+            bail!(violation);
+        }
+        comes_back.map_err(|why| anyhow!(why))?;
+        let FaultInjector { mirrors, oracle, history, expected_failures, stopped, .. } = &self.injector;
+        let running = running_partitions(&applied, mirrors.recreated_topic_id);
+        tracing::info!("verifier: compares {} mirror partitions", running.len());
+        let compared = self.verifier.compare(&running, mirrors, oracle, (history, expected_failures));
+        let compared = compared.map_err(|why| anyhow!("the verifier: {why}"))?;
+        tracing::info!("verifier: {compared} records are as at the source");
+        let ended = stopped_partitions(&applied);
+        let compared_ended = self.verifier.compare_stopped(&ended, (history, expected_failures), stopped);
+        let compared_ended = compared_ended.map_err(|why| anyhow!("the verifier: {why}"))?;
+        if !ended.is_empty() {
+            let count = ended.len();
+            tracing::info!(
+                "verifier: of {count} partitions that have stopped, {compared_ended} records are, too"
+            );
+        }
+        let back: Vec<_> = failback::pairs(&applied).map(|(_, pair)| pair).collect();
+        if !back.is_empty() {
+            let all = self.options.failback_is_lossless().then_some(oracle);
+            let compared = self.verifier.compare_failback(&back, stopped, all);
+            let compared = compared.map_err(|why| anyhow!("the verifier, on the way back: {why}"))?;
+            tracing::info!("verifier: {compared} records have come back");
+        }
+        // Faults may have stopped every mirror there was, or they begin where their sources have ended, or those hold
+        // nothing; nothing else may leave nothing to compare.
+        let has_nothing = |(topic, partition): &TopicPartition| {
+            let holds_none = |mirror: &MirrorModel| self.verifier.was_empty(&mirror.source_topic, *partition);
+            mirrors.get(topic).is_some_and(|mirror| mirror.has_custom_start() || holds_none(mirror))
+        };
+        ensure!(
+            compared > 0 || running.iter().all(has_nothing),
+            "no record was mirrored: this run proves nothing"
+        );
+        self.transition.iter().try_for_each(|staged| staged.end(&applied.catalog))
+    }
+
+    fn reported_status<'a>(&'a self, snapshot: &'a NodeSnapshot, applied: &'a Applied) -> ReportedStatus<'a> {
+        snapshot.as_reported_status(applied, &self.injector, self.options.memory)
+    }
+}
+
+fn new_injector(options: &Arc<SimOptions>, time: &SimTime, nodes: &'static [&'static str]) -> FaultInjector {
+    let embedded = |side| SimCluster::new(side, options, time);
+    let injector =
+        FaultInjector::new(embedded(Side::Source), embedded(Side::Destination), Oracle::default(), nodes);
+    injector.source.create_topics(&options.topics);
+    injector
+}
+
+fn with_logs(injector: &FaultInjector, at: Duration, act: impl FnOnce(&ClusterLogs<'_>)) {
+    let FaultInjector { source, destination, mirrors, history, expected_failures, stopped, .. } = injector;
+    source.cluster.with(|source| {
+        destination.cluster.with(|destination| {
+            act(&ClusterLogs { source, destination, mirrors, history, expected_failures, stopped, at });
+        });
+    });
+}
+
+/// Mirror partitions between the two clusters with data that didn't stop, and are judged.
+fn running_partitions(applied: &Applied, successor: Option<TopicId>) -> Vec<TopicPartition> {
+    let links = applied.catalog.links.values().filter(|link| *link.destination == *DESTINATION.name);
+    let runs =
+        |mirror: &&Arc<MirrorTopic>| !matches!(mirror.status, MirrorStatus::Paused | MirrorStatus::Stopped);
+    let mirrors = links.flat_map(|link| link.mirrors.values()).filter(runs);
+    let mirrors = mirrors.filter(|mirror| Some(mirror.source_topic_id) != successor);
+    let partitions = mirrors.flat_map(|mirror| {
+        let partitions = (0..).zip(&mirror.partitions).filter(|(_, partition)| partition.failure.is_none());
+        partitions.map(|(index, _)| (mirror.name.to_string(), index))
+    });
+    partitions.collect()
+}
+
+/// Partitions that were mirrors between the two clusters with data, and where they ended as that.
+fn stopped_partitions(applied: &Applied) -> Vec<StoppedMirrorPartition> {
+    let links = applied.catalog.links.values().filter(|link| *link.destination == *DESTINATION.name);
+    let mirrors = links.flat_map(|link| link.mirrors.values());
+    let mirrors = mirrors.filter(|mirror| mirror.status == MirrorStatus::Stopped);
+    let partitions = mirrors.flat_map(|mirror| {
+        let ends = mirror.stop.iter().flat_map(|stop| &stop.ends);
+        (0..).zip(ends).zip(&mirror.partitions).map(|((index, end), partition)| StoppedMirrorPartition {
+            key: (mirror.name.to_string(), index),
+            source: (mirror.source_topic.to_string(), index),
+            start_offset: partition.prefix.map_or(0, |prefix| prefix.log_start),
+            end: *end,
+        })
+    });
+    partitions.collect()
+}

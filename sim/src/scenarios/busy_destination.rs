@@ -1,0 +1,143 @@
+//! A scenario in which clients write to a destination with limited throughput while mirroring catches up. No
+//! faults occur, so clients and mirroring can only be delayed by each other.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::{Range, RangeInclusive};
+use std::time::Duration;
+
+use broker::{Caller, Fault};
+use kafka::config::CLIENT_ID_DEFAULT;
+use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
+
+use crate::checks::checker::{Checker, Observation};
+use crate::env::clusters::{Side, SimCluster};
+use crate::env::rng::SeededRng;
+use crate::env::time::SimTime;
+use crate::model::batches::{self, BatchIdentity};
+use crate::runner::options::{SimOptions, SourceTopic};
+use crate::workload::producer::Producers;
+use crate::workload::promotions::StopPlan;
+
+pub const HOST: &str = "crowd";
+
+/// Of a hundred seeds.
+const PERCENT: u64 = 3;
+/// Each node begins with more than these brokers can do: the more there are, the longer it takes until all yield.
+const NODES_MAX: u64 = 3;
+/// Of Produce requests, that each of the destination's brokers can do: several times what is mirrored in any case,
+/// and so little that a backlog lasts which fits into memory.
+pub const BYTES_PER_SECOND: u64 = 3 * 1024 * 1024;
+/// Clients are there from the beginning on. Mirrors run some five seconds later.
+const LEAVE_S: RangeInclusive<u64> = 20..=30;
+const PAUSE: Duration = Duration::from_millis(50);
+/// Of a hundred scenes. Delays alone hardly ever press the budget down to its floor; throttle times that go on do.
+const QUOTA_PERCENT: u64 = 50;
+/// Mirroring has found out by then what the brokers can do.
+const QUOTA_FROM: Duration = Duration::from_secs(8);
+const THROTTLE_TIME_MS: u16 = 20;
+
+/// What is mirrored: some 80 MB, in batches that a broker works on for a while.
+const PARTITIONS: i32 = 20;
+const BATCHES_MAX: u64 = 32;
+const LARGE_VALUE_BYTES_MAX: u64 = 32_000;
+
+/// Longer than all that waits at a broker when nobody yields: what is slow here is no reason to give a request up.
+const REQUEST_TIMEOUT_MS: u64 = 30_000;
+
+#[derive(Clone, Debug)]
+pub struct BusyDestination {
+    /// Clients write there.
+    topic: SourceTopic,
+    /// While mirroring is told a throttle time for each request, however little it sends.
+    quota: Option<Range<Duration>>,
+}
+
+/// In some seeds the scene takes the place of all that was drawn but the fleet and its network.
+pub fn apply_scenario(options: SimOptions, rng: &mut SeededRng) -> SimOptions {
+    if options.nodes > NODES_MAX || !rng.percent(PERCENT) {
+        return options;
+    }
+    let backlog = SourceTopic {
+        partitions: PARTITIONS,
+        preloaded_max: BATCHES_MAX,
+        value_bytes_max: LARGE_VALUE_BYTES_MAX,
+        ..SourceTopic::plain("topic-1", PAUSE)
+    };
+    let partitions = Side::Destination.spec().hosts.len() as i32;
+    let busy = Duration::from_secs(rng.between(LEAVE_S));
+    let topic = SourceTopic { partitions, ..SourceTopic::plain("clients", PAUSE) };
+    SimOptions {
+        busy,
+        stops: StopPlan {
+            quiet_from: BTreeMap::from([(backlog.name.clone(), Duration::ZERO)]),
+            ..StopPlan::default()
+        },
+        topics: vec![backlog],
+        request_timeout_ms: REQUEST_TIMEOUT_MS,
+        busy_destination: Some(BusyDestination {
+            topic,
+            quota: rng.percent(QUOTA_PERCENT).then_some(QUOTA_FROM..busy),
+        }),
+        ..options.minimal()
+    }
+}
+
+impl BusyDestination {
+    /// Each broker works on one Produce request after the other, whoever sent it.
+    pub fn limit_brokers(&self, destination: &SimCluster, time: &SimTime) {
+        destination.create_topics(std::slice::from_ref(&self.topic));
+        let (time, quota) = (time.clone(), self.quota.clone());
+        let mut free_from: BTreeMap<i32, Duration> = BTreeMap::new();
+        destination.cluster.interceptors().add(move |caller: &Caller, request: &ProduceRequest| {
+            let parts = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
+            let bytes: usize =
+                parts.filter_map(|part| part.records.as_ref()).map(|records| records.len()).sum();
+            let (now, free_from) = (time.elapsed(), free_from.entry(caller.broker).or_default());
+            *free_from =
+                now.max(*free_from) + Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND as f64);
+            let is_ours = caller.client_id.starts_with(CLIENT_ID_DEFAULT);
+            match is_ours && quota.as_ref().is_some_and(|quota| quota.contains(&now)) {
+                true => throttled(),
+                false => Fault::Delay(*free_from - now),
+            }
+        });
+    }
+
+    /// The clients' host: one of each partition, so that every broker has one.
+    pub async fn run(self, all: Producers, checker: Checker) -> turmoil::Result {
+        for partition in 0..self.topic.partitions {
+            tokio::task::spawn_local(write(all.clone(), self.topic.clone(), partition, checker.clone()));
+        }
+        std::future::pending().await
+    }
+}
+
+fn throttled() -> Fault<ProduceResponse> {
+    let tell = |response: ProduceResponse| response.with_throttle_time_ms(THROTTLE_TIME_MS.into());
+    Fault::Throttle(Duration::from_millis(THROTTLE_TIME_MS.into()), Box::new(tell))
+}
+
+async fn write(all: Producers, topic: SourceTopic, partition: i32, checker: Checker) {
+    let mut client = all.producer(&topic, partition);
+    client.side = Side::Destination;
+    while all.time.elapsed() < all.options.busy {
+        tokio::time::sleep(topic.pause).await;
+        let records = client.records();
+        let (sent, batch) = (all.time.elapsed(), batches::write(&records, BatchIdentity::NONE));
+        if client.send_batch(&batch, records.len()).await.is_some() {
+            checker.observe(Observation::ClientLatency(all.time.elapsed() - sent));
+        }
+    }
+}
+
+impl fmt::Display for BusyDestination {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(
+            f,
+            "  clients write to the destination while mirrors catch up; its brokers do {BYTES_PER_SECOND} \
+             bytes a second each"
+        )?;
+        self.quota.iter().try_for_each(|quota| writeln!(f, "  mirroring is over a quota there: {quota:?}"))
+    }
+}

@@ -1,0 +1,219 @@
+//! Drives one mirror to a transition and through it. It chooses the operator's next command and the requests
+//! that the destination rejects meanwhile. It decides from the catalog alone, so a command that a fault
+//! dropped is sent again.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use catalog::fail_back::FailbackMode;
+use catalog::{Catalog, MirrorStatus, MirrorTopic, NodeId};
+use kafka_protocol::messages::ApiKey;
+
+use super::steps::LASTS;
+use super::{MirrorEvent, NODES, Transition, WRITTEN_BY};
+use crate::env::clusters::{DESTINATION, SOURCE};
+use crate::model::state_table;
+use crate::operator::requests::ApiRequest;
+use crate::scenarios::failback::{self, TOPIC, link};
+
+/// In each status that somebody has to lead it out of.
+const DWELL_TIME: Duration = Duration::from_secs(1);
+/// What the new status sets off has begun by then, and is over unless it is a transition of its own.
+const SETTLE_TIME: Duration = Duration::from_millis(500);
+
+/// A request type and the error code that all such requests get.
+pub type ForcedError = (ApiKey, i16);
+/// COORDINATOR_LOAD_IN_PROGRESS keeps a set-up from finishing.
+const HOLDS_SET_UP: ForcedError = (ApiKey::InitProducerId, 14);
+/// REQUEST_TIMED_OUT keeps a stop from finishing. Every stop resets the held configs, whether or not it needs a fence.
+const HOLDS_STOP: ForcedError = (ApiKey::IncrementalAlterConfigs, 7);
+/// INVALID_CONFIG.
+const FAILS_SET_UP: ForcedError = (ApiKey::CreateTopics, 40);
+/// UNSUPPORTED_FOR_MESSAGE_FORMAT.
+const FAILS_PARTITIONS: ForcedError = (ApiKey::Produce, 43);
+
+/// Drives one transition. Clones share their state.
+#[derive(Clone)]
+pub struct TransitionDriver(Arc<Mutex<DriverState>>);
+
+struct DriverState {
+    transition: Transition,
+    /// Still to happen.
+    events: VecDeque<MirrorEvent>,
+    /// Before the first of them; None until the mirror is there.
+    row: Option<&'static str>,
+    /// When the first of them may; after the last, when all has settled.
+    due: Duration,
+    now: Duration,
+    /// Its source is to come back, and hasn't.
+    awaits_failback: bool,
+}
+
+impl TransitionDriver {
+    pub fn new(transition: Transition) -> Self {
+        let (events, now) = (transition.event_path().into(), Duration::ZERO);
+        Self(Arc::new(Mutex::new(DriverState {
+            transition,
+            events,
+            row: None,
+            due: now,
+            now,
+            awaits_failback: false,
+        })))
+    }
+
+    /// At the furthest catalog.
+    ///
+    /// # Errors
+    /// The transition has begun or ended elsewhere than the table says, and no fault excuses that.
+    pub fn advance(&self, catalog: &Catalog, now: Duration, fault_injected: bool) -> Result<(), String> {
+        let mut state = self.state();
+        state.now = now;
+        let row = forward_mirror(catalog).map(state_table::row);
+        let Some(&event) = state.events.front() else {
+            state.awaits_failback = state.transition.event().is_failback() && !has_failed_back(catalog);
+            // Up to its fence a reversal is a promotion.
+            if state.awaits_failback && [state_table::FENCED, "STOPPED"].contains(&state.transition.0.status)
+            {
+                state.due = now + SETTLE_TIME;
+            }
+            return Ok(());
+        };
+        let has_happened = match event.is_failback() {
+            true => is_failing_back(catalog),
+            false => row != state.row,
+        };
+        if !has_happened {
+            return Ok(());
+        }
+        let before = std::mem::replace(&mut state.row, row);
+        if before.is_some() {
+            tracing::info!("transition: {event:?}: {}", row.unwrap_or(state_table::GONE));
+            state.events.pop_front();
+        }
+        state.due = match state.events.front() {
+            None => now + SETTLE_TIME,
+            Some(next) if next.is_automatic() || *next == MirrorEvent::SetUpFailed => now,
+            Some(next) if next.is_failback() => WRITTEN_BY.max(now + DWELL_TIME),
+            Some(_) => now + DWELL_TIME,
+        };
+        let (cell, after) = (state.transition.0, row.unwrap_or(state_table::GONE));
+        match fault_injected
+            || !state.events.is_empty()
+            || (before, after) == (Some(cell.status), cell.result)
+        {
+            true => Ok(()),
+            false => Err(format!("{} led from {before:?} to {after}", state.transition)),
+        }
+    }
+
+    /// The transition itself is under way, or what it has set off.
+    pub fn is_in_progress(&self) -> bool {
+        let state = self.state();
+        match state.events.len() {
+            0 => state.now < state.due,
+            1 => state.next().is_some(),
+            _ => false,
+        }
+    }
+
+    /// And so is a fault at its last step: until then the mirror is left as the transition has left it.
+    pub fn is_finished(&self) -> bool {
+        let state = self.state();
+        state.events.is_empty() && !state.awaits_failback && state.now >= state.due + LASTS
+    }
+
+    /// At the destination, for now.
+    pub fn forced_error(&self) -> Option<ForcedError> {
+        let state = self.state();
+        let cell = state.transition.0;
+        let passes_by_itself =
+            ["PENDING_MIRROR", state_table::FENCED, state_table::FAILED_OVER].contains(&cell.status);
+        match state.next() {
+            Some(MirrorEvent::SetUpFailed) => Some(FAILS_SET_UP),
+            Some(MirrorEvent::Failed) => Some(FAILS_PARTITIONS),
+            _ if !passes_by_itself || state.transition.event().is_automatic() => None,
+            _ if !(1..=2).contains(&state.events.len()) => None,
+            _ if cell.status == "PENDING_MIRROR" => Some(HOLDS_SET_UP),
+            _ => Some(HOLDS_STOP),
+        }
+    }
+
+    /// Of the operator, by the catalog that it finds.
+    pub fn next_request(&self, catalog: &Catalog) -> Option<ApiRequest> {
+        let state = self.state();
+        let (there, back) = (link(catalog, &SOURCE, &DESTINATION)?, link(catalog, &DESTINATION, &SOURCE));
+        if back.is_none() && state.transition.event().is_failback() {
+            return Some(ApiRequest::create_link(&DESTINATION, &SOURCE, &BTreeMap::new(), false));
+        }
+        let name = failback::mirror_topic_name();
+        if state.row.is_none() && !state.events.is_empty() {
+            let is_complete = catalog.nodes.len() as u64 == NODES;
+            return is_complete.then(|| ApiRequest::create_mirror(there, &name, TOPIC, None));
+        }
+        Some(match state.next()? {
+            MirrorEvent::Ready
+            | MirrorEvent::Failed
+            | MirrorEvent::SetUpFailed
+            | MirrorEvent::CaughtUp
+            | MirrorEvent::Fenced => {
+                return None;
+            }
+            MirrorEvent::Pause => ApiRequest::pause(there, &name),
+            MirrorEvent::Resume => ApiRequest::resume(there, &name),
+            MirrorEvent::Promote => ApiRequest::promote(there, &[&name]),
+            MirrorEvent::Cancel => ApiRequest::cancel_promotion(there, &[&name]),
+            MirrorEvent::FailOver => ApiRequest::fail_over(there, &[&name]),
+            // A topic that stays is fenced; one of a mirror that has failed is of no use.
+            MirrorEvent::Delete => ApiRequest::delete_mirror(there, &name, state.row == Some("FAILED")),
+            MirrorEvent::Abandon => ApiRequest::abandon(there, &name),
+            MirrorEvent::Reverse => {
+                ApiRequest::fail_back((there, &name), (back?, TOPIC), FailbackMode::Reverse, false)
+            }
+            MirrorEvent::Restore => {
+                ApiRequest::fail_back((there, &name), (back?, TOPIC), FailbackMode::Restore, false)
+            }
+        })
+    }
+
+    fn state(&self) -> MutexGuard<'_, DriverState> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl DriverState {
+    /// If it is time for it.
+    fn next(&self) -> Option<MirrorEvent> {
+        self.events.front().copied().filter(|_| self.row.is_some() && self.now >= self.due)
+    }
+}
+
+/// Who sees to the mirror; or to its source, once that is to come back.
+pub fn owner(catalog: &Catalog) -> Option<NodeId> {
+    Some(reverse_mirror(catalog).or(forward_mirror(catalog))?.first_assignment()?.node)
+}
+
+/// Of both topics, in words: no fault may change how they end.
+pub fn outcome(catalog: &Catalog) -> String {
+    let [away, home] = [forward_mirror(catalog), reverse_mirror(catalog)]
+        .map(|mirror| mirror.map_or("no mirror", state_table::row));
+    format!("{away} at {}, {home} at {}", DESTINATION.name, SOURCE.name)
+}
+
+fn forward_mirror(catalog: &Catalog) -> Option<&MirrorTopic> {
+    link(catalog, &SOURCE, &DESTINATION)?.mirrors.get(&*failback::mirror_topic_name()).map(Arc::as_ref)
+}
+
+fn reverse_mirror(catalog: &Catalog) -> Option<&MirrorTopic> {
+    link(catalog, &DESTINATION, &SOURCE)?.mirrors.get(TOPIC).map(Arc::as_ref)
+}
+
+fn is_failing_back(catalog: &Catalog) -> bool {
+    let stop = forward_mirror(catalog).and_then(|mirror| mirror.stop.as_ref());
+    reverse_mirror(catalog).is_some() || stop.is_some_and(|stop| stop.reversal.is_some())
+}
+
+fn has_failed_back(catalog: &Catalog) -> bool {
+    reverse_mirror(catalog).is_some_and(|mirror| mirror.status == MirrorStatus::Active)
+}

@@ -1,0 +1,117 @@
+//! Runs each transition once without a fault, and then once for each fault at each of its steps.
+
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Instant;
+
+use anyhow::{Context as _, Result, ensure};
+use clap::ValueEnum as _;
+
+use super::steps::{FaultTarget, OPEN_TO, STEP, StepFault};
+use super::{Transition, TransitionScenario};
+use crate::env::rng::SeededRng;
+use crate::runner::swarm;
+
+/// In the trace.
+pub const OUTCOME: &str = "transition: in the end ";
+
+/// The steps and outcome parsed from a run's trace.
+struct RunReport {
+    /// Their numbers, and the faults that each is open to.
+    steps: Vec<(u32, Vec<StepFault>)>,
+    outcome: String,
+}
+
+/// `sample`: of all faults at all steps only so many, drawn from the seed.
+///
+/// # Errors
+/// When a run fails, or a fault changes how a transition ends.
+pub fn run(seed: u64, transitions: &[Transition], sample: Option<usize>, at_once: usize) -> Result<()> {
+    let begun = Instant::now();
+    let plain: Vec<TransitionScenario> =
+        transitions.iter().map(|&transition| TransitionScenario { transition, target: None }).collect();
+    let report = map_parallel(&plain, at_once, |scenario| run_one(seed, *scenario, None))?;
+    let told: Vec<RunReport> =
+        report.into_iter().collect::<Option<_>>().context("failed without any fault")?;
+    let mut expected_failures = Vec::new();
+    for (&transition, told) in transitions.iter().zip(&told) {
+        for &(step, ref faults) in &told.steps {
+            let scene = |&fault| TransitionScenario { transition, target: Some(FaultTarget { step, fault }) };
+            expected_failures.extend(faults.iter().map(scene).map(|scene| (scene, told.outcome.as_str())));
+        }
+    }
+    let (possible, mut rng) = (expected_failures.len(), SeededRng::new(seed, "a sample of faults at steps"));
+    while sample.is_some_and(|sample| expected_failures.len() > sample) {
+        expected_failures.remove(rng.between(0..=expected_failures.len() as u64 - 1) as usize);
+    }
+    let passed = map_parallel(&expected_failures, at_once, |(scene, outcome)| {
+        Ok(run_one(seed, *scene, Some(outcome))?.is_some())
+    })?;
+    println!("{:<28} steps faults failed  ends as", "transition");
+    for (transition, RunReport { steps, outcome }) in transitions.iter().zip(&told) {
+        let own = || {
+            expected_failures.iter().zip(&passed).filter(|((scene, _), _)| scene.transition == *transition)
+        };
+        let (faults, failed) = (own().count(), own().filter(|(_, passed)| !**passed).count());
+        println!("{transition:<28} {:>5} {faults:>6} {failed:>6}  {outcome}", steps.len());
+    }
+    let (steps, failed) =
+        (told.iter().flat_map(|told| &told.steps), passed.iter().filter(|passed| !**passed));
+    let (steps, failed, seconds) = (steps.count(), failed.count(), begun.elapsed().as_secs());
+    println!(
+        "seed {seed}: {} transitions, {steps} steps, {} of {possible} faults, {failed} failed, in \
+         {seconds} s",
+        transitions.len(),
+        expected_failures.len()
+    );
+    ensure!(failed == 0, "{failed} faults failed their transitions");
+    Ok(())
+}
+
+/// None where it fails, which is told.
+fn run_one(seed: u64, scenario: TransitionScenario, outcome: Option<&str>) -> Result<Option<RunReport>> {
+    let arguments = format!("transition {scenario} --seed {seed}");
+    let output = swarm::run_self(arguments.split(' '))?;
+    let report = parse_report(&String::from_utf8_lossy(&output.stdout)).filter(|_| output.status.success());
+    let why = match (report, outcome) {
+        (Some(told), Some(wanted)) if told.outcome != wanted => {
+            format!("in the end {}; without the fault {wanted}\n", told.outcome)
+        }
+        (Some(told), _) => return Ok(Some(told)),
+        (None, _) => String::from_utf8_lossy(&output.stderr).into_owned(),
+    };
+    println!("{why}to repeat: cargo xtask sim {arguments}");
+    Ok(None)
+}
+
+fn parse_report(trace: &str) -> Option<RunReport> {
+    let step = |(_, report): (&str, &str)| {
+        let ((number, _), (_, names)) = (report.split_once(':')?, report.split_once(OPEN_TO)?);
+        let faults = names.split(' ').map(|name| StepFault::from_str(name, false).ok());
+        Some((number.parse().ok()?, faults.collect::<Option<_>>()?))
+    };
+    Some(RunReport {
+        steps: trace.lines().filter_map(|line| line.split_once(STEP)).map(step).collect::<Option<_>>()?,
+        outcome: trace.lines().find_map(|line| line.split_once(OUTCOME))?.1.to_owned(),
+    })
+}
+
+/// So many at once; what each gave, in their order.
+fn map_parallel<T: Sync, R: Send>(
+    all: &[T],
+    at_once: usize,
+    run: impl Fn(&T) -> Result<R> + Sync,
+) -> Result<Vec<R>> {
+    let (next, done) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
+    swarm::run_workers(at_once, || {
+        loop {
+            let place = next.fetch_add(1, Ordering::Relaxed);
+            let Some(one) = all.get(place) else { return Ok(()) };
+            let given = run(one)?;
+            done.lock().expect("no panic while held").push((place, given));
+        }
+    })?;
+    let mut done = done.into_inner().expect("no panic while held");
+    done.sort_by_key(|(place, _)| *place);
+    Ok(done.into_iter().map(|(_, given)| given).collect())
+}

@@ -1,0 +1,171 @@
+//! Writes trace lines for code paths that no other log line shows, so that the coverage table can count them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use catalog::{MirrorStatus, NodeId};
+use consensus::Applied;
+
+use crate::checks::checker::{BatchContent, ClusterLogs, MirrorLog, ReportedStatus};
+use crate::checks::invariants::{in_flight, in_flight_by_link};
+use crate::model::batches::StoredBatch;
+use crate::model::source_history::TopicPartition;
+
+/// Room for the smallest response that the product asks for.
+const SMALLEST_RESPONSE_BYTES: usize = 66 << 10;
+
+#[derive(Default)]
+pub struct CoverageMarks {
+    /// What was told: each thing once.
+    emitted: BTreeSet<String>,
+    /// Whether a partition runs, and has bytes in flight, as of the last look.
+    has_running_partition: bool,
+    has_bytes_in_flight: bool,
+    /// It sees to the stop of a mirror.
+    is_stopping_mirror: bool,
+    /// Where mirrors start.
+    starts: BTreeMap<TopicPartition, i64>,
+    gaps: BTreeMap<TopicPartition, GapScan>,
+}
+
+/// How far a mirror partition has been scanned, and the last marker found in a gap.
+#[derive(Default)]
+struct GapScan {
+    to: i64,
+    marker: Option<(i64, i64, i16)>,
+}
+
+impl CoverageMarks {
+    pub fn observe_status(&mut self, reported: &ReportedStatus<'_>) {
+        let credit = reported.memory.credit;
+        let carried: Vec<usize> = reported.rows.iter().map(|row| in_flight(row, reported)).collect();
+        self.has_running_partition = reported.rows.iter().any(|row| row.view.state == "RUNNING");
+        self.has_bytes_in_flight = carried.iter().any(|bytes| *bytes > 0);
+        for (row, _) in reported.rows.iter().zip(carried).filter(|(_, b)| *b >= credit.partition_bytes_max) {
+            self.emit_once(format!("{}[{}] has its fill", row.key.0, row.key.1));
+        }
+        for (link, in_use) in reported.credit_in_use {
+            if in_use + SMALLEST_RESPONSE_BYTES > credit.link_bytes_max {
+                self.emit_once(format!("link {link} has no room for another fetch"));
+            }
+        }
+        for (link, bytes) in in_flight_by_link(reported) {
+            if bytes >= credit.link_bytes_max / 2 {
+                self.emit_once(format!("half of what link {link} may hold is in flight"));
+            }
+        }
+    }
+
+    pub fn observe_stops(&mut self, applied: &Applied, node: NodeId) {
+        let mirrors = applied.catalog.links.values().flat_map(|link| link.mirrors.values());
+        self.is_stopping_mirror = mirrors.into_iter().any(|mirror| {
+            mirror.status == MirrorStatus::PendingStopped && mirror.is_fenced() && mirror.is_managed_by(node)
+        });
+    }
+
+    /// The node ends, in whatever it was at.
+    pub fn on_node_exit(&mut self) {
+        if self.has_running_partition {
+            tracing::info!("walked: the node ends while a partition runs");
+        }
+        if self.has_bytes_in_flight {
+            tracing::info!("walked: the node ends with bytes in flight");
+        }
+        if std::mem::take(&mut self.is_stopping_mirror) {
+            tracing::info!("walked: the node ends while it stops a mirror");
+        }
+    }
+
+    pub fn observe_logs(&mut self, logs: &ClusterLogs<'_>) {
+        for mirror_log in logs.checked_mirror_logs() {
+            self.scan_gaps(&mirror_log);
+            let start = mirror_log.partition.log.start();
+            match self.starts.get_mut(&mirror_log.key) {
+                Some(before) if start < *before => {
+                    let (topic, partition) = &mirror_log.key;
+                    tracing::info!("walked: {topic}[{partition}] shows again what was cut");
+                    *before = start;
+                }
+                Some(before) => *before = start,
+                None => drop(self.starts.insert(mirror_log.key.clone(), start)),
+            }
+        }
+    }
+
+    /// What is new where the source has no record.
+    fn scan_gaps(&mut self, mirror_log: &MirrorLog<'_>) {
+        let (topic, partition) = &mirror_log.key;
+        let mut gaps = self.gaps.remove(&mirror_log.key).unwrap_or_default();
+        if mirror_log.end < gaps.to {
+            gaps = GapScan::default();
+        }
+        let batches =
+            mirror_log.partition.log.batches().filter(|batch| batch.header.base_offset < mirror_log.end);
+        let new: Vec<_> = batches.rev().take_while(|batch| batch.header.base_offset >= gaps.to).collect();
+        for batch in new.into_iter().rev() {
+            let Some((stored, _)) = StoredBatch::read(&batch.bytes) else { continue };
+            match BatchContent::classify(&stored) {
+                BatchContent::Marker => {
+                    self.emit_once(format!("{topic}[{partition}] has a marker in a gap"));
+                    let broker::Header { base_offset, producer_id, producer_epoch, .. } = batch.header;
+                    match gaps.marker.replace((base_offset, producer_id, producer_epoch)) {
+                        Some((before, id, epoch)) if before + 1 == base_offset => {
+                            self.emit_once(format!("{topic}[{partition}] has several markers in a gap"));
+                            if (id, epoch) != (producer_id, producer_epoch) {
+                                self.emit_once(format!(
+                                    "{topic}[{partition}] has a gap that two identities filled"
+                                ));
+                            }
+                        }
+                        _ => {}
+                    }
+                }
+                BatchContent::Fillers if !mirror_log.may_be_prefix(&stored) => {
+                    self.emit_once(format!("{topic}[{partition}] has a record in a gap"));
+                }
+                BatchContent::Records if has_append_time(mirror_log, &stored) => {
+                    self.emit_once(format!("{topic}[{partition}] has records with the time of their append"));
+                }
+                BatchContent::Records if is_partial_batch(mirror_log, &stored) => {
+                    self.emit_once(format!("{topic}[{partition}] has a part of a batch"));
+                }
+                BatchContent::Records if is_coalesced(mirror_log, &stored) => {
+                    self.emit_once(format!("{topic}[{partition}] has several batches in one"));
+                }
+                BatchContent::Fillers | BatchContent::Records => {}
+            }
+        }
+        gaps.to = mirror_log.end;
+        self.gaps.insert(mirror_log.key.clone(), gaps);
+        if mirror_log
+            .source
+            .first_aborted(mirror_log.end)
+            .is_some_and(|offset| offset >= mirror_log.partition.log.start())
+        {
+            self.emit_once(format!("{topic}[{partition}] has passed what was aborted"));
+        }
+    }
+
+    fn emit_once(&mut self, what: String) {
+        if !self.emitted.contains(&what) {
+            tracing::info!("walked: {what}");
+            self.emitted.insert(what);
+        }
+    }
+}
+
+fn has_append_time(mirror_log: &MirrorLog<'_>, stored: &StoredBatch) -> bool {
+    mirror_log.source.batches_at(stored.base_offset).iter().any(StoredBatch::has_append_time)
+}
+
+/// Of one that was longer when it was new.
+fn is_partial_batch(mirror_log: &MirrorLog<'_>, stored: &StoredBatch) -> bool {
+    let length = |of: &StoredBatch| of.next_offset() - of.base_offset;
+    let mut theirs = mirror_log.source.batches_around(stored.base_offset).peekable();
+    theirs.peek().is_some() && theirs.all(|theirs| length(theirs) > length(stored))
+}
+
+/// The source has none there that is as long.
+fn is_coalesced(mirror_log: &MirrorLog<'_>, stored: &StoredBatch) -> bool {
+    let theirs = mirror_log.source.batches_at(stored.base_offset);
+    !theirs.is_empty() && theirs.iter().all(|theirs| theirs.last_offset < stored.last_offset)
+}

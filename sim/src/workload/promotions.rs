@@ -1,0 +1,274 @@
+//! Plans the promotions and failovers of a seed, and tracks the stopped topics, which other clients then
+//! write to.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use catalog::MirrorStatus;
+use consensus::Applied;
+use kafka_protocol::messages::ApiKey;
+
+use crate::env::clusters::{DESTINATION, Side};
+use crate::env::disk::Crash;
+use crate::env::rng::SeededRng;
+use crate::faults::interceptor::RequestFault;
+use crate::faults::plan::{FaultKind, TriggeredFault};
+use crate::hosts::fleet::CatalogEvents;
+use crate::model::oracle::Oracle;
+use crate::model::source_history::TopicPartition;
+use crate::workload::transaction_plan::MarkerPlan;
+
+/// In so many seeds of a hundred mirrors are to stop.
+const PERCENT: u64 = 40;
+/// Of a hundred wishes so many are about that then.
+const COMMANDS_PERCENT: [u64; 3] = [20, 40, 60];
+/// So many of a hundred topics aren't written to any more in the rest of the busy time: only a quiet source's
+/// promotion ends.
+const ENDS_EARLY_PERCENT: u64 = 75;
+/// So many of a hundred seeds have clients that write to what has stopped.
+const CLIENTS_PERCENT: u64 = 70;
+/// In so many of a hundred seeds with stops the source of the first promotion loses records.
+const LOSS_PERCENT: u64 = 35;
+const TRIGGERS_MAX: u64 = 5;
+/// A stop lasts some round trips.
+const TRIGGER_DELAY_MS: std::ops::RangeInclusive<u64> = 0..=400;
+const DOWN_MS: std::ops::RangeInclusive<u64> = 1..=5_000;
+const LASTS_MS: std::ops::RangeInclusive<u64> = 50..=8_000;
+const LATE_MS: std::ops::RangeInclusive<u64> = 1..=12_000;
+/// What a stop asks the destination.
+const APIS: [ApiKey; 8] = [
+    ApiKey::InitProducerId,
+    ApiKey::AddPartitionsToTxn,
+    ApiKey::AddPartitionsToTxn,
+    ApiKey::EndTxn,
+    ApiKey::EndTxn,
+    ApiKey::DescribeProducers,
+    ApiKey::ListOffsets,
+    ApiKey::IncrementalAlterConfigs,
+];
+/// Not coordinator, concurrent transactions, timed out, coordinator loading, unknown.
+const CODES: [i16; 5] = [16, 51, 7, 14, -1];
+
+#[derive(Clone, Debug, Default)]
+pub struct StopPlan {
+    /// Of a hundred wishes; none in most seeds.
+    pub commands_percent: u64,
+    /// When a source topic's producers end, where that is before the busy time does.
+    pub quiet_from: BTreeMap<String, Duration>,
+    pub has_clients: bool,
+    /// Of the fences' transactions.
+    pub markers: Option<MarkerPlan>,
+    /// Each waits for a mirror that is to stop.
+    pub triggers: Vec<TriggeredFault>,
+    /// Waits for a promotion, whose source loses records while it catches up.
+    pub loss: Option<TriggeredFault>,
+    /// Each waits for a promotion, and cuts a source broker off from its controller.
+    pub cut_offs: Vec<TriggeredFault>,
+    /// The operator neither cancels a promotion nor fails a mirror over.
+    pub only_promotes: bool,
+}
+
+impl StopPlan {
+    pub fn from_seed(seed: u64, busy: Duration, topics: &[String]) -> Self {
+        let mut rng = SeededRng::new(seed, "stops");
+        if !rng.percent(PERCENT) {
+            return Self::default();
+        }
+        let wishes_percent = *rng.pick(&COMMANDS_PERCENT);
+        let has_clients = rng.percent(CLIENTS_PERCENT);
+        let mut quiet_from = BTreeMap::new();
+        for topic in topics {
+            let (ends, percent) = (rng.percent(ENDS_EARLY_PERCENT), rng.between(10..=50));
+            if ends {
+                quiet_from.insert(topic.clone(), busy * percent as u32 / 100);
+            }
+        }
+        let count = rng.between(1..=TRIGGERS_MAX);
+        let triggers = (0..count).map(|_| random_trigger(&mut rng, Side::Destination, &APIS)).collect();
+        let markers = Some(MarkerPlan::random(&mut SeededRng::new(seed, "stops' markers")));
+        let mut chance = SeededRng::new(seed, "losses during promotions");
+        let loss = chance.percent(LOSS_PERCENT).then(|| TriggeredFault {
+            after: milliseconds(&mut chance, TRIGGER_DELAY_MS),
+            kind: FaultKind::random_unclean_election(&mut chance, Side::Source),
+        });
+        Self {
+            commands_percent: wishes_percent,
+            quiet_from,
+            has_clients,
+            markers,
+            triggers,
+            loss,
+            cut_offs: Vec::new(),
+            only_promotes: false,
+        }
+    }
+}
+
+fn milliseconds(rng: &mut SeededRng, range: std::ops::RangeInclusive<u64>) -> Duration {
+    Duration::from_millis(rng.between(range))
+}
+
+/// Of who sees to a mirror at this cluster, with requests of these kinds.
+pub fn random_trigger(rng: &mut SeededRng, side: Side, apis: &[ApiKey]) -> TriggeredFault {
+    let kind = match rng.between(0..=11) {
+        0..3 => FaultKind::Node {
+            which: 0,
+            crash: *rng.pick(&[Crash::Kill, Crash::PowerCut]),
+            changes: None,
+            down_for: milliseconds(rng, DOWN_MS),
+        },
+        3 => FaultKind::random_broker_stop(rng, side),
+        4 => FaultKind::Network {
+            which: 0,
+            side: if rng.percent(70) { side } else { side.other() },
+            broker: rng.between(1..=3) as i32,
+            arrives_later: rng.percent(50),
+            lasts: milliseconds(rng, LASTS_MS),
+        },
+        _ => random_request_fault(rng, side, apis),
+    };
+    TriggeredFault { after: milliseconds(rng, TRIGGER_DELAY_MS), kind }
+}
+
+fn random_request_fault(rng: &mut SeededRng, side: Side, apis: &[ApiKey]) -> FaultKind {
+    let api = *rng.pick(apis);
+    let late = milliseconds(rng, LATE_MS);
+    let request_fault = match rng.between(0..=5) {
+        0 => RequestFault::Delay(late),
+        1 => RequestFault::DelayAfterDisconnect(late),
+        2 => RequestFault::Drop,
+        3 => RequestFault::LoseResponse,
+        _ => RequestFault::Reject(*rng.pick(&CODES)),
+    };
+    // A change of configs that is late may come behind STOPPED (ADR 8).
+    let is_late = matches!(request_fault, RequestFault::Delay(_) | RequestFault::DelayAfterDisconnect(_));
+    let trick = if is_late && api == ApiKey::IncrementalAlterConfigs {
+        RequestFault::LoseResponse
+    } else {
+        request_fault
+    };
+    let percent = *rng.pick(&[20, 50, 100]);
+    FaultKind::Requests { side, api, trick, percent, lasts: milliseconds(rng, LASTS_MS) }
+}
+
+impl fmt::Display for StopPlan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.commands_percent == 0 {
+            return Ok(());
+        }
+        let clients = if self.has_clients { "" } else { "no " };
+        writeln!(
+            f,
+            "  mirrors are to stop: {} of 100 wishes, {clients}clients afterwards, no records of {:?}",
+            self.commands_percent, self.quiet_from
+        )?;
+        if let Some(MarkerPlan { delay_ms, copies }) = self.markers {
+            writeln!(f, "    a fence is {copies} markers, {delay_ms} ms after the answer")?;
+        }
+        for TriggeredFault { after, kind } in self.loss.iter().chain(&self.cut_offs) {
+            writeln!(f, "  {after:?} after a mirror is promoted {kind}")?;
+        }
+        self.triggers.iter().try_for_each(|TriggeredFault { after, kind }| {
+            writeln!(f, "  {after:?} after a mirror is to stop {kind}")
+        })
+    }
+}
+
+/// The topics that are no longer mirrors, and what clients wrote to them. Clones share their state.
+#[derive(Clone, Debug, Default)]
+pub struct StoppedTopics(Arc<Mutex<StoppedTopicsState>>);
+
+#[derive(Debug, Default)]
+struct StoppedTopicsState {
+    /// With the number of partitions.
+    topics: BTreeMap<String, i32>,
+    /// Those that clients have come to.
+    with_clients: BTreeSet<String>,
+    /// Whose producers have producer ids.
+    idempotent: BTreeSet<TopicPartition>,
+    /// Whether anybody said so, of those that are about to stop.
+    announced: BTreeSet<String>,
+    /// Those that a promotion still catches up.
+    promoting: BTreeSet<String>,
+    /// Records that clients have sent, whatever became of them.
+    sent: BTreeMap<TopicPartition, BTreeSet<u64>>,
+    /// Clients that aren't done.
+    active_clients: i32,
+    acknowledged: Oracle,
+}
+
+impl StoppedTopics {
+    /// Tells of those that are newly promoted, or to stop.
+    pub fn record_catalog(&self, applied: &Applied, events: &mut CatalogEvents) {
+        let mut state = self.state();
+        let links = applied.catalog.links.values().filter(|link| *link.destination == *DESTINATION.name);
+        for mirror in links.flat_map(|link| link.mirrors.values()) {
+            let name = mirror.name.to_string();
+            let was_promoting = match mirror.stop {
+                Some(_) => !state.promoting.insert(name.clone()),
+                None => state.promoting.remove(&name),
+            };
+            if was_promoting && mirror.status == MirrorStatus::Failed {
+                tracing::info!("walked: {name} is FAILED, and was being promoted");
+            }
+            if !mirror.is_fenced() {
+                if mirror.stop.is_some() && !was_promoting {
+                    events.promoted.push(mirror.source_topic.to_string());
+                }
+                continue;
+            }
+            if mirror.status == MirrorStatus::Stopped {
+                state.topics.insert(name.clone(), mirror.partitions.len() as i32);
+            }
+            if state.announced.insert(name.clone()) {
+                events.to_stop.push((name, mirror.first_assignment().map(|assignment| assignment.node)));
+            }
+        }
+    }
+
+    /// Those that no client has come to yet, with the number of their partitions; each has a client now.
+    pub fn claim_new_topics(&self) -> Vec<(String, i32)> {
+        let mut state = self.state();
+        let StoppedTopicsState { topics, with_clients: visited, active_clients: at_work, .. } = &mut *state;
+        let new = topics.iter().filter(|(topic, _)| visited.insert((*topic).clone()));
+        let new: Vec<_> = new.map(|(topic, partitions)| (topic.clone(), *partitions)).collect();
+        *at_work += new.iter().map(|(_, partitions)| *partitions).sum::<i32>();
+        new
+    }
+
+    pub fn is_idempotent(&self, key: &TopicPartition) -> bool {
+        self.state().idempotent.contains(key)
+    }
+
+    pub fn will_be_idempotent(&self, key: &TopicPartition) {
+        self.state().idempotent.insert(key.clone());
+    }
+
+    pub fn acknowledged(&self) -> Oracle {
+        self.state().acknowledged.clone()
+    }
+
+    pub fn record_sent(&self, key: &TopicPartition, records: &[u64]) {
+        self.state().sent.entry(key.clone()).or_default().extend(records);
+    }
+
+    pub fn was_sent(&self, key: &TopicPartition, record: u64) -> bool {
+        self.state().sent.get(key).is_some_and(|sent| sent.contains(&record))
+    }
+
+    pub fn client_is_done(&self) {
+        self.state().active_clients -= 1;
+    }
+
+    /// No client writes any more, nor will.
+    pub fn clients_are_done(&self, has_clients: bool) -> bool {
+        let state = self.state();
+        !has_clients || (state.active_clients == 0 && state.topics.len() == state.with_clients.len())
+    }
+
+    fn state(&self) -> MutexGuard<'_, StoppedTopicsState> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

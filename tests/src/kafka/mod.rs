@@ -1,0 +1,19 @@
+//! Downloads, starts and administers real Kafka clusters for the tests and for `xtask`.
+
+#[cfg(feature = "witness")]
+pub mod acls;
+#[cfg(feature = "witness")]
+pub mod admin;
+pub mod archive;
+pub mod artifacts;
+#[cfg(feature = "witness")]
+pub mod client;
+pub mod cluster;
+#[cfg(feature = "witness")]
+pub mod groups;
+pub mod policy;
+#[cfg(feature = "secured")]
+pub mod secured;
+#[cfg(feature = "witness")]
+pub mod tools;
+pub mod zookeeper;

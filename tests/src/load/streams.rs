@@ -1,0 +1,63 @@
+//! Runs a Kafka Streams application with exactly-once semantics (`tests/java/Counts.java`).
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+
+use crate::kafka::artifacts::Artifacts;
+use crate::support::process::Process;
+use crate::workspace_root;
+
+/// It commits and closes its state stores first.
+const STOP_LIMIT: Duration = Duration::from_secs(60);
+
+/// Counts the records of each key of one topic into another, and keeps the counts in a changelog.
+#[derive(Debug)]
+pub struct CountsApp {
+    artifacts: Artifacts,
+    arguments: [String; 3],
+    directory: PathBuf,
+    process: Process,
+}
+
+impl CountsApp {
+    /// The name of the state store's changelog topic.
+    pub const CHANGELOG: &str = "counts-kept-changelog";
+
+    pub fn start(version: &str, parent: &Path, bootstrap: &str, from: &str, to: &str) -> Result<CountsApp> {
+        let artifacts = Artifacts::ensure_streams(version)?;
+        let arguments = [bootstrap, from, to].map(str::to_owned);
+        let directory = parent.join("counts");
+        std::fs::create_dir(&directory).context("make a directory for Kafka Streams")?;
+        let process = spawn(&artifacts, &arguments, &directory)?;
+        Ok(CountsApp { artifacts, arguments, directory, process })
+    }
+
+    /// Kills the application with SIGKILL and restarts it. The new instance aborts the open transaction.
+    pub fn kill_and_start(&mut self) -> Result<()> {
+        self.process.kill()?;
+        self.process = spawn(&self.artifacts, &self.arguments, &self.directory)?;
+        Ok(())
+    }
+
+    pub fn check_running(&mut self) -> Result<()> {
+        self.process.check_running()
+    }
+
+    /// Stops the application cleanly, so that it counts and commits all that it has read.
+    pub fn stop(mut self) -> Result<()> {
+        self.process.terminate(STOP_LIMIT).map(drop)
+    }
+}
+
+fn spawn(artifacts: &Artifacts, arguments: &[String], directory: &Path) -> Result<Process> {
+    let mut command = Command::new("java");
+    command
+        .args(["-Xmx256m", "-cp", &artifacts.class_path()])
+        .arg(workspace_root().join("tests/java/Counts.java"))
+        .args(arguments)
+        .arg(directory.join("state"));
+    Process::spawn("Kafka Streams", command, &directory.join("streams.log"))
+}

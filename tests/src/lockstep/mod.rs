@@ -1,0 +1,12 @@
+//! Runs the built `lockstep` binary as a node or a fleet, and provides fixtures that link two clusters.
+
+#[cfg(feature = "witness")]
+pub mod fault_setup;
+#[cfg(feature = "node")]
+pub mod fleet;
+#[cfg(feature = "witness")]
+pub mod link_fixture;
+#[cfg(feature = "witness")]
+pub mod mirror;
+#[cfg(feature = "node")]
+pub mod node;

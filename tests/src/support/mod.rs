@@ -1,0 +1,7 @@
+//! General test support: scenarios, the machine lock, ports and child processes.
+
+pub mod machine;
+pub mod ports;
+pub mod process;
+#[cfg(any(feature = "differential", feature = "witness"))]
+pub mod scenario;

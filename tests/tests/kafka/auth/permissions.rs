@@ -1,0 +1,227 @@
+//! Tests a destination user that lacks some of the permissions that a mirror needs. Lockstep names the
+//! missing ACL and continues all other work. The mirror resumes when the ACL is granted.
+
+use std::fs;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, ensure};
+use rand::Rng;
+use rand::rngs::StdRng;
+use serde_json::Value;
+use tests::kafka::acls;
+use tests::kafka::admin::set_topic_config;
+use tests::kafka::client::{Batching, delete_records, write_records, write_values};
+use tests::kafka::cluster::{KafkaCluster, KafkaConfig};
+use tests::kafka::groups;
+use tests::kafka::secured::{PLAIN_USER, SecuredKafka};
+use tests::load::transactions::{TransactionalProducer, wait_ended};
+use tests::load::{PROFILES, create_topic, now_ms};
+use tests::lockstep::link_fixture::{LINK, WEST, sides};
+use tests::lockstep::mirror::{describe, wait_caught_up};
+use tests::lockstep::node::Node;
+use tests::poll_until;
+use tests::support::scenario::Scenario;
+use tests::verify::compare;
+use tests::verify::image::{check_exact, check_filled_with_records, compare_images};
+use tests::verify::settled::{check_active_or_starting, wait_no_lag};
+use tests::verify::wire::{Marker, RawReader};
+
+const LEDGER: &str = "ledger";
+const PLAIN: &str = "plain";
+/// Mirrored with `gap.fill=record`.
+const BY_RECORDS: &str = "by-records";
+const BY_RECORDS_LINK: &str = "east-west-by-records";
+/// Its log starts above zero.
+const CUT: &str = "cut";
+const POLL: Duration = Duration::from_millis(100);
+
+const REFUSED_LIMIT: Duration = Duration::from_secs(60);
+/// A parked partition tries again within a minute.
+const GRANTED_LIMIT: Duration = Duration::from_secs(100);
+/// All that a mirror needs, but for its gaps.
+const GRANTS: [&str; 3] = [
+    "ALLOW User:alice ALL TOPIC LITERAL * *",
+    "ALLOW User:alice ALL TRANSACTIONAL_ID PREFIXED lockstep. *",
+    "ALLOW User:alice DESCRIBE CLUSTER LITERAL kafka-cluster *",
+];
+/// Each of them is enough for its gaps.
+const GAP_GRANTS: [&str; 2] = [
+    "ALLOW User:alice ALTER CLUSTER LITERAL kafka-cluster *",
+    "ALLOW User:alice CLUSTER_ACTION CLUSTER LITERAL kafka-cluster *",
+];
+
+/// Its source holds a record that it wouldn't take any more.
+const LARGE: &str = "large";
+const LIMIT: &str = "max.message.bytes";
+const NO_ALTER: &str = "DENY User:alice ALTER_CONFIGS TOPIC LITERAL large *";
+
+/// Where a log that starts above zero is to be cut.
+const NO_DELETE: &str = "DENY User:alice DELETE TOPIC LITERAL cut *";
+
+#[test]
+fn missing_acl_is_reported_and_the_mirror_resumes_when_granted() {
+    Scenario::share("missing-rights", |scenario| {
+        scenario.sampled_versions(|version, parent| missing_permissions(scenario, version, parent))
+    });
+}
+
+fn missing_permissions(scenario: &Scenario, version: &str, parent: &Path) -> Result<()> {
+    let east = KafkaCluster::start(KafkaConfig::single("east", parent).version(version))?;
+    let secured = KafkaConfig::single(WEST, parent)
+        .version(version)
+        .property("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
+        .property("super.users", "User:ANONYMOUS");
+    let west = SecuredKafka::start_as(secured)?;
+    let [topics, transactional_ids, cluster] = GRANTS;
+    acls::create(&west.cluster.bootstrap(), &[topics, cluster, NO_DELETE, NO_ALTER])?;
+    let mut node = Node::bootstrap("node-1", parent)?;
+    let password = parent.join("password");
+    fs::write(&password, PLAIN_USER.1)?;
+    let keys = west.plain_properties(&password, parent)?;
+    node.cli(&["cluster", "create", "east", "--bootstrap-server", &east.bootstrap()])?;
+    node.cli(&["cluster", "create", WEST, "--config", keys.to_str().context("a path of UTF-8")?])?;
+    node.cli(&["link", "create", LINK, "--source", "east", "--destination", WEST])?;
+
+    let bootstrap = east.bootstrap();
+    let gap = write_topics(&bootstrap, &mut scenario.rng())?;
+    node.cli(&["link", "create", BY_RECORDS_LINK, "--source", "east", "--destination", WEST])?;
+    node.cli(&["link", "update", BY_RECORDS_LINK, "--config", "gap.fill=record"])?;
+    node.cli(&["mirror", "create", BY_RECORDS, "--link", BY_RECORDS_LINK])?;
+    for topic in [LEDGER, PLAIN, CUT, LARGE] {
+        node.cli(&["mirror", "create", topic, "--link", LINK])?;
+    }
+    wait_reported(&node, PLAIN, |mirror| {
+        let reported = mirror["waiting_for"].as_str()?;
+        reported.contains("grant DESCRIBE and WRITE on that transactional id").then_some(())
+    })?;
+    acls::create(&west.cluster.bootstrap(), &[transactional_ids])?;
+
+    let row = wait_refused(&node, CUT, "AUTHORIZATION_ERROR")?;
+    ensure!(row["error_message"].as_str().is_some_and(|told| told.contains("grant DELETE")), "{row:#}");
+    acls::delete(&west.cluster.bootstrap(), &[NO_DELETE])?;
+    let row = wait_refused(&node, LARGE, "RECORD_TOO_LARGE")?;
+    ensure!(
+        row["error_message"].as_str().is_some_and(|told| told.contains("grant ALTER_CONFIGS")),
+        "{row:#}"
+    );
+    acls::delete(&west.cluster.bootstrap(), &[NO_ALTER])?;
+
+    let row = wait_refused(&node, LEDGER, "GAP_FILL_REFUSED")?;
+    eprintln!("{row:#}");
+    let told = row["error_message"].as_str().unwrap_or_default();
+    let (first, last) = (gap.start.to_string(), (gap.end - 1).to_string());
+    for part in [&first, &last, "ALTER", "cluster", "gap.fill=record"] {
+        ensure!(told.contains(part), "'{part}' isn't named: {row:#}");
+    }
+    ensure!(row["state"] == "PARKED" && !row["retry_at"].is_null(), "it won't try again: {row:#}");
+
+    by_records(&mut node, &east, &west.cluster)?;
+    write_records(&bootstrap, PLAIN, 0, 1_000, Batching::Large)?;
+    wait_caught_up(&mut node, &east, &west.cluster, (LINK, PLAIN), GRANTED_LIMIT)?;
+    let log_end = RawReader::new(&west.cluster.bootstrap())?.log_end(LEDGER, 0)?;
+    ensure!(log_end == gap.start, "the mirror stands at {log_end}, the gap is {gap:?}");
+
+    let grant = GAP_GRANTS[scenario.rng().random_range(0..GAP_GRANTS.len())];
+    acls::create(&west.cluster.bootstrap(), &[grant])?;
+    let granted = Instant::now();
+    wait_caught_up(&mut node, &east, &west.cluster, (LINK, LEDGER), GRANTED_LIMIT)?;
+    eprintln!("caught up {:?} after {grant}", granted.elapsed());
+    for topic in [CUT, LARGE] {
+        wait_caught_up(&mut node, &east, &west.cluster, (LINK, topic), GRANTED_LIMIT)?;
+    }
+    let shown = node.mirror_json(WEST, LINK, LEDGER)?;
+    ensure!(
+        shown["gap_fill"] == "control"
+            && shown["timestamp_lookups"].as_str().is_some_and(|told| told
+                .contains("unreliable in partitions 0")
+                && told.contains("first marker")),
+        "{shown:#}"
+    );
+    for topic in [LEDGER, PLAIN, CUT, LARGE] {
+        wait_no_lag(&node, WEST, LINK, topic)?;
+        check_active_or_starting(&node, WEST, LINK, topic)?;
+        let (source, mirror) = sides(&east, &west.cluster, topic);
+        let raw = compare_images(&source, &mirror, check_exact)?;
+        let seen = compare::records(&source, &mirror)?;
+        eprintln!("{topic}: equal {raw:?}, {seen:?}");
+    }
+    a_promotion_waits_for_its_groups(&node, &bootstrap, &west.cluster.bootstrap())?;
+    node.sigterm()
+}
+
+/// A promotion must wait until the group's offsets are synced, instead of completing without them. The group
+/// has the same name as its topic.
+fn a_promotion_waits_for_its_groups(node: &Node, east: &str, west: &str) -> Result<()> {
+    const READERS: &str = r#"consumer.offset.group.filters={"groupFilters":[{"name":"plain","patternType":"LITERAL","filterType":"INCLUDE"}]}"#;
+    groups::commit_offsets(east, PLAIN, PLAIN, &[(0, 77)])?;
+    node.cli(&["link", "update", LINK, "--config", "consumer.offset.sync.enable=true", "--config", READERS])?;
+    node.cli(&["mirror", "promote", PLAIN, "--link", LINK, "--yes"])?;
+    wait_reported(node, PLAIN, |mirror| {
+        let reported = mirror["waiting_for"].as_str()?;
+        (reported.contains("'plain'") && reported.contains("grant")).then_some(())
+    })?;
+    acls::create(west, &["ALLOW User:alice READ GROUP LITERAL plain *"])?;
+    wait_reported(node, PLAIN, |mirror| (mirror["mirror_status"] == "STOPPED").then_some(()))?;
+    let found = groups::committed_offsets(west, PLAIN, PLAIN, 1)?;
+    ensure!(found == groups::CommittedOffsets::from([(0, 77)]), "it stands at {found:?}");
+    Ok(())
+}
+
+/// What the error proposes goes without the grant.
+fn by_records(node: &mut Node, east: &KafkaCluster, west: &KafkaCluster) -> Result<()> {
+    wait_caught_up(node, east, west, (BY_RECORDS_LINK, BY_RECORDS), GRANTED_LIMIT)?;
+    let (source, mirror) = sides(east, west, BY_RECORDS);
+    let raw = compare_images(&source, &mirror, check_filled_with_records)?;
+    ensure!(raw.fillers as i64 == raw.gap_offsets && raw.fillers > 0, "{raw:?}");
+    let shown = node.mirror_json(WEST, BY_RECORDS_LINK, BY_RECORDS)?;
+    ensure!(shown["gap_fill"] == "record" && shown["timestamp_lookups"].is_null(), "{shown:#}");
+    Ok(())
+}
+
+/// Of each kind one, and where the gap is.
+fn write_topics(bootstrap: &str, rng: &mut StdRng) -> Result<std::ops::Range<i64>> {
+    create_topic(bootstrap, LEDGER, 1, &[])?;
+    create_topic(bootstrap, PLAIN, 1, &[])?;
+    create_topic(bootstrap, CUT, 1, &[])?;
+    let gap = write_a_gap(bootstrap, LEDGER, rng)?;
+    create_topic(bootstrap, BY_RECORDS, 1, &[])?;
+    write_a_gap(bootstrap, BY_RECORDS, rng)?;
+    write_records(bootstrap, PLAIN, 0, 100, Batching::Large)?;
+    write_records(bootstrap, CUT, 0, 50, Batching::Single)?;
+    delete_records(bootstrap, CUT, &[(0, 30)])?;
+    create_topic(bootstrap, LARGE, 1, &[])?;
+    write_values(bootstrap, LARGE, 0, &[&[7; 200_000]], now_ms())?;
+    set_topic_config(bootstrap, LARGE, LIMIT, "100000")?;
+    Ok(gap)
+}
+
+/// Committed records, and where the gap behind them is: a marker, aborted records, a marker; then more. All of it
+/// fits into one fetch, so that the mirror sees the gap whole.
+fn write_a_gap(bootstrap: &str, topic: &str, rng: &mut StdRng) -> Result<std::ops::Range<i64>> {
+    let mut producer = TransactionalProducer::new(bootstrap, topic, &format!("gap-of-{topic}"), PROFILES[1])?;
+    for (records, fate) in [(123, Marker::Commit), (7, Marker::Abort), (5, Marker::Commit)] {
+        producer.begin()?;
+        for _ in 0..records {
+            producer.write(0, rng)?;
+        }
+        producer.end(fate)?;
+    }
+    wait_ended(bootstrap, topic)?;
+    let end = RawReader::new(bootstrap)?.log_end(topic, 0)?;
+    ensure!(end == 123 + 1 + 7 + 1 + 5 + 1, "the log ends at {end}");
+    Ok(123..123 + 1 + 7 + 1)
+}
+
+/// The row of the topic's only partition, once it is parked with that error.
+fn wait_refused(node: &Node, topic: &str, error: &str) -> Result<Value> {
+    wait_reported(node, topic, |mirror| {
+        let row = mirror["mirror_lags"].as_array()?.first()?.clone();
+        (row["error"] == error).then_some(row)
+    })
+}
+
+fn wait_reported<T>(node: &Node, topic: &str, extract: impl Fn(&Value) -> Option<T>) -> Result<T> {
+    let found = poll_until(REFUSED_LIMIT, POLL, || extract(&node.mirror_json(WEST, LINK, topic).ok()?));
+    found.with_context(|| format!("not told within {REFUSED_LIMIT:?}: {}", describe(node, LINK, topic)))
+}

@@ -1,0 +1,8 @@
+//! Tests that Lockstep, the embedded broker and the harness work with different Kafka versions and clients.
+
+pub(crate) mod compactions;
+pub(crate) mod differential;
+pub(crate) mod embedded_broker;
+pub(crate) mod harness;
+pub(crate) mod matrix;
+pub(crate) mod old_brokers;

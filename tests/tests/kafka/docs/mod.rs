@@ -1,0 +1,4 @@
+//! Tests that the demo and the documented walkthroughs work.
+
+pub(crate) mod demo;
+pub(crate) mod walkthroughs;

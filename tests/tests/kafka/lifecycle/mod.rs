@@ -1,0 +1,15 @@
+//! Tests that create, change, monitor, stop and reverse links and mirrors.
+
+pub(crate) mod adoption;
+pub(crate) mod another_cluster;
+pub(crate) mod auto_create;
+pub(crate) mod fail_back;
+pub(crate) mod health;
+pub(crate) mod node_alone;
+pub(crate) mod operations;
+pub(crate) mod partitions_added;
+pub(crate) mod stop_results;
+pub(crate) mod stops;
+pub(crate) mod topic_policies;
+pub(crate) mod topic_times;
+pub(crate) mod topics_gone;

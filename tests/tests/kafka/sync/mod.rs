@@ -1,0 +1,10 @@
+//! Tests of the sync tasks: ACLs, topic configs, committed offsets, log start offsets and missed tombstones.
+
+pub(crate) mod acl_sync;
+pub(crate) mod config_sync;
+pub(crate) mod group_times;
+pub(crate) mod log_starts;
+pub(crate) mod missed_deletions;
+pub(crate) mod offset_metadata;
+pub(crate) mod offset_sync;
+pub(crate) mod offsets_kept;

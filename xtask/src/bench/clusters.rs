@@ -1,0 +1,140 @@
+//! Starts the source and destination brokers, each with a plaintext and a TLS listener. Clients can also
+//! reach the source through a proxy that adds latency, on a third listener.
+
+use std::fs;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use harness::kafka::cluster::{KafkaCluster, KafkaConfig};
+use harness::kafka::secured::Authority;
+use harness::support::ports::PortLease;
+
+use super::client::Client;
+use super::plan::NetworkPath;
+use super::proxy::Proxy;
+
+/// As brokers in production run: the full compiler and the default collector. Twice 1 GiB leaves
+/// most of 8 GiB to the page cache and the mirrors.
+const BROKER_JVM: [&str; 2] = ["-Xms1g", "-Xmx1g"];
+/// Deleted topics give their space back before the next run fills it again.
+const DELETE_DELAY: (&str, &str) = ("log.segment.delete.delay.ms", "500");
+
+/// Both clusters, running.
+pub struct BenchClusters {
+    pub source: BenchCluster,
+    pub destination: BenchCluster,
+    proxy: Proxy,
+}
+
+/// A cluster of one broker and the ways to it.
+pub struct BenchCluster {
+    cluster: KafkaCluster,
+    /// HOST:PORT each.
+    plain: String,
+    tls: String,
+    proxied: String,
+    /// PEM file of the CA of the TLS listener.
+    pub ca: PathBuf,
+    _ports: Vec<PortLease>,
+}
+
+impl BenchClusters {
+    pub fn start(version: &str, directory: &Path) -> Result<BenchClusters> {
+        BenchClusters::start_with_options(version, [directory; 2], [&[]; 2])
+    }
+
+    /// Source and destination, each below a directory of its own and with more options for its broker's Java.
+    pub fn start_with_options(
+        version: &str,
+        directories: [&Path; 2],
+        jvm: [&[&str]; 2],
+    ) -> Result<BenchClusters> {
+        let (source, proxy) = BenchCluster::start("source", version, directories[0], jvm[0])?;
+        let (destination, _) = BenchCluster::start("destination", version, directories[1], jvm[1])?;
+        Ok(BenchClusters { source, destination, proxy })
+    }
+
+    /// Sets the road's round trip; the bootstrap addresses of source and destination.
+    pub fn select_network_path(&self, road: NetworkPath) -> (String, String) {
+        match road {
+            NetworkPath::Plain => (self.source.plain.clone(), self.destination.plain.clone()),
+            NetworkPath::Tls => (self.source.tls.clone(), self.destination.tls.clone()),
+            NetworkPath::Proxied { round_trip_ms } => {
+                self.proxy.set_round_trip(Duration::from_millis(round_trip_ms));
+                (self.source.proxied.clone(), self.destination.plain.clone())
+            }
+        }
+    }
+}
+
+impl BenchCluster {
+    fn start(name: &str, version: &str, parent: &Path, jvm: &[&str]) -> Result<(BenchCluster, Proxy)> {
+        let mut config = KafkaConfig::single(name, parent);
+        version.clone_into(&mut config.version);
+        fs::create_dir_all(&config.directory)
+            .with_context(|| format!("create {}", config.directory.display()))?;
+        let ca = config.directory.join("ca.pem");
+        let pem = config.directory.join("broker.pem");
+        let authority = Authority::new(&format!("CA of {name}"))?;
+        let issued = authority.issue("broker", &["localhost"])?;
+        fs::write(&ca, authority.pem()).context("write the CA")?;
+        fs::write(&pem, format!("{}{}", issued.key, issued.chain)).context("write the certificate")?;
+
+        // A broker takes two in a row.
+        let ports = PortLease::take_consecutive::<5>()?;
+        let [first, _, tls, behind, proxied] = ports.each_ref().map(PortLease::port);
+        config.first_port = Some(first);
+        config.properties.extend(properties(first, [tls, behind, proxied], &pem));
+        let jvm = BROKER_JVM.iter().chain(jvm).map(|option| (*option).to_owned()).collect();
+        let cluster = KafkaCluster::start_tuned(config, &[], jvm)?;
+        let local = |port: u16| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+        let proxy = Proxy::start(local(proxied), local(behind))?;
+        let side = BenchCluster {
+            plain: cluster.bootstrap(),
+            tls: format!("localhost:{tls}"),
+            proxied: local(proxied).to_string(),
+            cluster,
+            ca,
+            _ports: ports.into(),
+        };
+        Ok((side, proxy))
+    }
+
+    /// HOST:PORT without TLS or detour.
+    pub fn plain(&self) -> &str {
+        &self.plain
+    }
+
+    pub fn client(&self) -> Result<Client> {
+        Client::open(&self.plain)
+    }
+
+    /// An error when the broker has ended.
+    pub fn pid(&self) -> Result<u32> {
+        let facts = self.cluster.running_brokers();
+        Ok(facts.first().with_context(|| format!("{} has no broker", self.cluster.name()))?.pid)
+    }
+}
+
+/// The proxied listener lies behind the proxy, whose port is what the broker tells clients.
+fn properties(first: u16, [tls, behind, proxied]: [u16; 3], pem: &Path) -> Vec<(String, String)> {
+    let plain = format!("PLAINTEXT://127.0.0.1:{first}");
+    let tls = format!("TLS://localhost:{tls}");
+    let controller = format!("CONTROLLER://127.0.0.1:{}", first + 1);
+    [
+        ("listeners", format!("{plain},{tls},PROXIED://127.0.0.1:{behind},{controller}")),
+        ("advertised.listeners", format!("{plain},{tls},PROXIED://127.0.0.1:{proxied}")),
+        (
+            "listener.security.protocol.map",
+            "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,TLS:SSL,PROXIED:PLAINTEXT".to_owned(),
+        ),
+        ("inter.broker.listener.name", "PLAINTEXT".to_owned()),
+        ("listener.name.tls.ssl.keystore.type", "PEM".to_owned()),
+        ("listener.name.tls.ssl.keystore.location", pem.display().to_string()),
+        (DELETE_DELAY.0, DELETE_DELAY.1.to_owned()),
+    ]
+    .map(|(key, value)| (key.to_owned(), value))
+    .to_vec()
+}

@@ -1,0 +1,58 @@
+//! Command-line options shared by all benchmarks that mirror between two brokers.
+
+use std::fs::{self, File};
+use std::path::PathBuf;
+
+use anyhow::{Context, Result};
+use harness::kafka::artifacts::KAFKA_DEFAULT;
+use harness::support::machine;
+
+use crate::build::release_lockstep;
+use crate::suite::fresh_seed;
+
+#[derive(Clone, Debug, clap::Args)]
+pub struct CommonOptions {
+    /// Seed of the generated records, to repeat a run. Random by default
+    #[arg(long)]
+    seed: Option<u64>,
+    /// Kafka version of the brokers
+    #[arg(long, value_name = "VERSION", default_value = KAFKA_DEFAULT)]
+    pub kafka: String,
+    /// Measure this binary instead of building one from this checkout
+    #[arg(long, value_name = "FILE")]
+    lockstep: Option<PathBuf>,
+    /// Do not take the machine lock that keeps tests from running at the same time. For trial runs only
+    #[arg(long)]
+    beside_others: bool,
+}
+
+impl CommonOptions {
+    pub fn seed(&self) -> u64 {
+        self.seed.unwrap_or_else(fresh_seed)
+    }
+
+    /// The product's binary, by a path that holds from anywhere: nodes run in directories of their own.
+    pub fn lockstep(&self) -> Result<PathBuf> {
+        let Some(given) = &self.lockstep else { return release_lockstep() };
+        fs::canonicalize(given).with_context(|| format!("--lockstep {}", given.display()))
+    }
+
+    /// The machine for this bench alone, while it is held.
+    pub fn lock_machine(&self) -> Result<Option<File>> {
+        if self.beside_others {
+            return Ok(None);
+        }
+        eprintln!("waiting for the machine, if tests on real Kafka run");
+        machine::lock_exclusive().map(Some)
+    }
+
+    /// As it was typed, but for a path, which is this machine's own.
+    pub fn command_line(&self) -> String {
+        let given = self.lockstep.as_ref().map(|path| path.display().to_string());
+        let words = std::env::args().skip(1).map(|word| match &given {
+            Some(path) => word.replace(path.as_str(), "FILE"),
+            None => word,
+        });
+        format!("cargo xtask {}", words.collect::<Vec<_>>().join(" "))
+    }
+}

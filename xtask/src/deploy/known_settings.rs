@@ -1,0 +1,110 @@
+//! Reads the settings that a node accepts from the output of `lockstep server --help`.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::process::Command;
+
+use anyhow::{Result, ensure};
+
+use super::findings::Findings;
+use crate::exec;
+
+const PREFIX: &str = "LOCKSTEP_";
+
+/// Settings of a fleet of several nodes, which `deploy/` is written for. A binary that knows one of them
+/// must know all; one that knows none is of a version in which one node is a whole fleet.
+const FLEET: [&str; 3] = ["LOCKSTEP_ADVERTISE", "LOCKSTEP_JOIN", "LOCKSTEP_JOIN_TOKEN_FILE"];
+
+pub struct KnownSettings {
+    variables: BTreeSet<String>,
+    has_fleet: bool,
+}
+
+impl KnownSettings {
+    pub fn from_binary(binary: &Path) -> Result<Self> {
+        let (succeeded, help) = exec::capture(Command::new(binary).args(["server", "--help"]))?;
+        ensure!(succeeded, "`{} server --help` failed: {help}", binary.display());
+        let known = Self::from_help(&help);
+        ensure!(!known.variables.is_empty(), "`{} server --help` names no variables", binary.display());
+        Ok(known)
+    }
+
+    pub fn from_help(help: &str) -> Self {
+        let named = help.split("[env: ").skip(1).filter_map(|text| text.split([']', '=']).next());
+        let mut variables: BTreeSet<String> = named.map(|name| name.trim().to_owned()).collect();
+        let has_fleet = FLEET.iter().any(|name| variables.contains(*name));
+        if !has_fleet {
+            variables.extend(FLEET.map(str::to_owned));
+        }
+        Self { variables, has_fleet }
+    }
+
+    /// What is to be said once.
+    pub fn note(&self) -> Option<String> {
+        (!self.has_fleet).then(|| {
+            format!("this binary founds fleets of one: its word on {} was NOT asked for", FLEET.join(", "))
+        })
+    }
+
+    /// Variables that are meant for a node, and none that it doesn't take.
+    pub fn check_variable(&self, name: &str, findings: &mut Findings) {
+        if name.starts_with(PREFIX) && !self.variables.contains(name) {
+            findings.expect(false, format!("{name} is no variable of `lockstep server`"));
+        }
+    }
+
+    /// A key of the TOML file.
+    pub fn check_key(&self, key: &str, findings: &mut Findings) {
+        let variable = format!("{PREFIX}{}", key.to_uppercase());
+        let is_known = self.variables.contains(&variable);
+        findings.expect(is_known, format!("{key} is no setting of `lockstep server`"));
+    }
+
+    /// All keys of a TOML text.
+    pub fn check_toml(&self, text: &str, findings: &mut Findings) -> toml::Table {
+        match text.parse::<toml::Table>() {
+            Ok(table) => {
+                table.keys().for_each(|key| self.check_key(key, findings));
+                table
+            }
+            Err(error) => {
+                findings.expect(false, format!("isn't TOML: {error}"));
+                toml::Table::new()
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const HELP: &str = "--listen <A> Where [env: LOCKSTEP_LISTEN]\n--log <F> Which [env: LOCKSTEP_LOG]\n";
+
+    #[test]
+    fn an_unknown_setting_is_reported() {
+        let known = KnownSettings::from_help(HELP);
+        let mut findings = Findings::default();
+        known.check_variable("LOCKSTEP_LISTEN", &mut findings);
+        known.check_variable("PATH", &mut findings);
+        known.check_toml("log = 'info'\nlisten = 'a'", &mut findings);
+        assert!(findings.problems.is_empty(), "{findings:?}");
+        known.check_variable("LOCKSTEP_LISTENS", &mut findings);
+        known.check_toml("logs = 'info'", &mut findings);
+        known.check_toml("log: info", &mut findings);
+        assert_eq!(findings.problems.len(), 3, "{findings:?}");
+    }
+
+    #[test]
+    fn a_binary_with_one_fleet_setting_must_have_all() {
+        let without = KnownSettings::from_help(HELP);
+        assert!(without.note().is_some());
+        let mut findings = Findings::default();
+        without.check_key("join", &mut findings);
+        assert!(findings.problems.is_empty());
+        let with = KnownSettings::from_help(&format!("{HELP}--advertise <A> [env: LOCKSTEP_ADVERTISE]"));
+        assert!(with.note().is_none());
+        with.check_key("join", &mut findings);
+        assert_eq!(findings.problems, ["join is no setting of `lockstep server`"]);
+    }
+}
