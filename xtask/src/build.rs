@@ -93,6 +93,12 @@ pub fn unit_tests() -> Result<Vec<TestBinary>> {
     Ok(built)
 }
 
+/// Builds the integration test target `name`, which must be unique in the workspace.
+pub fn test_target(name: &str) -> Result<TestBinary> {
+    let built = build_tests("build", &["--test", name])?.into_iter().find(|tests| tests.name == name);
+    built.with_context(|| format!("the build did not produce the tests '{name}'"))
+}
+
 fn build_tests(subcommand: &str, targets: &[&str]) -> Result<Vec<TestBinary>> {
     let mut command = cargo(&[subcommand, "--workspace", "--profile", PROFILE]);
     command.env("RUSTC_WRAPPER", workspace_root().join(UNOPTIMISED_TESTS));

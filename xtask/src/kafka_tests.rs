@@ -9,12 +9,12 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
+use harness::support::scenario::SEED_VARIABLE;
 use harness::workspace_root;
 
 use crate::{exec, released};
 
-/// The `tests` crate reads these variables. xtask builds that crate without the part that declares them.
-const SEED_VARIABLE: &str = "LOCKSTEP_TEST_SEED";
+/// The `tests` crate reads this variable. xtask builds that crate without the part that declares it.
 const BINARY_VARIABLE: &str = "LOCKSTEP_BIN";
 
 /// These modules start first, so that none of them is still running alone at the end.

@@ -1,25 +1,23 @@
 //! The project's own commands, run as `cargo xtask …`. Nothing here is part of the product.
 
 mod bench;
-mod build;
 mod check;
-mod checkouts;
 mod deploy;
-mod exec;
 mod kafka;
 mod kafka_tests;
 mod mutants;
 mod nightly;
 mod prerequisites;
 mod released;
-mod reports;
 mod secured;
 mod sim;
 mod suite;
 
+use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+use xtask::{build, checkouts, exec, fresh_seed, reports};
 
 use prerequisites::ensure_debian_packages;
 
@@ -36,7 +34,12 @@ enum Command {
     #[command(subcommand)]
     Kafka(kafka::Command),
     /// Measure Lockstep against a raw copy and MirrorMaker 2. The report goes to target/reports
-    Bench(Box<bench::Arguments>),
+    #[command(disable_help_flag = true)]
+    Bench {
+        /// The arguments of the benchmark runner. `cargo xtask bench --help` lists them
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<OsString>,
+    },
     /// Run the format check, lints, documentation build and unit tests
     Check,
     /// Run the checks that a change must pass: lints, unit tests, the simulation and real Kafka
@@ -73,7 +76,7 @@ enum Command {
 fn main() -> ExitCode {
     let outcome = match Arguments::parse().command {
         Command::Kafka(command) => kafka::run(command),
-        Command::Bench(arguments) => ensure_debian_packages().and_then(|()| bench::run(&arguments)),
+        Command::Bench { arguments } => ensure_debian_packages().and_then(|()| bench::run(&arguments)),
         Command::Check => ensure_debian_packages().and_then(|()| check::run()),
         Command::Test(arguments) => suite::run(&arguments),
         Command::TestKafka { modules, seed } => suite::run_kafka_modules(&modules, seed),
@@ -81,12 +84,22 @@ fn main() -> ExitCode {
         Command::Deploy(command) => deploy::run(command),
         Command::Nightly { minutes, kills, older, modules } => nightly::run(minutes, kills, &older, &modules),
     };
-    match outcome {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(error) => {
-            // Returning the error from main would print a useless backtrace of xtask.
-            eprintln!("error: {error:#}");
-            ExitCode::FAILURE
+    xtask::exit_code(outcome)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_arguments_of_bench_reach_the_runner_unchanged() {
+        for given in [&[][..], &["--help"], &["--quick", "--runs", "2"], &["help", "fleet"], &["scale", "-h"]]
+        {
+            let parsed = Arguments::try_parse_from([&["xtask", "bench"], given].concat()).unwrap();
+            assert!(
+                matches!(parsed.command, Command::Bench { arguments } if arguments == given),
+                "{given:?}"
+            );
         }
     }
 }

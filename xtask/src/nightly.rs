@@ -12,9 +12,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 
 use crate::build::{Binaries, release_lockstep};
+use crate::fresh_seed;
 use crate::kafka_tests::KafkaTests;
 use crate::reports::{self, utc};
-use crate::suite::fresh_seed;
 use crate::{checkouts, deploy, exec, prerequisites, released, sim};
 
 /// Makes a test run all of its variants instead of a random one.

@@ -7,8 +7,8 @@ use anyhow::{Result, ensure};
 use clap::{Args, Subcommand};
 
 use crate::build::Binaries;
+use crate::fresh_seed;
 use crate::mutants;
-use crate::suite::fresh_seed;
 
 /// The default number of seeds for `meta`. Each kind of event that `meta` requires occurs in this many seeds.
 const META_SEEDS: u64 = 5;

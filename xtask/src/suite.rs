@@ -8,11 +8,10 @@ use std::thread;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
-use rand::Rng;
 
 use crate::build::Binaries;
 use crate::kafka_tests::{KafkaTests, Queue};
-use crate::{check, checkouts, deploy, exec, prerequisites, released, secured, sim};
+use crate::{check, checkouts, deploy, exec, fresh_seed, prerequisites, released, secured, sim};
 
 /// The seed of the default run.
 const FIXED_SEED: u64 = 1;
@@ -122,11 +121,6 @@ impl Timings {
         self.0.push(format!("{name} {:.1}", started.elapsed().as_secs_f32() / 60.0));
         outcome
     }
-}
-
-/// Returns a random seed that is short enough to type.
-pub fn fresh_seed() -> u64 {
-    rand::rng().random_range(1..1_000_000_000)
 }
 
 #[cfg(test)]

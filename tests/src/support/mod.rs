@@ -3,5 +3,4 @@
 pub mod machine;
 pub mod ports;
 pub mod process;
-#[cfg(any(feature = "differential", feature = "witness"))]
 pub mod scenario;

@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::num::ParseIntError;
 use std::path::{Path, PathBuf};
 use std::str::FromStr;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Instant, SystemTime};
 
 use anyhow::{Context, Result};
 use rand::rngs::StdRng;
@@ -183,9 +183,4 @@ fn collect_logs(directory: &Path, logs: &mut Vec<PathBuf>) {
             logs.push(path);
         }
     }
-}
-
-/// Prints a measured duration in the format that `cargo xtask bench` reads.
-pub fn figure(kind: &str, time: Duration) {
-    println!("FIGURE {kind} {}", time.as_millis());
 }

@@ -9,6 +9,5 @@ pub(crate) mod fleet_majority;
 pub(crate) mod fleet_members;
 pub(crate) mod fleet_promotions;
 pub(crate) mod fleet_stops;
-pub(crate) mod fleet_times;
 pub(crate) mod fleet_upgrade;
 pub(crate) mod fleet_zombies;

@@ -11,5 +11,4 @@ pub(crate) mod partitions_added;
 pub(crate) mod stop_results;
 pub(crate) mod stops;
 pub(crate) mod topic_policies;
-pub(crate) mod topic_times;
 pub(crate) mod topics_gone;

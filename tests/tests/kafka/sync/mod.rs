@@ -2,7 +2,6 @@
 
 pub(crate) mod acl_sync;
 pub(crate) mod config_sync;
-pub(crate) mod group_times;
 pub(crate) mod log_starts;
 pub(crate) mod missed_deletions;
 pub(crate) mod offset_metadata;

@@ -5,8 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
-
-use crate::exec;
+use xtask::exec;
 
 /// A JVM starts threads at all times; one that began beside a look at all of them is seen by the next.
 const ATTEMPTS_MAX: usize = 20;

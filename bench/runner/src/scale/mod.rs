@@ -18,14 +18,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use harness::support::machine;
+use xtask::build::{release_lockstep, released};
+use xtask::checkouts::describe_head;
+use xtask::reports::utc;
 
 use self::report::{ScaleEnvironment, ScaleResults};
 use self::testbed::ScaleTestbed;
 use super::profile::Profiler;
 use super::{BenchDirectory, load_average, machine_line, save_and_print_report};
-use crate::build::{release_lockstep, released};
-use crate::checkouts::describe_head;
-use crate::reports::utc;
 
 /// What a start costs once: it is over by then, and freed memory went back.
 const SETTLE: Duration = Duration::from_secs(15);

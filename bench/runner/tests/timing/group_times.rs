@@ -5,14 +5,16 @@ use std::net::ToSocketAddrs;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use tests::kafka::client::{Batching, write_records};
-use tests::kafka::cluster::{KafkaCluster, KafkaConfig};
-use tests::kafka::groups::commit_offsets;
-use tests::load::create_topic;
-use tests::lockstep::mirror::{create_link, wait_caught_up};
-use tests::lockstep::node::Node;
-use tests::support::scenario::{Scenario, figure};
-use tests::verify::wire::{self, Connection};
+use harness::kafka::client::{Batching, write_records};
+use harness::kafka::cluster::{KafkaCluster, KafkaConfig};
+use harness::kafka::groups::commit_offsets;
+use harness::load::create_topic;
+use harness::lockstep::mirror::{create_link, wait_caught_up};
+use harness::lockstep::node::Node;
+use harness::support::scenario::Scenario;
+use harness::verify::wire::{self, Connection};
+
+use crate::print_figure;
 
 const TOPIC: &str = "orders";
 const LINK: &str = "east-west";
@@ -50,10 +52,10 @@ fn measure_offset_sync_delay() {
         let names: Vec<String> = (0..GROUPS).map(|number| format!("group-{number}")).collect();
         ends.follow(&names, 0)?;
         for run in 1..=RUNS {
-            figure("all", ends.follow(&names, run)?);
+            print_figure("all", ends.follow(&names, run)?);
             // At another moment of the sync's period each time.
             std::thread::sleep(Duration::from_millis(137 * run as u64 % 1_000));
-            figure("one", ends.follow(&names[..1], 500 + run)?);
+            print_figure("one", ends.follow(&names[..1], 500 + run)?);
         }
         node.sigterm()
     });

@@ -164,7 +164,7 @@ fn goal(what: String, wanted: String, measured: Option<f64>, holds: impl Fn(f64)
 #[cfg(test)]
 pub mod tests {
     use super::*;
-    use crate::bench::outcome::{ProbeResult, RunOutcome};
+    use crate::outcome::{ProbeResult, RunOutcome};
 
     pub fn key(part: BenchPart, system: System, road: NetworkPath) -> RunKey {
         RunKey { part, shape: Shape::Large, partitions: 16, system, road }

@@ -5,9 +5,11 @@
 use std::time::Duration;
 
 use anyhow::Result;
-use tests::lockstep::fault_setup::{FRESH, OLD, RecordAge};
-use tests::lockstep::fleet::fixture::{FleetFixture, FleetSetup, THREE_NODES};
-use tests::support::scenario::{self, Scenario};
+use harness::lockstep::fault_setup::{FRESH, OLD, RecordAge};
+use harness::lockstep::fleet::fixture::{FleetFixture, FleetSetup, THREE_NODES};
+use harness::support::scenario::Scenario;
+
+use crate::print_figure;
 
 /// The error of every figure, together with the watch's pace.
 const TICK: Duration = Duration::from_millis(20);
@@ -70,9 +72,10 @@ fn next(fixture: &FleetFixture, run: u32) -> Result<(String, &'static str, u64)>
     Ok((name, role, owned))
 }
 
-/// As xtask reads it. The end of a node that owns nothing, as what has just moved rests, shows nothing.
+/// Prints the figure unless the node owned no partition. That can happen because partitions that have just
+/// moved are not moved again at once.
 fn figure(kind: &str, owned: u64, pause: Duration) {
     if owned > 0 {
-        scenario::figure(kind, pause);
+        print_figure(kind, pause);
     }
 }

@@ -14,6 +14,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, ensure};
 use harness::lockstep::node::Node;
 use serde::Serialize;
+use xtask::build::released;
+use xtask::checkouts::describe_head;
+use xtask::exec;
+use xtask::reports::utc;
 
 use super::clusters::BenchClusters;
 use super::measure::{self, ExpectedCopy, Pids};
@@ -23,10 +27,6 @@ use super::plan::NetworkPath;
 use super::report::{json, number, table};
 use super::stats::median;
 use super::{BenchDirectory, load_average, machine_line, save_and_print_report};
-use crate::build::released;
-use crate::checkouts::describe_head;
-use crate::exec;
-use crate::reports::utc;
 
 const PARTITIONS: [i32; 2] = [1, 16];
 const LIMIT: Duration = Duration::from_secs(30);
@@ -283,9 +283,9 @@ fn report(setting: &str, runs: &[FillRun]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::goals::tests::{copied, key};
-    use crate::bench::outcome::RunOutcome;
-    use crate::bench::plan::{BenchPart, System};
+    use crate::goals::tests::{copied, key};
+    use crate::outcome::RunOutcome;
+    use crate::plan::{BenchPart, System};
 
     #[test]
     fn a_transaction_counts_once_though_it_has_two_offsets() {

@@ -12,7 +12,7 @@ use harness::support::ports::PortLease;
 use harness::support::process::{Process, log_tail};
 use harness::verify::wire::{Api, Connection, Cursor, Metadata, put_string};
 
-use crate::bench::client::Client;
+use crate::client::Client;
 
 const PRODUCE: Api = Api { name: "Produce", key: 0, version: 7 };
 const FETCH: Api = Api { name: "Fetch", key: 1, version: 4 };

@@ -10,6 +10,9 @@ use anyhow::{Context, Result, anyhow};
 use harness::lockstep::fleet::Fleet;
 use harness::lockstep::node::Node;
 use serde::Serialize;
+use xtask::build::released;
+use xtask::checkouts::describe_head;
+use xtask::reports::utc;
 
 use super::clusters::BenchClusters;
 use super::goals::{Goal, at_least};
@@ -21,9 +24,6 @@ use super::report::{goals_table, json, number, table};
 use super::runner::{self, LoadSummary};
 use super::stats::median;
 use super::{BenchDirectory, load_average, machine_line, save_and_print_report};
-use crate::build::released;
-use crate::checkouts::describe_head;
-use crate::reports::utc;
 
 const FLEET_SIZES: [usize; 3] = [1, 2, 3];
 /// Shared evenly by each of the fleets.
@@ -198,14 +198,13 @@ fn report(setting: &str, runs: &[ScaleOutRun]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::goals::GoalStatus;
-    use crate::bench::goals::tests::copied;
-    use crate::bench::outcome::RunOutcome;
-    use crate::bench::plan::{BenchPart, System};
+    use crate::goals::GoalStatus;
+    use crate::goals::tests::copied;
+    use crate::outcome::RunOutcome;
+    use crate::plan::{BenchPart, System};
 
     fn run(nodes: usize, round: u32, rate: f64) -> ScaleOutRun {
-        let key =
-            crate::bench::goals::tests::key(BenchPart::Throughput, System::Lockstep, NetworkPath::Plain);
+        let key = crate::goals::tests::key(BenchPart::Throughput, System::Lockstep, NetworkPath::Plain);
         let RunOutcome::Copied(copied) = copied(key, round, rate, 1.0, 64).outcome else { unreachable!() };
         ScaleOutRun { nodes, round, copied }
     }

@@ -8,19 +8,24 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs;
 use std::path::PathBuf;
+use std::process::Command;
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
+use harness::lockstep::node::BINARY_VARIABLE;
+use harness::support::scenario::SEED_VARIABLE;
+use xtask::build::{release_lockstep, test_target};
+use xtask::checkouts::describe_head;
+use xtask::exec;
+use xtask::fresh_seed;
+use xtask::reports::utc;
 
 use super::{load_average, machine_line, save_and_print_report};
-use crate::build::{Binaries, release_lockstep};
-use crate::checkouts::describe_head;
-use crate::exec;
-use crate::kafka_tests::KafkaTests;
-use crate::reports::utc;
-use crate::suite::fresh_seed;
 
-/// What is promised of the figures of a kind.
+/// The test target in `tests/timing`.
+const TEST_TARGET: &str = "timing";
+
+/// A limit for the figures of one kind.
 #[derive(Clone, Copy, Debug)]
 struct TimingGoal {
     kind: &'static str,
@@ -29,10 +34,11 @@ struct TimingGoal {
     limit_ms: u64,
 }
 
-/// What is measured, by an ignored test of that name.
+/// A measurement and its report.
 pub struct Measurement {
+    /// The module of [`TEST_TARGET`] that takes the measurement.
     test: &'static str,
-    /// Of the report's file.
+    /// The start of the report's file name.
     name: &'static str,
     title: &'static str,
     setting: &'static str,
@@ -153,9 +159,14 @@ pub fn run(measurement: &Measurement, arguments: &Arguments) -> Result<()> {
     };
     let seed = arguments.seed.unwrap_or_else(fresh_seed);
     let (begun, started) = (Instant::now(), utc("%FT%TZ")?);
-    let tests = KafkaTests::new(Binaries::build()?.kafka_tests, binary, seed)?;
-    let mut tests = tests.command(measurement.test)?;
-    let (passed, output) = exec::capture(tests.arg("--ignored"))?;
+    let tests = test_target(TEST_TARGET)?;
+    let mut command = Command::new(&tests.path);
+    command
+        .args(["--test-threads=1", "--show-output", "--ignored", &format!("{}::", measurement.test)])
+        .current_dir(&tests.folder)
+        .env(SEED_VARIABLE, seed.to_string())
+        .env(BINARY_VARIABLE, binary);
+    let (passed, output) = exec::capture(&mut command)?;
     let figures = figures(&output);
     ensure!(passed && !figures.is_empty(), "the measurement failed:\n{output}");
     let setting = format!(
@@ -211,6 +222,14 @@ fn report(measurement: &Measurement, setting: &str, figures: &[Figure]) -> Strin
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_measurement_names_a_module_of_the_test_target() {
+        let root = include_str!("../tests/timing/main.rs");
+        for Measurement { test, .. } in [FLEET, GROUPS, TOPICS] {
+            assert!(root.contains(&format!("mod {test};")), "{test}");
+        }
+    }
 
     #[test]
     fn figures_become_medians_and_verdicts() {

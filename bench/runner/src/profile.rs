@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use harness::support::process::{Process, Signal};
+use xtask::exec;
 
 use super::outcome::Profile;
 use super::proc;
-use crate::exec;
 
 /// Not a divisor of anything that ticks.
 const SAMPLES_PER_SECOND: &str = "997";

@@ -6,9 +6,8 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 use harness::kafka::artifacts::KAFKA_DEFAULT;
 use harness::support::machine;
-
-use crate::build::release_lockstep;
-use crate::suite::fresh_seed;
+use xtask::build::release_lockstep;
+use xtask::fresh_seed;
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct CommonOptions {
@@ -53,6 +52,6 @@ impl CommonOptions {
             Some(path) => word.replace(path.as_str(), "FILE"),
             None => word,
         });
-        format!("cargo xtask {}", words.collect::<Vec<_>>().join(" "))
+        format!("cargo xtask bench {}", words.collect::<Vec<_>>().join(" ")).trim_end().to_owned()
     }
 }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Error, Result, bail};
 use harness::workspace_root;
 use serde::Deserialize;
+use xtask::exec;
 
 use super::clusters::BenchClusters;
 use super::measure::{self, ExpectedCopy, Pids};
@@ -17,7 +18,6 @@ use super::plan::{BenchScenario, Contender, MeasurementKind, Shape, System};
 use super::proc;
 use super::profile::Profiler;
 use super::stats::percentile;
-use crate::exec;
 
 /// Enough to tell MirrorMaker's rate, most of whose runs are its start.
 const MIRROR_MAKER_LIMIT: Duration = Duration::from_secs(6);

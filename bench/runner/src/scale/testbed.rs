@@ -11,7 +11,7 @@ use harness::lockstep::node::Node;
 use harness::support::process::log_tail;
 
 use super::cluster::ClusterProcess;
-use crate::bench::proc;
+use crate::proc;
 
 pub const NODES: usize = 3;
 const SOURCE: &str = "east";

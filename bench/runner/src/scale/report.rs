@@ -4,9 +4,9 @@ use serde::Serialize;
 
 use super::stop::NodeStopResult;
 use super::testbed::{ApiTiming, IdleUsage, RecoveryResult};
-use crate::bench::goals::{Goal, at_most};
-use crate::bench::outcome::Profile;
-use crate::bench::report::{goals_table, json, profile_body, table};
+use crate::goals::{Goal, at_most};
+use crate::outcome::Profile;
+use crate::report::{goals_table, json, profile_body, table};
 
 const KIB_PER_PARTITION_MAX: f64 = 30.0;
 const START_SECONDS_MAX: f64 = 60.0;
@@ -160,7 +160,7 @@ fn api_timings_table(timings: &[ApiTiming]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::bench::goals::GoalStatus;
+    use crate::goals::GoalStatus;
 
     #[test]
     fn the_higher_of_two_memory_samples_counts() {

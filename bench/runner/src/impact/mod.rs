@@ -24,6 +24,10 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use harness::kafka::artifacts::{Artifacts, MIRROR_MAKER_DEFAULT};
+use xtask::build::released;
+use xtask::checkouts::describe_head;
+use xtask::exec;
+use xtask::reports::utc;
 
 use self::client::ProducerKind;
 use self::figures::{CompetingLoad, ImpactRun, KINDS};
@@ -37,10 +41,6 @@ use super::options::CommonOptions;
 use super::plan::Shape;
 use super::runner;
 use super::{BenchDirectory, load_average, machine_line, save_and_print_report};
-use crate::build::released;
-use crate::checkouts::describe_head;
-use crate::exec;
-use crate::reports::utc;
 
 /// As Kafka's own scripts start a broker. On one core a JVM would choose another collector.
 const COLLECTOR: [&str; 3] =

@@ -26,12 +26,17 @@ mod timing_tests;
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
+use clap::Parser;
 use harness::kafka::artifacts::{Artifacts, MIRROR_MAKER_DEFAULT, kafka_home};
 use harness::workspace_root;
+use xtask::build::released;
+use xtask::checkouts::describe_head;
+use xtask::exec;
+use xtask::reports::utc;
 
 use self::clusters::BenchClusters;
 use self::mirror::Programs;
@@ -40,18 +45,15 @@ use self::outcome::{BenchRun, RunOutcome};
 use self::plan::{BenchPart, Scale, System};
 use self::report::BenchEnvironment;
 use self::runner::BenchRunner;
-use crate::build::released;
-use crate::checkouts::describe_head;
-use crate::exec;
-use crate::reports::utc;
 
 /// No run begins later; the last one and the clean-up fit into the rest of 25 and of 4 minutes.
 const LIMIT: Duration = Duration::from_secs(24 * 60);
 const LIMIT_QUICK: Duration = Duration::from_secs(3 * 60 + 15);
 
-#[derive(Clone, Debug, clap::Args)]
-#[command(args_conflicts_with_subcommands = true)]
-pub struct Arguments {
+/// Measure Lockstep against a raw copy and MirrorMaker 2. The report goes to target/reports
+#[derive(Clone, Debug, Parser)]
+#[command(bin_name = "cargo xtask bench", args_conflicts_with_subcommands = true)]
+struct Arguments {
     #[command(subcommand)]
     other: Option<Benchmark>,
     /// Run one round of small copies as a trial. The figures are not reliable
@@ -97,7 +99,11 @@ enum Benchmark {
     ScaleOut(scale_out::Arguments),
 }
 
-pub fn run(arguments: &Arguments) -> Result<()> {
+fn main() -> ExitCode {
+    xtask::exit_code(run(&Arguments::parse()))
+}
+
+fn run(arguments: &Arguments) -> Result<()> {
     match &arguments.other {
         Some(Benchmark::Fleet(arguments)) => return timing_tests::run(&timing_tests::FLEET, arguments),
         Some(Benchmark::Fills(arguments)) => return fills::run(arguments),
@@ -206,7 +212,7 @@ impl Drop for BenchDirectory {
 
 /// Returns the path of the report for a benchmark of this kind and start time.
 fn report_path(kind: &str, started: &str) -> Result<PathBuf> {
-    let folder = crate::reports::folder()?;
+    let folder = xtask::reports::folder()?;
     let stamp: String = started.chars().filter(|letter| !"-:".contains(*letter)).collect();
     Ok(folder.join(format!("{kind}-{stamp}.md")))
 }

@@ -4,11 +4,11 @@ use std::process::Command;
 
 use anyhow::{Result, ensure};
 use harness::workspace_root;
+use xtask::checkouts::describe_head;
+use xtask::exec;
+use xtask::reports::utc;
 
 use super::{machine_line, save_and_print_report};
-use crate::checkouts::describe_head;
-use crate::exec;
-use crate::reports::utc;
 
 const GOAL: &str = "Wanted: each in under a second.";
 

@@ -5,13 +5,15 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use tests::kafka::client::{add_partitions, write_to_each};
-use tests::kafka::cluster::{KafkaCluster, KafkaConfig};
-use tests::load::create_topics;
-use tests::lockstep::mirror::create_link;
-use tests::lockstep::node::Node;
-use tests::support::scenario::{Scenario, figure};
-use tests::verify::wire::RawReader;
+use harness::kafka::client::{add_partitions, write_to_each};
+use harness::kafka::cluster::{KafkaCluster, KafkaConfig};
+use harness::load::create_topics;
+use harness::lockstep::mirror::create_link;
+use harness::lockstep::node::Node;
+use harness::support::scenario::Scenario;
+use harness::verify::wire::RawReader;
+
+use crate::print_figure;
 
 const LINK: &str = "east-west";
 const PARTITIONS: i32 = 4;
@@ -43,13 +45,13 @@ fn measure_new_topic_and_partition_delay() {
             let topics = [format!("one-{run}")];
             // At another moment of the period in which the source is looked at.
             std::thread::sleep(Duration::from_millis(613 * run as u64 % 5_000));
-            figure("one", ends.follow_new(&topics)?);
+            print_figure("one", ends.follow_new(&topics)?);
             add_partitions(&ends.east, &topics[0], PARTITIONS as usize + 1)?;
-            figure("partition", ends.follow(&topics, PARTITIONS)?);
+            print_figure("partition", ends.follow(&topics, PARTITIONS)?);
         }
         for run in 0..MANY_RUNS {
             let topics: Vec<String> = (0..MANY).map(|number| format!("many-{run}-{number}")).collect();
-            figure("hundred", ends.follow_new(&topics)?);
+            print_figure("hundred", ends.follow_new(&topics)?);
         }
         node.sigterm()
     });
