@@ -3,6 +3,7 @@
 
 pub(crate) mod broker_limits;
 pub mod chained_source;
+pub mod link_clusters;
 pub(crate) mod log;
 pub(crate) mod partition_leaders;
 pub mod temporary_cleanup_policy;

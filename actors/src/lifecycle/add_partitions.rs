@@ -9,10 +9,11 @@ use catalog::{Action, Link, MirrorKey, MirrorTopic, NodeId};
 use kafka::api::topics::{self, TopicAdminError};
 use kafka::{ErrorCode, Metadata};
 
-use crate::pipeline::plane::LinkPlane;
+use crate::clusters::link_clusters::LinkClusters;
 use crate::status::registry::{StatusRegistry, TaskError};
 use crate::support::catalog_port::CatalogPort;
 use crate::sync::SyncWriter;
+use crate::sync::locks::SyncLocks;
 use crate::sync::topic_configs::ConfigSync;
 
 const INVALID_PARTITIONS: ErrorCode = ErrorCode(37);
@@ -66,7 +67,8 @@ fn to_task_error(partitions: u32, error: &TopicAdminError) -> TaskError {
 /// Adds partitions to the destination topic and then records them in the catalog. Failures appear among the
 /// link's task errors.
 pub async fn add_partitions(
-    plane: Arc<LinkPlane>,
+    clusters: Arc<LinkClusters>,
+    locks: Arc<SyncLocks>,
     catalog: Arc<dyn CatalogPort>,
     observatory: Arc<StatusRegistry>,
     mirror: MirrorKey,
@@ -75,7 +77,7 @@ pub async fn add_partitions(
     let topic = &*mirror.topic;
     let applied = catalog.applied();
     let Some(known) = applied.catalog.mirror(&mirror) else { return };
-    let found = match plane.destination().metadata(Some(&[topic])).await {
+    let found = match clusters.destination().metadata(Some(&[topic])).await {
         Ok(mut metadata) => metadata.topics.remove(topic).and_then(Result::ok),
         Err(_) => None,
     };
@@ -89,12 +91,12 @@ pub async fn add_partitions(
         return;
     }
     let (link, node) = (mirror.link.clone(), catalog.node());
-    let (sync_plane, sync_catalog) = (plane.clone(), catalog.clone());
     let configs = ConfigSync {
         link: link.clone(),
         node,
-        plane: sync_plane,
-        catalog: sync_catalog,
+        clusters: clusters.clone(),
+        locks: locks.clone(),
+        catalog: catalog.clone(),
         observatory: observatory.clone(),
     };
     if let Err(error) = configs.sync_before_adding_partitions(&mirror).await {
@@ -103,9 +105,9 @@ pub async fn add_partitions(
         return;
     }
     let writer = SyncWriter::Sync { catalog: catalog.clone(), link, node };
-    let gate = writer.gate(&plane, [(mirror.topic.clone(), known.producer)].into(), |_| true);
-    let write_guard = writer.write_guard(&plane).await;
-    let added = topics::create_partitions(plane.destination(), topic, partitions as i32, Some(gate)).await;
+    let gate = writer.gate(&clusters, [(mirror.topic.clone(), known.producer)].into(), |_| true);
+    let write_guard = writer.write_guard(&locks).await;
+    let added = topics::create_partitions(clusters.destination(), topic, partitions as i32, Some(gate)).await;
     drop(write_guard);
     if let Err(error) = added
         && !already_has_partitions(&error)

@@ -13,8 +13,8 @@ use std::time::Duration;
 use catalog::{Link, LinkId, MirrorKey, MirrorTopic, NodeId};
 use kafka::api::producers;
 
+use crate::clusters::link_clusters::LinkClusters;
 use crate::lifecycle::create;
-use crate::pipeline::plane::LinkPlane;
 use crate::support::catalog_port::CatalogPort;
 use crate::sync::{SyncWriter, is_synced_by};
 
@@ -27,7 +27,7 @@ const MINUTES_PER_DAY: i64 = 24 * 60;
 pub struct TransactionalIdRefresher {
     pub link: LinkId,
     pub node: NodeId,
-    pub plane: Arc<LinkPlane>,
+    pub clusters: Arc<LinkClusters>,
     pub catalog: Arc<dyn CatalogPort>,
 }
 
@@ -48,7 +48,7 @@ impl TransactionalIdRefresher {
     }
 
     fn minute(&self) -> i64 {
-        self.plane.now_ms().div_euclid(MINUTE_MS)
+        self.clusters.now_ms().div_euclid(MINUTE_MS)
     }
 
     fn due(&self, link: &Link, minutes: Range<i64>) -> Vec<(MirrorKey, Arc<MirrorTopic>)> {
@@ -65,10 +65,10 @@ impl TransactionalIdRefresher {
         let Some(producer) = mirror.producer else { return };
         let writer =
             SyncWriter::Sync { catalog: self.catalog.clone(), link: self.link.clone(), node: self.node };
-        let gate = writer.gate(&self.plane, [(key.topic.clone(), Some(producer))].into(), |_| true);
+        let gate = writer.gate(&self.clusters, [(key.topic.clone(), Some(producer))].into(), |_| true);
         let id = create::transactional_id(key, mirror);
         let topic = &key.topic;
-        match producers::init_producer_id(self.plane.destination(), &id, Some(gate)).await {
+        match producers::init_producer_id(self.clusters.destination(), &id, Some(gate)).await {
             Ok((producer_id, _)) if producer_id == producer.producer_id => {}
             Ok(_) => tracing::warn!(
                 %topic,

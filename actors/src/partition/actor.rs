@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
+use crate::clusters::link_clusters::LinkClusters;
 use crate::fleet::lease::LeaseGeneration;
 use crate::partition::error_policy;
 use crate::partition::machine::{PartitionEffect, PartitionEvent, PartitionStateMachine, ReportedPhase};
@@ -20,15 +21,16 @@ use crate::partition::resume::context::ResumeContext;
 use crate::partition::resume::point::{Feed, ResumePoint};
 use crate::partition::resume::task::{self, Feeder, ResumeTask, Resumed};
 use crate::partition::{leader, logging, prefix_trim, tasks};
+use crate::pipeline::Pipeline;
 use crate::pipeline::append_queue::{AppendQueue, QueueEnd, QueueStopReason};
 use crate::pipeline::appender::{Appender, AppenderCommand, OpenQueue, QueueKey, QueueOwner};
 use crate::pipeline::fetcher::{FetchAssignment, FetchOwner, FetchStopReason, FetcherCommand};
 use crate::pipeline::filler::{self, PrefixFill};
-use crate::pipeline::plane::LinkPlane;
 use crate::status::metrics::MirrorMetrics;
 use crate::status::registry::{PartitionState, PartitionStats};
 use crate::support::catalog_port::CatalogPort;
 use crate::support::supervision::named;
+use crate::sync::locks::SyncLocks;
 
 /// The handle through which append queues and fetchers report to their partition.
 #[derive(Clone)]
@@ -76,7 +78,9 @@ pub struct PartitionArguments {
     pub wait: Duration,
     /// The input of each resume check. `in_flight_expiry` and `has_lease` are set again for every check.
     pub context: ResumeContext,
-    pub plane: Arc<LinkPlane>,
+    pub clusters: Arc<LinkClusters>,
+    pub pipeline: Arc<Pipeline>,
+    pub locks: Arc<SyncLocks>,
     pub stats: Arc<PartitionStats>,
     pub metrics: MirrorMetrics,
     pub catalog: Arc<dyn CatalogPort>,
@@ -133,7 +137,7 @@ impl Actor for PartitionMirror {
         arguments: Box<PartitionArguments>,
     ) -> Result<Box<PartitionActorState>, ActorProcessingErr> {
         let PartitionArguments { unclean, wait, instance, .. } = *arguments;
-        let waits = (wait, arguments.plane.topic_missing_max());
+        let waits = (wait, arguments.clusters.topic_missing_max());
         let (machine, effects) = PartitionStateMachine::start(Instant::now(), unclean, waits, instance);
         let mut state = Box::new(PartitionActorState {
             arguments: *arguments,
@@ -317,7 +321,7 @@ impl PartitionActorState {
 
     fn await_lease(&mut self, myself: &ActorRef<PartitionMessage>, token: u64) {
         self.current = None;
-        let (lease, myself) = (self.arguments.plane.lease().clone(), myself.clone());
+        let (lease, myself) = (self.arguments.clusters.lease().clone(), myself.clone());
         let wait = tasks::spawn("PartitionLeaseWait", myself.clone(), async move {
             lease.wait_until_held().await;
             let _ = myself.cast(PartitionMessage::Event(PartitionEvent::Woken { token }));
@@ -333,12 +337,12 @@ impl PartitionActorState {
         else {
             return;
         };
-        let PartitionArguments { plane, stats, metrics, context, .. } = &self.arguments;
+        let PartitionArguments { clusters, pipeline, stats, metrics, context, .. } = &self.arguments;
         let position = resume_point.queue_start.position;
         let queue = AppendQueue::new(resume_point.queue_start);
-        stats.guarded.store(queue.is_guarded(plane.now_ms()), Ordering::Relaxed);
+        stats.guarded.store(queue.is_guarded(clusters.now_ms()), Ordering::Relaxed);
         stats.fetch_offset.store(position, Ordering::Relaxed);
-        stats.record_log_ends(position, resume_point.source_high_watermark, plane.now_ms());
+        stats.record_log_ends(position, resume_point.source_high_watermark, clusters.now_ms());
         self.last_end = position;
         let handle = PartitionHandle(myself.clone());
         let open = OpenQueue {
@@ -359,7 +363,7 @@ impl PartitionActorState {
         let fetcher = match (feeder, resume_point.feed) {
             (Feeder::Fetcher(fetcher), Feed::Source) => fetcher,
             (Feeder::Filler(task), Feed::Filler { to }) => {
-                let credit = plane.broker_credit(resume_point.destination_leader);
+                let credit = pipeline.broker_credit(resume_point.destination_leader);
                 *task = Some(filler::start(PrefixFill {
                     queue_key: key,
                     run,
@@ -427,13 +431,13 @@ impl PartitionActorState {
 
     fn leader_moved(&self) -> bool {
         let Some(CurrentRun { resume_point, .. }) = &self.current else { return false };
-        leader::has_moved(resume_point, &self.arguments.context, &self.arguments.plane.metadata())
+        leader::has_moved(resume_point, &self.arguments.context, &self.arguments.clusters.metadata())
     }
 
     fn fail(&mut self, error: catalog::MirrorError, offset: i64, message: String) {
-        let PartitionArguments { mirror, partition, plane, .. } = &self.arguments;
+        let PartitionArguments { mirror, partition, clusters, .. } = &self.arguments;
         tracing::error!(topic = %mirror.topic, partition, offset, error = error.name(), "{message}");
-        let failure = Failure { error, offset, message: message.clone(), at_ms: plane.now_ms() };
+        let failure = Failure { error, offset, message: message.clone(), at_ms: clusters.now_ms() };
         if error == catalog::MirrorError::ForeignWrite {
             self.arguments.metrics.foreign_writes.increment(1);
         }
@@ -448,7 +452,7 @@ impl PartitionActorState {
     }
 
     fn publish_state(&self) {
-        let now_ms = self.arguments.plane.now_ms();
+        let now_ms = self.arguments.clusters.now_ms();
         let at_ms = |at: Instant| now_ms + at.saturating_duration_since(Instant::now()).as_millis() as i64;
         let unread_until = self.machine.unread_until().filter(|until| *until > Instant::now());
         self.arguments.stats.throttle.set_unread(unread_until.map_or(0, at_ms));

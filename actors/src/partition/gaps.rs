@@ -5,12 +5,12 @@ use catalog::{Action, Fill, FillIdentity, MirrorKey};
 use kafka::api::fetch::TopicPartition;
 use kafka::api::{producers, topics};
 
+use crate::clusters::link_clusters::LinkClusters;
 use crate::config::link::GapFill;
 use crate::partition::ResumeFailure;
 use crate::partition::resume::context::{MESSAGE_BYTES_MAX_DEFAULT, ResumeContext};
 use crate::partition::resume::point::{on_error, retry};
 use crate::pipeline::append_queue::GapFillMethod;
-use crate::pipeline::plane::LinkPlane;
 use crate::support::catalog_port::CatalogPort;
 
 /// The `cleanup.policy` of a mirror topic.
@@ -36,21 +36,21 @@ pub struct OwnedPartition<'a> {
 
 /// Returns the fill method for the next run. No request is sent until the partition has met a gap.
 pub async fn acquire_fill_method(
-    plane: &LinkPlane,
+    clusters: &LinkClusters,
     catalog: &dyn CatalogPort,
     context: &ResumeContext,
     leader: i32,
     owned: OwnedPartition<'_>,
 ) -> Result<GapFillMethod, ResumeFailure> {
-    match (plane.gap_fill(), context.identity) {
+    match (clusters.gap_fill(), context.identity) {
         (GapFill::Fail, _) => Ok(GapFillMethod::Fail),
         (GapFill::Control, Some(identity)) => Ok(GapFillMethod::Control(identity)),
         _ if !context.needs_fill_method => Ok(GapFillMethod::NotAcquired),
-        (GapFill::Control, None) => take_identity(plane, catalog, context.fill.as_ref(), leader, owned)
+        (GapFill::Control, None) => take_identity(clusters, catalog, context.fill.as_ref(), leader, owned)
             .await
             .map(GapFillMethod::Control),
         (GapFill::Record, _) => {
-            let configs = configs(plane, &context.mirror).await?;
+            let configs = configs(clusters, &context.mirror).await?;
             let batch_bytes_max = configs.get("max.message.bytes").and_then(|value| value.parse().ok());
             Ok(GapFillMethod::Record {
                 batch_bytes_max: batch_bytes_max.unwrap_or(MESSAGE_BYTES_MAX_DEFAULT),
@@ -63,7 +63,7 @@ pub async fn acquire_fill_method(
 /// Takes the next fill identity and records it in the catalog before the first marker is written. The
 /// partition's next owner then takes a higher one.
 async fn take_identity(
-    plane: &LinkPlane,
+    clusters: &LinkClusters,
     catalog: &dyn CatalogPort,
     known: Option<&Fill>,
     leader: i32,
@@ -73,7 +73,7 @@ async fn take_identity(
         Some(identity) => identity,
         None => {
             let destination_error = |e| on_error(&e, "destination");
-            let connection = plane.destination().control(leader).await.map_err(destination_error)?;
+            let connection = clusters.destination().control(leader).await.map_err(destination_error)?;
             let producer_id =
                 producers::fresh_producer_id(&connection, None).await.map_err(destination_error)?;
             FillIdentity { producer_id, producer_epoch: 0 }
@@ -87,22 +87,25 @@ async fn take_identity(
 }
 
 /// Reads the mirror topic's cleanup policy from the destination.
-pub async fn policy(plane: &LinkPlane, mirror: &TopicPartition) -> Result<CleanupPolicy, ResumeFailure> {
-    let configs = configs(plane, mirror).await?;
+pub async fn policy(
+    clusters: &LinkClusters,
+    mirror: &TopicPartition,
+) -> Result<CleanupPolicy, ResumeFailure> {
+    let configs = configs(clusters, mirror).await?;
     let deletes = configs.get("cleanup.policy").is_none_or(|policy| policy.contains("delete"));
     Ok(CleanupPolicy { is_compacted: compacts(&configs), deletes })
 }
 
 /// Returns true if the mirror topic may delete records that its source keeps.
 pub async fn deletes_more_than_source(
-    plane: &LinkPlane,
+    clusters: &LinkClusters,
     context: &ResumeContext,
     mirror: CleanupPolicy,
 ) -> Result<bool, ResumeFailure> {
     if !mirror.deletes {
         return Ok(false);
     }
-    let source = topics::topic_configs(plane.source(), &context.source.topic).await;
+    let source = topics::topic_configs(clusters.source(), &context.source.topic).await;
     let source = source.map_err(|e| on_error(&e, "source"))?;
     Ok(source.get("cleanup.policy").is_some_and(|policy| !policy.value.contains("delete")))
 }
@@ -110,10 +113,10 @@ pub async fn deletes_more_than_source(
 pub(super) type MirrorTopicConfigs = std::collections::BTreeMap<String, String>;
 
 pub(super) async fn configs(
-    plane: &LinkPlane,
+    clusters: &LinkClusters,
     mirror: &TopicPartition,
 ) -> Result<MirrorTopicConfigs, ResumeFailure> {
-    let found = topics::topic_configs(plane.destination(), &mirror.topic).await;
+    let found = topics::topic_configs(clusters.destination(), &mirror.topic).await;
     let found = found.map_err(|e| on_error(&e, "destination"))?;
     Ok(found.into_iter().map(|(key, found)| (key, found.value)).collect())
 }

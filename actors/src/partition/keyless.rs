@@ -17,6 +17,7 @@ use kafka::{Connection, Error, ErrorCode};
 use tokio::time::Instant;
 use uuid::Uuid;
 
+use crate::clusters::link_clusters::LinkClusters;
 use crate::clusters::log::invisible_tail::has_records;
 use crate::clusters::log::tail_check::{self, READ_BYTES};
 use crate::config::link::GapFill;
@@ -26,7 +27,6 @@ use crate::partition::machine::ResumeError;
 use crate::partition::resume::context::ResumeContext;
 use crate::partition::resume::point::{Feed, ResumeFailure, ResumePoint, on_error, retry};
 use crate::pipeline::append_queue::QueueStopReason;
-use crate::pipeline::plane::LinkPlane;
 use crate::support::catalog_port::CatalogPort;
 
 /// The command level from which the catalog counts records without a key.
@@ -81,7 +81,7 @@ pub fn count(counted: &mut Option<KeylessRecords>, offset: i64) {
 /// # Errors
 /// Parks the partition when its next batch holds such records and they must not be left out.
 pub(super) async fn skip_below(
-    plane: &LinkPlane,
+    clusters: &LinkClusters,
     catalog: &dyn CatalogPort,
     context: &ResumeContext,
     resume_point: &ResumePoint,
@@ -91,19 +91,19 @@ pub(super) async fn skip_below(
     let is_counted = position < known.counted_to;
     if resume_point.feed != Feed::Source
         || !(is_counted || known.wants_scan(position))
-        || !gaps::policy(plane, &context.mirror).await?.is_compacted
+        || !gaps::policy(clusters, &context.mirror).await?.is_compacted
     {
         return Ok(0);
     }
-    let source = topics::topic_configs(plane.source(), &context.source.topic).await;
+    let source = topics::topic_configs(clusters.source(), &context.source.topic).await;
     let source = source.map_err(|error| on_error(&error, "source"))?;
     let source_is_compacted = source.get("cleanup.policy").is_some_and(|p| p.value.contains("compact"));
-    let blocker = skip_blocker(source_is_compacted, plane.gap_fill(), catalog.applied().catalog.level());
+    let blocker = skip_blocker(source_is_compacted, clusters.gap_fill(), catalog.applied().catalog.level());
     if is_counted && blocker.is_none() {
         return Ok(known.counted_to);
     }
     let fetches_max = if blocker.is_some() { 1 } else { SCAN_FETCHES_MAX };
-    let scan = scan(plane, resume_point, fetches_max).await.map_err(|error| on_error(&error, "source"))?;
+    let scan = scan(clusters, resume_point, fetches_max).await.map_err(|error| on_error(&error, "source"))?;
     let Some(KeylessRecords { count, last }) = scan.found else { return Ok(0) };
     match blocker {
         Some(obstacle) if scan.in_first_batch => {
@@ -160,11 +160,11 @@ struct KeylessScan {
 
 /// Counts the committed records without a key that the next run would append first.
 async fn scan(
-    plane: &LinkPlane,
+    clusters: &LinkClusters,
     resume_point: &ResumePoint,
     fetches_max: usize,
 ) -> Result<KeylessScan, Error> {
-    let connection = plane.source().control(resume_point.source_leader).await?;
+    let connection = clusters.source().control(resume_point.source_leader).await?;
     let (topic_id, leader_epoch) = (resume_point.source_topic_id, resume_point.source_leader_epoch);
     let first = resume_point.queue_start.position.max(resume_point.visible_from());
     let (mut scan, mut next, until) = (KeylessScan::default(), first, Instant::now() + SCAN_TIME_MAX);

@@ -10,9 +10,9 @@ use uuid::Uuid;
 use super::machine::ResumeError;
 use super::resume::context::ResumeContext;
 use super::resume::point::{ResumeFailure, ResumePoint, fail, on_error, retry};
+use crate::clusters::link_clusters::{LinkClusters, LinkMetadata};
 use crate::clusters::topic_id;
 use crate::partition::error_policy::ErrorAction;
-use crate::pipeline::plane::{LinkMetadata, LinkPlane};
 
 /// A partition's leader in one cluster, with a control connection to it.
 pub(super) struct ConnectedLeader {
@@ -66,10 +66,10 @@ fn is_different_topic(found: Uuid, wanted: TopicId) -> bool {
 
 /// Returns the partition leaders at the source and at the destination.
 pub(super) async fn connect_both(
-    plane: &LinkPlane,
+    clusters: &LinkClusters,
     context: &ResumeContext,
 ) -> Result<(ConnectedLeader, ConnectedLeader), ResumeFailure> {
-    let known = plane.metadata();
+    let known = clusters.metadata();
     let side = ClusterSide {
         name: "destination",
         changed: MirrorError::DestinationTopicChanged,
@@ -77,7 +77,7 @@ pub(super) async fn connect_both(
         missing_partition: None,
     };
     let mirror_topic = (&context.mirror, context.destination_topic_id);
-    let destination = connect_leader(plane.destination(), &known.destination, mirror_topic, side).await?;
+    let destination = connect_leader(clusters.destination(), &known.destination, mirror_topic, side).await?;
     let side = ClusterSide {
         name: "source",
         changed: MirrorError::SourceTopicIdChanged,
@@ -85,14 +85,17 @@ pub(super) async fn connect_both(
         missing_partition: Some(MirrorError::SourcePartitionsDecreased),
     };
     let source_topic = (&context.source, context.source_topic_id);
-    Ok((connect_leader(plane.source(), &known.source, source_topic, side).await?, destination))
+    Ok((connect_leader(clusters.source(), &known.source, source_topic, side).await?, destination))
 }
 
 /// Confirms the source topic's id before offsets are filled or the partition fails. The resume check
 /// addresses the topic by name, and the link's metadata may be stale.
-pub(super) async fn confirm_source(plane: &LinkPlane, context: &ResumeContext) -> Result<(), ResumeFailure> {
+pub(super) async fn confirm_source(
+    clusters: &LinkClusters,
+    context: &ResumeContext,
+) -> Result<(), ResumeFailure> {
     let topic = &context.source.topic;
-    match topic_id::has_changed(plane.source(), topic, context.source_topic_id).await {
+    match topic_id::has_changed(clusters.source(), topic, context.source_topic_id).await {
         Ok(false) => Ok(()),
         Ok(true) => Err(fail(
             MirrorError::SourceTopicIdChanged,
@@ -106,11 +109,11 @@ pub(super) async fn confirm_source(plane: &LinkPlane, context: &ResumeContext) -
 /// Confirms both leaders before a partition fails for what they have reported. A former leader's log ends too early,
 /// which looks like a truncation.
 pub(super) async fn confirm_both(
-    plane: &LinkPlane,
+    clusters: &LinkClusters,
     context: &ResumeContext,
     (source, destination): (&ConnectedLeader, &ConnectedLeader),
 ) -> Result<(), ResumeFailure> {
-    let known = plane.metadata();
+    let known = clusters.metadata();
     let confirm = async |side: &str,
                          client,
                          metadata: &Metadata,
@@ -131,8 +134,8 @@ pub(super) async fn confirm_both(
             .await
             .map_err(|cause| retry(format!("{side}: the partition leader is not confirmed: {cause}")))
     };
-    confirm("source", plane.source(), &known.source, &context.source, source).await?;
-    confirm("destination", plane.destination(), &known.destination, &context.mirror, destination).await
+    confirm("source", clusters.source(), &known.source, &context.source, source).await?;
+    confirm("destination", clusters.destination(), &known.destination, &context.mirror, destination).await
 }
 
 /// Returns the partition leader on one side. The topic must have the id that the catalog records.

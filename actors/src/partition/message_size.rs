@@ -11,13 +11,14 @@ use kafka::api::fetch::TopicPartition;
 use kafka::api::topics::{self, TopicAdminError};
 use kafka::net::connection::Gate;
 
+use crate::clusters::link_clusters::LinkClusters;
 use crate::lifecycle::stop::configs::NON_RETRIABLE;
 use crate::partition::error_policy::ErrorAction;
 use crate::partition::gaps::{self, OwnedPartition};
 use crate::partition::machine::ResumeError;
 use crate::partition::resume::point::{ResumeFailure, retry};
-use crate::pipeline::plane::LinkPlane;
 use crate::support::catalog_port::CatalogPort;
+use crate::sync::locks::SyncLocks;
 
 const LIMIT: &str = "max.message.bytes";
 
@@ -26,23 +27,24 @@ const LIMIT: &str = "max.message.bytes";
 /// # Errors
 /// Parks the partition if the destination rejects the change permanently. Other errors are retried.
 pub async fn raise_limit(
-    plane: &LinkPlane,
+    clusters: &LinkClusters,
+    locks: &SyncLocks,
     catalog: &Arc<dyn CatalogPort>,
     mirror: &TopicPartition,
     owned: &OwnedPartition<'_>,
     bytes: usize,
 ) -> Result<(), ResumeFailure> {
-    let limit = gaps::configs(plane, mirror).await?.get(LIMIT).and_then(|limit| limit.parse().ok());
+    let limit = gaps::configs(clusters, mirror).await?.get(LIMIT).and_then(|limit| limit.parse().ok());
     // The limit may have just been raised. Brokers learn about config changes with a delay.
     if limit.is_some_and(|limit: usize| limit >= bytes) {
         return Ok(());
     }
-    let _guard = plane.sync_writes().read().await;
+    let _guard = locks.sync_writes().read().await;
     // Round up, so that partitions that raise the limit concurrently set the same value.
     let limit = bytes.next_power_of_two();
     let change = [(LIMIT.to_owned(), Some(limit.to_string()))].into();
-    let gate = gate(plane, catalog, owned);
-    match topics::alter_topic_configs(plane.destination(), &mirror.topic, &change, Some(gate)).await {
+    let gate = gate(clusters, catalog, owned);
+    match topics::alter_topic_configs(clusters.destination(), &mirror.topic, &change, Some(gate)).await {
         Ok(()) => {
             let (topic, partition) = (&mirror.topic, mirror.partition);
             tracing::info!(%topic, partition, "raised {LIMIT} of the mirror topic to {limit} for a source batch of {bytes} bytes");
@@ -61,8 +63,8 @@ pub async fn raise_limit(
 
 /// Returns a gate that is open while this node holds its lease, owns the partition and the topic is still
 /// mirrored.
-fn gate(plane: &LinkPlane, catalog: &Arc<dyn CatalogPort>, owned: &OwnedPartition<'_>) -> Gate {
-    let lease = plane.lease().gate(plane.lease().current_generation(), Duration::ZERO);
+fn gate(clusters: &LinkClusters, catalog: &Arc<dyn CatalogPort>, owned: &OwnedPartition<'_>) -> Gate {
+    let lease = clusters.lease().gate(clusters.lease().current_generation(), Duration::ZERO);
     let OwnedPartition { mirror, partition, assignment_epoch } = *owned;
     let (catalog, mirror) = (catalog.clone(), mirror.clone());
     Arc::new(move || {

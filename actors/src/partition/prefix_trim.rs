@@ -9,6 +9,7 @@ use kafka::api::fetch::TopicPartition;
 use kafka::api::offsets;
 use tokio::time::Instant;
 
+use crate::clusters::link_clusters::LinkClusters;
 use crate::clusters::temporary_cleanup_policy;
 use crate::partition::actor::PartitionArguments;
 use crate::partition::gaps;
@@ -16,8 +17,8 @@ use crate::partition::prefix::trim_offset;
 use crate::partition::resume::context::ResumeContext;
 use crate::partition::resume::point::{Feed, ResumePoint};
 use crate::pipeline::fetcher::{FetchOwner, FetchStopReason};
-use crate::pipeline::plane::LinkPlane;
 use crate::support::catalog_port::CatalogPort;
+use crate::sync::locks::SyncLocks;
 
 /// How often a new trim is checked until it is settled.
 const TRIM_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -29,7 +30,7 @@ pub const TRIM_SETTLES_AFTER: Duration = Duration::from_secs(70);
 /// Keeps the mirror trimmed to its intended log start until the trim has held long enough, then submits
 /// `settle`. Errors are retried. The task is aborted when the run ends.
 async fn trim_until_settled(
-    plane: Arc<LinkPlane>,
+    clusters: Arc<LinkClusters>,
     mirror: TopicPartition,
     (leader, leader_epoch): (i32, i32),
     prefix: Prefix,
@@ -40,7 +41,7 @@ async fn trim_until_settled(
     let mut trimmed_since = None;
     loop {
         tokio::time::sleep(TRIM_CHECK_INTERVAL).await;
-        let Ok(connection) = plane.destination().control(leader).await else { continue };
+        let Ok(connection) = clusters.destination().control(leader).await else { continue };
         let Ok(ends) = offsets::log_ends(&connection, topic, *partition, leader_epoch).await else {
             continue;
         };
@@ -54,7 +55,7 @@ async fn trim_until_settled(
         }
         if ends.start_offset >= prefix.log_start {
             let since = *trimmed_since.get_or_insert_with(Instant::now);
-            if since.elapsed() >= TRIM_SETTLES_AFTER + plane.limits().checkpoint_excess {
+            if since.elapsed() >= TRIM_SETTLES_AFTER + clusters.limits().checkpoint_excess {
                 let _ = catalog.submit_with_retry(settle).await;
                 return;
             }
@@ -74,7 +75,8 @@ const POLICY_WAIT_MAX: Duration = Duration::from_secs(30);
 ///
 /// Returns `PolicyNotRestored` if the policy is overdue, which probably needs an operator.
 async fn wait_for_restored_policy(
-    plane: &LinkPlane,
+    clusters: &LinkClusters,
+    locks: &SyncLocks,
     context: &ResumeContext,
     catalog: &dyn CatalogPort,
     key: &MirrorKey,
@@ -90,14 +92,14 @@ async fn wait_for_restored_policy(
             .is_some_and(|mirror| !temporary_cleanup_policy::needs_delete(mirror));
         if is_due {
             let may_lose = async {
-                let policy = gaps::policy(plane, &context.mirror).await?;
-                gaps::deletes_more_than_source(plane, context, policy).await
+                let policy = gaps::policy(clusters, &context.mirror).await?;
+                gaps::deletes_more_than_source(clusters, context, policy).await
             };
             if !matches!(may_lose.await, Ok(true)) {
                 return FetchStopReason::Filled;
             }
             due_since.get_or_insert_with(Instant::now);
-            plane.config_sync_requests().notify_one();
+            locks.config_sync_requests().notify_one();
         }
         tokio::time::sleep(POLICY_CHECK_INTERVAL).await;
     }
@@ -114,12 +116,12 @@ pub fn maintain_trim(
     resume_point: &ResumePoint,
 ) -> Option<impl Future<Output = ()> + Send + use<>> {
     let prefix = resume_point.prefix.filter(|p| !p.settled)?;
-    let PartitionArguments { plane, context, mirror, partition, catalog, .. } = arguments;
+    let PartitionArguments { clusters, context, mirror, partition, catalog, .. } = arguments;
     let (mirror, partition, log_start) = (mirror.clone(), *partition, prefix.log_start);
     let settle = Action::SettlePrefix { mirror, partition, log_start };
     let leader = (resume_point.destination_leader, resume_point.destination_leader_epoch);
-    let (plane, catalog) = (plane.clone(), catalog.clone());
-    Some(trim_until_settled(plane, context.mirror.clone(), leader, prefix, catalog, settle))
+    let (clusters, catalog) = (clusters.clone(), catalog.clone());
+    Some(trim_until_settled(clusters, context.mirror.clone(), leader, prefix, catalog, settle))
 }
 
 /// Returns a task that keeps the mirror free of source records and ends the run once they may be appended.
@@ -132,13 +134,13 @@ pub fn keep_empty(
     let is_filled =
         resume_point.prefix.is_none_or(|prefix| resume_point.queue_start.position >= prefix.log_start);
     let trim = maintain_trim(arguments, resume_point).filter(|_| is_filled);
-    let PartitionArguments { plane, context, mirror, catalog, .. } = arguments;
-    let (plane, question) = (plane.clone(), context.clone());
+    let PartitionArguments { clusters, locks, context, mirror, catalog, .. } = arguments;
+    let (clusters, locks, context) = (clusters.clone(), locks.clone(), context.clone());
     let (mirror, catalog) = (mirror.clone(), catalog.clone());
     async move {
         if let Some(cut) = trim {
             cut.await;
         }
-        owner.report(&wait_for_restored_policy(&plane, &question, &*catalog, &mirror).await);
+        owner.report(&wait_for_restored_policy(&clusters, &locks, &context, &*catalog, &mirror).await);
     }
 }

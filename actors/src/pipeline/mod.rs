@@ -7,4 +7,115 @@ pub mod credit;
 pub(crate) mod fetch_group;
 pub mod fetcher;
 pub mod filler;
-pub mod plane;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use kafka::Error;
+
+use self::appender::{Appender, DestinationBroker};
+use self::credit::{BrokerCredit, CreditLimits, LinkCredit};
+use self::fetch_group::FetchGroup;
+use self::fetcher::Fetcher;
+use crate::clusters::link_clusters::LinkClusters;
+use crate::throttle::pacer::{LinkPacer, Pacer};
+
+type Slots<K, T> = Mutex<BTreeMap<K, Arc<tokio::sync::Mutex<Option<T>>>>>;
+
+/// The fetchers, appenders and credit that all mirror partitions of one link share on this node.
+pub struct Pipeline {
+    clusters: Arc<LinkClusters>,
+    credit: LinkCredit,
+    pace: Arc<LinkPacer>,
+    /// The credit of each destination broker, keyed by its id and by whether it was the only broker at the
+    /// time.
+    broker_credits: Mutex<BTreeMap<(i32, bool), BrokerCredit>>,
+    fetchers: Slots<FetchGroup, Fetcher>,
+    appenders: Slots<i32, Appender>,
+}
+
+impl Pipeline {
+    /// Creates the pipeline of one link. `credit` limits its bytes in flight, and `pace` its bytes per second.
+    pub fn new(clusters: Arc<LinkClusters>, credit: CreditLimits, pace: Arc<LinkPacer>) -> Arc<Self> {
+        Arc::new(Self {
+            clusters,
+            credit: LinkCredit::new(credit),
+            pace,
+            broker_credits: Mutex::default(),
+            fetchers: Slots::default(),
+            appenders: Slots::default(),
+        })
+    }
+
+    pub fn clusters(&self) -> &LinkClusters {
+        &self.clusters
+    }
+
+    pub fn credit(&self) -> &LinkCredit {
+        &self.credit
+    }
+
+    pub fn pace(&self) -> &Arc<LinkPacer> {
+        &self.pace
+    }
+
+    /// Returns a destination broker's part of the link's credit.
+    pub fn broker_credit(&self, broker: i32) -> BrokerCredit {
+        let is_only_broker = self.clusters.metadata().destination.brokers.len() <= 1;
+        let mut credits = self.broker_credits.lock().unwrap_or_else(PoisonError::into_inner);
+        credits
+            .entry((broker, is_only_broker))
+            .or_insert_with(|| self.credit.for_broker(is_only_broker))
+            .clone()
+    }
+
+    /// Returns the fetcher of a fetch group, and starts one if none is running.
+    ///
+    /// # Errors
+    /// Returns an error if the source broker cannot be reached.
+    pub async fn fetcher(&self, group: FetchGroup) -> Result<Fetcher, Error> {
+        let slot = slot(&self.fetchers, group);
+        let mut slot = slot.lock().await;
+        if let Some(fetcher) = slot.as_ref().filter(|f| f.is_running()) {
+            return Ok(fetcher.clone());
+        }
+        let connection = self.clusters.source().dial_broker(group.source_broker).await?;
+        let credit = self.broker_credit(group.destination_broker);
+        let fetcher = Fetcher::start(
+            connection,
+            credit,
+            self.clusters.fetch_settings(),
+            self.clusters.metrics().clone(),
+            self.clusters.clock().clone(),
+        );
+        *slot = Some(fetcher.clone());
+        Ok(fetcher)
+    }
+
+    /// Returns the appender of a destination broker, and starts one if none is running.
+    ///
+    /// # Errors
+    /// Returns an error if the broker cannot be reached.
+    pub async fn appender(&self, broker: i32) -> Result<Appender, Error> {
+        let slot = slot(&self.appenders, broker);
+        let mut slot = slot.lock().await;
+        if let Some(appender) = slot.as_ref().filter(|a| a.is_running()) {
+            return Ok(appender.clone());
+        }
+        let appender = Appender::start(
+            self.clusters.destination().dial_broker(broker).await?,
+            DestinationBroker::new(self.clusters.destination().clone(), broker),
+            self.clusters.limits().request_bytes_max,
+            self.clusters.metrics().clone(),
+            self.clusters.clock().clone(),
+            self.clusters.lease().clone(),
+            Pacer::new(self.pace.clone(), broker),
+        );
+        *slot = Some(appender.clone());
+        Ok(appender)
+    }
+}
+
+fn slot<K: Ord, T>(slots: &Slots<K, T>, key: K) -> Arc<tokio::sync::Mutex<Option<T>>> {
+    slots.lock().unwrap_or_else(PoisonError::into_inner).entry(key).or_default().clone()
+}

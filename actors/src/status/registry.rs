@@ -13,8 +13,8 @@ use catalog::{Catalog, LinkId, MirrorKey, MirrorTopic, NodeId, PartitionKey};
 use crate::clusters::topic_configs::LeftOut;
 use crate::fleet::lease::NodeLease;
 use crate::fleet::reachability::ReachableLinks;
+use crate::pipeline::Pipeline;
 use crate::pipeline::credit::LinkCredit;
-use crate::pipeline::plane::LinkPlane;
 use crate::status::outages;
 use crate::status::progress;
 use crate::supervisor::link::availability::Outage;
@@ -112,7 +112,7 @@ pub struct StatusRegistry {
 pub(super) struct Inner {
     pub(super) mirrors: BTreeMap<MirrorKey, BTreeMap<u32, Arc<PartitionStats>>>,
     pub(super) links: BTreeMap<LinkId, LinkView>,
-    planes: BTreeMap<LinkId, (LinkCredit, Arc<LinkPacer>)>,
+    pipelines: BTreeMap<LinkId, (LinkCredit, Arc<LinkPacer>)>,
     waiting: BTreeMap<MirrorKey, String>,
     tasks: BTreeMap<LinkId, BTreeMap<&'static str, TaskView>>,
     /// The reason why the source's new partitions cannot be added to a mirror topic.
@@ -133,7 +133,7 @@ impl StatusRegistry {
         let rows = inner.mirrors.get(mirror).into_iter().flatten();
         let without_lease = self.lease.expired_for();
         let write_throttle =
-            inner.planes.get(&mirror.link).and_then(|(_, pacer)| pacer.throttled_within(progress::RECENT));
+            inner.pipelines.get(&mirror.link).and_then(|(_, pacer)| pacer.throttled_within(progress::RECENT));
         let view = |(partition, stats): (&u32, &Arc<PartitionStats>)| {
             let mut view = stats.view(*partition, now_ms);
             view.progress.write_throttle = write_throttle;
@@ -187,12 +187,12 @@ impl StatusRegistry {
     /// Returns the link's bytes between fetch and acknowledgement on this node, or `None` if the link does
     /// not run here.
     pub fn credit_in_use_bytes(&self, link: &LinkId) -> Option<usize> {
-        lock(&self.inner).planes.get(link).map(|(credit, _)| credit.in_use_bytes())
+        lock(&self.inner).pipelines.get(link).map(|(credit, _)| credit.in_use_bytes())
     }
 
     /// Returns the link's write limits on this node, or `None` if the link does not run here.
     pub fn pacer(&self, link: &LinkId) -> Option<Arc<LinkPacer>> {
-        lock(&self.inner).planes.get(link).map(|(_, pacer)| pacer.clone())
+        lock(&self.inner).pipelines.get(link).map(|(_, pacer)| pacer.clone())
     }
 
     pub fn link(&self, link: &LinkId) -> Option<LinkView> {
@@ -254,11 +254,13 @@ impl StatusRegistry {
         lock(&self.outages).retain(|id| catalog.links.contains_key(id));
     }
 
-    pub(crate) fn set_plane(&self, link: &LinkId, plane: Option<&LinkPlane>) {
+    pub(crate) fn set_pipeline(&self, link: &LinkId, pipeline: Option<&Pipeline>) {
         let mut inner = lock(&self.inner);
-        match plane {
-            Some(plane) => inner.planes.insert(link.clone(), (plane.credit().clone(), plane.pace().clone())),
-            None => inner.planes.remove(link),
+        match pipeline {
+            Some(pipeline) => {
+                inner.pipelines.insert(link.clone(), (pipeline.credit().clone(), pipeline.pace().clone()))
+            }
+            None => inner.pipelines.remove(link),
         };
     }
 

@@ -317,7 +317,7 @@ impl ReconcilerState {
         // The next supervisor, if any, publishes the status again. The old supervisor does not clear the
         // status itself, because it could do so after the next one has started.
         self.node_context.status_registry.set_link(id, None);
-        self.node_context.status_registry.set_plane(id, None);
+        self.node_context.status_registry.set_pipeline(id, None);
     }
 }
 

@@ -20,13 +20,14 @@ use kafka::api::fetch::TopicPartition;
 use kafka::api::{offsets, topics};
 use kafka::{Client, Error, ErrorCode, Metadata};
 
+use crate::clusters::link_clusters::LinkClusters;
 use crate::lifecycle::start_offset;
 use crate::partition::topic_partition;
-use crate::pipeline::plane::LinkPlane;
 use crate::status::registry::{StatusRegistry, TaskError, TaskView};
 use crate::support::catalog_port::CatalogPort;
 use crate::support::concurrency::join_unordered;
 use crate::sync::group_offsets::read::{self, REQUESTS_MAX, Side};
+use crate::sync::locks::SyncLocks;
 use crate::sync::round_report::{Errors, RoundReport, add_general_error};
 use crate::sync::topic_configs::TOPICS_PER_REQUEST;
 use crate::sync::{SyncWriter, is_synced_by};
@@ -45,7 +46,8 @@ const REPORTED_MAX: usize = 50;
 pub struct LogStartSync {
     pub link: LinkId,
     pub node: NodeId,
-    pub plane: Arc<LinkPlane>,
+    pub clusters: Arc<LinkClusters>,
+    pub locks: Arc<SyncLocks>,
     pub catalog: Arc<dyn CatalogPort>,
     pub observatory: Arc<StatusRegistry>,
 }
@@ -65,7 +67,7 @@ impl LogStartSync {
                 continue;
             };
             let RoundReport { errors, remarks } = self.round(&link).await.bounded(REPORTED_MAX);
-            for (topic, error) in errors.iter().filter(|_| !self.plane.has_outage()) {
+            for (topic, error) in errors.iter().filter(|_| !self.clusters.has_outage()) {
                 tracing::warn!(%topic, "{TASK}: {}", error.message);
             }
             self.observatory.set_task(&self.link, TaskView { name: TASK, errors, remarks });
@@ -80,7 +82,8 @@ impl LogStartSync {
             return found;
         }
         let (source, destination, mirrors, errors) =
-            match read::verify_topics(self.plane.group_source(), self.plane.group_destination(), &ours).await
+            match read::verify_topics(self.clusters.group_source(), self.clusters.group_destination(), &ours)
+                .await
             {
                 Ok(topics) => topics,
                 Err(error) => {
@@ -98,17 +101,18 @@ impl LogStartSync {
         }
         // The topic ids are checked again, because the log starts may have come from a topic that was
         // recreated in the meantime.
-        let same = match read::verify_topics(self.plane.group_source(), self.plane.group_destination(), &ours)
-            .await
-        {
-            Ok((_, _, same, _)) => same.into_iter().map(|mirror| &mirror.name).collect::<BTreeSet<_>>(),
-            Err(error) => {
-                found.add_general_error(error);
-                return found;
-            }
-        };
+        let same =
+            match read::verify_topics(self.clusters.group_source(), self.clusters.group_destination(), &ours)
+                .await
+            {
+                Ok((_, _, same, _)) => same.into_iter().map(|mirror| &mirror.name).collect::<BTreeSet<_>>(),
+                Err(error) => {
+                    found.add_general_error(error);
+                    return found;
+                }
+            };
         let groups =
-            read::groups(Side::Destination, self.plane.group_destination(), &destination, |_| true).await;
+            read::groups(Side::Destination, self.clusters.group_destination(), &destination, |_| true).await;
         if !groups.is_complete || !groups.errors.is_empty() {
             found.add(groups.errors);
             found.add_general_remark(
@@ -151,7 +155,7 @@ impl LogStartSync {
         let names: BTreeSet<&str> = behind.iter().map(|log| &*log.mirror.topic).collect();
         let (names, mut described): (Vec<&str>, _) = (names.into_iter().collect(), BTreeMap::new());
         for some in names.chunks(TOPICS_PER_REQUEST) {
-            match topics::topics_configs(self.plane.group_destination(), some, &[POLICY]).await {
+            match topics::topics_configs(self.clusters.group_destination(), some, &[POLICY]).await {
                 Ok(some) => described.extend(some),
                 Err(error) => {
                     found.add_general_error(to_task_error(&error));
@@ -191,9 +195,14 @@ impl LogStartSync {
         let at_source: BTreeSet<&TopicPartition> = wanted.iter().map(|(source, ..)| source).collect();
         let at_destination: BTreeSet<&TopicPartition> = wanted.iter().map(|(_, mirror, _)| mirror).collect();
         let (source_starts, starts, ends) = tokio::join!(
-            list_offsets(self.plane.source(), source, &at_source, ListedOffset::Start),
-            list_offsets(self.plane.destination(), destination, &at_destination, ListedOffset::Start),
-            list_offsets(self.plane.destination(), destination, &at_destination, ListedOffset::HighWatermark)
+            list_offsets(self.clusters.source(), source, &at_source, ListedOffset::Start),
+            list_offsets(self.clusters.destination(), destination, &at_destination, ListedOffset::Start),
+            list_offsets(
+                self.clusters.destination(),
+                destination,
+                &at_destination,
+                ListedOffset::HighWatermark
+            )
         );
         let mut known = |side: Side, (found, failures): (BTreeMap<TopicPartition, i64>, Vec<Error>)| {
             failures.iter().for_each(|error| add_general_error(errors, read::cluster_error(side, error)));
@@ -213,14 +222,14 @@ impl LogStartSync {
         let TopicPartition { topic, partition } = &log.mirror;
         let (catalog, link, node) = (self.catalog.clone(), self.link.clone(), self.node);
         let writer = SyncWriter::Sync { catalog, link, node };
-        let _write_guard = writer.write_guard(&self.plane).await;
+        let _write_guard = writer.write_guard(&self.locks).await;
         let (name, index) = (topic.clone(), *partition as u32);
         let is_wanted = move |link: &Link| {
             is_enabled(&link.configs) && link.mirrors.get(&name).is_some_and(|mirror| may_trim(mirror, index))
         };
-        let gate = writer.gate(&self.plane, [(topic.clone(), log.topic.producer)].into(), is_wanted);
+        let gate = writer.gate(&self.clusters, [(topic.clone(), log.topic.producer)].into(), is_wanted);
         let done = async {
-            let destination = self.plane.destination();
+            let destination = self.clusters.destination();
             let metadata = destination.metadata(Some(&[topic])).await?;
             let found = metadata.topics.get(&**topic).and_then(|found| found.as_ref().ok());
             // If the partition has no leader, the next round tries again.

@@ -12,7 +12,7 @@ use std::time::Duration;
 use catalog::{Action, LinkId, MirrorKey, MirrorTopic, MissedDeletions};
 use kafka::api::topics;
 
-use crate::pipeline::plane::LinkPlane;
+use crate::clusters::link_clusters::LinkClusters;
 use crate::status::registry::{LateGap, StatusRegistry};
 use crate::support::catalog_port::CatalogPort;
 use crate::sync::topic_configs::{Configs, TOPICS_PER_REQUEST};
@@ -22,7 +22,7 @@ const KEYS: [&str; 2] = ["cleanup.policy", "delete.retention.ms"];
 
 pub struct MissedTombstoneWatch {
     pub link: LinkId,
-    pub plane: Arc<LinkPlane>,
+    pub clusters: Arc<LinkClusters>,
     pub catalog: Arc<dyn CatalogPort>,
     pub observatory: Arc<StatusRegistry>,
 }
@@ -47,7 +47,9 @@ impl MissedTombstoneWatch {
     /// read, the next round tries again. The topic config sync reports a missing permission.
     async fn check(&self, mirrors: &[&MirrorTopic]) {
         let names: Vec<&str> = mirrors.iter().map(|mirror| &*mirror.source_topic).collect();
-        let Ok(described) = topics::topics_configs(self.plane.source(), &names, &KEYS).await else { return };
+        let Ok(described) = topics::topics_configs(self.clusters.source(), &names, &KEYS).await else {
+            return;
+        };
         for mirror in mirrors {
             let Some(Ok(configs)) = described.get(&*mirror.source_topic) else { continue };
             let key = MirrorKey { link: self.link.clone(), topic: mirror.name.clone() };

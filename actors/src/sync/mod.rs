@@ -11,6 +11,7 @@ pub mod acls;
 pub mod early_deletions;
 pub mod filters;
 pub mod group_offsets;
+pub mod locks;
 pub mod log_starts;
 pub mod missed_tombstones;
 pub(crate) mod round_report;
@@ -24,10 +25,11 @@ use catalog::{Catalog, Link, LinkId, MirrorTopic, NodeId, NodeState, ProducerIde
 use kafka::net::connection::Gate;
 use tokio::sync::RwLockReadGuard;
 
+use crate::clusters::link_clusters::LinkClusters;
 use crate::lifecycle::auto_create;
 use crate::lifecycle::start_offset;
-use crate::pipeline::plane::LinkPlane;
 use crate::support::catalog_port::CatalogPort;
+use crate::sync::locks::SyncLocks;
 use crate::throttle::pacer;
 
 /// The component that writes to the destination. It determines for how long writes are allowed.
@@ -47,14 +49,14 @@ impl SyncWriter {
     /// `wanted`.
     pub fn gate(
         &self,
-        plane: &LinkPlane,
+        clusters: &LinkClusters,
         mirrors: ExpectedProducers,
         wanted: impl Fn(&Link) -> bool + Send + Sync + 'static,
     ) -> Gate {
         match self {
             Self::Stop(gate) => gate.clone(),
             Self::Sync { catalog, link, node } => {
-                let lease = plane.lease().gate(plane.lease().current_generation(), Duration::ZERO);
+                let lease = clusters.lease().gate(clusters.lease().current_generation(), Duration::ZERO);
                 let (applied, link, node) = (catalog.watch(), link.clone(), *node);
                 Arc::new(move || {
                     let applied = applied.borrow();
@@ -72,9 +74,9 @@ impl SyncWriter {
 
     /// Returns the guard that a sync must hold while it writes. A stop waits for these guards, so it never
     /// reports completion while a write is in flight.
-    pub async fn write_guard<'a>(&self, plane: &'a LinkPlane) -> Option<RwLockReadGuard<'a, ()>> {
+    pub async fn write_guard<'a>(&self, locks: &'a SyncLocks) -> Option<RwLockReadGuard<'a, ()>> {
         match self {
-            Self::Sync { .. } => Some(plane.sync_writes().read().await),
+            Self::Sync { .. } => Some(locks.sync_writes().read().await),
             Self::Stop(_) => None,
         }
     }

@@ -21,8 +21,8 @@ use kafka::Client;
 use tokio::time::Instant;
 
 use self::plan::{AutoCreatePlan, select_topics};
+use crate::clusters::link_clusters::LinkClusters;
 use crate::lifecycle::preflight::{self, MirrorRequest, PreflightError};
-use crate::pipeline::plane::LinkPlane;
 use crate::status::registry::{StatusRegistry, TaskError, TaskView};
 use crate::support::catalog_port::CatalogPort;
 use crate::support::concurrency::join_unordered;
@@ -66,7 +66,7 @@ const LEADER_CREATES_FROM_LEVEL: u32 = 17;
 pub struct AutoCreate {
     pub link: LinkId,
     pub node: NodeId,
-    pub plane: Arc<LinkPlane>,
+    pub clusters: Arc<LinkClusters>,
     pub catalog: Arc<dyn CatalogPort>,
     pub observatory: Arc<StatusRegistry>,
 }
@@ -91,10 +91,10 @@ impl FailedTopic {
 impl AutoCreate {
     /// Runs until the task is aborted.
     pub async fn run(self) {
-        let mut interval = self.plane.metadata_max_age() / 2;
+        let mut interval = self.clusters.metadata_max_age() / 2;
         let clients = Arc::new(AutoCreateClients {
-            source: self.plane.source().with_own_connections(REQUEST_MAX),
-            destination: self.plane.destination().with_own_connections(REQUEST_MAX),
+            source: self.clusters.source().with_own_connections(REQUEST_MAX),
+            destination: self.clusters.destination().with_own_connections(REQUEST_MAX),
         });
         let (mut failures, mut last) = (FailedTopics::new(), None::<(Instant, Filters)>);
         loop {
@@ -149,7 +149,7 @@ impl AutoCreate {
             }
         };
         let partitions = source.topics.values().flatten().map(|topic| topic.partitions.len()).sum();
-        *interval = period(self.plane.metadata_max_age(), partitions);
+        *interval = period(self.clusters.metadata_max_age(), partitions);
         let applied = self.catalog.watch().borrow().clone();
         let AutoCreatePlan { topics, remarks } = select_topics(&applied.catalog, link, filters, &source);
         task.remarks = remarks;
@@ -170,7 +170,7 @@ impl AutoCreate {
         for (topic, outcome) in join_unordered(AT_ONCE, attempts.collect()).await {
             let before = failures.remove(&topic);
             let Err(error) = outcome else { continue };
-            if before.as_ref().is_none_or(|before| before.error != error) && !self.plane.has_outage() {
+            if before.as_ref().is_none_or(|before| before.error != error) && !self.clusters.has_outage() {
                 tracing::warn!(link = %link.name, topic, "{TASK}: {}", error.message);
             }
             failures.insert(topic, FailedTopic::new(error, before, Instant::now()));

@@ -14,14 +14,15 @@ use catalog::adoption::ExistingTopicState;
 use catalog::{Action, KeylessRecords, MirrorError, MirrorKey, MirrorTopic};
 
 use super::{SetupError, take_over};
+use crate::clusters::link_clusters::LinkClusters;
 use crate::clusters::log::reader::{CommittedRecord, CommittedRecordReader};
 use crate::clusters::partition_leaders;
 use crate::lifecycle::start_offset;
 use crate::partition::{keyless, topic_partition};
-use crate::pipeline::plane::{CONCURRENT_ADOPTION_CHECKS, LinkPlane};
 use crate::status::registry::StatusRegistry;
 use crate::support::catalog_port::CatalogPort;
 use crate::support::concurrency;
+use crate::sync::locks::{CONCURRENT_ADOPTION_CHECKS, SyncLocks};
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -52,7 +53,8 @@ pub(crate) fn comparable_offsets(
 /// The progress of an adoption check. It is kept across retries, so a short broker outage loses no work. A
 /// new owner starts from the beginning.
 pub(super) struct AdoptionCheck<'a> {
-    plane: &'a LinkPlane,
+    clusters: &'a LinkClusters,
+    locks: &'a SyncLocks,
     observatory: &'a StatusRegistry,
     key: &'a MirrorKey,
     mirror: &'a MirrorTopic,
@@ -64,14 +66,15 @@ pub(super) struct AdoptionCheck<'a> {
 
 impl<'a> AdoptionCheck<'a> {
     pub fn new(
-        plane: &'a LinkPlane,
+        clusters: &'a LinkClusters,
+        locks: &'a SyncLocks,
         observatory: &'a StatusRegistry,
         key: &'a MirrorKey,
         mirror: &'a MirrorTopic,
     ) -> Self {
         let reached =
             mirror.adopted.iter().flat_map(|adopted| &adopted.ends).map(|_| AtomicI64::new(0)).collect();
-        Self { plane, observatory, key, mirror, reached, keyless: Mutex::default() }
+        Self { clusters, locks, observatory, key, mirror, reached, keyless: Mutex::default() }
     }
 
     pub async fn run(
@@ -79,12 +82,12 @@ impl<'a> AdoptionCheck<'a> {
         catalog: &dyn CatalogPort,
         adopted: &ExistingTopicState,
     ) -> Result<(), SetupError> {
-        let Self { plane, mirror, .. } = *self;
+        let Self { clusters, mirror, .. } = *self;
         let may_lack_keyless = start_offset::is_compacted(&mirror.configs)
             && catalog.applied().catalog.level() >= keyless::COUNTED_FROM_LEVEL;
-        let (topic, logs, source) = take_over::check_unchanged(plane, mirror, adopted).await?;
+        let (topic, logs, source) = take_over::check_unchanged(clusters, mirror, adopted).await?;
         let source_logs =
-            partition_leaders::log_ends(plane.source(), &mirror.source_topic, &source.partitions).await;
+            partition_leaders::log_ends(clusters.source(), &mirror.source_topic, &source.partitions).await;
         let source_logs = source_logs.map_err(|error| SetupError::Retriable(format!("source: {error}")))?;
         let (mut comparisons, mut all) = (Vec::new(), Vec::new());
         for ((&index, destination_side), reached) in logs.iter().zip(&self.reached) {
@@ -103,13 +106,13 @@ impl<'a> AdoptionCheck<'a> {
             let left = shared.start.max(reached.load(Ordering::Relaxed))..shared.end;
             let at = |name| topic_partition(name, index as u32);
             let ours = CommittedRecordReader::new(
-                ("destination", plane.group_destination()),
+                ("destination", clusters.group_destination()),
                 &topic,
                 at(&mirror.name),
                 left.clone(),
             );
             let theirs = CommittedRecordReader::new(
-                ("source", plane.group_source()),
+                ("source", clusters.group_source()),
                 &source,
                 at(&mirror.source_topic),
                 left,
@@ -152,7 +155,7 @@ impl<'a> AdoptionCheck<'a> {
         reached: &AtomicI64,
         may_lack_keyless: bool,
     ) -> Result<(), SetupError> {
-        let _permit = self.plane.adoption_checks().acquire().await;
+        let _permit = self.locks.adoption_checks().acquire().await;
         loop {
             let (destination_record, mut source_record) =
                 (destination_side.next_record().await?, source_side.next_record().await?);

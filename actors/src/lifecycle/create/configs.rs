@@ -10,12 +10,12 @@ use kafka::net::connection::Gate;
 use kafka::{Client, ErrorCode};
 
 use super::{BOUND_BEFORE_3_6, INVALID_CONFIG, SYNCED, SetupError};
+use crate::clusters::link_clusters::LinkClusters;
 use crate::clusters::topic_configs::{self, LeftOut, Reasons, Values, alter, overrides, search};
 use crate::clusters::topic_id;
 use crate::clusters::{chained_source, temporary_cleanup_policy};
 use crate::config::link;
 use crate::lifecycle::start_offset;
-use crate::pipeline::plane::LinkPlane;
 use crate::status::registry::StatusRegistry;
 use crate::support::catalog_port::CatalogPort;
 use crate::sync::topic_configs::ALWAYS;
@@ -89,7 +89,7 @@ pub(super) fn included(catalog: &dyn CatalogPort, key: &MirrorKey) -> BTreeSet<S
 
 /// The set-up step that gives the topic its configs.
 pub(super) struct ConfigureStep<'a> {
-    pub plane: &'a LinkPlane,
+    pub clusters: &'a LinkClusters,
     pub catalog: &'a dyn CatalogPort,
     pub observatory: &'a StatusRegistry,
     pub key: &'a MirrorKey,
@@ -109,7 +109,7 @@ impl ConfigureStep<'_> {
         policy_mode: start_offset::CleanupPolicyMode,
         gate: &Gate,
     ) -> Result<(), SetupError> {
-        let (destination, name) = (self.plane.destination(), &*self.mirror.name);
+        let (destination, name) = (self.clusters.destination(), &*self.mirror.name);
         let before = topic_configs::values(&topics::topic_configs(destination, name).await?);
         let mut required = synced;
         if policy_mode == start_offset::CleanupPolicyMode::TemporaryDelete {
@@ -147,8 +147,8 @@ impl ConfigureStep<'_> {
 
     /// Returns the current values of the synced keys. The source may have changed them since the mirror was requested.
     pub async fn synced_values(&self) -> Result<Values, SetupError> {
-        let Self { plane, catalog, key, mirror, .. } = *self;
-        let (source, topic) = (plane.source(), &*mirror.source_topic);
+        let Self { clusters, catalog, key, mirror, .. } = *self;
+        let (source, topic) = (clusters.source(), &*mirror.source_topic);
         let at_source = |error| SetupError::Retriable(format!("source: {error}"));
         let mut configs = topics::topic_configs(source, topic).await.map_err(at_source)?;
         // The retention of another topic with the same name could delete the only copy of the records.

@@ -20,12 +20,13 @@ use kafka::{Client, Error, ErrorCode, TopicMetadata};
 use tokio::time::Instant;
 
 use self::adoption_check::AdoptionCheck;
+use crate::clusters::link_clusters::LinkClusters;
 use crate::clusters::temporary_cleanup_policy;
 use crate::clusters::{partition_leaders, topic_id};
 use crate::lifecycle::start_offset;
-use crate::pipeline::plane::LinkPlane;
 use crate::status::registry::StatusRegistry;
 use crate::support::catalog_port::CatalogPort;
+use crate::sync::locks::SyncLocks;
 
 const RETRY_FIRST: Duration = Duration::from_millis(200);
 const RETRY_MAX: Duration = Duration::from_secs(10);
@@ -119,14 +120,15 @@ pub(crate) fn held_keys() -> impl Iterator<Item = &'static str> {
 
 /// Retries the set-up until the mirror is ready, the mirror fails, or the caller drops the future.
 pub async fn run(
-    plane: Arc<LinkPlane>,
+    clusters: Arc<LinkClusters>,
+    locks: Arc<SyncLocks>,
     catalog: Arc<dyn CatalogPort>,
     observatory: Arc<StatusRegistry>,
     key: MirrorKey,
     mirror: Arc<MirrorTopic>,
 ) {
     let (mut back_off, mut source_missing_since) = (RETRY_FIRST, None);
-    let adoption_check = AdoptionCheck::new(&plane, &observatory, &key, &mirror);
+    let adoption_check = AdoptionCheck::new(&clusters, &locks, &observatory, &key, &mirror);
     loop {
         let applied = catalog.applied();
         // The mirror was deleted and created again, and this node did not observe the state in between.
@@ -137,14 +139,15 @@ pub async fn run(
             &applied.catalog,
             &key,
             &mirror,
-            plane.now_ms(),
+            clusters.now_ms(),
         ) {
             Some(reason) => Err(reason),
-            None => start_offset::record_start_offsets(plane.source(), &*catalog, &key, &mirror).await,
+            None => start_offset::record_start_offsets(clusters.source(), &*catalog, &key, &mirror).await,
         };
         let prepared = match begins {
             Ok(policy_mode) => {
-                prepare(&plane, &*catalog, &observatory, (&key, &mirror), &adoption_check, policy_mode).await
+                prepare(&clusters, &*catalog, &observatory, (&key, &mirror), &adoption_check, policy_mode)
+                    .await
             }
             Err(not_yet) => {
                 Err(SetupError::Retriable(format!("the start offsets to be resolved: {not_yet}")))
@@ -152,7 +155,7 @@ pub async fn run(
         };
         let prepared = match prepared {
             Err(SetupError::Retriable(_)) => {
-                check_source_topic(&plane, &mirror, &mut source_missing_since).await.and(prepared)
+                check_source_topic(&clusters, &mirror, &mut source_missing_since).await.and(prepared)
             }
             prepared => prepared,
         };
@@ -168,7 +171,7 @@ pub async fn run(
             }
             Err(SetupError::Fatal(error, message)) => {
                 tracing::error!(topic = %key.topic, error = error.name(), "{message}");
-                let failure = Failure { error, offset: 0, message, at_ms: plane.now_ms() };
+                let failure = Failure { error, offset: 0, message, at_ms: clusters.now_ms() };
                 Action::FailMirror { mirror: key.clone(), failure }
             }
             Err(SetupError::Retriable(message)) => {
@@ -190,14 +193,14 @@ pub async fn run(
 /// Fails if the source topic was recreated, or if it has been missing for as long as a running mirror would
 /// wait for it.
 async fn check_source_topic(
-    plane: &LinkPlane,
+    clusters: &LinkClusters,
     mirror: &MirrorTopic,
     source_missing_since: &mut Option<Instant>,
 ) -> Result<(), SetupError> {
     let name = &mirror.source_topic;
     let found = tokio::time::timeout(
         SOURCE_CHECK_TIMEOUT,
-        topic_id::has_changed(plane.source(), name, mirror.source_topic_id),
+        topic_id::has_changed(clusters.source(), name, mirror.source_topic_id),
     )
     .await;
     if matches!(found, Ok(Ok(true))) {
@@ -206,7 +209,7 @@ async fn check_source_topic(
     let is_missing =
         matches!(found, Ok(Err(error)) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
     *source_missing_since = is_missing.then(|| source_missing_since.unwrap_or_else(Instant::now));
-    if source_missing_since.is_some_and(|since| since.elapsed() >= plane.topic_missing_max()) {
+    if source_missing_since.is_some_and(|since| since.elapsed() >= clusters.topic_missing_max()) {
         let message = format!("there is no topic '{name}' at the source; it may have been deleted");
         return Err(SetupError::Fatal(MirrorError::SourceTopicMayBeDeleted, message));
     }
@@ -220,27 +223,27 @@ fn source_recreated(mirror: &MirrorTopic) -> SetupError {
 }
 
 async fn prepare(
-    plane: &LinkPlane,
+    clusters: &LinkClusters,
     catalog: &dyn CatalogPort,
     observatory: &StatusRegistry,
     (key, mirror): (&MirrorKey, &Arc<MirrorTopic>),
     adoption_check: &AdoptionCheck<'_>,
     policy_mode: start_offset::CleanupPolicyMode,
 ) -> Result<(TopicId, ProducerIdentity), SetupError> {
-    let destination = plane.destination();
+    let destination = clusters.destination();
     if let Some(adopted) = &mirror.adopted {
         adoption_check.run(catalog, adopted).await?;
         tracing::info!(topic = %key.topic, "the topic to adopt has the same records as its source");
     }
-    let gate = take_over::gate(plane, catalog, key, mirror);
+    let gate = take_over::gate(clusters, catalog, key, mirror);
     let include = configs::included(catalog, key);
-    let configure = configs::ConfigureStep { plane, catalog, observatory, key, mirror };
+    let configure = configs::ConfigureStep { clusters, catalog, observatory, key, mirror };
     // The source is read first, so that no topic is created for a source topic that is gone.
     let synced = configure.synced_values().await?;
     let topic = match (mirror.existing_topic(), &mirror.former_source) {
-        (Some(kept), _) => take_over::take_over(plane, mirror, kept).await?,
+        (Some(kept), _) => take_over::take_over(clusters, mirror, kept).await?,
         (None, Some(restored)) => {
-            take_over::check_source_available(plane.source(), mirror).await?;
+            take_over::check_source_available(clusters.source(), mirror).await?;
             take_over::remove(destination, mirror, &restored.topic, &gate).await?;
             create_empty_topic(destination, mirror, &include, policy_mode).await?
         }

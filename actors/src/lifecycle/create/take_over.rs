@@ -20,24 +20,24 @@ use kafka::{Client, ErrorCode, TopicMetadata};
 use uuid::Uuid;
 
 use super::SetupError;
+use crate::clusters::link_clusters::LinkClusters;
 use crate::clusters::log::tail_check;
 use crate::clusters::partition_leaders;
 use crate::partition::error_policy::ErrorAction;
 use crate::partition::keyless;
 use crate::partition::machine::ResumeError;
-use crate::pipeline::plane::LinkPlane;
 use crate::support::catalog_port::CatalogPort;
 use crate::support::concurrency;
 
 /// Returns a gate that is open while this node holds its lease and is responsible for setting up this mirror.
 /// The gate closes when another node takes the mirror over or a user deletes it.
 pub fn gate(
-    plane: &LinkPlane,
+    clusters: &LinkClusters,
     catalog: &dyn CatalogPort,
     key: &MirrorKey,
     requested: &Arc<MirrorTopic>,
 ) -> Gate {
-    let lease = plane.lease().gate(plane.lease().current_generation(), Duration::ZERO);
+    let lease = clusters.lease().gate(clusters.lease().current_generation(), Duration::ZERO);
     let (applied, node, key, asked) = (catalog.watch(), catalog.node(), key.clone(), requested.clone());
     Arc::new(move || {
         let applied = applied.borrow();
@@ -55,12 +55,12 @@ const TAILS_AT_ONCE: usize = 16;
 
 /// Checks that the topic can become the mirror with the records that it holds.
 pub(super) async fn take_over(
-    plane: &LinkPlane,
+    clusters: &LinkClusters,
     mirror: &MirrorTopic,
     former: &ExistingTopicState,
 ) -> Result<TopicMetadata, SetupError> {
-    let (topic, ends, source) = check_unchanged(plane, mirror, former).await?;
-    let check = |(partition, ends)| check_tail(plane, mirror, (&topic, &source), partition, ends);
+    let (topic, ends, source) = check_unchanged(clusters, mirror, former).await?;
+    let check = |(partition, ends)| check_tail(clusters, mirror, (&topic, &source), partition, ends);
     concurrency::try_join_ordered(TAILS_AT_ONCE, ends.into_iter().map(check).collect()).await?;
     Ok(topic)
 }
@@ -68,18 +68,18 @@ pub(super) async fn take_over(
 /// Checks that both topics have the recorded topic ids and that the destination's log ends have not changed.
 /// Returns the destination topic's metadata, its log ends and the source topic's metadata.
 pub(super) async fn check_unchanged(
-    plane: &LinkPlane,
+    clusters: &LinkClusters,
     mirror: &MirrorTopic,
     former: &ExistingTopicState,
 ) -> Result<(TopicMetadata, BTreeMap<i32, LogEnds>, TopicMetadata), SetupError> {
-    let destination = plane.destination();
+    let destination = clusters.destination();
     let topic = partition_leaders::topic(destination, &mirror.name).await?;
     if topic.topic_id.as_bytes() != &former.topic_id.0 {
         let message =
             format!("topic '{}' at the destination was recreated: its topic id has changed", mirror.name);
         return Err(SetupError::Fatal(MirrorError::DestinationTopicChanged, message));
     }
-    let source = partition_leaders::topic(plane.source(), &mirror.source_topic).await;
+    let source = partition_leaders::topic(clusters.source(), &mirror.source_topic).await;
     let source = source.map_err(|error| SetupError::Retriable(format!("source: {error}")))?;
     if !mirror.source_topic_id.may_match(source.topic_id.as_bytes()) {
         return Err(super::source_recreated(mirror));
@@ -176,7 +176,7 @@ async fn check_ends(
 
 /// Checks that the partition's last batch matches the new source at the same offsets.
 async fn check_tail(
-    plane: &LinkPlane,
+    clusters: &LinkClusters,
     mirror: &MirrorTopic,
     (topic, source): (&TopicMetadata, &TopicMetadata),
     partition: i32,
@@ -188,10 +188,10 @@ async fn check_tail(
         return Err(SetupError::Fatal(MirrorError::SourcePartitionsDecreased, message));
     };
     let at = TopicPartition { topic: mirror.name.clone(), partition };
-    let connection = plane.destination().control(destination_partition.leader.unwrap_or(-1)).await?;
+    let connection = clusters.destination().control(destination_partition.leader.unwrap_or(-1)).await?;
     let tail = tail_check::read_tail(&connection, &at, topic.topic_id, destination_ends).await?;
     let at = TopicPartition { topic: mirror.source_topic.clone(), partition };
-    let connection = plane.source().control(source_partition.leader.unwrap_or(-1)).await?;
+    let connection = clusters.source().control(source_partition.leader.unwrap_or(-1)).await?;
     let source_ends =
         offsets::log_ends(&connection, &at.topic, partition, source_partition.leader_epoch).await?;
     let compared = (source_ends, source_ends.start_offset);

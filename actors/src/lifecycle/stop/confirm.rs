@@ -60,7 +60,7 @@ impl StopJob {
 
     async fn confirm_brokers(&self, mirror: &MirrorTopic, reading: &LogEndReading) -> Result<(), String> {
         // These clients have their own connections, so an unresponsive broker delays no partition.
-        let (source, destination) = (self.plane.group_source(), self.plane.group_destination());
+        let (source, destination) = (self.clusters.group_source(), self.clusters.group_destination());
         tokio::try_join!(
             confirm_leaders(source, "source", &mirror.source_topic, &reading.source),
             confirm_leaders(destination, "destination", &mirror.name, &reading.destination),
@@ -70,7 +70,7 @@ impl StopJob {
         if let CatchUpProgress::Waiting { message, .. } = self.check_group_sync() {
             return Err(message);
         }
-        let _permit = self.plane.final_syncs().acquire().await;
+        let _permit = self.locks.final_syncs().acquire().await;
         let confirmed = coordinators::confirm_all(source, &settings.filters).await;
         confirmed
             .map_err(|why| format!("the source's group coordinators to be confirmed: {why}. {NEXT_STEP}"))

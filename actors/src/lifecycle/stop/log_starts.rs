@@ -10,9 +10,9 @@ use catalog::MirrorTopic;
 use kafka::Client;
 use kafka::api::offsets;
 
+use crate::clusters::link_clusters::LinkClusters;
 use crate::clusters::partition_leaders;
 use crate::partition::topic_partition;
-use crate::pipeline::plane::LinkPlane;
 
 /// The time limit of the comparison. The source has just responded, and the comparison takes two requests to
 /// each cluster.
@@ -22,11 +22,11 @@ const LIMIT: Duration = Duration::from_secs(5);
 const NAMED_MAX: usize = 8;
 
 /// Returns a remark if the source holds offsets below the mirror's log start, or if that could not be checked.
-pub(super) async fn missing_offsets(plane: &LinkPlane, mirror: &MirrorTopic) -> Option<String> {
+pub(super) async fn missing_offsets(clusters: &LinkClusters, mirror: &MirrorTopic) -> Option<String> {
     let read = async {
         // The mirror is read first. If both delete a segment meanwhile, the source's start is the later one.
-        let at_mirror = log_starts(plane.destination(), &mirror.name).await?;
-        Some((at_mirror, log_starts(plane.source(), &mirror.source_topic).await?))
+        let at_mirror = log_starts(clusters.destination(), &mirror.name).await?;
+        Some((at_mirror, log_starts(clusters.source(), &mirror.source_topic).await?))
     };
     let ranges = tokio::time::timeout(LIMIT, read).await.ok().flatten().and_then(|(at_mirror, at_source)| {
         let range = |partition: u32| {

@@ -38,14 +38,15 @@ use kafka::{Client, Metadata, TopicMetadata};
 use tokio::time::Instant;
 
 use crate::clusters::chained_source;
+use crate::clusters::link_clusters::LinkClusters;
 use crate::config::link;
 use crate::partition::topic_partition;
-use crate::pipeline::plane::LinkPlane;
 use crate::status::registry::StatusRegistry;
 use crate::support::catalog_port::CatalogPort;
 use crate::sync;
 use crate::sync::acls::at_stop::{self, StopAclWriter};
 use crate::sync::group_offsets::settings::{ENABLE, FILTERS, OffsetSettings};
+use crate::sync::locks::SyncLocks;
 use catch_up::{CatchUp, CatchUpProgress, LogEndPair};
 use confirm::{LogEndReading, NEXT_STEP};
 use reports::StopReports;
@@ -67,7 +68,8 @@ const SOURCE_LIMIT: Duration = Duration::from_secs(2);
 /// The job that stops one mirror, with the services that it needs.
 #[derive(Clone)]
 pub struct StopJob {
-    pub plane: Arc<LinkPlane>,
+    pub clusters: Arc<LinkClusters>,
+    pub locks: Arc<SyncLocks>,
     pub catalog: Arc<dyn CatalogPort>,
     pub observatory: Arc<StatusRegistry>,
     pub reports: StopReports,
@@ -89,7 +91,7 @@ impl StopJob {
     /// it must fence the mirror. A node that was isolated or paused therefore writes nothing after another
     /// node has finished the stop.
     fn gate(&self, producer: ProducerIdentity) -> Gate {
-        let lease = self.plane.lease().gate(self.plane.lease().current_generation(), Duration::ZERO);
+        let lease = self.clusters.lease().gate(self.clusters.lease().current_generation(), Duration::ZERO);
         let (applied, key, node) = (self.catalog.watch(), self.key.clone(), self.catalog.node());
         Arc::new(move || {
             let applied = applied.borrow();
@@ -112,7 +114,7 @@ impl StopJob {
             let progress = match self.read_log_ends(&mirror).await {
                 Ok(reading) => match state.update(reading.requested_at, Instant::now(), &reading.ends) {
                     CatchUpProgress::Waiting { message, partition } => {
-                        let writers = source_producers.describe(&self.plane, &mirror, partition).await;
+                        let writers = source_producers.describe(&self.clusters, &mirror, partition).await;
                         CatchUpProgress::Waiting { message: message + writers, partition }
                     }
                     CatchUpProgress::Done => match self.confirm(&mirror, &reading, &mut state).await {
@@ -153,7 +155,7 @@ impl StopJob {
     /// Returns `Waiting` while the group offset sync has an error. After the fence, a stop can neither wait
     /// long nor be undone, so a promotion waits beforehand for anything that would fail the final sync.
     fn check_group_sync(&self) -> CatchUpProgress {
-        let Some(why) = self.plane.group_sync_error().borrow().clone() else { return CatchUpProgress::Done };
+        let Some(why) = self.locks.group_sync_error().borrow().clone() else { return CatchUpProgress::Done };
         let message = format!(
             "consumer groups to be synced: {why}; to proceed without them, narrow {FILTERS} or turn \
              {ENABLE} off"
@@ -171,7 +173,7 @@ impl StopJob {
         if mirror.partitions.iter().any(unsettled) {
             return Err("the missing prefix to be filled and durably trimmed".into());
         }
-        let (source, destination) = (self.plane.source(), self.plane.destination());
+        let (source, destination) = (self.clusters.source(), self.clusters.destination());
         let at_destination = destination.metadata(Some(&[&mirror.name])).await;
         let at_destination = at_destination.map_err(|e| format!("the destination to respond: {e}"))?;
         let at_source = source.metadata(Some(&[&mirror.source_topic])).await;
@@ -230,9 +232,9 @@ impl StopJob {
         // A completed fence is not repeated, because each fence uses an offset in every partition.
         let mut fenced = None;
         loop {
-            if self.plane.lease().current_generation().is_none() {
+            if self.clusters.lease().current_generation().is_none() {
                 self.set_waiting("its node to hold a lease: the Raft leader does not respond".into());
-                self.plane.lease().wait_until_held().await;
+                self.clusters.lease().wait_until_held().await;
             }
             let Some(mirror) = self.mirror(true) else { break };
             let (Some(producer), Some(stop)) = (mirror.producer, &mirror.stop) else { break };
@@ -287,7 +289,8 @@ impl StopJob {
             Some(fenced) => fenced,
             None => {
                 let mut stands =
-                    fence::end_mirror(self.plane.destination(), &self.key, mirror, gate, retry_state).await?;
+                    fence::end_mirror(self.clusters.destination(), &self.key, mirror, gate, retry_state)
+                        .await?;
                 let ends = tokio::time::timeout(SOURCE_LIMIT, self.source_ends(mirror)).await;
                 let ends = ends.ok().flatten().unwrap_or_default();
                 for (partition, end) in (0..).zip(&mut stands.ends) {
@@ -296,7 +299,7 @@ impl StopJob {
                 stands.remarks.extend(never_mirrored(mirror.partitions.len(), &ends));
                 // The topic ends like its source, so only its start can still make it incomplete.
                 if !stands.is_gone && total_lost(&stands.ends) == Some(0) {
-                    stands.remarks.extend(log_starts::missing_offsets(&self.plane, mirror).await);
+                    stands.remarks.extend(log_starts::missing_offsets(&self.clusters, mirror).await);
                 }
                 let is_promotion = mirror.stop.as_ref().is_some_and(|stop| stop.kind == StopKind::Promote);
                 let mut acls = None;
@@ -316,14 +319,15 @@ impl StopJob {
             let upstream = link.and_then(|link| {
                 chained_source::held_configs_after_stop(&applied.catalog, link, &mirror.source_topic)
             });
-            let source = configs::read_held_at_source(self.plane.source(), mirror);
+            let source = configs::read_held_at_source(self.clusters.source(), mirror);
             let source = tokio::time::timeout(SOURCE_LIMIT, source).await.ok().flatten();
             let source = source.map(|source| upstream.unwrap_or(source));
-            let _writes = self.plane.sync_writes().write().await;
-            let Self { plane, catalog, key, .. } = self;
-            remarks
-                .extend(StopAclWriter { plane, catalog, key, gate, at_source: acls.as_ref() }.write().await?);
-            let destination = plane.destination();
+            let _writes = self.locks.sync_writes().write().await;
+            let Self { clusters, catalog, key, .. } = self;
+            remarks.extend(
+                StopAclWriter { clusters, catalog, key, gate, at_source: acls.as_ref() }.write().await?,
+            );
+            let destination = clusters.destination();
             remarks.extend(configs::release_held(destination, mirror, source.as_ref(), gate).await?);
         }
         Ok((result.ends.clone(), remarks))
@@ -345,10 +349,10 @@ impl StopJob {
         }
         // Syncs start no write for a fenced mirror. Taking the lock waits for the writes that they started
         // earlier.
-        drop(self.plane.sync_writes().write().await);
+        drop(self.locks.sync_writes().write().await);
         let include = link::synced_topic_configs(&link.configs);
         self.set_waiting("the final sync of its topic configs".into());
-        let configs = sync::topic_configs::final_sync(&self.plane, mirror, &include, gate);
+        let configs = sync::topic_configs::final_sync(&self.clusters, &self.locks, mirror, &include, gate);
         let configs = tokio::time::timeout(LAST_CONFIGS_MAX, configs).await;
         let configs = configs.unwrap_or_else(|_| vec!["it timed out".into()]);
         let mut remarks: Vec<String> =
@@ -356,7 +360,8 @@ impl StopJob {
         if let Some(settings) = OffsetSettings::of(&link.configs) {
             self.set_waiting("the final sync of its consumer group offsets".into());
             let offsets = sync::group_offsets::final_sync(
-                &self.plane,
+                &self.clusters,
+                &self.locks,
                 &*self.catalog,
                 &link.id,
                 mirror,
@@ -367,14 +372,14 @@ impl StopJob {
             remarks.extend(offsets.into_iter().map(|why| format!("the last sync of group offsets: {why}")));
         }
         self.set_waiting("the final read of the source's ACLs".into());
-        let (acls, remark) = at_stop::final_source_read(&self.plane, &*self.catalog, &self.key).await;
+        let (acls, remark) = at_stop::final_source_read(&self.clusters, &*self.catalog, &self.key).await;
         remarks.extend(remark);
         (remarks, acls)
     }
 
     /// Returns the source's log end offsets for the partitions whose leaders respond and are confirmed.
     async fn source_ends(&self, mirror: &MirrorTopic) -> Option<BTreeMap<u32, i64>> {
-        let (source, name) = (self.plane.source(), &mirror.source_topic);
+        let (source, name) = (self.clusters.source(), &mirror.source_topic);
         let metadata = source.metadata(Some(&[name])).await.ok()?;
         let topic = topic(&metadata, name, "source").ok()?;
         if !mirror.source_topic_id.may_match(topic.topic_id.as_bytes()) {

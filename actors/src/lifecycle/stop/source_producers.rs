@@ -8,7 +8,7 @@ use kafka::api::producers::{self, ProducerState};
 use tokio::time::Instant;
 
 use super::catch_up::QUIET;
-use crate::pipeline::plane::LinkPlane;
+use crate::clusters::link_clusters::LinkClusters;
 
 /// The interval between DescribeProducers requests. They use separate connections, because a partition may
 /// have state for tens of thousands of producers.
@@ -23,9 +23,9 @@ pub struct SourceProducers(Option<(Instant, String)>);
 
 impl SourceProducers {
     /// Returns a description of the active producers to append to a message, or an empty string.
-    pub async fn describe(&mut self, plane: &LinkPlane, mirror: &MirrorTopic, partition: u32) -> &str {
+    pub async fn describe(&mut self, clusters: &LinkClusters, mirror: &MirrorTopic, partition: u32) -> &str {
         if self.0.as_ref().is_none_or(|(at, _)| at.elapsed() >= REFRESH_INTERVAL) {
-            let description = at_source(plane, mirror, partition).await.unwrap_or_default();
+            let description = at_source(clusters, mirror, partition).await.unwrap_or_default();
             self.0 = Some((Instant::now(), description));
         }
         self.0.as_ref().map_or("", |(_, told)| told)
@@ -34,14 +34,14 @@ impl SourceProducers {
 
 /// Asks the source's partition leader for its producers. The leader knows only idempotent and transactional
 /// producers.
-async fn at_source(plane: &LinkPlane, mirror: &MirrorTopic, partition: u32) -> Option<String> {
-    let known = plane.metadata();
+async fn at_source(clusters: &LinkClusters, mirror: &MirrorTopic, partition: u32) -> Option<String> {
+    let known = clusters.metadata();
     let topic = known.source.topics.get(&*mirror.source_topic)?.as_ref().ok()?;
     let partition = i32::try_from(partition).ok()?;
     let leader = topic.partitions.get(&partition)?.leader?;
-    let connection = plane.group_source().control(leader).await.ok()?;
+    let connection = clusters.group_source().control(leader).await.ok()?;
     let found = producers::describe_producers(&connection, &mirror.source_topic, partition).await.ok()?;
-    format_producers(found, partition, plane.now_ms())
+    format_producers(found, partition, clusters.now_ms())
 }
 
 /// Formats the active producers. An open transaction takes precedence, because the records after its start

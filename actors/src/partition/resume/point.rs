@@ -16,6 +16,7 @@ use kafka::{Error, ErrorCode};
 use tokio::time::Instant;
 use uuid::Uuid;
 
+use crate::clusters::link_clusters::LinkClusters;
 use crate::clusters::log::{invisible_tail, tail_check};
 use crate::partition::divergence::LogPair;
 use crate::partition::error_policy::ErrorAction;
@@ -27,7 +28,7 @@ use crate::partition::resume::context::ResumeContext;
 use crate::partition::resume::producer_state;
 use crate::partition::{gaps, keyless, late_write, prefix};
 use crate::pipeline::append_queue::{AppendQueue, QueueStart};
-use crate::pipeline::plane::LinkPlane;
+use crate::sync::locks::SyncLocks;
 
 /// The bytes of the source's first batches that decide the timestamp of prefix fillers.
 const FIRST_BATCHES_BYTES: i32 = 64 * 1024;
@@ -138,12 +139,13 @@ pub struct ResumeFindings {
 /// # Errors
 /// Returns what the partition must do instead of starting a run.
 pub async fn find_resume_point(
-    plane: &LinkPlane,
+    clusters: &LinkClusters,
+    locks: &SyncLocks,
     context: &ResumeContext,
     findings: &mut ResumeFindings,
     record: impl AsyncFnOnce(Prefix) -> Result<catalog::Outcome, String>,
 ) -> Result<ResumePoint, ResumeFailure> {
-    let (source, destination) = leader::connect_both(plane, context).await?;
+    let (source, destination) = leader::connect_both(clusters, context).await?;
     let started_at = Instant::now();
     let (mirror_ends, producers) = producer_state::read(&destination, context).await?;
     let in_flight_expires_at = context.in_flight_expiry.on_response(Instant::now());
@@ -167,11 +169,11 @@ pub async fn find_resume_point(
         context,
         position,
         &producers,
-        plane.limits(),
+        clusters.limits(),
         in_flight_expires_at,
     )?;
     let lane = QueueStart { is_end_read_after_expiry: started_at >= in_flight_expires_at, ..queue_start };
-    findings.guarded = AppendQueue::new(lane).is_guarded(plane.now_ms());
+    findings.guarded = AppendQueue::new(lane).is_guarded(clusters.now_ms());
     // For a new mirror, the append queue decides whether the first batch may be sent.
     let is_unguarded = !lane.is_new() && !findings.guarded;
     if is_unguarded && !context.has_lease {
@@ -190,17 +192,18 @@ pub async fn find_resume_point(
     let needs_policy = must_keep_all
         || prefix::needs_fill(position, source_ends, context.prefix)
         || prefix::trim_offset(Feed::Source, mirror_ends, context.prefix).is_some();
-    let policy = if needs_policy { checked_policy(plane, context).await? } else { CleanupPolicy::DELETE };
-    let options = PrefixFillOptions { gap_fill: plane.gap_fill(), policy };
+    let policy =
+        if needs_policy { checked_policy(clusters, locks, context).await? } else { CleanupPolicy::DELETE };
+    let options = PrefixFillOptions { gap_fill: clusters.gap_fill(), policy };
     let logs = LogPair { source: &source, destination: &destination, context, source_ends, mirror_ends };
-    let compared = compare(plane, &logs, (position, first_batch), options, tail.as_ref()).await;
+    let compared = compare(clusters, &logs, (position, first_batch), options, tail.as_ref()).await;
     if first_batch.max(source_ends.start_offset) > position
         || matches!(compared, Err(ResumeError::Action(ErrorAction::Fail { .. })))
     {
-        leader::confirm_source(plane, context).await?;
+        leader::confirm_source(clusters, context).await?;
     }
     if matches!(compared, Err(ResumeError::Action(ErrorAction::Fail { .. }))) {
-        leader::confirm_both(plane, context, (&source, &destination)).await?;
+        leader::confirm_both(clusters, context, (&source, &destination)).await?;
     }
     let (feed, records) = match compared {
         Ok(compared) => compared,
@@ -228,7 +231,7 @@ pub async fn find_resume_point(
         trim_prefix(&destination, &context.mirror, log_start, trim_to.is_some()).await?;
     }
     let has_own_policy = !must_keep_all
-        || !context.awaits_trim && !gaps::deletes_more_than_source(plane, context, policy).await?;
+        || !context.awaits_trim && !gaps::deletes_more_than_source(clusters, context, policy).await?;
     let is_filled = !is_unsettled || feed == Feed::Source;
     let feed = if is_filled && !has_own_policy { Feed::Nothing } else { feed };
 
@@ -279,10 +282,14 @@ fn has_mirrored(mirror: offsets::LogEnds, last: Option<&RawBatch>) -> bool {
 
 /// Returns the mirror topic's cleanup policy. Retries if the prefix is unsettled and the policy does not
 /// allow a trim.
-async fn checked_policy(plane: &LinkPlane, context: &ResumeContext) -> Result<CleanupPolicy, ResumeFailure> {
-    let policy = gaps::policy(plane, &context.mirror).await?;
+async fn checked_policy(
+    clusters: &LinkClusters,
+    locks: &SyncLocks,
+    context: &ResumeContext,
+) -> Result<CleanupPolicy, ResumeFailure> {
+    let policy = gaps::policy(clusters, &context.mirror).await?;
     if context.prefix.is_some_and(|prefix| !prefix.settled) && !policy.deletes {
-        plane.config_sync_requests().notify_one();
+        locks.config_sync_requests().notify_one();
         return Err(retry(
             "the mirror topic's cleanup.policy does not include delete, which is required until its \
              fillers are trimmed",
@@ -294,7 +301,7 @@ async fn checked_policy(plane: &LinkPlane, context: &ResumeContext) -> Result<Cl
 /// Compares the ends of both logs. If they match, returns the next feed and, if the tail has no records, the
 /// last batch with records below it.
 async fn compare(
-    plane: &LinkPlane,
+    clusters: &LinkClusters,
     logs: &LogPair<'_>,
     (position, first_batch): (i64, i64),
     options: PrefixFillOptions,
@@ -323,8 +330,8 @@ async fn compare(
                 // previous leader had already removed.
                 Err(failure)
                     if tail_check::lacks_a_record(batch, &failure)
-                        && gaps::policy(plane, &context.mirror).await?.is_compacted => {}
-                Err(why) if is_keyless_gap(plane, logs, batch, &why).await? => {}
+                        && gaps::policy(clusters, &context.mirror).await?.is_compacted => {}
+                Err(why) if is_keyless_gap(clusters, logs, batch, &why).await? => {}
                 checked => checked?,
             }
         }
@@ -340,14 +347,14 @@ async fn compare(
 /// Returns whether the tail check failed only because of a record without a key that was left out: by this mirror, or
 /// by the opposite mirror before a reversal.
 async fn is_keyless_gap(
-    plane: &LinkPlane,
+    clusters: &LinkClusters,
     LogPair { source, context, .. }: &LogPair<'_>,
     tail: &RawBatch,
     failure: &ResumeFailure,
 ) -> Result<bool, ResumeFailure> {
     let last = tail.header.last_offset();
     let may_be_left_out = last < context.keyless.counted_to
-        || (last < context.adopted_end && gaps::policy(plane, &context.mirror).await?.is_compacted);
+        || (last < context.adopted_end && gaps::policy(clusters, &context.mirror).await?.is_compacted);
     if !may_be_left_out {
         return Ok(false);
     }

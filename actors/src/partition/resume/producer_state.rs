@@ -6,11 +6,11 @@ use kafka::api::offsets::{self, LogEnds};
 use kafka::api::producers::{self, ProducerState};
 use tokio::time::Instant;
 
+use crate::clusters::broker_limits::BrokerLimits;
 use crate::partition::leader::ConnectedLeader;
 use crate::partition::resume::context::ResumeContext;
 use crate::partition::resume::point::{ResumeFailure, fail, on_error, retry};
 use crate::pipeline::append_queue::{self, BatchSizeLimits, GapFillMethod, QueueStart};
-use crate::pipeline::plane::BrokerLimits;
 
 /// Returns the mirror's log offsets and the destination's producer states.
 pub(in crate::partition) async fn read(

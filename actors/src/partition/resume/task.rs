@@ -16,10 +16,12 @@ use crate::partition::machine::{InFlightExpiry, PartitionEvent, ResumeError};
 use crate::partition::resume::context::ResumeContext;
 use crate::partition::resume::point::{self, Feed, ResumeFindings, ResumePoint};
 use crate::partition::{keyless, message_size, tasks};
+use crate::pipeline::Pipeline;
 use crate::pipeline::appender::Appender;
+use crate::pipeline::fetch_group::FetchGroup;
 use crate::pipeline::fetcher::{self, Fetcher};
-use crate::pipeline::plane::{FetchGroup, LinkPlane};
 use crate::support::catalog_port::CatalogPort;
+use crate::sync::locks::SyncLocks;
 
 /// The time limit of a resume check, which is about six requests. After a timeout, the check restarts with
 /// newer metadata. All of its steps are safe to repeat.
@@ -75,7 +77,7 @@ pub(crate) fn start(
 ) -> AbortHandle {
     // Read the lease before the catalog. A lease holder's catalog already shows every partition that was
     // taken from the node before the lease was granted.
-    let lease = arguments.plane.lease();
+    let lease = arguments.clusters.lease();
     let (checked_at, lease_generation) = (lease.now(), lease.current_generation());
     let has_lease = lease_generation.is_some();
     let fill = arguments.catalog.fill(&arguments.mirror, arguments.partition);
@@ -97,8 +99,10 @@ pub(crate) fn start(
     if let Some(mirrored) = &mut context.mirrored {
         mirrored.end = mirrored.end.max(arguments.stats.fetch_offset.load(Ordering::Relaxed));
     }
-    let PartitionArguments { plane, catalog, stats, mirror, partition, assignment_epoch, .. } = arguments;
-    let (plane, catalog, stats, myself) = (plane.clone(), catalog.clone(), stats.clone(), myself.clone());
+    let PartitionArguments { clusters, catalog, stats, mirror, partition, assignment_epoch, .. } = arguments;
+    let (clusters, catalog, stats, myself) =
+        (clusters.clone(), catalog.clone(), stats.clone(), myself.clone());
+    let (pipeline, locks) = (arguments.pipeline.clone(), arguments.locks.clone());
     let assignment = (mirror.clone(), *partition, *assignment_epoch);
     let set_prefix = {
         let (mirror, partition, assignment_epoch) = (mirror.clone(), *partition, *assignment_epoch);
@@ -112,20 +116,28 @@ pub(crate) fn start(
                 let message = "this node no longer owns the partition under this assignment epoch".into();
                 return Err(ResumeError::Action(ErrorAction::Retry { message }));
             }
-            plane.first_metadata().await;
+            clusters.first_metadata().await;
             let owned = OwnedPartition { mirror, partition: *partition, assignment_epoch: *assignment_epoch };
-            let mut resumed =
-                resume_and_connect(&plane, &*catalog, &context, &mut findings, lease_generation, set_prefix)
-                    .await?;
+            let mut resumed = resume_and_connect(
+                &pipeline,
+                &locks,
+                &*catalog,
+                &context,
+                &mut findings,
+                lease_generation,
+                set_prefix,
+            )
+            .await?;
             let leader = resumed.resume_point.destination_leader;
             let ResumePoint { queue_start, source_log_start, .. } = &resumed.resume_point;
             if let Some(bytes) = context.oversized_batch_bytes(queue_start.position.max(*source_log_start)) {
-                message_size::raise_limit(&plane, &catalog, &context.mirror, &owned, bytes).await?;
+                message_size::raise_limit(&clusters, &locks, &catalog, &context.mirror, &owned, bytes)
+                    .await?;
             }
             resumed.resume_point.keyless_below =
-                keyless::skip_below(&plane, &*catalog, &context, &resumed.resume_point, &owned).await?;
+                keyless::skip_below(&clusters, &*catalog, &context, &resumed.resume_point, &owned).await?;
             resumed.resume_point.queue_start.fill_method =
-                gaps::acquire_fill_method(&plane, &*catalog, &context, leader, owned).await?;
+                gaps::acquire_fill_method(&clusters, &*catalog, &context, leader, owned).await?;
             Ok(resumed)
         };
         let found = tokio::time::timeout(RESUME_CHECK_TIMEOUT, check).await.unwrap_or_else(|_| {
@@ -135,13 +147,15 @@ pub(crate) fn start(
         let ResumeFindings { in_flight_expires_at, ends, guarded } = findings;
         // Publish the offsets even if the partition has to wait.
         if let Some((mirror_end, source_high_watermark)) = ends {
-            stats.record_log_ends(mirror_end, source_high_watermark, plane.now_ms());
+            stats.record_log_ends(mirror_end, source_high_watermark, clusters.now_ms());
             stats.guarded.store(guarded, Ordering::Relaxed);
         }
         let message = match found {
-            Ok(footed) => PartitionMessage::Resumed { run, resumed: Box::new(footed), in_flight_expires_at },
+            Ok(resumed) => {
+                PartitionMessage::Resumed { run, resumed: Box::new(resumed), in_flight_expires_at }
+            }
             Err(error) => {
-                plane.request_refresh();
+                clusters.request_refresh();
                 PartitionMessage::Event(PartitionEvent::ResumeFailed { run, error, in_flight_expires_at })
             }
         };
@@ -150,27 +164,30 @@ pub(crate) fn start(
 }
 
 async fn resume_and_connect(
-    plane: &LinkPlane,
+    pipeline: &Pipeline,
+    locks: &SyncLocks,
     catalog: &dyn CatalogPort,
     context: &ResumeContext,
     findings: &mut ResumeFindings,
     lease_generation: Option<LeaseGeneration>,
     set_prefix: impl FnOnce(i64) -> Action,
 ) -> Result<Resumed, ResumeError> {
-    let resume_point = point::find_resume_point(plane, context, findings, async |prefix: Prefix| {
-        catalog.submit_with_retry(set_prefix(prefix.log_start)).await.map_err(|e| e.to_string())
-    })
-    .await?;
+    let clusters = pipeline.clusters();
+    let resume_point =
+        point::find_resume_point(clusters, locks, context, findings, async |prefix: Prefix| {
+            catalog.submit_with_retry(set_prefix(prefix.log_start)).await.map_err(|e| e.to_string())
+        })
+        .await?;
     let retry = |e: kafka::Error| ResumeError::Action(ErrorAction::Retry { message: e.to_string() });
-    let appender = plane.appender(resume_point.destination_leader).await.map_err(retry)?;
+    let appender = pipeline.appender(resume_point.destination_leader).await.map_err(retry)?;
     let feeder = match resume_point.feed {
         Feed::Source => {
             let (source, destination) = (resume_point.source_leader, resume_point.destination_leader);
-            let round_trip = plane.source().control(source).await.map_err(retry)?.round_trip();
+            let round_trip = clusters.source().control(source).await.map_err(retry)?.round_trip();
             let group_count =
-                fetcher::fetch_group_count(round_trip, plane.metadata().destination.brokers.len());
+                fetcher::fetch_group_count(round_trip, clusters.metadata().destination.brokers.len());
             let group = FetchGroup::new(source, destination, &context.mirror, group_count);
-            Feeder::Fetcher(plane.fetcher(group).await.map_err(retry)?)
+            Feeder::Fetcher(pipeline.fetcher(group).await.map_err(retry)?)
         }
         Feed::Filler { .. } | Feed::Nothing => Feeder::Filler(None),
     };

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 
 use crate::fleet::lease::{LeaseGeneration, NodeLease};
 use crate::pipeline::append_queue::{AppendQueue, NextBatch, NextItem, SendPermit};
-use crate::pipeline::plane::LinkMetrics;
+use crate::status::link_metrics::LinkMetrics;
 use crate::status::registry::PartitionStats;
 use crate::support::clock::WallClock;
 use crate::throttle::pacer::Pacer;

@@ -28,7 +28,7 @@ use crate::config::link::FetchSettings;
 use crate::partition::PartitionHandle;
 use crate::pipeline::appender::{Appender, AppenderCommand, QueueKey};
 use crate::pipeline::credit::{BrokerCredit, FetcherRegistration, FrameCredit};
-use crate::pipeline::plane::LinkMetrics;
+use crate::status::link_metrics::LinkMetrics;
 use crate::status::registry::{FetchedRange, LateGap, PartitionStats};
 use crate::support::clock::WallClock;
 use held::attach_credit;

@@ -15,8 +15,8 @@ use ractor::ActorRef;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
+use crate::clusters::link_clusters::LinkClusters;
 use crate::partition::{PartitionEvent, PartitionMessage};
-use crate::pipeline::plane::LinkPlane;
 use crate::status::registry::{PartitionState, PartitionStats};
 
 /// The number of partitions per request. It keeps responses well below the size limit of a control
@@ -64,8 +64,8 @@ fn idle_end(stats: &PartitionStats) -> Option<i64> {
 }
 
 /// Checks the end offsets of all idle partitions once. A broker that does not respond is skipped.
-pub async fn run(plane: Arc<LinkPlane>, watched: Vec<WatchedPartition>) {
-    let metadata = plane.metadata().destination;
+pub async fn run(clusters: Arc<LinkClusters>, watched: Vec<WatchedPartition>) {
+    let metadata = clusters.metadata().destination;
     let mut by_leader: BTreeMap<i32, Vec<(TopicPartition, i32)>> = BTreeMap::new();
     let mut idle: BTreeMap<TopicPartition, (i64, WatchedPartition)> = BTreeMap::new();
     for partition in watched {
@@ -82,7 +82,7 @@ pub async fn run(plane: Arc<LinkPlane>, watched: Vec<WatchedPartition>) {
         chunks.extend(all.chunks(PARTITIONS_PER_REQUEST).map(|some| (*leader, some)));
     }
     for (leader, partitions) in chunks {
-        let Ok(connection) = plane.destination().control(leader).await else { continue };
+        let Ok(connection) = clusters.destination().control(leader).await else { continue };
         let ends = match offsets::end_offsets(&connection, partitions).await {
             Ok(ends) => ends,
             Err(error) => {

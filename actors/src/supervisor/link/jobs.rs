@@ -17,21 +17,24 @@ impl LinkSupervisorState {
         if self.jobs.contains(&(topic.clone(), job)) {
             return;
         }
-        let (plane, key) = (self.plane.clone(), self.link.key(&topic));
+        let (clusters, locks, key) = (self.clusters.clone(), self.locks.clone(), self.link.key(&topic));
         let NodeContext { catalog, status_registry, reports, .. } = self.node_context.clone();
         // Clear the wait reason of the previous job.
         status_registry.set_waiting(&key, None);
         let (health_registry, health_key) = (status_registry.clone(), key.clone());
         let start = move || {
-            let (plane, catalog, observatory) = (plane.clone(), catalog.clone(), status_registry.clone());
-            let (reports, key, mirror) = (reports.clone(), key.clone(), mirror.clone());
+            let (clusters, catalog, observatory) =
+                (clusters.clone(), catalog.clone(), status_registry.clone());
+            let (locks, reports, key, mirror) = (locks.clone(), reports.clone(), key.clone(), mirror.clone());
             async move {
                 match job {
-                    TopicJob::SetUp => create::run(plane, catalog, observatory, key, mirror).await,
+                    TopicJob::SetUp => create::run(clusters, locks, catalog, observatory, key, mirror).await,
                     TopicJob::CatchUp => {
-                        StopJob { plane, catalog, observatory, reports, key }.catch_up().await
+                        StopJob { clusters, locks, catalog, observatory, reports, key }.catch_up().await
                     }
-                    TopicJob::Fence => StopJob { plane, catalog, observatory, reports, key }.fence().await,
+                    TopicJob::Fence => {
+                        StopJob { clusters, locks, catalog, observatory, reports, key }.fence().await
+                    }
                 }
             }
         };
@@ -59,19 +62,21 @@ impl LinkSupervisorState {
         if self.add_partition_tasks.contains(&topic) {
             return;
         }
-        let (plane, key) = (self.plane.clone(), self.link.key(&topic));
+        let (clusters, locks, key) = (self.clusters.clone(), self.locks.clone(), self.link.key(&topic));
         let NodeContext { catalog, status_registry, .. } = self.node_context.clone();
         let (health_registry, health_key) = (status_registry.clone(), key.clone());
         let start = move || {
-            let (plane, catalog, observatory) = (plane.clone(), catalog.clone(), status_registry.clone());
-            let key = key.clone();
+            let (clusters, catalog, observatory) =
+                (clusters.clone(), catalog.clone(), status_registry.clone());
+            let (locks, key) = (locks.clone(), key.clone());
             async move {
                 // Each run counts the partitions again: the mirror may have been replaced before a restart.
                 let mirror = catalog.applied().catalog.mirror(&key).cloned();
-                if let Some(partitions) =
-                    mirror.and_then(|m| add_partitions::target_partition_count(&m, &plane.metadata().source))
+                if let Some(partitions) = mirror
+                    .and_then(|m| add_partitions::target_partition_count(&m, &clusters.metadata().source))
                 {
-                    add_partitions::add_partitions(plane, catalog, observatory, key, partitions).await;
+                    add_partitions::add_partitions(clusters, locks, catalog, observatory, key, partitions)
+                        .await;
                 }
             }
         };

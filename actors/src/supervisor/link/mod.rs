@@ -25,14 +25,16 @@ use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use crate::clusters::link_clusters::{LinkClusters, LinkTopics};
 use crate::config::link::LinkSettings;
 use crate::fleet::lease::NodeLease;
 use crate::fleet::release::ReleaseQueue;
 use crate::lifecycle::add_partitions::{self, PartitionIncrease};
 use crate::lifecycle::stop::reports::StopReports;
 use crate::partition::PartitionMessage;
+use crate::pipeline::Pipeline;
 use crate::pipeline::credit::CreditLimits;
-use crate::pipeline::plane::{FlowLimits, LinkMetrics, LinkPlane, LinkTopics};
+use crate::status::link_metrics::LinkMetrics;
 use crate::status::registry::{PartitionStats, StatusRegistry};
 use crate::supervisor::in_doubt::InDoubtPartitions;
 use crate::supervisor::link::availability::LinkAvailability;
@@ -43,6 +45,7 @@ use crate::supervisor::plan::{
 use crate::support::catalog_port::CatalogPort;
 use crate::support::clock::WallClock;
 use crate::support::supervision::{Backoff, Tasks, named};
+use crate::sync::locks::SyncLocks;
 use crate::throttle::governor::Governors;
 use crate::throttle::pacer::LinkPacer;
 
@@ -118,7 +121,9 @@ struct RunningPartition {
 pub struct LinkSupervisorState {
     link: Arc<Link>,
     node_context: NodeContext,
-    plane: Arc<LinkPlane>,
+    clusters: Arc<LinkClusters>,
+    pipeline: Arc<Pipeline>,
+    locks: Arc<SyncLocks>,
     partitions: BTreeMap<LinkPartitionKey, RunningPartition>,
     leaving: LeavingPartitions,
     /// The partitions whose actors have failed recently.
@@ -169,14 +174,16 @@ impl Actor for LinkSupervisor {
         let pacer =
             LinkPacer::new(Some(node_context.governors.register(destination_id, &destination, &catalog)));
         pacer.configure(&link, node);
-        let bounds = FlowLimits { credit, pace: pacer };
-        let plane = LinkPlane::new(metrics, source, destination, settings, bounds, clock, lease);
-        node_context.status_registry.set_plane(&link.id, Some(&plane));
+        let clusters = LinkClusters::new(metrics, source, destination, settings, clock, lease);
+        let pipeline = Pipeline::new(clusters.clone(), credit, pacer);
+        let locks = SyncLocks::new();
+        node_context.status_registry.set_pipeline(&link.id, Some(&pipeline));
         // Set the topics before the first metadata refresh, so that its response is enough to start the
         // partitions.
-        plane.set_topics(topics(&link));
-        let context = syncs::LinkTaskContext::new(&link, &plane, &node_context);
-        let (checked_for, watched_for, metadata) = (myself.clone(), myself.clone(), plane.watch_metadata());
+        clusters.set_topics(topics(&link));
+        let context = syncs::LinkTaskContext::new(&link, &clusters, &locks, &node_context);
+        let (checked_for, watched_for, metadata) =
+            (myself.clone(), myself.clone(), clusters.watch_metadata());
         let internal = [
             context.internal("AvailabilityCheck", move |_| {
                 availability_check::run(
@@ -186,7 +193,7 @@ impl Actor for LinkSupervisor {
                     checked_for.clone(),
                 )
             }),
-            context.internal("MetadataRefresh", |context| context.plane.refresh_metadata_loop()),
+            context.internal("MetadataRefresh", |context| context.clusters.refresh_metadata_loop()),
             context.internal("MetadataWatch", move |_| {
                 let (mut metadata, myself) = (metadata.clone(), watched_for.clone());
                 async move {
@@ -204,7 +211,9 @@ impl Actor for LinkSupervisor {
         Ok(LinkSupervisorState {
             link,
             node_context,
-            plane,
+            clusters,
+            pipeline,
+            locks,
             partitions: BTreeMap::new(),
             leaving,
             backoffs: BTreeMap::new(),
@@ -234,7 +243,7 @@ impl Actor for LinkSupervisor {
             LinkMessage::Update(link, leaving) => {
                 state.link = link;
                 state.leaving = leaving;
-                state.plane.pace().configure(&state.link, state.node_context.node);
+                state.pipeline.pace().configure(&state.link, state.node_context.node);
             }
             LinkMessage::MetadataChanged => {
                 state.metadata_changed();
@@ -245,9 +254,9 @@ impl Actor for LinkSupervisor {
             }
             LinkMessage::AvailabilityChecked { source, destination } => {
                 state.availability.record_check(source, destination);
-                if state.plane.has_outage() {
+                if state.clusters.has_outage() {
                     // Only a metadata refresh clears its own error, and the next regular one may be far off.
-                    state.plane.request_refresh();
+                    state.clusters.request_refresh();
                 }
                 state.publish_status();
                 state.state_reporter.report_if_changed(&state.node_context, &state.link, &state.availability);
@@ -310,7 +319,7 @@ impl LinkSupervisorState {
             self.stop_all(myself);
             return;
         }
-        self.plane.set_topics(topics(&self.link));
+        self.clusters.set_topics(topics(&self.link));
         let running: RunningEpochs =
             self.partitions.iter().map(|(key, p)| (key.clone(), p.assignment_epoch)).collect();
         let plan = plan::plan(&self.link, self.node_context.node, &running, &self.leaving);
@@ -361,7 +370,7 @@ impl LinkSupervisorState {
         if self.stop.is_some() {
             return;
         }
-        let source = self.plane.metadata().source;
+        let source = self.clusters.metadata().source;
         self.report_new_partitions_while_paused(&source);
         let wanted = add_partitions::pending_increases(&self.link, self.node_context.node, &source);
         let is_wanted = |topic: &Arc<str>| wanted.iter().any(|growth| growth.topic == *topic);
@@ -375,7 +384,7 @@ impl LinkSupervisorState {
         for partition in self.partitions.values() {
             let _ = partition.actor.cast(PartitionMessage::MetadataChanged);
         }
-        let metadata = self.plane.metadata();
+        let metadata = self.clusters.metadata();
         self.availability.record_metadata_refresh(metadata.source_error, metadata.destination_error);
         self.publish_status();
     }

@@ -61,7 +61,7 @@ impl LinkSupervisorState {
                     .get("max.message.bytes")
                     .and_then(|value| value.parse().ok())
                     .unwrap_or(MESSAGE_BYTES_MAX_DEFAULT),
-                coalesced_max: if self.plane.coalesces() { COALESCED_BYTES_MAX } else { 0 },
+                coalesced_max: if self.clusters.coalesces() { COALESCED_BYTES_MAX } else { 0 },
             },
             over_limit: None,
             keyless: Default::default(),
@@ -78,7 +78,9 @@ impl LinkSupervisorState {
             unclean,
             wait: takeover_wait(&self.node_context.catalog.applied().catalog),
             context,
-            plane: self.plane.clone(),
+            clusters: self.clusters.clone(),
+            pipeline: self.pipeline.clone(),
+            locks: self.locks.clone(),
             metrics: MirrorMetrics::new(&self.link, &mirror),
             catalog: self.node_context.catalog.clone(),
         });
@@ -144,7 +146,7 @@ impl LinkSupervisorState {
         let wait = backoff.failed(Instant::now());
         label.record_restart(error, Some(wait));
         let message = describe_failure(label.task, backoff.failures(), error);
-        let now_ms = self.plane.now_ms();
+        let now_ms = self.clusters.now_ms();
         let retry_at_ms = now_ms + wait.as_millis() as i64;
         stats.set_state(PartitionState::Parked { error: MirrorError::Unknown, message, retry_at_ms }, now_ms);
         myself.send_after(wait, || LinkMessage::Reconcile);

@@ -12,7 +12,7 @@ use kafka::api::fetch::TopicPartition;
 use kafka::api::offsets;
 use kafka::{Client, Metadata, TopicMetadata};
 
-use crate::pipeline::plane::LinkPlane;
+use crate::clusters::link_clusters::LinkClusters;
 use crate::status::registry::PartitionStats;
 use crate::supervisor::plan::LinkPartitionKey;
 
@@ -68,25 +68,25 @@ pub fn is_resumable(mirror: &MirrorTopic) -> bool {
 /// Reads and records the current end offsets of source and mirror. An offset that cannot be read keeps its
 /// old value, which soon expires.
 pub async fn check(
-    plane: Arc<LinkPlane>,
+    clusters: Arc<LinkClusters>,
     inactive: Vec<InactivePartition>,
     unfetched: Vec<UnfetchedPartition>,
 ) {
-    let (known, requested_ms) = (plane.metadata(), plane.now_ms());
+    let (known, requested_ms) = (clusters.metadata(), clusters.now_ms());
     let sources = inactive.iter().map(|entry| &entry.source).chain(unfetched.iter().map(|one| &one.source));
     let sources: Vec<_> = sources.collect();
     let (source, mirror) = tokio::join!(
-        high_watermarks(plane.source(), &known.source, sources.into_iter()),
-        high_watermarks(plane.destination(), &known.destination, inactive.iter().map(|one| &one.mirror))
+        high_watermarks(clusters.source(), &known.source, sources.into_iter()),
+        high_watermarks(clusters.destination(), &known.destination, inactive.iter().map(|one| &one.mirror))
     );
     for one in unfetched {
         if let Some(source) = source.get(&one.source.0) {
-            one.stats.record_polled_high_watermark(*source, requested_ms, plane.now_ms());
+            one.stats.record_polled_high_watermark(*source, requested_ms, clusters.now_ms());
         }
     }
     for one in inactive {
         if let (Some(mirror), Some(source)) = (mirror.get(&one.mirror.0), source.get(&one.source.0)) {
-            one.record_ends(*mirror, *source, plane.now_ms());
+            one.record_ends(*mirror, *source, clusters.now_ms());
         }
     }
 }

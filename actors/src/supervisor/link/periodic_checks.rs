@@ -24,7 +24,7 @@ const NO_FETCH_AFTER_MS: i64 = 3_000;
 
 impl LinkSupervisorState {
     pub(super) fn start_idle_check(&mut self) {
-        let pause = self.plane.metadata_max_age() / 2;
+        let pause = self.clusters.metadata_max_age() / 2;
         if self.idle_check.as_ref().is_some_and(|round| round.delays_next(pause)) {
             return;
         }
@@ -36,11 +36,11 @@ impl LinkSupervisorState {
         let watched = self.partitions.iter().map(watched).collect();
         let label = TaskLabel::for_link("IdleCheck", &self.link.name);
         self.idle_check =
-            Some(CheckRound::begin(label.run_round(idle_check::run(self.plane.clone(), watched))));
+            Some(CheckRound::begin(label.run_round(idle_check::run(self.clusters.clone(), watched))));
     }
 
     pub(super) fn start_lag_check(&mut self) {
-        let pause = (self.plane.metadata_max_age() / 2).min(LAG_CHECK_PAUSE_MAX);
+        let pause = (self.clusters.metadata_max_age() / 2).min(LAG_CHECK_PAUSE_MAX);
         if self.lag_check.as_ref().is_some_and(|round| round.delays_next(pause)) {
             return;
         }
@@ -50,7 +50,7 @@ impl LinkSupervisorState {
         let inactive = keys.filter_map(|(topic, partition)| {
             let known = self.link.mirrors.get(&topic)?;
             let stats = status_registry.register_partition(&self.link.key(&topic), known, partition);
-            stats.set_state(PartitionState::Stopped, self.plane.now_ms());
+            stats.set_state(PartitionState::Stopped, self.clusters.now_ms());
             let source = (topic_partition(&known.source_topic, partition), known.source_topic_id);
             let mirror = (topic_partition(&topic, partition), known.destination_topic_id);
             let since_ms = stats.stopped_since()?;
@@ -60,12 +60,12 @@ impl LinkSupervisorState {
         let unfetched = self.unfetched_partitions();
         let label = TaskLabel::for_link("LagCheck", &self.link.name);
         self.lag_check = (!resting.is_empty() || !unfetched.is_empty()).then(|| {
-            CheckRound::begin(label.run_round(paused_lag::check(self.plane.clone(), resting, unfetched)))
+            CheckRound::begin(label.run_round(paused_lag::check(self.clusters.clone(), resting, unfetched)))
         });
     }
 
     fn unfetched_partitions(&self) -> Vec<UnfetchedPartition> {
-        let since_ms = self.plane.now_ms() - NO_FETCH_AFTER_MS;
+        let since_ms = self.clusters.now_ms() - NO_FETCH_AFTER_MS;
         let stale =
             self.partitions.iter().filter(|(_, running)| running.stats.has_no_response_since(since_ms));
         let unfetched = stale.filter_map(|((topic, partition), running)| {

@@ -7,15 +7,16 @@ use catalog::{Link, LinkId, NodeId};
 use kafka::client::Dial;
 
 use super::NodeContext;
+use crate::clusters::link_clusters::LinkClusters;
 use crate::lifecycle::auto_create::{self, AutoCreate};
 use crate::lifecycle::transactional_id_refresh::TransactionalIdRefresher;
-use crate::pipeline::plane::LinkPlane;
 use crate::status::registry::{StatusRegistry, TaskError, TaskView};
 use crate::support::catalog_port::CatalogPort;
 use crate::support::supervision::{TaskHealth, TaskLabel, TaskSpec};
 use crate::sync::acls::{self, AclSync};
 use crate::sync::early_deletions::EarlyDeletionWatch;
 use crate::sync::group_offsets::{self, OffsetSync};
+use crate::sync::locks::SyncLocks;
 use crate::sync::log_starts::{self, LogStartSync};
 use crate::sync::missed_tombstones::MissedTombstoneWatch;
 use crate::sync::topic_configs::{self, ConfigSync};
@@ -26,17 +27,23 @@ pub(super) struct LinkTaskContext {
     link: LinkId,
     link_name: Arc<str>,
     node: NodeId,
-    pub plane: Arc<LinkPlane>,
+    pub clusters: Arc<LinkClusters>,
+    pub locks: Arc<SyncLocks>,
     catalog: Arc<dyn CatalogPort>,
     status_registry: Arc<StatusRegistry>,
     dial: Arc<dyn Dial>,
 }
 
 impl LinkTaskContext {
-    pub fn new(link: &Link, plane: &Arc<LinkPlane>, node_context: &NodeContext) -> Self {
+    pub fn new(
+        link: &Link,
+        clusters: &Arc<LinkClusters>,
+        locks: &Arc<SyncLocks>,
+        node_context: &NodeContext,
+    ) -> Self {
         let NodeContext { node, catalog, status_registry, dial, .. } = node_context.clone();
-        let (link, link_name, plane) = (link.id.clone(), link.name.clone(), plane.clone());
-        Self { link, link_name, node, plane, catalog, status_registry, dial }
+        let (link, link_name, clusters) = (link.id.clone(), link.name.clone(), clusters.clone());
+        Self { link, link_name, node, clusters, locks: locks.clone(), catalog, status_registry, dial }
     }
 
     /// Returns the tasks that keep the destination in step with the source.
@@ -44,45 +51,47 @@ impl LinkTaskContext {
         [
             self.listed(
                 topic_configs::TASK,
-                |Self { link, node, plane, catalog, status_registry, .. }| {
-                    ConfigSync { link, node, plane, catalog, observatory: status_registry }.run()
+                |Self { link, node, clusters, locks, catalog, status_registry, .. }| {
+                    ConfigSync { link, node, clusters, locks, catalog, observatory: status_registry }.run()
                 },
             ),
             self.listed(
                 group_offsets::TASK,
-                |Self { link, node, plane, catalog, status_registry: observatory, .. }| {
-                    OffsetSync { link, node, plane, catalog, registry: observatory }.run()
+                |Self { link, node, clusters, locks, catalog, status_registry: observatory, .. }| {
+                    OffsetSync { link, node, clusters, locks, catalog, registry: observatory }.run()
                 },
             ),
             self.listed(
                 acls::TASK,
-                |Self { link, node, plane, catalog, status_registry: observatory, dial, .. }| {
-                    AclSync { link, node, plane, catalog, registry: observatory, dial }.run()
+                |Self {
+                     link, node, clusters, locks, catalog, status_registry: observatory, dial, ..
+                 }| {
+                    AclSync { link, node, clusters, locks, catalog, registry: observatory, dial }.run()
                 },
             ),
             self.listed(
                 auto_create::TASK,
-                |Self { link, node, plane, catalog, status_registry: observatory, .. }| {
-                    AutoCreate { link, node, plane, catalog, observatory }.run()
+                |Self { link, node, clusters, catalog, status_registry: observatory, .. }| {
+                    AutoCreate { link, node, clusters, catalog, observatory }.run()
                 },
             ),
             self.listed(
                 log_starts::TASK,
-                |Self { link, node, plane, catalog, status_registry: observatory, .. }| {
-                    LogStartSync { link, node, plane, catalog, observatory }.run()
+                |Self { link, node, clusters, locks, catalog, status_registry: observatory, .. }| {
+                    LogStartSync { link, node, clusters, locks, catalog, observatory }.run()
                 },
             ),
             self.internal(
                 "DeletionWatch",
-                |Self { link, plane, catalog, status_registry: observatory, .. }| {
-                    MissedTombstoneWatch { link, plane, catalog, observatory }.run()
+                |Self { link, clusters, catalog, status_registry: observatory, .. }| {
+                    MissedTombstoneWatch { link, clusters, catalog, observatory }.run()
                 },
             ),
-            self.internal("IdentityKeeper", |Self { link, node, plane, catalog, .. }| {
-                TransactionalIdRefresher { link, node, plane, catalog }.run()
+            self.internal("IdentityKeeper", |Self { link, node, clusters, catalog, .. }| {
+                TransactionalIdRefresher { link, node, clusters, catalog }.run()
             }),
-            self.internal("EarlyDeletionWatch", |Self { link, node, plane, catalog, .. }| {
-                EarlyDeletionWatch { link, node, plane, catalog }.run()
+            self.internal("EarlyDeletionWatch", |Self { link, node, clusters, catalog, .. }| {
+                EarlyDeletionWatch { link, node, clusters, catalog }.run()
             }),
         ]
     }
@@ -97,7 +106,7 @@ impl LinkTaskContext {
             let TaskHealth::Failed(failure) = health else { return };
             if name == group_offsets::TASK {
                 // A promotion must not rely on the last round before the panic.
-                context.plane.group_sync_error().send_replace(Some(failure.clone()));
+                context.locks.group_sync_error().send_replace(Some(failure.clone()));
             }
             context.show_failure(name, failure);
         })

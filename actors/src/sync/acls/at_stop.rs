@@ -22,7 +22,7 @@ use super::read::{acls_from_destination, own_principals, read};
 use super::settings::{self, AclSettings};
 use super::stop_plan::StopPlanInput;
 use super::{ACLS_PER_REQUEST, AclWrite, log_outcomes, record};
-use crate::pipeline::plane::LinkPlane;
+use crate::clusters::link_clusters::LinkClusters;
 use crate::support::catalog_port::CatalogPort;
 
 /// The time limit for a promotion's final read of the source and, separately, for the writes of a stop.
@@ -40,7 +40,7 @@ const NON_RETRIABLE: [i16; 4] = [31, 42, 44, 54];
 
 /// The ACL step of one mirror's stop.
 pub struct StopAclWriter<'a> {
-    pub plane: &'a Arc<LinkPlane>,
+    pub clusters: &'a Arc<LinkClusters>,
     pub catalog: &'a Arc<dyn CatalogPort>,
     pub key: &'a MirrorKey,
     pub gate: &'a Gate,
@@ -57,7 +57,7 @@ fn link_and_settings(catalog: &Catalog, key: &MirrorKey) -> Option<(Arc<Link>, A
 /// Reads all of the source's ACLs for a promotion and translates them to destination names. Returns no ACLs
 /// if the link does not sync them or if the read fails. A failed read also returns a remark for the operator.
 pub async fn final_source_read(
-    plane: &LinkPlane,
+    clusters: &LinkClusters,
     catalog: &dyn CatalogPort,
     key: &MirrorKey,
 ) -> (Option<BTreeSet<Acl>>, Option<String>) {
@@ -65,7 +65,7 @@ pub async fn final_source_read(
     let (mut why, mut first) = (timeout_message(), None::<BTreeSet<Acl>>);
     let attempts = async {
         for broker in 0.. {
-            match tokio::time::timeout(BROKER_LIMIT, read(plane.source(), broker)).await {
+            match tokio::time::timeout(BROKER_LIMIT, read(clusters.source(), broker)).await {
                 Ok(Ok(response)) => {
                     let acls = settings.prefix.at_destination(&response.described.acls);
                     // This broker's view may be stale, so read from a second broker and merge the results.
@@ -212,7 +212,7 @@ impl StopAclWriter<'_> {
         let Some((link, settings)) = link_and_settings(&applied.catalog, self.key) else {
             return Ok(Vec::new());
         };
-        let (source, destination) = (self.plane.source(), self.plane.destination());
+        let (source, destination) = (self.clusters.source(), self.clusters.destination());
         let own = own_principals(source, destination, &settings).await;
         let own = own.map_err(|error| match error.is_misconfiguration() {
             true => AttemptError::Permanent(error.message),

@@ -55,9 +55,10 @@ use self::mirrors::DestinationMirrors;
 use self::round::AclSyncState;
 use self::settings::AclSettings;
 use super::round_report::RoundReport;
-use crate::pipeline::plane::LinkPlane;
+use crate::clusters::link_clusters::LinkClusters;
 use crate::status::registry::{StatusRegistry, TaskView};
 use crate::support::catalog_port::CatalogPort;
+use crate::sync::locks::SyncLocks;
 
 /// The task name that users see.
 pub const TASK: &str = "AclSync";
@@ -75,7 +76,8 @@ const REPORTED_MAX: usize = 200;
 pub struct AclSync {
     pub link: LinkId,
     pub node: NodeId,
-    pub plane: Arc<LinkPlane>,
+    pub clusters: Arc<LinkClusters>,
+    pub locks: Arc<SyncLocks>,
     pub catalog: Arc<dyn CatalogPort>,
     pub registry: Arc<StatusRegistry>,
     pub dial: Arc<dyn Dial>,
@@ -108,7 +110,7 @@ impl AclSync {
                 found.add_general_error(error);
             }
             let RoundReport { errors, remarks } = found.bounded(REPORTED_MAX);
-            let loggable = errors.iter().filter(|_| !self.plane.has_outage());
+            let loggable = errors.iter().filter(|_| !self.clusters.has_outage());
             for (acl, error) in loggable.filter(|(acl, error)| logged.get(*acl) != Some(*error)) {
                 tracing::warn!(%acl, "{TASK}: {}", error.message);
             }

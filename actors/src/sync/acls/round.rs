@@ -67,9 +67,9 @@ impl AclSync {
             return Ok(());
         }
         // Read and write under the same lease generation. A node that has stalled may have very stale data.
-        let lease_generation = self.plane.lease().current_generation();
-        let as_of_ms = self.plane.now_ms();
-        let (source, destination) = (self.plane.source(), self.plane.destination());
+        let lease_generation = self.clusters.lease().current_generation();
+        let as_of_ms = self.clusters.now_ms();
+        let (source, destination) = (self.clusters.source(), self.clusters.destination());
         let snapshot = read_both(source, destination, &self.all_own_principals(settings).await?, 0).await?;
         for (side, described) in
             [("source", &snapshot.lists.source), ("destination", &snapshot.lists.destination)]
@@ -128,7 +128,7 @@ impl AclSync {
     }
 
     async fn all_own_principals(&self, settings: &AclSettings) -> Result<BTreeSet<String>, TaskError> {
-        let (source, destination) = (self.plane.source(), self.plane.destination());
+        let (source, destination) = (self.clusters.source(), self.clusters.destination());
         let mut own = own_principals(source, destination, settings).await?;
         let applied = self.catalog.applied();
         if let Some(link) = applied.catalog.links.get(&self.link) {
@@ -164,8 +164,8 @@ impl AclSync {
         let other = match snapshot.has_second_broker {
             false => before,
             true => match read_both(
-                self.plane.source(),
-                self.plane.destination(),
+                self.clusters.source(),
+                self.clusters.destination(),
                 &snapshot.lists.own_principals,
                 1,
             )
@@ -217,7 +217,7 @@ impl AclSync {
         acls: &[Acl],
         settings: &AclSettings,
     ) -> Gate {
-        let lease = self.plane.lease().gate(lease_generation, Duration::ZERO);
+        let lease = self.clusters.lease().gate(lease_generation, Duration::ZERO);
         let (applied, link, node) = (self.catalog.watch(), self.link.clone(), self.node);
         let (acls, settings) = (acls.to_vec(), settings.clone());
         Arc::new(move || {
@@ -321,7 +321,7 @@ impl RoundWrites<'_> {
         let before: Vec<_> = acls.iter().map(|acl| (acl.clone(), self.recorded.get(acl).copied())).collect();
         self.record(acls.iter().map(|acl| (acl.clone(), Some(AclState::Intended))).collect()).await?;
         let done = {
-            let _guard = self.sync.plane.sync_writes().read().await;
+            let _guard = self.sync.locks.sync_writes().read().await;
             let gate = self.sync.gate(self.lease_generation, AclWrite::Create, acls, self.settings);
             kafka::api::acls::create(&self.connection, acls, gate).await
         };
@@ -353,7 +353,7 @@ impl RoundWrites<'_> {
 
     async fn delete(&mut self, acls: &[Acl]) -> Result<(), TaskError> {
         for chunk in acls.chunks(ACLS_PER_REQUEST) {
-            let _guard = self.sync.plane.sync_writes().read().await;
+            let _guard = self.sync.locks.sync_writes().read().await;
             let gate = self.sync.gate(self.lease_generation, AclWrite::Delete, chunk, self.settings);
             let outcomes = match kafka::api::acls::delete(&self.connection, chunk, gate).await {
                 Ok(outcomes) => outcomes,

@@ -19,8 +19,8 @@ use kafka::{Client, Error};
 
 use self::decision::Retention;
 use self::evidence::EvidenceReader;
+use crate::clusters::link_clusters::{LinkClusters, LinkMetadata};
 use crate::partition::topic_partition;
-use crate::pipeline::plane::{LinkMetadata, LinkPlane};
 use crate::support::catalog_port::CatalogPort;
 use crate::sync::group_offsets::read;
 use crate::sync::is_synced_by;
@@ -38,7 +38,7 @@ const RECORDED_FROM_LEVEL: u32 = 18;
 pub struct EarlyDeletionWatch {
     pub link: LinkId,
     pub node: NodeId,
-    pub plane: Arc<LinkPlane>,
+    pub clusters: Arc<LinkClusters>,
     pub catalog: Arc<dyn CatalogPort>,
 }
 
@@ -68,7 +68,7 @@ impl EarlyDeletionWatch {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let Some(link) = self.catalog.applied().catalog.links.get(&self.link).cloned() else { continue };
-            let metadata = self.plane.metadata();
+            let metadata = self.clusters.metadata();
             let suspects = self.suspects(&link, &metadata).await;
             let current: BTreeSet<&TopicPartition> = suspects.iter().map(|suspect| &suspect.mirror).collect();
             decisions.retain(|mirror, _| current.contains(mirror));
@@ -97,7 +97,7 @@ impl EarlyDeletionWatch {
         // The mirrors are read first. A source that deletes between the two reads then never appears to be behind.
         let mirrors = watched.iter().map(|(suspect, _)| &suspect.mirror).collect();
         let (mirror_starts, _) =
-            list_offsets(self.plane.destination(), &metadata.destination, &mirrors, ListedOffset::Start)
+            list_offsets(self.clusters.destination(), &metadata.destination, &mirrors, ListedOffset::Start)
                 .await;
         watched.retain(|(suspect, first_wanted)| {
             suspect.reported.is_some()
@@ -105,7 +105,7 @@ impl EarlyDeletionWatch {
         });
         let sources = watched.iter().map(|(suspect, _)| &suspect.source).collect();
         let (source_starts, _) =
-            list_offsets(self.plane.source(), &metadata.source, &sources, ListedOffset::Start).await;
+            list_offsets(self.clusters.source(), &metadata.source, &sources, ListedOffset::Start).await;
         let compare = |(suspect, first_wanted): (Suspect, i64)| {
             let starts = (source_starts.get(&suspect.source)?, mirror_starts.get(&suspect.mirror)?);
             let missing = decision::missing(*starts.0, *starts.1, first_wanted);
@@ -121,11 +121,11 @@ impl EarlyDeletionWatch {
         suspects: &[Suspect],
         decisions: &mut Decisions,
     ) {
-        let (source, destination) = (self.plane.source(), self.plane.destination());
+        let (source, destination) = (self.clusters.source(), self.clusters.destination());
         let at_source =
             retentions(source, suspects.iter().map(|suspect| &*suspect.source.topic).collect()).await;
         let at_mirror = retentions(destination, suspects.iter().map(|s| &*s.mirror.topic).collect()).await;
-        let mut clusters = (
+        let mut readers = (
             EvidenceReader::new(source, &metadata.source),
             EvidenceReader::new(destination, &metadata.destination),
         );
@@ -149,7 +149,7 @@ impl EarlyDeletionWatch {
                         None if examined < EXAMINED_MAX => {
                             examined += 1;
                             match self
-                                .examine(&mut clusters, suspect, missing, (source_retention, retention))
+                                .examine(&mut readers, suspect, missing, (source_retention, retention))
                                 .await
                             {
                                 Ok(found) => is_early = found,
@@ -194,7 +194,7 @@ impl EarlyDeletionWatch {
         missing: &Range<i64>,
         (at_source, retention): (Retention, Retention),
     ) -> Result<bool, Error> {
-        let now_ms = self.plane.now_ms();
+        let now_ms = self.clusters.now_ms();
         let mut evidence = source.ages((&suspect.topic, &suspect.source), missing, retention, now_ms).await?;
         if retention.bytes.is_some() && !at_source.is_tiered {
             evidence.source_bytes = source.log_bytes(&suspect.source).await?;
@@ -208,9 +208,12 @@ impl EarlyDeletionWatch {
     /// Returns true if both topics still have their ids. Log starts are read by name, so they could come from
     /// a recreated topic.
     async fn has_same_topics(&self, topic: &Arc<MirrorTopic>) -> bool {
-        let found =
-            read::verify_topics(self.plane.source(), self.plane.destination(), std::slice::from_ref(topic))
-                .await;
+        let found = read::verify_topics(
+            self.clusters.source(),
+            self.clusters.destination(),
+            std::slice::from_ref(topic),
+        )
+        .await;
         found.is_ok_and(|(_, _, same, _)| !same.is_empty())
     }
 

@@ -80,7 +80,7 @@ pub async fn run_all(
     coordinators: &mut BTreeMap<String, i32>,
 ) -> (Vec<GroupResult>, Errors) {
     let names: Vec<&str> = groups.iter().map(|job| job.group.as_str()).collect();
-    let errors = read::find_coordinators(context.plane.group_destination(), &names, coordinators).await;
+    let errors = read::find_coordinators(context.clusters.group_destination(), &names, coordinators).await;
     let mut by_coordinator: BTreeMap<i32, Vec<GroupJob>> = BTreeMap::new();
     for wanted in groups {
         if let Some(coordinator) = coordinators.get(&wanted.group) {
@@ -101,7 +101,7 @@ pub async fn run_all(
 impl GroupBatch {
     async fn run(self) -> Vec<GroupResult> {
         let read = async {
-            let connection = self.context.plane.group_destination().control(self.coordinator).await?;
+            let connection = self.context.clusters.group_destination().control(self.coordinator).await?;
             let queries: Vec<OffsetQuery<'_>> = self.groups.iter().map(GroupJob::query).collect();
             let found = groups::offsets(&connection, &queries, true).await?;
             Ok::<_, Error>((connection, found))
@@ -141,8 +141,8 @@ impl GroupBatch {
 
     fn plan(&self, GroupJob { group, work }: &GroupJob, current: &GroupOffsets) -> CommitPlan {
         let GroupWork::Follow(targets, rules) = work else { return plan::replace_marks(current) };
-        let OffsetSyncContext { plane, applied, link, .. } = &self.context;
-        let (mut ledger, now) = (plane.commit_ledger(), Instant::now());
+        let OffsetSyncContext { locks, applied, link, .. } = &self.context;
+        let (mut ledger, now) = (locks.commit_ledger(), Instant::now());
         plan::plan(targets, current, *rules, |at, found| {
             let key = MirrorKey { link: link.clone(), topic: at.topic.clone() };
             ledger.observe(group, at, found, applied.catalog.saved_position(&key, group, at.partition), now)
@@ -159,8 +159,8 @@ impl GroupBatch {
         if plan.commits.is_empty() {
             return Ok(());
         }
-        let plane = &self.context.plane;
-        let _guard = self.context.writer.write_guard(plane).await;
+        let OffsetSyncContext { clusters, locks, .. } = &self.context;
+        let _guard = self.context.writer.write_guard(locks).await;
         let mut outcome = Ok(());
         for batch in groups::batches(&plan.commits) {
             let rejections = match self.send(connection, group, &batch, plan).await {
@@ -181,8 +181,8 @@ impl GroupBatch {
             }
         }
         match outcome {
-            Ok(()) => plane.metrics().group_commits.increment(1),
-            Err(_) => plane.metrics().group_commits_failed.increment(1),
+            Ok(()) => clusters.metrics().group_commits.increment(1),
+            Err(_) => clusters.metrics().group_commits_failed.increment(1),
         }
         outcome
     }
@@ -195,10 +195,10 @@ impl GroupBatch {
         batch: &GroupOffsets,
         plan: &CommitPlan,
     ) -> Result<BTreeMap<TopicPartition, ErrorCode>, Error> {
-        let plane = &self.context.plane;
+        let locks = &self.context.locks;
         let claimed: Vec<_> = batch.iter().filter(|(at, _)| !plan.unclaimed.contains(*at)).collect();
         for (at, position) in &claimed {
-            plane.commit_ledger().on_send(group, at, position, Instant::now());
+            locks.commit_ledger().on_send(group, at, position, Instant::now());
         }
         let sent = groups::commit_batch(connection, group, batch, Some(self.gate_for(batch))).await;
         for (at, position) in claimed {
@@ -210,7 +210,7 @@ impl GroupBatch {
                 Err(Error::NotSent { .. }) => CommitResult::Rejected,
                 _ => continue,
             };
-            plane.commit_ledger().on_response(group, at, position, result, Instant::now());
+            locks.commit_ledger().on_response(group, at, position, result, Instant::now());
         }
         sent
     }

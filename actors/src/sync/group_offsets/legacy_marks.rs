@@ -75,7 +75,7 @@ impl Schedule {
 
 /// Replaces every mark in these mirrors by empty metadata.
 pub async fn sweep(context: &OffsetSyncContext, mirrors: &[Arc<MirrorTopic>]) -> SweepResult {
-    context.plane.commit_ledger().open(mirrors);
+    context.locks.commit_ledger().open(mirrors);
     let (marked, found) = find(context, mirrors).await;
     let (results, errors) = commit::run_all(context, gate(context), marked, &mut BTreeMap::new()).await;
     let unchecked = found.errors.into_iter().chain(errors).map(|(group, error)| {
@@ -107,7 +107,7 @@ pub async fn sweep(context: &OffsetSyncContext, mirrors: &[Arc<MirrorTopic>]) ->
 
 /// Returns the groups that have marks in these mirrors.
 async fn find(context: &OffsetSyncContext, mirrors: &[Arc<MirrorTopic>]) -> (Vec<GroupJob>, RoundReport) {
-    let destination = context.plane.group_destination();
+    let destination = context.clusters.group_destination();
     let names: Vec<&str> = mirrors.iter().map(|mirror| &*mirror.name).collect();
     let mut found = RoundReport::default();
     let metadata = match destination.metadata(Some(&names)).await {
@@ -144,11 +144,11 @@ async fn find(context: &OffsetSyncContext, mirrors: &[Arc<MirrorTopic>]) -> (Vec
 
 /// Unlike the gate of a round, this gate is also open for a paused mirror and a paused link.
 fn gate(context: &OffsetSyncContext) -> MakeGate {
-    let (plane, writer) = (context.plane.clone(), context.writer.clone());
+    let (clusters, writer) = (context.clusters.clone(), context.writer.clone());
     Arc::new(move |mirrors: ExpectedProducers| match &writer {
         SyncWriter::Stop(gate) => gate.clone(),
         SyncWriter::Sync { catalog, link, node } => {
-            let lease = plane.lease().gate(plane.lease().current_generation(), Duration::ZERO);
+            let lease = clusters.lease().gate(clusters.lease().current_generation(), Duration::ZERO);
             let (applied, link, node) = (catalog.watch(), link.clone(), *node);
             Arc::new(move || {
                 let applied = applied.borrow();

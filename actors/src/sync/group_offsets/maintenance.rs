@@ -25,7 +25,7 @@ pub struct Maintenance {
 impl Maintenance {
     /// Does the work that is due. Returns true after a sweep, which may have changed positions.
     pub async fn run(&mut self, sync: &OffsetSync) -> bool {
-        let is_urgent = sync.plane.commit_ledger().has_urgent_update();
+        let is_urgent = sync.locks.commit_ledger().has_urgent_update();
         if !is_urgent && self.checked_at.is_some_and(|at| at.elapsed() < CHECK_EVERY) {
             return false;
         }
@@ -35,7 +35,7 @@ impl Maintenance {
         let is_upgraded = context.applied.catalog.level() >= SAVED_FROM_LEVEL;
         if is_urgent || self.saved_at.is_none_or(|at| at.elapsed() >= SAVE_EVERY) {
             let is_owned = |topic: &str| link.mirrors.get(topic).is_some_and(|m| m.is_managed_by(sync.node));
-            sync.plane.commit_ledger().prune(is_owned, Instant::now());
+            sync.locks.commit_ledger().prune(is_owned, Instant::now());
             if is_upgraded {
                 save(sync).await;
             }
@@ -65,13 +65,13 @@ impl Maintenance {
 
 /// Positions that are not saved now are part of the next save.
 async fn save(sync: &OffsetSync) {
-    let updates = sync.plane.commit_ledger().updates(Instant::now());
+    let updates = sync.locks.commit_ledger().updates(Instant::now());
     if updates.is_empty() {
         return;
     }
     let action = Action::SavePositions { link: sync.link.clone(), updates: updates.clone() };
     match sync.catalog.submit(action).await {
-        Ok(_) => sync.plane.commit_ledger().saved(&updates),
+        Ok(_) => sync.locks.commit_ledger().saved(&updates),
         Err(error) => tracing::info!(%error, "{TASK}: cannot save the synced positions in the catalog yet"),
     }
 }

@@ -51,10 +51,11 @@ use self::cache::{GroupCache, RENEW_INTERVAL};
 use self::maintenance::Maintenance;
 use self::round::{RoundOutcome, round};
 use self::settings::OffsetSettings;
-use crate::pipeline::plane::LinkPlane;
+use crate::clusters::link_clusters::LinkClusters;
 use crate::status::registry::{StatusRegistry, TaskError, TaskView};
 use crate::support::catalog_port::CatalogPort;
 use crate::sync::SyncWriter;
+use crate::sync::locks::SyncLocks;
 use crate::sync::round_report::RoundReport;
 
 /// The task name that users see.
@@ -79,7 +80,8 @@ const FINAL_SYNC_PERMIT_TIMEOUT: Duration = Duration::from_secs(60);
 pub struct OffsetSync {
     pub link: LinkId,
     pub node: NodeId,
-    pub plane: Arc<LinkPlane>,
+    pub clusters: Arc<LinkClusters>,
+    pub locks: Arc<SyncLocks>,
     pub catalog: Arc<dyn CatalogPort>,
     pub registry: Arc<StatusRegistry>,
 }
@@ -87,7 +89,8 @@ pub struct OffsetSync {
 /// The dependencies of one round or one sweep.
 #[derive(Clone)]
 struct OffsetSyncContext {
-    plane: Arc<LinkPlane>,
+    clusters: Arc<LinkClusters>,
+    locks: Arc<SyncLocks>,
     writer: SyncWriter,
     link: LinkId,
     /// The catalog before any position was read.
@@ -98,7 +101,13 @@ impl OffsetSync {
     fn context(&self) -> OffsetSyncContext {
         let (catalog, link, node) = (self.catalog.clone(), self.link.clone(), self.node);
         let writer = SyncWriter::Sync { catalog, link: link.clone(), node };
-        OffsetSyncContext { plane: self.plane.clone(), writer, link, applied: self.catalog.applied() }
+        OffsetSyncContext {
+            clusters: self.clusters.clone(),
+            locks: self.locks.clone(),
+            writer,
+            link,
+            applied: self.catalog.applied(),
+        }
     }
 
     /// Runs sync rounds until the task is aborted.
@@ -129,7 +138,7 @@ impl OffsetSync {
                 link.and_then(|link| OffsetSettings::of(&link.configs).map(|settings| (link, settings)));
             let Some((link, settings)) = enabled else {
                 (cache, last) = (GroupCache::default(), None);
-                self.plane.group_sync_error().send_replace(None);
+                self.locks.group_sync_error().send_replace(None);
                 self.registry.clear_task(&self.link, TASK);
                 continue;
             };
@@ -151,9 +160,9 @@ impl OffsetSync {
                 found.remarks.entry(group.clone()).or_insert_with(|| cause.clone());
             }
             took = begun.elapsed();
-            self.plane.group_sync_error().send_replace(blocker);
+            self.locks.group_sync_error().send_replace(blocker);
             let RoundReport { errors, remarks } = found.bounded(REPORTED_MAX);
-            let loggable = errors.iter().filter(|_| !self.plane.has_outage());
+            let loggable = errors.iter().filter(|_| !self.clusters.has_outage());
             for (group, error) in loggable.filter(|(group, error)| logged.get(*group) != Some(*error)) {
                 tracing::warn!(%group, "{TASK}: {}", error.message);
             }
@@ -180,17 +189,23 @@ fn effective_interval(wanted: Duration, link: &Link) -> Duration {
 /// Runs the final sync of a stopping mirror, for a limited time. Returns remarks about anything that was not
 /// synced.
 pub async fn final_sync(
-    plane: &Arc<LinkPlane>,
+    clusters: &Arc<LinkClusters>,
+    locks: &Arc<SyncLocks>,
     catalog: &dyn CatalogPort,
     link: &LinkId,
     mirror: &Arc<MirrorTopic>,
     settings: &OffsetSettings,
     gate: &Gate,
 ) -> Vec<String> {
-    let _permit = tokio::time::timeout(FINAL_SYNC_PERMIT_TIMEOUT, plane.final_syncs().acquire()).await;
+    let _permit = tokio::time::timeout(FINAL_SYNC_PERMIT_TIMEOUT, locks.final_syncs().acquire()).await;
     let writer = SyncWriter::Stop(gate.clone());
-    let context =
-        OffsetSyncContext { plane: plane.clone(), writer, link: link.clone(), applied: catalog.applied() };
+    let context = OffsetSyncContext {
+        clusters: clusters.clone(),
+        locks: locks.clone(),
+        writer,
+        link: link.clone(),
+        applied: catalog.applied(),
+    };
     let mirrors = std::slice::from_ref(mirror);
     let mut left = final_rounds(&context, mirrors, settings).await;
     left.extend(final_sweeps(&context, mirrors).await);

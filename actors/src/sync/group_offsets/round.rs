@@ -33,7 +33,7 @@ pub async fn round(
     keeps_marks: bool,
 ) -> RoundOutcome {
     let mut topic_errors = RoundReport::default();
-    context.plane.commit_ledger().open(mirrors);
+    context.locks.commit_ledger().open(mirrors);
     let mut found = all_groups(context, mirrors, settings, cache, keeps_marks, &mut topic_errors).await;
     let blocker = promotion_blocker(&found);
     found.add(topic_errors.errors);
@@ -56,7 +56,7 @@ async fn all_groups(
     keeps_marks: bool,
     topic_errors: &mut RoundReport,
 ) -> RoundReport {
-    let plane = &context.plane;
+    let clusters = &context.clusters;
     let mut found = RoundReport::default();
     if settings.filters.is_empty() {
         let message = format!(
@@ -72,14 +72,14 @@ async fn all_groups(
         return found;
     }
     let read = async {
-        let source = plane.group_source();
+        let source = clusters.group_source();
         let brokers =
             source.metadata(Some(&[])).await.map_err(|error| read::cluster_error(Side::Source, &error))?;
         let groups =
             read::groups(Side::Source, source, &brokers, |group| settings.filters.includes(group)).await;
         // Check the topic ids after reading the offsets. If a topic was recreated in between, the offsets may
         // belong to the new topic.
-        Ok((groups, read::verify_topics(source, plane.group_destination(), mirrors).await?))
+        Ok((groups, read::verify_topics(source, clusters.group_destination(), mirrors).await?))
     };
     let (at_source, (_, destination, mirrors, errors)) = match read.await {
         Ok(read) => read,
@@ -112,7 +112,7 @@ async fn all_groups(
         }
     }
     let wanted = positions.values().flat_map(|offsets| offsets.keys()).collect();
-    let (ends, errors) = read::log_ends(plane.group_destination(), &destination, &mirrors, &wanted).await;
+    let (ends, errors) = read::log_ends(clusters.group_destination(), &destination, &mirrors, &wanted).await;
     topic_errors.add(errors);
     let now = Instant::now();
     let mut groups = BTreeMap::new();
@@ -184,13 +184,13 @@ impl Round<'_> {
     /// Returns a factory for gates that also close when the settings change. A group that was just excluded
     /// belongs to its consumers at the destination.
     fn gate(&self) -> MakeGate {
-        let (OffsetSyncContext { plane, writer, .. }, settings) =
+        let (OffsetSyncContext { clusters, writer, .. }, settings) =
             (self.context.clone(), self.settings.clone());
         Arc::new(move |mirrors| {
             let settings = settings.clone();
             let is_wanted =
                 move |link: &catalog::Link| OffsetSettings::of(&link.configs).as_ref() == Some(&settings);
-            writer.gate(&plane, mirrors, is_wanted)
+            writer.gate(&clusters, mirrors, is_wanted)
         })
     }
 }

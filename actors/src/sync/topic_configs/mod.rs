@@ -21,14 +21,15 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use self::outcome::ConfigSyncOutcome;
+use crate::clusters::link_clusters::LinkClusters;
 use crate::clusters::topic_configs::alter::{self, Altered};
 use crate::clusters::topic_configs::{self, Changes, POLICY, overrides, same};
 use crate::clusters::{chained_source, temporary_cleanup_policy};
 use crate::config::link::{self, LinkSettings};
 use crate::lifecycle::create;
-use crate::pipeline::plane::LinkPlane;
 use crate::status::registry::{StatusRegistry, TaskError, TaskView};
 use crate::support::catalog_port::CatalogPort;
+use crate::sync::locks::SyncLocks;
 use crate::sync::{SyncWriter, is_synced_by};
 
 /// The link configs that this task reads.
@@ -52,7 +53,8 @@ pub(super) type Configs = BTreeMap<String, ConfigValue>;
 pub struct ConfigSync {
     pub link: LinkId,
     pub node: NodeId,
-    pub plane: Arc<LinkPlane>,
+    pub clusters: Arc<LinkClusters>,
+    pub locks: Arc<SyncLocks>,
     pub catalog: Arc<dyn CatalogPort>,
     pub observatory: Arc<StatusRegistry>,
 }
@@ -62,13 +64,13 @@ impl ConfigSync {
     pub async fn run(self) {
         loop {
             let Some(link) =
-                wait_for_next_round(self.catalog.watch(), &self.link, self.plane.config_sync_requests())
+                wait_for_next_round(self.catalog.watch(), &self.link, self.locks.config_sync_requests())
                     .await
             else {
                 return;
             };
             let errors = self.round(&link).await;
-            for (topic, error) in errors.iter().filter(|_| !self.plane.has_outage()) {
+            for (topic, error) in errors.iter().filter(|_| !self.clusters.has_outage()) {
                 tracing::warn!(%topic, "{TASK}: {}", error.message);
             }
             self.observatory.set_task(&self.link, TaskView { name: TASK, errors, remarks: BTreeMap::new() });
@@ -99,8 +101,14 @@ impl ConfigSync {
         let include = link::synced_topic_configs(&link.configs);
         let writer =
             SyncWriter::Sync { catalog: self.catalog.clone(), link: self.link.clone(), node: self.node };
-        let outcome =
-            ConfigSyncRound { plane: &self.plane, include: &include, writer: &writer }.run(mirrors).await;
+        let outcome = ConfigSyncRound {
+            clusters: &self.clusters,
+            locks: &self.locks,
+            include: &include,
+            writer: &writer,
+        }
+        .run(mirrors)
+        .await;
         for (topic, left_out) in &outcome.left_out {
             self.observatory.set_left_out(&link.key(topic), left_out.clone());
         }
@@ -163,18 +171,20 @@ async fn wait_for_next_round(
 
 /// Runs the final sync for a mirror that is being stopped, and returns its error messages.
 pub async fn final_sync(
-    plane: &Arc<LinkPlane>,
+    clusters: &LinkClusters,
+    locks: &SyncLocks,
     mirror: &Arc<MirrorTopic>,
     include: &BTreeSet<String>,
     gate: &Gate,
 ) -> Vec<String> {
-    let round = ConfigSyncRound { plane, include, writer: &SyncWriter::Stop(gate.clone()) };
+    let round = ConfigSyncRound { clusters, locks, include, writer: &SyncWriter::Stop(gate.clone()) };
     round.run(&[mirror]).await.errors.into_values().map(|error| error.message).collect()
 }
 
 /// One round of the sync: it reads the configs of some mirrors and applies the differences.
 struct ConfigSyncRound<'a> {
-    plane: &'a Arc<LinkPlane>,
+    clusters: &'a LinkClusters,
+    locks: &'a SyncLocks,
     include: &'a BTreeSet<String>,
     writer: &'a SyncWriter,
 }
@@ -230,8 +240,8 @@ impl ConfigSyncRound<'_> {
         let at_source: Vec<&str> = mirrors.iter().map(|mirror| &*mirror.source_topic).collect();
         let at_destination: Vec<&str> = mirrors.iter().map(|mirror| &*mirror.name).collect();
         let (source, destination) = tokio::join!(
-            describe_topics(self.plane.source(), &at_source, &keys),
-            describe_topics(self.plane.destination(), &at_destination, &keys)
+            describe_topics(self.clusters.source(), &at_source, &keys),
+            describe_topics(self.clusters.destination(), &at_destination, &keys)
         );
         let source = source.map_err(|error| format!("the source: {error}"))?;
         let destination = destination.map_err(|error| format!("the destination: {error}"))?;
@@ -304,9 +314,9 @@ impl ConfigSyncRound<'_> {
         changes: Changes,
     ) -> Result<Option<Altered>, TaskError> {
         let keys = changes.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
-        let _turn = self.writer.write_guard(self.plane).await;
-        let gate = self.writer.gate(self.plane, [(mirror.name.clone(), mirror.producer)].into(), |_| true);
-        match alter::apply(self.plane.destination(), &mirror.name, before, changes, Some(&gate)).await {
+        let _turn = self.writer.write_guard(self.locks).await;
+        let gate = self.writer.gate(self.clusters, [(mirror.name.clone(), mirror.producer)].into(), |_| true);
+        match alter::apply(self.clusters.destination(), &mirror.name, before, changes, Some(&gate)).await {
             // The gate is closed: this node may not write to the topic at the moment.
             Err(Error::NotSent { .. }) => Ok(None),
             Err(error) => Err(TaskError::internal(format!("{keys} cannot be set: {error}"))),

@@ -30,7 +30,7 @@ impl ConfigSyncRound<'_> {
         mut by_default: BTreeMap<String, Vec<LeftOut>>,
         outcome: &mut ConfigSyncOutcome,
     ) {
-        let actual = match alter::read_back(self.plane.destination(), altered).await {
+        let actual = match alter::read_back(self.clusters.destination(), altered).await {
             Ok(actual) => actual,
             Err(error) => {
                 let message = format!("the destination's topic configs could not be read back: {error}");

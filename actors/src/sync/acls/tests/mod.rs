@@ -19,12 +19,10 @@ use super::settings::{AclSyncMode, ENABLE, FILTERS, MODE, OWN_PRINCIPALS};
 use super::*;
 use crate::config::link::LinkSettings;
 use crate::fleet::lease::NodeLease;
-use crate::pipeline::credit::CreditLimits;
-use crate::pipeline::plane::{FlowLimits, LinkMetrics};
+use crate::status::link_metrics::LinkMetrics;
 use crate::support::clock::{Uptime, WallClock};
 use crate::support::fixture;
 use crate::support::fixture::{FakeCatalog, HERE};
-use crate::throttle::pacer::LinkPacer;
 
 use AclState::{Intended, Withheld, Written};
 
@@ -66,18 +64,25 @@ fn world(brokers: i32, configs: &[(&str, &str)]) -> World {
     let (source, destination) = (FakeKafka::new("east", brokers), FakeKafka::new("west", brokers));
     let dial: Arc<dyn Dial> = Arc::new(FakeDial([source.clone(), destination.clone()]));
     let (clock, lease) = (WallClock::new(|| NOW_MS), NodeLease::alone(Uptime::new(|| Duration::ZERO)));
-    let plane = LinkPlane::new(
+    let clusters = LinkClusters::new(
         LinkMetrics::for_link("l"),
         source.client(&dial),
         destination.client(&dial),
         LinkSettings::from_configs(&link.configs),
-        FlowLimits { credit: CreditLimits::default(), pace: LinkPacer::new(None) },
         clock.clone(),
         lease.clone(),
     );
     let catalog: Arc<dyn CatalogPort> = Arc::new(FakeCatalog(applied.clone()));
     let registry = Arc::new(StatusRegistry::new(clock, lease));
-    let sync = AclSync { link: link.id, node: HERE, plane, catalog: catalog.clone(), registry, dial };
+    let sync = AclSync {
+        link: link.id,
+        node: HERE,
+        clusters,
+        locks: SyncLocks::new(),
+        catalog: catalog.clone(),
+        registry,
+        dial,
+    };
     World { source, destination, sync, catalog, applied, state: AclSyncState::default(), key }
 }
 
@@ -131,7 +136,7 @@ impl World {
 
     async fn stop(&self, at_source: Option<&[&str]>, gate: &Gate) -> Result<Vec<String>, String> {
         let at_source = at_source.map(acls);
-        let (plane, catalog, key) = (&self.sync.plane, &self.catalog, &self.key);
-        StopAclWriter { plane, catalog, key, gate, at_source: at_source.as_ref() }.write().await
+        let (clusters, catalog, key) = (&self.sync.clusters, &self.catalog, &self.key);
+        StopAclWriter { clusters, catalog, key, gate, at_source: at_source.as_ref() }.write().await
     }
 }

@@ -1,5 +1,4 @@
-//! The resources that all mirror partitions of one link share on this node: the clients and metadata of both
-//! clusters, the fetchers and appenders, and the credit.
+//! The two clusters of one link: their clients, their cached metadata and the destination's broker limits.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -7,32 +6,20 @@ use std::time::Duration;
 
 use kafka::api::metadata::Metadata;
 use kafka::{Client, Error};
-use tokio::sync::{Notify, Semaphore, watch};
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
-use crate::clusters::broker_limits;
-use crate::config::link::{GapFill, LinkSettings};
+use crate::clusters::broker_limits::{self, BrokerLimits};
+use crate::config::link::{FetchSettings, GapFill, LinkSettings};
 use crate::fleet::lease::NodeLease;
-use crate::pipeline::appender::{self, Appender};
-use crate::pipeline::credit::{BrokerCredit, CreditLimits, LinkCredit};
-use crate::pipeline::fetcher::Fetcher;
+use crate::status::link_metrics::LinkMetrics;
 use crate::support::clock::WallClock;
-use crate::throttle::pacer::{LinkPacer, Pacer};
-
-pub use crate::clusters::broker_limits::BrokerLimits;
-pub use crate::pipeline::fetch_group::FetchGroup;
-pub use crate::status::link_metrics::LinkMetrics;
 
 /// The minimum interval between metadata requests, however many partitions ask for a refresh.
 const REFRESH_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 /// How often the broker limits are read again. Broker configs can change at runtime.
 const LIMITS_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
-/// The maximum number of stopping mirrors of a link that run their final group offset sync concurrently.
-const CONCURRENT_FINAL_SYNCS: usize = 8;
-/// The maximum number of partitions that are compared with their source concurrently for adoption. Each
-/// comparison holds one fetch response from each log.
-pub const CONCURRENT_ADOPTION_CHECKS: usize = 4;
 
 /// The latest metadata of both clusters.
 #[derive(Clone, Debug, Default)]
@@ -61,55 +48,35 @@ pub struct LinkTopics {
     pub destination: BTreeSet<Arc<str>>,
 }
 
-type Slots<K, T> = Mutex<BTreeMap<K, Arc<tokio::sync::Mutex<Option<T>>>>>;
-
 /// The timeout of a request to a group coordinator. A stop has to wait for commits in flight.
 const GROUP_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The limits on a link's bytes in flight and on its bytes per second.
-pub struct FlowLimits {
-    pub credit: CreditLimits,
-    pub pace: Arc<LinkPacer>,
-}
-
-pub struct LinkPlane {
+/// A link's access to its source and destination. All tasks and partitions of the link on this node share it.
+pub struct LinkClusters {
     metrics: LinkMetrics,
     source: Client,
     destination: Client,
     settings: LinkSettings,
     clock: WallClock,
+    /// The lease that permits this node to write to the destination.
     lease: Arc<NodeLease>,
-    credit: LinkCredit,
-    pace: Arc<LinkPacer>,
-    /// The credit of each destination broker, keyed by its id and by whether it was the only broker at the
-    /// time.
-    broker_credits: Mutex<BTreeMap<(i32, bool), BrokerCredit>>,
-    fetchers: Slots<FetchGroup, Fetcher>,
-    appenders: Slots<i32, Appender>,
     metadata: watch::Sender<LinkMetadata>,
     topics: watch::Sender<LinkTopics>,
     refresh: Notify,
-    config_sync_requests: Notify,
     limits: Mutex<BrokerLimits>,
-    sync_writes: tokio::sync::RwLock<()>,
-    final_syncs: Semaphore,
-    adoption_checks: Semaphore,
-    group_sync_error: watch::Sender<Option<String>>,
-    commit_ledger: Mutex<crate::sync::group_offsets::ledger::Ledger>,
     /// Separate clients for group offsets and other slow requests, so that those requests delay nothing else.
     group_source: Client,
     group_destination: Client,
 }
 
-impl LinkPlane {
-    /// Creates the resources of one link. Nothing is shared with other links. The caller must run
+impl LinkClusters {
+    /// Creates the clients of one link. Nothing is shared with other links. The caller must run
     /// `refresh_metadata_loop`.
     pub fn new(
         metrics: LinkMetrics,
         source: Client,
         destination: Client,
         settings: LinkSettings,
-        flow_limits: FlowLimits,
         clock: WallClock,
         lease: Arc<NodeLease>,
     ) -> Arc<Self> {
@@ -122,21 +89,10 @@ impl LinkPlane {
             settings,
             clock,
             lease,
-            credit: LinkCredit::new(flow_limits.credit),
-            pace: flow_limits.pace,
-            broker_credits: Mutex::default(),
-            fetchers: Slots::default(),
-            appenders: Slots::default(),
             metadata: watch::Sender::default(),
             topics: watch::Sender::default(),
             refresh: Notify::new(),
-            config_sync_requests: Notify::new(),
             limits: Mutex::default(),
-            sync_writes: tokio::sync::RwLock::default(),
-            final_syncs: Semaphore::new(CONCURRENT_FINAL_SYNCS),
-            adoption_checks: Semaphore::new(CONCURRENT_ADOPTION_CHECKS),
-            group_sync_error: watch::Sender::default(),
-            commit_ledger: Mutex::default(),
         })
     }
 
@@ -160,55 +116,12 @@ impl LinkPlane {
         &self.group_destination
     }
 
-    pub fn credit(&self) -> &LinkCredit {
-        &self.credit
-    }
-
-    pub fn pace(&self) -> &Arc<LinkPacer> {
-        &self.pace
-    }
-
-    /// Returns a destination broker's part of the link's credit.
-    pub fn broker_credit(&self, broker: i32) -> BrokerCredit {
-        let is_only_broker = self.metadata.borrow().destination.brokers.len() <= 1;
-        let mut credits = self.broker_credits.lock().unwrap_or_else(PoisonError::into_inner);
-        credits
-            .entry((broker, is_only_broker))
-            .or_insert_with(|| self.credit.for_broker(is_only_broker))
-            .clone()
-    }
-
-    /// Returns the lock on sync writes. Syncs hold it shared while they write to the destination, and a stop
-    /// holds it exclusively.
-    pub fn sync_writes(&self) -> &tokio::sync::RwLock<()> {
-        &self.sync_writes
-    }
-
-    /// Returns the semaphore that limits final group offset syncs. Each sync queries every group at the
-    /// source, so if a thousand topics stopped at once, none would finish in time.
-    pub fn final_syncs(&self) -> &Semaphore {
-        &self.final_syncs
-    }
-
-    /// Returns the reason why the last round of the group offset sync could not sync a group, if there is
-    /// one.
-    pub fn group_sync_error(&self) -> &watch::Sender<Option<String>> {
-        &self.group_sync_error
-    }
-
-    /// Returns the record of this node's group commits. The offset sync and the last sync of a promotion share it.
-    pub(crate) fn commit_ledger(
-        &self,
-    ) -> std::sync::MutexGuard<'_, crate::sync::group_offsets::ledger::Ledger> {
-        self.commit_ledger.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub fn adoption_checks(&self) -> &Semaphore {
-        &self.adoption_checks
-    }
-
     pub fn lease(&self) -> &Arc<NodeLease> {
         &self.lease
+    }
+
+    pub fn clock(&self) -> &WallClock {
+        &self.clock
     }
 
     pub fn now_ms(&self) -> i64 {
@@ -250,6 +163,10 @@ impl LinkPlane {
         self.settings.metadata_max_age
     }
 
+    pub fn fetch_settings(&self) -> FetchSettings {
+        self.settings.fetch
+    }
+
     pub fn gap_fill(&self) -> GapFill {
         self.settings.gap_fill
     }
@@ -269,12 +186,6 @@ impl LinkPlane {
         self.refresh.notify_one();
     }
 
-    /// Returns the signal that a partition raises when it cannot continue until its topic's configs are
-    /// synced.
-    pub fn config_sync_requests(&self) -> &Notify {
-        &self.config_sync_requests
-    }
-
     pub fn set_topics(&self, topics: LinkTopics) {
         let changed = self.topics.send_if_modified(|current| {
             let changed = *current != topics;
@@ -284,47 +195,6 @@ impl LinkPlane {
         if changed {
             self.request_refresh();
         }
-    }
-
-    /// Returns the fetcher of a fetch group, and starts one if none is running.
-    ///
-    /// # Errors
-    /// Returns an error if the source broker cannot be reached.
-    pub async fn fetcher(&self, group: FetchGroup) -> Result<Fetcher, Error> {
-        let slot = slot(&self.fetchers, group);
-        let mut slot = slot.lock().await;
-        if let Some(fetcher) = slot.as_ref().filter(|f| f.is_running()) {
-            return Ok(fetcher.clone());
-        }
-        let connection = self.source.dial_broker(group.source_broker).await?;
-        let credit = self.broker_credit(group.destination_broker);
-        let fetcher =
-            Fetcher::start(connection, credit, self.settings.fetch, self.metrics.clone(), self.clock.clone());
-        *slot = Some(fetcher.clone());
-        Ok(fetcher)
-    }
-
-    /// Returns the appender of a destination broker, and starts one if none is running.
-    ///
-    /// # Errors
-    /// Returns an error if the broker cannot be reached.
-    pub async fn appender(&self, broker: i32) -> Result<Appender, Error> {
-        let slot = slot(&self.appenders, broker);
-        let mut slot = slot.lock().await;
-        if let Some(appender) = slot.as_ref().filter(|a| a.is_running()) {
-            return Ok(appender.clone());
-        }
-        let appender = Appender::start(
-            self.destination.dial_broker(broker).await?,
-            appender::DestinationBroker::new(self.destination.clone(), broker),
-            self.limits().request_bytes_max,
-            self.metrics.clone(),
-            self.clock.clone(),
-            self.lease.clone(),
-            Pacer::new(self.pace.clone(), broker),
-        );
-        *slot = Some(appender.clone());
-        Ok(appender)
     }
 
     /// Refreshes the metadata within every `metadata.max.age.ms`, and on request.
@@ -393,10 +263,6 @@ fn store_metadata(found: Result<Metadata, Error>, slot: &mut Arc<Metadata>, erro
             *error = Some(cause);
         }
     }
-}
-
-fn slot<K: Ord, T>(slots: &Slots<K, T>, key: K) -> Arc<tokio::sync::Mutex<Option<T>>> {
-    slots.lock().unwrap_or_else(PoisonError::into_inner).entry(key).or_default().clone()
 }
 
 #[cfg(test)]

@@ -1,0 +1,70 @@
+//! The locks and signals through which a link's syncs, stops and partitions coordinate on this node.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use tokio::sync::{Notify, RwLock, Semaphore, watch};
+
+use crate::sync::group_offsets::ledger::Ledger;
+
+/// The maximum number of stopping mirrors of a link that run their final group offset sync concurrently.
+const CONCURRENT_FINAL_SYNCS: usize = 8;
+/// The maximum number of partitions that are compared with their source concurrently for adoption. Each
+/// comparison holds one fetch response from each log.
+pub const CONCURRENT_ADOPTION_CHECKS: usize = 4;
+
+/// The state that the syncs of one link share with its stops and partitions. It outlives a sync's restart.
+pub struct SyncLocks {
+    sync_writes: RwLock<()>,
+    config_sync_requests: Notify,
+    final_syncs: Semaphore,
+    adoption_checks: Semaphore,
+    group_sync_error: watch::Sender<Option<String>>,
+    commit_ledger: Mutex<Ledger>,
+}
+
+impl SyncLocks {
+    pub fn new() -> Arc<Self> {
+        Arc::new(Self {
+            sync_writes: RwLock::default(),
+            config_sync_requests: Notify::new(),
+            final_syncs: Semaphore::new(CONCURRENT_FINAL_SYNCS),
+            adoption_checks: Semaphore::new(CONCURRENT_ADOPTION_CHECKS),
+            group_sync_error: watch::Sender::default(),
+            commit_ledger: Mutex::default(),
+        })
+    }
+
+    /// Returns the lock on sync writes. Syncs hold it shared while they write to the destination, and a stop
+    /// holds it exclusively.
+    pub fn sync_writes(&self) -> &RwLock<()> {
+        &self.sync_writes
+    }
+
+    /// Returns the signal that a partition raises when it cannot continue until its topic's configs are
+    /// synced.
+    pub fn config_sync_requests(&self) -> &Notify {
+        &self.config_sync_requests
+    }
+
+    /// Returns the semaphore that limits final group offset syncs. Each sync queries every group at the
+    /// source, so if a thousand topics stopped at once, none would finish in time.
+    pub fn final_syncs(&self) -> &Semaphore {
+        &self.final_syncs
+    }
+
+    /// Returns the reason why the last round of the group offset sync could not sync a group, if there is
+    /// one.
+    pub fn group_sync_error(&self) -> &watch::Sender<Option<String>> {
+        &self.group_sync_error
+    }
+
+    /// Returns the record of this node's group commits. The offset sync and the last sync of a promotion share it.
+    pub(crate) fn commit_ledger(&self) -> MutexGuard<'_, Ledger> {
+        self.commit_ledger.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the semaphore that limits how many partitions are compared with their source for adoption.
+    pub fn adoption_checks(&self) -> &Semaphore {
+        &self.adoption_checks
+    }
+}
