@@ -2,7 +2,7 @@
 //!
 //! The binary calls [`run`]. The other public modules are public so that the simulation can run them
 //! unchanged: [`api`] serves the REST API, [`status`] collects status from other nodes, [`peering`] handles
-//! requests from other nodes, and [`wiring`] connects the components.
+//! requests from other nodes, and [`wiring`] connects the components. [`metrics`] lists the metrics.
 
 // The documentation of a public module may link to its private parts.
 #![allow(rustdoc::private_intra_doc_links)]
@@ -11,7 +11,7 @@ pub mod api;
 mod cli;
 mod config;
 mod demo;
-mod metrics;
+pub mod metrics;
 pub mod peering;
 mod server;
 pub mod status;

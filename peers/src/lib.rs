@@ -7,6 +7,7 @@
 //! - [`join`]: admits a new node that presents a [`token`].
 //! - `pki`: signs and stores node certificates.
 //! - [`critical`]: tasks that a node cannot run without, in this crate and in the crates that depend on it.
+//! - [`declared_metric`]: declares the metrics of this crate and of the crates that depend on it.
 //!
 //! This crate does not interpret payloads. It never retries a call, because only the caller knows whether a
 //! retry is safe.
@@ -18,6 +19,7 @@ pub mod address_book;
 pub mod call;
 mod connection;
 pub mod critical;
+pub mod declared_metric;
 mod deferred;
 pub mod dial;
 mod frame;
@@ -27,7 +29,7 @@ mod inbound;
 pub mod join;
 pub mod last_seen;
 mod listener;
-mod metrics;
+pub mod metrics;
 mod outbound;
 pub mod pki;
 mod shared;

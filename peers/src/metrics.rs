@@ -1,22 +1,37 @@
 //! Metrics of the connections between nodes.
 
-use metrics::{Gauge, counter, gauge};
+use metrics::Gauge;
 
 use crate::call::Service;
+use crate::declare_metrics;
+
+declare_metrics! {
+    PEER_CALLS: Counter("lockstep_peer_calls_total", Count, [service, outcome])
+        "Calls from this node to other nodes. The service is raft, fleet or status. The outcome is \
+         answered, or the reason for the failure.";
+    PEER_BYTES: Counter("lockstep_peer_bytes_total", Bytes, [service, direction])
+        "Bytes of requests and responses, with their headers, that this node received from (in) or sent \
+         to (out) other nodes.";
+    PEER_REFUSALS: Counter("lockstep_peer_refusals_total", Count, [direction, reason])
+        "Rejected handshakes on connections from (in) or to (out) other nodes.";
+    PEER_CONNECTIONS: Gauge("lockstep_peer_connections", Count, [direction])
+        "Open connections from (in) or to (out) other nodes.";
+    CERTIFICATE_EXPIRY: Gauge("lockstep_certificate_expiry_seconds", Seconds, [])
+        "Time until this node's certificate expires. The value is negative if the certificate has \
+         expired.";
+}
 
 pub(crate) fn call(service: Service, outcome: &'static str) {
-    counter!("lockstep_peer_calls_total", "service" => service.name(), "outcome" => outcome).increment(1);
+    PEER_CALLS.series([service.name(), outcome]).increment(1);
 }
 
 /// Counts the bytes of a request or response, including its header.
 pub(crate) fn bytes(service: Service, direction: Direction, bytes: usize) {
-    let labels = [("service", service.name()), ("direction", direction.name())];
-    counter!("lockstep_peer_bytes_total", &labels).increment(bytes as u64);
+    PEER_BYTES.series([service.name(), direction.name()]).increment(bytes as u64);
 }
 
 pub(crate) fn refused(direction: Direction, reason: &'static str) {
-    counter!("lockstep_peer_refusals_total", "direction" => direction.name(), "reason" => reason)
-        .increment(1);
+    PEER_REFUSALS.series([direction.name(), reason]).increment(1);
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -39,7 +54,7 @@ pub(crate) struct OpenConnectionGuard(Gauge);
 
 impl OpenConnectionGuard {
     pub fn new(direction: Direction) -> Self {
-        let gauge = gauge!("lockstep_peer_connections", "direction" => direction.name());
+        let gauge = PEER_CONNECTIONS.series([direction.name()]);
         gauge.increment(1);
         Self(gauge)
     }

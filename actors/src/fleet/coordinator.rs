@@ -14,7 +14,6 @@ use catalog::placement::{self, HAND_OVER_MAX, NodeLiveness, PlacementInput, Plac
 use catalog::voters;
 use catalog::{Catalog, CommandError, NodeId, NodeState};
 use consensus::{Applied, MemberError, Status, SubmitError};
-use metrics::counter;
 use tokio::sync::watch;
 
 use super::heartbeat::{CoordinatorResponse, Heartbeat, NoLeaseReason};
@@ -24,6 +23,7 @@ use super::rates::{RATE_COLLECTION_TIME, ReportedRates};
 use super::reachability::{ReachabilityTracker, ReachableLinks};
 use crate::support::catalog_port::CatalogPort;
 use crate::support::clock::Uptime;
+use crate::support::metric_table::REASSIGNMENTS;
 
 /// How long after its last quorum acknowledgement a Raft leader may still grant leases. A node that takes
 /// over a partition adds this time to its wait.
@@ -345,7 +345,7 @@ impl Coordinator {
             }
         }
         for (reason, count) in reasons {
-            counter!("lockstep_reassignments_total", "reason" => reason).increment(count);
+            REASSIGNMENTS.series([reason]).increment(count);
         }
         if let Some(term) = self.lock().as_mut() {
             term.losing.clear();

@@ -1,6 +1,8 @@
 //! The request metrics of a link.
 
-use metrics::{Counter, Histogram, counter, histogram};
+use metrics::{Counter, Histogram};
+
+use crate::support::metric_table;
 
 /// The latencies, sizes and counts of one link's requests.
 #[derive(Clone)]
@@ -21,14 +23,13 @@ pub struct LinkMetrics {
 
 impl LinkMetrics {
     pub fn for_link(link: &str) -> Self {
-        let labels = [("link", link.to_owned())];
-        let group_commits = |result| counter!("lockstep_consumer_offset_commits_total", "link" => link.to_owned(), "result" => result);
+        let group_commits = |result| metric_table::OFFSET_COMMITS.series([link, result]);
         Self {
-            fetch_seconds: histogram!("lockstep_fetch_seconds", &labels),
-            produce_seconds: histogram!("lockstep_produce_seconds", &labels),
-            end_to_end_seconds: histogram!("lockstep_end_to_end_seconds", &labels),
-            source_response_bytes: counter!("lockstep_source_response_bytes_total", &labels),
-            destination_response_bytes: counter!("lockstep_destination_response_bytes_total", &labels),
+            fetch_seconds: metric_table::FETCH_SECONDS.series([link]),
+            produce_seconds: metric_table::PRODUCE_SECONDS.series([link]),
+            end_to_end_seconds: metric_table::END_TO_END_SECONDS.series([link]),
+            source_response_bytes: metric_table::SOURCE_RESPONSE_BYTES.series([link]),
+            destination_response_bytes: metric_table::DESTINATION_RESPONSE_BYTES.series([link]),
             group_commits: group_commits("committed"),
             group_commits_failed: group_commits("failed"),
         }

@@ -3,10 +3,11 @@
 
 use catalog::{Link, MirrorTopic};
 use kafka::record::split::AppendPath;
-use metrics::{Counter, counter};
+use metrics::Counter;
 
 use crate::pipeline::appender::AppendMetrics;
 use crate::status::registry::FillerKind;
+use crate::support::metric_table;
 
 #[derive(Clone)]
 pub struct MirrorMetrics {
@@ -20,24 +21,15 @@ pub struct MirrorMetrics {
 
 impl MirrorMetrics {
     pub fn new(link: &Link, mirror: &MirrorTopic) -> Self {
-        let labels = [
-            ("link", link.name.to_string()),
-            ("cluster", link.destination.to_string()),
-            ("topic", mirror.name.to_string()),
-        ];
-        let with = |label: &'static str, value: &str| {
-            let mut labels = labels.to_vec();
-            labels.push((label, value.to_owned()));
-            labels
-        };
-        let batches = |path| counter!("lockstep_mirror_batches_total", &with("path", path));
+        let labels @ [link, cluster, topic] = [&*link.name, &*link.destination, &*mirror.name];
+        let batches = |path| metric_table::MIRROR_BATCHES.series([link, cluster, topic, path]);
         let gaps = |filler: FillerKind| {
-            counter!("lockstep_gap_offsets_filled_total", &with("strategy", filler.name()))
+            metric_table::GAP_OFFSETS_FILLED.series([link, cluster, topic, filler.name()])
         };
         let fillers = |filler| (filler, gaps(filler));
         let raw = AppendMetrics {
-            bytes: counter!("lockstep_mirror_bytes_total", &labels),
-            records: counter!("lockstep_mirror_records_total", &labels),
+            bytes: metric_table::MIRROR_BYTES.series(labels),
+            records: metric_table::MIRROR_RECORDS.series(labels),
             batches: [
                 (AppendPath::Raw, "raw"),
                 (AppendPath::Coalesced, "coalesced"),
@@ -52,8 +44,8 @@ impl MirrorMetrics {
         Self {
             filler: AppendMetrics { fillers: fillers(FillerKind::Prefix), ..raw.clone() },
             raw,
-            lost_to_retention: counter!("lockstep_retention_gap_records_total", &labels),
-            foreign_writes: counter!("lockstep_foreign_write_total", &labels),
+            lost_to_retention: metric_table::RETENTION_GAP_RECORDS.series(labels),
+            foreign_writes: metric_table::FOREIGN_WRITES.series(labels),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The state that this node shows of its links and partitions, and their metrics. The HTTP API reads it.
 
 pub(crate) mod lag;
-pub(crate) mod link_metrics;
+pub mod link_metrics;
 pub mod metrics;
 pub(crate) mod outages;
 pub(crate) mod partition;

@@ -5,4 +5,5 @@ pub mod clock;
 pub(crate) mod concurrency;
 #[cfg(test)]
 pub(crate) mod fixture;
+pub mod metric_table;
 pub mod supervision;

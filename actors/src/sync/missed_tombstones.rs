@@ -15,6 +15,7 @@ use kafka::api::topics;
 use crate::clusters::link_clusters::LinkClusters;
 use crate::status::registry::{LateGap, StatusRegistry};
 use crate::support::catalog_port::CatalogPort;
+use crate::support::metric_table::MISSED_DELETIONS;
 use crate::sync::topic_configs::{Configs, TOPICS_PER_REQUEST};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -74,7 +75,7 @@ impl MissedTombstoneWatch {
             "keys that are deleted at the source may remain in the mirror: it lagged by more than the \
              source topic's delete.retention.ms={kept_ms}"
         );
-        metrics::counter!("lockstep_missed_deletions_total").increment(1);
+        MISSED_DELETIONS.series([]).increment(1);
         let (mirror, assignment_epoch) = (mirror.clone(), assignment.epoch);
         let action = Action::RecordMissedDeletions { mirror, partition, assignment_epoch, missed };
         // The catalog rejects the action if the partition has a new owner or a node of the fleet is too old.

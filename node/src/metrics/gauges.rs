@@ -14,35 +14,37 @@ use actors::throttle::governor::{Budget, ClientActivity};
 use actors::throttle::pacer::{LinkPacer, ThrottleReason};
 use catalog::{Catalog, Link, MirrorStatus};
 use consensus::Status;
+use peers::declared_metric::{Declared, Gauge, Metric};
 
 use crate::api::types::{LagRow, MirrorRow};
 use crate::api::views;
-use crate::metrics::process;
+use crate::metrics::{process, table};
 use crate::status::health::{self, Health};
 use crate::status::snapshot::{FleetSnapshot, node_name};
 
 /// The samples of one scrape, keyed by metric name and then by label text.
 #[derive(Default)]
-struct Gauges(BTreeMap<&'static str, BTreeMap<String, f64>>);
+struct Gauges(BTreeMap<&'static str, (Metric, BTreeMap<String, f64>)>);
 
 impl Gauges {
-    fn add(&mut self, name: &'static str, labels: &[(&str, &str)], value: f64) {
-        *self.sample(name, labels) += value;
+    fn add<H, const N: usize>(&mut self, declared: Declared<H, N>, labels: [&str; N], value: f64) {
+        *self.sample(declared.metric, &labels) += value;
     }
 
-    fn set(&mut self, name: &'static str, labels: &[(&str, &str)], value: f64) {
-        *self.sample(name, labels) = value;
+    fn set<const N: usize>(&mut self, declared: Declared<Gauge, N>, labels: [&str; N], value: f64) {
+        *self.sample(declared.metric, &labels) = value;
     }
 
-    fn sample(&mut self, name: &'static str, labels: &[(&str, &str)]) -> &mut f64 {
+    fn sample(&mut self, metric: Metric, values: &[&str]) -> &mut f64 {
         let mut text = String::new();
-        for (index, (label, value)) in labels.iter().enumerate() {
+        for (index, (label, value)) in metric.labels.iter().zip(values).enumerate() {
             let separator = if index == 0 { "" } else { "," };
             // Node names are not validated like other names, so label values need escaping.
             let value = value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
             let _ = write!(text, "{separator}{label}=\"{value}\"");
         }
-        self.0.entry(name).or_default().entry(text).or_default()
+        let (_, samples) = self.0.entry(metric.name).or_insert_with(|| (metric, BTreeMap::new()));
+        samples.entry(text).or_default()
     }
 }
 
@@ -56,22 +58,22 @@ pub fn render(
     let mut gauges = Gauges::default();
     raft(&mut gauges, status);
     for id in catalog.nodes.values() {
-        gauges.add("lockstep_assignments", &[("node", &id.name)], 0.0);
+        gauges.add(table::ASSIGNMENTS, [&id.name], 0.0);
     }
     for link in catalog.links.values() {
         let observed = snapshot.link(link);
         let state = views::link_state(link, observed.as_ref());
-        gauges.add("lockstep_link_count", &[("state", state)], 1.0);
+        gauges.add(table::LINK_COUNT, [state], 1.0);
         // Links on different destinations can have the same name.
-        let labels = [("link", &*link.name), ("cluster", &*link.destination)];
+        let labels = [&*link.name, &*link.destination];
         link_health(&mut gauges, labels, catalog, link, snapshot);
         for task in views::TASKS {
             let state = views::task(task, link, observed.as_ref()).state;
-            let labels = [labels[0], labels[1], ("task", task), ("state", &*state)];
-            gauges.add("lockstep_link_task_count", &labels, 1.0);
+            let labels = [labels[0], labels[1], task, &*state];
+            gauges.add(table::LINK_TASK_COUNT, labels, 1.0);
         }
         if let Some(bytes) = registry.and_then(|o| o.credit_in_use_bytes(&link.id)) {
-            gauges.add("lockstep_credit_bytes_in_use", &labels, bytes as f64);
+            gauges.add(table::CREDIT_IN_USE, labels, bytes as f64);
         }
         if let Some(pace) = registry.and_then(|o| o.pacer(&link.id)) {
             throttle(&mut gauges, labels, &pace);
@@ -79,15 +81,15 @@ pub fn render(
         for mirror in link.mirrors.values() {
             for assignment in mirror.partitions.iter().filter_map(|p| p.assignment.as_ref()) {
                 let node = catalog.nodes.get(&assignment.node).map_or("", |node| &*node.name);
-                gauges.add("lockstep_assignments", &[("node", node)], 1.0);
+                gauges.add(table::ASSIGNMENTS, [node], 1.0);
             }
             let row = views::mirror(catalog, link, mirror, snapshot).body;
             mirror_topic(&mut gauges, labels, &row, &status.node_name);
         }
     }
     if let Some(process) = process::read() {
-        for (name, value) in process {
-            gauges.add(name, &[], value);
+        for (metric, value) in process {
+            *gauges.sample(metric, &[]) = value;
         }
     }
     write(out, &gauges);
@@ -95,38 +97,38 @@ pub fn render(
 
 fn link_health(
     gauges: &mut Gauges,
-    labels: [(&str, &str); 2],
+    labels: [&str; 2],
     catalog: &Catalog,
     link: &Link,
     snapshot: &FleetSnapshot,
 ) {
     let health = health::of_link(catalog, link, snapshot).link.health;
-    gauges.set("lockstep_link_health", &[labels[0], labels[1], ("health", health.name())], 1.0);
-    gauges.set("lockstep_link_healthy", &labels, f64::from(u8::from(!health.needs_attention())));
+    gauges.set(table::LINK_HEALTH, [labels[0], labels[1], health.name()], 1.0);
+    gauges.set(table::LINK_HEALTHY, labels, f64::from(u8::from(!health.needs_attention())));
     for (node, view) in snapshot.link_views.get(&link.id).into_iter().flatten() {
         let node = node_name(catalog, *node);
-        let labels = [labels[0], labels[1], ("node", node.as_str())];
-        gauges.set("lockstep_link_node_available", &labels, f64::from(u8::from(view.state == "ACTIVE")));
+        let labels = [labels[0], labels[1], node.as_str()];
+        gauges.set(table::LINK_NODE_AVAILABLE, labels, f64::from(u8::from(view.state == "ACTIVE")));
     }
 }
 
 fn raft(gauges: &mut Gauges, status: &Status) {
-    let node = [("node", status.node_name.as_str())];
-    gauges.add("lockstep_raft_leader", &node, f64::from(u8::from(status.is_leader)));
-    gauges.add("lockstep_raft_term", &node, status.term as f64);
-    gauges.add("lockstep_raft_commit_index", &node, status.last_applied as f64);
+    let node = [status.node_name.as_str()];
+    gauges.add(table::RAFT_LEADER, node, f64::from(u8::from(status.is_leader)));
+    gauges.add(table::RAFT_TERM, node, status.term as f64);
+    gauges.add(table::RAFT_COMMIT_INDEX, node, status.last_applied as f64);
 }
 
 /// Adds the gauges for this node's throttling of a link and for client traffic at the destination.
-fn throttle(gauges: &mut Gauges, labels: [(&str, &str); 2], pace: &LinkPacer) {
+fn throttle(gauges: &mut Gauges, labels: [&str; 2], pace: &LinkPacer) {
     for reason in ThrottleReason::ALL {
-        let labels = [labels[0], labels[1], ("reason", reason.name())];
-        gauges.add("lockstep_throttle_seconds_total", &labels, pace.throttled_time(reason).as_secs_f64());
+        let labels = [labels[0], labels[1], reason.name()];
+        gauges.add(table::THROTTLE_SECONDS, labels, pace.throttled_time(reason).as_secs_f64());
     }
     let Some(governor) = pace.governor() else { return };
     // An unlimited budget has no series.
     if let Budget::Limited { bytes_per_second } = governor.budget() {
-        gauges.add("lockstep_throttle_budget_bytes_per_second", &labels, bytes_per_second as f64);
+        gauges.add(table::THROTTLE_BUDGET, labels, bytes_per_second as f64);
     }
     let written = match governor.clients() {
         ClientActivity::Writing(bytes_per_second) => bytes_per_second,
@@ -135,32 +137,32 @@ fn throttle(gauges: &mut Gauges, labels: [(&str, &str); 2], pace: &LinkPacer) {
     };
     if let Some(written) = written {
         // The value belongs to the cluster. Every link to that cluster sets the same series.
-        gauges.set("lockstep_destination_client_write_bytes_per_second", &labels[1..], written);
+        gauges.set(table::CLIENT_WRITE_RATE, [labels[1]], written);
     }
 }
 
 /// Adds the gauges for a mirror topic. Partition gauges cover the partitions that this node owns and those
 /// without an owner.
-fn mirror_topic(gauges: &mut Gauges, [link, cluster]: [(&str, &str); 2], row: &MirrorRow, node: &str) {
-    let state = ("state", row.mirror_status.as_str());
-    gauges.add("lockstep_mirror_topic_count", &[link, cluster, state], 1.0);
+fn mirror_topic(gauges: &mut Gauges, [link, cluster]: [&str; 2], row: &MirrorRow, node: &str) {
+    let state = row.mirror_status.as_str();
+    gauges.add(table::TOPIC_COUNT, [link, cluster, state], 1.0);
     if row.mirror_status == MirrorStatus::Stopped.name() {
         // A stopped mirror is an ordinary topic. It has no owner and no lag.
         return;
     }
-    let topic = [link, cluster, ("topic", row.mirror_topic_name.as_str())];
+    let topic = [link, cluster, row.mirror_topic_name.as_str()];
     let health = row.health.as_deref().map_or(Health::Unknown, Health::from_name);
-    gauges.set("lockstep_mirror_topic_health", &[link, cluster, topic[2], ("health", health.name())], 1.0);
-    gauges.set("lockstep_mirror_topic_healthy", &topic, f64::from(u8::from(!health.needs_attention())));
+    gauges.set(table::TOPIC_HEALTH, [link, cluster, topic[2], health.name()], 1.0);
+    gauges.set(table::TOPIC_HEALTHY, topic, f64::from(u8::from(!health.needs_attention())));
     let local: Vec<&LagRow> =
         row.mirror_lags.iter().filter(|lag| lag.node.as_deref().is_none_or(|owner| owner == node)).collect();
     for lag in &local {
-        gauges.add("lockstep_mirror_partition_count", &[link, cluster, ("state", lag.state.as_str())], 1.0);
+        gauges.add(table::PARTITION_COUNT, [link, cluster, lag.state.as_str()], 1.0);
         let index = lag.partition.to_string();
-        let labels = [topic[0], topic[1], topic[2], ("partition", index.as_str())];
-        gauges.add("lockstep_mirror_lag_known", &labels, f64::from(u8::from(lag.lag.is_some())));
+        let labels = [topic[0], topic[1], topic[2], index.as_str()];
+        gauges.add(table::LAG_KNOWN, labels, f64::from(u8::from(lag.lag.is_some())));
         if let Some(lag) = lag.lag {
-            gauges.add("lockstep_mirror_lag_records", &labels, lag as f64);
+            gauges.add(table::LAG_RECORDS, labels, lag as f64);
         }
     }
     omissions(gauges, topic, row, &local.iter().map(|lag| lag.partition).collect());
@@ -168,28 +170,27 @@ fn mirror_topic(gauges: &mut Gauges, [link, cluster]: [(&str, &str); 2], row: &M
     // series.
     let lags: Option<Vec<i64>> = local.iter().map(|lag| lag.lag_ms).collect();
     if let Some(slowest) = lags.unwrap_or_default().into_iter().max() {
-        gauges.add("lockstep_mirror_lag_seconds", &topic, slowest as f64 / 1_000.0);
+        gauges.add(table::LAG_SECONDS, topic, slowest as f64 / 1_000.0);
     }
 }
 
 /// Counts what the source has and these partitions of the mirror lack. A topic that lacks nothing has no series.
-fn omissions(gauges: &mut Gauges, topic: [(&str, &str); 3], row: &MirrorRow, partitions: &BTreeSet<u32>) {
+fn omissions(gauges: &mut Gauges, topic: [&str; 3], row: &MirrorRow, partitions: &BTreeSet<u32>) {
     for deleted in row.deleted_early.iter().filter(|deleted| partitions.contains(&deleted.partition)) {
         let offsets = deleted.last_offset + 1 - deleted.first_offset;
-        gauges.add("lockstep_mirror_deleted_early_offsets", &topic, offsets as f64);
+        gauges.add(table::DELETED_EARLY, topic, offsets as f64);
     }
     for skipped in
         row.keyless_records_skipped.iter().filter(|skipped| partitions.contains(&skipped.partition))
     {
-        gauges.add("lockstep_mirror_keyless_records_skipped", &topic, skipped.count as f64);
+        gauges.add(table::KEYLESS_SKIPPED, topic, skipped.count as f64);
     }
 }
 
 fn write(out: &mut String, gauges: &Gauges) {
-    for (name, samples) in &gauges.0 {
-        // By Prometheus convention, only counters have names that end in `_total`.
-        let kind = if name.ends_with("_total") { "counter" } else { "gauge" };
-        let _ = writeln!(out, "# TYPE {name} {kind}");
+    for (name, (metric, samples)) in &gauges.0 {
+        let _ = writeln!(out, "# HELP {name} {}", metric.help);
+        let _ = writeln!(out, "# TYPE {name} {}", metric.kind.name());
         for (labels, value) in samples {
             let _ = match labels.as_str() {
                 "" => writeln!(out, "{name} {value}"),

@@ -3,4 +3,16 @@
 
 pub(crate) mod gauges;
 pub(crate) mod process;
+mod table;
 pub(crate) mod telemetry;
+#[cfg(test)]
+pub(crate) mod tests;
+
+pub use peers::declared_metric::Metric;
+
+/// Returns every metric that `/metrics` can show, sorted by name.
+pub fn all() -> Vec<Metric> {
+    let mut all = [peers::metrics::ALL, actors::support::metric_table::ALL, table::ALL].concat();
+    all.sort_by_key(|metric| metric.name);
+    all
+}

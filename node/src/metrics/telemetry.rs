@@ -45,6 +45,17 @@ const DURATION_BUCKETS: [f64; 14] =
 /// # Errors
 /// Fails if another recorder is already installed.
 pub fn install_metrics() -> anyhow::Result<PrometheusHandle> {
+    let handle = recorder_builder()?.install_recorder()?;
+    describe_metrics();
+    Ok(handle)
+}
+
+pub(super) fn recorder_builder() -> anyhow::Result<PrometheusBuilder> {
     let seconds = Matcher::Suffix("_seconds".to_owned());
-    Ok(PrometheusBuilder::new().set_buckets_for_metric(seconds, &DURATION_BUCKETS)?.install_recorder()?)
+    Ok(PrometheusBuilder::new().set_buckets_for_metric(seconds, &DURATION_BUCKETS)?)
+}
+
+/// Gives the recorder the text of each `# HELP` line.
+pub(super) fn describe_metrics() {
+    super::all().iter().for_each(super::Metric::describe);
 }

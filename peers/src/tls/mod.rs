@@ -11,7 +11,6 @@ use std::sync::Arc;
 
 use catalog::NodeId;
 use catalog::fleet::FleetId;
-use metrics::gauge;
 use rustls::client::Resumption;
 use rustls::pki_types::CertificateDer;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
@@ -22,6 +21,7 @@ use tokio::sync::watch;
 pub use material::TlsMaterial;
 
 use crate::handshake_error::HandshakeError;
+use crate::metrics::CERTIFICATE_EXPIRY;
 use crate::pki::authority::{self, CertificateError};
 use crate::pki::names;
 use crate::pki::validity::Validity;
@@ -100,7 +100,7 @@ impl Tls {
     pub fn update_expiry_metric(&self, now_ms: i64) {
         if let Some(expires_ms) = self.expires_ms() {
             let seconds = expires_ms.saturating_sub(now_ms) / 1_000;
-            gauge!("lockstep_certificate_expiry_seconds").set(seconds as f64);
+            CERTIFICATE_EXPIRY.series([]).set(seconds as f64);
         }
     }
 

@@ -18,6 +18,8 @@ pub(crate) use backoff::Backoff;
 pub(crate) use guardian::Guardian;
 pub(crate) use tasks::{TaskHealth, TaskSpec, Tasks};
 
+use crate::support::metric_table::{PANICS, TASK_RESTARTS};
+
 tokio::task_local! {
     static CURRENT_TASK: &'static str;
 }
@@ -35,7 +37,7 @@ pub(crate) fn named<F: Future>(task: &'static str, work: F) -> impl Future<Outpu
 /// Logs and counts every panic of the process, also in a task whose owner only sees that the task has ended. Call this
 /// once, after the metrics recorder is installed.
 pub fn report_panics() {
-    let panics = metrics::counter!("lockstep_panics_total");
+    let panics = PANICS.series([]);
     let print = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         panics.increment(1);
@@ -85,8 +87,8 @@ impl TaskLabel {
             %error,
             "a task panicked and will be restarted"
         );
-        let link = self.link.as_deref().unwrap_or_default().to_owned();
-        metrics::counter!("lockstep_task_restarts_total", "task" => self.task, "link" => link).increment(1);
+        let link = self.link.as_deref().unwrap_or_default();
+        TASK_RESTARTS.series([self.task, link]).increment(1);
     }
 
     /// Runs one round of periodic work, and records a panic. The caller starts the next round as usual.

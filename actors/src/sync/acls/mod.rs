@@ -58,6 +58,7 @@ use super::round_report::RoundReport;
 use crate::clusters::link_clusters::LinkClusters;
 use crate::status::registry::{StatusRegistry, TaskView};
 use crate::support::catalog_port::CatalogPort;
+use crate::support::metric_table::ACL_CHANGES;
 use crate::sync::locks::SyncLocks;
 
 /// The task name that users see.
@@ -137,7 +138,7 @@ fn log_outcomes(outcomes: &AclResults, write: AclWrite) -> Vec<(Acl, AclError)> 
         match outcome {
             Ok(()) => {
                 tracing::info!("{TASK}: {verb} {acl}");
-                metrics::counter!("lockstep_acl_changes_total").increment(1);
+                ACL_CHANGES.series([]).increment(1);
             }
             Err(error) => rejected.push((acl.clone(), error.clone())),
         }

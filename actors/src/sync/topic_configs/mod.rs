@@ -29,6 +29,7 @@ use crate::config::link::{self, LinkSettings};
 use crate::lifecycle::create;
 use crate::status::registry::{StatusRegistry, TaskError, TaskView};
 use crate::support::catalog_port::CatalogPort;
+use crate::support::metric_table::TOPIC_CONFIG_UPDATES;
 use crate::sync::locks::SyncLocks;
 use crate::sync::{SyncWriter, is_synced_by};
 
@@ -328,7 +329,7 @@ impl ConfigSyncRound<'_> {
                     .collect();
                 if !shown.is_empty() {
                     tracing::info!(topic = %mirror.name, "{TASK}: set {}", shown.join(", "));
-                    metrics::counter!("lockstep_topic_config_updates_total").increment(shown.len() as u64);
+                    TOPIC_CONFIG_UPDATES.series([]).increment(shown.len() as u64);
                 }
                 Ok(Some(altered))
             }

@@ -283,4 +283,5 @@ async fn the_fleet_and_its_gauges_are_shown() {
         assert!(text.lines().any(|found| found == line), "{line} is not in\n{text}");
     }
     assert!(!text.contains("lockstep_mirror_lag_records"), "an unknown lag has no series:\n{text}");
+    assert_eq!(crate::metrics::tests::check_declared(text), Ok(()));
 }

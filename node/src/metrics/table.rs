@@ -1,0 +1,79 @@
+//! The metrics that the node computes for each scrape.
+//!
+//! The label `cluster` is the link's destination cluster.
+
+use peers::declare_metrics;
+
+declare_metrics! {
+    LINK_COUNT: Gauge("lockstep_link_count", Count, [state])
+        "Links of the fleet in each state.";
+    LINK_HEALTH: Gauge("lockstep_link_health", Boolean, [link, cluster, health])
+        "1 for the link's current health.";
+    LINK_HEALTHY: Gauge("lockstep_link_healthy", Boolean, [link, cluster])
+        "1 if the link's health is OK, WAITING or OFF, and 0 otherwise.";
+    LINK_NODE_AVAILABLE: Gauge("lockstep_link_node_available", Boolean, [link, cluster, node])
+        "1 if the node can use both of the link's clusters, and 0 otherwise.";
+    LINK_TASK_COUNT: Gauge("lockstep_link_task_count", Count, [link, cluster, task, state])
+        "1 for the current state of each of the link's tasks.";
+    CREDIT_IN_USE: Gauge("lockstep_credit_bytes_in_use", Bytes, [link, cluster])
+        "The link's credit that is in use on this node. Credit limits the memory for data that is fetched \
+         and not yet appended.";
+
+    TOPIC_COUNT: Gauge("lockstep_mirror_topic_count", Count, [link, cluster, state])
+        "Mirror topics of the link in each state.";
+    TOPIC_HEALTH: Gauge("lockstep_mirror_topic_health", Boolean, [link, cluster, topic, health])
+        "1 for the mirror topic's current health. A stopped mirror has no series.";
+    TOPIC_HEALTHY: Gauge("lockstep_mirror_topic_healthy", Boolean, [link, cluster, topic])
+        "1 if the mirror topic's health is OK, WAITING or OFF, and 0 otherwise. A stopped mirror has no \
+         series.";
+    PARTITION_COUNT: Gauge("lockstep_mirror_partition_count", Count, [link, cluster, state])
+        "Mirror partitions in each state, among those that this node owns and those without an owner.";
+    LAG_KNOWN: Gauge("lockstep_mirror_lag_known", Boolean, [link, cluster, topic, partition])
+        "1 if the partition's lag is known, and 0 otherwise. A node reports the partitions that it owns \
+         and those without an owner.";
+    LAG_RECORDS: Gauge("lockstep_mirror_lag_records", Offsets, [link, cluster, topic, partition])
+        "Offsets by which the mirror partition is behind its source. An unknown lag has no series.";
+    LAG_SECONDS: Gauge("lockstep_mirror_lag_seconds", Seconds, [link, cluster, topic])
+        "Time by which the topic's slowest partition on this node is behind its source. The topic has no \
+         series if the lag of any of those partitions is unknown.";
+    DELETED_EARLY: Gauge("lockstep_mirror_deleted_early_offsets", Offsets, [link, cluster, topic])
+        "Offsets that the destination deleted while the source still had them, in this node's partitions \
+         of the topic. A topic without such offsets has no series.";
+    KEYLESS_SKIPPED: Gauge("lockstep_mirror_keyless_records_skipped", Records, [link, cluster, topic])
+        "Records without a key that were not mirrored to a compacted topic, in this node's partitions of \
+         the topic. A topic without such records has no series.";
+
+    THROTTLE_SECONDS: Counter("lockstep_throttle_seconds_total", Seconds, [link, cluster, reason])
+        "Time that this node's requests waited before they were sent. The reason is clients (the \
+         destination's clients or capacity), cap (the link's limit) or quota (a broker's quota).";
+    THROTTLE_BUDGET: Gauge("lockstep_throttle_budget_bytes_per_second", BytesPerSecond, [link, cluster])
+        "Rate at which this node may write to the link's destination, over all links to that cluster. An \
+         unlimited budget has no series.";
+    CLIENT_WRITE_RATE: Gauge("lockstep_destination_client_write_bytes_per_second", BytesPerSecond, [cluster])
+        "Rate at which clients write to the destination, without this fleet's mirrors. An unknown rate \
+         has no series.";
+
+    ASSIGNMENTS: Gauge("lockstep_assignments", Count, [node])
+        "Mirror partitions that are assigned to each node of the fleet.";
+    RAFT_LEADER: Gauge("lockstep_raft_leader", Boolean, [node])
+        "1 if this node is the Raft leader, and 0 otherwise.";
+    RAFT_TERM: Gauge("lockstep_raft_term", Count, [node])
+        "This node's current Raft term.";
+    RAFT_COMMIT_INDEX: Gauge("lockstep_raft_commit_index", Count, [node])
+        "Index of the last Raft log entry that this node has applied.";
+
+    CPU_SECONDS: Counter("process_cpu_seconds_total", Seconds, [])
+        "User and system CPU time of the process.";
+    RESIDENT_MEMORY: Gauge("process_resident_memory_bytes", Bytes, [])
+        "Resident memory of the process.";
+    VIRTUAL_MEMORY: Gauge("process_virtual_memory_bytes", Bytes, [])
+        "Virtual memory of the process.";
+    START_TIME: Gauge("process_start_time_seconds", Seconds, [])
+        "Start time of the process, since the Unix epoch.";
+    THREADS: Gauge("process_threads", Count, [])
+        "Threads of the process.";
+    OPEN_FDS: Gauge("process_open_fds", Count, [])
+        "Open file descriptors of the process.";
+    MAX_FDS: Gauge("process_max_fds", Count, [])
+        "Soft limit on the open file descriptors of the process.";
+}
