@@ -45,7 +45,7 @@ fn walkthroughs_work_as_written() {
 }
 
 fn directory() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/walkthroughs")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/guides/walkthroughs")
 }
 
 /// Names of all but the list of them.
