@@ -10,7 +10,7 @@
 //! - `leaders`: asks about a topic's partitions, `many` at once.
 //! - [`lifecycle::create`]: makes a new mirror ready; [`lifecycle::start_offset`]: where it begins; [`lifecycle::add_partitions`]: follows added partitions;
 //!   [`lifecycle::stop`]: ends it as a mirror. [`lifecycle::preflight`]: what would happen, before it is asked for.
-//! - [`sync`]: what else follows the source. [`config::defaults`]: the numeric defaults of link configs.
+//! - [`sync`]: what else follows the source. [`config`]: the config keys and their defaults.
 //! - [`clusters::topic_configs`]: configs that a destination refuses or ignores.
 //! - [`supervisor::link::idle_check`]: idle mirrors that others write to. [`supervisor::link::paused_lag`]: how far behind those are that rest.
 //! - [`support::supervision`]: restarts tasks that panic.

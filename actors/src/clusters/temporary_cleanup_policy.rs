@@ -15,9 +15,7 @@ use std::collections::BTreeMap;
 use catalog::{Catalog, LinkId, MirrorTopic};
 use kafka::api::topics::ConfigValue;
 
-/// The link config that limits how many prefix offsets of one partition are filled with markers, for a topic
-/// that is only compacted. A longer prefix is filled with records and trimmed.
-pub const MARKERS_MAX: &str = "gap.fill.markers.max";
+use crate::config::link_keys::GAP_FILL_MARKERS_MAX;
 
 /// A node below this level would append source records before the topic has its own policy back.
 const KNOWN_FROM_LEVEL: u32 = 12;
@@ -47,10 +45,7 @@ pub fn with_temporary_configs(mirror: &MirrorTopic) -> MirrorTopic {
 
 /// Returns the marker limit in a link's configs, or the default. The value was validated when it was set.
 pub fn markers_max(configs: &BTreeMap<String, String>) -> i64 {
-    configs
-        .get(MARKERS_MAX)
-        .and_then(|value| value.trim().parse().ok())
-        .unwrap_or(crate::config::defaults::PREFIX_MARKERS_MAX)
+    GAP_FILL_MARKERS_MAX.number(configs)
 }
 
 /// Returns true while the topic needs `delete`: a prefix has not been trimmed yet, or the trim is not durable
@@ -123,7 +118,7 @@ mod tests {
         let is_worth_it =
             |catalog: &Catalog, first_offset| should_use(catalog, &id, [0, first_offset].into_iter());
         assert_eq!([1_000_000, 1_000_001].map(|most| is_worth_it(&catalog, most)), [false, true]);
-        link.configs.insert(MARKERS_MAX.into(), "5".into());
+        link.configs.insert(GAP_FILL_MARKERS_MAX.name.into(), "5".into());
         catalog.links.insert(id.clone(), link.into());
         assert_eq!([5, 6].map(|most| is_worth_it(&catalog, most)), [false, true]);
         catalog.nodes.insert(NodeId(1), Node::of_level_1("n".into(), 1));

@@ -1,9 +1,9 @@
-//! Parses the link configs that the data plane uses, and applies their defaults.
+//! Collects the settings that a link's data plane starts with.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::config::defaults;
+use super::{link_keys, topic};
 
 /// The wait time and size limits of fetch requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,64 +45,27 @@ pub struct LinkSettings {
 const MIB: usize = 1024 * 1024;
 
 impl LinkSettings {
-    /// Reads the known keys. The values were validated when they were set. A value that is invalid
-    /// nevertheless falls back to its default.
+    /// Reads the settings. The declared ranges fit the integer types of the fields.
     pub fn from_configs(configs: &BTreeMap<String, String>) -> Self {
-        fn get<T: std::str::FromStr + PartialOrd + Copy>(
-            configs: &BTreeMap<String, String>,
-            key: &str,
-            default: T,
-            min: T,
-            max: T,
-        ) -> T {
-            let value = configs.get(key).and_then(|v| v.trim().parse().ok());
-            value.filter(|v| (min..=max).contains(v)).unwrap_or(default)
-        }
-        let fetch = FetchSettings {
-            wait_max_ms: get(configs, "replica.fetch.wait.max.ms", defaults::FETCH_WAIT_MAX_MS, 0, 30_000),
-            min_bytes: get(configs, "replica.fetch.min.bytes", defaults::FETCH_MIN_BYTES, 0, i32::MAX),
-            response_bytes_max: get(
-                configs,
-                "replica.fetch.response.max.bytes",
-                defaults::FETCH_RESPONSE_BYTES_MAX,
-                64 * 1024,
-                64 * MIB,
-            ),
-            partition_bytes_max: configs
-                .contains_key("replica.fetch.max.bytes")
-                .then(|| get(configs, "replica.fetch.max.bytes", MIB, 1024, 64 * MIB)),
-        };
-        let availability_check_ms =
-            get(configs, "availability.check.ms", defaults::AVAILABILITY_CHECK_MS, 100, 3_600_000);
-        let topic_config_sync_ms =
-            get(configs, TOPIC_CONFIG_SYNC_MS, defaults::TOPIC_CONFIG_SYNC_MS, 1_000, 86_400_000);
-        let topic_missing_max_ms =
-            get(configs, "cluster.link.retry.timeout.ms", defaults::TOPIC_MISSING_MAX_MS, 1_000, 86_400_000);
-        let metadata_max_age_ms =
-            get(configs, "metadata.max.age.ms", defaults::METADATA_MAX_AGE_MS, 100, 3_600_000);
         Self {
-            fetch,
-            metadata_max_age: Duration::from_millis(metadata_max_age_ms),
-            availability_check: Duration::from_millis(availability_check_ms),
-            topic_missing_max: Duration::from_millis(topic_missing_max_ms),
-            topic_config_sync: Duration::from_millis(topic_config_sync_ms),
+            fetch: FetchSettings {
+                wait_max_ms: link_keys::FETCH_WAIT_MAX_MS.number(configs) as i32,
+                min_bytes: link_keys::FETCH_MIN_BYTES.number(configs) as i32,
+                response_bytes_max: link_keys::FETCH_RESPONSE_MAX_BYTES.number(configs) as usize,
+                partition_bytes_max: link_keys::FETCH_MAX_BYTES
+                    .configured_number(configs)
+                    .map(|bytes| bytes as usize),
+            },
+            metadata_max_age: link_keys::METADATA_MAX_AGE_MS.duration(configs),
+            availability_check: link_keys::AVAILABILITY_CHECK_MS.duration(configs),
+            topic_missing_max: link_keys::RETRY_TIMEOUT_MS.duration(configs),
+            topic_config_sync: link_keys::TOPIC_CONFIG_SYNC_MS.duration(configs),
             gap_fill: GapFill::from_configs(configs),
-            coalesces: configs.get(COALESCE).is_none_or(|value| !value.trim().eq_ignore_ascii_case("off")),
-            availability_failures_max: get(
-                configs,
-                "availability.check.consecutive.failure.threshold",
-                defaults::AVAILABILITY_FAILURES_MAX,
-                1,
-                1_000,
-            ),
+            coalesces: link_keys::BATCH_COALESCE.keyword(configs) != "off",
+            availability_failures_max: link_keys::AVAILABILITY_FAILURE_THRESHOLD.number(configs) as u32,
         }
     }
 }
-
-/// The link config that controls whether small batches are coalesced.
-pub const COALESCE: &str = "batch.coalesce";
-/// The valid values of `batch.coalesce`. The first is the default.
-pub const COALESCE_VALUES: [&str; 2] = ["auto", "off"];
 
 /// The method that fills offsets without a record (`gap.fill`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -113,15 +76,12 @@ pub enum GapFill {
 }
 
 impl GapFill {
-    pub const KEY: &str = "gap.fill";
-    /// The valid values. The first is the default and behaves like `control`: a partition stops at a gap that
-    /// control batches cannot fill, and an operator chooses what to do.
-    pub const VALUES: [&str; 4] = ["auto", "control", "record", "fail"];
-
+    /// Reads `gap.fill`. The default `auto` behaves like `control`: a partition stops at a gap that control
+    /// batches cannot fill, and an operator chooses what to do.
     pub fn from_configs(configs: &BTreeMap<String, String>) -> Self {
-        match configs.get(Self::KEY).map(|value| value.trim().to_ascii_lowercase()).as_deref() {
-            Some("record") => Self::Record,
-            Some("fail") => Self::Fail,
+        match link_keys::GAP_FILL.keyword(configs) {
+            "record" => Self::Record,
+            "fail" => Self::Fail,
             _ => Self::Control,
         }
     }
@@ -135,17 +95,13 @@ impl GapFill {
     }
 }
 
-/// The link config for the interval between two rounds of the topic config sync, in milliseconds.
-pub const TOPIC_CONFIG_SYNC_MS: &str = "topic.config.sync.ms";
-pub const TOPIC_CONFIG_SYNC_INCLUDE: &str = "topic.config.sync.include";
-
 /// Returns the topic configs that are synced from the source in addition to those that are always synced.
 /// This is the link's configured list, or the default list.
 pub fn synced_topic_configs(configs: &BTreeMap<String, String>) -> BTreeSet<String> {
-    match configs.get(TOPIC_CONFIG_SYNC_INCLUDE) {
+    match link_keys::TOPIC_CONFIG_SYNC_INCLUDE.configured(configs) {
         Some(list) => {
             list.split(',').map(|key| key.trim().to_owned()).filter(|key| !key.is_empty()).collect()
         }
-        None => crate::lifecycle::create::SYNCED.iter().map(|key| (*key).to_owned()).collect(),
+        None => topic::SYNCED.iter().map(|key| (*key).to_owned()).collect(),
     }
 }

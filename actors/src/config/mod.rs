@@ -1,4 +1,16 @@
-//! The config keys of links and topics, with their defaults.
+//! Declares the config keys of links, registered clusters and mirror topics.
+//!
+//! Each key is declared once, with its type, range, default and help text. The engine reads values through
+//! these declarations. The API validates against them, and `docs/reference/configuration.md` is generated
+//! from them.
+//!
+//! - [`key`] defines the declaration of a key, and reads a key's value from a set of configs.
+//! - [`link_keys`] and [`cluster_keys`] are the tables.
+//! - [`link`] collects the settings that a link's data plane starts with.
+//! - [`topic`] lists the topic configs that Lockstep syncs or holds.
 
-pub mod defaults;
+pub mod cluster_keys;
+pub mod key;
 pub mod link;
+pub mod link_keys;
+pub mod topic;

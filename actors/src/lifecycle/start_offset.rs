@@ -18,11 +18,8 @@ use kafka::{Client, Connection, Error, PartitionMetadata};
 
 use crate::clusters::temporary_cleanup_policy;
 use crate::clusters::{partition_leaders, topic_id};
+use crate::config::link_keys::START_OFFSET;
 use crate::support::catalog_port::CatalogPort;
-
-/// The link config that selects the start. A mirror's configs store the value that applied when the mirror
-/// was created.
-pub const KEY: &str = "mirror.start.offset.spec";
 
 const EARLIEST: &str = "earliest";
 const LATEST: &str = "latest";
@@ -59,10 +56,10 @@ impl StartOffsetSpec {
         })
     }
 
-    /// Returns the spec in a link's or a mirror's configs, or the default. The value was validated when it
-    /// was set.
+    /// Returns the spec in a link's or a mirror's configs, or the default. A mirror's configs store the value
+    /// that applied when the mirror was created.
     pub fn from_configs(configs: &BTreeMap<String, String>) -> Self {
-        configs.get(KEY).and_then(|value| Self::parse(value).ok()).unwrap_or_default()
+        START_OFFSET.configured(configs).and_then(|value| Self::parse(value).ok()).unwrap_or_default()
     }
 
     /// Returns the first offset of a partition to mirror. The result is never below `log_start`.

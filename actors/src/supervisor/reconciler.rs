@@ -11,6 +11,7 @@ use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SupervisionEvent};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use crate::config::link_keys;
 use crate::fleet::lags;
 use crate::lifecycle::preflight;
 use crate::status::registry::LinkView;
@@ -335,7 +336,7 @@ fn runs_on(catalog: &Catalog, link: &Link, node: NodeId) -> bool {
 
 fn start_configs(catalog: &Catalog, link: &Link) -> Result<StartConfigs, String> {
     let (source, destination) = preflight::client_configs(catalog, link).map_err(|e| e.to_string())?;
-    let configs = link.configs.iter().filter(|(key, _)| !sync::applies_without_restart(key));
+    let configs = link.configs.iter().filter(|(key, _)| !link_keys::applies_without_restart(key));
     Ok((source, destination, configs.map(|(key, value)| (key.clone(), value.clone())).collect()))
 }
 

@@ -21,6 +21,7 @@ use kafka::api::{offsets, topics};
 use kafka::{Client, Error, ErrorCode, Metadata};
 
 use crate::clusters::link_clusters::LinkClusters;
+use crate::config::link_keys::LOG_START_SYNC_ENABLE;
 use crate::lifecycle::start_offset;
 use crate::partition::topic_partition;
 use crate::status::registry::{StatusRegistry, TaskError, TaskView};
@@ -34,7 +35,6 @@ use crate::sync::{SyncWriter, is_synced_by};
 
 /// The task name that users see.
 pub const TASK: &str = "LogStartSync";
-pub const ENABLE: &str = "log.start.offset.sync.enable";
 
 /// The interval between rounds. Brokers apply retention every five minutes
 /// (`log.retention.check.interval.ms`), but DeleteRecords can come at any time.
@@ -53,7 +53,7 @@ pub struct LogStartSync {
 }
 
 pub fn is_enabled(configs: &BTreeMap<String, String>) -> bool {
-    configs.get(ENABLE).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+    LOG_START_SYNC_ENABLE.is_enabled(configs)
 }
 
 impl LogStartSync {

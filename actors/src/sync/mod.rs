@@ -26,11 +26,8 @@ use kafka::net::connection::Gate;
 use tokio::sync::RwLockReadGuard;
 
 use crate::clusters::link_clusters::LinkClusters;
-use crate::lifecycle::auto_create;
-use crate::lifecycle::start_offset;
 use crate::support::catalog_port::CatalogPort;
 use crate::sync::locks::SyncLocks;
-use crate::throttle::pacer;
 
 /// The component that writes to the destination. It determines for how long writes are allowed.
 #[derive(Clone)]
@@ -80,26 +77,6 @@ impl SyncWriter {
             Self::Stop(_) => None,
         }
     }
-}
-
-/// Returns true if a change of the link config `key` applies without restarting the link, because its users
-/// read it each time.
-pub fn applies_without_restart(key: &str) -> bool {
-    let live = [
-        &topic_configs::KEYS[..],
-        &group_offsets::settings::KEYS[..],
-        &auto_create::KEYS[..],
-        &acls::settings::KEYS[..],
-        &pacer::KEYS[..],
-    ];
-    [
-        Link::PAUSED_KEY,
-        start_offset::KEY,
-        crate::clusters::temporary_cleanup_policy::MARKERS_MAX,
-        log_starts::ENABLE,
-    ]
-    .contains(&key)
-        || live.into_iter().flatten().any(|known| *known == key)
 }
 
 /// Returns true if the topic is being mirrored and `node` runs its syncs. The same node would run its stop.

@@ -8,17 +8,8 @@ use std::time::Duration;
 use catalog::{Link, NodeId};
 use tokio::time::Instant;
 
+use crate::config::link_keys::{CLIENT_WRITES_FIRST, THROUGHPUT_MAX};
 use crate::throttle::governor::{ActiveBrokerGuard, Governor, Registration, TokenBucket};
-
-pub const CLIENTS_FIRST: &str = "throttle.client.writes.first";
-pub const CAP: &str = "throughput.max.bytes.per.second";
-/// The link configs that the pacer applies without a restart of the link.
-pub const KEYS: [&str; 2] = [CLIENTS_FIRST, CAP];
-
-/// Returns true unless the link's configs turn [`CLIENTS_FIRST`] off.
-pub fn prioritizes_clients(configs: &std::collections::BTreeMap<String, String>) -> bool {
-    !configs.get(CLIENTS_FIRST).is_some_and(|value| value.trim().eq_ignore_ascii_case("false"))
-}
 
 /// The number of record bytes that cost a broker as much work as one transaction marker. A marker takes 9 µs
 /// of CPU time, in which a broker ingests about 4 KiB (`cargo xtask bench fills`, `cargo xtask bench`).
@@ -151,8 +142,8 @@ impl LinkPacer {
 
     /// Applies the link's configs, and updates the share of the cap that belongs to `node`.
     pub fn configure(&self, link: &Link, node: NodeId) {
-        self.prioritizes_clients.store(prioritizes_clients(&link.configs), Ordering::Relaxed);
-        let cap = link.configs.get(CAP).and_then(|value| value.trim().parse().ok());
+        self.prioritizes_clients.store(CLIENT_WRITES_FIRST.is_enabled(&link.configs), Ordering::Relaxed);
+        let cap = THROUGHPUT_MAX.configured_number(&link.configs).map(i64::unsigned_abs);
         let (owned, assigned) = assigned(link, node);
         self.cap.set(share(cap, owned, assigned));
     }
@@ -301,7 +292,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn a_capped_link_waits_and_reports_the_time_waited() {
         let link = LinkPacer::new(None);
-        link.configure(&link_with(&[(CAP, "4000000")]), HERE);
+        link.configure(&link_with(&[(THROUGHPUT_MAX.name, "4000000")]), HERE);
         let mut pacer = Pacer::new(link.clone(), 1);
         assert_eq!(pacer.wait_until(Instant::now(), 0), None);
         pacer.on_request_sent(100_000);

@@ -4,13 +4,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use actors::config::key::Key;
+use actors::config::{cluster_keys, link_keys};
 use catalog::{Cluster, Link};
 
 use super::error::{ApiError, ApiResult};
-use super::keys::{self, Key, SOURCE_CLUSTER, ValidatedConfigs};
+use super::keys::{self, SOURCE_CLUSTER, ValidatedConfigs};
 use super::types::{ConfigChange, ConfigEntry, ConfigOperation};
 
-const BOOTSTRAP: &str = "bootstrap.servers";
+const BOOTSTRAP: &str = cluster_keys::BOOTSTRAP_SERVERS.name;
 
 /// Returns a link's configs after `changes`.
 ///
@@ -19,8 +21,8 @@ const BOOTSTRAP: &str = "bootstrap.servers";
 pub fn link(link: &Link, changes: &[ConfigChange]) -> ApiResult<ValidatedConfigs> {
     let mut configs = link.configs.clone();
     configs.extend(link.source.as_ref().map(|source| (SOURCE_CLUSTER.to_owned(), source.to_string())));
-    for change in changes.iter().filter(|change| keys::is_immutable(&change.name)) {
-        let default = keys::link_key(&change.name)?.and_then(keys::Key::default);
+    for change in changes.iter().filter(|change| link_keys::is_immutable(&change.name)) {
+        let default = keys::link_key(&change.name)?.and_then(Key::default_text);
         let current = configs.get(&change.name).map(String::as_str).or(default.as_deref());
         let requested = change.value.as_deref().map(str::trim);
         if change.operation == ConfigOperation::Delete

@@ -19,9 +19,8 @@ use std::fmt;
 use kafka::ErrorCode;
 use kafka::api::topics::ConfigValue;
 
-use crate::config::link::TOPIC_CONFIG_SYNC_INCLUDE;
-use crate::lifecycle::create::{self, BOUND_BEFORE_3_6, HELD};
-use crate::lifecycle::start_offset;
+use crate::config::link_keys::{START_OFFSET, TOPIC_CONFIG_SYNC_INCLUDE};
+use crate::config::topic::{BOUND_BEFORE_3_6, HELD, held_keys};
 
 pub const POLICY: &str = "cleanup.policy";
 
@@ -225,11 +224,11 @@ pub fn values(configs: &BTreeMap<String, ConfigValue>) -> Values {
 
 /// Returns false for the keys that Lockstep stores among a mirror's configs and never sends to a broker.
 pub fn is_topic_config(key: &str) -> bool {
-    key != start_offset::KEY && key != overrides::KEY
+    key != START_OFFSET.name && key != overrides::KEY
 }
 
 pub fn is_held(key: &str) -> bool {
-    create::held_keys().any(|held| held == key)
+    held_keys().any(|held| held == key)
 }
 
 /// Returns true if brokers read both values of `key` as the same value. A list of policies has no order.

@@ -22,6 +22,7 @@ use tokio::time::Instant;
 
 use self::plan::{AutoCreatePlan, select_topics};
 use crate::clusters::link_clusters::LinkClusters;
+use crate::config::link_keys::AUTO_CREATE_FILTERS;
 use crate::lifecycle::preflight::{self, MirrorRequest, PreflightError};
 use crate::status::registry::{StatusRegistry, TaskError, TaskView};
 use crate::support::catalog_port::CatalogPort;
@@ -32,11 +33,6 @@ use crate::sync::{first_owner, link_task_owner};
 
 /// The task name that users see.
 pub const TASK: &str = "AutoCreateMirror";
-
-pub const FILTERS: &str = Link::AUTO_CREATE_FILTERS_KEY;
-
-/// The link configs that this task reads.
-pub const KEYS: [&str; 2] = [Link::AUTO_CREATE_KEY, FILTERS];
 
 /// The interval at which the task checks whether a round is due. The link's configs may have changed.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -122,7 +118,8 @@ impl AutoCreate {
         let applied = self.catalog.watch().borrow().clone();
         let link = applied.catalog.links.get(&self.link)?;
         let is_owner = task_owner(&applied.catalog, link, self.catalog.status().leader) == Some(self.node);
-        let filters = || link.configs.get(FILTERS).and_then(|json| Filters::parse_topics(json).ok());
+        let filters =
+            || link.configs.get(AUTO_CREATE_FILTERS.name).and_then(|json| Filters::parse_topics(json).ok());
         let can_create = is_owner && link.auto_creates_mirrors() && !link.is_paused();
         can_create.then(|| (link.clone(), filters().unwrap_or_default()))
     }
@@ -137,7 +134,10 @@ impl AutoCreate {
     ) -> TaskView {
         let mut task = TaskView { name: TASK, errors: BTreeMap::new(), remarks: BTreeMap::new() };
         if filters.is_empty() {
-            task.remarks.insert("".into(), format!("no topic is selected: set {FILTERS} to {EVERY_TOPIC}"));
+            task.remarks.insert(
+                "".into(),
+                format!("no topic is selected: set {AUTO_CREATE_FILTERS} to {EVERY_TOPIC}"),
+            );
             return task;
         }
         let source = match clients.source.metadata(None).await {
@@ -221,7 +221,8 @@ fn due(topics: Vec<String>, failures: &FailedTopics, now: Instant) -> (Vec<Strin
 fn is_still_wanted(catalog: &dyn CatalogPort, link: &LinkId, topic: &str) -> bool {
     let applied = catalog.watch().borrow().clone();
     let link = applied.catalog.links.get(link).filter(|link| link.auto_creates_mirrors());
-    let filters = link.and_then(|link| Filters::parse_topics(link.configs.get(FILTERS)?).ok());
+    let filters =
+        link.and_then(|link| Filters::parse_topics(link.configs.get(AUTO_CREATE_FILTERS.name)?).ok());
     filters.is_some_and(|filters| filters.includes(topic))
 }
 

@@ -9,16 +9,16 @@ use kafka::api::topics::{self, TopicAdminError};
 use kafka::net::connection::Gate;
 use kafka::{Client, ErrorCode};
 
-use super::{BOUND_BEFORE_3_6, INVALID_CONFIG, SYNCED, SetupError};
+use super::{INVALID_CONFIG, SetupError};
 use crate::clusters::link_clusters::LinkClusters;
 use crate::clusters::topic_configs::{self, LeftOut, Reasons, Values, alter, overrides, search};
 use crate::clusters::topic_id;
 use crate::clusters::{chained_source, temporary_cleanup_policy};
-use crate::config::link;
+use crate::config::topic::{ALWAYS, BOUND_BEFORE_3_6, SYNCED};
+use crate::config::{link, link_keys};
 use crate::lifecycle::start_offset;
 use crate::status::registry::StatusRegistry;
 use crate::support::catalog_port::CatalogPort;
-use crate::sync::topic_configs::ALWAYS;
 
 /// The time that partition leaders get to apply a config change that one broker has already shown. They
 /// usually need only milliseconds.
@@ -182,7 +182,7 @@ fn blocked(
             "the configs of topic '{topic}'. The topic needs cleanup.policy=compact,delete and unlimited retention while \
              its first offsets are filled, and {key} cannot be set ({reason}). Allow that at the destination, or raise \
              the link's {} to fill the offsets with markers.",
-            temporary_cleanup_policy::MARKERS_MAX
+            link_keys::GAP_FILL_MARKERS_MAX
         ));
     }
     (!blocking.is_empty())

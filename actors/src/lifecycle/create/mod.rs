@@ -39,35 +39,6 @@ const INVALID_PARTITIONS: ErrorCode = ErrorCode(37);
 pub(crate) const INVALID_CONFIG: ErrorCode = ErrorCode(40);
 pub(crate) const INVALID_REQUEST: ErrorCode = ErrorCode(42);
 
-/// The topic configs that follow the source by default.
-pub const SYNCED: [&str; 9] = [
-    "cleanup.policy",
-    "max.message.bytes",
-    "retention.ms",
-    "retention.bytes",
-    "delete.retention.ms",
-    "min.compaction.lag.ms",
-    "max.compaction.lag.ms",
-    "segment.bytes",
-    "segment.ms",
-];
-
-const MAX_TIMESTAMP_BOUND: &str = "9223372036854775807";
-
-/// The held configs: the values that a mirror topic needs while it is mirrored, so that brokers store the
-/// same bytes. These are the keys of Kafka 3.6 and later.
-pub const HELD: [(&str, &str); 5] = [
-    ("compression.type", "producer"),
-    ("message.timestamp.type", "CreateTime"),
-    ("message.timestamp.before.max.ms", MAX_TIMESTAMP_BOUND),
-    ("message.timestamp.after.max.ms", MAX_TIMESTAMP_BOUND),
-    ("unclean.leader.election.enable", "false"),
-];
-
-/// The single timestamp bound that brokers before Kafka 3.6 have in place of the two bounds.
-pub(crate) const BOUND_BEFORE_3_6: (&str, &str) =
-    ("message.timestamp.difference.max.ms", MAX_TIMESTAMP_BOUND);
-
 /// The error of one set-up attempt.
 #[derive(Debug)]
 pub(crate) enum SetupError {
@@ -111,11 +82,6 @@ pub(crate) fn transactional_id(key: &MirrorKey, mirror: &MirrorTopic) -> String 
         Some(kept) => format!("lockstep.{link}.{topic}~{}", kept.round),
         None => format!("lockstep.{link}.{topic}"),
     }
-}
-
-/// Returns the keys of all held configs, for brokers of any version.
-pub(crate) fn held_keys() -> impl Iterator<Item = &'static str> {
-    HELD.iter().map(|(key, _)| *key).chain([BOUND_BEFORE_3_6.0])
 }
 
 /// Retries the set-up until the mirror is ready, the mirror fails, or the caller drops the future.

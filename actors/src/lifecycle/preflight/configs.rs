@@ -8,7 +8,7 @@ use kafka::{Client, ErrorCode};
 use super::{MirrorPlan, MirrorRequest, PreflightError, unreachable};
 use crate::clusters::topic_configs::{self, Changes, Effect, LeftOut, POLICY, Reason, Reasons, Values};
 use crate::clusters::topic_configs::{alter, overrides, retention, search};
-use crate::config::link::TOPIC_CONFIG_SYNC_INCLUDE;
+use crate::config::link_keys::TOPIC_CONFIG_SYNC_INCLUDE;
 
 /// Returns the configs that a topic would not get if it were created with `wanted`.
 ///

@@ -9,8 +9,9 @@ use kafka::api::offsets::LogEnds;
 use super::{MirrorPlan, MirrorRequest, PreflightError, unreachable};
 use crate::clusters::partition_leaders;
 use crate::clusters::topic_configs::retention;
+use crate::config::link_keys::START_OFFSET;
 use crate::lifecycle::create::adoption_check;
-use crate::lifecycle::start_offset::{self, SourceLog};
+use crate::lifecycle::start_offset::SourceLog;
 
 #[derive(Clone, Debug)]
 pub enum ExistingTopic {
@@ -86,7 +87,7 @@ fn check_adoption_request(request: &MirrorRequest) -> Result<(), PreflightError>
             "replication_factor",
             "an adopted topic keeps its replicas; omit the replication factor".to_owned(),
         ),
-        (None, Some(key)) if key == start_offset::KEY => {
+        (None, Some(key)) if key == START_OFFSET.name => {
             ("configs", format!("an adopted topic continues from its log end; omit {key}"))
         }
         (None, Some(key)) => {

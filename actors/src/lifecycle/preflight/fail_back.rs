@@ -20,7 +20,7 @@ use super::{
 };
 use crate::clusters::partition_leaders;
 use crate::config::link;
-use crate::lifecycle::create::held_keys;
+use crate::config::topic::{ALWAYS, held_keys};
 use crate::lifecycle::start_offset;
 use crate::partition::topic_partition;
 use crate::support::concurrency;
@@ -319,7 +319,7 @@ async fn own_configs(
     let found = describe_configs(client, cluster, topic).await?;
     let is_kept = |key: &str| {
         !include.contains(key)
-            && !super::ALWAYS.contains(&key)
+            && !ALWAYS.contains(&key)
             && !held_keys().any(|held| held == key)
             && !key.ends_with(".replication.throttled.replicas")
     };

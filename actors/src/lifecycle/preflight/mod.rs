@@ -25,9 +25,10 @@ use crate::clusters::partition_leaders;
 use crate::clusters::temporary_cleanup_policy;
 use crate::clusters::topic_configs::{LeftOut, overrides, retention};
 use crate::config::link;
+use crate::config::link_keys::START_OFFSET;
+use crate::config::topic::{ALWAYS, HELD};
 use crate::lifecycle::create;
 use crate::lifecycle::start_offset::{self, StartOffsetSpec};
-use crate::sync::topic_configs::ALWAYS;
 
 pub use error::PreflightError;
 pub use existing::{Adoption, ExistingTopic};
@@ -127,7 +128,7 @@ pub async fn plan_mirror_with_clients(
     configs::check_level(&topic_configs, catalog.level())?;
     let start = start_offset_spec(link, request)?;
     if start != StartOffsetSpec::Earliest {
-        topic_configs.insert(start_offset::KEY.to_owned(), start.to_string());
+        topic_configs.insert(START_OFFSET.name.to_owned(), start.to_string());
     }
     let read_source = partition_leaders::retry_until_known(|| async {
         let topic = partition_leaders::topic(source, &request.source_topic).await?;
@@ -225,12 +226,12 @@ async fn source_topic(source: &Client, name: &str, topic: &str) -> Result<TopicM
 
 /// Returns the start offset spec of the request or, if it has none, the link's current spec.
 fn start_offset_spec(link: &Link, request: &MirrorRequest) -> Result<StartOffsetSpec, PreflightError> {
-    let Some(requested) = request.configs.get(start_offset::KEY) else {
+    let Some(requested) = request.configs.get(START_OFFSET.name) else {
         return Ok(StartOffsetSpec::from_configs(&link.configs));
     };
     StartOffsetSpec::parse(requested).map_err(|problem| PreflightError::Invalid {
         field: "configs".into(),
-        message: format!("{}={requested}: {problem}", start_offset::KEY),
+        message: format!("{}={requested}: {problem}", START_OFFSET.name),
     })
 }
 
@@ -252,8 +253,8 @@ fn topic_configs(
     let synced = ALWAYS.into_iter().chain(include.iter().map(String::as_str));
     let synced = synced.filter_map(|key| Some((key.to_owned(), found.get(key)?.value.clone())));
     let mut configs: BTreeMap<String, String> = synced.collect();
-    for (key, value) in request.configs.iter().filter(|(key, _)| *key != start_offset::KEY) {
-        let why = if create::HELD.iter().any(|(held, _)| held == key) {
+    for (key, value) in request.configs.iter().filter(|(key, _)| *key != START_OFFSET.name) {
+        let why = if HELD.iter().any(|(held, _)| held == key) {
             Some("an exact copy requires Lockstep's value")
         } else if ALWAYS.contains(&key.as_str()) {
             Some("it always follows the source")
@@ -274,7 +275,7 @@ fn topic_configs(
         }
         configs.insert(key.clone(), value.clone());
     }
-    configs.extend(create::HELD.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
+    configs.extend(HELD.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
     Ok(configs)
 }
 

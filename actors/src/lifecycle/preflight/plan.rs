@@ -8,6 +8,7 @@ use catalog::{Action, Link, MirrorStatus, MirrorTopic, TopicId};
 
 use super::{Adoption, ExistingTopic};
 use crate::clusters::topic_configs::LeftOut;
+use crate::config::link_keys::START_OFFSET;
 use crate::lifecycle::start_offset::{self, SourceLog};
 use crate::partition::TRIM_SETTLES_AFTER;
 
@@ -45,7 +46,7 @@ impl MirrorPlan {
     /// ignores the link's start offset spec.
     pub(super) fn set_existing(&mut self, existing: ExistingTopic) {
         if let ExistingTopic::Adopted(Adoption { ends, .. }) = &existing {
-            self.topic_configs.remove(start_offset::KEY);
+            self.topic_configs.remove(START_OFFSET.name);
             for (log, end) in self.source_logs.iter_mut().zip(ends.iter().chain(std::iter::repeat(&0))) {
                 log.first_offset = log.start_offset.max(*end);
             }

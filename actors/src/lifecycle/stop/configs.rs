@@ -14,7 +14,7 @@ use crate::clusters::temporary_cleanup_policy;
 use crate::clusters::topic_configs::alter::{self, Altered};
 use crate::clusters::topic_configs::{self, Reason};
 use crate::clusters::topic_id;
-use crate::lifecycle::create::{HELD, held_keys};
+use crate::config::topic::{HELD, held_keys};
 
 /// Reads the source's values of the held configs. Returns `None` if the source does not respond or the topic
 /// was deleted or recreated.

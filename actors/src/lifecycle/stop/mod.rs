@@ -40,12 +40,13 @@ use tokio::time::Instant;
 use crate::clusters::chained_source;
 use crate::clusters::link_clusters::LinkClusters;
 use crate::config::link;
+use crate::config::link_keys::{OFFSET_GROUP_FILTERS, OFFSET_SYNC_ENABLE};
 use crate::partition::topic_partition;
 use crate::status::registry::StatusRegistry;
 use crate::support::catalog_port::CatalogPort;
 use crate::sync;
 use crate::sync::acls::at_stop::{self, StopAclWriter};
-use crate::sync::group_offsets::settings::{ENABLE, FILTERS, OffsetSettings};
+use crate::sync::group_offsets::settings::OffsetSettings;
 use crate::sync::locks::SyncLocks;
 use catch_up::{CatchUp, CatchUpProgress, LogEndPair};
 use confirm::{LogEndReading, NEXT_STEP};
@@ -157,8 +158,8 @@ impl StopJob {
     fn check_group_sync(&self) -> CatchUpProgress {
         let Some(why) = self.locks.group_sync_error().borrow().clone() else { return CatchUpProgress::Done };
         let message = format!(
-            "consumer groups to be synced: {why}; to proceed without them, narrow {FILTERS} or turn \
-             {ENABLE} off"
+            "consumer groups to be synced: {why}; to proceed without them, narrow {OFFSET_GROUP_FILTERS} or turn \
+             {OFFSET_SYNC_ENABLE} off"
         );
         CatchUpProgress::Waiting { message, partition: 0 }
     }

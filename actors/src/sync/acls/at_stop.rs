@@ -19,10 +19,11 @@ use tokio::time::Instant;
 use super::mirrors::narrowed;
 use super::plan::RecordedAcls;
 use super::read::{acls_from_destination, own_principals, read};
-use super::settings::{self, AclSettings};
+use super::settings::AclSettings;
 use super::stop_plan::StopPlanInput;
 use super::{ACLS_PER_REQUEST, AclWrite, log_outcomes, record};
 use crate::clusters::link_clusters::LinkClusters;
+use crate::config::link_keys;
 use crate::support::catalog_port::CatalogPort;
 
 /// The time limit for a promotion's final read of the source and, separately, for the writes of a stop.
@@ -191,7 +192,7 @@ impl StopAclWriter<'_> {
         let named = listed(&for_topic)?;
         Some(format!(
             "{} is off, so withheld ACLs were not written; create those that clients need manually: {named}",
-            settings::ENABLE
+            link_keys::ACL_SYNC_ENABLE
         ))
     }
 

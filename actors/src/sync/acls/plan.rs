@@ -10,7 +10,8 @@ use kafka::api::acls::{Acl, Permission};
 
 use super::deny_overlap::MissingDenies;
 use super::mirrors::{DestinationMirrors, grants_write_by_pattern};
-use super::settings::{self, AclSettings, AclSyncMode, WriteOnMirrors};
+use super::settings::{AclSettings, AclSyncMode, WriteOnMirrors};
+use crate::config::link_keys;
 
 pub type RecordedAcls = BTreeMap<Acl, AclState>;
 
@@ -326,7 +327,7 @@ impl AclPlan {
             "the source no longer has {gone} of the link's {total} ACLs, which is more than {percent_max} \
              percent, so none of them is deleted or dropped from the record. If this is intended, raise {} \
              until they are deleted",
-            settings::DELETE_MAX_PERCENT
+            link_keys::ACL_DELETE_MAX_PERCENT
         ))
     }
 

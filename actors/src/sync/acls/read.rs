@@ -13,6 +13,7 @@ use super::plan::{self, AclPlan, AclPlanInput};
 use super::prefix::ResourcePrefixes;
 use super::settings::{self, AclSettings, AclSyncMode};
 use super::{DestinationMirrors, record};
+use crate::config::link_keys;
 use crate::lifecycle::preflight;
 use crate::status::registry::TaskError;
 
@@ -160,7 +161,7 @@ fn unknown_principal_error(side: &str, context: &str) -> TaskError {
         "{context}Lockstep authenticates to the {side} with a certificate and cannot determine its \
          principal there: set {} to that principal (for example 'User:CN=lockstep,O=Example'; separate \
          several with ';'), so that the sync never changes Lockstep's own ACLs",
-        settings::OWN_PRINCIPALS
+        link_keys::ACL_OWN_PRINCIPALS
     ))
 }
 

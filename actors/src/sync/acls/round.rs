@@ -19,8 +19,9 @@ use super::read::{
     AclLists, AclSnapshot, own_principals, plan_link, principals_of_others, read_both, write_error,
     written_by_others,
 };
-use super::settings::{self, AclSettings, WriteOnMirrors};
+use super::settings::{AclSettings, WriteOnMirrors};
 use super::{ACLS_PER_REQUEST, AclSync, AclWrite, deny_overlap, filters, log_outcomes, record};
+use crate::config::link_keys;
 use crate::fleet::lease::LeaseGeneration;
 use crate::status::registry::TaskError;
 use crate::sync::link_task_owner;
@@ -57,7 +58,7 @@ impl AclSync {
         if settings.filters.is_empty() {
             let message = format!(
                 "no ACL filter is configured: set {} to, for example, {}",
-                settings::FILTERS,
+                link_keys::ACL_FILTERS,
                 filters::EXAMPLE
             );
             return Err(TaskError::misconfiguration(message));

@@ -1,4 +1,4 @@
-//! The config keys of the ACL sync. Each round reads them again, so a change does not restart any mirror.
+//! The settings of the ACL sync. Each round reads them again, so a change does not restart any mirror.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -7,26 +7,10 @@ use kafka::api::acls::Acl;
 
 use super::filters::AclFilters;
 use super::prefix::ResourcePrefixes;
-
-pub const ENABLE: &str = catalog::Link::ACL_SYNC_KEY;
-pub const MS: &str = "acl.sync.ms";
-pub const FILTERS: &str = "acl.filters";
-pub const MODE: &str = "acl.sync.mode";
-pub const WRITE_ON_MIRRORS: &str = "acl.sync.write.on.mirrors";
-pub const DELETE_MAX_PERCENT: &str = "acl.sync.delete.max.percent";
-pub const OWN_PRINCIPALS: &str = "acl.sync.own.principals";
-
-pub const MODES: [&str; 3] = ["owned", "mirror", "additive"];
-pub const WRITES_ON_MIRRORS: [&str; 2] = ["at-stop", "copy"];
+use crate::config::link_keys;
 
 /// The maximum number of principals in `acl.sync.own.principals`.
 const OWN_PRINCIPALS_MAX: usize = 20;
-
-/// Losing more than half of the ACLs at once suggests that the source's list is wrong.
-pub const DELETE_MAX_PERCENT_DEFAULT: &str = "50";
-
-/// The keys that can change without restarting the link.
-pub const KEYS: [&str; 7] = [ENABLE, MS, FILTERS, MODE, DELETE_MAX_PERCENT, WRITE_ON_MIRRORS, OWN_PRINCIPALS];
 
 /// Determines which destination ACLs are deleted when the source does not have them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -64,31 +48,22 @@ pub struct AclSettings {
 impl AclSettings {
     /// Returns the settings, or `None` if the sync is disabled. The values were validated when they were set.
     pub fn of(configs: &BTreeMap<String, String>) -> Option<Self> {
-        let get = |key| configs.get(key).map(|value| value.trim());
-        let is = |key, wanted: &str| get(key).is_some_and(|value| value.eq_ignore_ascii_case(wanted));
-        if !is(ENABLE, "true") {
-            return None;
-        }
-        let mode = match () {
-            () if is(MODE, "mirror") => AclSyncMode::Mirror,
-            () if is(MODE, "additive") => AclSyncMode::Additive,
-            () => AclSyncMode::Owned,
-        };
-        Some(Self {
-            interval: Duration::from_millis(
-                get(MS).and_then(|value| value.parse().ok()).unwrap_or(crate::config::defaults::ACL_SYNC_MS),
-            ),
-            filters: get(FILTERS).and_then(|json| AclFilters::parse(json).ok()).unwrap_or_default(),
-            prefix: ResourcePrefixes::of(configs),
-            mode,
-            delete_max_percent: [get(DELETE_MAX_PERCENT), Some(DELETE_MAX_PERCENT_DEFAULT)]
-                .into_iter()
-                .flatten()
-                .find_map(|value| value.parse().ok())
+        link_keys::ACL_SYNC_ENABLE.is_enabled(configs).then(|| Self {
+            interval: link_keys::ACL_SYNC_MS.duration(configs),
+            filters: link_keys::ACL_FILTERS
+                .configured(configs)
+                .and_then(|json| AclFilters::parse(json).ok())
                 .unwrap_or_default(),
-            write_on_mirrors: match is(WRITE_ON_MIRRORS, "copy") {
-                true => WriteOnMirrors::Copy,
-                false => WriteOnMirrors::AtStop,
+            prefix: ResourcePrefixes::of(configs),
+            mode: match link_keys::ACL_SYNC_MODE.keyword(configs) {
+                "mirror" => AclSyncMode::Mirror,
+                "additive" => AclSyncMode::Additive,
+                _ => AclSyncMode::Owned,
+            },
+            delete_max_percent: link_keys::ACL_DELETE_MAX_PERCENT.number(configs) as usize,
+            write_on_mirrors: match link_keys::ACL_WRITE_ON_MIRRORS.keyword(configs) {
+                "copy" => WriteOnMirrors::Copy,
+                _ => WriteOnMirrors::AtStop,
             },
             own_principals: own_principals_of(configs),
         })
@@ -108,7 +83,10 @@ impl AclSettings {
 
 /// Returns the link's configured principals, even if the sync is disabled.
 pub fn own_principals_of(configs: &BTreeMap<String, String>) -> BTreeSet<String> {
-    configs.get(OWN_PRINCIPALS).and_then(|list| principals(list).ok()).unwrap_or_default()
+    link_keys::ACL_OWN_PRINCIPALS
+        .configured(configs)
+        .and_then(|list| principals(list).ok())
+        .unwrap_or_default()
 }
 
 /// Parses a list of principals. The separator is `;`, because certificate names contain commas.
@@ -141,13 +119,22 @@ mod tests {
     fn the_sync_is_off_by_default_and_every_mode_is_parsed() {
         let configs =
             |of: &[(&str, &str)]| of.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
-        assert_eq!(AclSettings::of(&configs(&[(MODE, "mirror")])), None);
-        let of = |key, value| AclSettings::of(&configs(&[(ENABLE, "TRUE"), (key, value)])).expect("enabled");
-        let modes = MODES.map(|mode| of(MODE, mode).mode);
+        assert_eq!(AclSettings::of(&configs(&[(link_keys::ACL_SYNC_MODE.name, "mirror")])), None);
+        let of = |key, value| {
+            AclSettings::of(&configs(&[(link_keys::ACL_SYNC_ENABLE.name, "TRUE"), (key, value)]))
+                .expect("enabled")
+        };
+        let modes: Vec<_> = link_keys::ACL_SYNC_MODE
+            .keywords()
+            .iter()
+            .map(|mode| of(link_keys::ACL_SYNC_MODE.name, *mode).mode)
+            .collect();
         assert_eq!(modes, [AclSyncMode::Owned, AclSyncMode::Mirror, AclSyncMode::Additive]);
-        let writes = WRITES_ON_MIRRORS.map(|value| of(WRITE_ON_MIRRORS, value).write_on_mirrors);
+        let key = link_keys::ACL_WRITE_ON_MIRRORS;
+        let writes: Vec<_> =
+            key.keywords().iter().map(|value| of(key.name, *value).write_on_mirrors).collect();
         assert_eq!(writes, [WriteOnMirrors::AtStop, WriteOnMirrors::Copy]);
-        assert_eq!(of(MODE, "owned").interval, Duration::from_secs(5));
+        assert_eq!(of(link_keys::ACL_SYNC_MODE.name, "owned").interval, Duration::from_secs(5));
     }
 
     #[test]

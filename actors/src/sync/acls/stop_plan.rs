@@ -108,9 +108,9 @@ impl StopPlanInput<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::link_keys;
     use crate::sync::acls::filters::EXAMPLE;
     use crate::sync::acls::fixture::{acl, acls};
-    use crate::sync::acls::settings::{ENABLE, FILTERS, WRITE_ON_MIRRORS};
 
     const WRITE: &str = "ALLOW User:a WRITE TOPIC LITERAL team-a *";
     const TEAM: &str = "ALLOW User:b ALL TOPIC PREFIXED team- *";
@@ -128,7 +128,9 @@ mod tests {
     }
 
     fn world(configs: &[(&str, &str)], recorded: &[(&str, AclState)]) -> World {
-        let configs = [&[(ENABLE, "true"), (FILTERS, EXAMPLE)], configs].concat();
+        let configs =
+            [&[(link_keys::ACL_SYNC_ENABLE.name, "true"), (link_keys::ACL_FILTERS.name, EXAMPLE)], configs]
+                .concat();
         let configs = configs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect();
         World {
             at_source: None,
@@ -194,12 +196,12 @@ mod tests {
     fn the_current_filters_and_own_principals_apply() {
         let of_a = r#"{"aclFilters":[{"resourceFilter":{},"accessFilter":{"principal":"User:a"}}]}"#;
         let recorded = [(WRITE, Withheld), (TEAM, Withheld)];
-        assert_eq!(world(&[(FILTERS, of_a)], &recorded).wanted(), acls(&[WRITE]));
+        assert_eq!(world(&[(link_keys::ACL_FILTERS.name, of_a)], &recorded).wanted(), acls(&[WRITE]));
         assert_eq!(
             world(&[], &recorded).with(&["User:a"], |input| input.wanted(&BTreeSet::new())),
             acls(&[TEAM_FOR_IT])
         );
-        let copied = world(&[(WRITE_ON_MIRRORS, "copy")], &[]).at_source(&[WRITE, TEAM]);
+        let copied = world(&[(link_keys::ACL_WRITE_ON_MIRRORS.name, "copy")], &[]).at_source(&[WRITE, TEAM]);
         assert_eq!(copied.wanted(), acls(&[WRITE]), "the prefixed ACL was copied unchanged");
     }
 

@@ -17,7 +17,7 @@ use super::plan::{self, CommitPlan, KeptOffset, Rules, Targets};
 use super::read::{
     self, GROUP_ID_NOT_FOUND, GROUPS_PER_REQUEST, REQUESTS_MAX, Side, cluster_error, group_error,
 };
-use super::settings::FILTERS;
+use crate::config::link_keys::OFFSET_GROUP_FILTERS;
 use crate::status::registry::TaskError;
 use crate::support::concurrency::join_unordered;
 use crate::sync::ExpectedProducers;
@@ -249,7 +249,7 @@ fn too_large(at: &TopicPartition, position: &GroupOffset) -> TaskError {
     TaskError::internal(format!(
         "offset {} of {topic}[{partition}] is not synced: the destination refuses its {bytes} bytes of metadata \
          (OFFSET_METADATA_TOO_LARGE). Raise offset.metadata.max.bytes on the destination's brokers to the source's \
-         value, or exclude the group in {FILTERS}",
+         value, or exclude the group in {OFFSET_GROUP_FILTERS}",
         position.offset
     ))
 }

@@ -15,7 +15,7 @@ use super::OffsetSyncContext;
 use super::commit::{self, GroupCommitError, GroupJob, GroupWork, MakeGate};
 use super::plan::{LEGACY_MARK, is_marked};
 use super::read::{self, Side};
-use super::settings::{ENABLE, FILTERS};
+use crate::config::link_keys::{OFFSET_GROUP_FILTERS, OFFSET_SYNC_ENABLE};
 use crate::sync::round_report::RoundReport;
 use crate::sync::{ExpectedProducers, SyncWriter};
 
@@ -44,7 +44,8 @@ fn may_sweep(mirror: &MirrorTopic, node: NodeId) -> bool {
 
 /// Returns the mirrors that `node` sweeps. A link that was never configured to sync offsets has no marks.
 pub fn mirrors(link: &Link, node: NodeId) -> Vec<Arc<MirrorTopic>> {
-    if ![ENABLE, FILTERS].iter().any(|key| link.configs.contains_key(*key)) {
+    if ![OFFSET_SYNC_ENABLE.name, OFFSET_GROUP_FILTERS.name].iter().any(|key| link.configs.contains_key(*key))
+    {
         return Vec::new();
     }
     link.mirrors.values().filter(|mirror| may_sweep(mirror, node)).cloned().collect()
@@ -171,7 +172,7 @@ mod tests {
         let topics: Vec<_> =
             topics.iter().map(|name| (*name, vec![fixture::owned_by(HERE, false)])).collect();
         let mut link = fixture::link(&topics);
-        link.configs.insert(ENABLE.into(), "false".into());
+        link.configs.insert(OFFSET_SYNC_ENABLE.name.into(), "false".into());
         link
     }
 

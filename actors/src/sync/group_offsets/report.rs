@@ -16,8 +16,9 @@ use super::plan::{self, Author, CommitPlan, Rules, Targets};
 use super::read::{
     self, GROUP_ID_NOT_FOUND, GROUPS_PER_REQUEST, REQUESTS_MAX, Side, cluster_error, group_error,
 };
-use super::settings::{ENABLE, OffsetSettings};
+use super::settings::OffsetSettings;
 use super::{REPORTED_MAX, format_error};
+use crate::config::link_keys::OFFSET_SYNC_ENABLE;
 use crate::lifecycle::preflight::{PreflightError, client_configs};
 use crate::support::concurrency::join_unordered;
 use crate::sync::round_report::{Errors, RoundReport};
@@ -127,7 +128,7 @@ impl OffsetReport {
 
 pub(super) fn settings(link: &Link) -> Result<OffsetSettings, PreflightError> {
     OffsetSettings::of(&link.configs).ok_or_else(|| PreflightError::Invalid {
-        field: ENABLE.into(),
+        field: OFFSET_SYNC_ENABLE.name.into(),
         message: format!("link '{}' does not sync group offsets; set this key to true", link.name),
     })
 }

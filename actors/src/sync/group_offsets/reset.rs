@@ -15,7 +15,7 @@ use super::ledger::fingerprint;
 use super::plan::{self, Targets};
 use super::read::{self, GROUP_ID_NOT_FOUND};
 use super::report::{clients, mirrors, settings};
-use super::settings::FILTERS;
+use crate::config::link_keys::OFFSET_GROUP_FILTERS;
 use crate::lifecycle::preflight::PreflightError;
 use crate::partition::topic_partition;
 
@@ -38,7 +38,9 @@ pub async fn reset(
     let Some(source_group) = settings.at_source(group) else {
         let message = match settings.filters.includes(group) {
             true => format!("use the group's name at the destination: '{}'", settings.at_destination(group)),
-            false => format!("the link does not sync group '{group}': it does not match {FILTERS}"),
+            false => {
+                format!("the link does not sync group '{group}': it does not match {OFFSET_GROUP_FILTERS}")
+            }
         };
         return Err(PreflightError::Invalid { field: "consumer_group_id".into(), message });
     };

@@ -11,8 +11,9 @@ use super::cache::GroupCache;
 use super::commit::{self, GroupCommitError, GroupJob, GroupWork, MakeGate};
 use super::plan::{self, Rules, Targets};
 use super::read::{self, Side};
-use super::settings::{self, OffsetSettings};
+use super::settings::OffsetSettings;
 use super::{OffsetSyncContext, kept};
+use crate::config::link_keys;
 use crate::status::registry::TaskError;
 use crate::sync::round_report::RoundReport;
 use crate::sync::{SyncWriter, filters};
@@ -61,7 +62,7 @@ async fn all_groups(
     if settings.filters.is_empty() {
         let message = format!(
             "no group filter is configured: set {} to, for example, {}",
-            settings::FILTERS,
+            link_keys::OFFSET_GROUP_FILTERS,
             filters::EVERY_GROUP
         );
         found.errors.insert("".into(), TaskError::misconfiguration(message));

@@ -1,4 +1,4 @@
-//! The config keys of the group offset sync. Each round reads them again, so a change does not restart any
+//! The settings of the group offset sync. Each round reads them again, so a change does not restart any
 //! mirror.
 
 use std::collections::BTreeMap;
@@ -7,17 +7,8 @@ use std::time::Duration;
 use catalog::Link;
 
 use super::plan::OffsetSyncPolicy;
+use crate::config::link_keys;
 use crate::sync::filters::Filters;
-
-pub const ENABLE: &str = "consumer.offset.sync.enable";
-pub const MS: &str = "consumer.offset.sync.ms";
-pub const FILTERS: &str = "consumer.offset.group.filters";
-pub const POLICY: &str = "consumer.offset.sync.policy";
-
-pub const POLICIES: [&str; 2] = ["no-rewind", "source"];
-
-/// All config keys of this sync.
-pub const KEYS: [&str; 4] = [ENABLE, MS, FILTERS, POLICY];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetSettings {
@@ -31,18 +22,15 @@ pub struct OffsetSettings {
 impl OffsetSettings {
     /// Returns the settings, or `None` if the sync is disabled. The values were validated when they were set.
     pub fn of(configs: &BTreeMap<String, String>) -> Option<Self> {
-        let get = |key| configs.get(key).map(|value| value.trim());
-        if !get(ENABLE).is_some_and(|value| value.eq_ignore_ascii_case("true")) {
-            return None;
-        }
-        let interval_ms =
-            get(MS).and_then(|value| value.parse().ok()).unwrap_or(crate::config::defaults::OFFSET_SYNC_MS);
-        Some(Self {
-            interval: Duration::from_millis(interval_ms),
-            filters: get(FILTERS).and_then(|json| Filters::parse_groups(json).ok()).unwrap_or_default(),
-            policy: match get(POLICY).is_some_and(|value| value.eq_ignore_ascii_case("source")) {
-                true => OffsetSyncPolicy::Source,
-                false => OffsetSyncPolicy::NoRewind,
+        link_keys::OFFSET_SYNC_ENABLE.is_enabled(configs).then(|| Self {
+            interval: link_keys::OFFSET_SYNC_MS.duration(configs),
+            filters: link_keys::OFFSET_GROUP_FILTERS
+                .configured(configs)
+                .and_then(|json| Filters::parse_groups(json).ok())
+                .unwrap_or_default(),
+            policy: match link_keys::OFFSET_SYNC_POLICY.keyword(configs) {
+                "source" => OffsetSyncPolicy::Source,
+                _ => OffsetSyncPolicy::NoRewind,
             },
             prefix: Link::group_prefix(configs).to_owned(),
         })
@@ -67,12 +55,21 @@ mod tests {
     fn the_sync_is_off_by_default_and_every_policy_is_parsed() {
         let configs =
             |of: &[(&str, &str)]| of.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
-        assert_eq!(OffsetSettings::of(&configs(&[(MS, "5")])), None);
-        assert_eq!(OffsetSettings::of(&configs(&[(ENABLE, "false")])), None);
-        let of =
-            |policy| OffsetSettings::of(&configs(&[(ENABLE, "TRUE"), (POLICY, policy)])).expect("enabled");
+        assert_eq!(OffsetSettings::of(&configs(&[(link_keys::OFFSET_SYNC_MS.name, "5")])), None);
+        assert_eq!(OffsetSettings::of(&configs(&[(link_keys::OFFSET_SYNC_ENABLE.name, "false")])), None);
+        let of = |policy| {
+            OffsetSettings::of(&configs(&[
+                (link_keys::OFFSET_SYNC_ENABLE.name, "TRUE"),
+                (link_keys::OFFSET_SYNC_POLICY.name, policy),
+            ]))
+            .expect("enabled")
+        };
         assert_eq!(
-            POLICIES.map(|policy| of(policy).policy),
+            link_keys::OFFSET_SYNC_POLICY
+                .keywords()
+                .iter()
+                .map(|policy| of(*policy).policy)
+                .collect::<Vec<_>>(),
             [OffsetSyncPolicy::NoRewind, OffsetSyncPolicy::Source]
         );
         assert_eq!(of("Source").policy, OffsetSyncPolicy::Source);
@@ -84,8 +81,8 @@ mod tests {
         let filters = r#"{"groupFilters":[{"name":"app","patternType":"LITERAL","filterType":"INCLUDE"}]}"#;
         let of = |enable| {
             let keys = [
-                (ENABLE, "true"),
-                (FILTERS, filters),
+                (link_keys::OFFSET_SYNC_ENABLE.name, "true"),
+                (link_keys::OFFSET_GROUP_FILTERS.name, filters),
                 (Link::PREFIX_KEY, "east."),
                 (Link::GROUP_PREFIX_KEY, enable),
             ];

@@ -26,15 +26,13 @@ use crate::clusters::topic_configs::alter::{self, Altered};
 use crate::clusters::topic_configs::{self, Changes, POLICY, overrides, same};
 use crate::clusters::{chained_source, temporary_cleanup_policy};
 use crate::config::link::{self, LinkSettings};
-use crate::lifecycle::create;
+use crate::config::link_keys;
+use crate::config::topic::{ALWAYS, held_keys};
 use crate::status::registry::{StatusRegistry, TaskError, TaskView};
 use crate::support::catalog_port::CatalogPort;
 use crate::support::metric_table::TOPIC_CONFIG_UPDATES;
 use crate::sync::locks::SyncLocks;
 use crate::sync::{SyncWriter, is_synced_by};
-
-/// The link configs that this task reads.
-pub const KEYS: [&str; 2] = [link::TOPIC_CONFIG_SYNC_MS, link::TOPIC_CONFIG_SYNC_INCLUDE];
 
 /// The task name that users see.
 pub const TASK: &str = "TopicConfigsSync";
@@ -45,9 +43,6 @@ const REQUESTED_ROUND_INTERVAL_MIN: Duration = Duration::from_secs(1);
 /// The number of topics in one DescribeConfigs request. With the requested keys, the response stays far below
 /// the frame size limit.
 pub const TOPICS_PER_REQUEST: usize = 200;
-
-/// The topic configs that follow the source regardless of the link's configs.
-pub const ALWAYS: [&str; 2] = [POLICY, "max.message.bytes"];
 
 pub(super) type Configs = BTreeMap<String, ConfigValue>;
 
@@ -233,7 +228,7 @@ impl ConfigSyncRound<'_> {
         mirrors: &[&'a Arc<MirrorTopic>],
     ) -> Result<Vec<(&'a MirrorTopic, Result<ConfigPair, TaskError>)>, String> {
         let mut keys: Vec<&str> = self.synced().collect();
-        for key in create::held_keys().chain(temporary_cleanup_policy::CONFIGS.map(|(key, _)| key)) {
+        for key in held_keys().chain(temporary_cleanup_policy::CONFIGS.map(|(key, _)| key)) {
             if !keys.contains(&key) {
                 keys.push(key);
             }
@@ -414,7 +409,7 @@ fn unknown_keys_error(
         .into_iter()
         .filter_map(unknown)
         .collect();
-    let message = format!("{}: {}", link::TOPIC_CONFIG_SYNC_INCLUDE, messages.join("; "));
+    let message = format!("{}: {}", link_keys::TOPIC_CONFIG_SYNC_INCLUDE, messages.join("; "));
     (!messages.is_empty()).then(|| TaskError::misconfiguration(message))
 }
 

@@ -9,7 +9,7 @@ use kafka::api::topics::ConfigSource;
 use super::{ConfigSyncRound, Configs};
 use crate::clusters::topic_configs::alter::{self, Altered};
 use crate::clusters::topic_configs::{self, Effect, LeftOut, Reason};
-use crate::lifecycle::create::HELD;
+use crate::config::topic::HELD;
 use crate::status::registry::TaskError;
 
 /// The result of a round.

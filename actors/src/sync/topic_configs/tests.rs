@@ -78,7 +78,7 @@ fn list_order_and_keys_that_one_cluster_lacks_are_ignored() {
 async fn an_interval_change_applies_while_waiting_for_the_next_round() {
     let with = |ms: &str| {
         let mut link = fixture::link(&[]);
-        link.configs.insert(link::TOPIC_CONFIG_SYNC_MS.into(), ms.into());
+        link.configs.insert(link_keys::TOPIC_CONFIG_SYNC_MS.name.into(), ms.into());
         let mut applied = Applied::default();
         applied.catalog.links.insert(link.id.clone(), link.into());
         Arc::new(applied)

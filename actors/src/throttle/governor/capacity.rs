@@ -6,17 +6,14 @@
 
 use catalog::Catalog;
 
-use super::control::{Budget, ClientActivity, FLOOR_BYTES_PER_SECOND};
-
-/// The cluster config for the bytes per second that clients and mirrors together may write. Each byte counts
-/// once, regardless of the number of replicas.
-pub const CAPACITY: &str = "throttle.capacity.bytes.per.second";
+use super::control::{Budget, ClientActivity};
+use crate::config::cluster_keys::{CAPACITY, FLOOR_BYTES_PER_SECOND};
 
 /// Returns the configured capacity of a cluster. If the cluster is registered under several names, the lowest
 /// value applies. The values were validated when they were set.
 pub fn configured(catalog: &Catalog, cluster_id: &str) -> Option<u64> {
     let names = catalog.clusters.values().filter(|cluster| *cluster.cluster_id == *cluster_id);
-    names.filter_map(|cluster| cluster.configs.get(CAPACITY)?.trim().parse().ok()).min()
+    names.filter_map(|cluster| CAPACITY.configured_number(&cluster.configs)).min().map(i64::unsigned_abs)
 }
 
 /// Returns a node's `share` of the capacity that clients leave unused. The result is never below the floor

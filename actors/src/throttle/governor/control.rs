@@ -6,11 +6,11 @@
 
 use std::time::Duration;
 
+use crate::config::cluster_keys::FLOOR_BYTES_PER_SECOND;
+
 /// The interval between two budget decisions.
 pub const STEP: Duration = Duration::from_millis(250);
 
-/// The rate that mirroring always gets, regardless of client traffic (LV-3).
-pub const FLOOR_BYTES_PER_SECOND: u64 = 1024 * 1024;
 /// A rate that no node reaches, so it is effectively unlimited.
 const CEILING_BYTES_PER_SECOND: u64 = 4 * 1024 * 1024 * 1024;
 /// The initial budget, used while nothing is known about the cluster.

@@ -22,8 +22,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
 
 pub use bucket::TokenBucket;
-pub use capacity::CAPACITY;
-pub use control::{Budget, ClientActivity, FLOOR_BYTES_PER_SECOND};
+pub use control::{Budget, ClientActivity};
 
 use crate::support::catalog_port::CatalogPort;
 use crate::support::supervision::{TaskHealth, TaskLabel, TaskSpec};

@@ -1,22 +1,27 @@
-//! Validates the configuration keys and values of links and registered clusters.
+//! Validates the configuration keys and values of links and registered clusters against the tables in
+//! [`actors::config`].
 //!
 //! Unknown and unsupported keys are rejected, so that no user relies on a setting that does nothing. Kafka
 //! client keys that are irrelevant to Lockstep are ignored with a warning, so that a pasted properties file
 //! works.
 
-mod defaults;
-mod known;
+#[cfg(test)]
+mod default_tests;
+mod values;
 
 use std::collections::BTreeMap;
 
-use actors::sync::acls::settings as acls;
+use actors::config::cluster_keys::{self, CLIENT_KEYS, WITHOUT_EFFECT};
+use actors::config::key::Key;
+use actors::config::link_keys;
 use catalog::Link;
 use kafka::ClientConfig;
 
-use self::known::{CLIENT_KEYS, CLUSTER_KEYS, IMMUTABLE, WITHOUT_EFFECT};
+use self::values::check_value;
 use super::error::{ApiError, ApiResult};
 use super::types::ConfigEntry;
-pub use known::{Key, LINK_KEYS, SOURCE_CLUSTER};
+
+pub const SOURCE_CLUSTER: &str = link_keys::SOURCE_CLUSTER.name;
 
 const ENTRIES_MAX: usize = 200;
 /// The maximum size of a value. A certificate chain needs a few KiB.
@@ -39,22 +44,18 @@ pub fn check_cluster(entries: &[ConfigEntry]) -> ApiResult<ValidatedConfigs> {
 }
 
 pub fn is_client_key(name: &str) -> bool {
-    CLIENT_KEYS.iter().any(|key| key.name == name)
-}
-
-pub fn is_immutable(name: &str) -> bool {
-    IMMUTABLE.contains(&name)
+    CLIENT_KEYS.contains(name)
 }
 
 /// Looks up a link's config key. Returns `None` for a Kafka client key that has no effect in Lockstep.
 pub fn link_key(name: &str) -> ApiResult<Option<&'static Key>> {
-    find(name, LINK, "a link")
+    find(name, link_keys::all().chain(CLIENT_KEYS.keys), "a link")
 }
 
 /// Looks up a registered cluster's config key. Returns `None` for a Kafka client key that has no effect in
 /// Lockstep.
 pub fn cluster_key(name: &str) -> ApiResult<Option<&'static Key>> {
-    find(name, CLUSTER, "a cluster")
+    find(name, cluster_keys::all(), "a cluster")
 }
 
 /// Validates the configs of a link. Also returns the value of `source.cluster`, which is removed from the
@@ -76,9 +77,9 @@ pub fn check_link(entries: &[ConfigEntry]) -> ApiResult<(ValidatedConfigs, Optio
         let message = "is required; set it to a registered cluster, or set bootstrap.servers";
         return Err(ApiError::invalid(SOURCE_CLUSTER, message));
     }
-    let prefixes_groups =
-        checked.configs.get(Link::GROUP_PREFIX_KEY).is_some_and(|on| on.eq_ignore_ascii_case("true"));
-    if prefixes_groups && !checked.configs.contains_key(Link::PREFIX_KEY) {
+    if link_keys::GROUP_PREFIX_ENABLE.is_enabled(&checked.configs)
+        && !checked.configs.contains_key(Link::PREFIX_KEY)
+    {
         let message = format!("requires a prefix for the group names; set {}", Link::PREFIX_KEY);
         return Err(ApiError::invalid(Link::GROUP_PREFIX_KEY, message));
     }
@@ -93,10 +94,10 @@ pub fn check_link(entries: &[ConfigEntry]) -> ApiResult<(ValidatedConfigs, Optio
                  name on both clusters; omit the key";
             return Err(ApiError::invalid(Link::PREFIX_KEY, message));
         }
-        if checked.configs.get(acls::MODE).is_some_and(|mode| mode.eq_ignore_ascii_case("mirror")) {
+        if link_keys::ACL_SYNC_MODE.keyword(&checked.configs) == "mirror" {
             let message = "on a BIDIRECTIONAL link, each direction would delete the ACLs that the other has not \
                  copied yet; use owned or additive";
-            return Err(ApiError::invalid(acls::MODE, message));
+            return Err(ApiError::invalid(link_keys::ACL_SYNC_MODE.name, message));
         }
     }
     Ok((checked, source))
@@ -104,7 +105,7 @@ pub fn check_link(entries: &[ConfigEntry]) -> ApiResult<(ValidatedConfigs, Optio
 
 /// Returns true if the configs belong to one direction of a bidirectional link.
 pub fn is_bidirectional(configs: &BTreeMap<String, String>) -> bool {
-    configs.get(Link::MODE_KEY).is_some_and(|mode| mode.eq_ignore_ascii_case(Link::MODES[1]))
+    link_keys::LINK_MODE.keyword(configs) == Link::MODES[1]
 }
 
 /// Converts entries to a map and trims the values. Rejects duplicate names, too many entries and oversized
@@ -125,11 +126,6 @@ pub fn to_map(entries: &[ConfigEntry]) -> ApiResult<BTreeMap<String, String>> {
     Ok(map)
 }
 
-type KeyTables = &'static [&'static [Key]];
-
-const CLUSTER: KeyTables = &[&CLIENT_KEYS, &CLUSTER_KEYS];
-const LINK: KeyTables = &[&LINK_KEYS, &CLIENT_KEYS];
-
 fn check(
     entries: &[ConfigEntry],
     key: impl Fn(&str) -> ApiResult<Option<&'static Key>>,
@@ -138,7 +134,7 @@ fn check(
     for (name, value) in to_map(entries)? {
         match key(&name)? {
             Some(key) => {
-                key.check(&value)?;
+                check_value(key, &value)?;
                 if !key.is_unset_by(&value) {
                     checked.configs.insert(name, value);
                 }
@@ -149,15 +145,19 @@ fn check(
     Ok(checked)
 }
 
-fn find(name: &str, known: KeyTables, owner: &str) -> ApiResult<Option<&'static Key>> {
-    let all = || known.iter().copied().flatten();
-    if let Some(key) = all().find(|key| key.name == name) {
+fn find(
+    name: &str,
+    known: impl Iterator<Item = &'static Key>,
+    owner: &str,
+) -> ApiResult<Option<&'static Key>> {
+    let known: Vec<_> = known.collect();
+    if let Some(key) = known.iter().copied().find(|key| key.name == name) {
         return Ok(Some(key));
     }
     if WITHOUT_EFFECT.contains(&name) {
         return Ok(None);
     }
-    let nearest = all().map(|key| (strsim::levenshtein(name, key.name), key.name)).min();
+    let nearest = known.iter().map(|key| (strsim::levenshtein(name, key.name), key.name)).min();
     let hint = match nearest {
         Some((edits, known)) if edits <= NEAREST_EDITS_MAX => format!("; did you mean '{known}'?"),
         Some((_, known)) => format!("; the nearest known key is '{known}'"),
@@ -317,16 +317,15 @@ mod tests {
 
     #[test]
     fn each_key_is_listed_once_and_has_a_valid_default() {
-        let mut names: Vec<&str> =
-            LINK_KEYS.iter().chain(&CLIENT_KEYS).chain(&CLUSTER_KEYS).map(|k| k.name).collect();
+        let mut names: Vec<&str> = link_keys::all().chain(cluster_keys::all()).map(|k| k.name).collect();
         names.extend(WITHOUT_EFFECT);
         let count = names.len();
         names.sort_unstable();
         names.dedup();
         assert_eq!(names.len(), count);
-        for key in LINK_KEYS.iter().chain(&CLIENT_KEYS).chain(&CLUSTER_KEYS) {
-            if let Some(default) = key.default() {
-                assert!(key.check(&default).is_ok(), "{}", key.name);
+        for key in link_keys::all().chain(cluster_keys::all()) {
+            if let Some(default) = key.default_text() {
+                assert!(check_value(key, &default).is_ok(), "{}", key.name);
             }
         }
     }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use actors::sync::acls::settings as acls;
+use actors::config::link_keys;
 use axum::Json;
 use axum::extract::State;
 use axum::http::{StatusCode, Uri};
@@ -71,8 +71,7 @@ pub async fn show(
 }
 
 fn config_rows(link: &Link) -> Vec<Resource<LinkConfigRow>> {
-    let defaults: Vec<_> =
-        keys::LINK_KEYS.iter().filter_map(|key| Some((key.name, key.default()?))).collect();
+    let defaults: Vec<_> = link_keys::all().filter_map(|key| Some((key.name, key.default_text()?))).collect();
     let mut values: BTreeMap<&str, (&str, bool)> = BTreeMap::new();
     values.extend(defaults.iter().map(|(name, default)| (*name, (default.as_str(), false))));
     values.extend(link.source.as_deref().map(|source| (keys::SOURCE_CLUSTER, (source, true))));
@@ -83,7 +82,7 @@ fn config_rows(link: &Link) -> Vec<Resource<LinkConfigRow>> {
             link_name: link.name.to_string(),
             name: name.to_owned(),
             value: secrets::redact(name, value),
-            read_only: keys::is_immutable(name),
+            read_only: link_keys::is_immutable(name),
             sensitive: secrets::is_sensitive(name),
             source: if was_set { "DYNAMIC_CLUSTER_LINK_CONFIG" } else { "DEFAULT_CONFIG" }.to_owned(),
             synonyms: Vec::new(),
@@ -203,7 +202,7 @@ async fn change(
         configs: checked.configs.clone(),
     };
     api.submit(action, query.validate_only).await?;
-    if query.validate_only && changes.iter().any(|change| acls::KEYS.contains(&&*change.name)) {
+    if query.validate_only && changes.iter().any(|change| link_keys::ACL_SYNC_KEYS.contains(&change.name)) {
         let altered = Link { configs: checked.configs.clone(), ..Link::clone(link) };
         checked.warnings.extend(api.preflight.preview_acl_sync(&applied.catalog, &altered).await);
     }

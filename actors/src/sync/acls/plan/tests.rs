@@ -1,6 +1,5 @@
 use super::*;
 use crate::sync::acls::fixture::{acl, acls};
-use crate::sync::acls::settings;
 
 const READ: &str = "ALLOW User:a READ TOPIC LITERAL orders *";
 const WRITE: &str = "ALLOW User:a WRITE TOPIC LITERAL orders *";
@@ -20,8 +19,8 @@ struct World {
 
 fn world(configs: &[(&str, &str)]) -> World {
     let mut all = BTreeMap::from([
-        (settings::ENABLE.to_owned(), "true".to_owned()),
-        (settings::FILTERS.to_owned(), crate::sync::acls::filters::EXAMPLE.to_owned()),
+        (link_keys::ACL_SYNC_ENABLE.name.to_owned(), "true".to_owned()),
+        (link_keys::ACL_FILTERS.name.to_owned(), crate::sync::acls::filters::EXAMPLE.to_owned()),
     ]);
     all.extend(configs.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
     World {

@@ -15,9 +15,10 @@ use super::at_stop::{StopAclWriter, final_source_read};
 use super::fake_kafka::{FakeDial, FakeKafka, Fault};
 use super::fixture::{acl, acls};
 use super::read::principals_of_others;
-use super::settings::{AclSyncMode, ENABLE, FILTERS, MODE, OWN_PRINCIPALS};
+use super::settings::AclSyncMode;
 use super::*;
 use crate::config::link::LinkSettings;
+use crate::config::link_keys;
 use crate::fleet::lease::NodeLease;
 use crate::status::link_metrics::LinkMetrics;
 use crate::support::clock::{Uptime, WallClock};
@@ -54,7 +55,11 @@ struct World {
 fn world(brokers: i32, configs: &[(&str, &str)]) -> World {
     let mut link = fixture::link(&[("orders", vec![fixture::owned_by(HERE, false)])]);
     (link.source_cluster_id, link.destination_cluster_id) = ("east".into(), "west".into());
-    let configs = [&[(ENABLE, "true"), (FILTERS, filters::EXAMPLE)], configs].concat();
+    let configs = [
+        &[(link_keys::ACL_SYNC_ENABLE.name, "true"), (link_keys::ACL_FILTERS.name, filters::EXAMPLE)],
+        configs,
+    ]
+    .concat();
     link.configs = configs.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect();
     let key = link.key(&"orders".into());
     let mut catalog = Catalog::default();

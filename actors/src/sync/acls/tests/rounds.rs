@@ -183,7 +183,7 @@ async fn removals_make_room_in_a_full_record() {
 
 #[tokio::test(start_paused = true)]
 async fn mode_mirror_spares_principals_of_the_destinations_other_links() {
-    let mut world = world(1, &[(MODE, "mirror")]);
+    let mut world = world(1, &[(link_keys::ACL_SYNC_MODE.name, "mirror")]);
     let of_other = "ALLOW User:other READ TOPIC LITERAL x *";
     let of_reader = "ALLOW User:reader READ TOPIC LITERAL x *";
     let of_stranger = "ALLOW User:nobody READ TOPIC LITERAL x *";
@@ -199,7 +199,7 @@ async fn mode_mirror_spares_principals_of_the_destinations_other_links() {
         }
         let configs = |principal: &str| {
             let servers = ("bootstrap.servers".to_owned(), "a:1".to_owned());
-            [servers, (OWN_PRINCIPALS.to_owned(), principal.to_owned())].into()
+            [servers, (link_keys::ACL_OWN_PRINCIPALS.name.to_owned(), principal.to_owned())].into()
         };
         let id = |id: &str| catalog::LinkId(id.into());
         let other = Link {

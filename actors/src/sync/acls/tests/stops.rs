@@ -135,7 +135,7 @@ async fn a_promotion_tries_every_source_broker_and_falls_back_to_the_record() {
 
 #[tokio::test(start_paused = true)]
 async fn withheld_acls_are_reported_if_the_sync_was_disabled() {
-    let world = world(1, &[(ENABLE, "false")]);
+    let world = world(1, &[(link_keys::ACL_SYNC_ENABLE.name, "false")]);
     world.record(&[(WRITE, Withheld), (EVERY, Withheld), (READ, Written)]);
     world.begin_stop(StopKind::FailOver);
     let remarks = world.stop(None, &open()).await.expect("nothing to wait for");

@@ -1,0 +1,149 @@
+//! The table of link config keys. The doc comment of each key is its help text for users.
+//!
+//! The catalog reads a few of these keys itself, so it defines their names. A link that does not name a
+//! registered source also accepts the client keys in [`cluster_keys`](super::cluster_keys).
+
+use catalog::Link;
+
+use super::key::{AUTO, DefaultValue, Key, Section, Update, ValueType, declare_keys};
+
+const KIB: i64 = 1024;
+const MIB: i64 = 1024 * KIB;
+const HOUR_MS: i64 = 3_600_000;
+const ONE_SECOND_TO_ONE_DAY: (i64, i64) = (1_000, 24 * HOUR_MS);
+
+declare_keys! {
+    GENERAL_KEYS: "Source and mode" {
+        /// The name of the registered cluster that is the link's source. Without this key, the link needs its
+        /// own client keys, at least `bootstrap.servers`.
+        SOURCE_CLUSTER = Key::new("source.cluster", ValueType::Text).immutable();
+        /// `BIDIRECTIONAL` also creates the link in the opposite direction, so that topics can swap roles. It
+        /// requires `source.cluster`, and excludes `cluster.link.prefix` and `acl.sync.mode=mirror`.
+        LINK_MODE = Key::one_of(Link::MODE_KEY, &Link::MODES).immutable();
+        /// The direction of connections. Lockstep always connects to the brokers of both clusters.
+        CONNECTION_MODE =
+            Key::new("connection.mode", ValueType::Only("OUTBOUND")).with_default_text("OUTBOUND").immutable();
+        /// The prefix that is added to a source topic's name to form the name of its mirror topic.
+        TOPIC_PREFIX = Key::new(Link::PREFIX_KEY, ValueType::TopicPrefix).immutable();
+        /// Pauses the link. A paused link mirrors and syncs nothing.
+        PAUSED = Key::boolean(Link::PAUSED_KEY, false).live();
+    }
+
+    NEW_MIRROR_KEYS: "New mirrors" {
+        /// Creates a mirror for each source topic that matches `auto.create.mirror.topics.filters`.
+        AUTO_CREATE_ENABLE = Key::boolean(Link::AUTO_CREATE_KEY, false).live();
+        /// The source topics that are mirrored automatically. Without filters, no topic is selected.
+        AUTO_CREATE_FILTERS = Key::new(Link::AUTO_CREATE_FILTERS_KEY, ValueType::TopicFilters).live();
+        /// The position at which a new mirror starts: the source's log start, its last stable offset, or the
+        /// first record at or after a time. A change does not affect existing mirrors.
+        START_OFFSET =
+            Key::new("mirror.start.offset.spec", ValueType::StartOffset).with_default_text("earliest").live();
+    }
+
+    DATA_KEYS: "Fetching and appending" {
+        /// The maximum number of bytes for one partition in a fetch response. With `auto`, each partition gets
+        /// an even share of the response, and at least 1 MiB.
+        FETCH_MAX_BYTES = Key::new("replica.fetch.max.bytes", ValueType::IntegerOrAuto { min: KIB, max: 64 * MIB })
+            .with_default_text(AUTO);
+        /// The maximum size of a fetch response.
+        FETCH_RESPONSE_MAX_BYTES =
+            Key::integer("replica.fetch.response.max.bytes", 8 * MIB, (64 * KIB, 64 * MIB));
+        /// The number of bytes that a source broker waits for before it responds to a fetch.
+        FETCH_MIN_BYTES = Key::integer("replica.fetch.min.bytes", 1, (1, i32::MAX as i64));
+        /// The longest time that a source broker waits for `replica.fetch.min.bytes`.
+        FETCH_WAIT_MAX_MS = Key::integer("replica.fetch.wait.max.ms", 500, (0, 30_000));
+        /// With `auto`, small batches that are already waiting are merged into one. Offsets, keys, values,
+        /// timestamps and headers do not change. With `off`, batches are never merged.
+        BATCH_COALESCE = Key::one_of("batch.coalesce", &["auto", "off"]);
+        /// The method that fills offsets without a record, such as those left by transactions and compaction.
+        /// `control` writes transaction markers, which consumers do not see, and `auto` does the same. `record`
+        /// writes empty records with the header `__lockstep.filler`. `fail` fails the partition at a gap.
+        GAP_FILL = Key::one_of("gap.fill", &["auto", "control", "record", "fail"]);
+        /// The maximum number of offsets before a partition's first record that are filled with markers, for a
+        /// topic that is only compacted. More offsets are filled with records, which are then deleted. Above
+        /// the default, that is faster than writing markers.
+        GAP_FILL_MARKERS_MAX = Key::integer("gap.fill.markers.max", 1_000_000, (0, i64::MAX)).live();
+    }
+
+    THROTTLE_KEYS: "Throttling" {
+        /// Slows mirroring down when it would delay the clients that write to the destination.
+        CLIENT_WRITES_FIRST = Key::boolean("throttle.client.writes.first", true).live();
+        /// The link's maximum write rate, for all nodes together. By default there is no limit.
+        THROUGHPUT_MAX =
+            Key::new("throughput.max.bytes.per.second", ValueType::Integer { min: KIB, max: i64::MAX }).live();
+    }
+
+    AVAILABILITY_KEYS: "Availability and metadata" {
+        /// The interval between two availability checks of the source and the destination.
+        AVAILABILITY_CHECK_MS = Key::integer("availability.check.ms", 5_000, (100, HOUR_MS));
+        /// The number of consecutive failed checks after which a cluster counts as unavailable.
+        AVAILABILITY_FAILURE_THRESHOLD =
+            Key::integer("availability.check.consecutive.failure.threshold", 3, (1, 1_000));
+        /// The maximum age of cached metadata. It determines how soon new partitions and topics are noticed.
+        METADATA_MAX_AGE_MS = Key::integer("metadata.max.age.ms", 5_000, (100, HOUR_MS));
+        /// The time for which a topic may be missing from either cluster before its mirror fails.
+        RETRY_TIMEOUT_MS = Key::integer("cluster.link.retry.timeout.ms", 300_000, ONE_SECOND_TO_ONE_DAY);
+    }
+
+    TOPIC_SYNC_KEYS: "Topic config and log start sync" {
+        /// The topic configs that are copied from the source, in addition to those that are always synced.
+        TOPIC_CONFIG_SYNC_INCLUDE = Key::new("topic.config.sync.include", ValueType::TopicConfigs)
+            .with_default(DefaultValue::SyncedTopicConfigs)
+            .live();
+        /// The interval between two rounds of the topic config sync.
+        TOPIC_CONFIG_SYNC_MS = Key::integer("topic.config.sync.ms", 5_000, ONE_SECOND_TO_ONE_DAY).live();
+        /// Deletes records from a mirror when retention or DeleteRecords has deleted them from the source.
+        /// Records that a consumer group at the destination has not consumed yet are kept.
+        LOG_START_SYNC_ENABLE = Key::boolean("log.start.offset.sync.enable", false).live();
+    }
+
+    OFFSET_SYNC_KEYS: "Consumer offset sync" {
+        /// Copies the committed offsets of the groups that match `consumer.offset.group.filters`.
+        OFFSET_SYNC_ENABLE = Key::boolean("consumer.offset.sync.enable", false).live();
+        /// The consumer groups to sync, by their id at the source. Without filters, no group is selected.
+        OFFSET_GROUP_FILTERS = Key::new("consumer.offset.group.filters", ValueType::GroupFilters).live();
+        /// The interval between two rounds of the offset sync.
+        OFFSET_SYNC_MS = Key::integer("consumer.offset.sync.ms", 1_000, ONE_SECOND_TO_ONE_DAY).live();
+        /// `no-rewind` keeps a destination offset that is ahead of the source's, unless Lockstep committed it.
+        /// `source` overwrites it with the source's offset.
+        OFFSET_SYNC_POLICY = Key::one_of("consumer.offset.sync.policy", &["no-rewind", "source"]).live();
+        /// Adds `cluster.link.prefix` to group ids at the destination. It requires that key.
+        GROUP_PREFIX_ENABLE = Key::boolean(Link::GROUP_PREFIX_KEY, false).immutable();
+    }
+
+    ACL_SYNC_KEYS: "ACL sync" {
+        /// Copies the ACLs that match `acl.filters`.
+        ACL_SYNC_ENABLE = Key::boolean(Link::ACL_SYNC_KEY, false).live();
+        /// The ACLs to sync, by their resource names at the source. Without filters, no ACL is selected.
+        ACL_FILTERS = Key::new("acl.filters", ValueType::AclFilters).live();
+        /// The interval between two rounds of the ACL sync.
+        ACL_SYNC_MS = Key::integer("acl.sync.ms", 5_000, ONE_SECOND_TO_ONE_DAY).live();
+        /// The destination ACLs that are deleted when the source does not have them. `owned` deletes only those
+        /// that Lockstep wrote, `mirror` deletes all that match the filters, and `additive` deletes none.
+        ACL_SYNC_MODE = Key::one_of("acl.sync.mode", &["owned", "mirror", "additive"]).live();
+        /// The largest percentage of the link's ACLs that may be deleted at once. A larger loss suggests that
+        /// the source's list is wrong.
+        ACL_DELETE_MAX_PERCENT = Key::integer("acl.sync.delete.max.percent", 50, (1, 100)).live();
+        /// `at-stop` withholds an ACL that allows writes to a mirror topic until the mirror stops. `copy` copies
+        /// it like any other ACL.
+        ACL_WRITE_ON_MIRRORS = Key::one_of("acl.sync.write.on.mirrors", &["at-stop", "copy"]).live();
+        /// The principals by which the brokers know Lockstep, so that the sync does not lock Lockstep out. Set
+        /// it if Lockstep authenticates with a certificate, or if the brokers have principal mapping rules.
+        ACL_OWN_PRINCIPALS = Key::new("acl.sync.own.principals", ValueType::Principals).live();
+    }
+}
+
+/// Returns every key of the table.
+pub fn all() -> impl Iterator<Item = &'static Key> {
+    SECTIONS.iter().flat_map(|section| section.keys)
+}
+
+/// Returns true if a change of the link config `name` applies without restarting the link.
+pub fn applies_without_restart(name: &str) -> bool {
+    all().any(|key| key.name == name && key.update == Update::Live)
+}
+
+/// Returns true if the link config `name` is fixed when a link is created.
+pub fn is_immutable(name: &str) -> bool {
+    all().any(|key| key.name == name && key.update == Update::Never)
+}

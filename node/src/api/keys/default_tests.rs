@@ -1,0 +1,102 @@
+//! Compares each default that the API shows with what the engine does when the key is unset.
+
+use std::collections::BTreeMap;
+
+use actors::clusters::temporary_cleanup_policy;
+use actors::config::link::{self, LinkSettings};
+use actors::config::topic::ALWAYS;
+use actors::config::{cluster_keys, link_keys};
+use actors::lifecycle::start_offset::StartOffsetSpec;
+use actors::sync::acls::settings::AclSettings;
+use actors::sync::group_offsets::settings::OffsetSettings;
+use actors::sync::log_starts;
+use catalog::{Cluster, Link, LinkId};
+use kafka::ClientConfig;
+
+use super::{check, check_value, cluster_key, is_bidirectional, link_key};
+use crate::api::types::ConfigEntry;
+
+type Configs = BTreeMap<String, String>;
+
+/// Returns everything that the engine reads from these configs.
+fn effect(configs: &Configs) -> (String, ClientConfig) {
+    let link = Link {
+        id: LinkId("l".into()),
+        name: "l".into(),
+        destination: "west".into(),
+        source: None,
+        source_cluster_id: "a".into(),
+        destination_cluster_id: "b".into(),
+        configs: configs.clone(),
+        mirrors: BTreeMap::new(),
+    };
+    let cluster = Cluster { name: "west".into(), cluster_id: "b".into(), configs: configs.clone() };
+    let mut synced = link::synced_topic_configs(configs);
+    synced.extend(ALWAYS.map(String::from));
+    let read = (
+        (LinkSettings::from_configs(configs), synced, OffsetSettings::of(configs), AclSettings::of(configs)),
+        (
+            StartOffsetSpec::from_configs(configs),
+            temporary_cleanup_policy::markers_max(configs),
+            log_starts::is_enabled(configs),
+        ),
+        (
+            link.is_paused(),
+            link.auto_creates_mirrors(),
+            Link::group_prefix(configs),
+            is_bidirectional(configs),
+        ),
+        (link_keys::CLIENT_WRITES_FIRST.is_enabled(configs), cluster.links_max()),
+    );
+    (format!("{read:?}"), ClientConfig::from_configs(configs).expect("valid client keys"))
+}
+
+/// Returns configs that switch every feature on, with `key` set as the API stores `value`, or unset.
+fn configs(key: &str, value: Option<&str>) -> Configs {
+    let base = [
+        ("bootstrap.servers", "east:9092"),
+        ("security.protocol", "SSL"),
+        (Link::PREFIX_KEY, "east."),
+        (link_keys::OFFSET_SYNC_ENABLE.name, "true"),
+        (link_keys::ACL_SYNC_ENABLE.name, "true"),
+    ];
+    let mut configs: Configs = base.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+    configs.remove(key);
+    let entry = value.map(|value| ConfigEntry { name: key.to_owned(), value: value.to_owned() });
+    let find = |name: &str| link_key(name).or_else(|_| cluster_key(name));
+    configs.extend(check(entry.as_slice(), find).expect("a valid value").configs);
+    configs
+}
+
+#[test]
+fn setting_a_key_to_its_shown_default_changes_nothing() {
+    let other_values = [
+        "true",
+        "false",
+        "2",
+        "70000",
+        "BIDIRECTIONAL",
+        "mirror",
+        "copy",
+        "off",
+        "source",
+        "record",
+        "latest",
+    ];
+    for key in link_keys::all().chain(cluster_keys::all()) {
+        let Some(default) = key.default_text() else { continue };
+        let (name, unset) = (key.name, effect(&configs(key.name, None)));
+        assert_eq!(effect(&configs(name, Some(&default))), unset, "{name}={default}");
+        let candidates: &[&str] = match name {
+            // It has one legal value.
+            "connection.mode" => continue,
+            "request.timeout.ms" => &["70000"],
+            "security.protocol" => &["SSL"],
+            "ssl.endpoint.identification.algorithm" => &["none"],
+            _ => &other_values,
+        };
+        let mut legal = candidates.iter().filter(|value| check_value(key, value).is_ok());
+        let is_read = legal.any(|value| effect(&configs(name, Some(value))) != unset);
+        assert!(is_read, "no value of {name} has an effect here: add the code that reads it to `effect`");
+    }
+}
