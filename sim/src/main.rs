@@ -2,19 +2,19 @@
 //! hosts, networks, disks and clocks, and one seed decides everything that happens. A run never waits for
 //! real time and never opens a socket or a file.
 //!
-//! The modules are listed from the top layer down. Most imports point down this list. The main exception is
-//! the seed's options, which most modules read.
+//! The modules are listed from the top layer down. A module imports only from the modules below it, and
+//! the test in `layers.rs` enforces that.
 //!
-//! - `runner` generates a seed's options, builds its world and runs one or many seeds.
+//! - `runner` builds a seed's world and runs one or many seeds.
 //! - `operator` sends commands to the HTTP API.
 //! - `hosts` runs the Lockstep nodes.
 //! - `trace` collects the output of a run and counts the code paths that it covered.
 //! - `checks` holds the invariants and the final verification.
-//! - `scenarios` scripts situations that random faults rarely produce.
+//! - `scenarios` generates a seed's options and scripts situations that random faults rarely produce.
 //! - `workload` holds the producers, consumers and administrators.
-//! - `faults` plans and injects faults.
-//! - `model` records what the clusters and the catalog should contain.
-//! - `env` provides randomness, time, disks, networking and the Kafka clusters.
+//! - `faults` plans faults, and injects them into the in-memory Kafka clusters and the network.
+//! - `model` describes topics and API requests, and records what the clusters and the catalog should contain.
+//! - `env` provides randomness, time, disks, networking and the addresses of the clusters.
 
 // rustdoc does not receive the flag.
 #[cfg(not(any(tokio_unstable, doc)))]
@@ -27,6 +27,8 @@ mod checks;
 mod env;
 mod faults;
 mod hosts;
+#[cfg(test)]
+mod layers;
 mod model;
 mod operator;
 mod runner;
@@ -39,10 +41,10 @@ use std::time::Duration;
 
 use clap::{Parser, Subcommand};
 
-use crate::runner::options::SimOptions;
 use crate::runner::swarm::SeedLimit;
+use crate::scenarios::options::SimOptions;
 use crate::scenarios::transitions::steps::{FaultTarget, StepFault};
-use crate::scenarios::transitions::{Transition, TransitionScenario, sweep};
+use crate::scenarios::transitions::{Transition, TransitionScenario};
 
 #[derive(Debug, Parser)]
 #[command(name = "sim", about = "Lockstep in a world that a seed decides")]
@@ -127,7 +129,7 @@ fn main() -> ExitCode {
         }
         Command::Transitions { transitions, seed, sample } => {
             let chosen = if transitions.is_empty() { Transition::all().collect() } else { transitions };
-            sweep::run(seed, &chosen, sample, processors())
+            runner::sweep::run(seed, &chosen, sample, processors())
         }
         Command::Seeds { seed, count, at_once } => {
             runner::swarm::run_seeds(seed, SeedLimit::Count(count), at_once.unwrap_or_else(processors))

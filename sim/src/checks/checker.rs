@@ -16,10 +16,10 @@ use crate::model::batches::StoredBatch;
 use crate::model::expected_failures::ExpectedFailures;
 use crate::model::group_offsets::OffsetRewind;
 use crate::model::intent::Intent;
+use crate::model::memory_limits::MemoryLimits;
 use crate::model::mirrors::{FillMethod, MirrorModels};
 use crate::model::source_history::{PartitionHistory, SourceHistory, TopicPartition};
-use crate::runner::options::MemoryLimits;
-use crate::workload::promotions::StoppedTopics;
+use crate::model::stopped_topics::StoppedTopics;
 
 /// An event or state that the simulation observed. Each invariant handles the variants that concern it.
 #[derive(Clone, Copy, Debug)]

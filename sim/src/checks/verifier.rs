@@ -18,14 +18,14 @@ use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{FetchRequest, ListOffsetsRequest, MetadataRequest};
 
-use crate::env::clusters::Side;
+use crate::env::clusters::{Side, topic_name};
 use crate::model::batches::StoredBatch;
 use crate::model::expected_failures::ExpectedFailures;
 use crate::model::mirrors::MirrorModels;
 use crate::model::oracle::Oracle;
 use crate::model::source_history::{PartitionHistory, SourceHistory, TopicPartition};
-use crate::workload::kafka_client::{KafkaConnection, topic_name};
-use crate::workload::promotions::StoppedTopics;
+use crate::model::stopped_topics::StoppedTopics;
+use crate::workload::kafka_client::KafkaConnection;
 
 pub const HOST: &str = "verifier";
 

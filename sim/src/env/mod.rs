@@ -1,5 +1,5 @@
-//! The deterministic environment of the nodes: randomness, time, disks, networking and in-memory Kafka
-//! clusters. All other folders use it.
+//! The deterministic environment of the nodes: randomness, time, disks, networking and the addresses of the
+//! Kafka clusters. All other folders use it.
 
 pub(crate) mod clusters;
 pub(crate) mod disk;

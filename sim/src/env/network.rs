@@ -7,6 +7,9 @@ use kafka::net::dial::NONCE_BYTES;
 
 use crate::env::rng::SharedRng;
 
+/// The host from which the operator sends its requests.
+pub const OPERATOR_HOST: &str = "operator";
+
 pub struct SimDial {
     rng: SharedRng,
 }

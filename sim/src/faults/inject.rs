@@ -6,20 +6,20 @@ use std::time::Duration;
 use broker::{State, Stop};
 use turmoil::Sim;
 
-use crate::env::clusters::{Side, SimCluster};
+use crate::env::clusters::Side;
+use crate::env::network::OPERATOR_HOST;
+use crate::faults::cluster::SimCluster;
 use crate::faults::controller_loss::ControllerLoss;
 use crate::faults::fleet::{CutDirection, CutTarget};
 use crate::faults::plan::FaultKind;
+use crate::faults::recreated_topic::{self, RecreatedLogs};
 use crate::model::expected_failures::ExpectedFailures;
-use crate::model::failback::FailbackModel;
+use crate::model::failback_topic::is_failback_topic;
 use crate::model::group_offsets::OffsetMonitor;
 use crate::model::mirrors::{MirrorModel, MirrorModels};
 use crate::model::oracle::Oracle;
 use crate::model::source_history::{SourceHistory, TopicPartition};
-use crate::operator;
-use crate::scenarios::failback;
-use crate::scenarios::topic_recreated::{self, RecreatedLogs};
-use crate::workload::promotions::StoppedTopics;
+use crate::model::stopped_topics::StoppedTopics;
 
 /// Long enough for mirrors to see that records are gone before the crash which brings them back.
 const UNDONE_AFTER: Duration = Duration::from_millis(1_500);
@@ -35,7 +35,6 @@ pub struct FaultInjector {
     pub expected_failures: ExpectedFailures,
     pub oracle: Oracle,
     pub stopped: StoppedTopics,
-    pub failback: FailbackModel,
     /// Of groups at the destination.
     pub offset_monitor: OffsetMonitor,
     /// Of the fleet.
@@ -92,7 +91,6 @@ impl FaultInjector {
             expected_failures: ExpectedFailures::default(),
             oracle,
             stopped: StoppedTopics::default(),
-            failback: FailbackModel::default(),
             offset_monitor: positions,
             nodes,
             endings: Vec::new(),
@@ -184,7 +182,7 @@ impl FaultInjector {
             CutTarget::Peers => peers.collect(),
             CutTarget::Cluster(side) => brokers(side).collect(),
             CutTarget::Everyone => {
-                peers.chain(Side::BOTH.into_iter().flat_map(brokers)).chain([operator::HOST]).collect()
+                peers.chain(Side::BOTH.into_iter().flat_map(brokers)).chain([OPERATOR_HOST]).collect()
             }
         };
         tracing::info!("cut: {node} from {others:?}");
@@ -284,9 +282,8 @@ impl FaultInjector {
 
     /// For what loses records or adds partitions.
     fn pick_except_failback(&self, side: Side, which: u64) -> Option<TopicPartition> {
-        self.pick(side, which).filter(|(topic, _)| {
-            !failback::is_failback_topic(topic) && !self.expected_failures.is_deleted(topic)
-        })
+        self.pick(side, which)
+            .filter(|(topic, _)| !is_failback_topic(topic) && !self.expected_failures.is_deleted(topic))
     }
 
     fn move_leader(&self, side: Side, which: u64) {
@@ -380,7 +377,7 @@ impl FaultInjector {
         let Some((topic, _)) = self.pick(Side::Source, which) else { return };
         let successor = self.source.cluster.with(|state| {
             let deleted = state.delete_topic(&topic)?;
-            Some(topic_recreated::create(state, &topic, &deleted, successor?))
+            Some(recreated_topic::create(state, &topic, &deleted, successor?))
         });
         tracing::info!("cluster north: {topic} is deleted");
         self.mirrors.recreated_topic_id = successor;

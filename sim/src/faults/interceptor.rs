@@ -18,7 +18,8 @@ use kafka_protocol::messages::{
 use tokio::sync::oneshot;
 
 use crate::env::rng::SharedRng;
-use crate::faults::error_responses::{self, FatalError, InjectableRequest};
+use crate::faults::error_responses::{self, InjectableRequest};
+use crate::model::expected_failures::FatalError;
 use crate::model::source_history::TopicPartition;
 
 /// Kinds of requests that something is put in the way of.
@@ -375,7 +376,7 @@ mod tests {
     use tokio::time::Instant;
 
     use super::*;
-    use crate::workload::kafka_client::topic_name;
+    use crate::env::clusters::topic_name;
 
     fn describe_producers(partition: i32) -> DescribeProducersRequest {
         let topic = TopicRequest::default().with_name(topic_name("orders"));

@@ -9,7 +9,6 @@ use crate::env::rng::SeededRng;
 use crate::env::time::ClockRate;
 use crate::faults::fleet::{CutDirection, CutTarget, FleetFault};
 use crate::faults::plan::{FaultKind, ScheduledFault};
-use crate::runner::options::SimOptions;
 
 /// In so many seeds of a hundred.
 const PERCENT: u64 = 40;
@@ -120,14 +119,19 @@ pub fn random_clocks_and_faults(
 }
 
 /// Where no other disk is lost: of three voters one may be.
-pub fn random_disk_damage(rng: &mut SeededRng, options: &SimOptions) -> Option<ScheduledFault> {
+pub fn random_disk_damage(
+    rng: &mut SeededRng,
+    busy: Duration,
+    nodes: u64,
+    faults: &[ScheduledFault],
+) -> Option<ScheduledFault> {
     let loses = |fault: &ScheduledFault| {
         matches!(fault.kind, FaultKind::Fleet(FleetFault::DiskLost { .. } | FleetFault::Removed { .. }))
     };
-    if !rng.percent(DAMAGE_PERCENT) || options.nodes < 3 || options.faults.iter().any(loses) {
+    if !rng.percent(DAMAGE_PERCENT) || nodes < 3 || faults.iter().any(loses) {
         return None;
     }
-    let last_ms = u64::try_from(options.busy.as_millis()).unwrap_or(u64::MAX);
+    let last_ms = u64::try_from(busy.as_millis()).unwrap_or(u64::MAX);
     let which = rng.next();
     let damage = match rng.between(0..=2) {
         0 => Damage::Bits(*rng.pick(&DAMAGED_BITS)),

@@ -2,6 +2,7 @@
 //! injects each fault when it is due.
 
 pub(crate) mod broker;
+pub(crate) mod cluster;
 pub(crate) mod controller_loss;
 pub(crate) mod epoch_exhaustion;
 pub(crate) mod error_responses;
@@ -10,3 +11,4 @@ pub(crate) mod inject;
 pub(crate) mod interceptor;
 pub(crate) mod machine;
 pub(crate) mod plan;
+pub(crate) mod recreated_topic;

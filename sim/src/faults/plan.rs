@@ -17,7 +17,7 @@ use crate::faults::controller_loss::ControllerLoss;
 pub use crate::faults::fleet::FleetFault;
 use crate::faults::interceptor::{APIS, ERRORS_AFTER_APPEND, ERRORS_BEFORE_APPEND, RequestFault};
 pub use crate::faults::machine::MachineFault;
-use crate::scenarios::topic_recreated::RecreatedLogs;
+use crate::faults::recreated_topic::RecreatedLogs;
 
 const FAULTS_MAX: u64 = 16;
 /// From immediately up to longer than any timeout of consensus.

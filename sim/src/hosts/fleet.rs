@@ -11,6 +11,7 @@ use consensus::Applied;
 use turmoil::Sim;
 
 use crate::checks::checker::{Checker, Observation};
+use crate::checks::failback::FailbackModel;
 use crate::env::clusters::DESTINATION;
 use crate::env::disk::{Crash, Disk};
 use crate::env::rng::{SeededRng, SharedRng};
@@ -21,7 +22,8 @@ use crate::faults::inject::FaultInjector;
 use crate::faults::machine::MachineFault;
 use crate::hosts::node::{NodeHost, SharedNodeConfig};
 use crate::hosts::node_snapshot::NodeSnapshot;
-use crate::runner::options::MemoryLimits;
+use crate::model::catalog_events::CatalogEvents;
+use crate::model::memory_limits::MemoryLimits;
 use crate::trace::handovers;
 use crate::trace::marks::CoverageMarks;
 use crate::trace::status_changes;
@@ -42,20 +44,6 @@ pub struct SimFleet {
     pub applied: Option<Arc<Applied>>,
     /// The voters that the Raft leader saw last, and since when.
     voters: (Vec<NodeId>, Duration),
-}
-
-/// The catalog changes that triggered faults wait for.
-#[derive(Default)]
-pub struct CatalogEvents {
-    /// A prefix is about to be filled.
-    pub has_prefix: bool,
-    /// A partition between the clusters with data is to change hands.
-    pub has_handover: bool,
-    pub has_failback: bool,
-    /// Source topics of mirrors whose promotion begins to catch up.
-    pub promoted: Vec<String>,
-    /// Mirrors that are to stop for good, and who sees to it.
-    pub to_stop: Vec<(String, Option<NodeId>)>,
 }
 
 pub struct NodeSlot {
@@ -319,6 +307,7 @@ impl SimFleet {
         &mut self,
         checker: &Checker,
         injector: &mut FaultInjector,
+        failback: &mut FailbackModel,
         now: Duration,
     ) -> CatalogEvents {
         let mut events = CatalogEvents::default();
@@ -338,7 +327,7 @@ impl SimFleet {
             if self.applied.as_ref().is_none_or(|highest| highest.index < applied.index) {
                 checker.observe(Observation::Owners(&applied, &self.healthy_nodes(index, now)));
                 events.has_prefix |= injector.mirrors.record_catalog(&applied, &DESTINATION);
-                events.has_failback |= injector.failback.record_catalog(&applied);
+                events.has_failback |= failback.record_catalog(&applied);
                 events.has_handover |= handovers::detect(self.applied.as_deref(), &applied);
                 epoch_exhaustion::trace_id_changes(self.applied.as_deref(), &applied);
                 injector.stopped.record_catalog(&applied, &mut events);

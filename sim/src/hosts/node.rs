@@ -26,7 +26,6 @@ use crate::env::time::MachineClock;
 use crate::faults::epoch_exhaustion;
 use crate::hosts::node_api::{self, SimApiListener};
 use crate::hosts::node_handle::{self, NodeHandle, RaftStatus};
-use crate::operator::Operator;
 
 /// The first one founds the fleet, the others join it. A fleet has some of them.
 pub const HOSTS: [&str; 5] = ["node-1", "node-2", "node-3", "node-4", "node-5"];
@@ -41,7 +40,7 @@ pub struct NodeHost {
     pub clock: MachineClock,
     pub rng: SharedRng,
     pub checker: Checker,
-    pub operator: Operator,
+    pub operator: Arc<dyn RemovalScheduler>,
     pub credit: CreditLimits,
     snapshot_policy: (u64, u64),
     uses_up_fill_ids: bool,
@@ -60,12 +59,18 @@ pub struct NodeHost {
     processes: AtomicU64,
 }
 
+/// The part of the operator that a fault uses to have a node removed from the fleet.
+pub trait RemovalScheduler: Send + Sync {
+    /// Schedules the removal of `node`. `lost` is true if the node has lost its disk.
+    fn schedule_removal(&self, node: NodeId, lost: bool);
+}
+
 /// The settings and handles that all nodes of a fleet share.
 #[derive(Clone)]
 pub struct SharedNodeConfig {
     pub hosts: &'static [&'static str],
     pub checker: Checker,
-    pub operator: Operator,
+    pub operator: Arc<dyn RemovalScheduler>,
     pub credit: CreditLimits,
     /// Entries between snapshots, and kept behind one.
     pub snapshot_policy: (u64, u64),

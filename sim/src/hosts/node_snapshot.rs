@@ -9,7 +9,7 @@ use consensus::Applied;
 use crate::checks::checker::{PartitionRow, ReportedStatus};
 use crate::faults::inject::FaultInjector;
 use crate::hosts::node_handle::NodeHandle;
-use crate::runner::options::MemoryLimits;
+use crate::model::memory_limits::MemoryLimits;
 
 #[derive(Default)]
 pub struct NodeSnapshot {

@@ -3,8 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::faults::error_responses::FatalError;
 use crate::model::source_history::TopicPartition;
+
+/// A non-retriable error that a cluster returned: the topic, the partition (`None` for all), and the error
+/// with which a mirror may then fail.
+pub type FatalError = (String, Option<i32>, &'static str);
 
 #[derive(Debug, Default)]
 pub struct ExpectedFailures {

@@ -168,7 +168,7 @@ mod tests {
     use kafka_protocol::protocol::StrBytes;
 
     use super::*;
-    use crate::workload::kafka_client::topic_name;
+    use crate::env::clusters::topic_name;
 
     const MONTH_MS: i64 = 30 * 24 * 3_600_000;
 

@@ -8,7 +8,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use turmoil::net::TcpStream;
 
 use crate::hosts::node_api::PORT;
-use crate::operator::requests::ApiRequest;
+use crate::model::requests::ApiRequest;
 
 /// Above the longest list of a simulation's mirrors.
 const RESPONSE_BYTES_MAX: u64 = 4 << 20;

@@ -7,7 +7,6 @@
 
 pub(crate) mod http;
 pub(crate) mod next_command;
-pub(crate) mod requests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,16 +17,14 @@ use tokio::sync::oneshot;
 
 use crate::checks::checker::{Checker, Observation};
 use crate::env::time::SimTime;
-use crate::hosts::node::NodeHost;
+use crate::hosts::node::{NodeHost, RemovalScheduler};
 use crate::hosts::node_handle::NodeHandle;
 use crate::model::intent::{self, Intent};
+use crate::model::requests::{self, ApiRequest};
 use crate::operator::http::{HttpError, HttpResponse};
 use crate::operator::next_command::CommandGenerator;
-use crate::operator::requests::ApiRequest;
-use crate::runner::options::SimOptions;
+use crate::scenarios::options::SimOptions;
 use crate::scenarios::transitions::driver::TransitionDriver;
-
-pub const HOST: &str = "operator";
 
 /// Before a node that couldn't be read at is asked again.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
@@ -79,6 +76,12 @@ enum NextNode {
     Elsewhere,
 }
 
+impl RemovalScheduler for Operator {
+    fn schedule_removal(&self, node: NodeId, lost: bool) {
+        self.state().generator.schedule_removal(node, lost);
+    }
+}
+
 impl Operator {
     pub fn new(options: &SimOptions, time: SimTime, driver: Option<TransitionDriver>) -> Self {
         let wishes = CommandGenerator::new(options, time, driver);
@@ -93,11 +96,6 @@ impl Operator {
     /// What is read now is what is judged.
     pub fn stop(&self) {
         self.state().is_stopped = true;
-    }
-
-    /// This member is to be removed.
-    pub fn schedule_removal(&self, node: NodeId, lost: bool) {
-        self.state().generator.schedule_removal(node, lost);
     }
 
     /// # Errors

@@ -10,10 +10,11 @@ use catalog::{Catalog, Link, LinkId, MirrorStatus, MirrorTopic, NodeId};
 use crate::env::clusters::{self, ClusterSpec, DESTINATION, SOURCE, UNREACHABLE};
 use crate::env::rng::SeededRng;
 use crate::env::time::SimTime;
+use crate::model::failback_topic::is_failback_topic;
 use crate::model::intent::MANUAL_MIRROR_INFIX;
-use crate::operator::requests::{self, ApiRequest};
-use crate::runner::options::SimOptions;
-use crate::scenarios::failback::{self, FailbackDriver};
+use crate::model::requests::{self, ApiRequest};
+use crate::scenarios::failback::FailbackDriver;
+use crate::scenarios::options::SimOptions;
 use crate::scenarios::transitions::driver::TransitionDriver;
 
 /// Between two commands, at most, until there is a mirror.
@@ -80,7 +81,7 @@ impl CommandGenerator {
             request_timeout_ms: options.request_timeout_ms,
             link_configs: options.link_configs.clone(),
             topics: (options.topics.iter().map(|topic| topic.name.clone()))
-                .filter(|topic| !failback::is_failback_topic(topic))
+                .filter(|topic| !is_failback_topic(topic))
                 .collect(),
             mirrors: 0,
             to_remove: Vec::new(),
@@ -368,7 +369,7 @@ fn link_with_data(catalog: &Catalog) -> Option<&Arc<Link>> {
 }
 
 fn mirrors_except_failback(link: &Link) -> impl Iterator<Item = &Arc<MirrorTopic>> {
-    link.mirrors.values().filter(|mirror| !failback::is_failback_topic(&mirror.name))
+    link.mirrors.values().filter(|mirror| !is_failback_topic(&mirror.name))
 }
 
 fn set_link_paused(link: &Link, is_paused: bool) -> ApiRequest {

@@ -11,8 +11,8 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::env::disk::Fnv;
 use crate::env::time::SimTime;
-use crate::runner::options::SimOptions;
 use crate::runner::world::World;
+use crate::scenarios::options::SimOptions;
 use crate::trace::Trace;
 
 /// Lines are printed this often, so that a run that hangs has said how far it came.

@@ -10,12 +10,13 @@ use broker::{Caller, Fault};
 use kafka::config::CLIENT_ID_DEFAULT;
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
 
-use crate::checks::checker::{Checker, Observation};
-use crate::env::clusters::{Side, SimCluster};
+use crate::env::clusters::Side;
 use crate::env::rng::SeededRng;
 use crate::env::time::SimTime;
+use crate::faults::cluster::SimCluster;
 use crate::model::batches::{self, BatchIdentity};
-use crate::runner::options::{SimOptions, SourceTopic};
+use crate::model::source_topic::SourceTopic;
+use crate::scenarios::options::SimOptions;
 use crate::workload::producer::Producers;
 use crate::workload::promotions::StopPlan;
 
@@ -104,10 +105,15 @@ impl BusyDestination {
         });
     }
 
-    /// The clients' host: one of each partition, so that every broker has one.
-    pub async fn run(self, all: Producers, checker: Checker) -> turmoil::Result {
+    /// The clients' host: one of each partition, so that every broker has one. `on_latency` receives
+    /// the latency of each acknowledged batch.
+    pub async fn run(
+        self,
+        all: Producers,
+        on_latency: impl Fn(Duration) + Clone + 'static,
+    ) -> turmoil::Result {
         for partition in 0..self.topic.partitions {
-            tokio::task::spawn_local(write(all.clone(), self.topic.clone(), partition, checker.clone()));
+            tokio::task::spawn_local(write(all.clone(), self.topic.clone(), partition, on_latency.clone()));
         }
         std::future::pending().await
     }
@@ -118,7 +124,7 @@ fn throttled() -> Fault<ProduceResponse> {
     Fault::Throttle(Duration::from_millis(THROTTLE_TIME_MS.into()), Box::new(tell))
 }
 
-async fn write(all: Producers, topic: SourceTopic, partition: i32, checker: Checker) {
+async fn write(all: Producers, topic: SourceTopic, partition: i32, on_latency: impl Fn(Duration)) {
     let mut client = all.producer(&topic, partition);
     client.side = Side::Destination;
     while all.time.elapsed() < all.options.busy {
@@ -126,7 +132,7 @@ async fn write(all: Producers, topic: SourceTopic, partition: i32, checker: Chec
         let records = client.records();
         let (sent, batch) = (all.time.elapsed(), batches::write(&records, BatchIdentity::NONE));
         if client.send_batch(&batch, records.len()).await.is_some() {
-            checker.observe(Observation::ClientLatency(all.time.elapsed() - sent));
+            on_latency(all.time.elapsed() - sent);
         }
     }
 }

@@ -14,12 +14,11 @@ use kafka_protocol::messages::ApiKey;
 use crate::env::clusters::{ClusterSpec, DESTINATION, SOURCE, Side};
 use crate::env::rng::SeededRng;
 use crate::faults::plan::TriggeredFault;
-use crate::model::intent::MANUAL_MIRROR_INFIX;
-use crate::operator::requests::ApiRequest;
-use crate::runner::options::SourceTopic;
+use crate::model::failback_topic::{TOPIC, mirror_topic_name};
+use crate::model::requests::ApiRequest;
+use crate::model::source_topic::SourceTopic;
 use crate::workload::promotions;
 
-pub const TOPIC: &str = "home";
 /// In so many seeds of a hundred that could have one.
 const PERCENT: u64 = 60;
 /// When its producers end and when its mirror is to stop, of the busy time.
@@ -77,16 +76,6 @@ struct ProducerProgress {
     last_at: Duration,
     /// The mirror was failed over: what it hadn't got is lost when the topic is restored.
     may_lose: bool,
-}
-
-/// The mirror at the destination, by hand as all that the operator makes.
-pub fn mirror_topic_name() -> String {
-    format!("{TOPIC}{MANUAL_MIRROR_INFIX}0")
-}
-
-/// Faults that lose records or add partitions are for other topics.
-pub fn is_failback_topic(topic: &str) -> bool {
-    topic == TOPIC || topic == mirror_topic_name()
 }
 
 impl FailbackScenario {

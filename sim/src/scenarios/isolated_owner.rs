@@ -8,7 +8,8 @@ use std::time::Duration;
 use crate::env::rng::SeededRng;
 use crate::faults::fleet::{CutDirection, CutTarget};
 use crate::faults::plan::{FaultKind, FleetFault, ScheduledFault};
-use crate::runner::options::{RecordAge, SimOptions};
+use crate::model::source_topic::RecordAge;
+use crate::scenarios::options::SimOptions;
 
 /// Of the seeds with three nodes and no topic that comes back.
 const PERCENT: u64 = 8;

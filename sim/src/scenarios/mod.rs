@@ -1,8 +1,11 @@
-//! Scripted situations that random faults rarely produce. The runner applies them to a seed's options.
+//! Generates the options of a seed, including scripted situations that random faults rarely produce. The
+//! runner builds the world from these options.
 
 pub(crate) mod busy_destination;
+pub(crate) mod controller_loss;
 pub(crate) mod failback;
 pub(crate) mod isolated_owner;
+pub(crate) mod options;
 pub(crate) mod time_limits;
 pub(crate) mod topic_recreated;
 pub(crate) mod transitions;

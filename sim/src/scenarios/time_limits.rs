@@ -8,17 +8,17 @@ use std::time::Duration;
 use broker::{Caller, Fault as Answer};
 use kafka_protocol::messages::{ApiKey, InitProducerIdRequest, ProduceRequest, ProduceResponse};
 
-use crate::env::clusters::{Side, SimCluster};
+use crate::env::clusters::Side;
 use crate::env::disk::Crash;
 use crate::env::rng::SeededRng;
 use crate::env::time::SimTime;
+use crate::faults::cluster::{MarkerPlan, SimCluster};
 use crate::faults::interceptor::RequestFault;
 use crate::faults::plan::{FaultKind, FleetFault, ScheduledFault};
-use crate::runner::options::{RecordAge, SimOptions, SourceTopic};
+use crate::model::source_topic::{RecordAge, SourceTopic};
+use crate::scenarios::options::SimOptions;
 use crate::workload::promotions::StopPlan;
-use crate::workload::transaction_plan::{
-    MarkerPlan, ProducerMix, TransactionPlan, TransactionalProducerPlan,
-};
+use crate::workload::transaction_plan::{ProducerMix, TransactionPlan, TransactionalProducerPlan};
 
 /// The share of seeds that have one of these scenes.
 const PERCENT: u64 = 10;

@@ -9,9 +9,10 @@ use std::time::Duration;
 use broker::Acl;
 use kafka_protocol::messages::ApiKey;
 
-use crate::env::clusters::{Side, SimCluster};
+use crate::env::clusters::Side;
 use crate::env::rng::SeededRng;
 use crate::env::time::SimTime;
+use crate::faults::cluster::SimCluster;
 use crate::faults::interceptor::RequestFault;
 use crate::faults::plan::{FaultKind, ScheduledFault};
 use crate::model::intent::MANUAL_MIRROR_INFIX;

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use crate::env::clusters::SimCluster;
 use crate::env::rng::SeededRng;
+use crate::faults::cluster::SimCluster;
 
 pub const KEY: &str = "segment.bytes";
 const VALUES: [&str; 4] = ["268435456", "402653184", "536870912", "805306368"];

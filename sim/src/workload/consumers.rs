@@ -18,13 +18,14 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Encodable, StrBytes};
 
-use crate::env::clusters::{Side, SimCluster};
+use crate::env::clusters::{Side, topic_name};
 use crate::env::rng::SeededRng;
 use crate::env::time::SimTime;
+use crate::faults::cluster::SimCluster;
 use crate::model::group_offsets::{DESTINATION_METADATA, LEGACY_MARK, source_metadata};
 use crate::model::intent::MANUAL_MIRROR_INFIX;
-use crate::runner::options::SimOptions;
-use crate::workload::kafka_client::{KafkaConnection, topic_name};
+use crate::workload::kafka_client::KafkaConnection;
+use crate::workload::options::WorkloadOptions;
 
 pub const HOST: &str = "consumers";
 
@@ -49,7 +50,7 @@ const NO_LEADER_EPOCH: i32 = -1;
 
 #[derive(Clone)]
 pub struct Consumers {
-    pub options: Arc<SimOptions>,
+    pub options: Arc<WorkloadOptions>,
     pub time: SimTime,
     pub source: SimCluster,
     pub destination: SimCluster,

@@ -3,8 +3,8 @@
 
 use broker::{Appended, Marker};
 
-use crate::env::clusters::SimCluster;
 use crate::env::rng::SeededRng;
+use crate::faults::cluster::SimCluster;
 use crate::model::batches::{self, BatchIdentity, Record};
 use crate::workload::producer::{AppendPosition, Producer, Producers};
 

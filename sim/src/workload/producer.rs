@@ -13,16 +13,17 @@ use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProdu
 use kafka_protocol::messages::{InitProducerIdRequest, MetadataRequest, ProduceRequest, TransactionalId};
 use kafka_protocol::protocol::StrBytes;
 
-use crate::env::clusters::Side;
+use crate::env::clusters::{Side, topic_name};
 use crate::env::rng::SeededRng;
 use crate::env::time::SimTime;
 use crate::model::batches::{self, BatchIdentity, Record, StoredBatch};
 use crate::model::oracle::Oracle;
 use crate::model::source_history::TopicPartition;
-use crate::runner::options::{CompactionPlan, RecordAge, SimOptions, SourceTopic};
-use crate::workload::kafka_client::{KafkaConnection, topic_name};
+use crate::model::source_topic::{CompactionPlan, RecordAge, SourceTopic};
+use crate::model::stopped_topics::StoppedTopics;
+use crate::workload::kafka_client::KafkaConnection;
+use crate::workload::options::WorkloadOptions;
 use crate::workload::promoted_clients;
-use crate::workload::promotions::StoppedTopics;
 use crate::workload::transactional_producer::{self, TransactionalProducer};
 
 pub const HOST: &str = "producer";
@@ -50,7 +51,7 @@ const UNKNOWN_PRODUCER: i16 = 59;
 
 #[derive(Clone)]
 pub struct Producers {
-    pub options: Arc<SimOptions>,
+    pub options: Arc<WorkloadOptions>,
     pub time: SimTime,
     pub oracle: Oracle,
     pub stopped: StoppedTopics,
@@ -98,10 +99,10 @@ impl Producers {
                 for partition in 0..partitions_of(&topic.name).await.unwrap_or_default() {
                     if known.insert((topic.name.clone(), partition)) {
                         let (producer, time) = (self.producer(topic, partition), self.time.clone());
-                        let trip = self.options.failback.clone().filter(|trip| trip.topic.name == topic.name);
+                        let (name, on_done) = (topic.name.clone(), self.options.on_producer_done.clone());
                         tokio::task::spawn_local(async move {
                             producer.run().await;
-                            trip.iter().for_each(|trip| trip.producer_is_done(time.elapsed()));
+                            on_done(&name, time.elapsed());
                         });
                     }
                 }

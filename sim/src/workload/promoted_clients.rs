@@ -6,9 +6,9 @@ use std::time::Duration;
 use crate::env::clusters::Side;
 use crate::env::rng::SeededRng;
 use crate::model::batches::{self, BatchIdentity, StoredBatch};
-use crate::runner::options::{CompactionPlan, RecordAge, SourceTopic, VALUE_BYTES_MAX};
+use crate::model::source_topic::{CompactionPlan, RecordAge, SourceTopic, VALUE_BYTES_MAX};
+use crate::model::stopped_topics::StoppedTopics;
 use crate::workload::producer::{Producer, Producers};
-use crate::workload::promotions::StoppedTopics;
 
 const BATCHES_MAX: u64 = 15;
 /// Then its topic may be deleted.

@@ -1,24 +1,17 @@
-//! Plans the promotions and failovers of a seed, and tracks the stopped topics, which other clients then
-//! write to.
+//! Plans the promotions and failovers of a seed.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use catalog::MirrorStatus;
-use consensus::Applied;
 use kafka_protocol::messages::ApiKey;
 
-use crate::env::clusters::{DESTINATION, Side};
+use crate::env::clusters::Side;
 use crate::env::disk::Crash;
 use crate::env::rng::SeededRng;
+use crate::faults::cluster::MarkerPlan;
 use crate::faults::interceptor::RequestFault;
 use crate::faults::plan::{FaultKind, TriggeredFault};
-use crate::hosts::fleet::CatalogEvents;
-use crate::model::oracle::Oracle;
-use crate::model::source_history::TopicPartition;
-use crate::workload::transaction_plan::MarkerPlan;
 
 /// In so many seeds of a hundred mirrors are to stop.
 const PERCENT: u64 = 40;
@@ -173,102 +166,5 @@ impl fmt::Display for StopPlan {
         self.triggers.iter().try_for_each(|TriggeredFault { after, kind }| {
             writeln!(f, "  {after:?} after a mirror is to stop {kind}")
         })
-    }
-}
-
-/// The topics that are no longer mirrors, and what clients wrote to them. Clones share their state.
-#[derive(Clone, Debug, Default)]
-pub struct StoppedTopics(Arc<Mutex<StoppedTopicsState>>);
-
-#[derive(Debug, Default)]
-struct StoppedTopicsState {
-    /// With the number of partitions.
-    topics: BTreeMap<String, i32>,
-    /// Those that clients have come to.
-    with_clients: BTreeSet<String>,
-    /// Whose producers have producer ids.
-    idempotent: BTreeSet<TopicPartition>,
-    /// Whether anybody said so, of those that are about to stop.
-    announced: BTreeSet<String>,
-    /// Those that a promotion still catches up.
-    promoting: BTreeSet<String>,
-    /// Records that clients have sent, whatever became of them.
-    sent: BTreeMap<TopicPartition, BTreeSet<u64>>,
-    /// Clients that aren't done.
-    active_clients: i32,
-    acknowledged: Oracle,
-}
-
-impl StoppedTopics {
-    /// Tells of those that are newly promoted, or to stop.
-    pub fn record_catalog(&self, applied: &Applied, events: &mut CatalogEvents) {
-        let mut state = self.state();
-        let links = applied.catalog.links.values().filter(|link| *link.destination == *DESTINATION.name);
-        for mirror in links.flat_map(|link| link.mirrors.values()) {
-            let name = mirror.name.to_string();
-            let was_promoting = match mirror.stop {
-                Some(_) => !state.promoting.insert(name.clone()),
-                None => state.promoting.remove(&name),
-            };
-            if was_promoting && mirror.status == MirrorStatus::Failed {
-                tracing::info!("walked: {name} is FAILED, and was being promoted");
-            }
-            if !mirror.is_fenced() {
-                if mirror.stop.is_some() && !was_promoting {
-                    events.promoted.push(mirror.source_topic.to_string());
-                }
-                continue;
-            }
-            if mirror.status == MirrorStatus::Stopped {
-                state.topics.insert(name.clone(), mirror.partitions.len() as i32);
-            }
-            if state.announced.insert(name.clone()) {
-                events.to_stop.push((name, mirror.first_assignment().map(|assignment| assignment.node)));
-            }
-        }
-    }
-
-    /// Those that no client has come to yet, with the number of their partitions; each has a client now.
-    pub fn claim_new_topics(&self) -> Vec<(String, i32)> {
-        let mut state = self.state();
-        let StoppedTopicsState { topics, with_clients: visited, active_clients: at_work, .. } = &mut *state;
-        let new = topics.iter().filter(|(topic, _)| visited.insert((*topic).clone()));
-        let new: Vec<_> = new.map(|(topic, partitions)| (topic.clone(), *partitions)).collect();
-        *at_work += new.iter().map(|(_, partitions)| *partitions).sum::<i32>();
-        new
-    }
-
-    pub fn is_idempotent(&self, key: &TopicPartition) -> bool {
-        self.state().idempotent.contains(key)
-    }
-
-    pub fn will_be_idempotent(&self, key: &TopicPartition) {
-        self.state().idempotent.insert(key.clone());
-    }
-
-    pub fn acknowledged(&self) -> Oracle {
-        self.state().acknowledged.clone()
-    }
-
-    pub fn record_sent(&self, key: &TopicPartition, records: &[u64]) {
-        self.state().sent.entry(key.clone()).or_default().extend(records);
-    }
-
-    pub fn was_sent(&self, key: &TopicPartition, record: u64) -> bool {
-        self.state().sent.get(key).is_some_and(|sent| sent.contains(&record))
-    }
-
-    pub fn client_is_done(&self) {
-        self.state().active_clients -= 1;
-    }
-
-    /// No client writes any more, nor will.
-    pub fn clients_are_done(&self, has_clients: bool) -> bool {
-        let state = self.state();
-        !has_clients || (state.active_clients == 0 && state.topics.len() == state.with_clients.len())
-    }
-
-    fn state(&self) -> MutexGuard<'_, StoppedTopicsState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

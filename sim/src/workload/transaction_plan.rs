@@ -13,6 +13,7 @@ use kafka_protocol::messages::ApiKey;
 use crate::env::clusters::Side;
 use crate::env::disk::Crash;
 use crate::env::rng::SeededRng;
+use crate::faults::cluster::MarkerPlan;
 use crate::faults::interceptor::{ERRORS_AFTER_APPEND, RequestFault};
 use crate::faults::plan::{FaultKind, ScheduledFault, TriggeredFault};
 use crate::model::source_history::TopicPartition;
@@ -27,10 +28,6 @@ const PRODUCERS_MAX: u64 = 3;
 /// `transaction.timeout.ms`. A coordinator looks for what is over it every ten seconds.
 const TIMEOUT_MS: [i32; 3] = [2_000, 5_000, 15_000];
 const PAUSE_MS: RangeInclusive<u64> = 20..=1_500;
-/// Between its answer to EndTxn and a coordinator's markers.
-const MARKER_DELAY_MS: [i64; 4] = [5, 5, 100, 2_000];
-/// Markers that a coordinator writes for one end. Nothing holds it to one.
-const MARKER_COPIES: [u32; 6] = [1, 1, 1, 1, 2, 6];
 
 /// `gap.fill` of the link; none: the default, `auto`.
 const GAP_FILL: &str = "gap.fill";
@@ -85,19 +82,6 @@ const FILL_CODES: [i16; 8] = [3, 6, 7, 19, 20, 47, 56, -1];
 /// And one that only a person can mend: who asks isn't allowed to.
 const CLUSTER_AUTHORIZATION_FAILED: i16 = 31;
 const NOT_ALLOWED_PERCENT: u64 = 5;
-
-/// The delay and number of the markers that a cluster's coordinators write.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct MarkerPlan {
-    pub delay_ms: i64,
-    pub copies: u32,
-}
-
-impl MarkerPlan {
-    pub fn random(rng: &mut SeededRng) -> Self {
-        Self { delay_ms: *rng.pick(&MARKER_DELAY_MS), copies: *rng.pick(&MARKER_COPIES) }
-    }
-}
 
 #[derive(Clone, Debug, Default)]
 pub struct TransactionPlan {

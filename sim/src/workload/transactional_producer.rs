@@ -18,11 +18,11 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-use crate::env::clusters::Side;
+use crate::env::clusters::{Side, topic_name};
 use crate::env::rng::SeededRng;
 use crate::model::batches::{self, BatchIdentity, Record};
 use crate::model::source_history::TopicPartition;
-use crate::workload::kafka_client::{KafkaConnection, topic_name};
+use crate::workload::kafka_client::KafkaConnection;
 use crate::workload::producer::{self, AppendPosition, HOST, Producer, Producers, RETRY_DELAY_MS, TRIES_MAX};
 use crate::workload::transaction_plan::TransactionalProducerPlan;
 

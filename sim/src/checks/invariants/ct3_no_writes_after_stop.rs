@@ -262,7 +262,7 @@ mod tests {
     use crate::model::expected_failures::ExpectedFailures;
     use crate::model::mirrors::MirrorModels;
     use crate::model::source_history::SourceHistory;
-    use crate::workload::promotions::StoppedTopics;
+    use crate::model::stopped_topics::StoppedTopics;
 
     const TOPIC: &str = "orders";
     const MIRROR_PRODUCER: i64 = 7;

@@ -3,7 +3,7 @@
 
 use super::Invariant;
 use crate::checks::checker::Observation;
-use crate::scenarios::topic_recreated::{CONFIGS, GROUP};
+use crate::faults::recreated_topic::{CONFIGS, GROUP};
 
 #[derive(Default)]
 pub struct IgnoresRecreatedTopic;

@@ -59,7 +59,7 @@ mod tests {
     use crate::model::lifecycle::tests::{after, name};
     use crate::model::mirrors::MirrorModels;
     use crate::model::source_history::SourceHistory;
-    use crate::workload::promotions::StoppedTopics;
+    use crate::model::stopped_topics::StoppedTopics;
 
     const PRODUCER: i64 = 5;
 

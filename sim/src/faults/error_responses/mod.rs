@@ -29,11 +29,8 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::Request;
 
+use crate::model::expected_failures::FatalError;
 use crate::model::source_history::TopicPartition;
-
-/// A non-retriable error that a cluster returned: the topic, the partition (`None` for all), and the error
-/// with which a mirror may then fail.
-pub type FatalError = (String, Option<i32>, &'static str);
 
 pub trait InjectableRequest: Request + 'static {
     /// Without effect. What has none anyway is answered as ever, and then without what was asked for.

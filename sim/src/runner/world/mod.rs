@@ -16,24 +16,26 @@ use transition::ActiveTransition;
 use triggers::PendingTriggers;
 
 use crate::checks::checker::{Checker, ClusterLogs, Observation, ReportedStatus};
+use crate::checks::failback::{self, FailbackModel};
 use crate::checks::invariants;
 use crate::checks::progress::{self, ProgressTracker};
 use crate::checks::verifier::{self, StoppedMirrorPartition, Verifier};
-use crate::env::clusters::{self, DESTINATION, Side, SimCluster, UNREACHABLE};
+use crate::env::clusters::{self, DESTINATION, Side, UNREACHABLE};
+use crate::env::network::OPERATOR_HOST;
 use crate::env::rng::SeededRng;
 use crate::env::time::SimTime;
+use crate::faults::cluster::SimCluster;
 use crate::faults::inject::FaultInjector;
 use crate::faults::plan::{FaultKind, ScheduledFault};
 use crate::hosts::fleet::SimFleet;
 use crate::hosts::node::{self, SharedNodeConfig};
 use crate::hosts::node_snapshot::NodeSnapshot;
-use crate::model::failback;
 use crate::model::mirrors::MirrorModel;
 use crate::model::oracle::Oracle;
 use crate::model::source_history::TopicPartition;
-use crate::operator::{self, Operator};
-use crate::runner::options::SimOptions;
+use crate::operator::Operator;
 use crate::scenarios::busy_destination;
+use crate::scenarios::options::SimOptions;
 use crate::trace::marks::CoverageMarks;
 use crate::workload::acl_admin::{self, AclAdmin};
 use crate::workload::config_admin::ConfigAdmin;
@@ -60,6 +62,7 @@ pub struct World<'a> {
     fleet: SimFleet,
     operator: Operator,
     injector: FaultInjector,
+    failback: FailbackModel,
     verifier: Verifier,
     /// Not yet struck; the next one last.
     faults: Vec<ScheduledFault>,
@@ -101,8 +104,9 @@ impl World<'_> {
         }
         let mood = options.unreachable_mode;
         sim.host(UNREACHABLE.hosts[0], move || clusters::serve_unreachable(mood));
+        let workload = Arc::new(options.workload());
         let producers = Producers {
-            options: options.clone(),
+            options: workload.clone(),
             time: time.clone(),
             oracle: injector.oracle.clone(),
             stopped: injector.stopped.clone(),
@@ -111,7 +115,7 @@ impl World<'_> {
         let clients = producers.clone();
         sim.host(producer::HOST, move || producers.clone().run());
         let consumers = Consumers {
-            options: options.clone(),
+            options: workload.clone(),
             time: time.clone(),
             source: injector.source.clone(),
             destination: injector.destination.clone(),
@@ -135,8 +139,11 @@ impl World<'_> {
         let checker = Checker::with_all_invariants();
         if let Some(crowd) = options.busy_destination.clone() {
             crowd.limit_brokers(&injector.destination, &time);
-            let judge = checker.clone();
-            sim.host(busy_destination::HOST, move || crowd.clone().run(clients.clone(), judge.clone()));
+            let checker = checker.clone();
+            let on_latency = move |latency| {
+                checker.observe(Observation::ClientLatency(latency));
+            };
+            sim.host(busy_destination::HOST, move || crowd.clone().run(clients.clone(), on_latency.clone()));
         }
         options.time_limit.iter().for_each(|scenario| scenario.begin(&injector.destination, &time));
         let staged = options.transition.map(|scene| ActiveTransition::install(&injector, scene));
@@ -145,7 +152,7 @@ impl World<'_> {
         let common = SharedNodeConfig {
             hosts,
             checker: checker.clone(),
-            operator: operator.clone(),
+            operator: Arc::new(operator.clone()),
             credit: options.memory.credit,
             snapshot_policy: options.snapshot_policy,
             uses_up_fill_ids: options.transactions.uses_up_fill_ids,
@@ -157,7 +164,7 @@ impl World<'_> {
         }
         let node_hosts: Vec<_> = fleet.slots.iter().map(|place| place.node_host.clone()).collect();
         let (person, hearing) = (operator.clone(), checker.clone());
-        sim.host(operator::HOST, move || person.clone().run(node_hosts.clone(), hearing.clone()));
+        sim.host(OPERATOR_HOST, move || person.clone().run(node_hosts.clone(), hearing.clone()));
         let faults = options.faults.iter().rev().cloned().collect();
         let triggers = PendingTriggers::from_options(&options);
         let sizes = ConfigAdmin::from_seed(options.seed, options.busy);
@@ -169,6 +176,7 @@ impl World<'_> {
             fleet,
             operator,
             injector,
+            failback: FailbackModel::default(),
             verifier,
             faults,
             triggers,
@@ -256,7 +264,7 @@ impl World<'_> {
         with_logs(&self.injector, self.sim.elapsed(), |logs| {
             let reported = self.reported_status(&snapshot, &applied);
             found = invariants::check_converged(logs, &reported).is_ok()
-                && self.injector.failback.check_converged((logs.source, logs.destination), &reported).is_ok();
+                && self.failback.check_converged((logs.source, logs.destination), &reported).is_ok();
         });
         found
     }
@@ -288,7 +296,12 @@ impl World<'_> {
 
     fn observe(&mut self) {
         self.steps += 1;
-        let events = self.fleet.observe_catalogs(&self.checker, &mut self.injector, self.sim.elapsed());
+        let events = self.fleet.observe_catalogs(
+            &self.checker,
+            &mut self.injector,
+            &mut self.failback,
+            self.sim.elapsed(),
+        );
         if events.has_prefix {
             self.trigger_on_prefix_fill();
         }
@@ -327,7 +340,6 @@ impl World<'_> {
             expected_failures,
             offset_monitor: positions,
             stopped,
-            failback: way_back,
             ..
         } = &mut self.injector;
         for taken_back in positions.take_rewinds() {
@@ -340,7 +352,7 @@ impl World<'_> {
             expected_failures.record_fatal_error(given_up);
         }
         expected_failures.record_late_writes(destination.interceptor.take_too_late());
-        let is_source = |topic: &str| !way_back.has(topic) && !expected_failures.is_deleted(topic);
+        let is_source = |topic: &str| !self.failback.has(topic) && !expected_failures.is_deleted(topic);
         let (now, every) = (self.sim.elapsed(), self.options.compaction_every);
         // What nobody had seen before can't be judged; and what is read in the end stays.
         let compacts = now >= self.compacts_at && !self.verifier.is_requested();
@@ -362,7 +374,7 @@ impl World<'_> {
         let at = self.sim.elapsed();
         let seen = source
             .cluster
-            .with(|north| destination.cluster.with(|south| way_back.check((north, south), stopped, at)));
+            .with(|north| destination.cluster.with(|south| self.failback.check((north, south), stopped, at)));
         if let Err(why) = seen {
             self.checker.report_violation(why);
         }
@@ -382,7 +394,7 @@ impl World<'_> {
         let mut comes_back = Ok(());
         with_logs(&self.injector, self.sim.elapsed(), |logs| {
             self.checker.observe(Observation::End(logs, &reported));
-            comes_back = self.injector.failback.check_converged((logs.source, logs.destination), &reported);
+            comes_back = self.failback.check_converged((logs.source, logs.destination), &reported);
         });
         if let Some(violation) = self.checker.violation() {
             bail!(violation);
@@ -429,7 +441,7 @@ impl World<'_> {
 }
 
 fn new_injector(options: &Arc<SimOptions>, time: &SimTime, nodes: &'static [&'static str]) -> FaultInjector {
-    let embedded = |side| SimCluster::new(side, options, time);
+    let embedded = |side| SimCluster::new(side, options.cluster(side), time);
     let injector =
         FaultInjector::new(embedded(Side::Source), embedded(Side::Destination), Oracle::default(), nodes);
     injector.source.create_topics(&options.topics);

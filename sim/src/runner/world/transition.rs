@@ -9,10 +9,10 @@ use crate::env::clusters::Side;
 use crate::faults::inject::FaultInjector;
 use crate::faults::interceptor::RequestFault;
 use crate::faults::plan::ScheduledFault;
+use crate::runner::sweep::OUTCOME;
 use crate::scenarios::transitions::TransitionScenario;
 use crate::scenarios::transitions::driver::{self, ForcedError, TransitionDriver};
 use crate::scenarios::transitions::steps::{LASTS, StepCounter};
-use crate::scenarios::transitions::sweep::OUTCOME;
 
 pub struct ActiveTransition {
     scenario: TransitionScenario,

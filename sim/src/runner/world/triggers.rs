@@ -9,7 +9,7 @@ use super::World;
 use crate::env::clusters::{DESTINATION, Side};
 use crate::faults::plan::{ScheduledFault, TriggeredFault};
 use crate::model::source_history::TopicPartition;
-use crate::runner::options::SimOptions;
+use crate::scenarios::options::SimOptions;
 
 /// Between two of a kind: one fault's effects are over before the next, as often as not.
 const TRIGGER_INTERVAL: Duration = Duration::from_millis(500);

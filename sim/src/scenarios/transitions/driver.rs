@@ -13,9 +13,10 @@ use kafka_protocol::messages::ApiKey;
 use super::steps::LASTS;
 use super::{MirrorEvent, NODES, Transition, WRITTEN_BY};
 use crate::env::clusters::{DESTINATION, SOURCE};
+use crate::model::failback_topic::{TOPIC, mirror_topic_name};
+use crate::model::requests::ApiRequest;
 use crate::model::state_table;
-use crate::operator::requests::ApiRequest;
-use crate::scenarios::failback::{self, TOPIC, link};
+use crate::scenarios::failback::link;
 
 /// In each status that somebody has to lead it out of.
 const DWELL_TIME: Duration = Duration::from_secs(1);
@@ -147,7 +148,7 @@ impl TransitionDriver {
         if back.is_none() && state.transition.event().is_failback() {
             return Some(ApiRequest::create_link(&DESTINATION, &SOURCE, &BTreeMap::new(), false));
         }
-        let name = failback::mirror_topic_name();
+        let name = mirror_topic_name();
         if state.row.is_none() && !state.events.is_empty() {
             let is_complete = catalog.nodes.len() as u64 == NODES;
             return is_complete.then(|| ApiRequest::create_mirror(there, &name, TOPIC, None));
@@ -202,7 +203,7 @@ pub fn outcome(catalog: &Catalog) -> String {
 }
 
 fn forward_mirror(catalog: &Catalog) -> Option<&MirrorTopic> {
-    link(catalog, &SOURCE, &DESTINATION)?.mirrors.get(&*failback::mirror_topic_name()).map(Arc::as_ref)
+    link(catalog, &SOURCE, &DESTINATION)?.mirrors.get(&*mirror_topic_name()).map(Arc::as_ref)
 }
 
 fn reverse_mirror(catalog: &Catalog) -> Option<&MirrorTopic> {

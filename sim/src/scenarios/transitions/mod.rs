@@ -4,11 +4,11 @@
 //!
 //! - `driver` moves the mirror to the status and through the transition.
 //! - `steps` defines the steps and the faults that apply to each.
-//! - `sweep` runs all combinations, each in its own process.
+//!
+//! `runner::sweep` runs all combinations, each in its own process.
 
 pub mod driver;
 pub mod steps;
-pub mod sweep;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,9 +16,10 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use self::steps::FaultTarget;
+use crate::model::failback_topic;
+use crate::model::source_topic::SourceTopic;
 use crate::model::state_table::{self, StateTableCell};
-use crate::runner::options::{SimOptions, SourceTopic};
-use crate::scenarios::failback;
+use crate::scenarios::options::SimOptions;
 use crate::workload::acl_admin::AclPlan;
 use crate::workload::promotions::StopPlan;
 
@@ -174,7 +175,7 @@ impl TransitionScenario {
             ..SourceTopic::plain(name, PAUSE)
         };
         let needs_quiet = self.transition.needs_quiet();
-        let quiet_from = needs_quiet.then(|| (failback::TOPIC.to_owned(), QUIET_FROM));
+        let quiet_from = needs_quiet.then(|| (failback_topic::TOPIC.to_owned(), QUIET_FROM));
         // Mirrored once the play is over: the link must still work.
         let other = SourceTopic { partitions: 1, ..topic("topic-1") };
         let acls = AclPlan::synced(Duration::from_secs(3), 30, 5_000, "owned");
@@ -184,7 +185,7 @@ impl TransitionScenario {
             busy: if needs_quiet { BUSY_WITH_QUIET } else { BUSY },
             latency_max: LATENCY_MAX,
             request_timeout_ms: REQUEST_TIMEOUT_MS,
-            topics: vec![topic(failback::TOPIC), other],
+            topics: vec![topic(failback_topic::TOPIC), other],
             stops: StopPlan {
                 quiet_from: BTreeMap::from_iter(quiet_from),
                 has_clients: true,
@@ -197,7 +198,7 @@ impl TransitionScenario {
         };
         // Groups on a topic that comes back aren't judged.
         if !self.transition.event().is_failback() {
-            options.sync_groups(vec![failback::TOPIC.to_owned()]);
+            options.sync_groups(vec![failback_topic::TOPIC.to_owned()]);
         }
         options
     }

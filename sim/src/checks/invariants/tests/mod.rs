@@ -21,10 +21,10 @@ use crate::checks::checker::{ClusterLogs, Observation, PartitionRow, ReportedSta
 use crate::model::batches::{self, BatchIdentity, Record};
 use crate::model::expected_failures::ExpectedFailures;
 use crate::model::intent::{Intent, LinkName, MirrorName};
+use crate::model::memory_limits::MemoryLimits;
 use crate::model::mirrors::MirrorModels;
 use crate::model::source_history::SourceHistory;
-use crate::runner::options::MemoryLimits;
-use crate::workload::promotions::StoppedTopics;
+use crate::model::stopped_topics::StoppedTopics;
 
 const TOPIC: &str = "orders";
 

@@ -7,10 +7,10 @@ use std::time::Instant;
 use anyhow::{Context as _, Result, ensure};
 use clap::ValueEnum as _;
 
-use super::steps::{FaultTarget, OPEN_TO, STEP, StepFault};
-use super::{Transition, TransitionScenario};
 use crate::env::rng::SeededRng;
 use crate::runner::swarm;
+use crate::scenarios::transitions::steps::{FaultTarget, OPEN_TO, STEP, StepFault};
+use crate::scenarios::transitions::{Transition, TransitionScenario};
 
 /// In the trace.
 pub const OUTCOME: &str = "transition: in the end ";

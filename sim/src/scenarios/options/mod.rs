@@ -6,28 +6,35 @@ mod minimal;
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
+use std::sync::Arc;
 use std::time::Duration;
 
 use actors::pipeline::credit::CreditLimits;
 
 use catalog::Link;
 
-use crate::env::clusters::UnreachableMode;
+use crate::env::clusters::{Side, UnreachableMode};
 use crate::env::rng::SeededRng;
 use crate::env::time::ClockRate;
 use crate::faults::broker;
-use crate::faults::controller_loss;
+use crate::faults::cluster::ClusterOptions;
 use crate::faults::fleet;
 use crate::faults::machine::{self, MachineFault};
 use crate::faults::plan::{self, FaultKind, ScheduledFault, TriggeredFault, UncleanElections};
+use crate::model::memory_limits::MemoryLimits;
 use crate::model::mirrors::{FOLLOW_LOG_START, START_OFFSET_KEY};
+use crate::model::source_topic::{
+    BATCH_BYTES_MAX, CompactionPlan, DeletedPrefix, RecordAge, SourceTopic, VALUE_BYTES_MAX,
+};
 use crate::scenarios::busy_destination::{self, BusyDestination};
+use crate::scenarios::controller_loss;
 use crate::scenarios::failback::{self, FailbackScenario};
 use crate::scenarios::isolated_owner;
 use crate::scenarios::time_limits;
 use crate::scenarios::topic_recreated;
 use crate::scenarios::transitions::TransitionScenario;
 use crate::workload::acl_admin::AclPlan;
+use crate::workload::options::WorkloadOptions;
 use crate::workload::promotions::StopPlan;
 use crate::workload::transaction_plan::TransactionPlan;
 
@@ -80,13 +87,6 @@ const COMPACTION_MS: [u64; 3] = [300, 2_000, 8_000];
 /// Percent of topics whose records have the time of their append.
 const APPEND_TIME_PERCENT: u64 = 15;
 
-/// The size of a source topic's batches, at most. The largest that a producer here writes has some 21 KB;
-/// the less a filler batch may hold, the longer a fill lasts.
-const BATCH_BYTES_MAX: [u64; 3] = [32_768, 32_768, 1_048_588];
-
-/// Of a record, mostly.
-pub const VALUE_BYTES_MAX: u64 = 600;
-
 /// What a link may hold in memory, and what a partition, where they aren't as in production. Smaller than
 /// what a fetch waits for and what its source has ready; large enough for two fetches a destination broker.
 const LINK_BYTES_MAX: [usize; 3] = [288 << 10, 512 << 10, 2 << 20];
@@ -119,69 +119,6 @@ const MARKERS_MAX: [Option<u64>; 3] = [None, Some(0), Some(30)];
 const EVERY_TOPIC: &str = r#"{"topicFilters":[{"name":"*","patternType":"LITERAL","filterType":"INCLUDE"}]}"#;
 /// The second is before anything runs, the third within the run.
 const STARTS: [&str; 4] = ["latest", "latest", "2025-12-31T00:00:00Z", "2026-01-01T00:00:20Z"];
-
-/// The age of a partition's records when they are sent. Destination brokers expire the producer state of
-/// records older than a day.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RecordAge {
-    Fresh,
-    Old,
-    /// Either, batch by batch.
-    Mixed,
-    /// Fresh until this time and old afterwards.
-    FreshUntil(Duration),
-}
-
-impl RecordAge {
-    pub const ALL: [RecordAge; 3] = [RecordAge::Fresh, RecordAge::Old, RecordAge::Mixed];
-}
-
-#[derive(Clone, Debug)]
-pub struct SourceTopic {
-    pub name: String,
-    pub partitions: i32,
-    pub replication: i16,
-    pub in_sync_min: i16,
-    pub age: RecordAge,
-    /// Producers with a producer id of their own.
-    pub is_idempotent: bool,
-    /// Between a producer's bursts, on average.
-    pub pause: Duration,
-    /// Batches in each of its partitions before anything runs, at most.
-    pub preloaded_max: u64,
-    pub batch_bytes_max: u64,
-    pub value_bytes_max: u64,
-    /// What each of its partitions has lost before anything runs, where its logs begin above zero.
-    pub deleted_prefix: Option<DeletedPrefix>,
-    /// Its brokers give each batch the time of its append.
-    pub has_append_time: bool,
-    pub compacted: Option<CompactionPlan>,
-}
-
-/// The settings of a topic that is compacted at the source. The destination never compacts.
-#[derive(Clone, Copy, Debug)]
-pub struct CompactionPlan {
-    /// Its records have so many.
-    pub keys: u64,
-    /// `cleanup.policy` is `compact,delete`.
-    pub deletes: bool,
-}
-
-/// The part of a log that is deleted before the run starts.
-#[derive(Clone, Copy, Debug)]
-pub struct DeletedPrefix {
-    /// So many batches of many small records, and then of what was preloaded so many hundredths: their end
-    /// may lie inside a batch.
-    pub batches: u64,
-    pub percent: u64,
-}
-
-/// The memory limits of a link.
-#[derive(Clone, Copy, Debug)]
-pub struct MemoryLimits {
-    pub credit: CreditLimits,
-    pub response_bytes_max: usize,
-}
 
 #[derive(Clone, Debug)]
 pub struct SimOptions {
@@ -293,7 +230,12 @@ impl SimOptions {
         options
             .faults
             .extend(broker::random_task_faults(&mut SeededRng::new(seed, "answers to tasks"), busy));
-        options.faults.extend(machine::random_disk_damage(&mut SeededRng::new(seed, "damage"), &options));
+        options.faults.extend(machine::random_disk_damage(
+            &mut SeededRng::new(seed, "damage"),
+            options.busy,
+            nodes,
+            &options.faults,
+        ));
         let topics: Vec<String> = options.topics.iter().map(|topic| topic.name.clone()).collect();
         options.stops = StopPlan::from_seed(seed, busy, &topics);
         // A mirror that has stopped gives what clients write then its source's kind of time, and they couldn't be told of.
@@ -319,13 +261,40 @@ impl SimOptions {
         ));
         isolated_owner::apply_scenario(&mut options, &mut SeededRng::new(seed, "alone"));
         topic_recreated::apply_scenario(&mut options, &mut SeededRng::new(seed, "a successor"));
-        controller_loss::add_to_options(
+        controller_loss::apply_scenario(
             &mut options,
             &mut SeededRng::new(seed, "a broker without its controller"),
         );
         options.faults.sort_by_key(|fault| fault.at);
         let options = busy_destination::apply_scenario(options, &mut SeededRng::new(seed, "a crowd"));
         time_limits::apply_scenario(options, &mut SeededRng::new(seed, "time limits"))
+    }
+
+    /// Returns the options of one cluster.
+    pub fn cluster(&self, side: Side) -> ClusterOptions {
+        let markers = match side {
+            Side::Source => self.transactions.markers,
+            Side::Destination => self.stops.markers,
+        };
+        ClusterOptions { seed: self.seed, producer_check_ms: self.producer_check_ms, markers }
+    }
+
+    /// Returns the options of the producers and consumers.
+    pub fn workload(&self) -> WorkloadOptions {
+        let failback = self.failback.clone();
+        WorkloadOptions {
+            seed: self.seed,
+            busy: self.busy,
+            topics: self.topics.clone(),
+            groups: self.groups.clone(),
+            stops: self.stops.clone(),
+            transactions: self.transactions.clone(),
+            on_producer_done: Arc::new(move |topic, now| {
+                if let Some(failback) = failback.as_ref().filter(|failback| failback.topic.name == topic) {
+                    failback.producer_is_done(now);
+                }
+            }),
+        }
     }
 
     /// Whatever producers were told of is in the topic that comes back.

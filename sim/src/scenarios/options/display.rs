@@ -2,10 +2,12 @@
 
 use std::fmt;
 
-use super::{CompactionPlan, DeletedPrefix, MemoryLimits, SimOptions, SourceTopic};
+use super::SimOptions;
 use crate::env::clusters::UNREACHABLE;
 use crate::env::time::ClockRate;
 use crate::faults::plan::TriggeredFault;
+use crate::model::memory_limits::MemoryLimits;
+use crate::model::source_topic::{CompactionPlan, DeletedPrefix, SourceTopic};
 
 impl fmt::Display for SimOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -1,4 +1,4 @@
-//! Models the reverse direction after a failback, in which topics on the north cluster mirror their former
+//! Checks the reverse direction after a failback, in which topics on the north cluster mirror their former
 //! mirrors on the south cluster. They are checked like any mirror, against the history of the south cluster.
 
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::env::clusters::SOURCE;
 use crate::model::expected_failures::ExpectedFailures;
 use crate::model::mirrors::MirrorModels;
 use crate::model::source_history::{SourceHistory, TopicPartition};
-use crate::workload::promotions::StoppedTopics;
+use crate::model::stopped_topics::StoppedTopics;
 
 pub struct FailbackModel {
     mirrors: MirrorModels,

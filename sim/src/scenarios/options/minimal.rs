@@ -1,36 +1,13 @@
 //! Minimal options for a scenario to start from, without random topics, commands or faults.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use actors::pipeline::credit::CreditLimits;
 
-use super::{
-    BATCH_BYTES_MAX, MemoryLimits, RESPONSE_BYTES_MAX, RecordAge, SimOptions, SourceTopic, VALUE_BYTES_MAX,
-};
+use super::{RESPONSE_BYTES_MAX, SimOptions};
+use crate::model::memory_limits::MemoryLimits;
 use crate::workload::promotions::StopPlan;
 use crate::workload::transaction_plan::TransactionPlan;
-
-impl SourceTopic {
-    /// Of a scene: one partition, one replica, and nothing odd.
-    pub fn plain(name: &str, pause: Duration) -> Self {
-        Self {
-            name: name.to_owned(),
-            partitions: 1,
-            replication: 1,
-            in_sync_min: 1,
-            age: RecordAge::Fresh,
-            is_idempotent: false,
-            pause,
-            preloaded_max: 0,
-            batch_bytes_max: BATCH_BYTES_MAX[2],
-            value_bytes_max: VALUE_BYTES_MAX,
-            deleted_prefix: None,
-            has_append_time: false,
-            compacted: None,
-        }
-    }
-}
 
 impl SimOptions {
     /// For a scene: of all that was drawn only the fleet and its network. No topic, no wish, no fault.

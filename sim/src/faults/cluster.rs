@@ -1,0 +1,115 @@
+//! An in-memory Kafka cluster into which faults can be injected.
+
+use std::sync::Arc;
+
+use broker::{Endpoint, Settings};
+use turmoil::net::TcpListener;
+
+use crate::env::clusters::{BROKER_PORT, ClusterSpec, Side};
+use crate::env::rng::{SeededRng, SharedRng};
+use crate::env::time::SimTime;
+use crate::faults::interceptor::RequestInterceptor;
+use crate::model::source_topic::{CompactionPlan, SourceTopic};
+
+/// All but the newest records are compacted, none before it was seen, and tombstones go soon.
+const COMPACTED: [(&str, &str); 4] = [
+    ("segment.ms", "1000"),
+    ("min.cleanable.dirty.ratio", "0.01"),
+    ("min.compaction.lag.ms", "1000"),
+    ("delete.retention.ms", "5000"),
+];
+
+/// Longer than any run.
+const NEVER_MS: i64 = 365 * 24 * 3_600_000;
+
+/// Between its answer to EndTxn and a coordinator's markers.
+const MARKER_DELAY_MS: [i64; 4] = [5, 5, 100, 2_000];
+/// Markers that a coordinator writes for one end. Nothing holds it to one.
+const MARKER_COPIES: [u32; 6] = [1, 1, 1, 1, 2, 6];
+
+/// The delay and number of the markers that a cluster's coordinators write.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct MarkerPlan {
+    pub delay_ms: i64,
+    pub copies: u32,
+}
+
+impl MarkerPlan {
+    pub fn random(rng: &mut SeededRng) -> Self {
+        Self { delay_ms: *rng.pick(&MARKER_DELAY_MS), copies: *rng.pick(&MARKER_COPIES) }
+    }
+}
+
+/// The part of a seed's options that a cluster reads.
+#[derive(Clone, Copy, Debug)]
+pub struct ClusterOptions {
+    pub seed: u64,
+    /// The interval at which brokers expire producer state.
+    pub producer_check_ms: i64,
+    /// `None` keeps the broker's defaults.
+    pub markers: Option<MarkerPlan>,
+}
+
+/// An in-memory cluster and its request interceptor.
+#[derive(Clone)]
+pub struct SimCluster {
+    pub cluster: broker::Cluster,
+    pub interceptor: RequestInterceptor,
+}
+
+impl SimCluster {
+    pub fn new(side: Side, options: ClusterOptions, time: &SimTime) -> Self {
+        let ClusterSpec { name, id, hosts } = side.spec();
+        let endpoints =
+            (1..).zip(hosts).map(|(id, host)| Endpoint { id, host: (*host).to_owned(), port: BROKER_PORT });
+        let mut rng = SeededRng::new(options.seed, name);
+        let mut settings = Settings::new(id, endpoints.collect(), rng.next());
+        settings.default_replication = hosts.len() as i16;
+        settings.producer_id_expiration_check_ms = options.producer_check_ms;
+        // The world does it, between two looks.
+        settings.compaction_check_ms = NEVER_MS;
+        if let Some(MarkerPlan { delay_ms, copies }) = options.markers {
+            (settings.marker_delay_ms, settings.marker_copies) = (delay_ms, copies);
+        }
+        let clock = time.clone();
+        let cluster = broker::Cluster::new(settings, Arc::new(move || clock.wall_ms()));
+        let interceptor =
+            RequestInterceptor::install(&cluster, SharedRng::new(options.seed, &format!("{name} mischief")));
+        Self { cluster, interceptor }
+    }
+
+    pub fn create_topics(&self, topics: &[SourceTopic]) {
+        self.cluster.with(|state| {
+            for topic in topics {
+                let mut configs = broker::TopicConfigs::default();
+                let time = if topic.has_append_time { "LogAppendTime" } else { "CreateTime" };
+                // Old records are to stay; what goes, goes by a fault.
+                for (key, value) in [
+                    ("retention.ms", "-1"),
+                    ("min.insync.replicas", &topic.in_sync_min.to_string()),
+                    ("max.message.bytes", &topic.batch_bytes_max.to_string()),
+                    ("message.timestamp.type", time),
+                ] {
+                    configs.set(key, value).expect("a config of Kafka's");
+                }
+                if let Some(CompactionPlan { deletes, .. }) = topic.compacted {
+                    let policy = if deletes { "compact,delete" } else { "compact" };
+                    for (key, value) in COMPACTED.into_iter().chain([("cleanup.policy", policy)]) {
+                        configs.set(key, value).expect("a config of Kafka's");
+                    }
+                }
+                state.create_topic(&topic.name, topic.partitions, topic.replication, configs);
+            }
+        });
+    }
+
+    /// One broker's host, for as long as it runs.
+    pub async fn serve(self, broker: i32) -> turmoil::Result {
+        let listener = TcpListener::bind(("0.0.0.0", BROKER_PORT)).await?;
+        loop {
+            let (stream, _) = listener.accept().await?;
+            let cluster = self.cluster.clone();
+            tokio::spawn(async move { cluster.serve(broker, stream).await });
+        }
+    }
+}

@@ -1,0 +1,56 @@
+//! Creates a topic again under the name of a deleted one, with different logs, configs and a group of its own.
+
+use broker::{Committed, Committer, State, Topic};
+use catalog::TopicId;
+
+use crate::model::batches::{self, BatchIdentity, Record};
+
+const BATCH_RECORDS: usize = 100;
+
+/// The logs of the recreated topic, compared with those of the deleted topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RecreatedLogs {
+    Empty,
+    Longer,
+    /// They start where those never came to.
+    Beyond,
+}
+
+/// What only a successor has: a config that mirrors follow, and one that they get when they stop.
+pub const CONFIGS: [(&str, &str); 2] =
+    [("retention.ms", "31536000000"), ("message.timestamp.after.max.ms", "31536000000")];
+pub const GROUP: &str = "of-the-successor";
+
+/// On the same brokers as the one that was deleted.
+pub fn create(state: &mut State, name: &str, deleted: &Topic, successor: RecreatedLogs) -> TopicId {
+    let mut configs = deleted.configs.clone();
+    for (key, value) in CONFIGS {
+        configs.set(key, value).expect("a config that brokers know");
+    }
+    let (rules, now_ms) = (configs.rules(), state.now_ms());
+    let replicas = deleted.partitions.iter().map(|partition| partition.replicas.clone()).collect();
+    let id = state.create_assigned(name, replicas, configs);
+    let (key, value) = (Some(Vec::new()), Some(GROUP.into()));
+    let record = Record { timestamp_ms: now_ms, key, value, headers: Vec::new() };
+    let batch = batches::write(&vec![record; BATCH_RECORDS], BatchIdentity::NONE);
+    for (index, before) in (0..).zip(&deleted.partitions) {
+        let log = &mut state.partition_mut(name, index).expect("just made").log;
+        while successor != RecreatedLogs::Empty && log.end() <= before.log.end() {
+            log.append(&batch, &rules, 0, now_ms).expect("a small batch");
+        }
+        if successor == RecreatedLogs::Beyond {
+            log.raise_start(before.log.end() + 1);
+        }
+        let position = Committed {
+            offset: log.end(),
+            leader_epoch: -1,
+            metadata: "".into(),
+            committed_ms: now_ms,
+            expires_ms: None,
+        };
+        let nobody = Committer { generation: -1, member_id: "", instance_id: None };
+        let group = state.groups.committing(GROUP, nobody, now_ms).expect("it has no members");
+        group.commit((name.to_owned(), index), position);
+    }
+    TopicId(*id.as_bytes())
+}

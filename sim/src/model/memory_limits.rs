@@ -1,0 +1,10 @@
+//! The memory limits that a seed configures and the checks enforce.
+
+use actors::pipeline::credit::CreditLimits;
+
+/// The memory limits of a link.
+#[derive(Clone, Copy, Debug)]
+pub struct MemoryLimits {
+    pub credit: CreditLimits,
+    pub response_bytes_max: usize,
+}
