@@ -67,6 +67,12 @@ pub const KAFKA_3_ALLOWANCES: &[Allowance] = &[
                  that has no log start (Fetch below version 5) the last stable offset isn't compared",
         apply: deleted_stable_offsets,
     },
+    Allowance {
+        name: "records of a failed fetch",
+        reason: "when a whole Fetch request fails, its partitions have null records in Kafka 3.9 and empty \
+                 records in Kafka 4.4 (FetchResponse.partitionResponse)",
+        apply: records_of_failed_fetch,
+    },
 ];
 
 /// Of one of the two versions only, or with a default that has changed.
@@ -237,6 +243,16 @@ fn deleted_stable_offsets(response: &mut ResponseKind, _: &mut ResponseContext) 
             } else if row.last_stable_offset >= 0 {
                 row.last_stable_offset = row.last_stable_offset.max(row.log_start_offset);
             }
+        }
+    }
+}
+
+fn records_of_failed_fetch(response: &mut ResponseKind, _: &mut ResponseContext) {
+    if let ResponseKind::Fetch(response) = response
+        && response.error_code != 0
+    {
+        for row in response.responses.iter_mut().flat_map(|topic| &mut topic.partitions) {
+            row.records.get_or_insert_default();
         }
     }
 }

@@ -15,6 +15,11 @@ use tokio::runtime::Runtime;
 
 /// Every run repeats the sequences of this seed as a regression test.
 const FIXED_SEED: u64 = 1;
+/// Every run also repeats these sequences, which cover rare cases.
+const RARE_SEQUENCES: [Sequence; 1] = [
+    // A whole Fetch request fails with UNSUPPORTED_VERSION.
+    Sequence { seed: 561_280_317, number: 2, traced: false },
+];
 const SEQUENCES_ALL: u64 = 200;
 /// Of the fixed seed, in a normal run.
 const SEQUENCES_FIXED: u64 = 30;
@@ -110,11 +115,19 @@ fn sequences(seed: u64) -> Result<Vec<Sequence>> {
         return Ok(vec![Sequence { seed, number, traced: true }]);
     }
     let numbered = |seed, count| (0..count).map(move |number| Sequence { seed, number, traced: false });
-    if all_variants() {
-        return Ok(numbered(seed, SEQUENCES_ALL).collect());
+    let mut sequences: Vec<Sequence> = if all_variants() {
+        numbered(seed, SEQUENCES_ALL).collect()
+    } else {
+        let fresh = numbered(seed, if seed == FIXED_SEED { 0 } else { SEQUENCES_FRESH });
+        numbered(FIXED_SEED, SEQUENCES_FIXED).chain(fresh).collect()
+    };
+    // A sequence cannot run twice on one broker, because its topics remain.
+    for rare in RARE_SEQUENCES {
+        if !sequences.iter().any(|known| (known.seed, known.number) == (rare.seed, rare.number)) {
+            sequences.push(rare);
+        }
     }
-    let fresh = numbered(seed, if seed == FIXED_SEED { 0 } else { SEQUENCES_FRESH });
-    Ok(numbered(FIXED_SEED, SEQUENCES_FIXED).chain(fresh).collect())
+    Ok(sequences)
 }
 
 fn check_no_differences(differences: &[anyhow::Error], reported: usize) -> Result<()> {
