@@ -8,5 +8,6 @@ pub(crate) mod partition;
 pub(crate) mod progress;
 pub mod registry;
 pub(crate) mod source_ends;
+pub(crate) mod task_rounds;
 pub(crate) mod throttle;
 pub(crate) mod transactions;

@@ -43,6 +43,9 @@ declare_metrics! {
         "ACLs that ACL sync created or deleted at a destination.";
     TOPIC_CONFIG_UPDATES: Counter("lockstep_topic_config_updates_total", Count, [])
         "Config keys of mirror topics that config sync changed.";
+    TASK_ROUNDS: Counter("lockstep_link_task_rounds_total", Count, [link, task, result])
+        "Rounds of a link's background task on this node. The result is completed, with or without \
+         errors, or skipped if the task is disabled or paused or another node runs it.";
 
     REASSIGNMENTS: Counter("lockstep_reassignments_total", Count, [reason])
         "Changes to partition assignments that this node committed as the Raft leader.";

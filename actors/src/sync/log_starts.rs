@@ -25,6 +25,7 @@ use crate::config::link_keys::LOG_START_SYNC_ENABLE;
 use crate::lifecycle::start_offset;
 use crate::partition::topic_partition;
 use crate::status::registry::{StatusRegistry, TaskError, TaskView};
+use crate::status::task_rounds::{RoundResult, count_round};
 use crate::support::catalog_port::CatalogPort;
 use crate::support::concurrency::join_unordered;
 use crate::sync::group_offsets::read::{self, REQUESTS_MAX, Side};
@@ -64,6 +65,7 @@ impl LogStartSync {
             let link = self.catalog.watch().borrow().catalog.links.get(&self.link).cloned();
             let Some(link) = link.filter(|link| is_enabled(&link.configs)) else {
                 self.observatory.clear_task(&self.link, TASK);
+                count_round(&self.catalog.applied().catalog, &self.link, TASK, RoundResult::Skipped);
                 continue;
             };
             let RoundReport { errors, remarks } = self.round(&link).await.bounded(REPORTED_MAX);
@@ -71,6 +73,7 @@ impl LogStartSync {
                 tracing::warn!(%topic, "{TASK}: {}", error.message);
             }
             self.observatory.set_task(&self.link, TaskView { name: TASK, errors, remarks });
+            count_round(&self.catalog.applied().catalog, &self.link, TASK, RoundResult::Completed);
         }
     }
 

@@ -25,6 +25,7 @@ use crate::clusters::link_clusters::LinkClusters;
 use crate::config::link_keys::AUTO_CREATE_FILTERS;
 use crate::lifecycle::preflight::{self, MirrorRequest, PreflightError};
 use crate::status::registry::{StatusRegistry, TaskError, TaskView};
+use crate::status::task_rounds::{RoundResult, count_round};
 use crate::support::catalog_port::CatalogPort;
 use crate::support::concurrency::join_unordered;
 use crate::sync::filters::{EVERY_TOPIC, Filters};
@@ -98,6 +99,7 @@ impl AutoCreate {
             let Some((link, filters)) = self.active_link() else {
                 (failures, last) = (FailedTopics::new(), None);
                 self.observatory.clear_task(&self.link, TASK);
+                count_round(&self.catalog.applied().catalog, &self.link, TASK, RoundResult::Skipped);
                 continue;
             };
             let pause = failures.values().map(|failed| failed.wait).fold(interval, Duration::min);
@@ -109,6 +111,7 @@ impl AutoCreate {
             last = Some((Instant::now(), filters.clone()));
             let task = self.round(&clients, &link, &filters, &mut failures, &mut interval).await;
             self.observatory.set_task(&self.link, task);
+            count_round(&self.catalog.applied().catalog, &self.link, TASK, RoundResult::Completed);
         }
     }
 

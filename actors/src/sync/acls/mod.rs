@@ -57,6 +57,7 @@ use self::settings::AclSettings;
 use super::round_report::RoundReport;
 use crate::clusters::link_clusters::LinkClusters;
 use crate::status::registry::{StatusRegistry, TaskView};
+use crate::status::task_rounds::{RoundResult, count_round};
 use crate::support::catalog_port::CatalogPort;
 use crate::support::metric_table::ACL_CHANGES;
 use crate::sync::locks::SyncLocks;
@@ -97,6 +98,7 @@ impl AclSync {
             let Some(settings) = link.and_then(|link| AclSettings::of(&link.configs)) else {
                 (state, last) = (AclSyncState::default(), None);
                 self.registry.clear_task(&self.link, TASK);
+                count_round(&self.catalog.applied().catalog, &self.link, TASK, RoundResult::Skipped);
                 continue;
             };
             if last.is_some_and(|at| at.elapsed() < settings.interval) {
@@ -117,6 +119,7 @@ impl AclSync {
             }
             logged = errors.clone();
             self.registry.set_task(&self.link, TaskView { name: TASK, errors, remarks });
+            count_round(&self.catalog.applied().catalog, &self.link, TASK, RoundResult::Completed);
         }
     }
 }

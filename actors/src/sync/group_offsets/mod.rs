@@ -53,6 +53,7 @@ use self::round::{RoundOutcome, round};
 use self::settings::OffsetSettings;
 use crate::clusters::link_clusters::LinkClusters;
 use crate::status::registry::{StatusRegistry, TaskError, TaskView};
+use crate::status::task_rounds::{RoundResult, count_round};
 use crate::support::catalog_port::CatalogPort;
 use crate::sync::SyncWriter;
 use crate::sync::locks::SyncLocks;
@@ -140,6 +141,7 @@ impl OffsetSync {
                 (cache, last) = (GroupCache::default(), None);
                 self.locks.group_sync_error().send_replace(None);
                 self.registry.clear_task(&self.link, TASK);
+                count_round(&self.catalog.applied().catalog, &self.link, TASK, RoundResult::Skipped);
                 continue;
             };
             let is_changed = is_new_rule || last.as_ref().is_none_or(|(_, known)| *known != settings);
@@ -168,6 +170,7 @@ impl OffsetSync {
             }
             logged = errors.clone();
             self.registry.set_task(&self.link, TaskView { name: TASK, errors, remarks });
+            count_round(&self.catalog.applied().catalog, &self.link, TASK, RoundResult::Completed);
         }
     }
 }

@@ -29,6 +29,7 @@ use crate::config::link::{self, LinkSettings};
 use crate::config::link_keys;
 use crate::config::topic::{ALWAYS, held_keys};
 use crate::status::registry::{StatusRegistry, TaskError, TaskView};
+use crate::status::task_rounds::{RoundResult, count_round};
 use crate::support::catalog_port::CatalogPort;
 use crate::support::metric_table::TOPIC_CONFIG_UPDATES;
 use crate::sync::locks::SyncLocks;
@@ -70,6 +71,7 @@ impl ConfigSync {
                 tracing::warn!(%topic, "{TASK}: {}", error.message);
             }
             self.observatory.set_task(&self.link, TaskView { name: TASK, errors, remarks: BTreeMap::new() });
+            count_round(&self.catalog.applied().catalog, &self.link, TASK, RoundResult::Completed);
         }
     }
 
