@@ -8,4 +8,5 @@ mod data;
 mod docs;
 mod fleet;
 mod lifecycle;
+mod smoke;
 mod sync;
