@@ -3,13 +3,15 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 
 use crate::kafka::cluster::KafkaCluster;
 use crate::lockstep::node::Node;
+use crate::poll_until;
 use crate::verify::wire::{RawReader, TopicEnds};
 
 const POLL: Duration = Duration::from_millis(500);
+const CREATED_LIMIT: Duration = Duration::from_secs(90);
 
 /// Registers both clusters, creates a link and mirrors `topic`.
 pub fn create_mirror(
@@ -22,6 +24,23 @@ pub fn create_mirror(
     create_link(node, source, destination, link)?;
     node.cli(&["mirror", "create", topic, "--link", link])?;
     Ok(())
+}
+
+/// Mirrors `topic` from the source's latest offsets, and waits until Lockstep has resolved those offsets. The
+/// mirror gets every record that is written after this function returns.
+pub fn create_mirror_from_latest(
+    node: &Node,
+    destination: &KafkaCluster,
+    link: &str,
+    topic: &str,
+) -> Result<()> {
+    node.cli(&["mirror", "create", topic, "--link", link, "--config", "mirror.start.offset.spec=latest"])?;
+    // The set-up resolves `latest` after the command has returned, and creates the topic after that.
+    let mut reader = RawReader::new(&destination.bootstrap())?;
+    let created = poll_until(CREATED_LIMIT, POLL, || reader.ends_if_exists(topic).transpose());
+    created
+        .with_context(|| format!("the mirror topic was not created:\n{}", describe(node, link, topic)))?
+        .map(drop)
 }
 
 /// Registers both clusters and creates a link between them.

@@ -10,3 +10,5 @@ pub mod link_fixture;
 pub mod mirror;
 #[cfg(feature = "node")]
 pub mod node;
+#[cfg(feature = "node")]
+pub mod rounds;

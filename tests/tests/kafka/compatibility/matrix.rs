@@ -12,6 +12,7 @@ use tests::load::shapes::{self, Census, write_every_shape};
 use tests::load::{Load, LoadConfig, create_topic, every_profile};
 use tests::lockstep::mirror::{create_mirror, wait_caught_up};
 use tests::lockstep::node::Node;
+use tests::lockstep::rounds::{Task, wait_rounds};
 use tests::support::scenario::{self, Scenario};
 use tests::verify::settled::{check_active, compare_topics, wait_no_lag};
 
@@ -32,8 +33,8 @@ const CATCH_UP_LIMIT: Duration = Duration::from_secs(180);
 
 const LIMIT: &str = "max.message.bytes";
 const LOWERED: &str = "50000";
-/// `topic.config.sync.ms` is 5 s by default.
-const SYNC_ROUND: Duration = Duration::from_secs(7);
+/// A change at the source needs one round.
+const QUIET_ROUNDS: u32 = 2;
 
 #[derive(Clone, Copy, Debug)]
 struct VersionPair {
@@ -85,7 +86,7 @@ fn records_above_a_lowered_size_limit_are_mirrored() {
             check_active(&node, WEST, LINK, TOPIC)?;
 
             let limit = || own_topic_configs(&west.bootstrap(), TOPIC)?.remove(LIMIT).context("no limit");
-            std::thread::sleep(SYNC_ROUND);
+            wait_rounds(&node, LINK, Task::TopicConfigs, QUIET_ROUNDS)?;
             ensure!(limit()?.parse::<u32>()? > LOWERED.parse()?, "lowered while it is mirrored");
             node.cli(&["mirror", "promote", TOPIC, "--link", LINK, "--yes", "--wait"])?;
             ensure!(limit()? == LOWERED, "the source's is {LOWERED}, the mirror's {}", limit()?);

@@ -11,7 +11,7 @@ use tests::kafka::client::{
 use tests::kafka::cluster::{KafkaCluster, KafkaConfig};
 use tests::kafka::groups::{self, CommittedOffsets};
 use tests::load::{Load, LoadConfig, create_topic};
-use tests::lockstep::mirror::{create_link, describe, mirrored, wait_caught_up};
+use tests::lockstep::mirror::{create_link, create_mirror_from_latest, describe, mirrored, wait_caught_up};
 use tests::lockstep::node::Node;
 use tests::poll_until;
 use tests::support::scenario::Scenario;
@@ -93,8 +93,7 @@ fn starts_at_the_source_log_start(east: &KafkaCluster, west: &KafkaCluster, node
     create_topic(&source, "state", 1, &[("cleanup.policy", "compact")])?;
     write_keyed(&source, "state", 0, RECORDS)?;
     node.cli(&["mirror", "create", "past", "--link", LINK])?;
-    let latest = "mirror.start.offset.spec=latest";
-    node.cli(&["mirror", "create", "state", "--link", LINK, "--config", latest])?;
+    create_mirror_from_latest(node, west, LINK, "state")?;
     write_keyed(&source, "state", 0, RECORDS)?;
     let of = i64::from(RECORDS);
     for (topic, wanted) in [("past", (of, 3 * of)), ("state", (0, 2 * of))] {

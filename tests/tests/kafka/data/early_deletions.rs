@@ -8,6 +8,7 @@ use tests::kafka::admin::set_topic_config;
 use tests::kafka::client::{delete_records, own_topic_configs, write_transaction, write_values};
 use tests::load::{create_topic, now_ms};
 use tests::lockstep::link_fixture::{LINK, LinkFixture, WEST};
+use tests::lockstep::mirror::create_mirror_from_latest;
 use tests::poll_until;
 use tests::support::scenario::Scenario;
 use tests::verify::image::LogImage;
@@ -57,8 +58,7 @@ fn wait_for_ends(fixture: &LinkFixture, topic: &str, wanted: (i64, i64)) -> Resu
 }
 
 fn mirror_from_latest(fixture: &LinkFixture, topic: &str) -> Result<()> {
-    let from_latest = "mirror.start.offset.spec=latest";
-    fixture.node.cli(&["mirror", "create", topic, "--link", LINK, "--config", from_latest]).map(drop)
+    create_mirror_from_latest(&fixture.node, &fixture.west, LINK, topic)
 }
 
 /// The topics keep everything at first. Otherwise a retention check could delete the fillers before a record follows.

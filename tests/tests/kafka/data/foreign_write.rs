@@ -11,6 +11,7 @@ use tests::kafka::cluster::{KafkaCluster, KafkaConfig};
 use tests::load::{Load, LoadConfig, create_topic};
 use tests::lockstep::mirror::{create_link, create_mirror, describe, wait_caught_up};
 use tests::lockstep::node::Node;
+use tests::lockstep::rounds::{Task, wait_rounds};
 use tests::poll_until;
 use tests::support::scenario::Scenario;
 use tests::verify::compare;
@@ -25,8 +26,8 @@ const POLL: Duration = Duration::from_millis(200);
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(60);
 /// A node tells what went wrong while it goes wrong; after a start it looks at both logs first.
 const FAILED_LIMIT: Duration = Duration::from_secs(30);
-/// Longer than anything that was under way takes to arrive.
-const QUIET_PERIOD: Duration = Duration::from_secs(5);
+/// A round takes longer than the requests in flight need to arrive.
+const QUIET_ROUNDS: u32 = 1;
 
 /// What a topic must have so that nothing in it is changed on arrival.
 const EXACT: [(&str, &str); 4] = [
@@ -65,7 +66,7 @@ fn foreign_write_fails_only_its_partition() {
         wait_failed(&mut node, TOPIC)?;
         check_failure(&node, TOPIC, foreign.start)?;
         wait_others_caught_up(&east, &west, TOPIC)?;
-        std::thread::sleep(QUIET_PERIOD);
+        wait_rounds(&node, LINK, Task::TopicConfigs, QUIET_ROUNDS)?;
         let stopped_at = RawReader::new(&west_bootstrap)?.ends(TOPIC)?;
         check_partition(&east, &west, TOPIC, &foreign)?;
         for partition in [0, 2] {
@@ -86,7 +87,7 @@ fn foreign_write_fails_only_its_partition() {
         node.cli(&["mirror", "delete", TOPIC, "--link", LINK, "--yes"])?;
         let left = RawReader::new(&west_bootstrap)?.ends(TOPIC)?;
         produce(scenario, &east, TOPIC, RECORDS_AFTER)?;
-        std::thread::sleep(QUIET_PERIOD);
+        wait_rounds(&node, LINK, Task::TopicConfigs, QUIET_ROUNDS)?;
         let gone = node.mirror_json(WEST, LINK, TOPIC);
         ensure!(gone.as_ref().is_err_and(|e| e.to_string().contains("404")), "a deleted mirror: {gone:?}");
         ensure!(

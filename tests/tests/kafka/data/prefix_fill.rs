@@ -11,7 +11,9 @@ use serde_json::Value;
 use tests::kafka::client::{Batching, delete_records, own_topic_configs, write_keyed, write_records};
 use tests::kafka::cluster::{KafkaCluster, KafkaConfig};
 use tests::load::{Load, LoadConfig, create_topic};
-use tests::lockstep::mirror::{create_mirror, describe, ends_table, wait_caught_up};
+use tests::lockstep::mirror::{
+    create_mirror, create_mirror_from_latest, describe, ends_table, wait_caught_up,
+};
 use tests::lockstep::node::Node;
 use tests::poll_until;
 use tests::support::scenario::Scenario;
@@ -126,13 +128,7 @@ fn begin_state(node: &Node, east: &KafkaCluster, west: &KafkaCluster) -> Result<
     create_topic(&east.bootstrap(), STATE, 2, &[("cleanup.policy", "compact")])?;
     write_keyed(&east.bootstrap(), STATE, 0, STATE_RECORDS)?;
     node.cli(&["link", "update", LINK, "--config", MARKERS_MAX])?;
-    let latest = "mirror.start.offset.spec=latest";
-    node.cli(&["mirror", "create", STATE, "--link", LINK, "--config", latest])?;
-    // The set-up resolves `latest` after the command has returned, and creates the topic after that.
-    let mut reader = RawReader::new(&west.bootstrap())?;
-    let created = poll_until(REPORTED_LIMIT, POLL, || reader.ends_if_exists(STATE).transpose());
-    created
-        .with_context(|| format!("the mirror topic was not created:\n{}", describe(node, LINK, STATE)))??;
+    create_mirror_from_latest(node, west, LINK, STATE)?;
     for partition in 0..2 {
         write_keyed(&east.bootstrap(), STATE, partition, STATE_LATER)?;
     }

@@ -9,6 +9,7 @@ use tests::kafka::acls::{Acls, acls, create, delete};
 use tests::kafka::cluster::{KafkaCluster, KafkaConfig};
 use tests::load::create_topic;
 use tests::lockstep::fleet::Fleet;
+use tests::lockstep::rounds::{Task, wait_rounds_on_all};
 use tests::poll_until;
 use tests::support::scenario::Scenario;
 
@@ -24,8 +25,8 @@ const CONFIGS: [&str; 3] = [
 /// A takeover and two rounds, on busy cores.
 const LIMIT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(200);
-/// Some rounds, and whatever a node does that wakes up.
-const QUIET_PERIOD: Duration = Duration::from_secs(10);
+/// These rounds also cover the time that a returning node needs to catch up with the catalog.
+const QUIET_ROUNDS: u32 = 10;
 
 const COPIED: [&str; 5] = [
     "ALLOW User:bob READ TOPIC LITERAL a *",
@@ -98,7 +99,7 @@ impl Fixture {
         self.wait_destination_acls().with_context(|| format!("{lost} is lost"))?;
         self.fleet.restart(&lost)?;
         self.fleet.wait_settled(NODES)?;
-        std::thread::sleep(QUIET_PERIOD);
+        wait_rounds_on_all(self.fleet.running(), &[LINK], Task::Acls, QUIET_ROUNDS)?;
         self.wait_destination_acls().with_context(|| format!("{lost} is back"))
     }
 
@@ -113,7 +114,7 @@ impl Fixture {
         delete(&self.east, &["ALLOW User:bob READ TOPIC LITERAL b *", WRITES_B])?;
         create(&self.east, &["ALLOW User:late READ TOPIC LITERAL b *"])?;
         self.fleet.resume(&zombie)?;
-        std::thread::sleep(QUIET_PERIOD);
+        wait_rounds_on_all(self.fleet.running(), &[LINK], Task::Acls, QUIET_ROUNDS)?;
         self.wait_destination_acls().with_context(|| format!("{zombie} goes on"))?;
         // Of the others all the same.
         let more = "ALLOW User:late READ TOPIC LITERAL c *";

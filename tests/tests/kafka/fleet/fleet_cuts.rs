@@ -8,6 +8,7 @@ use tests::load::{Load, LoadConfig};
 use tests::lockstep::fault_setup::{LINK, TOPIC, WEST};
 use tests::lockstep::fleet::Fleet;
 use tests::lockstep::fleet::fixture::{FleetFixture, FleetSetup, IdleFleetFixture, PARTITIONS, THREE_NODES};
+use tests::lockstep::rounds::{Task, wait_rounds};
 use tests::poll_until;
 use tests::support::scenario::{self, Scenario};
 use tests::verify::wire::RawReader;
@@ -20,8 +21,8 @@ const CUT: Duration = Duration::from_secs(7);
 const SEEN_CUT: Duration = Duration::from_secs(2);
 /// Longer than any request may take.
 const CUT_LONG: Duration = Duration::from_secs(45);
-/// Longer than anything that was under way takes to arrive.
-const QUIET_PERIOD: Duration = Duration::from_secs(5);
+/// A round takes longer than the requests in flight need to arrive.
+const QUIET_ROUNDS: u32 = 1;
 const POLL: Duration = Duration::from_millis(100);
 const RECORDS_PER_SECOND: u32 = 600;
 /// Until an owner knows that the destination doesn't answer it, has said so for ten seconds, and has handed over.
@@ -86,7 +87,8 @@ fn delete_mirror_while_its_owner_is_isolated(scenario: &Scenario, quiet: IdleFle
     fleet.isolate(&owner)?;
     fleet.node(&other)?.cli(&["mirror", "delete", TOPIC, "--link", LINK, "--yes"])?;
     let left = RawReader::new(&west.bootstrap())?.ends(TOPIC)?;
-    std::thread::sleep(QUIET_PERIOD);
+    // This task is disabled, so its rounds do not depend on the other nodes.
+    wait_rounds(fleet.node(&owner)?, LINK, Task::LogStarts, QUIET_ROUNDS)?;
     fleet.node(&owner)?.mirror_json(WEST, LINK, TOPIC).context("it takes the mirror for its own")?;
     let now = RawReader::new(&west.bootstrap())?.ends(TOPIC)?;
     ensure!(now == left, "written after its mirror was deleted: {left:?}, then {now:?}");

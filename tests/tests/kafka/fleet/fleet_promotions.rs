@@ -25,6 +25,7 @@ use tests::kafka::groups::{self, CommittedOffsets};
 use tests::load::{Load, LoadConfig, LoadReport, create_topic};
 use tests::lockstep::fleet::Fleet;
 use tests::lockstep::mirror::mirrored;
+use tests::lockstep::rounds::{Task, wait_rounds_on_all};
 use tests::poll_until;
 use tests::support::scenario::{self, Scenario};
 use tests::verify::compare::{self, Side};
@@ -49,8 +50,8 @@ const CATCHES_UP_MS: RangeInclusive<u64> = 0..=2_000;
 /// From when a fence is seen to be asked for until a node is killed in it, or in the last syncs.
 const FENCES_MS: RangeInclusive<u64> = 0..=60;
 const FENCE_POLL: Duration = Duration::from_millis(5);
-/// Above every pause that a node makes before it tries something again, and some rounds of each sync.
-const QUIET_PERIOD: Duration = Duration::from_secs(12);
+/// These rounds of the slowest sync also take longer than every retry delay.
+const QUIET_ROUNDS: u32 = 3;
 
 const SYNCS: &str =
     "consumer.offset.sync.enable=true,consumer.offset.sync.ms=1000,acl.sync.enable=true,acl.sync.ms=1000";
@@ -158,7 +159,8 @@ impl Fixture {
                 ));
             }
         }
-        std::thread::sleep(QUIET_PERIOD);
+        let links = DIRECTIONS.map(|direction| direction.link);
+        wait_rounds_on_all(self.fleet.running(), &links, Task::TopicConfigs, QUIET_ROUNDS)?;
         for (way, topic, before) in &left {
             let now = self.snapshot(*way, topic)?;
             ensure!(now == *before, "{topic} changed after it had STOPPED\nfrom {before:#?}\nto {now:#?}");

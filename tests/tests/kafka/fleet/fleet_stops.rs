@@ -1,18 +1,17 @@
 //! Tests a failover while one owner is frozen and a destination broker is down. After the mirror is STOPPED,
 //! the destination must reject everything that the owner sends when it resumes.
 
-use std::time::Duration;
-
 use anyhow::{Result, ensure};
 use rand::Rng;
 use tests::load::{Load, LoadConfig};
 use tests::lockstep::fault_setup::{FRESH, LINK, OLD, RecordAge, TOPIC, WEST};
 use tests::lockstep::fleet::fixture::{FleetFixture, FleetSetup, PARTITIONS, THREE_NODES};
+use tests::lockstep::rounds::{Task, wait_rounds};
 use tests::support::scenario::{self, Scenario};
 use tests::verify::stopped;
 
-/// Everything that the zombie had under way, and each of its tries, ends within it.
-const AWAKE: Duration = Duration::from_secs(15);
+/// These rounds take longer than the requests of the resumed node and their retries.
+const QUIET_ROUNDS: u32 = 3;
 const RECORDS_PER_SECOND: u32 = 300;
 const BROKERS: u16 = 3;
 
@@ -73,7 +72,7 @@ fn fail_over(scenario: &Scenario, age: RecordAge, hangs: FrozenNode) -> Result<(
         scenario.seed(),
     ))?;
     fixture.fleet.resume(&zombie)?;
-    std::thread::sleep(AWAKE);
+    wait_rounds(fixture.fleet.node(&zombie)?, LINK, Task::TopicConfigs, QUIET_ROUNDS)?;
     stopped::write_after_stop(load, (&fixture.west.bootstrap(), TOPIC), &ends, true)?;
     let mirror = fixture.fleet.node(&zombie)?.mirror_json(WEST, LINK, TOPIC)?;
     ensure!(mirror["mirror_status"] == "STOPPED", "{mirror:#}");

@@ -10,6 +10,7 @@ use tests::kafka::client::{Batching, write_records};
 use tests::kafka::cluster::KafkaCluster;
 use tests::load::create_topic;
 use tests::lockstep::link_fixture::{LINK, LinkFixture, WEST};
+use tests::lockstep::rounds::{Task, wait_rounds};
 use tests::poll_until;
 use tests::support::scenario::Scenario;
 use tests::verify::compare;
@@ -19,8 +20,8 @@ const TOPIC: &str = "orders";
 const RECORDS: u32 = 500;
 const REPORTED_LIMIT: Duration = Duration::from_secs(60);
 const SETTLE_LIMIT: Duration = Duration::from_secs(60);
-/// Above every pause that a node makes before it tries something again.
-const QUIET_PERIOD: Duration = Duration::from_secs(8);
+/// These rounds take longer than every retry delay.
+const QUIET_ROUNDS: u32 = 2;
 const POLL: Duration = Duration::from_millis(100);
 
 #[test]
@@ -43,7 +44,7 @@ fn link_stops_when_the_cluster_id_changes() {
             ensure!(why.contains("source: expected cluster id"), "{link:#}");
             let mirror = fixture.node.mirror_json(WEST, LINK, TOPIC)?;
             ensure!(mirror["mirror_status"] == "LINK_FAILED", "{mirror:#}");
-            std::thread::sleep(QUIET_PERIOD);
+            wait_rounds(&fixture.node, LINK, Task::TopicConfigs, QUIET_ROUNDS)?;
             let after = RawReader::new(&fixture.west.bootstrap())?.ends(TOPIC)?;
             ensure!(before == after, "another cluster's records are mirrored: {before:?}, {after:?}");
 

@@ -12,6 +12,7 @@ use tests::kafka::groups::commit_offsets;
 use tests::load::create_topic;
 use tests::lockstep::mirror::{create_link, mirrored, wait_caught_up};
 use tests::lockstep::node::Node;
+use tests::lockstep::rounds::{Task, wait_rounds, wait_rounds_on_all};
 use tests::poll_until;
 use tests::support::scenario::Scenario;
 use tests::verify::wire::RawReader;
@@ -31,8 +32,8 @@ const CREATED_LIMIT: Duration = Duration::from_secs(15);
 /// What couldn't be made is tried again after 30 s at the latest.
 const LIMIT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(100);
-/// Three rounds, at `metadata.max.age.ms` of 5 s.
-const QUIET_PERIOD: Duration = Duration::from_secs(8);
+/// A new topic needs one round.
+const QUIET_ROUNDS: u32 = 3;
 
 #[test]
 fn new_topics_are_mirrored_automatically_once() {
@@ -63,7 +64,7 @@ impl Fixture {
         // Kafka's own topics are there, too.
         commit_offsets(&self.east.bootstrap(), "app", "orders", &[(0, 5)])?;
         create_link(&self.node, &self.east, &self.west, LINK)?;
-        std::thread::sleep(QUIET_PERIOD);
+        wait_rounds(&self.node, LINK, Task::AutoCreate, QUIET_ROUNDS)?;
         ensure!(self.mirrors(LINK)?.is_empty(), "not enabled yet: {:?}", self.mirrors(LINK)?);
 
         self.set(LINK, &[(ENABLE, "true")])?;
@@ -99,7 +100,7 @@ impl Fixture {
         self.node.kill9()?;
         self.node.restart()?;
         self.wait_task_output(LINK, "'orders': isn't mirrored again")?;
-        std::thread::sleep(QUIET_PERIOD);
+        wait_rounds(&self.node, LINK, Task::AutoCreate, QUIET_ROUNDS)?;
         ensure!(self.mirrors(LINK)? == ["clicks", "taken"], "{:?}", self.mirrors(LINK)?);
         let there = RawReader::new(&self.west.bootstrap())?.ends_if_exists("orders")?;
         ensure!(there.is_none(), "the topic is there again: {there:?}");
@@ -153,7 +154,7 @@ impl Fixture {
         self.set(BACK, &[(FILTERS, ALL_BUT_TEMPORARY), (ENABLE, "true")])?;
         wait_caught_up(&mut self.node, &self.west, &self.east, (BACK, "western"), LIMIT)?;
         self.wait_task_output(BACK, "'east.orders': is not mirrored onwards")?;
-        std::thread::sleep(QUIET_PERIOD);
+        wait_rounds_on_all([&self.node], &[LINK, BACK], Task::AutoCreate, QUIET_ROUNDS)?;
         ensure!(self.mirrors(BACK)? == ["western"], "{:?}", self.mirrors(BACK)?);
         let forth = self.mirrors(LINK)?;
         ensure!(forth == ["clicks", "orders", "taken"], "{forth:?}");

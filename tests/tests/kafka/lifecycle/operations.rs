@@ -14,6 +14,7 @@ use tests::kafka::tools;
 use tests::load::{Load, LoadConfig, PROFILES, create_topic};
 use tests::lockstep::mirror::{create_link, describe, mirrored, wait_caught_up};
 use tests::lockstep::node::Node;
+use tests::lockstep::rounds::{Task, wait_rounds};
 use tests::poll_until;
 use tests::support::scenario::Scenario;
 use tests::verify::settled::{check_active, compare_topics, wait_no_lag};
@@ -33,7 +34,6 @@ const AGE: Duration = Duration::from_secs(2 * 24 * 3600);
 const PROGRESS_LIMIT: Duration = Duration::from_secs(10);
 /// What was under way at a change has arrived by then.
 const SETTLE: Duration = Duration::from_millis(500);
-const STILL: Duration = Duration::from_secs(2);
 const REPORTED_LIMIT: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(50);
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(60);
@@ -162,9 +162,10 @@ fn rotate_login(node: &Node, reader: &mut RawReader, east: &SecuredKafka, direct
 
 fn pause(node: &Node, reader: &mut RawReader) -> Result<()> {
     node.cli(&["mirror", "pause", TOPIC, "--link", LINK])?;
-    std::thread::sleep(SETTLE);
+    // The requests that were in flight arrive during the first round.
+    wait_rounds(node, LINK, Task::TopicConfigs, 1)?;
     let paused_at = mirrored(reader, TOPIC)?;
-    std::thread::sleep(STILL);
+    wait_rounds(node, LINK, Task::TopicConfigs, 1)?;
     let still_at = mirrored(reader, TOPIC)?;
     ensure!(still_at == paused_at, "{} offsets were mirrored during a pause", still_at - paused_at);
     let refused = node.cli(&["link", "delete", LINK, "--yes"]).expect_err("a link in use stays");

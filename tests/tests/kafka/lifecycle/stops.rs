@@ -15,6 +15,7 @@ use tests::load::{Load, LoadConfig, LoadReport, create_topic, now_ms};
 use tests::lockstep::link_fixture::LinkFixture;
 use tests::lockstep::mirror::{create_mirror, describe, mirrored, wait_caught_up};
 use tests::lockstep::node::Node;
+use tests::lockstep::rounds::{Task, wait_rounds};
 use tests::poll_until;
 use tests::support::scenario::Scenario;
 use tests::verify::compare::{self, Side};
@@ -42,8 +43,8 @@ const WRITTEN: u64 = 1_500;
 const RECORDS: u32 = 100;
 /// Long enough to mirror two records.
 const EXPIRES_AFTER: Duration = Duration::from_secs(12);
-/// Above every pause that a node makes before it tries something again.
-const QUIET_PERIOD: Duration = Duration::from_secs(12);
+/// These rounds take longer than every retry delay and than a promotion's quiet period.
+const QUIET_ROUNDS: u32 = 3;
 /// From the order to stop until the node is killed: anywhere in the fence.
 const KILL_AFTER_MS: std::ops::RangeInclusive<u64> = 0..=300;
 
@@ -182,7 +183,7 @@ impl Fixture {
             let output = self.node.cli_output(&["mirror", action, TOPIC, "--link", LINK])?;
             ensure!(output.stderr.contains("has STOPPED"), "{action}: {output:?}");
         }
-        std::thread::sleep(QUIET_PERIOD);
+        wait_rounds(&self.node, LINK, Task::TopicConfigs, QUIET_ROUNDS)?;
         let after = RawReader::new(&self.west.bootstrap())?.ends(TOPIC)?;
         ensure!(before == after, "written after STOPPED: {before:?}, {after:?}");
         self.node.cli(&["mirror", "failover", TOPIC, "--link", LINK, "--yes"]).context("twice is once")?;
@@ -220,7 +221,7 @@ fn promote(scenario: &Scenario, version: &str, parent: &Path) -> Result<()> {
     check_active(&fixture.node, WEST, LINK, TOPIC).context("cancelled")?;
 
     fixture.node.cli(&["mirror", "promote", TOPIC, "--link", LINK, "--yes"])?;
-    std::thread::sleep(QUIET_PERIOD);
+    wait_rounds(&fixture.node, LINK, Task::TopicConfigs, QUIET_ROUNDS)?;
     let mirror = fixture.mirror()?;
     ensure!(mirror["mirror_status"] == "PENDING_STOPPED", "promoted under load: {mirror:#}");
     let report: LoadReport = load.stop()?;

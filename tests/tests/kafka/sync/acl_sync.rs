@@ -15,6 +15,7 @@ use tests::kafka::secured::{PLAIN_USER, SecuredKafka};
 use tests::load::create_topic;
 use tests::lockstep::mirror::wait_caught_up;
 use tests::lockstep::node::Node;
+use tests::lockstep::rounds::{Task, wait_rounds};
 use tests::poll_until;
 use tests::support::scenario::Scenario;
 
@@ -23,8 +24,8 @@ const EVERYTHING: &str = r#"{"aclFilters":[{"resourceFilter":{"resourceType":"an
 /// Two rounds of a second each, on busy cores.
 const LIMIT: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(200);
-/// Some rounds.
-const QUIET_PERIOD: Duration = Duration::from_secs(6);
+/// A deletion takes two rounds, because two reads must confirm it.
+const QUIET_ROUNDS: u32 = 5;
 
 /// What Lockstep itself needs.
 const AT_SOURCE: [&str; 3] = [
@@ -147,12 +148,12 @@ impl Fixture {
         self.wait_destination_acls().context("changed at the source")?;
         // Taken away by hand at the destination.
         delete(&self.west.cluster.bootstrap(), &[after])?;
-        std::thread::sleep(QUIET_PERIOD);
+        wait_rounds(&self.node, LINK, Task::Acls, QUIET_ROUNDS)?;
         self.wait_destination_acls().context("it comes again")?;
         let more = "ALLOW User:bob ALTER_CONFIGS TOPIC LITERAL other *";
         self.node.cli(&["link", "pause", LINK])?;
         self.create_at_source(&[more])?;
-        std::thread::sleep(QUIET_PERIOD);
+        wait_rounds(&self.node, LINK, Task::Acls, QUIET_ROUNDS)?;
         self.wait_destination_acls().context("paused")?;
         self.node.cli(&["link", "resume", LINK])?;
         self.wanted.insert(more.to_owned());
@@ -164,7 +165,7 @@ impl Fixture {
         self.delete_at_source(LISTS_ACLS)?;
         self.wait_task_output(&["AUTHORIZATION_ERROR", "the source", "grant DESCRIBE on the cluster"])?;
         self.delete_at_source(gone)?;
-        std::thread::sleep(QUIET_PERIOD);
+        wait_rounds(&self.node, LINK, Task::Acls, QUIET_ROUNDS)?;
         self.wait_destination_acls().context("a refused read")?;
         self.create_at_source(&[LISTS_ACLS])?;
         self.wanted.remove(gone);
@@ -184,9 +185,9 @@ impl Fixture {
     /// Neither what the source never had, nor what it had, too, and has no more.
     fn leaves_what_others_wrote(&mut self) -> Result<()> {
         self.create_at_source(&[BY_HAND])?;
-        std::thread::sleep(QUIET_PERIOD);
+        wait_rounds(&self.node, LINK, Task::Acls, QUIET_ROUNDS)?;
         self.delete_at_source(BY_HAND)?;
-        std::thread::sleep(QUIET_PERIOD);
+        wait_rounds(&self.node, LINK, Task::Acls, QUIET_ROUNDS)?;
         self.wait_destination_acls().context("by hand")
     }
 
@@ -203,12 +204,12 @@ impl Fixture {
         let gone = "ALLOW User:bob READ TOPIC LITERAL orders *";
         self.delete_at_source(gone)?;
         self.create_at_source(&["ALLOW User:late READ TOPIC LITERAL orders *"])?;
-        std::thread::sleep(QUIET_PERIOD);
+        wait_rounds(&self.node, LINK, Task::Acls, QUIET_ROUNDS)?;
         self.wait_destination_acls().context("an ordinary topic")?;
         self.wait_task_output(&["User:late", "'orders', which has stopped"])?;
         self.node.cli(&["mirror", "delete", "orders", "--link", LINK, "--yes"])?;
         self.delete_at_source(JUST_NOW)?;
-        std::thread::sleep(QUIET_PERIOD);
+        wait_rounds(&self.node, LINK, Task::Acls, QUIET_ROUNDS)?;
         self.wait_destination_acls().context("its mirror is deleted, and it stays an ordinary topic")
     }
 
@@ -222,7 +223,8 @@ impl Fixture {
         self.wait_destination_acls()?;
         delete(&self.east.cluster.bootstrap(), &many)?;
         self.wait_task_output(&["no longer", "raise acl.sync.delete.max.percent"])?;
-        std::thread::sleep(QUIET_PERIOD);
+        wait_rounds(&self.node, LINK, Task::Acls, QUIET_ROUNDS)?;
+        self.wait_destination_acls().context("the deletion is not confirmed")?;
         self.set(&[("acl.sync.delete.max.percent", "100")])?;
         self.wanted.retain(|acl| !acl.contains("many-"));
         self.wait_destination_acls().context("it is meant")
@@ -235,7 +237,7 @@ impl Fixture {
         let would = "AclSync would delete ALLOW User:eve READ on TOPIC LITERAL 'elsewhere' from *";
         let lines: Vec<&str> = unasked.stderr.lines().filter(|line| line.contains("would delete")).collect();
         ensure!(lines.len() == 1 && lines[0].ends_with(would), "{}", unasked.stderr);
-        std::thread::sleep(QUIET_PERIOD);
+        wait_rounds(&self.node, LINK, Task::Acls, QUIET_ROUNDS)?;
         self.wait_destination_acls().context("nothing was confirmed")?;
         self.node.cli(&[&update[..], &["--yes"]].concat())?;
         self.wanted.remove(BY_HAND_ELSEWHERE);
@@ -255,7 +257,7 @@ impl Fixture {
         self.east.cluster.restart(1)?;
         self.delete_at_source("ALLOW User:bob WRITE TOPIC LITERAL other *")?;
         self.wait_task_output(&["a mirror of the link was failed over"])?;
-        std::thread::sleep(QUIET_PERIOD);
+        wait_rounds(&self.node, LINK, Task::Acls, QUIET_ROUNDS)?;
         self.wait_destination_acls().context("nothing is deleted")
     }
 

@@ -12,6 +12,7 @@ use tests::kafka::cluster::{KafkaCluster, KafkaConfig};
 use tests::load::create_topic;
 use tests::lockstep::mirror::create_mirror;
 use tests::lockstep::node::Node;
+use tests::lockstep::rounds::{Task, wait_rounds};
 use tests::poll_until;
 use tests::support::scenario::{OLDEST_AND_NEWEST, Scenario};
 use tests::verify::settled::check_active;
@@ -22,8 +23,8 @@ const WEST: &str = "west";
 /// `topic.config.sync.ms` is 5 s by default; the set-up comes before.
 const SYNC_LIMIT: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(200);
-/// Two rounds.
-const QUIET_PERIOD: Duration = Duration::from_secs(11);
+/// A change at the source needs one round.
+const QUIET_ROUNDS: u32 = 2;
 
 #[test]
 fn topic_configs_follow_the_source_until_the_mirror_stops() {
@@ -105,7 +106,7 @@ fn follow(version: &str, parent: &Path) -> Result<()> {
         .context("as the source's brokers have it")?;
     set_topic_config(&east.bootstrap(), TOPIC, "retention.ms", "1800000")?;
     set_topic_config(&west.bootstrap(), TOPIC, "compression.type", "zstd")?;
-    std::thread::sleep(QUIET_PERIOD);
+    wait_rounds(&node, LINK, Task::TopicConfigs, QUIET_ROUNDS)?;
     expect(&west, &[("retention.ms", "3600000"), ("compression.type", "zstd")])
         .context("an ordinary topic")?;
     node.sigterm()
@@ -133,7 +134,7 @@ fn recreated_source_is_not_synced(node: &mut Node, east: &KafkaCluster, west: &K
     expect_of(west, RECREATED, &[("retention.ms", "7200000")])?;
     delete_topic(&east.bootstrap(), RECREATED)?;
     create_topic(&east.bootstrap(), RECREATED, 1, &[("retention.ms", "1000")])?;
-    std::thread::sleep(QUIET_PERIOD);
+    wait_rounds(node, LINK, Task::TopicConfigs, QUIET_ROUNDS)?;
     expect_of(west, RECREATED, &[("retention.ms", "7200000")]).context("of a source that was recreated")?;
     let link = node.get_json(&format!("/kafka/v3/clusters/{WEST}/links/{LINK}?include_tasks=true"))?;
     let text = link.to_string();

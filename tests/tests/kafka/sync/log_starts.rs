@@ -14,8 +14,9 @@ use tests::kafka::client::{
 use tests::kafka::cluster::{KafkaCluster, KafkaConfig};
 use tests::kafka::groups::commit_offsets;
 use tests::load::create_topic;
-use tests::lockstep::mirror::{create_link, describe, wait_caught_up};
+use tests::lockstep::mirror::{create_link, create_mirror_from_latest, describe, wait_caught_up};
 use tests::lockstep::node::Node;
+use tests::lockstep::rounds::{Task, wait_rounds};
 use tests::poll_until;
 use tests::support::scenario::Scenario;
 use tests::verify::compare::{self, Side};
@@ -34,8 +35,8 @@ const LATER: u32 = 40;
 
 const LIMIT: Duration = Duration::from_secs(90);
 const POLL: Duration = Duration::from_millis(100);
-/// More than two rounds of the log start sync.
-const QUIET_PERIOD: Duration = Duration::from_secs(12);
+/// A deletion at the source needs one round.
+const QUIET_ROUNDS: u32 = 2;
 /// The log start sync looks every five seconds.
 const FOLLOWS_LIMIT: Duration = Duration::from_secs(30);
 
@@ -147,8 +148,7 @@ impl Fixture {
         {
             create_topic(&bootstrap, topic, 1, &[("cleanup.policy", policy)])?;
             write_keyed(&bootstrap, topic, 0, SHORT)?;
-            let latest = format!("{START}=latest");
-            self.node.cli(&["mirror", "create", topic, "--link", LINK, "--config", &latest])?;
+            create_mirror_from_latest(&self.node, &self.west, LINK, topic)?;
             self.wait_ends(topic, (starts_at, i64::from(SHORT)))?;
             write_keyed(&bootstrap, topic, 0, LATER)?;
             self.wait_ends(topic, (starts_at, i64::from(SHORT + LATER)))?;
@@ -225,7 +225,7 @@ impl Fixture {
         wait_caught_up(&mut self.node, &self.east, &self.west, (LINK, TOPIC), LIMIT)?;
         commit_offsets(&west, "slow", TOPIC, &[(0, 150)])?;
         delete_records(&east, TOPIC, &[(0, 100), (1, 100)])?;
-        std::thread::sleep(QUIET_PERIOD);
+        wait_rounds(&self.node, LINK, Task::LogStarts, QUIET_ROUNDS)?;
         self.starts_at(TOPIC, &[0, 0]).context("its own retention counts by default")?;
 
         self.set(FOLLOW, "true")?;
@@ -242,7 +242,7 @@ impl Fixture {
 
         self.node.cli(&["mirror", "pause", TOPIC, "--link", LINK])?;
         delete_records(&east, TOPIC, &[(0, 500), (1, 1_000)])?;
-        std::thread::sleep(QUIET_PERIOD);
+        wait_rounds(&self.node, LINK, Task::LogStarts, QUIET_ROUNDS)?;
         self.starts_at(TOPIC, &[400, 400]).context("it is paused")?;
         self.node.cli(&["mirror", "resume", TOPIC, "--link", LINK])?;
         self.wait_starts(TOPIC, &[500, 1_000])?;

@@ -13,6 +13,7 @@ use tests::kafka::groups::{self, CommittedOffsets, Member, commit_offsets, commi
 use tests::load::create_topic;
 use tests::lockstep::mirror::{create_link, wait_caught_up};
 use tests::lockstep::node::Node;
+use tests::lockstep::rounds::{Task, wait_rounds};
 use tests::poll_until;
 use tests::support::scenario::Scenario;
 use tests::verify::wire::RawReader;
@@ -29,8 +30,8 @@ const ALL_BUT_APP: &str = r#"{"groupFilters":[{"name":"*","patternType":"LITERAL
 /// A group in use is tried again after five seconds; what moves, within about one.
 const LIMIT: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(100);
-/// Some rounds.
-const QUIET_PERIOD: Duration = Duration::from_secs(4);
+/// A change at the source needs one round.
+const QUIET_ROUNDS: u32 = 5;
 
 #[test]
 fn committed_offsets_follow_the_source() {
@@ -69,7 +70,7 @@ impl Fixture {
         self.commit_at_source("app", &[(0, 40), (1, 50)])?;
         self.commit_at_source("temp-1", &[(0, 40)])?;
         commit_offsets(&self.east.bootstrap(), "elsewhere", UNMIRRORED, &[(0, 0)])?;
-        std::thread::sleep(QUIET_PERIOD);
+        wait_rounds(&self.node, LINK, Task::GroupOffsets, QUIET_ROUNDS)?;
         self.wait_committed_offsets("app", &[]).context("not enabled yet")?;
 
         self.set(&[("consumer.offset.sync.enable", "true")])?;
@@ -102,10 +103,10 @@ impl Fixture {
         // The migration: taken out of the filters, it goes on at the destination from where it was.
         let begun = self.starts()?;
         self.set(&[("consumer.offset.group.filters", ALL_BUT_APP)])?;
-        std::thread::sleep(QUIET_PERIOD);
+        wait_rounds(&self.node, LINK, Task::GroupOffsets, QUIET_ROUNDS)?;
         self.commit_at_source("app", &[(0, 99)])?;
         let member = Member::join(&self.west.bootstrap(), "app", TOPIC, &[])?;
-        std::thread::sleep(QUIET_PERIOD);
+        wait_rounds(&self.node, LINK, Task::GroupOffsets, QUIET_ROUNDS)?;
         let first = member.leave()?;
         ensure!(first == CommittedOffsets::from([(0, 10), (1, 50)]), "it went on at {first:?}");
         self.wait_committed_offsets("app", &[(0, 10), (1, 50)])?;
@@ -159,7 +160,7 @@ impl Fixture {
         self.commit_at_source("deleted", &[(0, 60), (1, 70)])?;
         self.wait_committed_offsets("deleted", &[(0, 60), (1, 70)])?;
         groups::delete(&self.east.bootstrap(), "deleted")?;
-        std::thread::sleep(QUIET_PERIOD);
+        wait_rounds(&self.node, LINK, Task::GroupOffsets, QUIET_ROUNDS)?;
         self.wait_committed_offsets("deleted", &[(0, 60), (1, 70)])?;
         let tasks = self.tasks()?;
         ensure!(!tasks.contains("'deleted'") && !tasks.contains("IN_ERROR"), "{tasks}");
@@ -178,7 +179,7 @@ impl Fixture {
         self.wait_committed_offsets("own", &[(0, 95)]).context("the source has passed it")?;
         commit_offsets(&self.west.bootstrap(), "own", TOPIC, &[(0, 97)])?;
         self.commit_at_source("own", &[(0, 30)])?;
-        std::thread::sleep(QUIET_PERIOD);
+        wait_rounds(&self.node, LINK, Task::GroupOffsets, QUIET_ROUNDS)?;
         self.wait_committed_offsets("own", &[(0, 97)])?;
         self.group_can_be_handed_back_to_the_sync()?;
         commit_offsets(&self.west.bootstrap(), "own", TOPIC, &[(0, 97)])?;
@@ -219,7 +220,7 @@ impl Fixture {
             self.tasks().ok().filter(|told| told.contains("so its group offsets are not synced"))
         });
         ensure!(reported.is_some(), "{}", self.tasks()?);
-        std::thread::sleep(QUIET_PERIOD);
+        wait_rounds(&self.node, LINK, Task::GroupOffsets, QUIET_ROUNDS)?;
         ensure!(at_west()? == wanted, "{:?}", at_west());
         Ok(())
     }
@@ -250,11 +251,11 @@ impl Fixture {
         let list = || self.node.cli(&["mirror", "list", "--link", LINK]).ok();
         let shown = poll_until(LIMIT, POLL, || list().filter(|list| list.contains("LINK_PAUSED")));
         ensure!(shown.is_some() && self.tasks()?.contains("LINK_PAUSED"), "{:?}", list());
-        std::thread::sleep(QUIET_PERIOD);
+        wait_rounds(&self.node, LINK, Task::GroupOffsets, QUIET_ROUNDS)?;
         let before = RawReader::new(&self.west.bootstrap())?.log_end(TOPIC, 0)?;
         write_records(&self.east.bootstrap(), TOPIC, 0, RECORDS, Batching::Large)?;
         self.commit_at_source("paused", &[(0, 5)])?;
-        std::thread::sleep(QUIET_PERIOD);
+        wait_rounds(&self.node, LINK, Task::GroupOffsets, QUIET_ROUNDS)?;
         let after = RawReader::new(&self.west.bootstrap())?.log_end(TOPIC, 0)?;
         ensure!(after == before, "records came through a paused link: {before} to {after}");
         let row =
@@ -272,14 +273,15 @@ impl Fixture {
 
     fn promotion_performs_the_last_sync(&self) -> Result<()> {
         self.set(&[("consumer.offset.sync.ms", "86400000")])?;
-        std::thread::sleep(QUIET_PERIOD);
+        // The new setting causes one last round of the offset sync, so another task must provide the rounds.
+        wait_rounds(&self.node, LINK, Task::TopicConfigs, 1)?;
         self.commit_at_source("late", &[(0, 77)])?;
         self.node.cli(&["mirror", "promote", TOPIC, "--link", LINK, "--yes", "--wait"])?;
         let found = committed_offsets(&self.west.bootstrap(), "late", TOPIC, PARTITIONS)?;
         ensure!(found == CommittedOffsets::from([(0, 77)]), "STOPPED, and the group stands at {found:?}");
         self.set(&[("consumer.offset.sync.ms", "1000")])?;
         self.commit_at_source("late", &[(0, 80)])?;
-        std::thread::sleep(QUIET_PERIOD);
+        wait_rounds(&self.node, LINK, Task::GroupOffsets, QUIET_ROUNDS)?;
         self.wait_committed_offsets("late", &[(0, 77)]).context("an ordinary topic")
     }
 

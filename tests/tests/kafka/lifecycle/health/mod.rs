@@ -15,6 +15,7 @@ use tests::kafka::client::{Batching, write_records, write_values};
 use tests::load::PROFILES;
 use tests::load::transactions::TransactionalProducer;
 use tests::lockstep::node::Node;
+use tests::lockstep::rounds::{Task, wait_rounds};
 use tests::poll_until;
 use tests::support::scenario::Scenario;
 use tokio::runtime::Runtime;
@@ -182,7 +183,7 @@ fn a_destination_outage_shows(node: &Node, destination: &TcpCluster) -> Result<(
     let warnings = count(&["WARN"])?;
     // A config change restarts the link's supervisor. Several checks and sync rounds follow.
     node.cli(&["link", "update", DOWN.link, "--config", "replica.fetch.wait.max.ms=400"])?;
-    std::thread::sleep(Duration::from_secs(4));
+    wait_rounds(node, DOWN.link, Task::TopicConfigs, 4)?;
     ensure!(count(&["WARN"])? == warnings, "the node keeps logging warnings during the outage");
     destination.cluster.start_broker(1);
     DOWN.wait(node, "OK", "")?;
