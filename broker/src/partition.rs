@@ -3,7 +3,7 @@
 //! Followers have no logs of their own. They are modelled as the offset up to which they have replicated, and
 //! a failure can only lose records above that offset.
 
-use crate::log::Log;
+use crate::log::{Log, Rules};
 
 #[derive(Debug, Clone)]
 pub struct Partition {
@@ -12,6 +12,8 @@ pub struct Partition {
     pub leader: Option<i32>,
     pub leader_epoch: i32,
     pub log: Log,
+    /// The rules by which the leader handles Produce requests while it has not applied a change of the topic's configs.
+    pub stale_rules: Option<Rules>,
     /// Followers stand still here (the high watermark with them), though they count as in sync: what a
     /// broker shows until `replica.lag.time.max.ms` is over.
     held_at: Option<i64>,
@@ -32,7 +34,7 @@ impl Partition {
         let mut log = Log::new();
         log.begin_epoch(0);
         let in_sync = replicas.clone();
-        Self { replicas, in_sync, leader, leader_epoch: 0, log, held_at: None, down: None }
+        Self { replicas, in_sync, leader, leader_epoch: 0, log, stale_rules: None, held_at: None, down: None }
     }
 
     /// What consumers may read up to.

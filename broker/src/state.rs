@@ -205,6 +205,12 @@ impl State {
         }
     }
 
+    /// Stops the periodic checkpoint of log starts, while the brokers still report its interval. A crash then undoes every
+    /// later deletion of records.
+    pub fn stop_saving_log_starts(&mut self) {
+        self.timers.log_start_ms = i64::MAX;
+    }
+
     fn each_partition(&mut self, act: impl Fn(&mut Partition)) {
         self.topics.values_mut().flat_map(|topic| &mut topic.partitions).for_each(act);
     }

@@ -41,6 +41,7 @@ use std::time::Duration;
 
 use clap::{Parser, Subcommand};
 
+use crate::runner::scene::Scene;
 use crate::runner::swarm::SeedLimit;
 use crate::scenarios::options::SimOptions;
 use crate::scenarios::transitions::steps::{FaultTarget, StepFault};
@@ -112,6 +113,17 @@ enum Command {
         #[arg(long)]
         sample: Option<usize>,
     },
+    /// Run one scene about a time limit in this process and print its trace
+    Scene {
+        scene: Scene,
+        #[arg(long, default_value_t = 1)]
+        seed: u64,
+    },
+    /// Run every scene about a time limit once, each in its own process
+    Scenes {
+        #[arg(long)]
+        seed: u64,
+    },
     /// Run the given seeds again
     Replay {
         /// The seeds to run (default: all recorded regression seeds)
@@ -138,6 +150,8 @@ fn main() -> ExitCode {
             let until = SeedLimit::Elapsed(Duration::from_secs(minutes * 60));
             runner::swarm::run_seeds(seed, until, at_once.unwrap_or_else(processors))
         }
+        Command::Scene { scene, seed } => runner::seed::run(scene.to_options(seed)),
+        Command::Scenes { seed } => runner::scene::run_all(seed),
         Command::Meta { seed, count } => runner::swarm::check_determinism(seed, count),
         Command::Replay { seeds } => runner::swarm::replay(&seeds),
     };

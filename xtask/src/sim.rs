@@ -72,6 +72,12 @@ enum Mode {
         #[arg(allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// Run one scene of docs/time-limits.md and print its trace: NAME [--seed N]
+    #[command(disable_help_flag = true)]
+    Scene {
+        #[arg(allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
     /// Run the given seeds, or those of sim/regressions.txt, without printing their traces
     Replay { seeds: Vec<u64> },
     /// Plant each bug of sim/mutants in a copy of the last commit, and check that an invariant catches it
@@ -99,6 +105,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         Some(Mode::Transition { arguments }) => {
             (false, [&["transition".to_owned()], &arguments[..]].concat())
         }
+        Some(Mode::Scene { arguments }) => (false, [&["scene".to_owned()], &arguments[..]].concat()),
         Some(Mode::Replay { seeds }) => {
             (false, ["replay".to_owned()].into_iter().chain(seeds.iter().map(u64::to_string)).collect())
         }
@@ -115,12 +122,14 @@ pub fn run_short(binary: &Path) -> Result<()> {
     simulate(binary, &transitions(Some(FIRST_FIXED_SEED), Some(SHORT_TRANSITION_FAULTS)))
 }
 
-/// Runs the simulation's part of the full suite: the regression seeds, more fixed seeds, and `seed`.
+/// Runs the simulation's part of the full suite: the regression seeds, more fixed seeds, and `seed`, which also
+/// runs every scene and transition.
 pub fn run_full(binary: &Path, seed: u64) -> Result<()> {
     simulate(binary, &["replay".to_owned()])?;
     simulate(binary, &seeds("meta", Some(FIRST_FIXED_SEED), META_SEEDS))?;
     simulate(binary, &seeds("seeds", Some(FIRST_FIXED_SEED + META_SEEDS), FULL_SEEDS))?;
     simulate(binary, &seeds("seeds", Some(seed), 1))?;
+    simulate(binary, &["scenes".to_owned(), seed_flag(Some(seed))])?;
     simulate(binary, &transitions(Some(seed), Some(FULL_TRANSITION_FAULTS)))
 }
 

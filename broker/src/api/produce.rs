@@ -207,8 +207,8 @@ fn append(
     let Some(found) = state.topics.get_mut(topic) else {
         return Err(code_only(Code::UnknownTopicOrPartition));
     };
-    let rules = found.configs.rules();
     let partition = &mut found.partitions[data.index as usize];
+    let rules = partition.stale_rules.unwrap_or_else(|| found.configs.rules());
     if request.acks == ALL && in_sync < found.configs.in_sync_min(partition.replicas.len()) {
         return Err(Refusal { tells_log_start: true, ..code_only(Code::NotEnoughReplicas) });
     }

@@ -3,14 +3,36 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use broker::Acl;
+use bytes::Bytes;
+
 use crate::model::source_history::TopicPartition;
 
 /// A non-retriable error that a cluster returned: the topic, the partition (`None` for all), and the error
 /// with which a mirror may then fail.
 pub type FatalError = (String, Option<i32>, &'static str);
 
+/// One documented effect of an exceeded time limit. A scripted scene causes and checks the effect, and the invariants
+/// accept nothing beyond it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Excuse {
+    /// The batch with these records may follow the stop of a mirror partition (CT-3).
+    BatchAfterStop { key: TopicPartition, payload: Bytes },
+    /// This synced offset may follow the stop and rewind the group (CT-3, CT-5).
+    Commit { group: String, key: TopicPartition, offset: i64 },
+    /// A stopped topic may get this config value (CT-3).
+    Config { topic: String, key: String, value: String },
+    /// This ACL may be created after the stop of its topic (CT-3).
+    Acl(Acl),
+    /// This mirror partition may show its prefix fillers (LV-1).
+    VisibleFillers(TopicPartition),
+    /// This mirror partition differs from its source and fails. The script compares the two in place of DP-1 to DP-3.
+    ReplacedTimestamps(TopicPartition),
+}
+
 #[derive(Debug, Default)]
 pub struct ExpectedFailures {
+    excuses: Vec<Excuse>,
     /// Partitions of mirror topics whose broker lost acknowledged records.
     unclean_mirrors: BTreeSet<TopicPartition>,
     /// Mirror partitions that may get a write after every wait has ended. DP-6 checks these.
@@ -30,6 +52,17 @@ const LOST_AT_DESTINATION: [&str; 2] = ["DESTINATION_LOG_DIVERGED", "FOREIGN_WRI
 const LOST_AT_SOURCE: [&str; 2] = ["UNEXPECTED_TRUNCATION", "DESTINATION_LOG_DIVERGED"];
 
 impl ExpectedFailures {
+    pub fn excuse(&mut self, excuse: Excuse) {
+        match excuse {
+            Excuse::ReplacedTimestamps(key) => self.record_unclean_mirror(key),
+            other => self.excuses.push(other),
+        }
+    }
+
+    pub fn excuses(&self) -> &[Excuse] {
+        &self.excuses
+    }
+
     /// Acknowledged records of a mirror topic's partition are gone.
     pub fn record_unclean_mirror(&mut self, key: TopicPartition) {
         self.unclean_mirrors.insert(key);

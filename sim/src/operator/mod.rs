@@ -24,6 +24,7 @@ use crate::model::requests::{self, ApiRequest};
 use crate::operator::http::{HttpError, HttpResponse};
 use crate::operator::next_command::CommandGenerator;
 use crate::scenarios::options::SimOptions;
+use crate::scenarios::scripted::stage::Stage;
 use crate::scenarios::transitions::driver::TransitionDriver;
 
 /// Before a node that couldn't be read at is asked again.
@@ -83,8 +84,13 @@ impl RemovalScheduler for Operator {
 }
 
 impl Operator {
-    pub fn new(options: &SimOptions, time: SimTime, driver: Option<TransitionDriver>) -> Self {
-        let wishes = CommandGenerator::new(options, time, driver);
+    pub fn new(
+        options: &SimOptions,
+        time: SimTime,
+        driver: Option<TransitionDriver>,
+        stage: Option<Stage>,
+    ) -> Self {
+        let wishes = CommandGenerator::new(options, time, driver, stage);
         Self(Arc::new(Mutex::new(OperatorState { generator: wishes, is_done: false, is_stopped: false })))
     }
 

@@ -15,6 +15,7 @@ use crate::model::intent::MANUAL_MIRROR_INFIX;
 use crate::model::requests::{self, ApiRequest};
 use crate::scenarios::failback::FailbackDriver;
 use crate::scenarios::options::SimOptions;
+use crate::scenarios::scripted::stage::Stage;
 use crate::scenarios::transitions::driver::TransitionDriver;
 
 /// Between two commands, at most, until there is a mirror.
@@ -59,12 +60,19 @@ pub struct CommandGenerator {
     failback: Option<FailbackDriver>,
     /// Until it is over nothing else is wanted.
     driver: Option<TransitionDriver>,
+    /// A script chooses all commands until it is complete.
+    stage: Option<Stage>,
     /// When the link with data is to go, and which it was then.
     link_ends: Option<(Duration, Option<LinkId>)>,
 }
 
 impl CommandGenerator {
-    pub fn new(options: &SimOptions, time: SimTime, driver: Option<TransitionDriver>) -> Self {
+    pub fn new(
+        options: &SimOptions,
+        time: SimTime,
+        driver: Option<TransitionDriver>,
+        stage: Option<Stage>,
+    ) -> Self {
         Self {
             rng: SeededRng::new(options.seed, "operator"),
             query_rng: SeededRng::new(options.seed, "operator's looks"),
@@ -87,6 +95,7 @@ impl CommandGenerator {
             to_remove: Vec::new(),
             failback: options.failback.clone().map(FailbackDriver::new),
             driver,
+            stage,
             link_ends: link_ends_at(options).map(|at| (at, None)),
         }
     }
@@ -99,12 +108,13 @@ impl CommandGenerator {
     pub fn waits(&self, catalog: &Catalog) -> bool {
         !self.to_remove.is_empty()
             || self.driver.is_some()
+            || self.stage.is_some()
             || self.failback.as_ref().is_some_and(|journey| !journey.is_finished(catalog))
     }
 
     /// Before the next wish.
     pub fn next_delay(&mut self, catalog: &Catalog) -> Duration {
-        if self.driver.is_some() {
+        if self.driver.is_some() || self.stage.is_some() {
             return TRANSITION_POLL_INTERVAL;
         }
         // There is much to do before anything is mirrored.
@@ -131,6 +141,10 @@ impl CommandGenerator {
         }
         if let Some(request) = self.removal(catalog) {
             return Some(request);
+        }
+        self.stage.take_if(|stage| stage.is_complete());
+        if let Some(stage) = &self.stage {
+            return stage.next_request(catalog);
         }
         self.driver.take_if(|driver| driver.is_finished());
         if let Some(play) = &self.driver {

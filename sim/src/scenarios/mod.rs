@@ -6,6 +6,7 @@ pub(crate) mod controller_loss;
 pub(crate) mod failback;
 pub(crate) mod isolated_owner;
 pub(crate) mod options;
+pub(crate) mod scripted;
 pub(crate) mod time_limits;
 pub(crate) mod topic_recreated;
 pub(crate) mod transitions;

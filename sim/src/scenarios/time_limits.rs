@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use broker::{Caller, Fault as Answer};
+use clap::ValueEnum;
 use kafka_protocol::messages::{ApiKey, InitProducerIdRequest, ProduceRequest, ProduceResponse};
 
 use crate::env::clusters::Side;
@@ -28,7 +29,23 @@ const FROM_MS: RangeInclusive<u64> = 10_000..=16_000;
 const MUTE_MS: RangeInclusive<u64> = 45_000..=110_000;
 /// Doubt can last for four pipelined requests that each cause a mute.
 const QUIET_MAX: Duration = Duration::from_secs(600);
+const NODES_MAX: u64 = 3;
 
+#[derive(Clone, Copy, Debug, ValueEnum)]
+pub enum TimeLimitScene {
+    /// Each destination broker mutes a connection for longer than the takeover wait
+    Mutes,
+    /// Batches are executed after the ambiguity wait
+    TooLate,
+    /// Gap markers are executed after the ambiguity wait
+    TooLateMarkers,
+    /// Brokers suddenly forget producers after a second
+    ProducersExpire,
+    /// The coordinator has forgotten the transactional id of a mirror that stops
+    TransactionalIdsExpire,
+}
+
+/// A scene with its random parameters.
 #[derive(Clone, Debug)]
 pub enum TimeLimitScenario {
     /// Each destination broker mutes one connection. No record may be written twice.
@@ -57,12 +74,35 @@ enum MuteBehavior {
 }
 
 pub fn apply_scenario(options: SimOptions, rng: &mut SeededRng) -> SimOptions {
-    if options.nodes > 3 || options.busy_destination.is_some() || !rng.percent(PERCENT) {
+    if options.nodes > NODES_MAX || options.busy_destination.is_some() || !rng.percent(PERCENT) {
         return options;
     }
+    let at = milliseconds(rng, FROM_MS);
+    let scene = match rng.between(0..=9) {
+        0..5 => TimeLimitScene::Mutes,
+        5 | 6 => TimeLimitScene::TooLate,
+        7 => TimeLimitScene::TooLateMarkers,
+        8 => TimeLimitScene::ProducersExpire,
+        _ => TimeLimitScene::TransactionalIdsExpire,
+    };
+    build(options, scene, at, rng)
+}
+
+impl TimeLimitScene {
+    /// Replaces the random topics and faults with those of this scene.
+    pub fn apply(self, mut options: SimOptions) -> SimOptions {
+        options.nodes = options.nodes.min(NODES_MAX);
+        options.clock_rates.truncate(NODES_MAX as usize);
+        let mut rng = SeededRng::new(options.seed, "time limits");
+        let at = milliseconds(&mut rng, FROM_MS);
+        build(options, self, at, &mut rng)
+    }
+}
+
+/// Returns the options of a scene whose fault begins at `at`.
+fn build(options: SimOptions, scene: TimeLimitScene, at: Duration, rng: &mut SeededRng) -> SimOptions {
     let commands = options.commands;
     let mut options = SimOptions { producer_check_ms: 10, request_timeout_ms: 5_000, ..options.minimal() };
-    let at = milliseconds(rng, FROM_MS);
     options.busy = at + Duration::from_secs(15);
     // A request that is too late arrives within a minute.
     options.quiet = Duration::from_secs(60)..=QUIET_MAX;
@@ -73,12 +113,12 @@ pub fn apply_scenario(options: SimOptions, rng: &mut SeededRng) -> SimOptions {
             kind: FaultKind::Requests { side: Side::Destination, api, trick: request_fault, percent, lasts },
         }
     };
-    let scenario = match rng.between(0..=9) {
-        0..5 => {
+    let scenario = match scene {
+        TimeLimitScene::Mutes => {
             options.commands = commands.min(*rng.pick(&[0, 12]));
             mutes(&mut options, at, rng)
         }
-        5 | 6 => {
+        TimeLimitScene::TooLate => {
             options.topics = vec![topic(RecordAge::Old, 3, 300)];
             if rng.percent(50) {
                 add_transactions(&mut options);
@@ -87,7 +127,7 @@ pub fn apply_scenario(options: SimOptions, rng: &mut SeededRng) -> SimOptions {
             options.faults.push(requests(ApiKey::Produce, late, 100));
             TimeLimitScenario::TooLate
         }
-        7 => {
+        TimeLimitScene::TooLateMarkers => {
             options.topics = vec![topic(RecordAge::Fresh, 3, 300)];
             add_transactions(&mut options);
             if rng.percent(70) {
@@ -103,12 +143,12 @@ pub fn apply_scenario(options: SimOptions, rng: &mut SeededRng) -> SimOptions {
             ));
             TimeLimitScenario::TooLate
         }
-        8 => {
+        TimeLimitScene::ProducersExpire => {
             options.topics = vec![topic(RecordAge::Fresh, 6, 600)];
             options.faults.push(requests(ApiKey::Produce, RequestFault::TooLate(Duration::from_secs(3)), 30));
             TimeLimitScenario::ProducersExpire(at)
         }
-        _ => {
+        TimeLimitScene::TransactionalIdsExpire => {
             options.topics = vec![topic(RecordAge::Fresh, 3, 300)];
             options.commands = commands;
             options.stops = StopPlan { commands_percent: 60, has_clients: true, ..StopPlan::default() };

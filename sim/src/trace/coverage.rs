@@ -44,9 +44,10 @@ const GAP_PATHS: [CoveredPath; 20] = [
     path("stopped: GAP_FILL_REFUSED", &["actors: ERROR ", "GAP_FILL_REFUSED"]),
 ];
 
-const PATHS: [CoveredPath; 113] = [
+const PATHS: [CoveredPath; 114] = [
     path("stopped: SOURCE_TOPIC_ID_CHANGED", &["actors: ERROR ", "SOURCE_TOPIC_ID_CHANGED"]),
     path("stopped: SOURCE_TOPIC_MAY_BE_DELETED", &["actors: ERROR ", "SOURCE_TOPIC_MAY_BE_DELETED"]),
+    path("scripted scene complete", &["script: the scene is complete"]),
     path("long mute", &["late: a connection is muted"]),
     path("late write lands twice", &["late: ", " has become wrong"]),
     path("transactional id expired", &["late: a transactional id has expired"]),

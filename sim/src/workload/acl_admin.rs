@@ -137,6 +137,19 @@ impl fmt::Display for AclPlan {
     }
 }
 
+/// Returns the ACL that allows `principal` to read `topic`.
+pub fn read_acl(topic: &str, principal: &str) -> Acl {
+    Acl {
+        resource_type: TOPIC,
+        pattern_type: LITERAL,
+        resource_name: topic.to_owned(),
+        principal: principal.to_owned(),
+        host: "*".to_owned(),
+        operation: READ,
+        permission: ALLOW,
+    }
+}
+
 pub fn matches_topic(acl: &Acl, topic: &str) -> bool {
     let name = acl.resource_name.as_str();
     acl.resource_type == TOPIC

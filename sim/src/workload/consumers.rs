@@ -2,6 +2,8 @@
 //! commit and reset offsets. At the destination some of them commit their own offsets. They do not inspect
 //! records, because the checks read the logs and the committed offsets directly.
 
+pub mod scripted;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -77,14 +79,15 @@ impl Consumers {
     /// Their host, as long as the busy time lasts.
     pub async fn run(self) -> turmoil::Result {
         for (number, topic) in (1..).zip(&self.options.groups) {
-            let name = format!("app-{number}");
-            let rng = SeededRng::new(self.options.seed, &name);
-            let details = SeededRng::new(self.options.seed, &format!("{name} commit details"));
-            tokio::task::spawn_local(
-                Group { name, topic: topic.clone(), rng, details_rng: details, shared: self.clone() }.run(),
-            );
+            tokio::task::spawn_local(self.group(format!("app-{number}"), topic).run());
         }
         std::future::pending().await
+    }
+
+    fn group(&self, name: String, topic: &str) -> Group {
+        let rng = SeededRng::new(self.options.seed, &name);
+        let details_rng = SeededRng::new(self.options.seed, &format!("{name} commit details"));
+        Group { name, topic: topic.to_owned(), rng, details_rng, shared: self.clone() }
     }
 
     fn is_busy(&self) -> bool {

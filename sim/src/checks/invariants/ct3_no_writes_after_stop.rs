@@ -20,6 +20,7 @@ use super::Invariant;
 use crate::checks::checker::{ClusterLogs, Observation};
 use crate::env::clusters::DESTINATION;
 use crate::model::batches::StoredBatch;
+use crate::model::expected_failures::Excuse;
 use crate::model::group_offsets::is_synced;
 use crate::model::source_history::TopicPartition;
 use crate::workload::acl_admin;
@@ -68,6 +69,26 @@ struct FrozenState {
 }
 
 impl FrozenState {
+    /// Takes over the changes in `now` that a scene has excused.
+    fn accept_excused(&mut self, now: &Self, topic: &str, excuses: &[Excuse]) -> Result<(), String> {
+        for excuse in excuses {
+            match excuse {
+                Excuse::Config { topic: of, key, value } if of == topic && now.configs.get(key) == value => {
+                    self.configs.set(key, value)?;
+                }
+                Excuse::Acl(acl) => self.acls.extend(now.acls.get(acl).cloned()),
+                Excuse::Commit { group, key: (of, partition), offset } if of == topic => {
+                    let place = (group.clone(), *partition);
+                    if let Some(commit) = now.committed_offsets.get(&place).filter(|(at, _)| at == offset) {
+                        self.committed_offsets.insert(place, *commit);
+                    }
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
     /// Clients' own positions take the place of ours.
     fn is_unchanged_from(&self, before: &Self) -> bool {
         let is_from_before = |(key, position): (_, &_)| before.committed_offsets.get(key) == Some(position);
@@ -174,6 +195,9 @@ impl FencedTopic {
             acls: about.cloned().collect(),
             committed_offsets: positions(logs.destination, topic),
         };
+        if let Some(before) = &mut self.frozen {
+            before.accept_excused(&now, topic, logs.expected_failures.excuses())?;
+        }
         match &self.frozen {
             Some(before) if !now.is_unchanged_from(before) => {
                 Err(format!("{topic} has STOPPED, and {before:?} was changed to {now:?}"))
@@ -197,6 +221,10 @@ impl FencedTopic {
         for batch in new.into_iter().rev() {
             let stored = StoredBatch::read(&batch.bytes).ok_or("half a batch")?.0;
             let (offset, is_ours) = (stored.base_offset, stored.producer_id == self.producer_id);
+            let excuse = Excuse::BatchAfterStop { key: key.clone(), payload: stored.payload.clone() };
+            if logs.expected_failures.excuses().contains(&excuse) {
+                continue;
+            }
             let (end, failed) = self.end(key.1);
             if is_ours && stored.is_control() {
                 if offset >= end.log_end {

@@ -13,6 +13,7 @@ use catalog::{Catalog, MirrorKey};
 
 use super::Invariant;
 use crate::checks::checker::{ClusterLogs, Observation};
+use crate::model::expected_failures::Excuse;
 use crate::model::group_offsets::{LEGACY_MARK, OffsetRewind, is_synced, may_be_copied};
 use crate::model::source_history::TopicPartition;
 
@@ -103,6 +104,11 @@ impl SyncedOffsetsAreSafe {
                 let Some(own) = self.consumer_commits.remove(&place) else { continue };
                 let highest = self.highest.get(&(group.to_owned(), *partition));
                 if own.is_plain && highest.is_some_and(|highest| own.offset <= *highest) {
+                    continue;
+                }
+                let excuse =
+                    Excuse::Commit { group: group.to_owned(), key: key.clone(), offset: committed.offset };
+                if logs.expected_failures.excuses().contains(&excuse) {
                     continue;
                 }
                 if committed.offset < own.offset && committed.committed_ms - own.at_ms > LATE_MS {

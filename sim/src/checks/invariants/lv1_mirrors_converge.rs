@@ -9,6 +9,7 @@ use super::{Invariant, ct5_safe_group_offsets, ct7_no_wrong_deletions, lv2_trans
 use crate::checks::checker::{ClusterLogs, Observation, ReportedStatus};
 use crate::env::clusters::{DESTINATION, UNREACHABLE};
 use crate::model::batches::StoredBatch;
+use crate::model::expected_failures::Excuse;
 use crate::model::mirrors::FillMethod;
 use crate::workload::config_admin;
 
@@ -167,7 +168,8 @@ fn check_partition_runs(
         partition_history.is_some_and(|past| offsets.all(|at| past.may_be_gap(at)))
             && reported.mirrors.get(topic).is_some_and(|mirror| mirror.fill_method() == FillMethod::Record)
     };
-    let is_filler = |stored: &StoredBatch| stored.is_compressed() && !is_gap(stored);
+    let is_excused = reported.expected_failures.excuses().contains(&Excuse::VisibleFillers(key.clone()));
+    let is_filler = |stored: &StoredBatch| stored.is_compressed() && !is_gap(stored) && !is_excused;
     if first.and_then(|first| StoredBatch::read(&first.bytes)).is_some_and(|(first, _)| is_filler(&first)) {
         return Err(format!("shows fillers from offset {} on", mirror.log.start()));
     }

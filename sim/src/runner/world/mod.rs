@@ -1,6 +1,7 @@
 //! The world of one seed. It creates the hosts on turmoil's network, injects each fault when it is due, and
 //! observes the nodes and logs between steps.
 
+mod script;
 mod transition;
 mod triggers;
 
@@ -36,6 +37,7 @@ use crate::model::source_history::TopicPartition;
 use crate::operator::Operator;
 use crate::scenarios::busy_destination;
 use crate::scenarios::options::SimOptions;
+use crate::scenarios::scripted::{self, stage::Stage};
 use crate::trace::marks::CoverageMarks;
 use crate::workload::acl_admin::{self, AclAdmin};
 use crate::workload::config_admin::ConfigAdmin;
@@ -68,6 +70,7 @@ pub struct World<'a> {
     faults: Vec<ScheduledFault>,
     triggers: PendingTriggers,
     transition: Option<ActiveTransition>,
+    stage: Option<Stage>,
     config_admin: ConfigAdmin,
     coverage_marks: CoverageMarks,
     progress: ProgressTracker,
@@ -120,6 +123,12 @@ impl World<'_> {
             source: injector.source.clone(),
             destination: injector.destination.clone(),
         };
+        let stage = options.script.map(|scene| {
+            let stage = Stage::new(consumers.clone(), options.nodes);
+            let for_script = stage.clone();
+            sim.host(scripted::HOST, move || scene.run(for_script.clone()));
+            stage
+        });
         sim.host(consumers::HOST, move || consumers.clone().run());
         if let Some(acls) = options.acls.clone() {
             let administrator = AclAdmin {
@@ -147,8 +156,12 @@ impl World<'_> {
         }
         options.time_limit.iter().for_each(|scenario| scenario.begin(&injector.destination, &time));
         let staged = options.transition.map(|scene| ActiveTransition::install(&injector, scene));
-        let operator =
-            Operator::new(&options, time.clone(), staged.as_ref().map(|staged| staged.driver.clone()));
+        let operator = Operator::new(
+            &options,
+            time.clone(),
+            staged.as_ref().map(|staged| staged.driver.clone()),
+            stage.clone(),
+        );
         let common = SharedNodeConfig {
             hosts,
             checker: checker.clone(),
@@ -181,6 +194,7 @@ impl World<'_> {
             faults,
             triggers,
             transition: staged,
+            stage,
             config_admin: sizes,
             coverage_marks: CoverageMarks::default(),
             progress: ProgressTracker::default(),
@@ -211,6 +225,7 @@ impl World<'_> {
         stepped.map_err(|error| anyhow!("a host ended: {error}"))?;
         let now = self.sim.elapsed();
         self.fleet.after_step(&mut self.sim, now);
+        self.advance_script()?;
         self.observe();
         self.advance_transition()?;
         match self.checker.violation() {
@@ -386,6 +401,7 @@ impl World<'_> {
 
     /// After the quiet time everything has come right.
     fn check_end(&mut self) -> Result<()> {
+        ensure!(self.stage.iter().all(Stage::is_complete), "the script has not ended");
         ensure!(self.operator.is_done(), "the operator still waits for answers");
         let (applied, snapshot) =
             self.fleet.check_converged().map_err(|why| anyhow!("LV-1 is violated: {why}"))?;

@@ -75,6 +75,7 @@ impl fmt::Display for SimOptions {
         self.acls.iter().try_for_each(|acls| acls.fmt(f))?;
         self.busy_destination.iter().try_for_each(|crowd| crowd.fmt(f))?;
         self.time_limit.iter().try_for_each(|scenario| writeln!(f, "  time limits: {scenario:?}"))?;
+        self.script.iter().try_for_each(|scene| writeln!(f, "  script: {scene:?}"))?;
         self.transition.iter().try_for_each(|scene| writeln!(f, "  transition {scene}"))?;
         self.transactions.fmt(f)
     }

@@ -31,6 +31,7 @@ impl SimOptions {
             failback: None,
             busy_destination: None,
             time_limit: None,
+            script: None,
             ..self
         }
     }

@@ -30,6 +30,7 @@ use crate::scenarios::busy_destination::{self, BusyDestination};
 use crate::scenarios::controller_loss;
 use crate::scenarios::failback::{self, FailbackScenario};
 use crate::scenarios::isolated_owner;
+use crate::scenarios::scripted::{self, ScriptedScene};
 use crate::scenarios::time_limits;
 use crate::scenarios::topic_recreated;
 use crate::scenarios::transitions::TransitionScenario;
@@ -161,11 +162,20 @@ pub struct SimOptions {
     pub failback: Option<FailbackScenario>,
     pub busy_destination: Option<BusyDestination>,
     pub time_limit: Option<time_limits::TimeLimitScenario>,
+    pub script: Option<ScriptedScene>,
     pub transition: Option<TransitionScenario>,
 }
 
 impl SimOptions {
     pub fn from_seed(seed: u64) -> Self {
+        let options = Self::without_scene(seed);
+        let options = busy_destination::apply_scenario(options, &mut SeededRng::new(seed, "a crowd"));
+        let options = time_limits::apply_scenario(options, &mut SeededRng::new(seed, "time limits"));
+        scripted::apply_scenario(options, &mut SeededRng::new(seed, "the exceeded scenes"))
+    }
+
+    /// Returns the random topics, commands and faults of a seed, before a scene replaces them.
+    pub fn without_scene(seed: u64) -> Self {
         let mut rng = SeededRng::new(seed, "options");
         let mut fleet = SeededRng::new(seed, "fleet");
         let nodes = *fleet.pick(&NODES);
@@ -202,6 +212,7 @@ impl SimOptions {
             failback: None,
             busy_destination: None,
             time_limit: None,
+            script: None,
             transition: None,
         };
         options.generate_groups(&mut SeededRng::new(seed, "groups"));
@@ -266,8 +277,7 @@ impl SimOptions {
             &mut SeededRng::new(seed, "a broker without its controller"),
         );
         options.faults.sort_by_key(|fault| fault.at);
-        let options = busy_destination::apply_scenario(options, &mut SeededRng::new(seed, "a crowd"));
-        time_limits::apply_scenario(options, &mut SeededRng::new(seed, "time limits"))
+        options
     }
 
     /// Returns the options of one cluster.

@@ -1,0 +1,34 @@
+//! Connects a scripted scene to the world. It injects the script's faults and records its excuses.
+
+use anyhow::{Context as _, Result};
+
+use super::World;
+use crate::faults::fleet::{CutDirection, CutTarget};
+use crate::faults::plan::{FaultKind, FleetFault, ScheduledFault};
+use crate::scenarios::scripted::stage::Effect;
+
+impl World<'_> {
+    /// # Errors
+    /// Returns an error if the script has failed.
+    pub(super) fn advance_script(&mut self) -> Result<()> {
+        let Some(stage) = &self.stage else { return Ok(()) };
+        let at = self.sim.elapsed();
+        for effect in stage.exchange(self.fleet.applied.clone())? {
+            match effect {
+                Effect::Fault(kind) => self.insert(ScheduledFault { at, kind }),
+                Effect::CutOffFromPeers { node, lasts } => {
+                    let which = self.fleet.slot_of(node).context("the node to cut off does not run")?;
+                    let cut = FleetFault::Cut {
+                        which,
+                        from: CutTarget::Peers,
+                        direction: CutDirection::Both,
+                        lasts,
+                    };
+                    self.insert(ScheduledFault { at, kind: FaultKind::Fleet(cut) });
+                }
+                Effect::Excuse(excuse) => self.injector.expected_failures.excuse(excuse),
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,219 @@
+//! Connects a script to the rest of the simulation. The script reads the clusters and the newest catalog. It leaves
+//! commands for the operator, and faults and excuses for the world.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, anyhow, ensure};
+use broker::{Cluster, Partition};
+use catalog::{Catalog, MirrorStatus, MirrorTopic, NodeId};
+use consensus::Applied;
+use tokio::time::{Instant, sleep};
+
+use crate::env::clusters::{DESTINATION, SOURCE};
+use crate::faults::plan::FaultKind;
+use crate::model::batches::StoredBatch;
+use crate::model::expected_failures::Excuse;
+use crate::model::intent::MANUAL_MIRROR_INFIX;
+use crate::model::requests::ApiRequest;
+use crate::scenarios::failback::link;
+use crate::workload::consumers::Consumers;
+
+/// One step of the world. Lockstep needs several steps to react to anything, so a script misses no state.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// The time limit for a step that has no documented limit.
+pub const STEP_TIMEOUT: Duration = Duration::from_secs(40);
+/// The time for which a script watches that a request had no effect, or that an effect remains. It covers several sync
+/// rounds and the check of idle partitions.
+pub const WATCH_TIME: Duration = Duration::from_secs(6);
+
+/// Something that the world does for the script before it next checks the invariants.
+pub enum Effect {
+    Fault(FaultKind),
+    CutOffFromPeers { node: NodeId, lasts: Duration },
+    Excuse(Excuse),
+}
+
+/// A script's view of the simulation. Clones share their state.
+#[derive(Clone)]
+pub struct Stage {
+    pub source: Cluster,
+    pub destination: Cluster,
+    pub consumers: Consumers,
+    nodes: u64,
+    state: Arc<Mutex<StageState>>,
+}
+
+#[derive(Default)]
+struct StageState {
+    applied: Option<Arc<Applied>>,
+    /// The source topics that must have a mirror.
+    to_mirror: Vec<&'static str>,
+    /// The source topics whose mirrors must be failed over.
+    to_fail_over: Vec<&'static str>,
+    effects: Vec<Effect>,
+    outcome: Option<Result<(), String>>,
+}
+
+/// Returns the name of the script's mirror of `topic`. The operator numbers its own mirrors from 1.
+pub fn mirror_name(topic: &str) -> String {
+    format!("{topic}{MANUAL_MIRROR_INFIX}0")
+}
+
+/// Polls until `find` returns a value.
+///
+/// # Errors
+/// Returns an error that names `what` if that takes longer than `limit`.
+pub async fn wait_for<T>(what: &str, limit: Duration, mut find: impl FnMut() -> Option<T>) -> Result<T> {
+    let deadline = Instant::now() + limit;
+    loop {
+        if let Some(found) = find() {
+            tracing::info!("script: saw {what}");
+            return Ok(found);
+        }
+        ensure!(Instant::now() < deadline, "did not see {what} within {limit:?}");
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Like [`wait_for`], for a condition.
+pub async fn wait_until(what: &str, limit: Duration, mut holds: impl FnMut() -> bool) -> Result<()> {
+    wait_for(what, limit, || holds().then_some(())).await
+}
+
+/// Checks that a condition holds throughout [`WATCH_TIME`].
+pub async fn watch(what: &str, mut holds: impl FnMut() -> bool) -> Result<()> {
+    let end = Instant::now() + WATCH_TIME;
+    while Instant::now() < end {
+        ensure!(holds(), "expected that {what}");
+        sleep(POLL_INTERVAL).await;
+    }
+    tracing::info!("script: checked that {what}");
+    Ok(())
+}
+
+/// Returns the batches that a partition stores.
+pub fn batches(partition: &Partition) -> Vec<StoredBatch> {
+    partition.log.batches().filter_map(|batch| Some(StoredBatch::read(&batch.bytes)?.0)).collect()
+}
+
+/// The script's side.
+impl Stage {
+    /// Returns the mirror of `topic` from the newest catalog.
+    pub fn mirror(&self, topic: &str) -> Option<Arc<MirrorTopic>> {
+        let applied = self.state().applied.clone()?;
+        link(&applied.catalog, &SOURCE, &DESTINATION)?.mirrors.get(&*mirror_name(topic)).cloned()
+    }
+
+    pub fn link_config(&self, key: &str) -> Option<String> {
+        let applied = self.state().applied.clone()?;
+        link(&applied.catalog, &SOURCE, &DESTINATION)?.configs.get(key).cloned()
+    }
+
+    /// Reads one partition of the mirror of `topic` at the destination.
+    pub fn read_partition<T>(
+        &self,
+        topic: &str,
+        index: i32,
+        read: impl FnOnce(&Partition) -> T,
+    ) -> Option<T> {
+        self.destination.with(|state| state.partition(&mirror_name(topic), index).map(read))
+    }
+
+    /// Asks the operator to mirror `topic`, with one replica per partition.
+    pub fn request_mirror(&self, topic: &'static str) {
+        self.state().to_mirror.push(topic);
+    }
+
+    /// Mirrors `topic` and waits until every partition has records.
+    pub async fn start_mirror(&self, topic: &'static str) -> Result<()> {
+        self.request_mirror(topic);
+        let has_records =
+            |index| self.read_partition(topic, index, |found| found.log.end() > 0) == Some(true);
+        wait_until(&format!("the first records in the mirror of {topic}"), STEP_TIMEOUT, || {
+            self.mirror(topic).is_some_and(|mirror| (0..mirror.partitions.len() as i32).all(has_records))
+        })
+        .await
+    }
+
+    pub fn request_failover(&self, topic: &'static str) {
+        self.state().to_fail_over.push(topic);
+    }
+
+    /// Fails the mirror of `topic` over and returns it once it is STOPPED.
+    pub async fn fail_over(&self, topic: &'static str) -> Result<Arc<MirrorTopic>> {
+        self.request_failover(topic);
+        self.wait_for_stop(topic, STEP_TIMEOUT).await
+    }
+
+    pub async fn wait_for_stop(&self, topic: &str, limit: Duration) -> Result<Arc<MirrorTopic>> {
+        let stopped = || self.mirror(topic).filter(|mirror| mirror.status == MirrorStatus::Stopped);
+        wait_for(&format!("the mirror of {topic} stop"), limit, stopped).await
+    }
+
+    /// Checks that the catalog reports nothing new about a mirror since its stop.
+    pub fn check_undetected(&self, stopped: &MirrorTopic) -> Result<()> {
+        let now = self.mirror(&stopped.source_topic).context("the stopped mirror is gone")?;
+        ensure!(
+            (now.status, &now.stop) == (stopped.status, &stopped.stop) && now.first_failure().is_none(),
+            "the stopped mirror changed from {stopped:?} to {now:?}"
+        );
+        Ok(())
+    }
+
+    pub fn cause(&self, effect: Effect) {
+        self.state().effects.push(effect);
+    }
+
+    pub fn excuse(&self, excuse: Excuse) {
+        self.cause(Effect::Excuse(excuse));
+    }
+
+    pub(super) fn finish(&self, outcome: Result<(), String>) {
+        tracing::info!("script: {}", outcome.as_ref().err().map_or("the scene is complete", String::as_str));
+        self.state().outcome = Some(outcome);
+    }
+
+    fn state(&self) -> MutexGuard<'_, StageState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The side of the world and the operator.
+impl Stage {
+    pub fn new(consumers: Consumers, nodes: u64) -> Self {
+        let (source, destination) = (consumers.source.cluster.clone(), consumers.destination.cluster.clone());
+        Self { source, destination, consumers, nodes, state: Arc::default() }
+    }
+
+    /// Shows the newest catalog to the script, and returns the effects that it has caused since the last call.
+    ///
+    /// # Errors
+    /// Returns the script's error once it has failed.
+    pub fn exchange(&self, applied: Option<Arc<Applied>>) -> Result<Vec<Effect>> {
+        let mut state = self.state();
+        state.applied = applied;
+        match &state.outcome {
+            Some(Err(why)) => Err(anyhow!("{why}")),
+            _ => Ok(std::mem::take(&mut state.effects)),
+        }
+    }
+
+    pub fn is_complete(&self) -> bool {
+        self.state().outcome == Some(Ok(()))
+    }
+
+    /// Returns the operator's next command. It depends on the catalog alone, so a lost command is sent again.
+    pub fn next_request(&self, catalog: &Catalog) -> Option<ApiRequest> {
+        let is_fleet_complete = catalog.nodes.len() as u64 == self.nodes;
+        let link = link(catalog, &SOURCE, &DESTINATION).filter(|_| is_fleet_complete)?;
+        let mirror = |topic: &str| link.mirrors.get(&*mirror_name(topic));
+        let state = self.state();
+        if let Some(topic) = state.to_mirror.iter().find(|topic| mirror(topic).is_none()) {
+            return Some(ApiRequest::create_mirror(link, &mirror_name(topic), topic, Some(1)));
+        }
+        let running =
+            state.to_fail_over.iter().filter_map(|topic| mirror(topic)).find(|m| m.stop.is_none())?;
+        Some(ApiRequest::fail_over(link, &[&running.name]))
+    }
+}
