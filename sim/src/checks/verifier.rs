@@ -20,7 +20,7 @@ use kafka_protocol::messages::{FetchRequest, ListOffsetsRequest, MetadataRequest
 
 use crate::env::clusters::{Side, topic_name};
 use crate::model::batches::StoredBatch;
-use crate::model::expected_failures::ExpectedFailures;
+use crate::model::expected_failures::{Excuse, ExpectedFailures};
 use crate::model::mirrors::MirrorModels;
 use crate::model::oracle::Oracle;
 use crate::model::source_history::{PartitionHistory, SourceHistory, TopicPartition};
@@ -164,7 +164,12 @@ impl Verifier {
                 .map_err(|why| format!("{topic}[{partition}]: {why}"))?;
             if !expected_failures.is_unclean_source(source_topic, *partition) {
                 let mut acknowledged = oracle.acknowledged_in(&source_key);
-                let begins = known.start_offset(*partition);
+                // Visible fillers stand for records that the source had deleted before the mirror began.
+                let begins = match expected_failures.excuses().contains(&Excuse::VisibleFillers(key.clone()))
+                {
+                    true => known.fill_to(*partition),
+                    false => known.start_offset(*partition),
+                };
                 acknowledged.retain(|offset, _| *offset >= begins && !gone.contains(offset));
                 check_has_acknowledged(mirror, &acknowledged, leeway.lost_to)
                     .and_then(|()| check_has_no_aborted(mirror, &oracle.aborted_in(&source_key)))

@@ -24,7 +24,7 @@ pub enum Excuse {
     Config { topic: String, key: String, value: String },
     /// This ACL may be created after the stop of its topic (CT-3).
     Acl(Acl),
-    /// This mirror partition may show its prefix fillers (LV-1).
+    /// This mirror partition may show its prefix fillers (LV-1, the verifier).
     VisibleFillers(TopicPartition),
     /// This mirror partition differs from its source and fails. The script compares the two in place of DP-1 to DP-3.
     ReplacedTimestamps(TopicPartition),
