@@ -48,8 +48,7 @@ pub struct FormerSource {
     pub stopped_mirror: MirrorKey,
     pub topic: ExistingTopicState,
     /// The [`Stop::remarks`] of a promotion that was followed immediately by this reversal, so that the
-    /// operator can still read them. [`crate::codec`] encodes the field after the links.
-    #[serde(skip)]
+    /// operator can still read them.
     pub remarks: Vec<Arc<str>>,
 }
 

@@ -73,7 +73,7 @@ pub struct PartitionKey {
 }
 
 /// A member of the fleet.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Node {
     /// A label that is unique among the members.
     pub name: Arc<str>,

@@ -26,7 +26,7 @@ impl fmt::Display for NodeId {
 }
 
 /// A link's id: 22 characters of URL-safe base64, the format of Kafka's own ids.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct LinkId(pub Arc<str>);
 
 impl fmt::Display for LinkId {
@@ -62,7 +62,7 @@ pub struct MirrorKey {
 
 /// The replicated state. Large values are behind an `Arc`, so publishing the catalog after each log entry
 /// copies only pointers. [`crate::codec`] defines the encoding.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Catalog {
     pub nodes: BTreeMap<NodeId, Node>,
     /// The clusters, by registered name.
@@ -79,7 +79,7 @@ pub struct Catalog {
 }
 
 /// A registered Kafka cluster.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cluster {
     pub name: Arc<str>,
     /// The Kafka cluster id. A bootstrap server that later reports a different id is rejected.
@@ -101,7 +101,7 @@ impl Cluster {
 }
 
 /// A named connection from a source cluster to a destination cluster. Its name is unique per destination.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Link {
     pub id: LinkId,
     pub name: Arc<str>,
@@ -174,9 +174,10 @@ pub(crate) fn is_enabled(configs: &BTreeMap<String, String>, key: &str) -> bool 
 }
 
 /// The stored status of a mirror topic.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MirrorStatus {
     /// The mirror was accepted, but its destination topic or producer identity does not exist yet.
+    #[default]
     PendingMirror,
     Active,
     Paused,
@@ -283,7 +284,7 @@ pub struct ProducerIdentity {
     pub producer_epoch: i16,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorTopic {
     pub name: Arc<str>,
     pub source_topic: Arc<str>,
@@ -301,23 +302,15 @@ pub struct MirrorTopic {
     pub stop: Option<Stop>,
     /// The partitions, indexed by partition number.
     pub partitions: Vec<MirrorPartition>,
-    /// The recent status changes. [`crate::codec`] encodes the field after the links, so that the links keep
-    /// the layout that older builds can read.
-    #[serde(skip)]
+    /// The recent status changes.
     pub history: History,
-    /// Set if a failback created this mirror. [`crate::codec`] encodes the field after the links.
-    #[serde(skip)]
+    /// Set if a failback created this mirror.
     pub former_source: Option<Arc<FormerSource>>,
     /// Set if the topic already held records, which must be verified against the source first.
-    /// [`crate::codec`] encodes the field after the links.
-    #[serde(skip)]
     pub adopted: Option<Arc<ExistingTopicState>>,
     /// The source topic's last known values of the configs that Lockstep overrides while mirroring.
-    /// [`crate::codec`] encodes the field after the links.
-    #[serde(skip)]
     pub overridden_source_configs: BTreeMap<String, String>,
-    /// The nodes that may write to the topic. [`crate::codec`] encodes the field after the links.
-    #[serde(skip)]
+    /// The nodes that may write to the topic.
     pub writers: Writers,
 }
 
@@ -327,35 +320,22 @@ pub struct MirrorPartition {
     pub failure: Option<Failure>,
     /// Set if the source's log started above offset zero when mirroring began.
     pub prefix: Option<Prefix>,
-    /// Set before the first control batch is written into a gap. [`crate::codec`] encodes the field after the
-    /// links.
-    #[serde(skip)]
+    /// Set before the first control batch is written into a gap.
     pub fill: Option<Fill>,
-    /// Set once the partition may hold keys that were deleted at the source. [`crate::codec`] encodes the
-    /// field after the links.
-    #[serde(skip)]
+    /// Set once the partition may hold keys that were deleted at the source.
     pub missed_deletions: Option<MissedDeletions>,
-    /// Set once the source has deleted records before they were mirrored. [`crate::codec`] encodes the field
-    /// after the links.
-    #[serde(skip)]
+    /// Set once the source has deleted records before they were mirrored.
     pub lost: Option<LostOffsets>,
     /// Where the mirror diverged from its source. Set when the partition fails with a truncation or
-    /// divergence error, and cleared when a later check finds that the logs match. [`crate::codec`] encodes
-    /// the field after the links.
-    #[serde(skip)]
+    /// divergence error, and cleared when a later check finds that the logs match.
     pub divergence: Option<Divergence>,
     /// Set once the partition has lagged for a long time, so that its next owner can compute the lag in time.
-    /// [`crate::codec`] encodes the field after the links.
-    #[serde(skip)]
     pub lag_history: Option<Arc<[WatermarkSample]>>,
-    /// Recorded when the source stops responding, and at a failover. [`crate::codec`] encodes the field after the links.
-    #[serde(skip)]
+    /// Recorded when the source stops responding, and at a failover.
     pub last_seen: Option<SourceObservation>,
-    /// Set once a record without a key was left out. [`crate::codec`] encodes the field after the links.
-    #[serde(skip)]
+    /// Set once a record without a key was left out.
     pub keyless: Option<KeylessRecords>,
-    /// Set while the source has records that the mirror deleted early. [`crate::codec`] encodes the field after the links.
-    #[serde(skip)]
+    /// Set while the source has records that the mirror deleted early.
     pub deleted_early: Option<EarlyDeletion>,
 }
 

@@ -28,9 +28,7 @@ pub struct Stop {
     pub ends: Vec<StoppedPartition>,
     /// Messages for the operator about problems that the stop could not resolve.
     pub remarks: Vec<Arc<str>>,
-    /// The reversal to start in the command that completes the promotion. [`crate::codec`] encodes the field
-    /// after the links.
-    #[serde(skip)]
+    /// The reversal to start in the command that completes the promotion.
     pub reversal: Option<Arc<FailBack>>,
 }
 

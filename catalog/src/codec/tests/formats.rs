@@ -1,6 +1,11 @@
-use super::legacy::{FleetV2, LinkV3, MirrorTopicV3, NodeV1};
-use super::*;
+//! Checks each released format against literal bytes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use crate::acls::{AclBinding, AclRecord, AclState};
+use crate::adoption::ExistingTopicState;
+use crate::codec::*;
 use crate::command::{Action, Command};
 use crate::events::{
     Event, EventKind, Events, Initiator, LinkChange, LinkName, NodeChange, StatusChange, Transition,
@@ -10,8 +15,8 @@ use crate::fail_back::{FailbackMode, FormerSource};
 use crate::fill::Fill;
 use crate::fleet::{Fleet, FleetId, Node};
 use crate::model::{
-    Divergence, LostOffsets, MirrorError, MirrorStatus, MirrorTopic, MissedDeletions, NodeId,
-    ProducerIdentity, TopicId, WatermarkSample,
+    Divergence, Link, LinkId, LostOffsets, MirrorError, MirrorKey, MirrorPartition, MirrorStatus,
+    MirrorTopic, MissedDeletions, NodeId, ProducerIdentity, TopicId, WatermarkSample,
 };
 use crate::stop::StopKind;
 
@@ -73,12 +78,7 @@ fn events_round_trip_as_version_7() {
     ];
     let transition = Transition { number: 2, at_ms: 5, initiator: by_node(), change: step };
     let events = Arc::new(Events { count: 3, newest: newest.into() });
-    let mut catalog = Catalog::from(CatalogV3 {
-        nodes: BTreeMap::new(),
-        clusters: BTreeMap::new(),
-        links: BTreeMap::from([(LinkId("l".into()), a_link(&["m", "t"]))]),
-        fleet: Fleet::default(),
-    });
+    let mut catalog = with_mirrors(&["m", "t"]);
     catalog.events = events;
     let link = catalog.links.get_mut(&LinkId("l".into())).map(Arc::make_mut).expect("the link");
     link.mirrors.get_mut("t").map(Arc::make_mut).expect("the mirror").history = [transition].into();
@@ -105,12 +105,7 @@ fn events_round_trip_as_version_7() {
 /// the unchanged catalog, and that it decodes again.
 #[track_caller]
 fn assert_encoded_with_suffix(version: u8, suffix: &[u8], change: impl FnOnce(&mut MirrorTopic)) {
-    let mut catalog = Catalog::from(CatalogV3 {
-        nodes: BTreeMap::new(),
-        clusters: BTreeMap::new(),
-        links: BTreeMap::from([(LinkId("l".into()), a_link(&["m", "t"]))]),
-        fleet: Fleet::default(),
-    });
+    let mut catalog = with_mirrors(&["m", "t"]);
     let mut written = encode_catalog(&catalog);
     let link = catalog.links.get_mut(&LinkId("l".into())).map(Arc::make_mut).expect("the link");
     change(link.mirrors.get_mut("t").map(Arc::make_mut).expect("the mirror"));
@@ -225,26 +220,19 @@ fn an_operator_request_is_a_new_variant_and_cannot_be_nested() {
 #[test]
 fn a_catalog_without_acls_round_trips_as_version_5() {
     let forgotten = BTreeMap::from([(LinkId("l".into()), Arc::new(["orders".into()].into()))]);
-    let (nodes, clusters, links) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-    let fleet = Fleet::default();
-    let bytes = encode_as(5, &CatalogV5 { nodes, clusters, links, fleet, forgotten: forgotten.clone() });
     let mut written = vec![5, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1, 1, b'l', 1, 6];
     written.extend(b"orders");
-    assert_eq!(bytes, written, "as the fifth version wrote it");
-    let read = decode_catalog(&bytes).expect("readable");
-    assert_eq!((&read.deleted_mirrors, read.acls.len()), (&forgotten, 0));
+    let read = decode_catalog(&written).expect("readable");
+    assert_eq!(read, Catalog { deleted_mirrors: forgotten, ..Catalog::default() });
     assert_eq!(encode_catalog(&read), written);
 }
 
 #[test]
 fn a_catalog_without_newer_fields_is_encoded_as_version_4() {
     let nodes = BTreeMap::from([(NodeId(7), Node::of_level_1("n".into(), 3))]);
-    let (clusters, links) = (BTreeMap::new(), BTreeMap::new());
-    let bytes = encode_as(4, &CatalogV4 { nodes, clusters, links, fleet: Fleet::default() });
-    let written = [4, 1, 7, 1, b'n', 3, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0];
-    assert_eq!(bytes, written, "as the fourth version wrote it");
+    let bytes = [4, 1, 7, 1, b'n', 3, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0];
     let mut read = decode_catalog(&bytes).expect("readable");
-    assert_eq!((read.nodes[&NodeId(7)].starts, read.deleted_mirrors.len()), (3, 0));
+    assert_eq!(read, Catalog { nodes, ..Catalog::default() });
     assert_eq!(encode_catalog(&read), bytes);
     read.deleted_mirrors.insert(LinkId("l".into()), Arc::new(["orders".into()].into()));
     let newer = encode_catalog(&read);
@@ -252,8 +240,8 @@ fn a_catalog_without_newer_fields_is_encoded_as_version_4() {
     assert_eq!(decode_catalog(&newer).expect("readable"), read);
 }
 
-fn a_link(topics: &[&str]) -> LinkV3 {
-    let mirror = |topic: &&str| MirrorTopicV3 {
+fn with_mirrors(topics: &[&str]) -> Catalog {
+    let mirror = |topic: &&str| MirrorTopic {
         name: (*topic).into(),
         source_topic: "s".into(),
         source_topic_id: TopicId([1; 16]),
@@ -264,64 +252,44 @@ fn a_link(topics: &[&str]) -> LinkV3 {
         status_since_ms: 7,
         producer: Some(ProducerIdentity { producer_id: 5, producer_epoch: 1 }),
         partitions: vec![MirrorPartition::default()],
+        ..MirrorTopic::default()
     };
-    LinkV3 {
+    let link = Link {
         id: LinkId("l".into()),
         name: "n".into(),
         destination: "w".into(),
         source: None,
         source_cluster_id: "a".into(),
         destination_cluster_id: "b".into(),
-        configs: BTreeMap::new(),
-        mirrors: topics.iter().map(|topic| ((*topic).into(), mirror(topic))).collect(),
-    }
+        mirrors: topics.iter().map(|topic| ((*topic).into(), Arc::new(mirror(topic)))).collect(),
+        ..Link::default()
+    };
+    Catalog { links: [(link.id.clone(), Arc::new(link))].into(), ..Catalog::default() }
 }
 
 #[test]
 fn a_catalog_of_the_third_version_is_read() {
-    let old = CatalogV3 {
-        nodes: BTreeMap::new(),
-        clusters: BTreeMap::new(),
-        links: BTreeMap::from([(LinkId("l".into()), a_link(&["m"]))]),
-        fleet: Fleet::default(),
-    };
-    let bytes = encode_as(3, &old);
     let mut written = vec![3, 0, 0, 1, 1, b'l', 1, b'l', 1, b'n', 1, b'w', 0, 1, b'a', 1, b'b', 0, 1];
     written.extend([1, b'm', 1, b'm', 1, b's']);
     written.extend([[1; 16], [2; 16]].concat());
     written.extend([0, 0, 2, 14, 1, 10, 2, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0]);
-    assert_eq!(bytes, written, "as the third version wrote it");
-    let read = decode_catalog(&bytes).expect("readable");
-    let mirror = &read.links[&LinkId("l".into())].mirrors["m"];
-    assert_eq!((mirror.status, mirror.stop.as_ref()), (MirrorStatus::Paused, None));
+    let read = decode_catalog(&written).expect("readable");
+    assert_eq!(read, with_mirrors(&["m"]));
     assert_eq!(decode_catalog(&encode_catalog(&read)).expect("readable"), read);
 }
 
 #[test]
 fn a_catalog_of_the_second_version_is_read() {
     let removed = BTreeMap::from([(NodeId(9), 5)]);
-    let fleet = FleetV2 {
-        id: Some(FleetId("f".into())),
-        authorities: Vec::new(),
-        join_tokens: BTreeMap::new(),
-        removed,
-        hand_overs: BTreeMap::new(),
-    };
-    let (nodes, clusters, links) = (BTreeMap::new(), BTreeMap::new(), BTreeMap::new());
-    let bytes = encode_as(2, &CatalogV2 { nodes, clusters, links, fleet });
-    assert_eq!(bytes, [2, 0, 0, 0, 1, 1, b'f', 0, 0, 1, 9, 10, 0], "as the second version wrote it");
-    let read = decode_catalog(&bytes).expect("readable");
-    assert_eq!((read.fleet.removed.get(&NodeId(9)), read.fleet.deleted_epoch_max), (Some(&5), 0));
+    let fleet = Fleet { id: Some(FleetId("f".into())), removed, ..Fleet::default() };
+    let read = decode_catalog(&[2, 0, 0, 0, 1, 1, b'f', 0, 0, 1, 9, 10, 0]).expect("readable");
+    assert_eq!(read, Catalog { fleet, ..Catalog::default() });
     assert_eq!(decode_catalog(&encode_catalog(&read)).expect("readable"), read);
 }
 
 #[test]
 fn a_catalog_of_the_first_version_is_read() {
-    let nodes = BTreeMap::from([(NodeId(7), NodeV1 { name: "n".into(), starts: 3 })]);
-    let old = CatalogV1 { nodes, clusters: BTreeMap::new(), links: BTreeMap::new() };
-    let bytes = encode_as(1, &old);
-    assert_eq!(bytes, [1, 1, 7, 1, b'n', 3, 0, 0], "as the first version wrote it");
-    let read = decode_catalog(&bytes).expect("readable");
+    let read = decode_catalog(&[1, 1, 7, 1, b'n', 3, 0, 0]).expect("readable");
     assert_eq!((read.nodes[&NodeId(7)].starts, read.level()), (3, 1));
     assert_eq!(decode_catalog(&encode_catalog(&read)).expect("readable"), read);
 }

@@ -13,7 +13,7 @@ use catalog::stop::StoppedPartition;
 use catalog::*;
 
 /// A command of each kind, in their order.
-const RECORDED: &str = include_str!("recorded/commands.txt");
+const RECORDED: &str = include_str!("commands.txt");
 
 fn mirror() -> MirrorKey {
     MirrorKey { link: LinkId("link-1".into()), topic: "orders".into() }
@@ -217,10 +217,7 @@ fn encoding_of_every_command_kind_is_unchanged() {
     let written: Vec<String> = commands.iter().map(hex).collect();
     assert_eq!(written, RECORDED.lines().collect::<Vec<_>>(), "as lines:\n{}", written.join("\n"));
     for (line, command) in RECORDED.lines().zip(&commands) {
-        let bytes: Vec<u8> = (0..line.len())
-            .step_by(2)
-            .map(|at| u8::from_str_radix(&line[at..at + 2], 16).expect("hexadecimal"))
-            .collect();
+        let bytes = super::parse_hex(line);
         assert_eq!(&codec::decode::<Command>(&bytes).expect("readable"), command);
     }
 }

@@ -1,0 +1,288 @@
+//! Frozen copies of the model types that gain fields, as formats 4 to 15 lay them out.
+//!
+//! A conversion to a copy drops every other field, and a conversion from a copy gives it its default value.
+//! [`super::snapshot`] carries the remaining fields of format 15.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::adoption::ExistingTopicState;
+use crate::fail_back::{self, FailbackMode};
+use crate::fleet::{self, Authority, FleetId, JoinToken, NodeState, PartitionKey};
+use crate::model::{
+    self, Assignment, Failure, LinkId, MirrorKey, MirrorStatus, NodeId, Prefix, ProducerIdentity, TopicId,
+};
+use crate::stop::{self, StopKind, StoppedPartition};
+
+#[derive(PartialEq, Serialize, Deserialize)]
+pub(super) struct Node {
+    pub name: Arc<str>,
+    pub starts: u64,
+    pub address: Option<Arc<str>>,
+    pub state: NodeState,
+    pub level: u32,
+    pub version: Arc<str>,
+}
+
+impl From<&fleet::Node> for Node {
+    fn from(new: &fleet::Node) -> Self {
+        Self {
+            name: new.name.clone(),
+            starts: new.starts,
+            address: new.address.clone(),
+            state: new.state,
+            level: new.level,
+            version: new.version.clone(),
+        }
+    }
+}
+
+impl From<Node> for fleet::Node {
+    fn from(old: Node) -> Self {
+        Self {
+            name: old.name,
+            starts: old.starts,
+            address: old.address,
+            state: old.state,
+            level: old.level,
+            version: old.version,
+            ..Default::default()
+        }
+    }
+}
+
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Fleet {
+    pub id: Option<FleetId>,
+    pub authorities: Vec<Authority>,
+    pub join_tokens: BTreeMap<Arc<str>, JoinToken>,
+    pub removed: BTreeMap<NodeId, i64>,
+    pub hand_overs: BTreeMap<PartitionKey, NodeId>,
+    pub deleted_epoch_max: u64,
+}
+
+impl From<&fleet::Fleet> for Fleet {
+    fn from(new: &fleet::Fleet) -> Self {
+        Self {
+            id: new.id.clone(),
+            authorities: new.authorities.clone(),
+            join_tokens: new.join_tokens.clone(),
+            removed: new.removed.clone(),
+            hand_overs: new.hand_overs.clone(),
+            deleted_epoch_max: new.deleted_epoch_max,
+        }
+    }
+}
+
+impl From<Fleet> for fleet::Fleet {
+    fn from(old: Fleet) -> Self {
+        Self {
+            id: old.id,
+            authorities: old.authorities,
+            join_tokens: old.join_tokens,
+            removed: old.removed,
+            hand_overs: old.hand_overs,
+            deleted_epoch_max: old.deleted_epoch_max,
+            ..Default::default()
+        }
+    }
+}
+
+#[derive(PartialEq, Serialize, Deserialize)]
+pub(super) struct Cluster {
+    pub name: Arc<str>,
+    pub cluster_id: Arc<str>,
+    pub configs: BTreeMap<String, String>,
+}
+
+impl From<&model::Cluster> for Cluster {
+    fn from(new: &model::Cluster) -> Self {
+        Self { name: new.name.clone(), cluster_id: new.cluster_id.clone(), configs: new.configs.clone() }
+    }
+}
+
+impl From<Cluster> for model::Cluster {
+    fn from(old: Cluster) -> Self {
+        Self { name: old.name, cluster_id: old.cluster_id, configs: old.configs, ..Default::default() }
+    }
+}
+
+#[derive(PartialEq, Serialize, Deserialize)]
+pub(super) struct Link {
+    pub id: LinkId,
+    pub name: Arc<str>,
+    pub destination: Arc<str>,
+    pub source: Option<Arc<str>>,
+    pub source_cluster_id: Arc<str>,
+    pub destination_cluster_id: Arc<str>,
+    pub configs: BTreeMap<String, String>,
+    pub mirrors: BTreeMap<Arc<str>, MirrorTopic>,
+}
+
+impl From<&model::Link> for Link {
+    fn from(new: &model::Link) -> Self {
+        Self {
+            id: new.id.clone(),
+            name: new.name.clone(),
+            destination: new.destination.clone(),
+            source: new.source.clone(),
+            source_cluster_id: new.source_cluster_id.clone(),
+            destination_cluster_id: new.destination_cluster_id.clone(),
+            configs: new.configs.clone(),
+            mirrors: new
+                .mirrors
+                .iter()
+                .map(|(topic, mirror)| (topic.clone(), mirror.as_ref().into()))
+                .collect(),
+        }
+    }
+}
+
+impl From<Link> for model::Link {
+    fn from(old: Link) -> Self {
+        Self {
+            id: old.id,
+            name: old.name,
+            destination: old.destination,
+            source: old.source,
+            source_cluster_id: old.source_cluster_id,
+            destination_cluster_id: old.destination_cluster_id,
+            configs: old.configs,
+            mirrors: old
+                .mirrors
+                .into_iter()
+                .map(|(topic, mirror)| (topic, Arc::new(mirror.into())))
+                .collect(),
+            ..Default::default()
+        }
+    }
+}
+
+#[derive(PartialEq, Serialize, Deserialize)]
+pub(super) struct MirrorTopic {
+    pub name: Arc<str>,
+    pub source_topic: Arc<str>,
+    pub source_topic_id: TopicId,
+    pub destination_topic_id: TopicId,
+    pub replication_factor: Option<i16>,
+    pub configs: BTreeMap<String, String>,
+    pub status: MirrorStatus,
+    pub status_since_ms: i64,
+    pub producer: Option<ProducerIdentity>,
+    pub stop: Option<Stop>,
+    pub partitions: Vec<MirrorPartition>,
+}
+
+impl From<&model::MirrorTopic> for MirrorTopic {
+    fn from(new: &model::MirrorTopic) -> Self {
+        Self {
+            name: new.name.clone(),
+            source_topic: new.source_topic.clone(),
+            source_topic_id: new.source_topic_id,
+            destination_topic_id: new.destination_topic_id,
+            replication_factor: new.replication_factor,
+            configs: new.configs.clone(),
+            status: new.status,
+            status_since_ms: new.status_since_ms,
+            producer: new.producer,
+            stop: new.stop.as_ref().map(Stop::from),
+            partitions: new.partitions.iter().map(MirrorPartition::from).collect(),
+        }
+    }
+}
+
+impl From<MirrorTopic> for model::MirrorTopic {
+    fn from(old: MirrorTopic) -> Self {
+        Self {
+            name: old.name,
+            source_topic: old.source_topic,
+            source_topic_id: old.source_topic_id,
+            destination_topic_id: old.destination_topic_id,
+            replication_factor: old.replication_factor,
+            configs: old.configs,
+            status: old.status,
+            status_since_ms: old.status_since_ms,
+            producer: old.producer,
+            stop: old.stop.map(Into::into),
+            partitions: old.partitions.into_iter().map(Into::into).collect(),
+            ..Default::default()
+        }
+    }
+}
+
+#[derive(PartialEq, Serialize, Deserialize)]
+pub(super) struct MirrorPartition {
+    pub assignment: Option<Assignment>,
+    pub failure: Option<Failure>,
+    pub prefix: Option<Prefix>,
+}
+
+impl From<&model::MirrorPartition> for MirrorPartition {
+    fn from(new: &model::MirrorPartition) -> Self {
+        Self { assignment: new.assignment.clone(), failure: new.failure.clone(), prefix: new.prefix }
+    }
+}
+
+impl From<MirrorPartition> for model::MirrorPartition {
+    fn from(old: MirrorPartition) -> Self {
+        Self { assignment: old.assignment, failure: old.failure, prefix: old.prefix, ..Default::default() }
+    }
+}
+
+#[derive(PartialEq, Serialize, Deserialize)]
+pub(super) struct Stop {
+    pub kind: StopKind,
+    pub requested_at_ms: i64,
+    pub before: MirrorStatus,
+    pub fenced_at_ms: Option<i64>,
+    pub ends: Vec<StoppedPartition>,
+    pub remarks: Vec<Arc<str>>,
+}
+
+impl From<&stop::Stop> for Stop {
+    fn from(new: &stop::Stop) -> Self {
+        Self {
+            kind: new.kind,
+            requested_at_ms: new.requested_at_ms,
+            before: new.before,
+            fenced_at_ms: new.fenced_at_ms,
+            ends: new.ends.clone(),
+            remarks: new.remarks.clone(),
+        }
+    }
+}
+
+impl From<Stop> for stop::Stop {
+    fn from(old: Stop) -> Self {
+        Self {
+            kind: old.kind,
+            requested_at_ms: old.requested_at_ms,
+            before: old.before,
+            fenced_at_ms: old.fenced_at_ms,
+            ends: old.ends,
+            remarks: old.remarks,
+            reversal: None,
+        }
+    }
+}
+
+#[derive(PartialEq, Serialize, Deserialize)]
+pub(super) struct FormerSource {
+    pub mode: FailbackMode,
+    pub stopped_mirror: MirrorKey,
+    pub topic: ExistingTopicState,
+}
+
+impl From<&fail_back::FormerSource> for FormerSource {
+    fn from(new: &fail_back::FormerSource) -> Self {
+        Self { mode: new.mode, stopped_mirror: new.stopped_mirror.clone(), topic: new.topic.clone() }
+    }
+}
+
+impl From<FormerSource> for fail_back::FormerSource {
+    fn from(old: FormerSource) -> Self {
+        Self { mode: old.mode, stopped_mirror: old.stopped_mirror, topic: old.topic, remarks: Vec::new() }
+    }
+}

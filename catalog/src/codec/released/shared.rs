@@ -1,0 +1,94 @@
+//! Pins the fields of the structs that released builds and this build have in common.
+//!
+//! If the compiler reports an error in this file, a change would alter released bytes. Do not edit the lists
+//! to match, except for a rename. [`crate::codec`] describes where the new field can go instead.
+//!
+//! The tests in `tests/it/recorded` pin the order of these fields, and the variants of every enum.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+use crate::acls::{AclBinding, AclChange, AclRecord, AclState};
+use crate::adoption::ExistingTopicState;
+use crate::command::{
+    Action, Command, LagSamples, Move, NewLink, NewMirror, NodeDescription, ReleasedPartition,
+};
+use crate::events::{
+    Event, EventKind, Events, Initiator, LinkName, LinkReport, LinkState, StatusChange, Transition,
+    TransitionCause,
+};
+use crate::fail_back::{FailBack, FailbackMode};
+use crate::fill::{Fill, FillIdentity};
+use crate::fleet::{Authority, FleetId, JoinToken, PartitionKey};
+use crate::model::{
+    Assignment, Divergence, Failure, LinkId, LostOffsets, MirrorError, MirrorKey, MirrorStatus,
+    MissedDeletions, NodeId, Prefix, ProducerIdentity, TopicId, WatermarkSample,
+};
+use crate::stop::{StopKind, StoppedPartition};
+
+/// Fails to compile unless each struct has exactly the listed fields, with the listed types.
+macro_rules! pin {
+    ($($name:ident { $($field:ident: $type:ty),* })*) => {
+        $(const _: fn($($type),*) -> $name = |$($field),*| $name { $($field),* };)*
+    };
+}
+
+// These types travel in commands, and so in Raft entries, or in other peer messages.
+const _: fn(u64) -> NodeId = NodeId;
+const _: fn(Arc<str>) -> LinkId = LinkId;
+const _: fn(Arc<str>) -> FleetId = FleetId;
+const _: fn([u8; 16]) -> TopicId = TopicId;
+pin! {
+    AclBinding {
+        resource_type: i8, pattern_type: i8, resource_name: Arc<str>, principal: Arc<str>, host: Arc<str>,
+        operation: i8, permission: i8
+    }
+    AclChange { acl: AclBinding, expected: Option<AclState>, state: Option<AclState> }
+    Authority { certificate: Arc<[u8]>, key: Arc<[u8]> }
+    Command { at_ms: i64, action: Action }
+    FailBack {
+        stopped: MirrorKey, producer: Option<ProducerIdentity>, mode: FailbackMode, topic_id: TopicId,
+        ends: Vec<i64>, mirror: NewMirror, is_paused: bool
+    }
+    Failure { error: MirrorError, offset: i64, message: String, at_ms: i64 }
+    FillIdentity { producer_id: i64, producer_epoch: i16 }
+    JoinToken { secret: Arc<[u8]>, expires_ms: i64, used_by: Option<NodeId> }
+    LagSamples { key: PartitionKey, assignment_epoch: u64, samples: Arc<[WatermarkSample]> }
+    LinkReport { state: LinkState, error: Arc<str>, message: Arc<str> }
+    MirrorKey { link: LinkId, topic: Arc<str> }
+    MissedDeletions { offset: i64, behind_ms: i64, delete_retention_ms: i64, at_ms: i64 }
+    Move { mirror: MirrorKey, partition: u32, node: NodeId, expected_epoch: Option<u64> }
+    NewLink {
+        id: LinkId, name: Arc<str>, destination: Arc<str>, source: Option<Arc<str>>,
+        source_cluster_id: Arc<str>, configs: BTreeMap<String, String>
+    }
+    NewMirror {
+        mirror: MirrorKey, source_topic: Arc<str>, source_topic_id: TopicId, partitions: u32,
+        replication_factor: Option<i16>, configs: BTreeMap<String, String>
+    }
+    NodeDescription { name: Arc<str>, address: Option<Arc<str>>, level: u32, version: Arc<str> }
+    PartitionKey { mirror: MirrorKey, partition: u32 }
+    ProducerIdentity { producer_id: i64, producer_epoch: i16 }
+    ReleasedPartition { key: PartitionKey, assignment_epoch: u64, in_doubt: bool }
+    StoppedPartition { records_end: i64, log_end: i64, source_end: Option<i64> }
+    WatermarkSample { end: i64, at_ms: i64 }
+}
+
+// These types occur only in snapshots. One of them can gain a field once `records` has a copy of it.
+pin! {
+    AclRecord {
+        acls: BTreeMap<AclBinding, AclState>, stopped: BTreeMap<Arc<str>, StopKind>, stopped_unnamed: u64,
+        as_of_ms: i64
+    }
+    Assignment { node: NodeId, epoch: u64, unclean: bool }
+    Divergence { error: MirrorError, offset: i64 }
+    Event { number: u64, at_ms: i64, initiator: Initiator, kind: EventKind }
+    Events { count: u64, newest: VecDeque<Arc<Event>> }
+    ExistingTopicState { topic_id: TopicId, ends: Vec<i64>, round: u64 }
+    Fill { producer_id: i64, next_epoch: i16, earlier: Vec<i64> }
+    LinkName { name: Arc<str>, destination: Arc<str> }
+    LostOffsets { count: u64, last: i64, at_ms: i64 }
+    Prefix { log_start: i64, settled: bool }
+    StatusChange { from: Option<MirrorStatus>, to: Option<MirrorStatus>, cause: TransitionCause }
+    Transition { number: u64, at_ms: i64, initiator: Initiator, change: StatusChange }
+}

@@ -1,0 +1,69 @@
+//! Checks that no field is lost. These tests cover a new field without naming it.
+
+use std::path::Path;
+
+use proptest::prelude::*;
+
+use super::arbitrary::arbitrary;
+use crate::codec::released::snapshot::Snapshot;
+use crate::codec::*;
+
+proptest! {
+    #[test]
+    fn any_catalog_round_trips(seed in any::<u64>(), len_max in 0..4_u64) {
+        let catalog: Catalog = arbitrary(seed, len_max);
+        prop_assert_eq!(&decode_catalog(&encode_catalog(&catalog))?, &catalog);
+        prop_assert_eq!(&decode_catalog(&encode_as(CATALOG_VERSION, &catalog))?, &catalog);
+    }
+
+    /// A node must be able to read the snapshots of a newer leader that has not used any newer field.
+    #[test]
+    fn a_released_snapshot_is_never_rewritten_in_a_newer_format(
+        seed in any::<u64>(),
+        len_max in 0..4_u64,
+        version in 4..=released::VERSION,
+    ) {
+        let catalog = decode_catalog(&arbitrary::<Snapshot>(seed, len_max).encode(version))?;
+        let bytes = encode_catalog(&catalog);
+        prop_assert!(bytes[0] <= version, "format {} was rewritten as format {}", version, bytes[0]);
+        prop_assert_eq!(decode_catalog(&bytes)?, catalog);
+    }
+}
+
+/// The generator cannot see a field that serde skips, so this test forbids the means of skipping one.
+#[test]
+fn every_stored_type_uses_the_plain_derived_encoding() {
+    fn customisations(directory: &Path) -> Vec<String> {
+        let mut found = Vec::new();
+        for entry in std::fs::read_dir(directory).expect("a source directory") {
+            let path = entry.expect("a directory entry").path();
+            if path.is_dir() {
+                found.extend(customisations(&path));
+            } else if path.extension().is_some_and(|extension| extension == "rs")
+                && !path.ends_with("tests/round_trip.rs")
+            {
+                let source = std::fs::read_to_string(&path).expect("a source file");
+                let is_custom = |line: &&str| {
+                    ["serde(", "Serialize for", "Deserialize<'de> for"].iter().any(|mark| line.contains(mark))
+                };
+                found.extend(source.lines().filter(is_custom).map(|line| line.trim().to_owned()));
+            }
+        }
+        found
+    }
+    let found = customisations(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"));
+    assert_eq!(found, [r#"#[serde(deserialize_with = "unnested")]"#]);
+}
+
+/// The fingerprint covers the encoding of fixed random catalogs, so it changes with any field or variant.
+#[test]
+fn the_current_layout_changes_only_on_purpose() {
+    let bytes = (0..200).flat_map(|seed| encode_as(CATALOG_VERSION, &arbitrary::<Catalog>(seed, 2)));
+    let fingerprint = bytes.fold(0_u64, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3));
+    assert_eq!(
+        (CATALOG_VERSION, fingerprint),
+        (16, 6_277_737_294_303_251_550),
+        "The layout of the catalog has changed. If this format is not released yet, record the new fingerprint. \
+         Otherwise freeze the format first, as the documentation of `codec` describes."
+    );
+}
