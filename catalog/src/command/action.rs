@@ -1,7 +1,4 @@
-//! The commands that change the catalog, and their results.
-//!
-//! A command carries its preconditions, such as an unused name, a status or an assignment epoch. It is
-//! rejected if they no longer hold, so a command that is based on an outdated catalog does no harm.
+//! The changes that a command can request.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -11,24 +8,17 @@ use std::sync::Arc;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 
+use super::{LagSamples, Move, NewLink, NewMirror, NodeDescription, ObservedEnd, ReleasedPartition};
 use crate::acls::AclChange;
-use crate::events::{EVENTS_FROM_LEVEL, LinkReport};
+use crate::events::LinkReport;
 use crate::fail_back::FailBack;
 use crate::fill::FillIdentity;
-use crate::fleet::{Authority, FleetId, JoinToken, NodeState, PartitionKey};
+use crate::fleet::{Authority, FleetId, JoinToken, NodeState};
 use crate::model::{
-    EarlyDeletion, Failure, Link, LinkId, MirrorKey, MissedDeletions, NodeId, ProducerIdentity,
-    SourceObservation, TopicId, WatermarkSample, is_enabled,
+    EarlyDeletion, Failure, LinkId, MirrorKey, MissedDeletions, NodeId, ProducerIdentity, TopicId,
 };
 use crate::stop::StoppedPartition;
 use crate::writers::StopAcknowledgement;
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Command {
-    /// The proposer's wall clock time, in milliseconds since 1970. `apply` never reads a clock.
-    pub at_ms: i64,
-    pub action: Action,
-}
 
 /// The change that a command requests. Add new variants at the end, because the encoding is positional.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -280,8 +270,8 @@ pub enum Action {
         at_source: BTreeMap<String, String>,
     },
     // Level 15 from here on.
-    /// Records the lag history of at most [`LAGS_MAX`] partitions. Partitions that the node no longer owns
-    /// are skipped.
+    /// Records the lag history of at most [`LAGS_MAX`](super::LAGS_MAX) partitions. Partitions that the
+    /// node no longer owns are skipped.
     RecordLags {
         node: NodeId,
         lags: Vec<LagSamples>,
@@ -320,7 +310,8 @@ pub enum Action {
         mirror: MirrorKey,
         producer: ProducerIdentity,
     },
-    /// Records an owner's last observations of its source partitions. At most [`LAGS_MAX`].
+    /// Records an owner's last observations of its source partitions. At most
+    /// [`LAGS_MAX`](super::LAGS_MAX).
     RecordSourceEnds {
         ends: Vec<ObservedEnd>,
     },
@@ -346,24 +337,14 @@ pub enum Action {
     },
 }
 
-/// One partition of [`Action::RecordSourceEnds`].
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ObservedEnd {
-    pub key: PartitionKey,
-    pub assignment_epoch: u64,
-    /// `None` withdraws the observation, because the source responds again.
-    pub seen: Option<SourceObservation>,
-}
-
-/// The maximum number of partitions in one command. Each takes about 100 bytes.
-pub const LAGS_MAX: usize = 1_024;
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LagSamples {
-    pub key: PartitionKey,
-    pub assignment_epoch: u64,
-    /// The samples of the source's high watermark that the mirror has not reached yet, oldest first.
-    pub samples: Arc<[WatermarkSample]>,
+impl Action {
+    /// Returns the action without its operator request wrapper.
+    pub fn inner(&self) -> &Self {
+        match self {
+            Self::OperatorRequest { action, .. } => action,
+            action => action,
+        }
+    }
 }
 
 /// Deserializes the action of an operator request and rejects nested requests. Deeply nested input would
@@ -378,167 +359,4 @@ fn unnested<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Box<Action>, D
     let action = Box::deserialize(deserializer);
     IS_NESTED.set(false);
     action
-}
-
-/// The information that a node reports about itself when it starts or joins.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeDescription {
-    pub name: Arc<str>,
-    /// The `host:port` at which peers reach the node. `None` in a single-node fleet.
-    pub address: Option<Arc<str>>,
-    /// The [`crate::fleet::LEVEL`] of the node's build.
-    pub level: u32,
-    pub version: Arc<str>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ReleasedPartition {
-    pub key: PartitionKey,
-    pub assignment_epoch: u64,
-    /// True if a request from the owner may still reach the destination.
-    pub in_doubt: bool,
-}
-
-impl Action {
-    /// Returns the [`crate::fleet::LEVEL`] that a member needs to apply this action.
-    pub fn level(&self) -> u32 {
-        match self {
-            Self::CreateLink(NewLink { configs, .. }) | Self::AlterLinkConfigs { configs, .. } => {
-                required_level(configs)
-            }
-            Self::StartNode { .. }
-            | Self::CreateCluster { .. }
-            | Self::UpdateCluster { .. }
-            | Self::DeleteCluster { .. }
-            | Self::DeleteLink { .. }
-            | Self::CreateMirror(_)
-            | Self::MirrorReady { .. }
-            | Self::Assign { .. }
-            | Self::FailPartition { .. }
-            | Self::FailMirror { .. }
-            | Self::PauseMirror { .. }
-            | Self::ResumeMirror { .. }
-            | Self::DeleteMirror { .. }
-            | Self::AddPartitions { .. }
-            | Self::SetPrefix { .. }
-            | Self::SettlePrefix { .. } => 1,
-            Self::CreateFleet { .. }
-            | Self::RecordStart { .. }
-            | Self::AdmitNode { .. }
-            | Self::SetNodeState { .. }
-            | Self::RemoveNode { .. }
-            | Self::IssueToken { .. }
-            | Self::AddAuthority { .. }
-            | Self::RemoveAuthority { .. }
-            | Self::HandOver { .. }
-            | Self::Release { .. } => 2,
-            Self::PromoteMirror { .. }
-            | Self::CancelPromotion { .. }
-            | Self::FailOverMirror { .. }
-            | Self::FenceMirror { .. }
-            | Self::MirrorStopped { .. } => 3,
-            Self::AutoCreateMirror(_) => 4,
-            Self::RecordAcls { .. } => 5,
-            Self::BeginFill { .. } => 7,
-            Self::FailBack(_) => 8,
-            Self::RecordMissedDeletions { .. } => 9,
-            Self::ReportLink { .. }
-            | Self::CreateBidirectionalLink { .. }
-            | Self::RecordLostOffsets { .. } => 11,
-            Self::ClearDivergence { .. } => 13,
-            Self::RecordOverriddenConfigs { .. } => 14,
-            Self::RecordLags { .. } => 15,
-            Self::AdoptTopic { .. } | Self::AdoptionVerified { .. } => 16,
-            Self::AbandonMirror { .. } => 17,
-            Self::AcknowledgeStops { .. }
-            | Self::DecideFence { .. }
-            | Self::RecordSourceEnds { .. }
-            | Self::SavePositions { .. }
-            | Self::RecordEarlyDeletions { .. }
-            | Self::SkipKeylessRecords { .. } => 18,
-            Self::OperatorRequest { action, .. } => action.level().max(EVENTS_FROM_LEVEL),
-        }
-    }
-
-    /// Returns the action without its operator request wrapper.
-    pub fn inner(&self) -> &Self {
-        match self {
-            Self::OperatorRequest { action, .. } => action,
-            action => action,
-        }
-    }
-}
-
-/// Returns the command level that a link with these configs needs. Some features use commands and state that
-/// older builds lack.
-fn required_level(configs: &BTreeMap<String, String>) -> u32 {
-    let needs = [(Link::GROUP_PREFIX_KEY, 16), (Link::ACL_SYNC_KEY, 5), (Link::AUTO_CREATE_KEY, 4)];
-    needs.into_iter().find(|(key, _)| is_enabled(configs, key)).map_or(1, |(_, level)| level)
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NewLink {
-    /// The proposer generates the id at random.
-    pub id: LinkId,
-    pub name: Arc<str>,
-    pub destination: Arc<str>,
-    pub source: Option<Arc<str>>,
-    pub source_cluster_id: Arc<str>,
-    pub configs: BTreeMap<String, String>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NewMirror {
-    pub mirror: MirrorKey,
-    pub source_topic: Arc<str>,
-    pub source_topic_id: TopicId,
-    pub partitions: u32,
-    pub replication_factor: Option<i16>,
-    pub configs: BTreeMap<String, String>,
-}
-
-/// One entry of a placement plan.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Move {
-    pub mirror: MirrorKey,
-    pub partition: u32,
-    pub node: NodeId,
-    /// The assignment epoch that the planner saw. `None` for a partition without an assignment.
-    pub expected_epoch: Option<u64>,
-}
-
-/// The result of an accepted command.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Outcome {
-    Done,
-    /// The catalog was already in the requested state.
-    Unchanged,
-}
-
-/// The reason why a command was rejected. The message names the object and, where possible, the next step.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum CommandError {
-    #[error("{what} '{name}' already exists")]
-    Exists { what: String, name: String },
-    #[error("there is no {what} '{name}'")]
-    NotFound { what: String, name: String },
-    #[error("{what} '{name}' is still in use: {by}")]
-    InUse { what: String, name: String, by: String },
-    /// The command was based on a catalog that has since changed. The proposer must read the catalog again.
-    #[error("{0} was changed by another command; try again")]
-    Stale(String),
-    #[error("{0}")]
-    Illegal(String),
-    #[error("{field}: {message}")]
-    Invalid { field: String, message: String },
-}
-
-impl CommandError {
-    pub(crate) fn exists(what: &str, name: &str) -> Self {
-        Self::Exists { what: what.to_owned(), name: name.to_owned() }
-    }
-
-    pub(crate) fn not_found(what: &str, name: &str) -> Self {
-        Self::NotFound { what: what.to_owned(), name: name.to_owned() }
-    }
 }

@@ -1,0 +1,76 @@
+//! The command level that each action needs.
+
+use std::collections::BTreeMap;
+
+use super::{Action, NewLink};
+use crate::events::EVENTS_FROM_LEVEL;
+use crate::model::{Link, is_enabled};
+
+impl Action {
+    /// Returns the [`crate::fleet::LEVEL`] that a member needs to apply this action.
+    pub fn level(&self) -> u32 {
+        match self {
+            Self::CreateLink(NewLink { configs, .. }) | Self::AlterLinkConfigs { configs, .. } => {
+                required_level(configs)
+            }
+            Self::StartNode { .. }
+            | Self::CreateCluster { .. }
+            | Self::UpdateCluster { .. }
+            | Self::DeleteCluster { .. }
+            | Self::DeleteLink { .. }
+            | Self::CreateMirror(_)
+            | Self::MirrorReady { .. }
+            | Self::Assign { .. }
+            | Self::FailPartition { .. }
+            | Self::FailMirror { .. }
+            | Self::PauseMirror { .. }
+            | Self::ResumeMirror { .. }
+            | Self::DeleteMirror { .. }
+            | Self::AddPartitions { .. }
+            | Self::SetPrefix { .. }
+            | Self::SettlePrefix { .. } => 1,
+            Self::CreateFleet { .. }
+            | Self::RecordStart { .. }
+            | Self::AdmitNode { .. }
+            | Self::SetNodeState { .. }
+            | Self::RemoveNode { .. }
+            | Self::IssueToken { .. }
+            | Self::AddAuthority { .. }
+            | Self::RemoveAuthority { .. }
+            | Self::HandOver { .. }
+            | Self::Release { .. } => 2,
+            Self::PromoteMirror { .. }
+            | Self::CancelPromotion { .. }
+            | Self::FailOverMirror { .. }
+            | Self::FenceMirror { .. }
+            | Self::MirrorStopped { .. } => 3,
+            Self::AutoCreateMirror(_) => 4,
+            Self::RecordAcls { .. } => 5,
+            Self::BeginFill { .. } => 7,
+            Self::FailBack(_) => 8,
+            Self::RecordMissedDeletions { .. } => 9,
+            Self::ReportLink { .. }
+            | Self::CreateBidirectionalLink { .. }
+            | Self::RecordLostOffsets { .. } => 11,
+            Self::ClearDivergence { .. } => 13,
+            Self::RecordOverriddenConfigs { .. } => 14,
+            Self::RecordLags { .. } => 15,
+            Self::AdoptTopic { .. } | Self::AdoptionVerified { .. } => 16,
+            Self::AbandonMirror { .. } => 17,
+            Self::AcknowledgeStops { .. }
+            | Self::DecideFence { .. }
+            | Self::RecordSourceEnds { .. }
+            | Self::SavePositions { .. }
+            | Self::RecordEarlyDeletions { .. }
+            | Self::SkipKeylessRecords { .. } => 18,
+            Self::OperatorRequest { action, .. } => action.level().max(EVENTS_FROM_LEVEL),
+        }
+    }
+}
+
+/// Returns the command level that a link with these configs needs. Some features use commands and state that
+/// older builds lack.
+fn required_level(configs: &BTreeMap<String, String>) -> u32 {
+    let needs = [(Link::GROUP_PREFIX_KEY, 16), (Link::ACL_SYNC_KEY, 5), (Link::AUTO_CREATE_KEY, 4)];
+    needs.into_iter().find(|(key, _)| is_enabled(configs, key)).map_or(1, |(_, level)| level)
+}

@@ -1,0 +1,85 @@
+//! A link, and the config keys that the catalog interprets.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{LinkId, MirrorKey, MirrorTopic};
+
+/// A named connection from a source cluster to a destination cluster. Its name is unique per destination.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Link {
+    pub id: LinkId,
+    pub name: Arc<str>,
+    /// The registered name of the destination cluster.
+    pub destination: Arc<str>,
+    /// The registered name of the source cluster. `None` if `configs` holds the source's client configs.
+    pub source: Option<Arc<str>>,
+    pub source_cluster_id: Arc<str>,
+    pub destination_cluster_id: Arc<str>,
+    pub configs: BTreeMap<String, String>,
+    /// The mirror topics, by their name at the destination.
+    pub mirrors: BTreeMap<Arc<str>, Arc<MirrorTopic>>,
+}
+
+impl Link {
+    /// The config key that pauses a whole link.
+    pub const PAUSED_KEY: &str = "cluster.link.paused";
+
+    /// The config key that enables the automatic creation of mirrors.
+    pub const AUTO_CREATE_KEY: &str = "auto.create.mirror.topics.enable";
+    /// The config key that selects the topics to mirror automatically.
+    pub const AUTO_CREATE_FILTERS_KEY: &str = "auto.create.mirror.topics.filters";
+    /// The config key that enables the ACL sync.
+    pub const ACL_SYNC_KEY: &str = "acl.sync.enable";
+    /// The config key that marks a link as one half of a bidirectional pair.
+    pub const MODE_KEY: &str = "link.mode";
+    pub const MODES: [&str; 2] = ["DESTINATION", "BIDIRECTIONAL"];
+    /// The config key for the prefix of the link's mirror topic names.
+    pub const PREFIX_KEY: &str = "cluster.link.prefix";
+    /// The config key that applies the same prefix to consumer group ids.
+    pub const GROUP_PREFIX_KEY: &str = "consumer.group.prefix.enable";
+
+    /// Returns the prefix that a link with these configs adds to group ids at the destination.
+    pub fn group_prefix(configs: &BTreeMap<String, String>) -> &str {
+        let prefix = configs.get(Self::PREFIX_KEY).filter(|_| is_enabled(configs, Self::GROUP_PREFIX_KEY));
+        prefix.map_or("", |value| value.trim())
+    }
+
+    pub fn auto_creates_mirrors(&self) -> bool {
+        is_enabled(&self.configs, Self::AUTO_CREATE_KEY)
+    }
+
+    /// Returns the default name for the mirror of a source topic.
+    pub fn mirror_name(&self, source_topic: &str) -> String {
+        format!("{}{source_topic}", self.prefix())
+    }
+
+    pub fn prefix(&self) -> &str {
+        self.configs.get(Self::PREFIX_KEY).map_or("", |value| value.trim())
+    }
+
+    /// Returns true if the link is paused. A paused link mirrors and syncs nothing, whatever the status of
+    /// its mirrors.
+    pub fn is_paused(&self) -> bool {
+        Self::is_paused_by(&self.configs)
+    }
+
+    pub(crate) fn is_paused_by(configs: &BTreeMap<String, String>) -> bool {
+        is_enabled(configs, Self::PAUSED_KEY)
+    }
+
+    /// Returns true if the mirror's healthy partitions should be running now.
+    pub fn is_mirroring(&self, mirror: &MirrorTopic) -> bool {
+        !self.is_paused() && mirror.is_mirrored()
+    }
+
+    pub fn key(&self, topic: &Arc<str>) -> MirrorKey {
+        MirrorKey { link: self.id.clone(), topic: topic.clone() }
+    }
+}
+
+pub(crate) fn is_enabled(configs: &BTreeMap<String, String>, key: &str) -> bool {
+    configs.get(key).is_some_and(|value| value.trim().eq_ignore_ascii_case("true"))
+}

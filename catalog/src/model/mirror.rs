@@ -1,0 +1,144 @@
+//! A mirror topic, its status and its producer identity.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Assignment, Failure, MirrorPartition, NodeId, TopicId};
+use crate::adoption::ExistingTopicState;
+use crate::events::History;
+use crate::fail_back::{FailbackMode, FormerSource};
+use crate::stop::Stop;
+use crate::writers::Writers;
+
+/// The stored status of a mirror topic.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum MirrorStatus {
+    /// The mirror was accepted, but its destination topic or producer identity does not exist yet.
+    #[default]
+    PendingMirror,
+    Active,
+    Paused,
+    /// At least one partition has failed. The other partitions keep running.
+    Failed,
+    /// The mirror is catching up for a promotion, or is being fenced. [`MirrorTopic::stop`] has the details.
+    PendingStopped,
+    /// Mirroring has ended. The topic is an ordinary topic, and Lockstep no longer writes to it.
+    Stopped,
+}
+
+impl MirrorStatus {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::PendingMirror => "PENDING_MIRROR",
+            Self::Active => "ACTIVE",
+            Self::Paused => "PAUSED",
+            Self::Failed => "FAILED",
+            Self::PendingStopped => "PENDING_STOPPED",
+            Self::Stopped => "STOPPED",
+        }
+    }
+}
+
+/// Shown instead of ACTIVE while a prefix is being filled or its trim is not durable yet.
+const PENDING_SYNCHRONIZE: &str = "PENDING_SYNCHRONIZE";
+/// Shown instead of PENDING_MIRROR while a former source topic is being set up for a reversal.
+const PENDING_SETUP_FOR_RESTORE: &str = "PENDING_SETUP_FOR_RESTORE";
+/// Shown instead of PENDING_MIRROR while a former source topic is being deleted and recreated for a restore.
+const PENDING_RESTORE: &str = "PENDING_RESTORE";
+
+/// The producer id and epoch of every batch in a mirror topic, fixed for the life of the mirror. They come
+/// from `InitProducerId` with a transactional id, so no later client can be given the same identity.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProducerIdentity {
+    pub producer_id: i64,
+    pub producer_epoch: i16,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorTopic {
+    pub name: Arc<str>,
+    pub source_topic: Arc<str>,
+    /// The source topic's id when the mirror was created. [`TopicId::NONE`] if the source has no topic ids.
+    pub source_topic_id: TopicId,
+    /// Set once the destination topic has been created or adopted.
+    pub destination_topic_id: TopicId,
+    pub replication_factor: Option<i16>,
+    /// The configs that the user set at creation. They apply on top of the synced configs.
+    pub configs: BTreeMap<String, String>,
+    pub status: MirrorStatus,
+    pub status_since_ms: i64,
+    pub producer: Option<ProducerIdentity>,
+    /// Set while the mirror is stopping and after it has stopped.
+    pub stop: Option<Stop>,
+    /// The partitions, indexed by partition number.
+    pub partitions: Vec<MirrorPartition>,
+    /// The recent status changes.
+    pub history: History,
+    /// Set if a failback created this mirror.
+    pub former_source: Option<Arc<FormerSource>>,
+    /// Set if the topic already held records, which must be verified against the source first.
+    pub adopted: Option<Arc<ExistingTopicState>>,
+    /// The source topic's last known values of the configs that Lockstep overrides while mirroring.
+    pub overridden_source_configs: BTreeMap<String, String>,
+    /// The nodes that may write to the topic.
+    pub writers: Writers,
+}
+
+impl MirrorTopic {
+    /// Returns the assignment of partition 0, whose owner manages the topic.
+    pub fn first_assignment(&self) -> Option<&Assignment> {
+        self.partitions.first()?.assignment.as_ref()
+    }
+
+    pub fn is_managed_by(&self, node: NodeId) -> bool {
+        self.first_assignment().is_some_and(|assignment| assignment.node == node)
+    }
+
+    /// Returns true if the mirror was created with a compact-only cleanup policy, so none of its records may
+    /// be deleted.
+    pub fn is_compact_only(&self) -> bool {
+        self.configs.get("cleanup.policy").is_some_and(|policy| !policy.contains("delete"))
+    }
+
+    /// Returns true once the stop is final, so that no more records may be appended.
+    pub fn is_fenced(&self) -> bool {
+        self.stop.as_ref().is_some_and(|stop| stop.fenced_at_ms.is_some())
+    }
+
+    /// Returns true if the mirror's status allows its healthy partitions to run.
+    pub fn is_mirrored(&self) -> bool {
+        match self.status {
+            MirrorStatus::Active | MirrorStatus::Failed => self.producer.is_some(),
+            MirrorStatus::PendingStopped => !self.is_fenced(),
+            MirrorStatus::PendingMirror | MirrorStatus::Paused | MirrorStatus::Stopped => false,
+        }
+    }
+
+    /// Returns the offset at which mirroring of a partition started. The partition never held a source record
+    /// below it.
+    pub fn start_offset(&self, partition: usize) -> i64 {
+        let prefix = self.partitions.get(partition).and_then(|partition| partition.prefix);
+        prefix.map_or(0, |prefix| prefix.log_start)
+    }
+
+    /// Returns the status that the API and the CLI show.
+    pub fn display_status(&self) -> &'static str {
+        let unsettled = |p: &MirrorPartition| p.prefix.is_some_and(|prefix| !prefix.settled);
+        match self.status {
+            MirrorStatus::Active if self.partitions.iter().any(unsettled) => PENDING_SYNCHRONIZE,
+            MirrorStatus::PendingMirror => match self.former_source.as_ref().map(|former| former.mode) {
+                Some(FailbackMode::Reverse) => PENDING_SETUP_FOR_RESTORE,
+                Some(FailbackMode::Restore) => PENDING_RESTORE,
+                None => self.status.name(),
+            },
+            status => status.name(),
+        }
+    }
+
+    /// Returns the failure of the lowest failed partition, which is shown as the failure of the topic.
+    pub fn first_failure(&self) -> Option<(usize, &Failure)> {
+        self.partitions.iter().enumerate().find_map(|(index, p)| p.failure.as_ref().map(|f| (index, f)))
+    }
+}

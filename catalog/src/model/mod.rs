@@ -1,0 +1,72 @@
+//! The data that the fleet replicates. The rules for changing it are in [`crate::apply`].
+
+mod cluster;
+mod failure;
+mod ids;
+mod link;
+mod mirror;
+mod partition;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::acls::AclRecord;
+use crate::events::Events;
+use crate::fleet::{Fleet, Node};
+
+pub use cluster::Cluster;
+pub use failure::{Divergence, Failure, MirrorError};
+pub use ids::{LinkId, MirrorKey, NodeId, TopicId};
+pub use link::Link;
+pub(crate) use link::is_enabled;
+pub use mirror::{MirrorStatus, MirrorTopic, ProducerIdentity};
+pub use partition::{
+    Assignment, EarlyDeletion, KeylessRecords, LostOffsets, MirrorPartition, MissedDeletions, Prefix,
+    SourceObservation, WatermarkSample,
+};
+
+/// The replicated state. Large values are behind an `Arc`, so publishing the catalog after each log entry
+/// copies only pointers. [`crate::codec`] defines the encoding.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Catalog {
+    pub nodes: BTreeMap<NodeId, Node>,
+    /// The clusters, by registered name.
+    pub clusters: BTreeMap<Arc<str>, Arc<Cluster>>,
+    pub links: BTreeMap<LinkId, Arc<Link>>,
+    pub fleet: Fleet,
+    /// For each link, the source topics whose mirrors were deleted while it was configured for auto-creation.
+    /// The link does not auto-create these mirrors again.
+    pub deleted_mirrors: BTreeMap<LinkId, Arc<BTreeSet<Arc<str>>>>,
+    /// The ACL sync state of each link that has any.
+    pub acls: BTreeMap<LinkId, Arc<AclRecord>>,
+    pub events: Arc<Events>,
+    pub positions: Arc<crate::positions::SavedPositions>,
+}
+
+impl Catalog {
+    /// Returns the links with this name. There can be one per destination.
+    pub fn links_named<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Arc<Link>> {
+        self.links.values().filter(move |link| &*link.name == name)
+    }
+
+    /// Returns the link with this name on a destination, which is given by registered name or Kafka cluster
+    /// id.
+    pub fn link_on(&self, destination: &str, name: &str) -> Option<&Arc<Link>> {
+        self.links.values().find(|l| {
+            &*l.name == name && (&*l.destination == destination || &*l.destination_cluster_id == destination)
+        })
+    }
+
+    /// Returns the cluster with this registered name or Kafka cluster id.
+    pub fn cluster(&self, name_or_id: &str) -> Option<&Arc<Cluster>> {
+        self.clusters
+            .get(name_or_id)
+            .or_else(|| self.clusters.values().find(|cluster| &*cluster.cluster_id == name_or_id))
+    }
+
+    pub fn mirror(&self, key: &MirrorKey) -> Option<&Arc<MirrorTopic>> {
+        self.links.get(&key.link)?.mirrors.get(&key.topic)
+    }
+}

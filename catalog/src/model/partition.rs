@@ -1,0 +1,121 @@
+//! A mirror partition: its owner, and the facts that its next owner needs.
+
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::{Divergence, Failure, NodeId};
+use crate::fill::Fill;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MirrorPartition {
+    pub assignment: Option<Assignment>,
+    pub failure: Option<Failure>,
+    /// Set if the source's log started above offset zero when mirroring began.
+    pub prefix: Option<Prefix>,
+    /// Set before the first control batch is written into a gap.
+    pub fill: Option<Fill>,
+    /// Set once the partition may hold keys that were deleted at the source.
+    pub missed_deletions: Option<MissedDeletions>,
+    /// Set once the source has deleted records before they were mirrored.
+    pub lost: Option<LostOffsets>,
+    /// Where the mirror diverged from its source. Set when the partition fails with a truncation or
+    /// divergence error, and cleared when a later check finds that the logs match.
+    pub divergence: Option<Divergence>,
+    /// Set once the partition has lagged for a long time, so that its next owner can compute the lag in time.
+    pub lag_history: Option<Arc<[WatermarkSample]>>,
+    /// Recorded when the source stops responding, and at a failover.
+    pub last_seen: Option<SourceObservation>,
+    /// Set once a record without a key was left out.
+    pub keyless: Option<KeylessRecords>,
+    /// Set while the source has records that the mirror deleted early.
+    pub deleted_early: Option<EarlyDeletion>,
+}
+
+/// The owner of a mirror partition. Assignment epochs only rise (CT-2).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Assignment {
+    pub node: NodeId,
+    pub epoch: u64,
+    /// True if the previous owner may still have requests in flight, because it did not confirm a clean stop.
+    pub unclean: bool,
+}
+
+/// The offsets below the source's log start. The mirror fills them with filler records and then trims them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Prefix {
+    /// The intended log start offset of the mirror. Everything below it is filler. The trim is repeated until
+    /// the destination's brokers have made it durable.
+    pub log_start: i64,
+    /// True once the trim has lasted longer than the brokers' checkpoint interval.
+    pub settled: bool,
+}
+
+/// The high watermark of a source partition at one point in time.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WatermarkSample {
+    /// The high watermark.
+    pub end: i64,
+    /// The time of the sample, in milliseconds since 1970.
+    pub at_ms: i64,
+}
+
+/// The state of a source partition, as last observed by the owner of its mirror partition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SourceObservation {
+    pub high_watermark: i64,
+    /// The time of the source's last response, in milliseconds since 1970.
+    pub at_ms: i64,
+    /// The mirror's log end when the observation was recorded.
+    pub mirror_end: i64,
+    /// True if `mirror_end` lies inside a committed source transaction. `None` if the owner did not know.
+    pub in_transaction: Option<bool>,
+}
+
+impl SourceObservation {
+    /// Returns whether this observation is newer than `other`. Offsets decide first, because the clocks of nodes differ.
+    pub fn supersedes(&self, other: &Self) -> bool {
+        let order = |seen: &Self| (seen.mirror_end, seen.high_watermark, seen.at_ms);
+        order(self) > order(other)
+    }
+}
+
+/// The offsets that the source deleted before they were mirrored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LostOffsets {
+    /// The total number of lost offsets.
+    pub count: u64,
+    /// The highest lost offset.
+    pub last: i64,
+    /// The time at which the latest loss was detected.
+    pub at_ms: i64,
+}
+
+/// A gap that may have held tombstones. The source's log cleaner keeps a tombstone for `delete.retention.ms`.
+/// A mirror that lags by more than that finds a gap instead, and keeps the records that the tombstone should
+/// have deleted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MissedDeletions {
+    /// The first offset of the first such gap.
+    pub offset: i64,
+    /// The mirror's lag when it reached the gap.
+    pub behind_ms: i64,
+    /// The source topic's `delete.retention.ms` at that time.
+    pub delete_retention_ms: i64,
+    pub at_ms: i64,
+}
+
+/// Records without a key that a compacted mirror topic could not take.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeylessRecords {
+    pub count: u64,
+    /// The last offset that the count covers.
+    pub last: i64,
+}
+
+/// Offsets `from..to` that the mirror has deleted and the source still has, although no retention limit was reached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EarlyDeletion {
+    pub from: i64,
+    pub to: i64,
+}
