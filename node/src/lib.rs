@@ -13,6 +13,8 @@ mod config;
 mod demo;
 pub mod metrics;
 pub mod peering;
+#[cfg(test)]
+mod reference;
 mod server;
 pub mod status;
 #[cfg(feature = "audit")]

@@ -94,7 +94,7 @@ pub struct Layer {
     /// Format of the log on stderr (default: text) [env: LOCKSTEP_LOG_FORMAT]
     #[arg(long, value_enum)]
     log_format: Option<LogFormat>,
-    /// Log filter, such as `info` or `info,actors=debug` [env: LOCKSTEP_LOG]
+    /// Log filter, such as `info` or `info,actors=debug` (default: info) [env: LOCKSTEP_LOG]
     #[arg(long, value_name = "FILTER")]
     log: Option<String>,
 }

@@ -37,7 +37,7 @@ pub fn start_log(format: LogFormat, filter: &str) -> anyhow::Result<()> {
 
 /// The bucket bounds of duration histograms. Mirroring a record on an idle link takes about a millisecond,
 /// and the longest request takes about fifteen seconds.
-const DURATION_BUCKETS: [f64; 14] =
+pub const DURATION_BUCKETS: [f64; 14] =
     [0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 15.0];
 
 /// Installs the process-wide metrics recorder.

@@ -1,0 +1,209 @@
+//! Generates `configuration.md` from the node's flags and from the tables in [`actors::config`].
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
+use actors::clusters::topic_configs::retention;
+use actors::config::key::{AUTO, Key, Section, Update, ValueType};
+use actors::config::{cluster_keys, link_keys, topic};
+use actors::sync::{acls, filters};
+use clap::{Arg, Args, Command};
+
+use super::cli::{ArgumentHelp, arguments};
+use super::markdown::{Page, code, code_list, heading_link};
+use crate::config::{Layer, ServerArgs};
+
+const NODE: &str = "Node settings";
+const CLUSTER: &str = "Cluster configs";
+const LINK: &str = "Link configs";
+const MIRROR: &str = "Mirror topic configs";
+const FORMATS: &str = "Value formats";
+
+#[test]
+fn the_page_is_current() {
+    let mut page = Page::default();
+    page.heading(1, "Configuration");
+    page.table(
+        ["Settings", "Set with"],
+        [
+            (NODE, "flags of `lockstep server`, environment variables or a TOML file"),
+            (CLUSTER, "`lockstep cluster create` and `lockstep cluster update`"),
+            (LINK, "`lockstep link create` and `lockstep link update`"),
+            (MIRROR, "`lockstep mirror create`"),
+        ]
+        .map(|(title, set_with)| [heading_link(title), set_with.to_owned()]),
+    );
+    page.paragraph(&format!(
+        "Unknown keys and invalid values are rejected. Keywords are not case-sensitive in cluster and link\n\
+         configs. {} describes filters and references to secrets. The column \"Update\"\n\
+         says how a new value takes effect:",
+        heading_link(FORMATS)
+    ));
+    page.table(
+        ["Update", "Meaning"],
+        [
+            (Update::Live, "The value applies while the mirrors keep running."),
+            (Update::Restart, "The affected links restart automatically, and their mirrors continue."),
+            (Update::Never, "The value is fixed when the link is created."),
+        ]
+        .map(|(update, meaning)| [update_name(update).to_owned(), meaning.to_owned()]),
+    );
+    add_node_settings(&mut page);
+    add_cluster_configs(&mut page);
+    page.heading(2, LINK);
+    link_keys::SECTIONS.iter().for_each(|section| add_section(&mut page, section));
+    add_topic_configs(&mut page);
+    add_value_formats(&mut page);
+    super::assert_current("configuration.md", page.text());
+}
+
+#[test]
+fn the_documented_variables_are_those_that_a_node_reads() {
+    let read = RefCell::new(BTreeSet::new());
+    let settings = ServerArgs::default().settings(|name| {
+        read.borrow_mut().insert(name.to_owned());
+        None
+    });
+    settings.expect_err("no data directory");
+    let flags = flags::<ServerArgs>();
+    let documented: BTreeSet<_> = flags.iter().filter_map(|arg| ArgumentHelp::of(arg).variable).collect();
+    assert_eq!(documented, read.into_inner());
+}
+
+#[test]
+fn the_documented_file_keys_are_those_that_a_node_reads() {
+    let error = toml::from_str::<Layer>("unknown = 1").expect_err("an unknown key");
+    let keys = code_list(flags::<Layer>().iter().map(Arg::get_id));
+    assert_eq!(error.message(), format!("unknown field `unknown`, expected one of {keys}"));
+}
+
+fn flags<A: Args>() -> Vec<Arg> {
+    let mut command = A::augment_args(Command::new("server"));
+    command.build();
+    arguments(&command).cloned().collect()
+}
+
+fn add_node_settings(page: &mut Page) {
+    page.heading(2, NODE);
+    page.paragraph(
+        "A flag overrides an environment variable, which overrides the file. `--config FILE` or\n\
+         `LOCKSTEP_CONFIG` names the file. A node reads its settings when it starts. Only `data_dir` is required.",
+    );
+    let row = |arg: Arg| {
+        let help = ArgumentHelp::of(&arg);
+        let variable = help.variable.expect("every setting has a variable");
+        [code(arg.get_id()), code(&arg), code(variable), help.default.unwrap_or_default(), help.description]
+    };
+    page.table(
+        ["File key", "Flag", "Variable", "Default", "Description"],
+        flags::<Layer>().into_iter().map(row),
+    );
+}
+
+fn add_cluster_configs(page: &mut Page) {
+    page.heading(2, CLUSTER);
+    page.paragraph(
+        "A link without `source.cluster` takes the client keys of its source among its own configs.",
+    );
+    cluster_keys::SECTIONS.iter().for_each(|section| add_section(page, section));
+    page.heading(3, "Ignored client keys");
+    page.paragraph(&format!(
+        "These Kafka client keys have no effect in Lockstep. They are ignored with a warning, so that an\n\
+         existing properties file works: {}.",
+        code_list(cluster_keys::WITHOUT_EFFECT)
+    ));
+}
+
+fn add_section(page: &mut Page, section: &Section) {
+    page.heading(3, section.title);
+    let (unsupported, supported): (Vec<&Key>, Vec<&Key>) =
+        section.keys.iter().partition(|key| key.value_type == ValueType::Unsupported);
+    let row = |key: &Key| {
+        let default = key.default_text().map(|default| code_list(default.split(','))).unwrap_or_default();
+        [code(key), values(key), default, update_name(key.update).to_owned(), key.help.to_owned()]
+    };
+    page.table(["Key", "Values", "Default", "Update", "Description"], supported.into_iter().map(row));
+    if !unsupported.is_empty() {
+        page.paragraph(&format!("These keys are not supported in this version: {}.", code_list(unsupported)));
+    }
+}
+
+fn update_name(update: Update) -> &'static str {
+    match update {
+        Update::Live => "live",
+        Update::Restart => "restart",
+        Update::Never => "never",
+    }
+}
+
+fn values(key: &Key) -> String {
+    let format = |name: &str| format!("[{name}](#value-formats)");
+    match key.value_type {
+        ValueType::Text | ValueType::AnyText => "text".to_owned(),
+        ValueType::Boolean | ValueType::OneOf(_) => code_list(key.keywords()),
+        ValueType::Integer { min, max: i64::MAX } => format!("{min} or more"),
+        ValueType::Integer { min, max } => format!("{min} to {max}"),
+        ValueType::IntegerOrAuto { min, max } => format!("{min} to {max}, or `{AUTO}`"),
+        ValueType::Only(value) => code(value),
+        ValueType::TopicConfigs => "names, separated by commas".to_owned(),
+        ValueType::GroupFilters => format("group filters"),
+        ValueType::AclFilters => format("ACL filters"),
+        ValueType::TopicFilters => format("topic filters"),
+        ValueType::Principals => "`User:NAME`, separated by `;`".to_owned(),
+        ValueType::StartOffset => "`earliest`, `latest`, or a time such as `2026-01-31T09:30:00Z`".to_owned(),
+        ValueType::TopicPrefix => "characters of a topic name".to_owned(),
+        ValueType::SecretReference => format("reference"),
+        ValueType::Unsupported => "none".to_owned(),
+    }
+}
+
+fn add_topic_configs(page: &mut Page) {
+    let include = code(link_keys::TOPIC_CONFIG_SYNC_INCLUDE);
+    page.heading(2, MIRROR);
+    page.paragraph(&format!(
+        "`lockstep mirror create --config` takes Kafka topic configs. It also takes `{}`,\n\
+         which overrides the link's value for that mirror.",
+        link_keys::START_OFFSET
+    ));
+    page.table(
+        ["Topic configs", "Value at the mirror", "Can be set with `--config`"],
+        [
+            [code_list(topic::ALWAYS), "always the source's".to_owned(), "no".to_owned()],
+            [
+                format!("those in the link's {include}"),
+                "the source's".to_owned(),
+                format!("only {}", code_list(retention::LIMITS)),
+            ],
+            ["the held configs below".to_owned(), "fixed".to_owned(), "no".to_owned()],
+            ["all others".to_owned(), "the destination's default".to_owned(), "yes".to_owned()],
+        ],
+    );
+    page.paragraph(&format!(
+        "{include} cannot contain configs that depend on the destination's brokers: {}.",
+        code_list(topic::NEVER_SYNCED)
+    ));
+    page.heading(3, "Held configs");
+    page.paragraph(
+        "An exact copy requires these values. The topic gets the source's values when the mirror stops.",
+    );
+    let (old_bound, unlimited) = topic::BOUND_BEFORE_3_6;
+    let held = topic::HELD.into_iter().map(|(key, value)| [code(key), code(value)]);
+    let old = [format!("`{old_bound}` (instead of the two bounds, before Kafka 3.6)"), code(unlimited)];
+    page.table(["Topic config", "Value"], held.chain([old]));
+}
+
+fn add_value_formats(page: &mut Page) {
+    page.heading(2, FORMATS);
+    page.paragraph(
+        "A **reference** is `file:/PATH` or `env:NAME`. Each node resolves it for each new connection, so a\n\
+         rotated secret needs no restart. Lockstep does not store secrets, and rejects a literal value.",
+    );
+    page.paragraph(
+        "**Topic filters** and **group filters** are JSON. `patternType` is `LITERAL` or `PREFIXED`, and\n\
+         `filterType` is `INCLUDE` or `EXCLUDE`. An `EXCLUDE` filter overrides an `INCLUDE` filter. These\n\
+         filters select every topic and every group:",
+    );
+    page.code_block(&format!("{}\n{}", filters::EVERY_TOPIC, filters::EVERY_GROUP));
+    page.paragraph("**ACL filters** are JSON. This filter selects every ACL:");
+    page.code_block(acls::filters::EXAMPLE);
+}
