@@ -3,6 +3,7 @@
 mod bench;
 mod check;
 mod deploy;
+mod dist;
 mod kafka;
 mod kafka_tests;
 mod mutants;
@@ -57,6 +58,8 @@ enum Command {
     /// Check the files of `deploy/` with the tools that read them
     #[command(subcommand)]
     Deploy(deploy::Command),
+    /// Build the release archive, check that it runs outside the checkout, and write it to target/dist
+    Dist(dist::Arguments),
     /// Repeat the tests on real Kafka in all variants, with new seeds. The log goes to target/reports
     Nightly {
         /// No round starts after this time
@@ -82,6 +85,7 @@ fn main() -> ExitCode {
         Command::TestKafka { modules, seed } => suite::run_kafka_modules(&modules, seed),
         Command::Sim(arguments) => ensure_debian_packages().and_then(|()| sim::run(&arguments)),
         Command::Deploy(command) => deploy::run(command),
+        Command::Dist(arguments) => dist::run(&arguments),
         Command::Nightly { minutes, kills, older, modules } => nightly::run(minutes, kills, &older, &modules),
     };
     xtask::exit_code(outcome)

@@ -11,7 +11,7 @@ use anyhow::{Context, Result, ensure};
 
 use crate::build::Binaries;
 use crate::kafka_tests::{KafkaTests, Queue};
-use crate::{check, checkouts, deploy, exec, fresh_seed, prerequisites, released, secured, sim};
+use crate::{check, checkouts, deploy, dist, exec, fresh_seed, prerequisites, released, secured, sim};
 
 /// The seed of the default run.
 const FIXED_SEED: u64 = 1;
@@ -67,6 +67,9 @@ fn run_steps(full: bool, seed: u64, timings: &mut Timings) -> Result<()> {
     let binaries = timings.measure("builds", Binaries::build_with_unit_tests)?;
     timings.measure("unit tests", check::unit_tests)?;
     timings.measure("deploy files", || deploy::check(&binaries.lockstep))?;
+    timings.measure("release archive", || {
+        if full { dist::write_release() } else { dist::rehearse(&binaries.lockstep) }
+    })?;
 
     let mut tests = KafkaTests::new(binaries.kafka_tests, binaries.lockstep, seed)?;
     if full {

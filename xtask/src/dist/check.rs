@@ -1,0 +1,116 @@
+//! Checks a release archive as a new user would: unpacks it outside the checkout and runs the binary there, with
+//! a clean environment.
+
+use std::fs;
+use std::net::{Ipv4Addr, TcpListener};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use harness::support::process::{Process, log_tail};
+use harness::{poll_until, workspace_root};
+
+use super::{Archive, BINARY, FILES, TemporaryDirectory};
+use crate::exec;
+
+/// The time limit of each command. The demo needs most: it kills a node and waits until the node is back.
+const TIME_LIMIT: Duration = Duration::from_secs(120);
+const POLL: Duration = Duration::from_millis(20);
+
+pub(super) fn run(archive: &Archive) -> Result<()> {
+    let packed = &archive.folder.0;
+    exec::run(Command::new("sha256sum").args(["--check", &archive.checksum_name()]).current_dir(packed))?;
+    let elsewhere = TemporaryDirectory::new("unpack")?;
+    let mut tar = Command::new("tar");
+    tar.args(["--extract", "--gzip", "--file"]).arg(packed.join(archive.file_name()));
+    exec::run(tar.current_dir(&elsewhere.0))?;
+
+    let unpacked = Unpacked { folder: elsewhere.0.join(&archive.name), scratch: &elsewhere.0 };
+    unpacked.check_files()?;
+    unpacked.check_verify()?;
+    unpacked.check_demo()
+}
+
+/// An unpacked archive.
+struct Unpacked<'a> {
+    folder: PathBuf,
+    /// The directory for logs and for the temporary files of the binary.
+    scratch: &'a Path,
+}
+
+impl Unpacked<'_> {
+    fn check_files(&self) -> Result<()> {
+        let read = |path: PathBuf| fs::read(&path).with_context(|| format!("read {}", path.display()));
+        for file in FILES {
+            let is_same = read(self.folder.join(file))? == read(workspace_root().join(file))?;
+            ensure!(is_same, "{file} in the archive differs from the file in the checkout");
+        }
+        Ok(())
+    }
+
+    /// A build without the feature `audit` also prints the help of `verify`. Only a build with the feature goes
+    /// on to call the API, so this check also waits for a connection.
+    fn check_verify(&self) -> Result<()> {
+        self.output("verify-help", &["verify", "--help"])?;
+        let api = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("listen on loopback")?;
+        api.set_nonblocking(true).context("make the listener non-blocking")?;
+        let url = format!("http://{}", api.local_addr().context("read the address of the listener")?);
+        let mut verify = self.start("verify", &["verify", "--link", "any", "--url", &url])?;
+        let connected = poll_until(TIME_LIMIT, POLL, || match api.accept() {
+            Ok(_) => Some(true),
+            Err(_) => verify.check_running().is_err().then_some(false),
+        });
+        ensure!(
+            connected == Some(true),
+            "`lockstep verify` did not call the API. Build the binary with the feature `audit`.\n{}",
+            log_tail(verify.log())
+        );
+        Ok(())
+    }
+
+    fn check_demo(&self) -> Result<()> {
+        let output = self.output("demo", &["demo", "--for", "5s"])?;
+        let records = verified_records(&output)
+            .with_context(|| format!("the demo did not print `N of N records verified`:\n{output}"))?;
+        eprintln!("the unpacked demo verified {records} records");
+        Ok(())
+    }
+
+    /// Runs the binary to its end and returns what it printed. A failure of the binary is an error.
+    fn output(&self, name: &str, arguments: &[&str]) -> Result<String> {
+        let mut process = self.start(name, arguments)?;
+        let ended = process.wait(TIME_LIMIT);
+        let output = fs::read_to_string(process.log()).with_context(|| format!("read the log of {name}"))?;
+        let status = ended.with_context(|| output.clone())?;
+        ensure!(status.success(), "`lockstep {}` failed ({status}):\n{output}", arguments.join(" "));
+        Ok(output)
+    }
+
+    fn start(&self, name: &str, arguments: &[&str]) -> Result<Process> {
+        eprintln!("\n> {BINARY} {}", arguments.join(" "));
+        let mut command = Command::new(self.folder.join(BINARY));
+        command.args(arguments).current_dir(&self.folder).env_clear().env("TMPDIR", self.scratch);
+        Process::spawn(name, command, &self.scratch.join(format!("{name}.log")))
+    }
+}
+
+/// Returns N from the line `N of M records verified`, if N equals M and is not zero.
+fn verified_records(output: &str) -> Option<u64> {
+    let (counts, _) = output.lines().find_map(|line| line.trim().split_once(" records verified"))?;
+    let (verified, total) = counts.split_once(" of ")?;
+    verified.parse().ok().filter(|count| *count > 0 && verified == total)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_demo_must_verify_all_records_and_at_least_one() {
+        assert_eq!(verified_records("started\n\n120 of 120 records verified:\neach has"), Some(120));
+        for output in ["119 of 120 records verified:", "0 of 0 records verified:", "records verified", ""] {
+            assert_eq!(verified_records(output), None, "{output}");
+        }
+    }
+}
