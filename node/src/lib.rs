@@ -4,6 +4,7 @@
 //! unchanged: [`api`] serves the REST API, [`status`] collects status from other nodes, [`peering`] handles
 //! requests from other nodes, and [`wiring`] connects the components. [`metrics`] lists the metrics.
 
+#![forbid(unsafe_code)]
 // The documentation of a public module may link to its private parts.
 #![allow(rustdoc::private_intra_doc_links)]
 
