@@ -10,7 +10,7 @@ use tests::kafka::secured::{SCRAM_USER, SecuredKafka};
 use tests::load::{Load, LoadConfig, compaction, every_profile};
 use tests::lockstep::fleet::Fleet;
 use tests::lockstep::link_fixture::{LINK, WEST, sides};
-use tests::lockstep::mirror::ends_table;
+use tests::lockstep::mirror::{ends_table, mirrored};
 use tests::poll_until;
 use tests::support::scenario::{OLDEST_AND_NEWEST, Scenario};
 use tests::verify::compare::Side;
@@ -128,19 +128,29 @@ impl Fixture {
         })
     }
 
-    /// Waits until the running load has written to every partition again, and until the mirror has those records.
-    pub fn wait_new_records_mirrored(&self, topic: &str) -> Result<()> {
+    /// Waits until the running load has written to every partition of the source topic again.
+    pub fn wait_written(&self, topic: &str) -> Result<()> {
         let mut reader = RawReader::new(&self.source())?;
         let before = reader.ends(topic)?;
         self.wait_until(&format!("the load writes to every partition of '{topic}'"), || {
             let now = reader.ends(topic)?;
-            ensure!(
-                before.iter().all(|(partition, (_, end))| now[partition].1 > *end),
-                "{before:?}, {now:?}"
-            );
+            let has_grown = before.iter().all(|(partition, (_, end))| now[partition].1 > *end);
+            ensure!(has_grown, "it had {before:?} and has {now:?}");
             Ok(())
-        })?;
-        self.wait_mirrored(topic)
+        })
+    }
+
+    /// Waits until Lockstep has appended to each of these mirrors again.
+    pub fn wait_appended(&self, topics: &[&str]) -> Result<()> {
+        let mut reader = RawReader::new(&self.destination())?;
+        let before: Vec<i64> =
+            topics.iter().map(|topic| mirrored(&mut reader, topic)).collect::<Result<_>>()?;
+        topics.iter().zip(before).try_for_each(|(topic, before)| {
+            self.wait_until(&format!("Lockstep appends to '{topic}'"), || {
+                ensure!(mirrored(&mut reader, topic)? > before, "the mirror still has {before} offsets");
+                Ok(())
+            })
+        })
     }
 
     /// Fails if a node has exited although the test did not kill it.

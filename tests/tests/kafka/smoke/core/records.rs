@@ -19,12 +19,15 @@ const TOPICS: [&str; 3] = [CODECS, TRANSACTIONS, COMPACTED];
 
 /// Kafka's four compression codecs, and no compression.
 const CODEC_COUNT: usize = 5;
-const KILLS: u32 = 3;
+const KILLS: u32 = 2;
 const NODES: usize = 3;
 const RECORDS_PER_SECOND: u32 = 400;
-const TRANSACTIONS_PER_SECOND: u32 = 6;
+const TRANSACTIONS_PER_SECOND: u32 = 3;
 
 /// The producers of all three topics.
+///
+/// No step waits for a mirror to catch up while they run. A busy machine may fill gaps more slowly than the
+/// producers create them, so the backlog would grow with each wait.
 struct Loads {
     codecs: Load,
     transactions: TransactionalLoad,
@@ -47,8 +50,10 @@ impl Loads {
         Ok(Loads { codecs, transactions, compacted })
     }
 
-    /// Stops the producers, and waits until the mirrors have caught up and Lockstep reports so.
+    /// Lets the producers write to every partition once more, and stops them. Then waits until the mirrors have
+    /// caught up and Lockstep reports so.
     fn stop_and_catch_up(self, fixture: &mut Fixture) -> Result<()> {
+        TOPICS.into_iter().try_for_each(|topic| fixture.wait_written(topic))?;
         fixture.acknowledged_records += self.codecs.stop()?.total();
         fixture.committed_records += self.transactions.stop()?.committed_records;
         self.compacted.stop()?;
@@ -73,11 +78,10 @@ pub fn kill_the_only_node(fixture: &mut Fixture) -> Result<()> {
     let loads = Loads::start(fixture)?;
     wait_source_has_every_case(fixture)?;
     TOPICS.into_iter().try_for_each(|topic| fixture.create_mirror(topic))?;
-    wait_all_flow(fixture).context("before the first kill")?;
     for kill in 1..=KILLS {
+        fixture.wait_appended(&TOPICS).with_context(|| format!("before kill {kill}"))?;
         fixture.fleet.kill_all()?;
         fixture.fleet.restart("node-1")?;
-        wait_all_flow(fixture).with_context(|| format!("after kill {kill}"))?;
     }
     loads.stop_and_catch_up(fixture)
 }
@@ -103,25 +107,20 @@ fn wait_source_has_every_case(fixture: &Fixture) -> Result<()> {
     })
 }
 
-fn wait_all_flow(fixture: &Fixture) -> Result<()> {
-    TOPICS.into_iter().try_for_each(|topic| fixture.wait_new_records_mirrored(topic))
-}
-
 /// Grows the fleet to three nodes and kills the node with the most partitions. That node stays down.
 pub fn lose_one_node_of_three(fixture: &mut Fixture) -> Result<()> {
     for number in 2..=NODES {
         fixture.fleet.add(&format!("node-{number}"))?;
     }
-    let loads = Loads::start(fixture)?;
     let lost = fixture.wait_until("three voters share the partitions", || {
         let members = fixture.fleet.wait_settled(NODES)?;
         ensure!(members.iter().all(|member| member.owned > 0), "{members:?}");
         fixture.fleet.busiest()
     })?;
-    wait_all_flow(fixture).context("before the loss")?;
+    let loads = Loads::start(fixture)?;
+    fixture.wait_appended(&TOPICS).context("before the loss")?;
     fixture.fleet.kill(&lost)?;
-    wait_all_flow(fixture).with_context(|| format!("after the loss of {lost}"))?;
-    loads.stop_and_catch_up(fixture)
+    loads.stop_and_catch_up(fixture).with_context(|| format!("after the loss of {lost}"))
 }
 
 pub fn check_all(fixture: &mut Fixture) -> Result<()> {

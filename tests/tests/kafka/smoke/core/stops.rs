@@ -51,7 +51,8 @@ pub fn fail_over(fixture: &mut Fixture) -> Result<()> {
     create_topic(&source.bootstrap, FAILED_OVER, PARTITIONS, &[])?;
     fixture.create_mirror(FAILED_OVER)?;
     let load = fixture.start_load(&fixture.east.cluster, FAILED_OVER, RECORDS_PER_SECOND)?;
-    fixture.wait_new_records_mirrored(FAILED_OVER)?;
+    fixture.wait_written(FAILED_OVER)?;
+    fixture.wait_mirrored(FAILED_OVER)?;
     let mirrored = RawReader::new(&mirror.bootstrap)?.ends(FAILED_OVER)?;
     fixture.east.cluster.kill(1)?;
     drop(load);
