@@ -1,35 +1,60 @@
-//! Everything that runs on a node: who mirrors what, where it stands, what stopped it.
+//! The part of a node that mirrors: it runs the links and partitions that the catalog assigns to the node.
+//! `node` and `sim` start it through [`supervisor::engine`] and read its state from [`status::registry`].
 //!
-//! - [`supervisor::engine`]: starts and stops it all. [`fleet`]: this node among others: reports, leases, the
-//!   coordinator. [`supervisor::reconciler`]: the applied catalog to link supervisors.
-//! - [`supervisor::link`]: one link's supervisor; [`supervisor::plan`]: what it should start and stop, [`in_doubt`]: what it must
-//!   wait out, [`supervisor::link::availability`]: whether its clusters answer, as values.
-//! - [`partition`]: one mirror partition's life. [`pipeline::fetcher`], [`pipeline::filler`], [`pipeline::appender`], [`pipeline::append_queue`]: its
-//!   bytes.
-//! - [`throttle::pacer`]: when an appender may send. [`throttle::governor`]: what a destination has to spare.
-//! - `leaders`: asks about a topic's partitions, `many` at once.
-//! - [`lifecycle::create`]: makes a new mirror ready; [`lifecycle::start_offset`]: where it begins; [`lifecycle::add_partitions`]: follows added partitions;
-//!   [`lifecycle::stop`]: ends it as a mirror. [`lifecycle::preflight`]: what would happen, before it is asked for.
-//! - [`sync`]: what else follows the source. [`config`]: the config keys and their defaults.
-//! - [`clusters::topic_configs`]: configs that a destination refuses or ignores.
-//! - [`supervisor::link::idle_check`]: idle mirrors that others write to. [`supervisor::link::paused_lag`]: how far behind those are that rest.
-//! - [`support::supervision`]: restarts tasks that panic.
-//! - [`partition::error_policy`]: what to do next about every error. [`status::registry`]: what anyone may see.
+//! # Supervision tree
 //!
-//! Decisions are pure values (`machine`, `lane`, `plan`, `verdict`); actors and tasks perform
-//! them. Bytes never travel through mailboxes. Nothing here sees openraft.
+//! A parent restarts a child that panics, after a backoff. The reconciler is not restarted. The guardian records
+//! its failure, which stops the node.
+//!
+//! ```text
+//! Guardian
+//! └─ Reconciler                      follows the applied catalog
+//!    ├─ node tasks                   catalog watch, partition release, lag recorder
+//!    ├─ governors                    one for each destination cluster
+//!    └─ LinkSupervisor               one for each link; owns LinkClusters, Pipeline and SyncLocks
+//!       ├─ link tasks                metadata refresh, availability check, syncs, auto-create
+//!       ├─ topic jobs                set-up, adding partitions, catch-up, fence
+//!       └─ PartitionMirror           one for each partition that this node owns
+//! ```
+//!
+//! Fetchers and appenders are not actors. The link's pipeline starts them on demand, and they report their end to
+//! the partitions that use them. The caller of the engine runs the fleet membership beside this tree.
+//!
+//! Decisions are pure values, such as the partition's state machine, the append queue and the link's plan. Actors
+//! and tasks carry them out. Record batches never travel through an actor's mailbox.
+//!
+//! # Folders
+//!
+//! A folder imports only from the folders below it. The test in `layers.rs` reads this table and enforces the
+//! order. Test modules are exempt.
+//!
+//! | Folder | Job |
+//! |---|---|
+//! | `supervisor/` | Starts and stops everything below, as the catalog changes. |
+//! | `lifecycle/` | Creates, extends and stops mirror topics, and checks commands beforehand. |
+//! | `partition/` | Runs one mirror partition: finds its resume point and handles its errors. |
+//! | `sync/` | Copies topic configs, committed offsets, ACLs and log starts. |
+//! | `pipeline/` | Moves record batches from source brokers to destination brokers. |
+//! | `throttle/` | Decides when an appender may send. |
+//! | `clusters/` | Holds a link's clients and metadata, and reads logs and topic configs. |
+//! | `fleet/` | Sends heartbeats, holds the lease, and coordinates placement. |
+//! | `status/` | Holds the state and the metrics that the API shows. |
+//! | `config/` | Declares config keys, topic config lists and timeouts. |
+//! | `support/` | Provides clocks, catalog access and task supervision. |
 
-// Simulation runs this crate: chance and time come through its seams.
+// The simulation runs this crate, so randomness and time must be injected.
 #![warn(clippy::disallowed_methods)]
 
 pub mod clusters;
 pub mod config;
 pub mod fleet;
+#[cfg(test)]
+mod layers;
 pub mod lifecycle;
-pub mod partition;
+mod partition;
 pub mod pipeline;
 pub mod status;
 pub mod supervisor;
 pub mod support;
 pub mod sync;
-pub mod throttle;
+mod throttle;

@@ -10,18 +10,12 @@ use catalog::{Catalog, Link, MirrorKey, MirrorStatus, MirrorTopic};
 use kafka::api::topics::ConfigValue;
 
 use crate::clusters::temporary_cleanup_policy;
-use crate::lifecycle::start_offset::UnresolvedReason;
 
 /// The time within which a mirror that has become ready records whether it has a prefix to fill.
 const PREFIX_KNOWN_WITHIN_MS: i64 = 5_000;
 
 /// Returns the reason to wait if the source topic is a mirror whose prefix may not be settled yet.
-pub fn wait_reason(
-    catalog: &Catalog,
-    key: &MirrorKey,
-    mirror: &MirrorTopic,
-    now_ms: i64,
-) -> Option<UnresolvedReason> {
+pub fn wait_reason(catalog: &Catalog, key: &MirrorKey, mirror: &MirrorTopic, now_ms: i64) -> Option<String> {
     let mut upstream = upstream_mirrors(catalog, catalog.links.get(&key.link)?, &mirror.source_topic);
     let (link, upstream) = upstream.find(|(_, upstream)| !is_prefix_settled(upstream, now_ms))?;
     Some(format!(

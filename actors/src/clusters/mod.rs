@@ -1,11 +1,21 @@
-//! Reads and changes the two Kafka clusters of a link: clients, metadata, broker limits, logs and topic
-//! configs.
+//! Reads and changes the two Kafka clusters of a link. The link supervisor creates one `LinkClusters` for each
+//! link. `lifecycle`, `partition`, `sync` and `pipeline` reach the brokers through it.
+//!
+//! - `link_clusters` holds the clients, the cached metadata and the `broker_limits`.
+//! - `partition_leaders` queries the leaders of a topic's partitions, and `topic_id` detects a recreated topic.
+//! - `log` reads and compares logs. `sequences` has the rules for producer sequence numbers.
+//! - `topic_configs` sets configs on a destination that may refuse some of them.
+//! - `temporary_cleanup_policy` lets a compacted mirror be trimmed.
+//! - `chained_source` handles a source topic that is itself a mirror.
+//! - `preflight_error` is the error of the checks that the HTTP API runs against the clusters.
 
 pub(crate) mod broker_limits;
-pub mod chained_source;
-pub mod link_clusters;
+pub(crate) mod chained_source;
+pub(crate) mod link_clusters;
 pub(crate) mod log;
 pub(crate) mod partition_leaders;
+pub(crate) mod preflight_error;
+pub(crate) mod sequences;
 pub mod temporary_cleanup_policy;
-pub mod topic_configs;
+pub(crate) mod topic_configs;
 pub(crate) mod topic_id;

@@ -7,10 +7,14 @@
 //! - [`key`] defines the declaration of a key, and reads a key's value from a set of configs.
 //! - [`link_keys`] and [`cluster_keys`] are the tables.
 //! - [`link`] collects the settings that a link's data plane starts with.
-//! - [`topic`] lists the topic configs that Lockstep syncs or holds.
+//! - [`topic`] lists the topic configs that Lockstep syncs or holds, and compares their values.
+//! - `client` builds the Kafka client configs of a link.
+//! - `timeouts` has the fixed durations that make a change of owner safe.
 
+pub(crate) mod client;
 pub mod cluster_keys;
 pub mod key;
 pub mod link;
 pub mod link_keys;
+pub(crate) mod timeouts;
 pub mod topic;

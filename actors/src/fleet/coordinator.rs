@@ -20,17 +20,12 @@ use super::heartbeat::{CoordinatorResponse, Heartbeat, NoLeaseReason};
 use super::liveness::{AppliedIndexHistory, LivenessTracker};
 use super::ownership_changes::OwnershipChanges;
 use super::rates::{RATE_COLLECTION_TIME, ReportedRates};
-use super::reachability::{ReachabilityTracker, ReachableLinks};
+use super::reachability::ReachabilityTracker;
+use crate::config::timeouts::QUORUM_ACK_AGE_MAX;
+use crate::status::registry::ReachableLinks;
 use crate::support::catalog_port::CatalogPort;
 use crate::support::clock::Uptime;
 use crate::support::metric_table::REASSIGNMENTS;
-
-/// How long after its last quorum acknowledgement a Raft leader may still grant leases. A node that takes
-/// over a partition adds this time to its wait.
-///
-/// An isolated Raft leader still considers itself the leader. A connected leader receives an acknowledgement
-/// several times per second.
-pub const QUORUM_ACK_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// The interval at which the coordinator checks its leadership and the liveness of the nodes.
 const TICK: Duration = Duration::from_millis(200);

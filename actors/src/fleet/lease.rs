@@ -15,22 +15,11 @@ use std::time::Duration;
 use kafka::net::connection::Gate;
 use tokio::sync::watch;
 
-use super::coordinator::QUORUM_ACK_AGE_MAX;
+use crate::config::timeouts::LEASE;
+use crate::status::flow::LeaseStatus;
 use crate::support::clock::Uptime;
 
-/// The duration of a grant, measured from when its heartbeat was sent. It spans five heartbeat intervals.
-///
-/// The lease expires before its node counts as lost. It also expires before a newly elected coordinator could
-/// take partitions from the node of an isolated coordinator. Until the expiry, the node may still send old
-/// records. Those make a broker drop its producer state, which is what deduplicates the next owner's batches.
-/// The next owner of an unguarded partition waits for the same duration.
-pub const LEASE: Duration = Duration::from_millis(2_200);
-
 const _: () = assert!(LEASE.as_millis() < super::liveness::LOST_AFTER.as_millis());
-
-/// How long a node that lost a partition without a confirmed stop may still start writes to it. This covers
-/// its current lease and the leases that an isolated coordinator may still grant.
-pub const FORMER_OWNER_WRITE_WINDOW: Duration = LEASE.saturating_add(QUORUM_ACK_AGE_MAX);
 
 /// The maximum number of grants that wait for the catalog to catch up. No more than this can be valid at the
 /// same time.
@@ -103,6 +92,14 @@ pub struct NodeLease {
     begun: watch::Sender<()>,
 }
 
+impl LeaseStatus for NodeLease {
+    fn expired_for(&self) -> Option<Duration> {
+        let now = self.clock.now();
+        let lease = self.lock();
+        lease.current_generation(now).is_none().then(|| now.saturating_sub(lease.until))
+    }
+}
+
 impl NodeLease {
     pub fn new(clock: Uptime) -> Arc<Self> {
         Arc::new(Self { clock, lease: Mutex::default(), begun: watch::Sender::default() })
@@ -133,13 +130,6 @@ impl NodeLease {
 
     pub fn current_generation(&self) -> Option<LeaseGeneration> {
         self.lock().current_generation(self.clock.now())
-    }
-
-    /// Returns how long the node has been without a lease, or `None` while it holds one.
-    pub fn expired_for(&self) -> Option<Duration> {
-        let now = self.clock.now();
-        let lease = self.lock();
-        lease.current_generation(now).is_none().then(|| now.saturating_sub(lease.until))
     }
 
     /// Returns the current time on the lease's clock.

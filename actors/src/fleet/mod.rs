@@ -12,15 +12,15 @@
 //!
 //! Only the catalog decides which node may write. Nothing in this module starts or stops a mirror.
 
-pub mod coordinator;
-pub mod heartbeat;
-pub mod lags;
+pub(crate) mod coordinator;
+pub(crate) mod heartbeat;
+pub(crate) mod lags;
 pub mod lease;
-pub mod liveness;
-pub mod ownership_changes;
-pub mod rates;
-pub mod reachability;
-pub mod release;
+pub(crate) mod liveness;
+pub(crate) mod ownership_changes;
+pub(crate) mod rates;
+pub(crate) mod reachability;
+pub(crate) mod release;
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;

@@ -7,9 +7,7 @@ use catalog::placement::CutOffNodes;
 use catalog::{Catalog, Link, LinkId, NodeId, NodeState};
 
 use crate::config::link::LinkSettings;
-
-/// For each link that runs on a node, whether the node can reach both of the link's clusters.
-pub type ReachableLinks = BTreeMap<LinkId, bool>;
+use crate::status::registry::ReachableLinks;
 
 /// The interval at which a node repeats an unchanged report, because a new coordinator may have missed it.
 pub const REACHABILITY_REPORT_INTERVAL: Duration = Duration::from_secs(5);

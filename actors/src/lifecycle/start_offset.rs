@@ -19,6 +19,7 @@ use kafka::{Client, Connection, Error, PartitionMetadata};
 use crate::clusters::temporary_cleanup_policy;
 use crate::clusters::{partition_leaders, topic_id};
 use crate::config::link_keys::START_OFFSET;
+use crate::config::topic::{can_trim, is_compacted};
 use crate::support::catalog_port::CatalogPort;
 
 const EARLIEST: &str = "earliest";
@@ -328,16 +329,6 @@ fn catalog_partition(
     let assignment = partition.assignment.as_ref();
     let assignment = assignment.ok_or_else(|| format!("partition {index} has no owner yet"))?;
     Ok(CatalogPartition { prefix: partition.prefix, assignment_epoch: assignment.epoch })
-}
-
-/// Returns true if the cleanup policy allows DeleteRecords to trim the start of the log. A topic that is only
-/// compacted cannot be trimmed, so its prefix is filled with markers.
-pub fn can_trim(configs: &BTreeMap<String, String>) -> bool {
-    configs.get("cleanup.policy").is_none_or(|policy| policy.contains("delete"))
-}
-
-pub fn is_compacted(configs: &BTreeMap<String, String>) -> bool {
-    configs.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"))
 }
 
 fn partitions(mirror: &MirrorTopic) -> i32 {

@@ -21,11 +21,11 @@ use crate::partition::resume::context::ResumeContext;
 use crate::partition::resume::point::{Feed, ResumePoint};
 use crate::partition::resume::task::{self, Feeder, ResumeTask, Resumed};
 use crate::partition::{leader, logging, prefix_trim, tasks};
-use crate::pipeline::Pipeline;
 use crate::pipeline::append_queue::{AppendQueue, QueueEnd, QueueStopReason};
 use crate::pipeline::appender::{Appender, AppenderCommand, OpenQueue, QueueKey, QueueOwner};
 use crate::pipeline::fetcher::{FetchAssignment, FetchOwner, FetchStopReason, FetcherCommand};
 use crate::pipeline::filler::{self, PrefixFill};
+use crate::pipeline::{Pipeline, RunObserver};
 use crate::status::metrics::MirrorMetrics;
 use crate::status::registry::{PartitionState, PartitionStats};
 use crate::support::catalog_port::CatalogPort;
@@ -33,16 +33,15 @@ use crate::support::supervision::named;
 use crate::sync::locks::SyncLocks;
 
 /// The handle through which append queues and fetchers report to their partition.
-#[derive(Clone)]
-pub struct PartitionHandle(ActorRef<PartitionMessage>);
+struct PartitionHandle(ActorRef<PartitionMessage>);
 
-impl PartitionHandle {
-    pub fn queue_ended(&self, run: u64, end: QueueEnd) {
+impl RunObserver for PartitionHandle {
+    fn queue_ended(&self, run: u64, end: QueueEnd) {
         // A partition that has stopped needs no report.
         let _ = self.0.cast(PartitionMessage::Event(PartitionEvent::QueueEnded { run, end }));
     }
 
-    pub fn fetch_stopped(&self, run: u64, stop: &FetchStopReason) {
+    fn fetch_stopped(&self, run: u64, stop: &FetchStopReason) {
         let action = error_policy::on_fetch_stop(stop);
         let _ = self.0.cast(PartitionMessage::Event(PartitionEvent::FetchStopped { run, action }));
     }
@@ -344,7 +343,7 @@ impl PartitionActorState {
         stats.fetch_offset.store(position, Ordering::Relaxed);
         stats.record_log_ends(position, resume_point.source_high_watermark, clusters.now_ms());
         self.last_end = position;
-        let handle = PartitionHandle(myself.clone());
+        let handle = Arc::new(PartitionHandle(myself.clone()));
         let open = OpenQueue {
             key: queue_key.clone(),
             queue,

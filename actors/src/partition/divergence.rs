@@ -15,12 +15,12 @@ use crate::clusters::log::batch_compare::compare_batches;
 use crate::clusters::log::bisect::Bisection;
 use crate::clusters::log::invisible_tail::has_records;
 use crate::clusters::log::leader_epochs::LeaderEpochs;
-use crate::clusters::log::tail_check::read_some;
+use crate::clusters::log::tail_check::{read_some, truncated};
 use crate::partition::error_policy::ErrorAction;
 use crate::partition::leader::ConnectedLeader;
 use crate::partition::machine::ResumeError;
 use crate::partition::resume::context::ResumeContext;
-use crate::partition::resume::point::{ResumeFailure, fail, on_error, retry};
+use crate::partition::resume::point::{fail, on_error, retry};
 
 /// The time limit for a search. The best result so far is then reported, because the divergence is already
 /// certain and the resume check has its own timeout.
@@ -45,7 +45,7 @@ impl LogPair<'_> {
     ///
     /// # Errors
     /// Fails with the offset at which the logs diverge.
-    pub async fn check_no_divergence(&self) -> Result<(), ResumeFailure> {
+    pub async fn check_no_divergence(&self) -> Result<(), ResumeError> {
         let Self { source, context, mirror_ends, .. } = self;
         let end = mirror_ends.end_offset;
         if let Some(divergence) = context.divergence {
@@ -57,7 +57,7 @@ impl LogPair<'_> {
         }
         match self.epochs().epoch_end(mirrored.leader_epoch).await.map_err(|e| on_error(&e, "source"))? {
             Some(agreed) if agreed.end_offset < end.min(mirrored.end) => {
-                Err(truncated(agreed.end_offset, end))
+                Err(truncated(agreed.end_offset, end).into())
             }
             _ => Ok(()),
         }
@@ -65,7 +65,7 @@ impl LogPair<'_> {
 
     /// Checks whether an earlier divergence is gone. The operator may have resumed the mirror without fixing
     /// anything. Nothing was appended since, so everything from `offset` to the mirror's end is suspect.
-    async fn check_repaired(&self, Divergence { error, offset }: Divergence) -> Result<(), ResumeFailure> {
+    async fn check_repaired(&self, Divergence { error, offset }: Divergence) -> Result<(), ResumeError> {
         let Self { source_ends, mirror_ends, .. } = self;
         let (end, source_start) = (mirror_ends.end_offset, source_ends.start_offset);
         let offset = offset.max(mirror_ends.start_offset);
@@ -88,7 +88,7 @@ impl LogPair<'_> {
                 LogComparison::Same { has_records: true, .. } => return Ok(()),
                 LogComparison::Same { next, .. } => at = next.max(at + 1),
                 LogComparison::Differs { first } if error == MirrorError::UnexpectedTruncation => {
-                    return Err(truncated(first, end));
+                    return Err(truncated(first, end).into());
                 }
                 LogComparison::Differs { first } => {
                     let message = format!(
@@ -116,7 +116,7 @@ impl LogPair<'_> {
     /// Compares the logs at the offsets where the source's last leader epochs began, because an unclean
     /// election makes them diverge there. A new owner uses this check, since it does not know which epoch was
     /// mirrored.
-    async fn compare_at_leader_changes(&self) -> Result<(), ResumeFailure> {
+    async fn compare_at_leader_changes(&self) -> Result<(), ResumeError> {
         let Self { context, source_ends, mirror_ends, .. } = self;
         let prefix_end = context.prefix.map_or(0, |prefix| prefix.log_start);
         // Records from before the topic became a mirror were compared at that time, under different rules
@@ -128,7 +128,7 @@ impl LogPair<'_> {
             self.epochs().last_start_offsets(start..end).await.map_err(|e| on_error(&e, "source"))?
         {
             if let LogComparison::Differs { first } = self.compare(offset).await? {
-                return Err(truncated(first, end));
+                return Err(truncated(first, end).into());
             }
         }
         Ok(())
@@ -145,7 +145,7 @@ impl LogPair<'_> {
 
     /// Moves the offset of a truncation or divergence failure back to the first offset at which the logs
     /// differ. Returns other errors unchanged.
-    pub async fn locate_divergence(&self, failure: ResumeFailure) -> ResumeFailure {
+    pub async fn locate_divergence(&self, failure: ResumeError) -> ResumeError {
         match failure {
             ResumeError::Action(ErrorAction::Fail {
                 error: error @ (MirrorError::UnexpectedTruncation | MirrorError::DestinationLogDiverged),
@@ -179,7 +179,7 @@ impl LogPair<'_> {
     ///
     /// # Errors
     /// Returns an error if a cluster cannot be read. Records that were not compared never count as equal.
-    async fn compare(&self, offset: i64) -> Result<LogComparison, ResumeFailure> {
+    async fn compare(&self, offset: i64) -> Result<LogComparison, ResumeError> {
         let Self { source, destination, context, .. } = self;
         // Keep the read small, because thousands of partitions may start at once.
         let (connection, topic_id) = (&destination.connection, destination.topic_id);
@@ -241,18 +241,6 @@ enum LogComparison {
     Unknown,
 }
 
-/// Returns the failure for a source that has lost its records from offset `end`, while the mirror ends at
-/// `position`.
-pub(crate) fn truncated(end: i64, position: i64) -> ResumeFailure {
-    let message = format!(
-        "the source has lost its records from offset {end}, and the mirror ends at {position}: {} offsets \
-         of the mirror are not at the source (the cause is an unclean leader election or a truncation at \
-         the source)",
-        position - end
-    );
-    fail(MirrorError::UnexpectedTruncation, end, message)
-}
-
 #[cfg(test)]
 mod tests {
     use std::sync::Arc;
@@ -262,13 +250,13 @@ mod tests {
     use kafka::{ClientConfig, Connection};
 
     use super::*;
+    use crate::clusters::log::topic_partition;
     use crate::partition::resume::context::MirroredPosition;
     use crate::partition::resume::context::tests::test_context;
-    use crate::partition::topic_partition;
 
     const ENDS: LogEnds = LogEnds { start_offset: 0, high_watermark: 100, end_offset: 100 };
 
-    fn error_and_offset(found: ResumeFailure) -> (MirrorError, i64) {
+    fn error_and_offset(found: ResumeError) -> (MirrorError, i64) {
         match found {
             ResumeError::Action(ErrorAction::Fail { error, offset, message }) => {
                 assert!(message.contains(&offset.to_string()), "{message}");

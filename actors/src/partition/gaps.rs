@@ -7,7 +7,7 @@ use kafka::api::{producers, topics};
 
 use crate::clusters::link_clusters::LinkClusters;
 use crate::config::link::GapFill;
-use crate::partition::ResumeFailure;
+use crate::partition::machine::ResumeError;
 use crate::partition::resume::context::{MESSAGE_BYTES_MAX_DEFAULT, ResumeContext};
 use crate::partition::resume::point::{on_error, retry};
 use crate::pipeline::append_queue::GapFillMethod;
@@ -41,7 +41,7 @@ pub async fn acquire_fill_method(
     context: &ResumeContext,
     leader: i32,
     owned: OwnedPartition<'_>,
-) -> Result<GapFillMethod, ResumeFailure> {
+) -> Result<GapFillMethod, ResumeError> {
     match (clusters.gap_fill(), context.identity) {
         (GapFill::Fail, _) => Ok(GapFillMethod::Fail),
         (GapFill::Control, Some(identity)) => Ok(GapFillMethod::Control(identity)),
@@ -68,7 +68,7 @@ async fn take_identity(
     known: Option<&Fill>,
     leader: i32,
     OwnedPartition { mirror, partition, assignment_epoch }: OwnedPartition<'_>,
-) -> Result<FillIdentity, ResumeFailure> {
+) -> Result<FillIdentity, ResumeError> {
     let identity = match known.and_then(Fill::next) {
         Some(identity) => identity,
         None => {
@@ -87,10 +87,7 @@ async fn take_identity(
 }
 
 /// Reads the mirror topic's cleanup policy from the destination.
-pub async fn policy(
-    clusters: &LinkClusters,
-    mirror: &TopicPartition,
-) -> Result<CleanupPolicy, ResumeFailure> {
+pub async fn policy(clusters: &LinkClusters, mirror: &TopicPartition) -> Result<CleanupPolicy, ResumeError> {
     let configs = configs(clusters, mirror).await?;
     let deletes = configs.get("cleanup.policy").is_none_or(|policy| policy.contains("delete"));
     Ok(CleanupPolicy { is_compacted: compacts(&configs), deletes })
@@ -101,7 +98,7 @@ pub async fn deletes_more_than_source(
     clusters: &LinkClusters,
     context: &ResumeContext,
     mirror: CleanupPolicy,
-) -> Result<bool, ResumeFailure> {
+) -> Result<bool, ResumeError> {
     if !mirror.deletes {
         return Ok(false);
     }
@@ -115,7 +112,7 @@ pub(super) type MirrorTopicConfigs = std::collections::BTreeMap<String, String>;
 pub(super) async fn configs(
     clusters: &LinkClusters,
     mirror: &TopicPartition,
-) -> Result<MirrorTopicConfigs, ResumeFailure> {
+) -> Result<MirrorTopicConfigs, ResumeError> {
     let found = topics::topic_configs(clusters.destination(), &mirror.topic).await;
     let found = found.map_err(|e| on_error(&e, "destination"))?;
     Ok(found.into_iter().map(|(key, found)| (key, found.value)).collect())

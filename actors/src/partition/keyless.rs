@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::clusters::link_clusters::LinkClusters;
+use crate::clusters::log::error::TailError;
 use crate::clusters::log::invisible_tail::has_records;
 use crate::clusters::log::tail_check::{self, READ_BYTES};
 use crate::config::link::GapFill;
@@ -25,7 +26,7 @@ use crate::partition::error_policy::ErrorAction;
 use crate::partition::gaps::{self, OwnedPartition};
 use crate::partition::machine::ResumeError;
 use crate::partition::resume::context::ResumeContext;
-use crate::partition::resume::point::{Feed, ResumeFailure, ResumePoint, on_error, retry};
+use crate::partition::resume::point::{Feed, ResumePoint, on_error, retry};
 use crate::pipeline::append_queue::QueueStopReason;
 use crate::support::catalog_port::CatalogPort;
 
@@ -86,7 +87,7 @@ pub(super) async fn skip_below(
     context: &ResumeContext,
     resume_point: &ResumePoint,
     owned: &OwnedPartition<'_>,
-) -> Result<i64, ResumeFailure> {
+) -> Result<i64, ResumeError> {
     let (position, known) = (resume_point.queue_start.position, context.keyless);
     let is_counted = position < known.counted_to;
     if resume_point.feed != Feed::Source
@@ -197,15 +198,12 @@ async fn scan(
 /// # Errors
 /// The source could not be read.
 pub(crate) async fn explains(
-    failure: &ResumeFailure,
+    failure: &TailError,
     connection: &Connection,
     (partition, topic_id): (&TopicPartition, Uuid),
     tail: &RawBatch,
 ) -> Result<bool, Error> {
-    if !matches!(
-        failure,
-        ResumeError::Action(ErrorAction::Fail { error: MirrorError::DestinationLogDiverged, .. })
-    ) {
+    if !matches!(failure, TailError::Mismatch { error: MirrorError::DestinationLogDiverged, .. }) {
         return Ok(false);
     }
     let last = tail.header.last_offset();

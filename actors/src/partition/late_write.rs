@@ -9,16 +9,16 @@ use kafka::record::batch::{self, BatchHeader, RawBatch};
 use kafka::record::split::{self, Piece};
 
 use crate::clusters::log::{invisible_tail, tail_check};
+use crate::clusters::sequences;
 use crate::partition::divergence::LogPair;
 use crate::partition::error_policy::ErrorAction;
 use crate::partition::leader::ConnectedLeader;
 use crate::partition::machine::ResumeError;
 use crate::partition::resume::context::ResumeContext;
-use crate::partition::resume::point::{ResumeFailure, fail, on_error, retry};
-use crate::pipeline::append_queue;
+use crate::partition::resume::point::{fail, on_error, retry};
 
 /// The search goes back this many batches from the log end. Only batches that were in flight can follow a late copy.
-const BATCHES_BACK_MAX: usize = 2 * append_queue::IN_FLIGHT_MAX + 2;
+const BATCHES_BACK_MAX: usize = 2 * sequences::IN_FLIGHT_MAX + 2;
 
 const CAUSE: &str = "The destination executed a request of Lockstep's own after Lockstep had stopped waiting for it. \
                      Look for a stalled broker, proxy or node, or for a quota (docs/time-limits.md). The partition \
@@ -30,7 +30,7 @@ pub(super) async fn copy_at(
     context: &ResumeContext,
     log_start: i64,
     offset: i64,
-) -> Option<ResumeFailure> {
+) -> Option<ResumeError> {
     let batch = read(destination, context, offset).await?;
     let previous = previous_data_batch(destination, context, log_start, &batch).await?;
     copy_error(context, &previous.header, &batch.header)
@@ -43,7 +43,7 @@ pub(super) async fn check_displaced_markers(
     logs: &LogPair<'_>,
     end: i64,
     first_batch: i64,
-) -> Result<(), ResumeFailure> {
+) -> Result<(), ResumeError> {
     let LogPair { source, destination, context, source_ends, .. } = *logs;
     let Some(displaced_at) = context.displaced_at.filter(|_| context.fill.is_some()) else { return Ok(()) };
     let mut offset = displaced_at.max(first_batch).max(source_ends.start_offset);
@@ -93,8 +93,8 @@ pub(super) async fn explain(
     context: &ResumeContext,
     log_start: i64,
     tail: Option<&RawBatch>,
-    failure: ResumeFailure,
-) -> ResumeFailure {
+    failure: ResumeError,
+) -> ResumeError {
     let ResumeError::Action(ErrorAction::Fail {
         error: MirrorError::DestinationLogDiverged | MirrorError::UnexpectedTruncation,
         ..
@@ -120,7 +120,7 @@ pub(super) async fn explain(
 
 /// Returns the failure if the last run found the log longer than expected, and the log ends in one of
 /// Lockstep's markers.
-fn marker_error(context: &ResumeContext, tail: &BatchHeader) -> Option<ResumeFailure> {
+fn marker_error(context: &ResumeContext, tail: &BatchHeader) -> Option<ResumeError> {
     let first = context.displaced_at.filter(|first| tail.is_control() && *first <= tail.last_offset())?;
     let last = tail.last_offset();
     let message = format!(
@@ -130,13 +130,13 @@ fn marker_error(context: &ResumeContext, tail: &BatchHeader) -> Option<ResumeFai
     Some(fail(MirrorError::DestinationLogDiverged, first, message))
 }
 
-fn copy_error(context: &ResumeContext, previous: &BatchHeader, batch: &BatchHeader) -> Option<ResumeFailure> {
+fn copy_error(context: &ResumeContext, previous: &BatchHeader, batch: &BatchHeader) -> Option<ResumeError> {
     let is_from_lockstep =
         |header: &BatchHeader| header.producer_id == context.producer.producer_id && !header.is_control();
     if !is_from_lockstep(previous) || !is_from_lockstep(batch) {
         return None;
     }
-    let next_sequence = append_queue::sequence_after(previous.base_sequence, previous.record_count);
+    let next_sequence = sequences::sequence_after(previous.base_sequence, previous.record_count);
     let back = sequences_back(next_sequence, batch.base_sequence)?;
     let (first, last) = (batch.base_offset, batch.last_offset());
     let original = match context.fill {

@@ -9,7 +9,7 @@ use uuid::Uuid;
 
 use super::machine::ResumeError;
 use super::resume::context::ResumeContext;
-use super::resume::point::{ResumeFailure, ResumePoint, fail, on_error, retry};
+use super::resume::point::{ResumePoint, fail, on_error, retry};
 use crate::clusters::link_clusters::{LinkClusters, LinkMetadata};
 use crate::clusters::topic_id;
 use crate::partition::error_policy::ErrorAction;
@@ -68,7 +68,7 @@ fn is_different_topic(found: Uuid, wanted: TopicId) -> bool {
 pub(super) async fn connect_both(
     clusters: &LinkClusters,
     context: &ResumeContext,
-) -> Result<(ConnectedLeader, ConnectedLeader), ResumeFailure> {
+) -> Result<(ConnectedLeader, ConnectedLeader), ResumeError> {
     let known = clusters.metadata();
     let side = ClusterSide {
         name: "destination",
@@ -93,7 +93,7 @@ pub(super) async fn connect_both(
 pub(super) async fn confirm_source(
     clusters: &LinkClusters,
     context: &ResumeContext,
-) -> Result<(), ResumeFailure> {
+) -> Result<(), ResumeError> {
     let topic = &context.source.topic;
     match topic_id::has_changed(clusters.source(), topic, context.source_topic_id).await {
         Ok(false) => Ok(()),
@@ -112,7 +112,7 @@ pub(super) async fn confirm_both(
     clusters: &LinkClusters,
     context: &ResumeContext,
     (source, destination): (&ConnectedLeader, &ConnectedLeader),
-) -> Result<(), ResumeFailure> {
+) -> Result<(), ResumeError> {
     let known = clusters.metadata();
     let confirm = async |side: &str,
                          client,
@@ -144,7 +144,7 @@ async fn connect_leader(
     metadata: &Metadata,
     (wanted, topic_id): (&TopicPartition, TopicId),
     ClusterSide { name: side, changed, missing, missing_partition }: ClusterSide,
-) -> Result<ConnectedLeader, ResumeFailure> {
+) -> Result<ConnectedLeader, ResumeError> {
     let TopicPartition { topic, partition } = wanted;
     let found = match metadata.topics.get(&**topic) {
         None => return Err(retry(format!("{side}: no metadata for topic '{topic}' yet"))),
@@ -174,7 +174,7 @@ async fn connect_leader(
     Ok(ConnectedLeader { connection, broker, epoch: found_partition.leader_epoch, topic_id: found.topic_id })
 }
 
-fn without_metadata(topic: &str, code: ErrorCode, side: &str, missing: Option<MirrorError>) -> ResumeFailure {
+fn without_metadata(topic: &str, code: ErrorCode, side: &str, missing: Option<MirrorError>) -> ResumeError {
     match missing {
         Some(error) if code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => {
             let message = format!("there is no topic '{topic}' at the {side}; it may have been deleted");

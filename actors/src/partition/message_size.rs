@@ -12,11 +12,11 @@ use kafka::api::topics::{self, TopicAdminError};
 use kafka::net::connection::Gate;
 
 use crate::clusters::link_clusters::LinkClusters;
-use crate::lifecycle::stop::configs::NON_RETRIABLE;
+use crate::config::topic::left_out::NON_RETRIABLE;
 use crate::partition::error_policy::ErrorAction;
 use crate::partition::gaps::{self, OwnedPartition};
 use crate::partition::machine::ResumeError;
-use crate::partition::resume::point::{ResumeFailure, retry};
+use crate::partition::resume::point::retry;
 use crate::support::catalog_port::CatalogPort;
 use crate::sync::locks::SyncLocks;
 
@@ -33,7 +33,7 @@ pub async fn raise_limit(
     mirror: &TopicPartition,
     owned: &OwnedPartition<'_>,
     bytes: usize,
-) -> Result<(), ResumeFailure> {
+) -> Result<(), ResumeError> {
     let limit = gaps::configs(clusters, mirror).await?.get(LIMIT).and_then(|limit| limit.parse().ok());
     // The limit may have just been raised. Brokers learn about config changes with a delay.
     if limit.is_some_and(|limit: usize| limit >= bytes) {
@@ -50,7 +50,7 @@ pub async fn raise_limit(
             tracing::info!(%topic, partition, "raised {LIMIT} of the mirror topic to {limit} for a source batch of {bytes} bytes");
             Ok(())
         }
-        Err(TopicAdminError::Refused { code, message }) if NON_RETRIABLE.contains(&code.0) => {
+        Err(TopicAdminError::Refused { code, message }) if NON_RETRIABLE.contains(&code) => {
             let message = format!(
                 "cannot raise {LIMIT} of the mirror topic for the next batch of {bytes} bytes: {code}: \
                  {message}; grant ALTER_CONFIGS on the topic at the destination, or raise the limit there"

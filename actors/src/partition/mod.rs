@@ -1,5 +1,8 @@
 //! One mirror partition. An actor manages its runs, a state machine decides what happens next, and a resume
 //! check reads both logs to find where mirroring continues. Mirrored data never passes through the actor.
+//!
+//! The link supervisor starts one actor for each partition that this node owns. `lifecycle` reuses some of the
+//! checks when it sets up or stops a mirror.
 
 mod actor;
 pub(crate) mod divergence;
@@ -16,11 +19,7 @@ mod prefix_trim;
 pub(crate) mod resume;
 mod tasks;
 
-#[cfg(test)]
-pub(crate) use crate::clusters::log::batch_compare::tests::stored_bytes;
-pub(crate) use crate::clusters::log::tail_check::read_at;
-pub use actor::{PartitionArguments, PartitionHandle, PartitionMessage, PartitionMirror};
+pub use actor::{PartitionArguments, PartitionMessage, PartitionMirror};
 pub use machine::{InFlightExpiry, PartitionEvent};
 pub use prefix_trim::TRIM_SETTLES_AFTER;
 pub use resume::context::{MESSAGE_BYTES_MAX_DEFAULT, ResumeContext};
-pub use resume::point::{ResumeFailure, ResumePoint, topic_partition};

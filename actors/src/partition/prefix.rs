@@ -11,9 +11,8 @@ use catalog::{MirrorError, Prefix};
 use kafka::api::offsets::LogEnds;
 use kafka::{Error, ErrorCode};
 
+use crate::clusters::log::tail_check::truncated;
 use crate::config::link::GapFill;
-use crate::partition::ResumeFailure;
-use crate::partition::divergence::truncated;
 use crate::partition::error_policy::ErrorAction;
 use crate::partition::gaps::CleanupPolicy;
 use crate::partition::machine::ResumeError;
@@ -55,7 +54,7 @@ pub fn feed(
     first_batch: i64,
     prefix: Option<Prefix>,
     options: PrefixFillOptions,
-) -> Result<Feed, ResumeFailure> {
+) -> Result<Feed, ResumeError> {
     let intended_start = prefix.map_or(0, |p| p.log_start);
     if has_only_prefix(position, prefix) && source.end_offset < intended_start {
         let end = source.end_offset;
@@ -81,7 +80,7 @@ pub fn feed(
     }
     // Use the true log end, because a new leader's high watermark may lag behind it.
     if source.end_offset < position {
-        return Err(truncated(source.end_offset, position));
+        return Err(truncated(source.end_offset, position).into());
     }
     Ok(Feed::Source)
 }
@@ -118,7 +117,7 @@ pub fn is_trimmed(prefix: Option<Prefix>, policy: CleanupPolicy) -> bool {
     policy.deletes || prefix.is_some_and(|prefix| !prefix.settled)
 }
 
-pub fn on_trim_error(error: &Error) -> ResumeFailure {
+pub fn on_trim_error(error: &Error) -> ResumeError {
     let message = format!("destination: {error}");
     ResumeError::Action(match error.code() {
         Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => ErrorAction::Park {
@@ -148,7 +147,7 @@ mod tests {
         Some(Prefix { log_start, settled: false })
     }
 
-    fn error_of(result: Result<Feed, ResumeFailure>) -> MirrorError {
+    fn error_of(result: Result<Feed, ResumeError>) -> MirrorError {
         match result {
             Err(ResumeError::Action(ErrorAction::Fail { error, .. })) => error,
             other => panic!("{other:?}"),

@@ -17,6 +17,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use kafka::net::frame;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::status::flow::CreditStatus;
+
 /// One semaphore permit represents this many bytes.
 const UNIT_BYTES: usize = 1024;
 
@@ -133,6 +135,12 @@ impl CreditPool {
     }
 }
 
+impl CreditStatus for LinkCredit {
+    fn in_use_bytes(&self) -> usize {
+        self.pool.in_use_bytes()
+    }
+}
+
 impl LinkCredit {
     pub fn new(limits: CreditLimits) -> Self {
         let CreditLimits { link_bytes_max, partition_bytes_max } = limits;
@@ -152,10 +160,6 @@ impl LinkCredit {
             partition_bytes_max: self.partition_bytes_max,
             slow_bytes: self.slow_bytes.clone(),
         }
-    }
-
-    pub fn in_use_bytes(&self) -> usize {
-        self.pool.in_use_bytes()
     }
 }
 

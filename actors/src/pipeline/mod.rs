@@ -1,24 +1,41 @@
-//! Moves record batches from source brokers to destination brokers. A partition's actor registers with it for
-//! each run.
+//! Moves record batches from source brokers to destination brokers. The link supervisor creates one `Pipeline`
+//! for each link. A partition's actor registers with the pipeline for each run, and receives its reports as a
+//! `RunObserver`.
+//!
+//! - `fetcher` reads from one source broker for the partitions of one `fetch_group`.
+//! - `filler` generates the batches for the offsets below a mirror's first record.
+//! - `appender` writes to one destination broker, and has an `append_queue` for each partition.
+//! - `credit` limits the bytes between fetch and acknowledgement.
 
-pub mod append_queue;
-pub mod appender;
+pub(crate) mod append_queue;
+pub(crate) mod appender;
 pub mod credit;
 pub(crate) mod fetch_group;
-pub mod fetcher;
-pub mod filler;
+pub(crate) mod fetcher;
+pub(crate) mod filler;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use kafka::Error;
 
+use self::append_queue::QueueEnd;
 use self::appender::{Appender, DestinationBroker};
 use self::credit::{BrokerCredit, CreditLimits, LinkCredit};
 use self::fetch_group::FetchGroup;
-use self::fetcher::Fetcher;
+use self::fetcher::{FetchStopReason, Fetcher};
 use crate::clusters::link_clusters::LinkClusters;
 use crate::throttle::pacer::{LinkPacer, Pacer};
+
+/// The receiver of the reports about a partition's runs. The partition's actor implements it. A method must not
+/// block, because a fetcher or an appender calls it between requests.
+pub trait RunObserver: Send + Sync {
+    /// Reports that the append queue of `run` has ended.
+    fn queue_ended(&self, run: u64, end: QueueEnd);
+
+    /// Reports that no more batches are fetched or filled for `run`.
+    fn fetch_stopped(&self, run: u64, stop: &FetchStopReason);
+}
 
 type Slots<K, T> = Mutex<BTreeMap<K, Arc<tokio::sync::Mutex<Option<T>>>>>;
 

@@ -1,11 +1,12 @@
 //! The counters of one mirror topic. Each owner creates its own handles. The registry identifies counters by
 //! name and labels, so their values carry over.
 
+use std::collections::BTreeMap;
+
 use catalog::{Link, MirrorTopic};
 use kafka::record::split::AppendPath;
 use metrics::Counter;
 
-use crate::pipeline::appender::AppendMetrics;
 use crate::status::registry::FillerKind;
 use crate::support::metric_table;
 
@@ -17,6 +18,18 @@ pub struct MirrorMetrics {
     pub filler: AppendMetrics,
     pub foreign_writes: Counter,
     pub lost_to_retention: Counter,
+}
+
+/// The append counters of one mirror topic.
+#[derive(Clone)]
+pub struct AppendMetrics {
+    /// The bytes of source records. Fillers are not counted.
+    pub bytes: Counter,
+    pub records: Counter,
+    pub batches: BTreeMap<AppendPath, Counter>,
+    /// The gap offsets filled with markers. `fillers` counts those filled with filler records.
+    pub markers: Counter,
+    pub fillers: (FillerKind, Counter),
 }
 
 impl MirrorMetrics {

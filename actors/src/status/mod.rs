@@ -1,8 +1,12 @@
-//! The state that this node shows of its links and partitions, and their metrics. The HTTP API reads it.
+//! The state that this node shows of its links and partitions, and their metrics. Supervisors, partitions and
+//! tasks write to the `registry`. The HTTP API and the heartbeats read it.
+//!
+//! The registry reads the credit, the pacer and the lease through the traits in `flow`.
 
+pub mod flow;
 pub(crate) mod lag;
 pub mod link_metrics;
-pub mod metrics;
+pub(crate) mod metrics;
 pub(crate) mod outages;
 pub(crate) mod partition;
 pub(crate) mod progress;

@@ -6,7 +6,12 @@ use std::collections::BTreeMap;
 
 use catalog::LinkId;
 
-use crate::supervisor::link::availability::Outage;
+/// The reason why one cluster counts as unavailable.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Outage {
+    pub error: String,
+    pub is_another_cluster: bool,
+}
 
 const CLUSTERS: [&str; 2] = ["source", "destination"];
 

@@ -7,9 +7,9 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicI64};
 use std::time::Duration;
 
+use crate::status::flow::ThrottleReason;
 use crate::status::partition::PartitionState;
 use crate::status::registry::lock;
-use crate::throttle::pacer::ThrottleReason;
 
 /// A fetch response or a throttle time explains a delay for this long after its end.
 pub const RECENT: Duration = Duration::from_secs(15);

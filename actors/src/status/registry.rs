@@ -10,15 +10,11 @@ use std::time::Duration;
 use catalog::command::LagSamples;
 use catalog::{Catalog, LinkId, MirrorKey, MirrorTopic, NodeId, PartitionKey};
 
-use crate::clusters::topic_configs::LeftOut;
-use crate::fleet::lease::NodeLease;
-use crate::fleet::reachability::ReachableLinks;
-use crate::pipeline::Pipeline;
-use crate::pipeline::credit::LinkCredit;
+use crate::config::topic::left_out::LeftOut;
+use crate::status::flow::{CreditStatus, LeaseStatus, PacerStatus};
 use crate::status::outages;
+use crate::status::outages::Outage;
 use crate::status::progress;
-use crate::supervisor::link::availability::Outage;
-use crate::throttle::pacer::LinkPacer;
 
 pub use crate::status::partition::{
     FilledCounts, FillerKind, LateGap, PartitionState, PartitionStats, PartitionView,
@@ -27,9 +23,15 @@ pub use crate::status::progress::ProgressView;
 pub use crate::status::throttle::THROTTLED;
 pub use crate::status::transactions::FetchedRange;
 
+/// The name of the topic config sync. Its row also shows why partitions cannot be added to a mirror topic.
+pub const TOPIC_CONFIGS_TASK: &str = "TopicConfigsSync";
+
 /// How long the node must be without a lease before a link's tasks report that their writes are blocked. A
 /// Raft leader election takes less time.
 const NO_LEASE_ERROR_AFTER: Duration = Duration::from_secs(10);
+
+/// For each link that runs on a node, whether the node can reach both of the link's clusters.
+pub type ReachableLinks = BTreeMap<LinkId, bool>;
 
 /// Link health as this node sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -103,7 +105,7 @@ impl TaskError {
 /// The registry of the status of this node's links, tasks and partitions.
 pub struct StatusRegistry {
     clock: crate::support::clock::WallClock,
-    lease: Arc<NodeLease>,
+    lease: Arc<dyn LeaseStatus>,
     pub(super) inner: Mutex<Inner>,
     outages: Mutex<outages::OutageLog>,
 }
@@ -112,7 +114,7 @@ pub struct StatusRegistry {
 pub(super) struct Inner {
     pub(super) mirrors: BTreeMap<MirrorKey, BTreeMap<u32, Arc<PartitionStats>>>,
     pub(super) links: BTreeMap<LinkId, LinkView>,
-    pipelines: BTreeMap<LinkId, (LinkCredit, Arc<LinkPacer>)>,
+    pipelines: BTreeMap<LinkId, (Arc<dyn CreditStatus>, Arc<dyn PacerStatus>)>,
     waiting: BTreeMap<MirrorKey, String>,
     tasks: BTreeMap<LinkId, BTreeMap<&'static str, TaskView>>,
     /// The reason why the source's new partitions cannot be added to a mirror topic.
@@ -121,7 +123,7 @@ pub(super) struct Inner {
 }
 
 impl StatusRegistry {
-    pub fn new(clock: crate::support::clock::WallClock, lease: Arc<NodeLease>) -> Self {
+    pub fn new(clock: crate::support::clock::WallClock, lease: Arc<dyn LeaseStatus>) -> Self {
         Self { clock: clock, lease, inner: Mutex::default(), outages: Mutex::default() }
     }
 
@@ -191,7 +193,7 @@ impl StatusRegistry {
     }
 
     /// Returns the link's write limits on this node, or `None` if the link does not run here.
-    pub fn pacer(&self, link: &LinkId) -> Option<Arc<LinkPacer>> {
+    pub fn pacer(&self, link: &LinkId) -> Option<Arc<dyn PacerStatus>> {
         lock(&self.inner).pipelines.get(link).map(|(_, pacer)| pacer.clone())
     }
 
@@ -224,7 +226,7 @@ impl StatusRegistry {
     pub fn running(&self) -> u32 {
         let inner = lock(&self.inner);
         let all = inner.mirrors.values().flat_map(BTreeMap::values);
-        let has_lease = self.lease.current_generation().is_some();
+        let has_lease = self.lease.expired_for().is_none();
         let running = all.filter(|stats| stats.is_running() && (has_lease || !stats.needs_lease()));
         u32::try_from(running.count()).unwrap_or(u32::MAX)
     }
@@ -254,14 +256,18 @@ impl StatusRegistry {
         lock(&self.outages).retain(|id| catalog.links.contains_key(id));
     }
 
-    pub(crate) fn set_pipeline(&self, link: &LinkId, pipeline: Option<&Pipeline>) {
-        let mut inner = lock(&self.inner);
-        match pipeline {
-            Some(pipeline) => {
-                inner.pipelines.insert(link.clone(), (pipeline.credit().clone(), pipeline.pace().clone()))
-            }
-            None => inner.pipelines.remove(link),
-        };
+    /// Shows the credit and the write limits of a link that starts on this node.
+    pub(crate) fn set_pipeline(
+        &self,
+        link: &LinkId,
+        credit: Arc<dyn CreditStatus>,
+        pacer: Arc<dyn PacerStatus>,
+    ) {
+        lock(&self.inner).pipelines.insert(link.clone(), (credit, pacer));
+    }
+
+    pub(crate) fn clear_pipeline(&self, link: &LinkId) {
+        lock(&self.inner).pipelines.remove(link);
     }
 
     /// Returns the status of the link's background tasks on this node.
@@ -269,7 +275,7 @@ impl StatusRegistry {
         let inner = lock(&self.inner);
         let mut tasks: Vec<TaskView> =
             inner.tasks.get(link).into_iter().flat_map(BTreeMap::values).cloned().collect();
-        if let Some(configs) = tasks.iter_mut().find(|task| task.name == crate::sync::topic_configs::TASK) {
+        if let Some(configs) = tasks.iter_mut().find(|task| task.name == TOPIC_CONFIGS_TASK) {
             let errors = inner.add_partition_errors.iter().filter(|(mirror, _)| mirror.link == *link);
             configs.errors.extend(errors.map(|(mirror, error)| (mirror.topic.clone(), error.clone())));
         }
@@ -363,6 +369,7 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::fleet::lease::NodeLease;
     use crate::support::clock::{Uptime, WallClock};
 
     #[test]

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use catalog::Link;
 use tokio::time::Instant;
 
-use crate::partition::machine::TAKEOVER_WAIT;
+use crate::config::timeouts::TAKEOVER_WAIT;
 use crate::supervisor::plan::{AssignedPartition, LinkPartitionKey};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -11,9 +11,9 @@ use ractor::{Actor, ActorId, ActorProcessingErr, ActorRef, SupervisionEvent};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
+use crate::config::client;
 use crate::config::link_keys;
 use crate::fleet::lags;
-use crate::lifecycle::preflight;
 use crate::status::registry::LinkView;
 use crate::supervisor::in_doubt::InDoubtPartitions;
 use crate::supervisor::link::{LinkArguments, LinkMessage, LinkSupervisor, NodeContext, released};
@@ -318,7 +318,7 @@ impl ReconcilerState {
         // The next supervisor, if any, publishes the status again. The old supervisor does not clear the
         // status itself, because it could do so after the next one has started.
         self.node_context.status_registry.set_link(id, None);
-        self.node_context.status_registry.set_pipeline(id, None);
+        self.node_context.status_registry.clear_pipeline(id);
     }
 }
 
@@ -335,7 +335,7 @@ fn runs_on(catalog: &Catalog, link: &Link, node: NodeId) -> bool {
 }
 
 fn start_configs(catalog: &Catalog, link: &Link) -> Result<StartConfigs, String> {
-    let (source, destination) = preflight::client_configs(catalog, link).map_err(|e| e.to_string())?;
+    let (source, destination) = client::client_configs(catalog, link).map_err(|e| e.to_string())?;
     let configs = link.configs.iter().filter(|(key, _)| !link_keys::applies_without_restart(key));
     Ok((source, destination, configs.map(|(key, value)| (key.clone(), value.clone())).collect()))
 }

@@ -1,4 +1,5 @@
-//! Small tools that every other folder may use: clocks, catalog access, concurrency and task supervision.
+//! Small tools that every other folder may use: clocks, catalog access, concurrency, the metric table and task
+//! supervision. `node` and `sim` supply the clocks.
 
 pub mod catalog_port;
 pub mod clock;

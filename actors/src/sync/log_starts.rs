@@ -21,9 +21,9 @@ use kafka::api::{offsets, topics};
 use kafka::{Client, Error, ErrorCode, Metadata};
 
 use crate::clusters::link_clusters::LinkClusters;
+use crate::clusters::log::topic_partition;
 use crate::config::link_keys::LOG_START_SYNC_ENABLE;
-use crate::lifecycle::start_offset;
-use crate::partition::topic_partition;
+use crate::config::topic;
 use crate::status::registry::{StatusRegistry, TaskError, TaskView};
 use crate::status::task_rounds::{RoundResult, count_round};
 use crate::support::catalog_port::CatalogPort;
@@ -168,7 +168,7 @@ impl LogStartSync {
         }
         let can_trim = |log: &PartitionOffsets| match described.get(&*log.mirror.topic) {
             Some(Ok(configs)) => configs.get(POLICY).is_none_or(|policy| policy.value.contains("delete")),
-            _ => start_offset::can_trim(&log.topic.configs),
+            _ => topic::can_trim(&log.topic.configs),
         };
         behind.into_iter().filter(can_trim).collect()
     }

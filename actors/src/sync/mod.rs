@@ -1,19 +1,20 @@
 //! The background tasks of a link that keep everything except records in sync with the source. The link
-//! supervisor starts them.
+//! supervisor starts them, and a stop runs their final rounds.
 //!
 //! - `topic_configs`, `group_offsets` and [`acls`] copy topic configs, committed offsets and ACLs.
 //! - [`log_starts`] trims the records that the source has deleted.
 //! - `missed_tombstones` detects keys whose deletion a mirror may have missed.
-//! - [`early_deletions`] reports records that a mirror deleted while its source keeps them.
+//! - `early_deletions` reports records that a mirror deleted while its source keeps them.
 //! - [`filters`] selects groups and topics by name.
+//! - `locks` holds what the syncs share with stops and partitions.
 
 pub mod acls;
-pub mod early_deletions;
+pub(crate) mod early_deletions;
 pub mod filters;
 pub mod group_offsets;
-pub mod locks;
+pub(crate) mod locks;
 pub mod log_starts;
-pub mod missed_tombstones;
+pub(crate) mod missed_tombstones;
 pub(crate) mod round_report;
 pub mod topic_configs;
 

@@ -9,6 +9,7 @@ use catalog::{Link, NodeId};
 use tokio::time::Instant;
 
 use crate::config::link_keys::{CLIENT_WRITES_FIRST, THROUGHPUT_MAX};
+use crate::status::flow::{GovernorView, PacerStatus, ThrottleReason};
 use crate::throttle::governor::{ActiveBrokerGuard, Governor, Registration, TokenBucket};
 
 /// The number of record bytes that cost a broker as much work as one transaction marker. A marker takes 9 µs
@@ -36,17 +37,6 @@ struct ThroughputCap {
     bucket: Mutex<Option<TokenBucket>>,
 }
 
-/// The limit that makes an appender wait.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ThrottleReason {
-    /// The link's `throughput.max.bytes.per.second`.
-    Cap,
-    /// The governor, which gives priority to the destination's own clients.
-    Clients,
-    /// A quota's throttle time from a destination broker.
-    Quota,
-}
-
 /// The pacer of one appender.
 pub struct Pacer {
     link: Arc<LinkPacer>,
@@ -58,19 +48,6 @@ pub struct Pacer {
     /// True if the last response indicated a broker stall.
     was_stalled: bool,
     waiting: Option<(Instant, ThrottleReason)>,
-}
-
-impl ThrottleReason {
-    pub const ALL: [Self; 3] = [Self::Cap, Self::Clients, Self::Quota];
-
-    /// Returns the label value that the metrics use.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Cap => "cap",
-            Self::Clients => "clients",
-            Self::Quota => "quota",
-        }
-    }
 }
 
 impl Default for ThroughputCap {
@@ -155,20 +132,25 @@ impl LinkPacer {
         Some(&**registration.governor())
     }
 
-    /// Returns the limit that holds back an appender now, or did so within the last `period`.
-    pub fn throttled_within(&self, period: Duration) -> Option<ThrottleReason> {
-        let (until, reason) = (*self.last_wait.lock().unwrap_or_else(PoisonError::into_inner))?;
-        (Instant::now() <= until + period).then_some(reason)
-    }
-
     fn record_wait(&self, until: Instant, reason: ThrottleReason) {
         let mut last = self.last_wait.lock().unwrap_or_else(PoisonError::into_inner);
         *last = last.filter(|(known, _)| *known > until).or(Some((until, reason)));
     }
+}
 
-    /// Returns the total time that the link's appenders have waited for this limit.
-    pub fn throttled_time(&self, reason: ThrottleReason) -> Duration {
+impl PacerStatus for LinkPacer {
+    fn throttled_within(&self, period: Duration) -> Option<ThrottleReason> {
+        let (until, reason) = (*self.last_wait.lock().unwrap_or_else(PoisonError::into_inner))?;
+        (Instant::now() <= until + period).then_some(reason)
+    }
+
+    fn throttled_time(&self, reason: ThrottleReason) -> Duration {
         Duration::from_micros(self.throttled_us[reason as usize].load(Ordering::Relaxed))
+    }
+
+    fn governor_view(&self) -> Option<GovernorView> {
+        self.governor()
+            .map(|governor| GovernorView { budget: governor.budget(), clients: governor.clients() })
     }
 }
 

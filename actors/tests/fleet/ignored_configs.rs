@@ -1,6 +1,6 @@
 //! Tests a destination that acknowledges a config change but does not apply it.
 
-use actors::clusters::topic_configs::{Effect, Reason};
+use actors::config::topic::left_out::{Effect, Reason};
 use broker::{Caller, Fault, InterceptorId, TopicConfigs};
 use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};

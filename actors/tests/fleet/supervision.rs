@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use actors::status::flow::Budget;
 use actors::status::registry::{StatusRegistry, TaskError};
-use actors::throttle::governor::Budget;
 use catalog::{Action, MirrorStatus, MirrorTopic};
 use tokio::time::sleep;
 
@@ -171,7 +171,7 @@ async fn mirroring_continues_after_the_governor_has_panicked() {
     let load = world.produce(FRESH);
     world.wait_until_replicating().await;
     let pacer = world.status_registry().pacer(&mirror().link).expect("a running link");
-    let is_unlimited = || pacer.governor().expect("a governor").budget() == Budget::Unlimited;
+    let is_unlimited = || pacer.governor_view().expect("a governor").budget == Budget::Unlimited;
     world.until("no limit without clients", 30 * SECOND, is_unlimited).await;
     let pauses = world.watch_pauses();
     world.consensus.panics.inject("Governor", InjectionPoint::WatchCatalog, 1);

@@ -9,9 +9,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
+use actors::status::flow::{Budget, ClientActivity, PacerStatus, ThrottleReason};
 use actors::status::registry::StatusRegistry;
-use actors::throttle::governor::{Budget, ClientActivity};
-use actors::throttle::pacer::{LinkPacer, ThrottleReason};
 use catalog::{Catalog, Link, MirrorStatus};
 use consensus::Status;
 use peers::declared_metric::{Declared, Gauge, Metric};
@@ -76,7 +75,7 @@ pub fn render(
             gauges.add(table::CREDIT_IN_USE, labels, bytes as f64);
         }
         if let Some(pace) = registry.and_then(|o| o.pacer(&link.id)) {
-            throttle(&mut gauges, labels, &pace);
+            throttle(&mut gauges, labels, &*pace);
         }
         for mirror in link.mirrors.values() {
             for assignment in mirror.partitions.iter().filter_map(|p| p.assignment.as_ref()) {
@@ -120,17 +119,17 @@ fn raft(gauges: &mut Gauges, status: &Status) {
 }
 
 /// Adds the gauges for this node's throttling of a link and for client traffic at the destination.
-fn throttle(gauges: &mut Gauges, labels: [&str; 2], pace: &LinkPacer) {
+fn throttle(gauges: &mut Gauges, labels: [&str; 2], pace: &dyn PacerStatus) {
     for reason in ThrottleReason::ALL {
         let labels = [labels[0], labels[1], reason.name()];
         gauges.add(table::THROTTLE_SECONDS, labels, pace.throttled_time(reason).as_secs_f64());
     }
-    let Some(governor) = pace.governor() else { return };
+    let Some(governor) = pace.governor_view() else { return };
     // An unlimited budget has no series.
-    if let Budget::Limited { bytes_per_second } = governor.budget() {
+    if let Budget::Limited { bytes_per_second } = governor.budget {
         gauges.add(table::THROTTLE_BUDGET, labels, bytes_per_second as f64);
     }
-    let written = match governor.clients() {
+    let written = match governor.clients {
         ClientActivity::Writing(bytes_per_second) => bytes_per_second,
         ClientActivity::Idle => Some(0.0),
         ClientActivity::Unknown => None,

@@ -3,8 +3,8 @@
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 
-use actors::clusters::topic_configs::retention;
 use actors::config::key::{AUTO, Key, Section, Update, ValueType};
+use actors::config::topic::retention;
 use actors::config::{cluster_keys, link_keys, topic};
 use actors::sync::{acls, filters};
 use clap::{Arg, Args, Command};

@@ -63,7 +63,7 @@ pub(crate) fn compare_batches(mirror: &RawBatch, source: &RawBatch) -> Result<()
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::pipeline::append_queue;
+    use crate::clusters::sequences;
     use kafka::record::batch;
 
     /// Returns a batch of ten records at `offset` whose sequence belongs to offset `meant_for`.
@@ -71,7 +71,7 @@ pub(crate) mod tests {
         let out = kafka::record::filler::filler_batch(meant_for, 10, false).rewrite_header(
             producer_id,
             0,
-            append_queue::sequence_at(meant_for),
+            sequences::sequence_at(meant_for),
         );
         let mut bytes = [out.head, out.payload].concat();
         bytes[0..8].copy_from_slice(&offset.to_be_bytes());

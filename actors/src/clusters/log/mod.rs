@@ -2,7 +2,17 @@
 
 pub(crate) mod batch_compare;
 pub(crate) mod bisect;
+pub(crate) mod error;
 pub(crate) mod invisible_tail;
 pub(crate) mod leader_epochs;
 pub(crate) mod reader;
 pub(crate) mod tail_check;
+
+use std::sync::Arc;
+
+use kafka::api::fetch::TopicPartition;
+
+/// Converts a partition number of the catalog to Kafka's name for the partition.
+pub fn topic_partition(topic: &Arc<str>, partition: u32) -> TopicPartition {
+    TopicPartition { topic: topic.clone(), partition: partition as i32 }
+}

@@ -5,7 +5,6 @@ use std::fmt::Display;
 use std::ops::Range;
 
 use bytes::Bytes;
-use catalog::MirrorError;
 use kafka::api::fetch::{self, FetchPosition, TopicPartition};
 use kafka::record::batch::RawBatch;
 use kafka::record::filler::is_gap_filler;
@@ -13,7 +12,7 @@ use kafka::record::records::{Records, decompress};
 use kafka::record::split::{Piece, SplitRecords, UnmirrorableBatch, split};
 use kafka::{Client, ErrorCode, TopicMetadata};
 
-use crate::lifecycle::create::SetupError;
+use crate::clusters::log::error::ReadError;
 
 /// The byte limit of the first fetch. It doubles with each fetch, because some callers need only one record.
 /// A broker still returns a larger batch whole.
@@ -54,7 +53,7 @@ impl<'a> CommittedRecordReader<'a> {
 
     /// Returns the next committed record, or `None` at the end of the range. It skips the fillers that
     /// `gap.fill=record` wrote.
-    pub async fn next_record(&mut self) -> Result<Option<CommittedRecord>, SetupError> {
+    pub async fn next_record(&mut self) -> Result<Option<CommittedRecord>, ReadError> {
         while self.records.is_empty() && !self.remaining.is_empty() {
             let Some(piece) = self.pieces.pop_front() else {
                 self.pieces = self.fetch().await?.into();
@@ -72,8 +71,8 @@ impl<'a> CommittedRecordReader<'a> {
     }
 
     /// Fetches from the next offset and returns at least one piece.
-    async fn fetch(&self) -> Result<Vec<Piece>, SetupError> {
-        let retriable = |why: &dyn Display| SetupError::Retriable(self.error_message(why));
+    async fn fetch(&self) -> Result<Vec<Piece>, ReadError> {
+        let retriable = |why: &dyn Display| ReadError::Retriable(self.error_message(why));
         let leader =
             self.topic.partitions.get(&self.at.partition).and_then(|p| Some((p.leader?, p.leader_epoch)));
         let (leader, leader_epoch) = leader.ok_or_else(|| retriable(&"it has no partition leader"))?;
@@ -104,8 +103,8 @@ impl<'a> CommittedRecordReader<'a> {
         }
     }
 
-    fn unreadable(&self, why: String) -> SetupError {
-        SetupError::Fatal(MirrorError::UnsupportedMessageFormat, self.error_message(&why))
+    fn unreadable(&self, why: String) -> ReadError {
+        ReadError::Unreadable(self.error_message(&why))
     }
 
     fn error_message(&self, why: &dyn Display) -> String {

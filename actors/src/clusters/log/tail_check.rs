@@ -14,12 +14,9 @@ use uuid::Uuid;
 
 use crate::clusters::log::batch_compare::compare_batches;
 use crate::clusters::log::bisect::Bisection;
+use crate::clusters::log::error::TailError;
 use crate::clusters::log::invisible_tail::{has_records, has_visible_record};
-use crate::partition::ResumeFailure;
-use crate::partition::divergence::truncated;
-use crate::partition::error_policy::ErrorAction;
-use crate::partition::machine::ResumeError;
-use crate::pipeline::append_queue;
+use crate::clusters::sequences;
 
 /// The maximum size of one read. A larger batch is still returned whole.
 pub(crate) const READ_BYTES: i32 = 1024 * 1024;
@@ -135,7 +132,7 @@ impl WriterIdentity<'_> {
         if header.is_control() {
             return id == self.producer.producer_id || self.fill.is_some_and(|fill| fill.has_used(id));
         }
-        let in_place = header.base_sequence == append_queue::sequence_at(header.base_offset);
+        let in_place = header.base_sequence == sequences::sequence_at(header.base_offset);
         id == self.producer.producer_id && (in_place || self.fill.is_some())
     }
 }
@@ -171,12 +168,12 @@ pub fn foreign_write(
     first: i64,
     ends: LogEnds,
     own_state: Option<&ProducerState>,
-) -> ResumeFailure {
+) -> TailError {
     let total = ends.end_offset - first;
     // Lockstep's sequences equal source offsets, so the last sequence shows how far the source was mirrored.
     let displaced = own_state.filter(|state| state.last_sequence >= 0).map(|state| {
-        let next = i64::from(append_queue::sequence_after(state.last_sequence, 1));
-        (next - i64::from(append_queue::sequence_at(first))).rem_euclid(1 << 31)
+        let next = i64::from(sequences::sequence_after(state.last_sequence, 1));
+        (next - i64::from(sequences::sequence_at(first))).rem_euclid(1 << 31)
     });
     let breakdown = match displaced.filter(|displaced| *displaced <= total) {
         Some(displaced) => {
@@ -188,7 +185,7 @@ pub fn foreign_write(
         "another producer wrote to the mirror: {total} offsets starting at {first} do not match the source \
          ({breakdown}); {detail}; check which principals have WRITE permission on the mirror topic"
     );
-    ResumeError::Action(ErrorAction::Fail { error: MirrorError::ForeignWrite, offset: first, message })
+    TailError::Mismatch { error: MirrorError::ForeignWrite, offset: first, message }
 }
 
 /// Checks that the mirror's last batch equals the source's data. A batch that ends below `first`, the first
@@ -199,10 +196,9 @@ pub async fn verify(
     topic_id: Uuid,
     (source_ends, first): (LogEnds, i64),
     tail: Option<&RawBatch>,
-) -> Result<(), ResumeFailure> {
+) -> Result<(), TailError> {
     let Some(mirror) = tail else { return Ok(()) };
     let last = mirror.header.last_offset();
-    let retry = |message: String| ResumeError::Action(ErrorAction::Retry { message });
     if last < first {
         return Ok(());
     }
@@ -213,7 +209,7 @@ pub async fn verify(
     // source, other records may take its place.
     if last >= source_ends.high_watermark {
         let high_watermark = source_ends.high_watermark;
-        return Err(retry(format!(
+        return Err(TailError::Retriable(format!(
             "source: the high watermark {high_watermark} has not reached the mirror's last offset {last}"
         )));
     }
@@ -221,9 +217,9 @@ pub async fn verify(
     // start fails, but a fetch at the log start returns the whole batch.
     let (start, is_visible) = (source_ends.start_offset, last >= source_ends.start_offset);
     let records = read_from(connection, partition, topic_id, last.max(start)).await;
-    let records = records.map_err(|e| retry(format!("source: {e}")))?;
+    let records = records.map_err(|e| TailError::Retriable(format!("source: {e}")))?;
     let Some(source) = batch::at_or_after(&records, last) else {
-        return Err(retry(format!(
+        return Err(TailError::Retriable(format!(
             "source: no batch was returned for offset {last}, although the offset is within the log"
         )));
     };
@@ -241,17 +237,19 @@ pub async fn verify(
                     RecordMismatch::Differs { offset: last, what: "record, of which the mirror has none," }
                 }
                 Ok(None) => {
-                    return Err(retry(format!(
+                    return Err(TailError::Retriable(format!(
                         "source: offset {last} is not stable yet; if this persists, the source has a \
                          hanging transaction (use kafka-transactions.sh find-hanging and abort)"
                     )));
                 }
-                Err(error) => return Err(retry(format!("source: {error}"))),
+                Err(error) => return Err(TailError::Retriable(format!("source: {error}"))),
             }
         }
         Ok(()) => return Ok(()),
         Err(RecordMismatch::Unreadable { side, reason, .. }) => {
-            return Err(retry(format!("the {side}'s last batch cannot be compared: {reason}")));
+            return Err(TailError::Retriable(format!(
+                "the {side}'s last batch cannot be compared: {reason}"
+            )));
         }
         Err(found) => found,
     };
@@ -264,17 +262,25 @@ pub async fn verify(
         mirror.header.last_offset()
     );
     let offset = mirror.header.base_offset.max(source.header.base_offset);
-    Err(ResumeError::Action(ErrorAction::Fail {
-        error: MirrorError::DestinationLogDiverged,
-        offset,
-        message,
-    }))
+    Err(TailError::Mismatch { error: MirrorError::DestinationLogDiverged, offset, message })
 }
 
 /// Returns true if the tail check failed on a mirror batch without records, which means that the source has a
 /// record where the mirror has none.
-pub fn lacks_a_record(mirror: &RawBatch, failure: &ResumeFailure) -> bool {
-    !has_records(mirror) && matches!(failure, ResumeError::Action(ErrorAction::Fail { .. }))
+pub fn lacks_a_record(mirror: &RawBatch, failure: &TailError) -> bool {
+    !has_records(mirror) && matches!(failure, TailError::Mismatch { .. })
+}
+
+/// Returns the failure for a source that has lost its records from offset `end`, while the mirror ends at
+/// `position`.
+pub(crate) fn truncated(end: i64, position: i64) -> TailError {
+    let message = format!(
+        "the source has lost its records from offset {end}, and the mirror ends at {position}: {} offsets \
+         of the mirror are not at the source (the cause is an unclean leader election or a truncation at \
+         the source)",
+        position - end
+    );
+    TailError::Mismatch { error: MirrorError::UnexpectedTruncation, offset: end, message }
 }
 
 #[cfg(test)]

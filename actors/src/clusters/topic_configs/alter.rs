@@ -8,7 +8,9 @@ use kafka::net::connection::Gate;
 use kafka::{Client, Error};
 use tokio::time::Instant;
 
-use super::{Changes, Reason, Reasons, Values, retention, same, search, values};
+use super::search;
+use crate::config::topic::left_out::{LeftOut, Reason, Reasons, assess_left_out};
+use crate::config::topic::{Changes, Values, left_out, retention, same, values};
 
 /// The time limit for a change to become visible. Brokers learn of a change after the controller has
 /// responded, usually within milliseconds.
@@ -42,10 +44,10 @@ impl Altered {
     }
 
     /// Returns the configs that were left out, given the values that were read back.
-    pub fn left_out(&self, actual: &Values) -> Vec<super::LeftOut> {
+    pub fn left_out(&self, actual: &Values) -> Vec<LeftOut> {
         let mut reasons = self.reasons.clone();
         reasons.extend(self.not_applied(actual).into_iter().map(|key| (key, Reason::Ignored)));
-        super::assess_left_out(actual, &self.changes, reasons)
+        assess_left_out(actual, &self.changes, reasons)
     }
 }
 
@@ -65,7 +67,7 @@ pub async fn apply(
     let mut altered = Altered { before, changes, reasons: Reasons::new() };
     let mut sent = send(destination, topic, altered.changes.clone(), gate).await;
     if let Err(TopicAdminError::Refused { code, message }) = &sent
-        && search::is_about_configs(*code)
+        && left_out::is_about_configs(*code)
         && altered.changes.len() > 1
     {
         let refusal = (*code, message.clone());

@@ -8,13 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use kafka::ErrorCode;
 use kafka::api::topics::TopicAdminError;
 
-use super::{POLICY, Reason, Reasons, retention};
-use crate::lifecycle::create::{INVALID_CONFIG, INVALID_REQUEST};
-
-/// Returns true for the codes with which brokers refuse a config.
-pub fn is_about_configs(code: ErrorCode) -> bool {
-    [INVALID_CONFIG, INVALID_REQUEST, ErrorCode::POLICY_VIOLATION].contains(&code)
-}
+use crate::config::topic::left_out::{Reason, Reasons, is_about_configs};
+use crate::config::topic::{POLICY, retention};
 
 /// Returns true if `message` names `key`, and not only a longer key that contains it.
 pub fn mentions_key(message: &str, key: &str) -> bool {

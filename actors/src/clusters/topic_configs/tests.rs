@@ -1,9 +1,13 @@
 use std::cell::Cell;
+use std::collections::{BTreeMap, BTreeSet};
 
+use kafka::ErrorCode;
 use kafka::api::topics::TopicAdminError;
 
 use super::alter::Altered;
-use super::*;
+use super::search;
+use crate::config::topic::left_out::*;
+use crate::config::topic::*;
 
 /// Parses `key=value` pairs that are separated by spaces.
 fn of(text: &str) -> Values {

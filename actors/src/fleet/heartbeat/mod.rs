@@ -7,7 +7,7 @@ pub mod sender;
 use catalog::{NodeId, PartitionKey, codec};
 use serde::{Deserialize, Serialize};
 
-use super::reachability::ReachableLinks;
+use crate::status::registry::ReachableLinks;
 
 /// A request from a node to the coordinator. The encoding is positional, so add new variants at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

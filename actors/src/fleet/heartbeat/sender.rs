@@ -12,8 +12,8 @@ use crate::fleet::coordinator::Coordinator;
 use crate::fleet::heartbeat::{CoordinatorRequest, CoordinatorResponse, Heartbeat, NoLeaseReason};
 use crate::fleet::lease::{Grant, NodeLease};
 use crate::fleet::rates::MeasuredRates;
-use crate::fleet::reachability::{REACHABILITY_REPORT_INTERVAL, ReachableLinks};
-use crate::status::registry::StatusRegistry;
+use crate::fleet::reachability::REACHABILITY_REPORT_INTERVAL;
+use crate::status::registry::{ReachableLinks, StatusRegistry};
 use crate::support::catalog_port::CatalogPort;
 use crate::support::clock::Uptime;
 

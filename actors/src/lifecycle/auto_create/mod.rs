@@ -7,9 +7,9 @@
 //! mirror, and the catalog accepts it once. The task only submits the command. The normal set-up creates the
 //! topic.
 //!
-//! [`plan`] selects the topics without I/O.
+//! `plan` selects the topics without I/O.
 
-pub mod plan;
+pub(crate) mod plan;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -16,9 +16,10 @@ use catalog::{Action, KeylessRecords, MirrorError, MirrorKey, MirrorTopic};
 use super::{SetupError, take_over};
 use crate::clusters::link_clusters::LinkClusters;
 use crate::clusters::log::reader::{CommittedRecord, CommittedRecordReader};
+use crate::clusters::log::topic_partition;
 use crate::clusters::partition_leaders;
-use crate::lifecycle::start_offset;
-use crate::partition::{keyless, topic_partition};
+use crate::config::topic;
+use crate::partition::keyless;
 use crate::status::registry::StatusRegistry;
 use crate::support::catalog_port::CatalogPort;
 use crate::support::concurrency;
@@ -83,7 +84,7 @@ impl<'a> AdoptionCheck<'a> {
         adopted: &ExistingTopicState,
     ) -> Result<(), SetupError> {
         let Self { clusters, mirror, .. } = *self;
-        let may_lack_keyless = start_offset::is_compacted(&mirror.configs)
+        let may_lack_keyless = topic::is_compacted(&mirror.configs)
             && catalog.applied().catalog.level() >= keyless::COUNTED_FROM_LEVEL;
         let (topic, logs, source) = take_over::check_unchanged(clusters, mirror, adopted).await?;
         let source_logs =
@@ -194,7 +195,7 @@ impl<'a> AdoptionCheck<'a> {
     }
 
     fn refusal(&self, index: i32, why: &str) -> SetupError {
-        let compacted = match start_offset::is_compacted(&self.mirror.configs) {
+        let compacted = match topic::is_compacted(&self.mirror.configs) {
             true => " (logs that differ only in how they were compacted are also refused)",
             false => "",
         };

@@ -9,12 +9,13 @@ use kafka::api::topics::{self, TopicAdminError};
 use kafka::net::connection::Gate;
 use kafka::{Client, ErrorCode};
 
-use super::{INVALID_CONFIG, SetupError};
+use super::SetupError;
 use crate::clusters::link_clusters::LinkClusters;
-use crate::clusters::topic_configs::{self, LeftOut, Reasons, Values, alter, overrides, search};
+use crate::clusters::topic_configs::{alter, search};
 use crate::clusters::topic_id;
 use crate::clusters::{chained_source, temporary_cleanup_policy};
-use crate::config::topic::{ALWAYS, BOUND_BEFORE_3_6, SYNCED};
+use crate::config::topic::left_out::{self, INVALID_CONFIG, LeftOut, Reasons};
+use crate::config::topic::{self, ALWAYS, BOUND_BEFORE_3_6, SYNCED, Values, overrides};
 use crate::config::{link, link_keys};
 use crate::lifecycle::start_offset;
 use crate::status::registry::StatusRegistry;
@@ -44,9 +45,8 @@ pub(crate) async fn create(
         }) => (code, message),
         other => return other.map(|effective| (Reasons::new(), effective)),
     };
-    let may_be_left_out = |key: &&String| {
-        SYNCED.contains(&key.as_str()) || include.contains(*key) || topic_configs::is_held(key)
-    };
+    let may_be_left_out =
+        |key: &&String| SYNCED.contains(&key.as_str()) || include.contains(*key) || topic::is_held(key);
     let candidates = mirror.configs.keys().filter(may_be_left_out).cloned().collect();
     let validate = |left_out| request(destination, mirror, left_out, true);
     let (reasons, mut effective) = search::least_refused(candidates, refusal, validate).await?;
@@ -67,7 +67,7 @@ async fn request(
     let (name, partitions, factor) =
         (&mirror.name, mirror.partitions.len() as i32, mirror.replication_factor);
     let mut configs = mirror.configs.clone();
-    configs.retain(|key, _| topic_configs::is_topic_config(key) && !left_out.contains(key));
+    configs.retain(|key, _| topic::is_topic_config(key) && !left_out.contains(key));
     let is_new_bound = |key: &str| key.ends_with(".before.max.ms") || key.ends_with(".after.max.ms");
     let mut created =
         create_topics::create(destination, name, partitions, factor, &configs, validate_only).await;
@@ -110,7 +110,7 @@ impl ConfigureStep<'_> {
         gate: &Gate,
     ) -> Result<(), SetupError> {
         let (destination, name) = (self.clusters.destination(), &*self.mirror.name);
-        let before = topic_configs::values(&topics::topic_configs(destination, name).await?);
+        let before = topic::values(&topics::topic_configs(destination, name).await?);
         let mut required = synced;
         if policy_mode == start_offset::CleanupPolicyMode::TemporaryDelete {
             required.extend(
@@ -119,7 +119,7 @@ impl ConfigureStep<'_> {
         }
         let mut wanted = self.mirror.configs.clone();
         wanted.extend(required.clone());
-        let changes = topic_configs::difference(&wanted, &before);
+        let changes = topic::difference(&wanted, &before);
         let altered = alter::apply(destination, name, before, changes, Some(gate)).await?;
         let has_changed = !altered.accepted().is_empty();
         let altered = BTreeMap::from([(name.to_owned(), altered)]);
@@ -133,7 +133,7 @@ impl ConfigureStep<'_> {
             tracing::warn!(topic = name, config = %config, "the mirror topic did not get a config");
         }
         // A key that the link does not sync is the user's choice, and does not block the mirror.
-        left_out.retain(|config| required.contains_key(&config.key) || topic_configs::is_held(&config.key));
+        left_out.retain(|config| required.contains_key(&config.key) || topic::is_held(&config.key));
         let blocked = blocked(name, &left_out, policy_mode);
         self.observatory.set_left_out(self.key, left_out);
         if let Some(message) = blocked {
@@ -162,7 +162,7 @@ impl ConfigureStep<'_> {
         overrides::apply(&mirror.configs, &mut configs);
         let include = included(catalog, key);
         configs.retain(|key, _| ALWAYS.contains(&key.as_str()) || include.contains(key));
-        Ok(topic_configs::values(&configs))
+        Ok(topic::values(&configs))
     }
 }
 
@@ -185,6 +185,5 @@ fn blocked(
             link_keys::GAP_FILL_MARKERS_MAX
         ));
     }
-    (!blocking.is_empty())
-        .then(|| format!("the configs of topic '{topic}'. {}", topic_configs::explain(blocking)))
+    (!blocking.is_empty()).then(|| format!("the configs of topic '{topic}'. {}", left_out::explain(blocking)))
 }

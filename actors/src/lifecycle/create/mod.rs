@@ -21,8 +21,10 @@ use tokio::time::Instant;
 
 use self::adoption_check::AdoptionCheck;
 use crate::clusters::link_clusters::LinkClusters;
+use crate::clusters::log::error::{ReadError, TailError};
 use crate::clusters::temporary_cleanup_policy;
 use crate::clusters::{partition_leaders, topic_id};
+use crate::config::topic::left_out::{INVALID_CONFIG, INVALID_REQUEST};
 use crate::lifecycle::start_offset;
 use crate::status::registry::StatusRegistry;
 use crate::support::catalog_port::CatalogPort;
@@ -36,8 +38,6 @@ const SOURCE_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 const INVALID_TOPIC: ErrorCode = ErrorCode(17);
 const INVALID_PARTITIONS: ErrorCode = ErrorCode(37);
-pub(crate) const INVALID_CONFIG: ErrorCode = ErrorCode(40);
-pub(crate) const INVALID_REQUEST: ErrorCode = ErrorCode(42);
 
 /// The error of one set-up attempt.
 #[derive(Debug)]
@@ -52,6 +52,24 @@ impl From<Error> for SetupError {
     /// Treats every Kafka error as retriable, because brokers come back and missing ACLs can be granted.
     fn from(error: Error) -> Self {
         Self::Retriable(with_acl_hint(&error))
+    }
+}
+
+impl From<ReadError> for SetupError {
+    fn from(error: ReadError) -> Self {
+        match error {
+            ReadError::Retriable(message) => Self::Retriable(message),
+            ReadError::Unreadable(message) => Self::Fatal(MirrorError::UnsupportedMessageFormat, message),
+        }
+    }
+}
+
+impl From<TailError> for SetupError {
+    fn from(error: TailError) -> Self {
+        match error {
+            TailError::Retriable(message) => Self::Retriable(message),
+            TailError::Mismatch { error, message, .. } => Self::Fatal(error, message),
+        }
     }
 }
 

@@ -23,9 +23,7 @@ use super::SetupError;
 use crate::clusters::link_clusters::LinkClusters;
 use crate::clusters::log::tail_check;
 use crate::clusters::partition_leaders;
-use crate::partition::error_policy::ErrorAction;
 use crate::partition::keyless;
-use crate::partition::machine::ResumeError;
 use crate::support::catalog_port::CatalogPort;
 use crate::support::concurrency;
 
@@ -197,14 +195,10 @@ async fn check_tail(
     let compared = (source_ends, source_ends.start_offset);
     let checked = tail_check::verify(&connection, &at, source.topic_id, compared, tail.as_ref()).await;
     if let (Err(failure), Some(tail)) = (&checked, &tail)
-        && crate::lifecycle::start_offset::is_compacted(&mirror.configs)
+        && crate::config::topic::is_compacted(&mirror.configs)
         && keyless::explains(failure, &connection, (&at, source.topic_id), tail).await?
     {
         return Ok(());
     }
-    checked.map_err(|found| match found {
-        ResumeError::Action(ErrorAction::Fail { error, message, .. }) => SetupError::Fatal(error, message),
-        ResumeError::Action(ErrorAction::Retry { message }) => SetupError::Retriable(message),
-        other => SetupError::Retriable(format!("partition {partition} cannot be compared: {other:?}")),
-    })
+    Ok(checked?)
 }

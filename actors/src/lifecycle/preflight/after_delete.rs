@@ -11,7 +11,8 @@ use kafka::net::connection::Gate;
 use tokio::time::Instant;
 use uuid::Uuid;
 
-use super::{PreflightError, client_configs};
+use super::PreflightError;
+use crate::config::client::client_configs;
 use crate::lifecycle::stop::fence::{self, FenceRetryState};
 
 const RETRY_AFTER: Duration = Duration::from_millis(500);

@@ -6,9 +6,10 @@ use kafka::api::topics;
 use kafka::{Client, ErrorCode};
 
 use super::{MirrorPlan, MirrorRequest, PreflightError, unreachable};
-use crate::clusters::topic_configs::{self, Changes, Effect, LeftOut, POLICY, Reason, Reasons, Values};
-use crate::clusters::topic_configs::{alter, overrides, retention, search};
+use crate::clusters::topic_configs::{alter, search};
 use crate::config::link_keys::TOPIC_CONFIG_SYNC_INCLUDE;
+use crate::config::topic::left_out::{self, Effect, LeftOut, Reason, Reasons};
+use crate::config::topic::{self, Changes, POLICY, Values, overrides, retention};
 
 /// Returns the configs that a topic would not get if it were created with `wanted`.
 ///
@@ -21,15 +22,15 @@ pub(super) fn left_out_of_new_topic(
     effective: &Values,
 ) -> Vec<LeftOut> {
     let mut changes: Changes = wanted.iter().map(|(key, value)| (key.clone(), Some(value.clone()))).collect();
-    for (key, value) in topic_configs::difference(wanted, effective) {
+    for (key, value) in topic::difference(wanted, effective) {
         // Other keys are not compared, because brokers may normalize the value that the user gave.
-        let is_compared = key == POLICY || include.contains(&key) || topic_configs::is_held(&key);
+        let is_compared = key == POLICY || include.contains(&key) || topic::is_held(&key);
         if is_compared && effective.contains_key(&key) {
             reasons.entry(key.clone()).or_insert(Reason::Ignored);
             changes.insert(key, value);
         }
     }
-    topic_configs::assess_left_out(effective, &changes, reasons)
+    left_out::assess_left_out(effective, &changes, reasons)
 }
 
 /// Returns the configs among `wanted` and the held configs that an existing topic would not get. It changes nothing.
@@ -40,15 +41,15 @@ pub(super) async fn left_out_of_existing_topic(
     wanted: &Values,
 ) -> Result<Vec<LeftOut>, PreflightError> {
     let before = topics::topic_configs(destination, topic).await.map_err(|e| unreachable(cluster, &e))?;
-    let before = topic_configs::values(&before);
-    let changes = topic_configs::difference(wanted, &before);
+    let before = topic::values(&before);
+    let changes = topic::difference(wanted, &before);
     let altered = alter::apply(destination, topic, before, changes, None).await;
     let altered = altered.map_err(|e| unreachable(cluster, &e))?;
     if let Some(reason) = altered.reasons.values().find(|reason| reason.is_retriable()) {
         let message = format!("the configs of topic '{topic}' could not be validated: {reason}");
         return Err(PreflightError::Unreachable { cluster: cluster.to_owned(), message });
     }
-    Ok(altered.left_out(&topic_configs::changed(&altered.before, &altered.accepted())))
+    Ok(altered.left_out(&topic::changed(&altered.before, &altered.accepted())))
 }
 
 /// Refuses the mirror if it cannot do without one of the configs in `left_out`. Otherwise it records them in the plan.
@@ -93,7 +94,7 @@ pub(super) async fn check_reversal(
     if blocking.is_empty() {
         return Ok(());
     }
-    let message = format!("topic '{topic}' cannot be a mirror. {}", topic_configs::explain(blocking.clone()));
+    let message = format!("topic '{topic}' cannot be a mirror. {}", left_out::explain(blocking.clone()));
     Err(refusal(cluster, &blocking, message))
 }
 
@@ -127,7 +128,7 @@ fn explain_for_creation(topic: &str, blocking: &[&LeftOut]) -> String {
     let (limits, others): (Vec<&LeftOut>, Vec<&LeftOut>) =
         blocking.iter().partition(|config| config.can_be_accepted());
     let mut sentences = vec![format!("topic '{topic}' cannot be mirrored.")];
-    sentences.extend((!others.is_empty()).then(|| topic_configs::explain(others)));
+    sentences.extend((!others.is_empty()).then(|| left_out::explain(others)));
     sentences.extend(limits.iter().map(ToString::to_string));
     if !limits.is_empty() {
         let pair =

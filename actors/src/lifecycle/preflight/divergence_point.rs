@@ -13,7 +13,6 @@ use kafka::{Client, TopicMetadata};
 
 use crate::clusters::log::leader_epochs::LeaderEpochs;
 use crate::clusters::log::reader::{CommittedRecord, CommittedRecordReader};
-use crate::lifecycle::create::SetupError;
 
 /// The maximum number of ranges that one probe skips because compaction removed them from only one of the
 /// logs.
@@ -132,7 +131,7 @@ impl ComparedPartition<'_> {
     async fn first_record(&self, offsets: Range<i64>) -> Result<Option<CommittedRecord>, String> {
         let mut log =
             CommittedRecordReader::new((self.name, self.client), self.topic, self.at.clone(), offsets);
-        log.next_record().await.map_err(|(SetupError::Retriable(why) | SetupError::Fatal(_, why))| why)
+        log.next_record().await.map_err(|error| error.to_string())
     }
 }
 
@@ -145,8 +144,9 @@ mod tests {
     use kafka::record::filler::{filler_batch, gap_filler_batch};
 
     use super::*;
+    use crate::clusters::log::batch_compare::tests::stored_bytes;
+    use crate::clusters::log::topic_partition;
     use crate::clusters::partition_leaders;
-    use crate::partition::{stored_bytes, topic_partition};
 
     const TRANSACTIONAL: i16 = 0x10;
 

@@ -12,8 +12,9 @@ use kafka::record::batch;
 use kafka::record::records::{Records, decompress};
 
 use super::fail_back::FailbackRoute;
-use super::{PreflightError, client_configs, source_topic, unreachable};
-use crate::partition::topic_partition;
+use super::{PreflightError, source_topic, unreachable};
+use crate::clusters::log::topic_partition;
+use crate::config::client::client_configs;
 
 /// The byte limit of one fetch. A broker still returns a larger batch whole.
 const READ_BYTES: i32 = 1024 * 1024;

@@ -8,8 +8,8 @@ use kafka::api::offsets::LogEnds;
 
 use super::{MirrorPlan, MirrorRequest, PreflightError, unreachable};
 use crate::clusters::partition_leaders;
-use crate::clusters::topic_configs::retention;
 use crate::config::link_keys::START_OFFSET;
+use crate::config::topic::retention;
 use crate::lifecycle::create::adoption_check;
 use crate::lifecycle::start_offset::SourceLog;
 

@@ -15,14 +15,13 @@ use kafka::{ConfigError, TopicMetadata};
 
 use super::divergence_point::{ComparedPartition, PartitionPair};
 use super::{
-    MirrorPlan, MirrorRequest, PreflightError, client_configs, describe_configs, source_topic, topic_configs,
-    unreachable,
+    MirrorPlan, MirrorRequest, PreflightError, describe_configs, source_topic, topic_configs, unreachable,
 };
+use crate::clusters::log::topic_partition;
 use crate::clusters::partition_leaders;
+use crate::config::client::client_configs;
 use crate::config::link;
-use crate::config::topic::{ALWAYS, held_keys};
-use crate::lifecycle::start_offset;
-use crate::partition::topic_partition;
+use crate::config::topic::{self, ALWAYS, held_keys};
 use crate::support::concurrency;
 
 /// A source that grows within this interval is rejected at once. The promotion's own quiet time detects
@@ -196,8 +195,7 @@ pub async fn plan(
         FailbackMode::Restore => {
             let new_logs = self::logs(source, &source_name, &stopped.name, &new).await?;
             let found = [(&old, &logs[..]), (&new, &new_logs[..])];
-            overlaps(clusters, sides, found, start_offset::is_compacted(&mirror.configs), compare_logs)
-                .await?
+            overlaps(clusters, sides, found, topic::is_compacted(&mirror.configs), compare_logs).await?
         }
     };
     let command = FailBack {

@@ -8,7 +8,6 @@ pub mod after_delete;
 mod configs;
 mod divergence_point;
 pub mod divergent;
-mod error;
 mod existing;
 pub mod fail_back;
 mod plan;
@@ -19,18 +18,19 @@ use std::sync::Arc;
 use catalog::{Catalog, Link, TopicId};
 use kafka::api::topics::{self, ConfigValue, TopicAdminError};
 use kafka::client::{Client, Dial};
-use kafka::{ClientConfig, ConfigError, Error, ErrorCode, TopicMetadata};
+use kafka::{ClientConfig, Error, ErrorCode, TopicMetadata};
 
 use crate::clusters::partition_leaders;
 use crate::clusters::temporary_cleanup_policy;
-use crate::clusters::topic_configs::{LeftOut, overrides, retention};
+use crate::config::client::client_configs;
 use crate::config::link;
 use crate::config::link_keys::START_OFFSET;
-use crate::config::topic::{ALWAYS, HELD};
+use crate::config::topic::left_out::LeftOut;
+use crate::config::topic::{ALWAYS, HELD, overrides, retention};
 use crate::lifecycle::create;
 use crate::lifecycle::start_offset::{self, StartOffsetSpec};
 
-pub use error::PreflightError;
+pub use crate::clusters::preflight_error::PreflightError;
 pub use existing::{Adoption, ExistingTopic};
 pub use plan::MirrorPlan;
 use plan::draft;
@@ -69,24 +69,6 @@ pub async fn probe_cluster(
         message: "its brokers report no cluster id, which Lockstep needs to identify a cluster".into(),
     })?;
     Ok(ProbedCluster { cluster_id, brokers: metadata.brokers.len() })
-}
-
-/// Returns the client configs of a link's source and destination.
-///
-/// # Errors
-/// Returns [`ConfigError`] if a key is invalid or a cluster is not registered.
-pub fn client_configs(catalog: &Catalog, link: &Link) -> Result<(ClientConfig, ClientConfig), ConfigError> {
-    let registered = |name: &str| {
-        catalog.clusters.get(name).map(|c| &c.configs).ok_or_else(|| ConfigError {
-            key: "source.cluster".into(),
-            message: format!("cluster '{name}' is not registered"),
-        })
-    };
-    let source = match &link.source {
-        Some(name) => registered(name)?,
-        None => &link.configs,
-    };
-    Ok((ClientConfig::from_configs(source)?, ClientConfig::from_configs(registered(&link.destination)?)?))
 }
 
 /// Plans one mirror topic on a link. It checks the source and the destination and changes neither.

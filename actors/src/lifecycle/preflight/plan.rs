@@ -7,9 +7,10 @@ use catalog::command::NewMirror;
 use catalog::{Action, Link, MirrorStatus, MirrorTopic, TopicId};
 
 use super::{Adoption, ExistingTopic};
-use crate::clusters::topic_configs::LeftOut;
 use crate::config::link_keys::START_OFFSET;
-use crate::lifecycle::start_offset::{self, SourceLog};
+use crate::config::topic;
+use crate::config::topic::left_out::LeftOut;
+use crate::lifecycle::start_offset::SourceLog;
 use crate::partition::TRIM_SETTLES_AFTER;
 
 /// A description of what creating a mirror would do. A dry run shows the plan, and a real run records it in
@@ -71,7 +72,7 @@ impl MirrorPlan {
 
     /// Returns an estimate of the time until the first record is mirrored.
     pub fn prefix_fill_time(&self) -> Duration {
-        match start_offset::can_trim(&self.topic_configs) {
+        match topic::can_trim(&self.topic_configs) {
             true => fill_time(FILLERS_PER_SECOND, self.offsets_to_fill()),
             false if self.offsets_to_fill().any(|offsets| offsets > self.markers_max) => {
                 fill_time(FILLERS_PER_SECOND, self.offsets_to_fill()) + TRIM_SETTLES_AFTER
@@ -83,7 +84,7 @@ impl MirrorPlan {
     /// Returns an upper estimate of the time to fill the gaps that compaction has left. It assumes that every
     /// second offset is a gap, because only a read of the whole log gives the real number.
     pub fn gap_fill_time_max(&self) -> Duration {
-        match start_offset::is_compacted(&self.topic_configs) {
+        match topic::is_compacted(&self.topic_configs) {
             true => fill_time(
                 SINGLE_GAPS_PER_SECOND,
                 self.source_logs.iter().map(|log| (log.end_offset - log.first_offset) / 2),

@@ -12,9 +12,9 @@ use kafka::{Client, Error, ErrorCode};
 
 use crate::clusters::temporary_cleanup_policy;
 use crate::clusters::topic_configs::alter::{self, Altered};
-use crate::clusters::topic_configs::{self, Reason};
 use crate::clusters::topic_id;
-use crate::config::topic::{HELD, held_keys};
+use crate::config::topic::left_out::Reason;
+use crate::config::topic::{self, HELD, explicit_held_values, held_keys, held_values};
 
 /// Reads the source's values of the held configs. Returns `None` if the source does not respond or the topic
 /// was deleted or recreated.
@@ -24,36 +24,18 @@ pub async fn read_held_at_source(source: &Client, mirror: &MirrorTopic) -> Optio
         .await
 }
 
-/// Returns the source's values of the held configs that are set explicitly, on the topic or on its brokers.
-pub fn explicit_held_values(found: &BTreeMap<String, ConfigValue>) -> BTreeMap<String, String> {
-    held(found, |source| source != ConfigSource::Default)
-}
-
-fn held(
-    found: &BTreeMap<String, ConfigValue>,
-    is_included: fn(ConfigSource) -> bool,
-) -> BTreeMap<String, String> {
-    let held =
-        held_keys().filter_map(|key| Some((key, found.get(key).filter(|found| is_included(found.source))?)));
-    held.map(|(key, found)| (key.to_owned(), found.value.clone())).collect()
-}
-
 /// Returns the changes that give a topic with `destination_configs` the held configs of `source`.
 fn changes(
     destination_configs: &BTreeMap<String, ConfigValue>,
     source: &BTreeMap<String, String>,
 ) -> BTreeMap<String, Option<String>> {
-    let own = held(destination_configs, |source| source == ConfigSource::Topic);
+    let own = held_values(destination_configs, |source| source == ConfigSource::Topic);
     let change = |key: &'static str| {
         (source.get(key) != own.get(key)).then(|| (key.to_owned(), source.get(key).cloned()))
     };
     // One key that the destination does not know would make it reject the whole request.
     held_keys().filter(|key| destination_configs.contains_key(*key)).filter_map(change).collect()
 }
-
-/// The error codes with which brokers permanently reject a config change: TOPIC_AUTHORIZATION_FAILED (29),
-/// INVALID_CONFIG (40), INVALID_REQUEST (42) and POLICY_VIOLATION (44). All other codes are retriable.
-pub const NON_RETRIABLE: [i16; 4] = [29, 40, 42, 44];
 
 /// Sets the held configs to the source's values and undoes a temporary cleanup policy. `source` is `None` if
 /// the source did not respond.
@@ -99,8 +81,7 @@ pub async fn release_held(
         return Ok(remarks);
     }
     let altered =
-        alter::apply(destination, topic, topic_configs::values(&destination_configs), changes, Some(gate))
-            .await;
+        alter::apply(destination, topic, topic::values(&destination_configs), changes, Some(gate)).await;
     let altered = altered.map_err(|error| error.to_string())?;
     if let Some(reason) = altered.reasons.values().find(|reason| reason.is_retriable()) {
         return Err(reason.to_string());
@@ -116,7 +97,7 @@ fn still_held(altered: &Altered) -> Vec<String> {
         // future timestamps, which Kafka 4 has lowered.
         let default = HELD.iter().find(|(held, _)| *held == key && key != "message.timestamp.after.max.ms");
         let wanted = altered.changes[key].as_deref().or(default.map(|(_, value)| *value));
-        wanted.zip(altered.before.get(key)).is_some_and(|(wanted, has)| topic_configs::same(key, wanted, has))
+        wanted.zip(altered.before.get(key)).is_some_and(|(wanted, has)| topic::same(key, wanted, has))
     };
     let mut keys_by_reason: Vec<(&Reason, Vec<&str>)> = Vec::new();
     for (key, reason) in altered.reasons.iter().filter(|(key, _)| !is_right_anyway(key)) {

@@ -11,8 +11,8 @@ use kafka::Client;
 use kafka::api::offsets;
 
 use crate::clusters::link_clusters::LinkClusters;
+use crate::clusters::log::topic_partition;
 use crate::clusters::partition_leaders;
-use crate::partition::topic_partition;
 
 /// The time limit of the comparison. The source has just responded, and the comparison takes two requests to
 /// each cluster.

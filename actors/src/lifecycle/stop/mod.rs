@@ -39,9 +39,9 @@ use tokio::time::Instant;
 
 use crate::clusters::chained_source;
 use crate::clusters::link_clusters::LinkClusters;
+use crate::clusters::log::topic_partition;
 use crate::config::link;
 use crate::config::link_keys::{OFFSET_GROUP_FILTERS, OFFSET_SYNC_ENABLE};
-use crate::partition::topic_partition;
 use crate::status::registry::StatusRegistry;
 use crate::support::catalog_port::CatalogPort;
 use crate::sync;

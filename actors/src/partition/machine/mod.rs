@@ -11,25 +11,10 @@ use std::time::Duration;
 use catalog::MirrorError;
 use tokio::time::Instant;
 
-use crate::fleet::lease::FORMER_OWNER_WRITE_WINDOW;
 use crate::partition::error_policy::{self, ErrorAction};
 use crate::pipeline::append_queue::QueueEnd;
 
 pub use events::{InFlightExpiry, PartitionEffect, PartitionEvent, ResumeError};
-
-/// How long a request from this owner or the previous one may still reach a broker after the sender has
-/// stopped waiting for it.
-///
-/// This is twice the time that the broker may wait for its followers (`PRODUCE_TIMEOUT`), which covers the
-/// response margin and the network delay.
-pub const AMBIGUITY_WAIT: Duration = Duration::from_secs(20);
-
-// The kernel must give up on unacknowledged data before the ambiguity wait ends.
-const _: () = assert!(kafka::net::dial::UNACKNOWLEDGED_MAX.as_millis() < AMBIGUITY_WAIT.as_millis());
-
-/// The ambiguity wait after a takeover from another node that was not seen to stop. That node may keep
-/// sending until its lease ends.
-pub const TAKEOVER_WAIT: Duration = AMBIGUITY_WAIT.saturating_add(FORMER_OWNER_WRITE_WINDOW);
 
 const BACK_OFF_FIRST: Duration = Duration::from_millis(100);
 const BACK_OFF_MAX: Duration = Duration::from_secs(30);

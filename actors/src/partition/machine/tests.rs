@@ -1,4 +1,5 @@
 use super::*;
+use crate::config::timeouts::{AMBIGUITY_WAIT, TAKEOVER_WAIT};
 use crate::pipeline::append_queue::QueueStopReason;
 use kafka::ErrorCode;
 use proptest::prelude::*;

@@ -114,7 +114,7 @@ pub(crate) mod tests {
     use tokio::time::Instant;
 
     use super::*;
-    use crate::partition::topic_partition;
+    use crate::clusters::log::topic_partition;
 
     /// Returns the context of a mirror that has the same name as its source and has no filled gaps.
     pub fn test_context() -> ResumeContext {

@@ -4,7 +4,6 @@
 //! The destination's log end is the only checkpoint. No position is stored anywhere else.
 
 use std::ops::Range;
-use std::sync::Arc;
 
 use catalog::{MirrorError, Prefix};
 use kafka::api::fetch::TopicPartition;
@@ -17,6 +16,7 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use crate::clusters::link_clusters::LinkClusters;
+use crate::clusters::log::error::TailError;
 use crate::clusters::log::{invisible_tail, tail_check};
 use crate::partition::divergence::LogPair;
 use crate::partition::error_policy::ErrorAction;
@@ -99,20 +99,26 @@ impl ResumePoint {
     }
 }
 
-/// The reason why no resume point was found.
-pub type ResumeFailure = ResumeError;
+impl From<TailError> for ResumeError {
+    fn from(error: TailError) -> Self {
+        match error {
+            TailError::Retriable(message) => retry(message),
+            TailError::Mismatch { error, offset, message } => fail(error, offset, message),
+        }
+    }
+}
 
-pub(crate) fn fail(error: MirrorError, offset: i64, message: String) -> ResumeFailure {
+pub(crate) fn fail(error: MirrorError, offset: i64, message: String) -> ResumeError {
     ResumeError::Action(ErrorAction::Fail { error, offset, message })
 }
 
-pub(crate) fn retry(message: impl Into<String>) -> ResumeFailure {
+pub(crate) fn retry(message: impl Into<String>) -> ResumeError {
     ResumeError::Action(ErrorAction::Retry { message: message.into() })
 }
 
 /// Maps a Kafka error to the next action. An authorization error parks the partition and names the missing
 /// ACLs. Any other error is retried.
-pub(crate) fn on_error(error: &Error, side: &str) -> ResumeFailure {
+pub(crate) fn on_error(error: &Error, side: &str) -> ResumeError {
     match error.code() {
         Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
             let message = format!("{side}: {error}; grant READ and DESCRIBE on the topic there");
@@ -144,7 +150,7 @@ pub async fn find_resume_point(
     context: &ResumeContext,
     findings: &mut ResumeFindings,
     record: impl AsyncFnOnce(Prefix) -> Result<catalog::Outcome, String>,
-) -> Result<ResumePoint, ResumeFailure> {
+) -> Result<ResumePoint, ResumeError> {
     let (source, destination) = leader::connect_both(clusters, context).await?;
     let started_at = Instant::now();
     let (mirror_ends, producers) = producer_state::read(&destination, context).await?;
@@ -286,7 +292,7 @@ async fn checked_policy(
     clusters: &LinkClusters,
     locks: &SyncLocks,
     context: &ResumeContext,
-) -> Result<CleanupPolicy, ResumeFailure> {
+) -> Result<CleanupPolicy, ResumeError> {
     let policy = gaps::policy(clusters, &context.mirror).await?;
     if context.prefix.is_some_and(|prefix| !prefix.settled) && !policy.deletes {
         locks.config_sync_requests().notify_one();
@@ -306,7 +312,7 @@ async fn compare(
     (position, first_batch): (i64, i64),
     options: PrefixFillOptions,
     tail: Option<&RawBatch>,
-) -> Result<(Feed, Option<RawBatch>), ResumeFailure> {
+) -> Result<(Feed, Option<RawBatch>), ResumeError> {
     let LogPair { source, destination, context, source_ends, mirror_ends } = *logs;
     let has_only_prefix = prefix::has_only_prefix(position, context.prefix);
     if !has_only_prefix {
@@ -350,8 +356,8 @@ async fn is_keyless_gap(
     clusters: &LinkClusters,
     LogPair { source, context, .. }: &LogPair<'_>,
     tail: &RawBatch,
-    failure: &ResumeFailure,
-) -> Result<bool, ResumeFailure> {
+    failure: &TailError,
+) -> Result<bool, ResumeError> {
     let last = tail.header.last_offset();
     let may_be_left_out = last < context.keyless.counted_to
         || (last < context.adopted_end && gaps::policy(clusters, &context.mirror).await?.is_compacted);
@@ -368,7 +374,7 @@ async fn trim_prefix(
     mirror: &TopicPartition,
     log_start: i64,
     should_log: bool,
-) -> Result<(), ResumeFailure> {
+) -> Result<(), ResumeError> {
     let TopicPartition { topic, partition } = mirror;
     if should_log {
         tracing::info!(%topic, partition, log_start, "trimming the fillers below the mirror's log start");
@@ -383,7 +389,7 @@ async fn own_tail(
     context: &ResumeContext,
     ends: offsets::LogEnds,
     producers: &[ProducerState],
-) -> Result<Option<RawBatch>, ResumeFailure> {
+) -> Result<Option<RawBatch>, ResumeError> {
     let (connection, topic_id) = (&destination.connection, destination.topic_id);
     let tail = tail_check::read_tail(connection, &context.mirror, topic_id, ends).await;
     let tail = tail.map_err(|e| on_error(&e, "destination"))?;
@@ -399,7 +405,7 @@ async fn own_tail(
         return Err(copy);
     }
     let own_state = producer_state::own_producer_state(context, producers).filter(|_| context.fill.is_none());
-    Err(tail_check::foreign_write(&detail, first, ends, own_state))
+    Err(tail_check::foreign_write(&detail, first, ends, own_state).into())
 }
 
 /// Returns the mirror's last batch with source records, if the tail has none. Prefix fillers do not count.
@@ -408,7 +414,7 @@ async fn records_below(
     context: &ResumeContext,
     ends: offsets::LogEnds,
     tail: Option<&RawBatch>,
-) -> Result<Option<RawBatch>, ResumeFailure> {
+) -> Result<Option<RawBatch>, ResumeError> {
     let Some(tail) = tail else { return Ok(None) };
     let start = context.prefix.map_or(0, |prefix| prefix.log_start).max(ends.start_offset);
     let (connection, topic_id) = (&destination.connection, destination.topic_id);
@@ -424,7 +430,7 @@ async fn first_batch(
     ends: offsets::LogEnds,
     position: i64,
     prefix: Option<Prefix>,
-) -> Result<i64, ResumeFailure> {
+) -> Result<i64, ResumeError> {
     let start = prefix::first_offset(position, ends, prefix);
     if !prefix::has_only_prefix(position, prefix) || start <= position || start >= ends.high_watermark {
         return Ok(start);
@@ -434,17 +440,13 @@ async fn first_batch(
     Ok(batch.map_or(start, |b| b.header.base_offset))
 }
 
-pub fn topic_partition(topic: &Arc<str>, partition: u32) -> TopicPartition {
-    TopicPartition { topic: topic.clone(), partition: partition as i32 }
-}
-
 /// Returns true if the mirror's first batch has records. This covers a retention gap that is longer than the
 /// backward search from the log end.
 async fn begins_with_records(
     destination: &ConnectedLeader,
     context: &ResumeContext,
     ends: offsets::LogEnds,
-) -> Result<bool, ResumeFailure> {
+) -> Result<bool, ResumeError> {
     if ends.start_offset >= ends.end_offset {
         return Ok(false);
     }

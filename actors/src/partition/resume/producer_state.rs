@@ -7,16 +7,18 @@ use kafka::api::producers::{self, ProducerState};
 use tokio::time::Instant;
 
 use crate::clusters::broker_limits::BrokerLimits;
+use crate::clusters::sequences;
 use crate::partition::leader::ConnectedLeader;
+use crate::partition::machine::ResumeError;
 use crate::partition::resume::context::ResumeContext;
-use crate::partition::resume::point::{ResumeFailure, fail, on_error, retry};
+use crate::partition::resume::point::{fail, on_error, retry};
 use crate::pipeline::append_queue::{self, BatchSizeLimits, GapFillMethod, QueueStart};
 
 /// Returns the mirror's log offsets and the destination's producer states.
 pub(in crate::partition) async fn read(
     destination: &ConnectedLeader,
     context: &ResumeContext,
-) -> Result<(LogEnds, Vec<ProducerState>), ResumeFailure> {
+) -> Result<(LogEnds, Vec<ProducerState>), ResumeError> {
     let (connection, TopicPartition { topic, partition }) = (&destination.connection, &context.mirror);
     let destination_error = |e| on_error(&e, "destination");
     let ends = offsets::log_ends(connection, topic, *partition, destination.epoch);
@@ -34,7 +36,7 @@ async fn read_at_unchanged_end(
     destination: &ConnectedLeader,
     mirror: &TopicPartition,
     before: LogEnds,
-) -> Result<Vec<ProducerState>, ResumeFailure> {
+) -> Result<Vec<ProducerState>, ResumeError> {
     let (connection, TopicPartition { topic, partition }) = (&destination.connection, mirror);
     let destination_error = |e| on_error(&e, "destination");
     let states =
@@ -65,7 +67,7 @@ pub(in crate::partition) fn build_queue_start(
     states: &[ProducerState],
     limits: BrokerLimits,
     in_flight_expires_at: Instant,
-) -> Result<QueueStart, ResumeFailure> {
+) -> Result<QueueStart, ResumeError> {
     let own_state = own_producer_state(context, states);
     let own_epoch = i32::from(context.producer.producer_epoch);
     if let Some(other) = own_state.filter(|p| p.producer_epoch > own_epoch) {
@@ -80,14 +82,14 @@ pub(in crate::partition) fn build_queue_start(
     let last = ours.map(|p| p.last_sequence).filter(|sequence| *sequence >= 0);
     let next_sequence = match last.filter(|_| context.fill.is_some()) {
         // Markers take offsets but no sequence numbers, so continue from the broker's last sequence.
-        Some(last) => append_queue::sequence_after(last, 1),
-        None => append_queue::sequence_at(position),
+        Some(last) => sequences::sequence_after(last, 1),
+        None => sequences::sequence_at(position),
     };
     // Without markers, every batch takes its sequence from its offset. A different sequence means that an
     // earlier request arrived between the reads of the log end and the producer state. Combining the sequence
     // from one read with the offset from the other would append a batch twice.
     if let Some(p) = ours.filter(|p| p.last_sequence >= 0)
-        && append_queue::sequence_after(p.last_sequence, 1) != next_sequence
+        && sequences::sequence_after(p.last_sequence, 1) != next_sequence
     {
         return Err(retry(format!(
             "the destination's last sequence {} for this producer does not match the mirror's log end \
@@ -127,7 +129,7 @@ mod tests {
 
     const PRODUCER: ProducerIdentity = ProducerIdentity { producer_id: 7, producer_epoch: 1 };
 
-    fn start(position: i64, states: &[(i64, i32, i32)]) -> Result<QueueStart, ResumeFailure> {
+    fn start(position: i64, states: &[(i64, i32, i32)]) -> Result<QueueStart, ResumeError> {
         start_with_fill(None, position, states)
     }
 
@@ -135,7 +137,7 @@ mod tests {
         fill: Option<Fill>,
         position: i64,
         states: &[(i64, i32, i32)],
-    ) -> Result<QueueStart, ResumeFailure> {
+    ) -> Result<QueueStart, ResumeError> {
         let context = ResumeContext { producer: PRODUCER, fill, ..test_context() };
         let state = |(producer_id, producer_epoch, last_sequence): &(i64, i32, i32)| ProducerState {
             producer_id: *producer_id,

@@ -45,7 +45,8 @@ use kafka::ErrorCode;
 use kafka::record::split::{AppendPath, Gap, Piece};
 use tokio::time::Instant;
 
-use crate::partition::machine::TAKEOVER_WAIT;
+use crate::clusters::sequences::{IN_FLIGHT_MAX, sequence_after};
+use crate::config::timeouts::TAKEOVER_WAIT;
 use crate::pipeline::credit::ChunkCredit;
 
 pub use end::{QueueEnd, QueueStopReason};
@@ -54,10 +55,6 @@ pub use gap::{GapFillError, GapFillMethod};
 pub use queue::{BatchSizeLimits, COALESCED_BYTES_MAX};
 
 use queue::{DequeuedBatch, PendingItem, PendingItems};
-
-/// A broker recognises duplicates among the last five batches of a producer
-/// (`ProducerStateEntry.NUM_BATCHES_TO_RETAIN`).
-pub const IN_FLIGHT_MAX: usize = 5;
 
 /// The margin subtracted from the broker's producer expiration time. It covers clock skew between this node
 /// and the broker, and the time a request may be in flight.
@@ -391,16 +388,6 @@ fn may_have_appended(code: ErrorCode) -> bool {
             | ErrorCode::KAFKA_STORAGE_ERROR
             | ErrorCode::NOT_LEADER_OR_FOLLOWER
     )
-}
-
-/// Returns `sequence` advanced by `records`. Brokers wrap at 2³¹ (`DefaultRecordBatch.incrementSequence`).
-pub fn sequence_after(sequence: i32, records: i32) -> i32 {
-    ((i64::from(sequence) + i64::from(records)) % (1 << 31)) as i32
-}
-
-/// Returns the sequence for a record at `offset`. A run starts with it if the broker has no producer state.
-pub fn sequence_at(offset: i64) -> i32 {
-    (offset % (1 << 31)) as i32
 }
 
 #[cfg(test)]

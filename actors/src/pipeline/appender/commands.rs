@@ -1,16 +1,15 @@
 //! The commands that an appender accepts, and the types through which it reports to partitions.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use kafka::record::split::{AppendPath, Piece};
-use metrics::Counter;
 
 use crate::fleet::lease::LeaseGeneration;
-use crate::partition::PartitionHandle;
+use crate::pipeline::RunObserver;
 use crate::pipeline::append_queue::{AppendQueue, AppendedBatch, QueueEnd, QueueStopReason};
 use crate::pipeline::credit::ChunkCredit;
-use crate::status::registry::{FillerKind, PartitionStats};
+use crate::status::metrics::AppendMetrics;
+use crate::status::registry::PartitionStats;
 
 /// Identifies a mirror partition within one appender.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,13 +35,13 @@ pub struct OpenQueue {
 /// Reports the end of an append queue to its partition exactly once, even if the queue is dropped before it
 /// is opened.
 pub struct QueueOwner {
-    partition: PartitionHandle,
+    partition: Arc<dyn RunObserver>,
     pub(super) run: u64,
     has_reported: bool,
 }
 
 impl QueueOwner {
-    pub fn new(partition: PartitionHandle, run: u64) -> Self {
+    pub fn new(partition: Arc<dyn RunObserver>, run: u64) -> Self {
         Self { partition, run, has_reported: false }
     }
 
@@ -58,18 +57,6 @@ impl Drop for QueueOwner {
         let stop = QueueStopReason::ConnectionLost { reason: "the appender ended".into() };
         self.report(QueueEnd { reason: stop, in_doubt: false, other_owner_until: None, unread_until: None });
     }
-}
-
-/// The append counters of one mirror topic.
-#[derive(Clone)]
-pub struct AppendMetrics {
-    /// The bytes of source records. Fillers are not counted.
-    pub bytes: Counter,
-    pub records: Counter,
-    pub batches: BTreeMap<AppendPath, Counter>,
-    /// The gap offsets filled with markers. `fillers` counts those filled with filler records.
-    pub markers: Counter,
-    pub fillers: (FillerKind, Counter),
 }
 
 impl AppendMetrics {

@@ -25,11 +25,12 @@ use tokio::time::Instant;
 use crate::fleet::lease::{LeaseGeneration, NodeLease};
 use crate::pipeline::append_queue::{AppendQueue, NextBatch, NextItem, SendPermit};
 use crate::status::link_metrics::LinkMetrics;
+use crate::status::metrics::AppendMetrics;
 use crate::status::registry::PartitionStats;
 use crate::support::clock::WallClock;
 use crate::throttle::pacer::Pacer;
 
-pub use commands::{AppendMetrics, AppenderCommand, OpenQueue, QueueKey, QueueOwner};
+pub use commands::{AppenderCommand, OpenQueue, QueueKey, QueueOwner};
 pub use fill::DestinationBroker;
 
 use pipelining::PipeliningLimit;

@@ -56,6 +56,7 @@ mod tests {
 
     use super::*;
     use crate::pipeline::credit::{CreditLimits, LinkCredit};
+    use crate::status::flow::CreditStatus;
 
     /// Partitions with many gaps must not hold all of a link's credit, or no other partition is fetched.
     #[tokio::test]

@@ -25,7 +25,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::config::link::FetchSettings;
-use crate::partition::PartitionHandle;
+use crate::pipeline::RunObserver;
 use crate::pipeline::appender::{Appender, AppenderCommand, QueueKey};
 use crate::pipeline::credit::{BrokerCredit, FetcherRegistration, FrameCredit};
 use crate::status::link_metrics::LinkMetrics;
@@ -116,13 +116,13 @@ impl FetchAssignment {
 /// Reports to the partition that fetching has stopped. It reports exactly once, at the latest when it is
 /// dropped.
 pub struct FetchOwner {
-    partition: PartitionHandle,
+    partition: Arc<dyn RunObserver>,
     run: u64,
     has_reported: bool,
 }
 
 impl FetchOwner {
-    pub fn new(partition: PartitionHandle, run: u64) -> Self {
+    pub fn new(partition: Arc<dyn RunObserver>, run: u64) -> Self {
         Self { partition, run, has_reported: false }
     }
 

@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::{LinkSupervisorState, NodeContext};
-use crate::partition::machine::TAKEOVER_WAIT;
+use crate::config::timeouts::TAKEOVER_WAIT;
 use crate::supervisor::in_doubt::InDoubtPartitions;
 use crate::supervisor::plan::AssignedPartition;
 

@@ -8,6 +8,7 @@
 use catalog::events::{LinkReport, LinkState};
 use kafka::Error;
 
+use crate::status::outages::Outage;
 use crate::status::registry::LinkView;
 
 #[derive(Debug)]
@@ -15,13 +16,6 @@ pub struct LinkAvailability {
     failures_max: u32,
     source: ClusterHealth,
     destination: ClusterHealth,
-}
-
-/// The reason why one cluster counts as unavailable.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Outage {
-    pub error: String,
-    pub is_another_cluster: bool,
 }
 
 /// The kind of request that produced a result. The periodic check and the metadata refresh use separate

@@ -2,9 +2,9 @@
 //! and it runs exactly the partitions that the catalog assigns to this node.
 
 mod acknowledge;
-pub mod availability;
+pub(crate) mod availability;
 mod availability_check;
-pub mod idle_check;
+pub(crate) mod idle_check;
 mod jobs;
 mod partitions;
 pub mod paused_lag;
@@ -177,7 +177,11 @@ impl Actor for LinkSupervisor {
         let clusters = LinkClusters::new(metrics, source, destination, settings, clock, lease);
         let pipeline = Pipeline::new(clusters.clone(), credit, pacer);
         let locks = SyncLocks::new();
-        node_context.status_registry.set_pipeline(&link.id, Some(&pipeline));
+        node_context.status_registry.set_pipeline(
+            &link.id,
+            Arc::new(pipeline.credit().clone()),
+            pipeline.pace().clone(),
+        );
         // Set the topics before the first metadata refresh, so that its response is enough to start the
         // partitions.
         clusters.set_topics(topics(&link));

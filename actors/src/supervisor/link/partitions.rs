@@ -14,10 +14,11 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::{LinkMessage, LinkSupervisorState, RunningPartition};
-use crate::partition::machine::{AMBIGUITY_WAIT, TAKEOVER_WAIT};
+use crate::clusters::log::topic_partition;
+use crate::config::timeouts::{AMBIGUITY_WAIT, TAKEOVER_WAIT};
 use crate::partition::{
     InFlightExpiry, MESSAGE_BYTES_MAX_DEFAULT, PartitionArguments, PartitionMessage, PartitionMirror,
-    ResumeContext, topic_partition,
+    ResumeContext,
 };
 use crate::pipeline::append_queue::{BatchSizeLimits, COALESCED_BYTES_MAX};
 use crate::status::metrics::MirrorMetrics;

@@ -8,8 +8,8 @@ use catalog::MirrorTopic;
 use kafka::Metadata;
 
 use super::{LinkSupervisorState, NodeContext, RunningPartition};
+use crate::clusters::log::topic_partition;
 use crate::lifecycle::add_partitions;
-use crate::partition::topic_partition;
 use crate::status::registry::PartitionState;
 use crate::supervisor::link::idle_check::{self, CheckRound, WatchedPartition};
 use crate::supervisor::link::paused_lag::{self, InactivePartition, UnfetchedPartition};

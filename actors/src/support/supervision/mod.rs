@@ -1,4 +1,4 @@
-//! Restarts and reports tasks that panic. ARCHITECTURE.md shows the supervision tree.
+//! Restarts and reports tasks that panic. The crate's documentation shows the supervision tree.
 //!
 //! - `Tasks` runs futures as child actors of a supervisor, and restarts those that panic.
 //! - `Backoff` decides how long a restart waits. `TaskLabel` names the task in the log and in metrics.

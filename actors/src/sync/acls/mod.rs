@@ -12,26 +12,26 @@
 //!
 //! The modules are:
 //!
-//! - [`plan`]: decides what to create, delete and record, without I/O.
-//! - [`deny_overlap`]: finds the ALLOW ACLs that must wait for a DENY.
-//! - [`mirrors`]: relates ACLs to mirror topics and to the nodes that sync them.
+//! - `plan`: decides what to create, delete and record, without I/O.
+//! - `deny_overlap`: finds the ALLOW ACLs that must wait for a DENY.
+//! - `mirrors`: relates ACLs to mirror topics and to the nodes that sync them.
 //! - [`filters`], [`settings`]: the link's configuration.
 //! - `prefix`: translates resource names between the clusters.
 //! - `round`: runs one sync round.
 //! - `read`: reads the ACLs of both clusters, and finds Lockstep's own principals.
 //! - `record`: reads and updates the ACL record in the catalog.
-//! - [`at_stop`], `stop_plan`: write the withheld ACLs when a mirror stops.
+//! - `at_stop`, `stop_plan`: write the withheld ACLs when a mirror stops.
 //! - [`preview`]: describes what the sync would do.
 
-pub mod at_stop;
-pub mod deny_overlap;
+pub(crate) mod at_stop;
+pub(crate) mod deny_overlap;
 #[cfg(test)]
 mod fake_kafka;
 pub mod filters;
 #[cfg(test)]
 pub(crate) mod fixture;
-pub mod mirrors;
-pub mod plan;
+pub(crate) mod mirrors;
+pub(crate) mod plan;
 mod prefix;
 pub mod preview;
 mod read;

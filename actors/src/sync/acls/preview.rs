@@ -12,7 +12,7 @@ use super::deny_overlap;
 use super::plan::AclPlan;
 use super::read::{AclSnapshot, own_principals, plan_link, principals_of_others, read_both};
 use super::settings::{AclSettings, AclSyncMode};
-use crate::lifecycle::preflight;
+use crate::config::client;
 
 /// The maximum number of lines of each kind.
 const LINES_MAX: usize = 100;
@@ -23,8 +23,7 @@ const LINES_MAX: usize = 100;
 /// Returns a message if a cluster's ACLs or Lockstep's principals cannot be determined.
 pub async fn preview(dial: Arc<dyn Dial>, catalog: &Catalog, link: &Link) -> Result<Vec<String>, String> {
     let Some(settings) = AclSettings::of(&link.configs) else { return Ok(Vec::new()) };
-    let (source, destination) =
-        preflight::client_configs(catalog, link).map_err(|error| error.to_string())?;
+    let (source, destination) = client::client_configs(catalog, link).map_err(|error| error.to_string())?;
     let source = Client::for_cluster(source, dial.clone(), link.source_cluster_id.clone());
     let destination = Client::for_cluster(destination, dial.clone(), link.destination_cluster_id.clone());
     let snapshot = async {

@@ -13,8 +13,8 @@ use super::plan::{self, AclPlan, AclPlanInput};
 use super::prefix::ResourcePrefixes;
 use super::settings::{self, AclSettings, AclSyncMode};
 use super::{DestinationMirrors, record};
+use crate::config::client;
 use crate::config::link_keys;
-use crate::lifecycle::preflight;
 use crate::status::registry::TaskError;
 
 /// The complete ACL list from one broker of a cluster whose id has been verified.
@@ -140,7 +140,7 @@ pub async fn principals_of_others(
     for other in catalog.links.values().filter(touches) {
         let context = format!("link '{}': ", other.name);
         let named = settings::own_principals_of(&other.configs);
-        let configs = preflight::client_configs(catalog, other);
+        let configs = client::client_configs(catalog, other);
         let (source, destination) =
             configs.map_err(|error| TaskError::misconfiguration(format!("{context}{error}")))?;
         for (side, config) in [("source", source), ("destination", destination)] {

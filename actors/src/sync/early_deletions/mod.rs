@@ -20,7 +20,7 @@ use kafka::{Client, Error};
 use self::decision::Retention;
 use self::evidence::EvidenceReader;
 use crate::clusters::link_clusters::{LinkClusters, LinkMetadata};
-use crate::partition::topic_partition;
+use crate::clusters::log::topic_partition;
 use crate::support::catalog_port::CatalogPort;
 use crate::sync::group_offsets::read;
 use crate::sync::is_synced_by;

@@ -9,7 +9,7 @@
 //! The sync never joins a group. Brokers reject its commits for a group that has members, so such a group is
 //! skipped and reported.
 //!
-//! - [`plan`]: decides which offsets to commit, without I/O.
+//! - `plan`: decides which offsets to commit, without I/O.
 //! - [`settings`]: the config keys.
 //! - `round`: syncs all groups once.
 //! - `commit`: reads and commits a batch of groups at one coordinator.
@@ -30,7 +30,7 @@ pub mod kept;
 pub(crate) mod ledger;
 mod legacy_marks;
 mod maintenance;
-pub mod plan;
+pub(crate) mod plan;
 pub(in crate::sync) mod read;
 pub mod report;
 pub mod reset;

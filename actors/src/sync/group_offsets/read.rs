@@ -12,7 +12,7 @@ use kafka::{Client, Error, ErrorCode, Metadata};
 
 use super::coordinators::{self, Listing};
 use super::plan::MirrorRange;
-use crate::partition::topic_partition;
+use crate::clusters::log::topic_partition;
 use crate::status::registry::TaskError;
 use crate::support::concurrency::join_unordered;
 use crate::sync::round_report::{Errors, add_general_error};

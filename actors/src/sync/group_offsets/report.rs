@@ -18,8 +18,9 @@ use super::read::{
 };
 use super::settings::OffsetSettings;
 use super::{REPORTED_MAX, format_error};
+use crate::clusters::preflight_error::PreflightError;
+use crate::config::client::client_configs;
 use crate::config::link_keys::OFFSET_SYNC_ENABLE;
-use crate::lifecycle::preflight::{PreflightError, client_configs};
 use crate::support::concurrency::join_unordered;
 use crate::sync::round_report::{Errors, RoundReport};
 

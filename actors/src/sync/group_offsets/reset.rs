@@ -15,9 +15,9 @@ use super::ledger::fingerprint;
 use super::plan::{self, Targets};
 use super::read::{self, GROUP_ID_NOT_FOUND};
 use super::report::{clients, mirrors, settings};
+use crate::clusters::log::topic_partition;
+use crate::clusters::preflight_error::PreflightError;
 use crate::config::link_keys::OFFSET_GROUP_FILTERS;
-use crate::lifecycle::preflight::PreflightError;
-use crate::partition::topic_partition;
 
 /// Returns the group's positions in the link's mirrors. Once the caller has saved them in the catalog, they
 /// count as Lockstep's own, and the owners of the mirrors rewind them.

@@ -5,7 +5,7 @@ use catalog::{Action, MirrorKey, MirrorTopic};
 
 use super::{ConfigSyncRound, Configs};
 use crate::clusters::chained_source;
-use crate::lifecycle::stop::configs::explicit_held_values;
+use crate::config::topic::explicit_held_values;
 use crate::sync::SyncWriter;
 
 impl ConfigSyncRound<'_> {

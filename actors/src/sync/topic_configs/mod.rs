@@ -23,12 +23,11 @@ use tokio::time::Instant;
 use self::outcome::ConfigSyncOutcome;
 use crate::clusters::link_clusters::LinkClusters;
 use crate::clusters::topic_configs::alter::{self, Altered};
-use crate::clusters::topic_configs::{self, Changes, POLICY, overrides, same};
 use crate::clusters::{chained_source, temporary_cleanup_policy};
 use crate::config::link::{self, LinkSettings};
 use crate::config::link_keys;
-use crate::config::topic::{ALWAYS, held_keys};
-use crate::status::registry::{StatusRegistry, TaskError, TaskView};
+use crate::config::topic::{self, ALWAYS, Changes, POLICY, held_keys, left_out, overrides, same};
+use crate::status::registry::{StatusRegistry, TOPIC_CONFIGS_TASK, TaskError, TaskView};
 use crate::status::task_rounds::{RoundResult, count_round};
 use crate::support::catalog_port::CatalogPort;
 use crate::support::metric_table::TOPIC_CONFIG_UPDATES;
@@ -36,7 +35,7 @@ use crate::sync::locks::SyncLocks;
 use crate::sync::{SyncWriter, is_synced_by};
 
 /// The task name that users see.
-pub const TASK: &str = "TopicConfigsSync";
+pub const TASK: &str = TOPIC_CONFIGS_TASK;
 
 /// The minimum interval between two rounds when a round is requested early.
 const REQUESTED_ROUND_INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -128,8 +127,7 @@ impl ConfigSync {
             return Ok(());
         };
         let ConfigSyncOutcome { errors, left_out } = self.sync(link, &[mirror]).await;
-        let waits =
-            |config: &topic_configs::LeftOut| config.blocks_first_record() && config.reason.is_retriable();
+        let waits = |config: &left_out::LeftOut| config.blocks_first_record() && config.reason.is_retriable();
         if left_out.get(&key.topic).is_some_and(|left_out| !left_out.iter().any(waits)) {
             return Ok(());
         }
@@ -297,7 +295,7 @@ impl ConfigSyncRound<'_> {
             changes.retain(|key, value| !lowers_limit(key, value.as_deref(), &destination_configs));
         }
         adjust_for_temporary_policy(mirror, &source_configs, &destination_configs, is_sync, &mut changes);
-        let before = topic_configs::values(&destination_configs);
+        let before = topic::values(&destination_configs);
         if changes.is_empty() {
             return Ok(Some(Altered { before, ..Altered::default() }));
         }
@@ -308,7 +306,7 @@ impl ConfigSyncRound<'_> {
     async fn alter(
         &self,
         mirror: &MirrorTopic,
-        before: topic_configs::Values,
+        before: topic::Values,
         changes: Changes,
     ) -> Result<Option<Altered>, TaskError> {
         let keys = changes.keys().map(String::as_str).collect::<Vec<_>>().join(", ");
@@ -422,12 +420,12 @@ pub fn changes<'a>(
     source_configs: &Configs,
     destination_configs: &Configs,
 ) -> BTreeMap<String, Option<String>> {
-    let follows = synced.filter(|key| !topic_configs::is_held(key)).filter_map(|key| {
+    let follows = synced.filter(|key| !topic::is_held(key)).filter_map(|key| {
         let (source_value, destination_value) = (source_configs.get(key)?, destination_configs.get(key)?);
         (!same(key, &source_value.value, &destination_value.value))
             .then(|| (key.to_owned(), Some(source_value.value.clone())))
     });
-    follows.chain(topic_configs::held_difference(&topic_configs::values(destination_configs))).collect()
+    follows.chain(topic::held_difference(&topic::values(destination_configs))).collect()
 }
 
 /// Adjusts `changes` for a mirror of a topic that is only compacted. The topic keeps the temporary cleanup

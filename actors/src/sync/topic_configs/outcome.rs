@@ -8,8 +8,8 @@ use kafka::api::topics::ConfigSource;
 
 use super::{ConfigSyncRound, Configs};
 use crate::clusters::topic_configs::alter::{self, Altered};
-use crate::clusters::topic_configs::{self, Effect, LeftOut, Reason};
-use crate::config::topic::HELD;
+use crate::config::topic::left_out::{Effect, LeftOut, Reason};
+use crate::config::topic::{self, HELD};
 use crate::status::registry::TaskError;
 
 /// The result of a round.
@@ -62,8 +62,7 @@ impl ConfigSyncRound<'_> {
         let by_default = |key: &str| {
             let has = destination_configs.get(key).filter(|has| has.source != ConfigSource::Topic)?;
             let (wanted, actual) = (Some(has.value.clone()), Some(has.value.clone()));
-            let is_right = topic_configs::is_held(key)
-                || topic_configs::same(key, &source_configs[key].value, &has.value);
+            let is_right = topic::is_held(key) || topic::same(key, &source_configs[key].value, &has.value);
             let (reason, effect) = (Reason::NotSetAtCreation, Effect::SameValue);
             is_right.then(|| LeftOut { key: key.to_owned(), wanted, actual, reason, effect })
         };

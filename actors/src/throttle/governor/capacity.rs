@@ -6,8 +6,8 @@
 
 use catalog::Catalog;
 
-use super::control::{Budget, ClientActivity};
 use crate::config::cluster_keys::{CAPACITY, FLOOR_BYTES_PER_SECOND};
+use crate::status::flow::{Budget, ClientActivity};
 
 /// Returns the configured capacity of a cluster. If the cluster is registered under several names, the lowest
 /// value applies. The values were validated when they were set.

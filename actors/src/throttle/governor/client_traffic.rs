@@ -13,7 +13,8 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::log_growth::{LogGrowth, ObservedWrites, PartitionSizes, SizeUnit};
-use super::{Budget, ClientActivity, GovernorShared, capacity};
+use super::{GovernorShared, capacity};
+use crate::status::flow::{Budget, ClientActivity};
 
 /// The poll intervals: `POLL_INTERVAL` while mirroring is unlimited, and `POLL_INTERVAL_LIMITED` while
 /// clients write or may write.

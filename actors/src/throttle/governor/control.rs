@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use crate::config::cluster_keys::FLOOR_BYTES_PER_SECOND;
+use crate::status::flow::{Budget, ClientActivity};
 
 /// The interval between two budget decisions.
 pub const STEP: Duration = Duration::from_millis(250);
@@ -40,16 +41,6 @@ const USED_MIN: f64 = 0.7;
 /// The factor by which the typical gap between client writes decays each time a write is seen.
 const GAP_DECAY: f64 = 0.9;
 
-/// The write activity of a cluster's clients.
-#[derive(Clone, Copy, Debug, PartialEq)]
-pub enum ClientActivity {
-    /// The activity could not be measured.
-    Unknown,
-    /// Clients write. The value is their rate in bytes per second, if it is known.
-    Writing(Option<f64>),
-    Idle,
-}
-
 /// The measurements since the last step.
 #[derive(Clone, Copy, Debug)]
 pub struct LoadSignals {
@@ -60,13 +51,6 @@ pub struct LoadSignals {
     /// True if a response carried the throttle time of a client quota.
     pub throttled: bool,
     pub sent_bytes: u64,
-}
-
-/// The rate at which mirroring may write. A larger budget compares as greater.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Budget {
-    Limited { bytes_per_second: u64 },
-    Unlimited,
 }
 
 /// Computes one node's budget for one cluster.

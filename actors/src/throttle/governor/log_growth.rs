@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use kafka::api::fetch::TopicPartition;
 
-use super::control::ClientActivity;
+use crate::status::flow::ClientActivity;
 
 /// The size of each partition, in log bytes or in offsets.
 pub type PartitionSizes = BTreeMap<TopicPartition, i64>;

@@ -22,8 +22,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
 
 pub use bucket::TokenBucket;
-pub use control::{Budget, ClientActivity};
 
+use crate::status::flow::{Budget, ClientActivity};
 use crate::support::catalog_port::CatalogPort;
 use crate::support::supervision::{TaskHealth, TaskLabel, TaskSpec};
 use control::{BudgetController, LoadSignals, STEP};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::control::Budget;
-use crate::pipeline::append_queue::IN_FLIGHT_MAX;
+use crate::clusters::sequences::IN_FLIGHT_MAX;
+use crate::status::flow::Budget;
 
 /// The smallest limit on the request size. A client request waits behind a mirror request of this size about
 /// as long as behind ten of its own.

@@ -38,7 +38,7 @@ const FIRST_RECORD_POLL: Duration = Duration::from_millis(50);
 const MIRROR_MAKER_WARM_UP: Duration = Duration::from_secs(10);
 /// Deleted topics give their space back, and brokers come to rest.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
-/// As `actors::governor` has it where brokers are near and fast.
+/// As `actors::throttle::governor` has it where brokers are near and fast.
 pub const WRITER_BATCH_BYTES: usize = 192 * 1024;
 /// It is ended when it has been watched.
 const WRITER_SECONDS_MAX: u64 = 900;

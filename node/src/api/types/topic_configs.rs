@@ -1,6 +1,6 @@
 //! Topic configs that a mirror topic does not get.
 
-use actors::clusters::topic_configs::{Effect, LeftOut};
+use actors::config::topic::left_out::{Effect, LeftOut};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -26,7 +26,7 @@ impl From<&LeftOut> for LeftOutConfig {
             wanted_value: config.wanted.clone(),
             value: config.actual.clone(),
             effect: config.effect.name().to_owned(),
-            message: actors::clusters::topic_configs::explain([config]),
+            message: actors::config::topic::left_out::explain([config]),
         }
     }
 }

@@ -257,9 +257,7 @@ pub fn mirror(
         source_topic_name: mirror.source_topic.to_string(),
         num_partitions: mirror.partitions.len() as u32,
         configs_left_out: snapshot.configs_left_out(link, mirror),
-        config_overrides: redacted_configs(&actors::clusters::topic_configs::overrides::values(
-            &mirror.configs,
-        )),
+        config_overrides: redacted_configs(&actors::config::topic::overrides::values(&mirror.configs)),
         gap_fill: GapFill::from_configs(&link.configs).name().to_owned(),
         gap_offsets_filled: filled(&lags),
         timestamp_lookups: timestamp_lookups(mirror),

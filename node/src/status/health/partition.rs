@@ -1,7 +1,7 @@
 //! Derives the health of a partition that should be running from its owner's observations.
 
+use actors::status::flow::ThrottleReason;
 use actors::status::registry::{PartitionView, THROTTLED};
-use actors::throttle::pacer::ThrottleReason;
 
 use super::{Assessment, Health, OK};
 use crate::api::types::LagRow;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use actors::status::flow::ThrottleReason;
 use actors::status::registry::{PartitionView, ProgressView, THROTTLED};
-use actors::throttle::pacer::ThrottleReason;
 use catalog::model::MirrorPartition;
 use catalog::{
     Assignment, Catalog, Failure, Link, LinkId, MirrorError, MirrorStatus, MirrorTopic, Node, NodeId,

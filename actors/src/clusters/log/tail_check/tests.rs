@@ -66,10 +66,12 @@ fn after_gap_fills_lagging_sequences_and_own_markers_are_accepted() {
 #[test]
 fn only_a_mismatch_of_a_batch_without_records_can_come_from_compaction() {
     const CONTROL: i16 = 0x30;
-    let failed =
-        ErrorAction::Fail { error: MirrorError::DestinationLogDiverged, offset: 20, message: String::new() };
-    let (failed, retried) =
-        (ResumeError::Action(failed), ResumeError::Action(ErrorAction::Retry { message: String::new() }));
+    let failed = TailError::Mismatch {
+        error: MirrorError::DestinationLogDiverged,
+        offset: 20,
+        message: String::new(),
+    };
+    let retried = TailError::Retriable(String::new());
     let (marker, records) = (batch_with(CONTROL, 20, 70), batch_at(20, 20, 7));
     let lacks = [(&marker, &failed), (&marker, &retried), (&records, &failed)];
     assert_eq!(lacks.map(|(batch, why)| lacks_a_record(batch, why)), [true, false, false]);
@@ -102,18 +104,13 @@ async fn a_tail_below_the_log_start_is_compared_with_the_batch_that_spans_it() {
         verify(&connection, &partition, topic_id, (ends, 0), Some(&mirror)).await
     };
     run_check(false, 10, 10).await.expect("the batch's first two records");
-    assert!(matches!(
-        run_check(true, 10, 10).await,
-        Err(ResumeError::Action(ErrorAction::Fail { offset: 0, .. }))
-    ));
+    assert!(matches!(run_check(true, 10, 10).await, Err(TailError::Mismatch { offset: 0, .. })));
     // This simulates a source without topic ids that was recreated, or a source that lost its only disk.
     let shorter = run_check(false, 1, 1).await;
-    let Err(ResumeError::Action(ErrorAction::Fail { error, offset, .. })) = shorter else {
-        panic!("{shorter:?}")
-    };
+    let Err(TailError::Mismatch { error, offset, .. }) = shorter else { panic!("{shorter:?}") };
     assert_eq!((error, offset), (MirrorError::UnexpectedTruncation, 1));
     let unreplicated = run_check(false, 1, 10).await;
-    assert!(matches!(unreplicated, Err(ResumeError::Action(ErrorAction::Retry { .. }))), "{unreplicated:?}");
+    assert!(matches!(unreplicated, Err(TailError::Retriable(_))), "{unreplicated:?}");
 }
 
 fn failure(first: i64, end_offset: i64, last_sequence: Option<i32>) -> (i64, String) {
@@ -126,9 +123,7 @@ fn failure(first: i64, end_offset: i64, last_sequence: Option<i32>) -> (i64, Str
         is_in_transaction: false,
     });
     match foreign_write("…", first, ends, state.as_ref()) {
-        ResumeError::Action(ErrorAction::Fail { error: MirrorError::ForeignWrite, offset, message }) => {
-            (offset, message)
-        }
+        TailError::Mismatch { error: MirrorError::ForeignWrite, offset, message } => (offset, message),
         other => panic!("{other:?}"),
     }
 }

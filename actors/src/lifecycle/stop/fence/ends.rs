@@ -14,9 +14,9 @@ use kafka::{Client, Connection, ErrorCode, TopicMetadata};
 use tokio::time::Instant;
 
 use super::{FenceAttempt, FenceTarget, POLL, STEP_LIMIT};
-use crate::clusters::log::tail_check::{self, WriterIdentity};
-use crate::lifecycle::start_offset;
-use crate::partition::{read_at, topic_partition};
+use crate::clusters::log::tail_check::{self, WriterIdentity, read_at};
+use crate::clusters::log::topic_partition;
+use crate::config::topic;
 
 /// The maximum number of batches that are read backwards from the log end to find the start of the fence.
 /// Each earlier attempt may have left a marker, and a coordinator may have written several.
@@ -138,7 +138,7 @@ fn is_about_the_topic(error: MirrorError) -> bool {
 /// A log that cannot be trimmed has invisible markers there instead. Its prefix was settled before the first
 /// marker was written.
 fn visibly_filled_to(partition: &MirrorPartition, configs: &BTreeMap<String, String>) -> i64 {
-    let prefix = partition.prefix.filter(|prefix| !prefix.settled || start_offset::can_trim(configs));
+    let prefix = partition.prefix.filter(|prefix| !prefix.settled || topic::can_trim(configs));
     let foreign = partition.failure.as_ref().filter(|failure| failure.error == MirrorError::ForeignWrite);
     prefix.map_or(0, |prefix| prefix.log_start.min(foreign.map_or(i64::MAX, |foreign| foreign.offset)))
 }

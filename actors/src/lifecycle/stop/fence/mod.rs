@@ -23,10 +23,10 @@ use kafka::net::connection::Gate;
 use kafka::{Client, Error, ErrorCode, TopicMetadata};
 use tokio::time::Instant;
 
+use crate::clusters::log::topic_partition;
 use crate::clusters::partition_leaders::CONCURRENT_REQUESTS_MAX;
+use crate::config::timeouts::TAKEOVER_WAIT;
 use crate::lifecycle::create;
-use crate::partition::machine::TAKEOVER_WAIT;
-use crate::partition::topic_partition;
 use crate::support::concurrency;
 
 /// The time limit for a coordinator to complete a step or for replicas to catch up. After it, the fence is

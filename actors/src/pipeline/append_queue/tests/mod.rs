@@ -2,6 +2,7 @@ mod gaps;
 mod joining;
 
 use super::*;
+use crate::clusters::sequences::sequence_at;
 use crate::pipeline::credit::{CreditLimits, LinkCredit};
 use kafka::record::batch::{RawBatch, containing};
 use std::sync::atomic::AtomicUsize;

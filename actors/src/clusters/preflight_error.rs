@@ -1,4 +1,4 @@
-//! The errors of preflight checks.
+//! The error of a check against a link's clusters that runs before a command is submitted.
 
 use kafka::ConfigError;
 
