@@ -1,14 +1,18 @@
-//! Reads the validity period of a certificate, which no dependency of this project exposes.
+//! Reads the validity period of a certificate (RFC 5280 section 4.1), which rustls does not expose.
 //!
-//! The parser reads only the X.509 fields up to the validity period (RFC 5280 section 4.1), and never panics.
+//! Only the validity period is decoded. Decoding a whole `x509_cert::Certificate` would reject certificates
+//! that rustls accepts, such as those with a long serial number.
 
 use rustls::pki_types::CertificateDer;
+use x509_cert::der::asn1::{AnyRef, GeneralizedTime};
+use x509_cert::der::{Decode as _, SliceReader, Tag, TagNumber, Tagged as _};
 
-const SEQUENCE: u8 = 0x30;
-const INTEGER: u8 = 0x02;
-const EXPLICIT_0: u8 = 0xa0;
-const UTC_TIME: u8 = 0x17;
-const GENERALIZED_TIME: u8 = 0x18;
+/// The tag of the version field, which only an X.509 version 1 certificate omits.
+const VERSION: Tag = Tag::ContextSpecific { constructed: true, number: TagNumber::N0 };
+
+/// The Gregorian calendar repeats every 400 years, which have 146,097 days.
+const CYCLE_YEARS: u16 = 400;
+const CYCLE_MS: i64 = 146_097 * 24 * 60 * 60 * 1_000;
 
 /// The validity period of a certificate, in milliseconds since the Unix epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,80 +24,46 @@ pub struct Validity {
 impl Validity {
     /// Returns the validity period, or `None` if the bytes are not an X.509 certificate.
     pub fn of(certificate: &CertificateDer<'_>) -> Option<Self> {
-        let (certificate, _) = take(certificate, SEQUENCE)?;
-        let (fields, _) = take(certificate, SEQUENCE)?;
-        let (_version, rest) = take(fields, EXPLICIT_0)?;
-        let (_serial, rest) = take(rest, INTEGER)?;
-        let (_algorithm, rest) = take(rest, SEQUENCE)?;
-        let (_issuer, rest) = take(rest, SEQUENCE)?;
-        let (validity, _) = take(rest, SEQUENCE)?;
-        let (not_before_ms, rest) = time(validity)?;
-        let (not_after_ms, _) = time(rest)?;
-        Some(Self { not_before_ms, not_after_ms })
-    }
-}
-
-/// Reads one DER element with the given tag. Returns its contents and the bytes that follow it.
-fn take(bytes: &[u8], tag: u8) -> Option<(&[u8], &[u8])> {
-    let (first, rest) = bytes.split_first()?;
-    let (length, rest) = length(rest)?;
-    if *first != tag || length > rest.len() {
-        return None;
-    }
-    Some(rest.split_at(length))
-}
-
-fn length(bytes: &[u8]) -> Option<(usize, &[u8])> {
-    let (first, rest) = bytes.split_first()?;
-    match *first {
-        short @ 0..=0x7f => Some((usize::from(short), rest)),
-        long @ 0x81..=0x83 => {
-            let (length, rest) = rest.split_at_checked(usize::from(long & 0x7f))?;
-            Some((length.iter().fold(0, |sum, byte| sum << 8 | usize::from(*byte)), rest))
+        let mut certificate = sequence(&mut SliceReader::new(certificate).ok()?)?;
+        let mut fields = sequence(&mut certificate)?;
+        // The version, serial number, signature algorithm and issuer precede the validity period.
+        for tag in [VERSION, Tag::Integer, Tag::Sequence, Tag::Sequence] {
+            element(&mut fields, tag)?;
         }
-        _ => None,
+        let mut validity = sequence(&mut fields)?;
+        Some(Self { not_before_ms: time_ms(&mut validity)?, not_after_ms: time_ms(&mut validity)? })
     }
 }
 
-/// Parses `YYMMDDhhmmssZ` (1950 to 2049) or `YYYYMMDDhhmmssZ`.
-fn time(bytes: &[u8]) -> Option<(i64, &[u8])> {
-    let (text, rest, century) = match take(bytes, UTC_TIME) {
-        Some((text, rest)) => (text, rest, None),
-        None => {
-            let (text, rest) = take(bytes, GENERALIZED_TIME)?;
-            let (century, text) = text.split_at_checked(2)?;
-            (text, rest, Some(two_digits(century)?))
-        }
+/// Returns the contents of the next element, if the element has the given tag.
+fn element<'a>(reader: &mut SliceReader<'a>, tag: Tag) -> Option<&'a [u8]> {
+    AnyRef::decode(reader).ok().filter(|element| element.tag() == tag).map(AnyRef::value)
+}
+
+fn sequence<'a>(reader: &mut SliceReader<'a>) -> Option<SliceReader<'a>> {
+    SliceReader::new(element(reader, Tag::Sequence)?).ok()
+}
+
+/// Reads a time, in milliseconds since the Unix epoch.
+///
+/// `x509_cert` cannot represent a time before 1970, but an operator's root certificate may start earlier. Such
+/// a time is decoded whole calendar cycles later, and then moved back.
+fn time_ms(reader: &mut SliceReader<'_>) -> Option<i64> {
+    let time = AnyRef::decode(reader).ok()?;
+    let text = str::from_utf8(time.value()).ok()?;
+    let (century, text) = match time.tag() {
+        // A two-digit year is between 1950 and 2049.
+        Tag::UtcTime => (if text < "50" { "20" } else { "19" }, text),
+        Tag::GeneralizedTime => text.split_at_checked(2)?,
+        _ => return None,
     };
-    let [y1, y2, m1, m2, d1, d2, h1, h2, i1, i2, s1, s2, b'Z'] = *text else { return None };
-    let year = two_digits(&[y1, y2])?;
-    let century = century.unwrap_or(if year < 50 { 20 } else { 19 });
-    let (month, day) = (two_digits(&[m1, m2])?, two_digits(&[d1, d2])?);
-    let days = days_since_1970(century * 100 + year, month, day)?;
-    let (hours, minutes, seconds) = (two_digits(&[h1, h2])?, two_digits(&[i1, i2])?, two_digits(&[s1, s2])?);
-    Some((((days * 24 + hours) * 60 + minutes) * 60_000 + seconds * 1_000, rest))
-}
-
-fn two_digits(digits: &[u8]) -> Option<i64> {
-    match digits {
-        [tens @ b'0'..=b'9', ones @ b'0'..=b'9'] => {
-            Some(i64::from(tens - b'0') * 10 + i64::from(ones - b'0'))
-        }
-        _ => None,
-    }
-}
-
-/// Returns the days since 1970-01-01. The calculation starts each year in March, so that the leap day is the
-/// last day of the year.
-fn days_since_1970(year: i64, month: i64, day: i64) -> Option<i64> {
-    if !(1..=12).contains(&month) || !(1..=31).contains(&day) {
-        return None;
-    }
-    let year = if month <= 2 { year - 1 } else { year };
-    let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    Some(
-        365 * year + year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400) + day_of_year - 719_468,
-    )
+    let (year, rest) = text.split_at_checked(2)?;
+    let year: u16 = format!("{century}{year}").parse().ok()?;
+    let cycles = 1970u16.saturating_sub(year).div_ceil(CYCLE_YEARS);
+    let moved = format!("{}{rest}", year + cycles * CYCLE_YEARS);
+    let moved: GeneralizedTime =
+        AnyRef::new(Tag::GeneralizedTime, moved.as_bytes()).ok()?.decode_as().ok()?;
+    Some(i64::try_from(moved.to_unix_duration().as_millis()).ok()? - i64::from(cycles) * CYCLE_MS)
 }
 
 #[cfg(test)]
@@ -126,6 +96,31 @@ mod tests {
         fn arbitrary_bytes_never_panic(bytes: Vec<u8>) {
             let _ = Validity::of(&CertificateDer::from(bytes));
         }
+    }
+
+    #[test]
+    fn dates_at_the_limits_of_each_encoding_are_read() {
+        let ms = |(year, month, day)| rcgen::date_time_ymd(year, month, day).unix_timestamp() * 1_000;
+        for (first, last) in [
+            ((1, 1, 1), (9999, 12, 31)),
+            ((1949, 12, 31), (1950, 1, 1)),
+            ((1968, 2, 29), (2000, 2, 29)),
+            ((1969, 12, 31), (1970, 1, 1)),
+            ((2049, 12, 31), (2050, 1, 1)),
+        ] {
+            let expected = Validity { not_before_ms: ms(first), not_after_ms: ms(last) };
+            assert_eq!(Validity::of(&certificate(first, last)), Some(expected), "{first:?} to {last:?}");
+        }
+    }
+
+    #[test]
+    fn a_certificate_with_an_overlong_serial_number_is_read() {
+        let mut params = rcgen::CertificateParams::new(vec!["a".into()]).expect("a name");
+        params.serial_number = Some(vec![0x7f; 32].into());
+        params.not_after = rcgen::date_time_ymd(1970, 1, 1) + std::time::Duration::from_secs(1_900_000_123);
+        let signed = params.self_signed(&rcgen::KeyPair::generate().expect("a key")).expect("a certificate");
+        assert!(x509_cert::Certificate::from_der(signed.der()).is_err(), "the full decoder rejects it");
+        assert_eq!(Validity::of(signed.der()).map(|read| read.not_after_ms), Some(1_900_000_123_000));
     }
 
     #[test]
