@@ -12,6 +12,7 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
+use tokio_util::task::AbortOnDrop;
 
 use crate::clusters::link_clusters::LinkClusters;
 use crate::fleet::lease::LeaseGeneration;
@@ -88,19 +89,10 @@ pub struct PartitionArguments {
 struct CurrentRun {
     run: u64,
     resume_point: ResumePoint,
+    trim_task: Option<AbortOnDrop>,
     feeder: Feeder,
     appender: Appender,
     lease_generation: Option<LeaseGeneration>,
-    trim_task: Option<AbortHandle>,
-}
-
-impl Drop for CurrentRun {
-    fn drop(&mut self) {
-        if let Feeder::Filler(Some(task)) = &self.feeder {
-            task.abort();
-        }
-        self.trim_task.iter().for_each(AbortHandle::abort);
-    }
 }
 
 pub struct PartitionMirror;
@@ -228,6 +220,8 @@ impl Drop for PartitionActorState {
                     })
                     .await;
             }
+            // The run's tasks are aborted only after its queue is closed.
+            drop(current);
         });
     }
 }
@@ -363,7 +357,7 @@ impl PartitionActorState {
             (Feeder::Fetcher(fetcher), Feed::Source) => fetcher,
             (Feeder::Filler(task), Feed::Filler { to }) => {
                 let credit = pipeline.broker_credit(resume_point.destination_leader);
-                *task = Some(filler::start(PrefixFill {
+                *task = Some(AbortOnDrop::new(filler::start(PrefixFill {
                     queue_key: key,
                     run,
                     from: position,
@@ -375,20 +369,20 @@ impl PartitionActorState {
                     credit,
                     stats,
                     owner,
-                }));
+                })));
                 return;
             }
             (Feeder::Filler(task), Feed::Nothing) => {
-                *task = Some(
+                *task = Some(AbortOnDrop::new(
                     tokio::spawn(prefix_trim::keep_empty(&self.arguments, resume_point, owner))
                         .abort_handle(),
-                );
+                ));
                 return;
             }
             _ => unreachable!("the feeder always matches the resume point's feed"),
         };
         *trim_task = prefix_trim::maintain_trim(&self.arguments, resume_point)
-            .map(|task| tasks::spawn("PrefixCut", myself.clone(), task));
+            .map(|task| AbortOnDrop::new(tasks::spawn("PrefixCut", myself.clone(), task)));
         let assignment = FetchAssignment {
             source: resume_point.source.clone(),
             position: kafka::api::fetch::FetchPosition {

@@ -6,6 +6,7 @@ use std::time::Duration;
 use catalog::{Action, Prefix};
 use ractor::ActorRef;
 use tokio::task::AbortHandle;
+use tokio_util::task::AbortOnDrop;
 
 use crate::clusters::temporary_cleanup_policy;
 use crate::fleet::lease::LeaseGeneration;
@@ -39,7 +40,7 @@ pub struct Resumed {
 pub(crate) enum Feeder {
     Fetcher(Fetcher),
     /// The handle is set when the run begins.
-    Filler(Option<AbortHandle>),
+    Filler(Option<AbortOnDrop>),
 }
 
 impl std::fmt::Debug for Resumed {

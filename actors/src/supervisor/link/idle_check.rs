@@ -12,8 +12,8 @@ use std::time::Duration;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::offsets;
 use ractor::ActorRef;
-use tokio::task::AbortHandle;
 use tokio::time::Instant;
+use tokio_util::task::AbortOnDrop;
 
 use crate::clusters::link_clusters::LinkClusters;
 use crate::partition::{PartitionEvent, PartitionMessage};
@@ -26,12 +26,12 @@ const PARTITIONS_PER_REQUEST: usize = 2_000;
 /// A handle to the latest round of a periodic check. Dropping the handle aborts the round.
 pub struct CheckRound {
     begun: Instant,
-    task: AbortHandle,
+    task: AbortOnDrop,
 }
 
 impl CheckRound {
     pub fn begin(work: impl Future<Output = ()> + Send + 'static) -> Self {
-        Self { begun: Instant::now(), task: tokio::spawn(work).abort_handle() }
+        Self { begun: Instant::now(), task: AbortOnDrop::new(tokio::spawn(work).abort_handle()) }
     }
 
     /// Returns true if the next round must wait, because this round is still running or began less than
@@ -39,12 +39,6 @@ impl CheckRound {
     /// more rounds.
     pub fn delays_next(&self, pause: Duration) -> bool {
         !self.task.is_finished() || self.begun.elapsed() < pause
-    }
-}
-
-impl Drop for CheckRound {
-    fn drop(&mut self) {
-        self.task.abort();
     }
 }
 

@@ -2,7 +2,7 @@
 //! the node that runs the link-wide tasks reports this.
 
 use catalog::{Action, Link};
-use tokio::task::AbortHandle;
+use tokio_util::task::AbortOnDrop;
 
 use super::NodeContext;
 use crate::supervisor::link::availability::LinkAvailability;
@@ -12,7 +12,7 @@ use crate::sync::link_task_owner;
 /// Submits changes of the link's state, one at a time. A change that occurs while a report is in flight is
 /// submitted after the next check.
 #[derive(Default)]
-pub struct LinkStateReporter(Option<AbortHandle>);
+pub struct LinkStateReporter(Option<AbortOnDrop>);
 
 impl LinkStateReporter {
     pub fn report_if_changed(
@@ -37,14 +37,7 @@ impl LinkStateReporter {
                 tracing::debug!(%error, "cannot record the link's state in the event history yet");
             }
         };
-        self.0 = Some(
-            tokio::spawn(TaskLabel::for_link("LinkReport", &link.name).run_round(submit)).abort_handle(),
-        );
-    }
-}
-
-impl Drop for LinkStateReporter {
-    fn drop(&mut self) {
-        self.0.iter().for_each(AbortHandle::abort);
+        let task = tokio::spawn(TaskLabel::for_link("LinkReport", &link.name).run_round(submit));
+        self.0 = Some(AbortOnDrop::new(task.abort_handle()));
     }
 }
