@@ -12,6 +12,7 @@ use catalog::NodeId;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
+use crate::backoff::ExponentialBackoff;
 use crate::call::CallError;
 use crate::connection::{self, Connection};
 use crate::critical::catch_panic;
@@ -27,12 +28,12 @@ use crate::traffic_class::TrafficClass;
 /// the TLS signatures.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The backoff after the first failure. Each further failure doubles it.
-const BACKOFF_MIN: Duration = Duration::from_millis(50);
-
-/// The maximum backoff, which bounds the time to reach a member that has recovered. It is well within the 5 s
+/// The backoff after a failed connection attempt.
+///
+/// The maximum bounds the time to reach a member that has recovered. It is well within the 5 s
 /// in which a lost node's partitions must run elsewhere.
-const BACKOFF_MAX: Duration = Duration::from_secs(1);
+const BACKOFF: ExponentialBackoff =
+    ExponentialBackoff { first: Duration::from_millis(50), max: Duration::from_secs(1) };
 
 /// The backoff after a rejected handshake, whose cause is unlikely to go away soon.
 const REJECTED_BACKOFF: Duration = Duration::from_secs(5);
@@ -227,7 +228,7 @@ impl OutboundPeer {
 
     fn failed(&self, shared: &TransportState, failures: u32, attempt: FailedAttempt) {
         let backoff = match &attempt.why {
-            ConnectError::Broken(_) => backoff_after(failures),
+            ConnectError::Broken(_) => BACKOFF.delay(failures),
             ConnectError::Refused(rejection) => {
                 shared.on_handshake_failed(self.node, &attempt.address, rejection);
                 REJECTED_BACKOFF
@@ -330,10 +331,6 @@ fn classify_io_error(error: &std::io::Error) -> ConnectError {
     }
 }
 
-fn backoff_after(failures: u32) -> Duration {
-    BACKOFF_MIN.saturating_mul(1 << failures.min(u32::BITS / 2)).min(BACKOFF_MAX)
-}
-
 /// Returns between half and all of the backoff, so that members that lost the same node do not all reconnect
 /// at once.
 fn with_jitter(backoff: Duration, random: u64) -> Duration {
@@ -365,9 +362,9 @@ mod tests {
 
     #[test]
     fn backoff_doubles_up_to_one_second_and_has_jitter() {
-        let backoffs: Vec<_> = (0..7).map(|failures| backoff_after(failures).as_millis()).collect();
+        let backoffs: Vec<_> = (0..7).map(|failures| BACKOFF.delay(failures).as_millis()).collect();
         assert_eq!(backoffs, [50, 100, 200, 400, 800, 1_000, 1_000]);
-        assert_eq!(backoff_after(u32::MAX), BACKOFF_MAX);
+        assert_eq!(BACKOFF.delay(u32::MAX), BACKOFF.max);
         let second = Duration::from_secs(1);
         assert_eq!((with_jitter(second, 0), with_jitter(second, u64::MAX)), (second / 2, second));
     }

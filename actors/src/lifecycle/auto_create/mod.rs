@@ -18,6 +18,7 @@ use std::time::Duration;
 use catalog::{Action, Catalog, CommandError, Link, LinkId, NodeId, NodeState};
 use consensus::SubmitError;
 use kafka::Client;
+use peers::backoff::ExponentialBackoff;
 use tokio::time::Instant;
 
 use self::plan::{AutoCreatePlan, select_topics};
@@ -40,11 +41,10 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The target rate for listing partitions, about 100 KB of metadata per second. A source with more partitions
 /// is listed less often.
 const LISTED_PARTITIONS_PER_SECOND: f64 = 2_000.0;
-/// The first retry delay. It is short, because the partition leaders of a new topic may not know their role
-/// yet.
-const RETRY_MIN: Duration = Duration::from_millis(500);
-/// The longest retry delay. An error that an operator must fix is not retried in every round.
-const RETRY_MAX: Duration = Duration::from_secs(30);
+/// The first delay is short, because the partition leaders of a new topic may not know their role yet. The
+/// delay grows, so that an error that an operator must fix is not retried in every round.
+const RETRY: ExponentialBackoff =
+    ExponentialBackoff { first: Duration::from_millis(500), max: Duration::from_secs(30) };
 /// The time limit for one request to either cluster.
 const REQUEST_MAX: Duration = Duration::from_secs(10);
 /// The time limit for all requests about one topic.
@@ -80,7 +80,7 @@ struct FailedTopic {
 
 impl FailedTopic {
     fn new(error: TaskError, before: Option<Self>, now: Instant) -> Self {
-        let wait = before.map_or(RETRY_MIN, |before| (before.wait * 2).min(RETRY_MAX));
+        let wait = before.map_or(RETRY.first, |before| RETRY.after(before.wait));
         Self { error, wait, retry_at: now + wait }
     }
 }
@@ -343,13 +343,13 @@ mod tests {
         let now = Instant::now();
         let name = |number: usize| format!("topic-{number:04}");
         let failed =
-            |retry_at| FailedTopic { error: TaskError::internal("no".into()), wait: RETRY_MAX, retry_at };
+            |retry_at| FailedTopic { error: TaskError::internal("no".into()), wait: RETRY.max, retry_at };
         let topics: Vec<String> = (0..TOPICS_PER_ROUND + 10).map(name).collect();
         let mut failures: FailedTopics = (0..TOPICS_PER_ROUND + 5)
             .map(|number| (name(number), failed(now - Duration::from_secs(1))))
             .collect();
         failures.insert(name(7), failed(now - Duration::from_secs(9)));
-        failures.insert(name(8), failed(now + RETRY_MAX));
+        failures.insert(name(8), failed(now + RETRY.max));
         let (first, later) = due(topics, &failures, now);
         let untried: Vec<String> = (TOPICS_PER_ROUND + 5..TOPICS_PER_ROUND + 10).map(name).collect();
         assert_eq!(first[..5], untried, "never tried");

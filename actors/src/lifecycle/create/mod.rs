@@ -17,6 +17,7 @@ use kafka::api::offsets::LogEnds;
 use kafka::api::producers;
 use kafka::api::topics::TopicAdminError;
 use kafka::{Client, Error, ErrorCode, TopicMetadata};
+use peers::backoff::ExponentialBackoff;
 use tokio::time::Instant;
 
 use self::adoption_check::AdoptionCheck;
@@ -30,8 +31,8 @@ use crate::status::registry::StatusRegistry;
 use crate::support::catalog_port::CatalogPort;
 use crate::sync::locks::SyncLocks;
 
-const RETRY_FIRST: Duration = Duration::from_millis(200);
-const RETRY_MAX: Duration = Duration::from_secs(10);
+const RETRY: ExponentialBackoff =
+    ExponentialBackoff { first: Duration::from_millis(200), max: Duration::from_secs(10) };
 /// The time limit for checking the source topic. An unavailable source must not delay the report of what the
 /// mirror waits for.
 const SOURCE_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
@@ -111,7 +112,7 @@ pub async fn run(
     key: MirrorKey,
     mirror: Arc<MirrorTopic>,
 ) {
-    let (mut back_off, mut source_missing_since) = (RETRY_FIRST, None);
+    let (mut back_off, mut source_missing_since) = (RETRY.first, None);
     let adoption_check = AdoptionCheck::new(&clusters, &locks, &observatory, &key, &mirror);
     loop {
         let applied = catalog.applied();
@@ -162,7 +163,7 @@ pub async fn run(
                 tracing::info!(topic = %key.topic, "mirror topic is not ready yet: {message}");
                 observatory.set_waiting(&key, Some(message));
                 tokio::time::sleep(back_off).await;
-                back_off = (back_off * 2).min(RETRY_MAX);
+                back_off = RETRY.after(back_off);
                 continue;
             }
         };

@@ -35,6 +35,7 @@ use kafka::api::fetch::TopicPartition;
 use kafka::api::offsets;
 use kafka::net::connection::Gate;
 use kafka::{Client, Metadata, TopicMetadata};
+use peers::backoff::ExponentialBackoff;
 use tokio::time::Instant;
 
 use crate::clusters::chained_source;
@@ -56,8 +57,8 @@ use source_producers::SourceProducers;
 /// The interval between two catch-up checks of a promotion.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
-const RETRY_FIRST: Duration = Duration::from_millis(200);
-const RETRY_MAX: Duration = Duration::from_secs(5);
+const RETRY: ExponentialBackoff =
+    ExponentialBackoff { first: Duration::from_millis(200), max: Duration::from_secs(5) };
 
 /// The time limit for a promotion's final topic config sync. The final group offset sync has its own limit.
 const LAST_CONFIGS_MAX: Duration = Duration::from_secs(10);
@@ -228,7 +229,7 @@ impl StopJob {
     pub async fn fence(self) {
         self.reports.wait_until_idle().await;
         self.await_fence_decision().await;
-        let mut back_off = RETRY_FIRST;
+        let mut back_off = RETRY.first;
         let mut retry_state = fence::FenceRetryState::default();
         // A completed fence is not repeated, because each fence uses an offset in every partition.
         let mut fenced = None;
@@ -272,7 +273,7 @@ impl StopJob {
                     tracing::info!(topic = %self.key.topic, "the mirror has not stopped yet: {waits_for}");
                     self.set_waiting(waits_for);
                     tokio::time::sleep(back_off).await;
-                    back_off = (back_off * 2).min(RETRY_MAX);
+                    back_off = RETRY.after(back_off);
                 }
             }
         }

@@ -9,6 +9,7 @@ mod events;
 use std::time::Duration;
 
 use catalog::MirrorError;
+use peers::backoff::ExponentialBackoff;
 use tokio::time::Instant;
 
 use crate::partition::error_policy::{self, ErrorAction};
@@ -16,8 +17,8 @@ use crate::pipeline::append_queue::QueueEnd;
 
 pub use events::{InFlightExpiry, PartitionEffect, PartitionEvent, ResumeError};
 
-const BACK_OFF_FIRST: Duration = Duration::from_millis(100);
-const BACK_OFF_MAX: Duration = Duration::from_secs(30);
+const BACKOFF: ExponentialBackoff =
+    ExponentialBackoff { first: Duration::from_millis(100), max: Duration::from_secs(30) };
 /// The minimum retry interval for errors that only time or an operator can fix.
 const PARK_MIN: Duration = Duration::from_secs(5);
 /// The number of retries before the partition is reported as parked.
@@ -237,7 +238,7 @@ impl PartitionStateMachine {
         };
         // Reset the backoff after a long run. An idle mirror makes no progress, but brokers still close its
         // connections from time to time.
-        if self.resumed_at.take().is_some_and(|at| now.saturating_duration_since(at) > BACK_OFF_MAX) {
+        if self.resumed_at.take().is_some_and(|at| now.saturating_duration_since(at) > BACKOFF.max) {
             self.attempts = 0;
         }
         if end.in_doubt {
@@ -298,9 +299,9 @@ impl PartitionStateMachine {
     }
 
     fn next_back_off(&mut self) -> Duration {
-        let back_off = BACK_OFF_FIRST * 2u32.saturating_pow(self.attempts.min(16));
+        let back_off = BACKOFF.delay(self.attempts);
         self.attempts = self.attempts.saturating_add(1);
-        back_off.min(BACK_OFF_MAX)
+        back_off
     }
 
     fn wait(&mut self, parked: Option<(MirrorError, String)>, until: Instant) -> Vec<PartitionEffect> {

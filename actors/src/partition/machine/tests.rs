@@ -152,7 +152,7 @@ fn only_a_run_that_ends_in_doubt_restarts_the_ambiguity_wait() {
         let effects = machine.on(PartitionEvent::QueueEnded { run: 1, end: lost(in_doubt) }, now, false);
         assert_eq!(
             effects,
-            [PartitionEffect::StopFetch, PartitionEffect::Wake { at: now + BACK_OFF_FIRST, token: 1 }]
+            [PartitionEffect::StopFetch, PartitionEffect::Wake { at: now + BACKOFF.first, token: 1 }]
         );
         let effects = machine.on(PartitionEvent::Woken { token: 1 }, now, false);
         assert_eq!(effects, [PartitionEffect::FindResumePoint { run: 2, in_flight_expiry }]);
@@ -234,7 +234,7 @@ fn retries_back_off_and_park_until_there_is_progress() {
     assert_eq!(waits, [100, 200, 400, 800, 1600, 3200, 6400, 12800, 25600, 30000, 30000]);
     let effects = machine.on(refuse(12), now, true);
     assert!(
-        matches!(effects[..], [PartitionEffect::Wake { at, .. }] if at - now == BACK_OFF_FIRST),
+        matches!(effects[..], [PartitionEffect::Wake { at, .. }] if at - now == BACKOFF.first),
         "{effects:?}"
     );
 }
@@ -251,7 +251,7 @@ fn closed_idle_connections_do_not_increase_the_backoff() {
         let [PartitionEffect::StopFetch, PartitionEffect::Wake { at, token }] = effects[..] else {
             panic!("{effects:?}")
         };
-        assert_eq!((at - now, machine.reported_phase()), (BACK_OFF_FIRST, ReportedPhase::Checking));
+        assert_eq!((at - now, machine.reported_phase()), (BACKOFF.first, ReportedPhase::Checking));
         machine.on(PartitionEvent::Woken { token }, now, false);
         machine.on(resumed(run + 1), now, false);
     }

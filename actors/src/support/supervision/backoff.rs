@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use peers::backoff::ExponentialBackoff;
 use tokio::time::Instant;
 
-const WAIT_FIRST: Duration = Duration::from_secs(1);
-const WAIT_MAX: Duration = Duration::from_secs(30);
+const WAIT: ExponentialBackoff =
+    ExponentialBackoff { first: Duration::from_secs(1), max: Duration::from_secs(30) };
 
 /// A restarted task that runs for this long has recovered.
 pub(super) const RECOVERED_AFTER: Duration = Duration::from_secs(120);
@@ -21,7 +22,7 @@ impl Backoff {
     /// Records a failure, and returns the wait before the restart.
     pub fn failed(&mut self, now: Instant) -> Duration {
         self.failures = if self.has_recovered(now) { 1 } else { self.failures.saturating_add(1) };
-        let wait = WAIT_FIRST.saturating_mul(2u32.saturating_pow(self.failures - 1)).min(WAIT_MAX);
+        let wait = WAIT.delay(self.failures - 1);
         self.restart_at = Some(now + wait);
         wait
     }
@@ -57,6 +58,6 @@ mod tests {
         }
         assert_eq!(waits[..6], [1, 2, 4, 8, 16, 30]);
         assert_eq!((waits[99], backoff.failures()), (30, 100));
-        assert_eq!(backoff.failed(now + RECOVERED_AFTER), WAIT_FIRST);
+        assert_eq!(backoff.failed(now + RECOVERED_AFTER), WAIT.first);
     }
 }

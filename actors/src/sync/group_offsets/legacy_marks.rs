@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::{Link, MirrorStatus, MirrorTopic, NodeId};
+use peers::backoff::ExponentialBackoff;
 use tokio::time::Instant;
 
 use super::OffsetSyncContext;
@@ -19,9 +20,9 @@ use crate::config::link_keys::{OFFSET_GROUP_FILTERS, OFFSET_SYNC_ENABLE};
 use crate::sync::round_report::RoundReport;
 use crate::sync::{ExpectedProducers, SyncWriter};
 
-/// The shortest time between two sweeps. It doubles after each sweep that leaves work, up to [`RETRY_MAX`].
-const RETRY_FIRST: Duration = Duration::from_secs(5);
-const RETRY_MAX: Duration = Duration::from_secs(60);
+/// The shortest time between two sweeps. It doubles after each sweep that leaves work.
+const RETRY: ExponentialBackoff =
+    ExponentialBackoff { first: Duration::from_secs(5), max: Duration::from_secs(60) };
 /// A sweep is repeated after this long, because a commit of an earlier version can arrive late, and because the
 /// destination lists only the groups that Lockstep may describe.
 const REPEAT: Duration = Duration::from_secs(3_600);
@@ -69,8 +70,8 @@ impl Schedule {
 
     pub fn swept(&mut self, mirrors: &[Arc<MirrorTopic>], is_clean: bool, now: Instant) {
         self.clean = mirrors.iter().filter(|_| is_clean).map(|mirror| mirror.name.clone()).collect();
-        let longer = self.last.filter(|_| !is_clean).map(|(_, wait)| (wait * 2).min(RETRY_MAX));
-        self.last = Some((now, longer.unwrap_or(RETRY_FIRST)));
+        let longer = self.last.filter(|_| !is_clean).map(|(_, wait)| RETRY.after(wait));
+        self.last = Some((now, longer.unwrap_or(RETRY.first)));
     }
 }
 
@@ -195,9 +196,9 @@ mod tests {
         let (mut schedule, now) = (Schedule::default(), Instant::now());
         assert!(schedule.is_due(&one, now) && !schedule.is_due(&[], now));
         schedule.swept(&one, true, now);
-        assert!(!schedule.is_due(&one, now + RETRY_MAX) && schedule.is_due(&one, now + REPEAT));
-        assert!(!schedule.is_due(&two, now) && schedule.is_due(&two, now + RETRY_FIRST));
+        assert!(!schedule.is_due(&one, now + RETRY.max) && schedule.is_due(&one, now + REPEAT));
+        assert!(!schedule.is_due(&two, now) && schedule.is_due(&two, now + RETRY.first));
         (0..10).for_each(|_| schedule.swept(&one, false, now));
-        assert!(!schedule.is_due(&one, now + RETRY_MAX / 2) && schedule.is_due(&one, now + RETRY_MAX));
+        assert!(!schedule.is_due(&one, now + RETRY.max / 2) && schedule.is_due(&one, now + RETRY.max));
     }
 }
