@@ -5,13 +5,14 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, Once};
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
 use bytes::Bytes;
 use catalog::{Action, NodeId, Outcome};
 use openraft::error::{InitializeError, RaftError};
 use openraft::{BasicNode, RaftMetrics, ServerState};
+use parking_lot::Mutex;
 use peers::critical::CriticalTasks;
 use redb::{Database, StorageBackend};
 use tokio::sync::{Semaphore, watch};

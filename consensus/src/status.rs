@@ -1,6 +1,5 @@
 //! Reports the local consensus state without contacting other nodes.
 
-use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
 use catalog::NodeId;
@@ -105,26 +104,21 @@ impl Inner {
     /// Returns the time since a quorum confirmed this node as leader. The value keeps growing if openraft
     /// hangs.
     pub(crate) fn quorum_ack_age(&self) -> Option<Duration> {
-        self.leader_state().quorum_acked_at.map(|at| at.elapsed())
+        self.leader_state.lock().quorum_acked_at.map(|at| at.elapsed())
     }
 
     /// Records the age of the last quorum acknowledgement. The leader calls this on each heartbeat with
     /// openraft's latest metrics, which are at most one heartbeat old.
     pub(crate) fn set_quorum_ack_age(&self, since: Option<Duration>) {
-        self.leader_state().quorum_acked_at = since.map(|since| Instant::now() - since);
+        self.leader_state.lock().quorum_acked_at = since.map(|since| Instant::now() - since);
     }
 
     pub(crate) fn is_transferring(&self) -> bool {
-        self.leader_state().transferring
+        self.leader_state.lock().transferring
     }
 
     pub(crate) fn set_transferring(&self, transferring: bool) {
-        self.leader_state().transferring = transferring;
-    }
-
-    fn leader_state(&self) -> MutexGuard<'_, LeaderState> {
-        // No code panics while it holds the lock, and both fields are plain values.
-        self.leader_state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.leader_state.lock().transferring = transferring;
     }
 }
 

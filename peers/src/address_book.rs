@@ -7,9 +7,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use catalog::{Catalog, NodeId};
+use parking_lot::Mutex;
 
 use crate::pki::identity::{IdentityError, read, replace};
 
@@ -85,27 +86,23 @@ struct Advertisement {
 }
 
 impl AdvertisedAddresses {
-    fn by_node(&self) -> MutexGuard<'_, BTreeMap<NodeId, Advertisement>> {
-        self.by_node.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub fn record(&self, book: &AddressBook, node: NodeId, address: Arc<str>) {
         let catalog_address = book.address(node).cloned();
-        let mut by_node = self.by_node();
+        let mut by_node = self.by_node.lock();
         if by_node.len() < UNKNOWN_NODES_MAX || book.members.contains_key(&node) {
             by_node.insert(node, Advertisement { address, catalog_address });
         }
     }
 
     pub fn retain(&self, keep: impl Fn(NodeId) -> bool) {
-        self.by_node().retain(|node, _| keep(*node));
+        self.by_node.lock().retain(|node, _| keep(*node));
     }
 
     /// Returns the address for a connection attempt. Attempts alternate between the advertised address and
     /// the catalog's address, starting with the advertised one.
     pub fn address(&self, book: &AddressBook, node: NodeId, attempt: u32) -> Option<Arc<str>> {
         let catalog_address = book.address(node);
-        let by_node = self.by_node();
+        let by_node = self.by_node.lock();
         let advertised = by_node
             .get(&node)
             .filter(|entry| entry.catalog_address.as_ref() == catalog_address)

@@ -5,11 +5,12 @@
 //! the connection pings the peer, so a dead connection is closed after [`UNRESPONSIVE_TIMEOUT`].
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use catalog::NodeId;
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout_at};
@@ -80,7 +81,7 @@ struct PendingCallGuard<'a> {
 
 impl Drop for PendingCallGuard<'_> {
     fn drop(&mut self) {
-        self.connection.state().pending.remove(&self.call);
+        self.connection.state.lock().pending.remove(&self.call);
     }
 }
 
@@ -112,23 +113,19 @@ impl Connection {
         (Arc::new(connection), queue)
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub fn is_closed(&self) -> bool {
         self.closed.borrow().is_some()
     }
 
     /// Returns true if at least one call has received a response.
     pub fn has_responded(&self) -> bool {
-        self.state().responses > 0
+        self.state.lock().responses > 0
     }
 
     /// Closes the connection. The outcome of calls in flight is in doubt.
     pub fn close(&self, why: String) {
         self.closed.send_if_modified(|closed| closed.is_none().then(|| *closed = Some(why)).is_some());
-        self.state().pending.clear();
+        self.state.lock().pending.clear();
     }
 
     fn closed_error(&self) -> CallError {
@@ -177,7 +174,7 @@ impl Connection {
         service: Service,
         reply: oneshot::Sender<Frame>,
     ) -> Result<PendingCallGuard<'_>, CallError> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         // Check while holding the lock, so that a concurrent `close` either clears this call or is noticed
         // here.
         if self.is_closed() {
@@ -204,7 +201,7 @@ impl Connection {
 
     fn on_received(&self, frame: Frame) -> Result<(), FrameError> {
         self.last_seen.mark(self.node);
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let waiting = match frame.kind {
             FrameKind::Response | FrameKind::NotServed => state.pending.remove(&frame.call),
             FrameKind::Pong => None,
@@ -223,11 +220,11 @@ impl Connection {
 
     /// Returns false for a request whose caller has abandoned it.
     fn is_wanted(&self, frame: &Frame) -> bool {
-        frame.kind != FrameKind::Request || self.state().pending.contains_key(&frame.call)
+        frame.kind != FrameKind::Request || self.state.lock().pending.contains_key(&frame.call)
     }
 
     fn on_sent(&self, frame: &Frame) {
-        self.state().waiting_since.get_or_insert_with(Instant::now);
+        self.state.lock().waiting_since.get_or_insert_with(Instant::now);
         if let (FrameKind::Request, Some(service)) = (frame.kind, Service::from_byte(frame.detail)) {
             metrics::bytes(service, Direction::Out, frame.bytes());
         }
@@ -239,7 +236,7 @@ impl Connection {
         loop {
             tokio::time::sleep(LIVENESS_CHECK_INTERVAL).await;
             let (waited, idle_for, no_pending_calls) = {
-                let state = self.state();
+                let state = self.state.lock();
                 (
                     state.waiting_since.map(|since| since.elapsed()),
                     state.last_used.elapsed(),

@@ -4,11 +4,12 @@
 //! does not read its responses.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use catalog::NodeId;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::Instant;
@@ -45,7 +46,7 @@ pub(crate) struct InboundConnections(Mutex<BTreeMap<(NodeId, TrafficClass), Arc<
 
 impl InboundConnections {
     fn open(&self) -> MutexGuard<'_, BTreeMap<(NodeId, TrafficClass), Arc<Notify>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Registers a connection and returns the signal that it was replaced. Returns `None` if there are too

@@ -1,10 +1,11 @@
 //! Records when a frame was last received from each node, on an inbound or outbound connection.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::NodeId;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 /// The maximum number of tracked nodes. The node with the oldest contact is evicted first.
@@ -16,7 +17,7 @@ pub struct LastSeen(Arc<Mutex<BTreeMap<NodeId, Instant>>>);
 
 impl LastSeen {
     fn times(&self) -> MutexGuard<'_, BTreeMap<NodeId, Instant>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Returns the time since the last contact with the node, or `None` if there has been none since this

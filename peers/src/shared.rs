@@ -1,9 +1,10 @@
 //! The state that all peer connections of a node share.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use catalog::{FleetId, NodeId};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::address_book::{AddressBook, AdvertisedAddresses};
@@ -42,10 +43,6 @@ pub(crate) struct TransportState {
 }
 
 impl TransportState {
-    fn outbound(&self) -> MutexGuard<'_, BTreeMap<(NodeId, TrafficClass), Arc<OutboundPeer>>> {
-        self.outbound.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub fn book(&self) -> Arc<AddressBook> {
         self.book.borrow().clone()
     }
@@ -59,12 +56,12 @@ impl TransportState {
     /// # Errors
     /// Returns [`CallError::NoAddress`] if the node's address is unknown.
     pub fn outbound_peer(&self, node: NodeId, class: TrafficClass) -> Result<Arc<OutboundPeer>, CallError> {
-        if let Some(peer) = self.outbound().get(&(node, class)) {
+        if let Some(peer) = self.outbound.lock().get(&(node, class)) {
             return Ok(peer.clone());
         }
         self.address(node, 0).ok_or(CallError::NoAddress(node))?;
         let line = Arc::new(OutboundPeer::new(node, class));
-        Ok(self.outbound().entry((node, class)).or_insert(line).clone())
+        Ok(self.outbound.lock().entry((node, class)).or_insert(line).clone())
     }
 
     /// Records that a member has connected and advertised its address.
@@ -73,22 +70,18 @@ impl TransportState {
         if !address.is_empty() {
             self.advertised.record(&self.book(), node, address);
         }
-        self.outbound().iter().filter(|((to, _), _)| *to == node).for_each(|(_, peer)| peer.retry_now());
-        let mut logged = self.logged_rejections();
+        self.outbound.lock().iter().filter(|((to, _), _)| *to == node).for_each(|(_, peer)| peer.retry_now());
+        let mut logged = self.logged_rejections.lock();
         logged.retain(|caller| !caller.starts_with(&node.to_string()));
     }
 
     /// Records a rejection. Returns true if it is new and should be logged.
     pub fn should_log_rejection(&self, caller: &str, message: &str) -> bool {
-        let mut logged = self.logged_rejections();
+        let mut logged = self.logged_rejections.lock();
         if logged.len() >= LOGGED_REJECTIONS_MAX {
             logged.clear();
         }
         logged.insert(format!("{caller} {message}"))
-    }
-
-    fn logged_rejections(&self) -> MutexGuard<'_, BTreeSet<String>> {
-        self.logged_rejections.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Drops the state of nodes that have left the address book.
@@ -96,7 +89,7 @@ impl TransportState {
         let book = self.book();
         self.advertised.retain(|node| !book.removed.contains(&node));
         self.last_seen.retain(|node| !book.removed.contains(&node));
-        self.outbound().retain(|(node, _), peer| {
+        self.outbound.lock().retain(|(node, _), peer| {
             let stays = self.advertised.address(&book, *node, 0).is_some();
             if !stays {
                 peer.close("the peer is no longer a member");

@@ -12,11 +12,12 @@
 //!   [`CallError::Busy`].
 //! - A node accepts 1,000 member connections, 128 unidentified connections and 8 concurrent joins.
 
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
 use catalog::{FleetId, NodeId};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 

@@ -1,11 +1,12 @@
 //! The two clusters of one link: their clients, their cached metadata and the destination's broker limits.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kafka::api::metadata::Metadata;
 use kafka::{Client, Error};
+use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -144,7 +145,7 @@ impl LinkClusters {
     }
 
     pub fn limits(&self) -> BrokerLimits {
-        *self.limits.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.limits.lock()
     }
 
     /// Waits until the first metadata request to each cluster has succeeded or failed. A supervisor that has
@@ -236,7 +237,7 @@ impl LinkClusters {
 
     async fn refresh_limits(&self, brokers: &[i32], broker_configs: &mut broker_limits::ConfigsByBroker) {
         let limits = broker_limits::read_limits(&self.destination, brokers, broker_configs).await;
-        let mut known = self.limits.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = self.limits.lock();
         if *known != limits {
             tracing::info!(?limits, "the limits of the destination's brokers have changed");
             *known = limits;
@@ -278,7 +279,7 @@ mod tests {
 
     impl Dial for RedirectingDial {
         fn dial(&self, address: Arc<str>) -> DialFuture {
-            let moved = self.0.lock().expect("a lock").clone();
+            let moved = self.0.lock().clone();
             TcpDial.dial(moved.unwrap_or(address))
         }
     }
@@ -298,7 +299,7 @@ mod tests {
         let dial = Arc::new(RedirectingDial::default());
         let client = Client::for_cluster(config, dial.clone(), "east".into());
         client.dial_broker(1).await.expect("a connection");
-        *dial.0.lock().expect("a lock") = Some(other.bootstrap.as_str().into());
+        *dial.0.lock() = Some(other.bootstrap.as_str().into());
         let found = client.dial_broker(1).await.map(drop);
         assert!(matches!(&found, Err(Error::WrongCluster { found, .. }) if found == "other"), "{found:?}");
     }

@@ -7,13 +7,14 @@
 //! is in flight twice.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::placement::{self, HAND_OVER_MAX, NodeLiveness, PlacementInput, PlacementPlan, PlannedMove};
 use catalog::voters;
 use catalog::{Catalog, CommandError, NodeId, NodeState};
 use consensus::{Applied, MemberError, Status, SubmitError};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::heartbeat::{CoordinatorResponse, Heartbeat, NoLeaseReason};
@@ -86,7 +87,7 @@ impl Coordinator {
     pub fn on_heartbeat(&self, from: NodeId, heartbeat: Heartbeat) -> CoordinatorResponse {
         let applied = self.port.applied();
         let now = self.clock.now();
-        let mut term = self.lock();
+        let mut term = self.term.lock();
         let Some(term) = term.as_mut().filter(|term| now < term.valid_until) else {
             return CoordinatorResponse::NoLease(NoLeaseReason::NotCoordinator);
         };
@@ -130,7 +131,7 @@ impl Coordinator {
     /// Records which links have both clusters reachable from a node.
     pub fn on_reachability(&self, from: NodeId, reachable: ReachableLinks) -> CoordinatorResponse {
         let (now, applied) = (self.clock.now(), self.port.applied());
-        let mut term = self.lock();
+        let mut term = self.term.lock();
         match term.as_mut().filter(|term| now < term.valid_until) {
             None => CoordinatorResponse::NoLease(NoLeaseReason::NotCoordinator),
             Some(_) if !applied.catalog.nodes.contains_key(&from) => {
@@ -158,20 +159,20 @@ impl Coordinator {
         loop {
             let status = self.port.status();
             let now = self.clock.now();
-            self.changes().update(now, &self.port.applied());
+            self.changes.lock().update(now, &self.port.applied());
             if now.saturating_sub(last) > STALL_MAX {
-                *self.lock() = None;
+                *self.term.lock() = None;
             }
             let since_ack = status.millis_since_quorum_ack.map(Duration::from_millis);
             match since_ack.filter(|age| status.is_leader && *age <= QUORUM_ACK_AGE_MAX) {
-                Some(age) if self.lock().as_ref().is_some_and(|term| term.number == status.term) => {
+                Some(age) if self.term.lock().as_ref().is_some_and(|term| term.number == status.term) => {
                     self.tick(now, now + QUORUM_ACK_AGE_MAX.saturating_sub(age));
                 }
                 Some(_) => {
-                    *self.lock() = None;
+                    *self.term.lock() = None;
                     self.begin_term(&status).await;
                 }
-                None => *self.lock() = None,
+                None => *self.term.lock() = None,
             }
             // The time spent in `begin_term` is not a stall, because that call ends with a confirmation of
             // the leadership.
@@ -192,7 +193,7 @@ impl Coordinator {
         let (now, node) = (self.clock.now(), status.node_id);
         let starts = applied.catalog.nodes.get(&node).map_or(0, |node| node.starts);
         tracing::info!(term = status.term, "this node is now the fleet coordinator");
-        *self.lock() = Some(CoordinatorTerm {
+        *self.term.lock() = Some(CoordinatorTerm {
             number: status.term,
             began,
             liveness: LivenessTracker::begin(now, node, starts),
@@ -211,7 +212,7 @@ impl Coordinator {
         let applied = self.port.applied();
         let nodes = &applied.catalog.nodes;
         let me = self.port.node();
-        let mut term = self.lock();
+        let mut term = self.term.lock();
         let Some(term) = term.as_mut() else { return };
         term.valid_until = term.valid_until.max(until);
         term.applied_history.record(now, applied.index);
@@ -235,14 +236,14 @@ impl Coordinator {
     /// Returns the input for the planners, or `None` if this node is not the leader.
     fn situation(&self, applied: &Arc<Applied>) -> Option<PlacementInput> {
         let now = self.clock.now();
-        let mut term = self.lock();
+        let mut term = self.term.lock();
         let term = term.as_mut().filter(|term| now < term.valid_until)?;
         let nodes = term.liveness.update_members(now, applied.catalog.nodes.keys().copied());
         // With only some of the rates, the nodes that reported first would appear to be the busiest.
         let has_all_rates = now >= term.began + RATE_COLLECTION_TIME;
         let is_live = |node| matches!(nodes.get(&node), Some(NodeLiveness::Live { .. }));
         let unreached = term.reachability.unreached(now, &applied.catalog, is_live);
-        let mut changes = self.changes();
+        let mut changes = self.changes.lock();
         changes.update(now, applied);
         let (changed, handing_over) = (changes.recent().clone(), changes.handing_over());
         let handed_over = changes.handed_over();
@@ -318,7 +319,7 @@ impl Coordinator {
         for PlannedMove { reason, .. } in plan.assign.iter().chain(&plan.hand_over) {
             *reasons.entry(reason.name()).or_default() += 1;
         }
-        if let Some(term) = self.lock().as_mut() {
+        if let Some(term) = self.term.lock().as_mut() {
             term.losing = losers;
         }
         for action in plan.into_actions() {
@@ -333,7 +334,7 @@ impl Coordinator {
                     // After a linearizable read, the command is either in the catalog or will never be
                     // applied.
                     if self.port.read().await.is_err() {
-                        *self.lock() = None;
+                        *self.term.lock() = None;
                     }
                     break;
                 }
@@ -342,18 +343,10 @@ impl Coordinator {
         for (reason, count) in reasons {
             REASSIGNMENTS.series([reason]).increment(count);
         }
-        if let Some(term) = self.lock().as_mut() {
+        if let Some(term) = self.term.lock().as_mut() {
             term.losing.clear();
         }
         std::ops::ControlFlow::Continue(())
-    }
-
-    fn changes(&self) -> MutexGuard<'_, OwnershipChanges> {
-        self.changes.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<CoordinatorTerm>> {
-        self.term.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

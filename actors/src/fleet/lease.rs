@@ -9,10 +9,11 @@
 //! must check the catalog and both logs again.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kafka::net::connection::Gate;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use crate::config::timeouts::LEASE;
@@ -113,12 +114,12 @@ impl NodeLease {
     }
 
     pub fn on_grant(&self, grant: Grant) {
-        let begins = self.lock().on_grant(grant, self.clock.now());
+        let begins = self.lease.lock().on_grant(grant, self.clock.now());
         self.notify_if_begun(begins);
     }
 
     pub fn on_applied(&self, index: u64, alone: bool) {
-        let begins = self.lock().on_applied(index, alone, self.clock.now());
+        let begins = self.lease.lock().on_applied(index, alone, self.clock.now());
         self.notify_if_begun(begins);
     }
 
@@ -129,7 +130,7 @@ impl NodeLease {
     }
 
     pub fn current_generation(&self) -> Option<LeaseGeneration> {
-        self.lock().current_generation(self.clock.now())
+        self.lease.lock().current_generation(self.clock.now())
     }
 
     /// Returns the current time on the lease's clock.
@@ -144,7 +145,7 @@ impl NodeLease {
         Arc::new(move || {
             let now = node_lease.clock.now();
             now < guarded_until
-                || (generation.is_some() && node_lease.lock().current_generation(now) == generation)
+                || (generation.is_some() && node_lease.lease.lock().current_generation(now) == generation)
         })
     }
 
@@ -155,10 +156,6 @@ impl NodeLease {
             // An error is impossible while `self` holds the sender.
             let _ = begun.changed().await;
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Lease> {
-        self.lease.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -22,11 +22,12 @@ pub(crate) mod rates;
 pub(crate) mod reachability;
 pub(crate) mod release;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use catalog::{NodeId, codec};
+use parking_lot::Mutex;
 use peers::Call;
 
 use crate::status::registry::StatusRegistry;
@@ -125,7 +126,7 @@ impl FleetMember {
 
     /// Returns true if the last lease grant reported another live node that can accept partitions.
     pub fn has_live_peers(&self) -> bool {
-        *self.live_peers.lock().unwrap_or_else(PoisonError::into_inner) > 0
+        *self.live_peers.lock() > 0
     }
 }
 

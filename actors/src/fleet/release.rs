@@ -4,13 +4,14 @@
 //! command. The task waits briefly for partitions that are still stopping.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::command::ReleasedPartition;
 use catalog::placement::MOVES_MAX;
 use catalog::{Action, Catalog, NodeId, PartitionKey};
 use consensus::SubmitError;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
@@ -41,7 +42,7 @@ struct PendingRelease {
 
 impl ReleaseQueue {
     pub fn add(&self, released: impl IntoIterator<Item = ReleasedPartition>) {
-        let mut waiting = self.lock();
+        let mut waiting = self.waiting.lock();
         let mut has_new = false;
         for ReleasedPartition { key, assignment_epoch: epoch, in_doubt } in released {
             let known = waiting.get(&key).filter(|w| w.epoch == epoch);
@@ -57,7 +58,7 @@ impl ReleaseQueue {
     /// Cancels a release so that the partition can start on this node again. Returns false if the release is
     /// in flight and may still be committed at any moment.
     pub fn try_cancel(&self, key: &PartitionKey) -> bool {
-        let mut waiting = self.lock();
+        let mut waiting = self.waiting.lock();
         if waiting.get(key).is_some_and(|w| w.in_flight) {
             return false;
         }
@@ -78,19 +79,19 @@ impl ReleaseQueue {
     /// Returns true if the next command has room and `node` must hand over more partitions than have stopped
     /// so far.
     fn expects_more(&self, catalog: &Catalog, node: NodeId) -> bool {
-        let waiting = self.lock();
+        let waiting = self.waiting.lock();
         let is_wanted = |key: &&PartitionKey| !waiting.contains_key(*key) && catalog.owner(key) == Some(node);
         waiting.len() < MOVES_MAX && catalog.fleet.hand_overs.keys().any(|key| is_wanted(&key))
     }
 
     fn is_empty(&self) -> bool {
-        self.lock().is_empty()
+        self.waiting.lock().is_empty()
     }
 
     /// Returns the releases for the next command, and marks them as in flight. A release is dropped if the
     /// catalog no longer has its handover under the same assignment epoch.
     fn next_batch(&self, catalog: &Catalog, node: NodeId) -> Vec<ReleasedPartition> {
-        let mut waiting = self.lock();
+        let mut waiting = self.waiting.lock();
         waiting.retain(|key, w| is_to_be_released(catalog, node, key, w.epoch));
         let mark_in_flight = |(key, w): (&PartitionKey, &mut PendingRelease)| {
             w.in_flight = true;
@@ -101,7 +102,7 @@ impl ReleaseQueue {
 
     /// Removes the releases of a command whose outcome is known.
     fn complete(&self, released: &[ReleasedPartition]) {
-        let mut waiting = self.lock();
+        let mut waiting = self.waiting.lock();
         for ReleasedPartition { key, .. } in released {
             waiting.remove(key);
         }
@@ -130,10 +131,6 @@ impl ReleaseQueue {
                 }
             }
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<PartitionKey, PendingRelease>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -15,9 +15,10 @@ pub(crate) mod fetcher;
 pub(crate) mod filler;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use kafka::Error;
+use parking_lot::Mutex;
 
 use self::append_queue::QueueEnd;
 use self::appender::{Appender, DestinationBroker};
@@ -79,7 +80,7 @@ impl Pipeline {
     /// Returns a destination broker's part of the link's credit.
     pub fn broker_credit(&self, broker: i32) -> BrokerCredit {
         let is_only_broker = self.clusters.metadata().destination.brokers.len() <= 1;
-        let mut credits = self.broker_credits.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut credits = self.broker_credits.lock();
         credits
             .entry((broker, is_only_broker))
             .or_insert_with(|| self.credit.for_broker(is_only_broker))
@@ -134,5 +135,5 @@ impl Pipeline {
 }
 
 fn slot<K: Ord, T>(slots: &Slots<K, T>, key: K) -> Arc<tokio::sync::Mutex<Option<T>>> {
-    slots.lock().unwrap_or_else(PoisonError::into_inner).entry(key).or_default().clone()
+    slots.lock().entry(key).or_default().clone()
 }

@@ -1,14 +1,14 @@
 //! The counters of one mirror partition, and the status row that is built from them.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
 
 use catalog::model::SourceObservation;
 use catalog::{MirrorError, WatermarkSample};
+use parking_lot::Mutex;
 
 use crate::status::lag::LagHistory;
 use crate::status::progress::{Progress, ProgressView};
-use crate::status::registry::lock;
 use crate::status::throttle::QuotaWait;
 use crate::status::transactions::{FetchedRange, SourceTransactions};
 
@@ -173,7 +173,7 @@ impl Default for PartitionStats {
 
 impl PartitionStats {
     pub fn set_state(&self, state: PartitionState, now_ms: i64) {
-        let mut current = lock(&self.state);
+        let mut current = self.state.lock();
         self.progress.state_set(&current.0, &state, self.mirror_end.load(Ordering::Relaxed), now_ms);
         if current.0 != state {
             *current = (state, now_ms);
@@ -181,27 +181,27 @@ impl PartitionStats {
     }
 
     pub fn state(&self) -> PartitionState {
-        lock(&self.state).0.clone()
+        self.state.lock().0.clone()
     }
 
     /// Returns the time at which the partition stopped, in milliseconds since the Unix epoch, or `None` if it
     /// is not stopped.
     pub fn stopped_since(&self) -> Option<i64> {
-        let state = lock(&self.state);
+        let state = self.state.lock();
         (state.0 == PartitionState::Stopped).then_some(state.1)
     }
 
     /// Restores the lag history that the previous owner stored, unless this node has already read the source.
     pub fn restore_lag_history(&self, known: &[WatermarkSample]) {
         if self.source_response_ms.load(Ordering::Relaxed) == UNSET {
-            lock(&self.lag).resume(known);
+            self.lag.lock().resume(known);
         }
     }
 
     /// Returns the lag history if the stored copy in `known` would mislead the next owner.
     pub(crate) fn long_lag(&self, known: &[WatermarkSample], now_ms: i64) -> Option<Arc<[WatermarkSample]>> {
         let mirror_end = self.mirror_end.load(Ordering::Relaxed);
-        lock(&self.lag).steps_to_store(known, mirror_end, now_ms).map(Into::into)
+        self.lag.lock().steps_to_store(known, mirror_end, now_ms).map(Into::into)
     }
 
     /// Records the source's log ends from a fetch response.
@@ -271,21 +271,21 @@ impl PartitionStats {
 
     /// Records the transaction boundaries of a fetch response.
     pub fn fetched(&self, fetched: &FetchedRange<'_>) {
-        lock(&self.transactions).record(fetched, self.mirror_end.load(Ordering::Relaxed));
+        self.transactions.lock().record(fetched, self.mirror_end.load(Ordering::Relaxed));
     }
 
     /// Returns `None` until this process has read both log ends.
     pub(crate) fn source_observation(&self) -> Option<SourceObservation> {
         let known = |value: &AtomicI64| Some(value.load(Ordering::Relaxed)).filter(|value| *value != UNSET);
         let (high_watermark, mirror_end) = (known(&self.source_high_watermark)?, known(&self.mirror_end)?);
-        let in_transaction = lock(&self.transactions).is_inside(mirror_end);
+        let in_transaction = self.transactions.lock().is_inside(mirror_end);
         Some(SourceObservation { high_watermark, at_ms: self.last_response_ms(), mirror_end, in_transaction })
     }
 
     /// Records a gap. Only the gap that the mirror reached with the longest delay is kept, until
     /// `take_late_gap` removes it.
     pub fn record_late_gap(&self, gap: LateGap) {
-        let mut latest = lock(&self.late_gap);
+        let mut latest = self.late_gap.lock();
         if latest.is_none_or(|known| known.late_ms() < gap.late_ms()) {
             *latest = Some(gap);
         }
@@ -293,20 +293,20 @@ impl PartitionStats {
 
     fn update_lag_history(&self, now_ms: i64) {
         let end = |of: &AtomicI64| of.load(Ordering::Relaxed);
-        lock(&self.lag).record(end(&self.source_high_watermark), end(&self.mirror_end), now_ms);
+        self.lag.lock().record(end(&self.source_high_watermark), end(&self.mirror_end), now_ms);
     }
 
     /// Removes and returns the gap with the longest delay since the last call.
     pub(crate) fn take_late_gap(&self) -> Option<LateGap> {
-        lock(&self.late_gap).take()
+        self.late_gap.lock().take()
     }
 
     pub(crate) fn has_late_gap(&self) -> bool {
-        lock(&self.late_gap).is_some()
+        self.late_gap.lock().is_some()
     }
 
     pub(crate) fn is_running(&self) -> bool {
-        matches!(lock(&self.state).0, PartitionState::Running | PartitionState::Filling { .. })
+        matches!(self.state.lock().0, PartitionState::Running | PartitionState::Filling { .. })
     }
 
     /// Returns true if the partition is running and its next batch is unguarded. An expired lease does not
@@ -317,7 +317,7 @@ impl PartitionStats {
 
     pub(crate) fn view(&self, partition: u32, now_ms: i64) -> PartitionView {
         let known = |value: &AtomicI64| Some(value.load(Ordering::Relaxed)).filter(|v| *v != UNSET);
-        let (state, since_ms) = lock(&self.state).clone();
+        let (state, since_ms) = self.state.lock().clone();
         let last_known_ms = Some(self.last_response_ms()).filter(|at| *at != UNSET);
         let recent_response_ms = last_known_ms.filter(|at| now_ms - at <= SOURCE_END_MAX_AGE_MS);
         // A last stable offset that is older than the high watermark would look like an open transaction.
@@ -342,7 +342,7 @@ impl PartitionStats {
         let is_current = recent_response_ms.is_some_and(|at| last_known_lag != Some(0) || !is_outdated(at));
         let source_end = high_watermark.filter(|_| is_current);
         let lag = last_known_lag.filter(|_| is_current);
-        let behind_ms = lock(&self.lag).since_ms().map(|since| (now_ms - since).max(0));
+        let behind_ms = self.lag.lock().since_ms().map(|since| (now_ms - since).max(0));
         let (error, retry_at_ms) = match &state {
             PartitionState::Parked { error, message, retry_at_ms } => {
                 (Some((error.name(), message.clone())), Some(*retry_at_ms))

@@ -2,14 +2,14 @@
 //!
 //! A partition makes progress when it appends, and when its source confirms that there is nothing to append.
 
-use std::sync::Mutex;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicI64};
 use std::time::Duration;
 
+use parking_lot::Mutex;
+
 use crate::status::flow::ThrottleReason;
 use crate::status::partition::PartitionState;
-use crate::status::registry::lock;
 
 /// A fetch response or a throttle time explains a delay for this long after its end.
 pub const RECENT: Duration = Duration::from_secs(15);
@@ -60,7 +60,7 @@ impl Progress {
         }
         match state {
             PartitionState::Parked { error, message, .. } => {
-                *lock(&self.park_error) = Some((error.name(), message.clone()));
+                *self.park_error.lock() = Some((error.name(), message.clone()));
                 self.is_parked.store(true, Relaxed);
             }
             // The prefix is complete, and the partition may append nothing until its log start is durable.
@@ -124,7 +124,7 @@ impl Progress {
         ProgressView {
             progressed_ms,
             idle_ms: (now_ms - progressed_ms).max(0),
-            park_error: self.is_parked.load(Relaxed).then(|| lock(&self.park_error).clone()).flatten(),
+            park_error: self.is_parked.load(Relaxed).then(|| self.park_error.lock().clone()).flatten(),
             open_transaction: is_open.then_some(stable),
             is_source_throttled: is_recent(&self.throttled_until_ms),
             is_fetched,

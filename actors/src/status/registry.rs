@@ -3,12 +3,13 @@
 //! The data plane updates atomics as it works. The REST API, the metrics and tests all read the same values.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use catalog::command::LagSamples;
 use catalog::{Catalog, LinkId, MirrorKey, MirrorTopic, NodeId, PartitionKey};
+use parking_lot::Mutex;
 
 use crate::config::topic::left_out::LeftOut;
 use crate::status::flow::{CreditStatus, LeaseStatus, PacerStatus};
@@ -130,7 +131,7 @@ impl StatusRegistry {
     /// Returns the status rows of a mirror topic's partitions on this node, in partition order.
     pub fn partitions(&self, mirror: &MirrorKey) -> Vec<PartitionView> {
         let now_ms = self.clock.now_ms();
-        let inner = lock(&self.inner);
+        let inner = self.inner.lock();
         let source_available = inner.links.get(&mirror.link).is_none_or(|link| link.source_available);
         let rows = inner.mirrors.get(mirror).into_iter().flatten();
         let without_lease = self.lease.expired_for();
@@ -152,7 +153,7 @@ impl StatusRegistry {
     /// Returns the link's mirror topics for which [`take_late_gaps`](Self::take_late_gaps) would return a
     /// gap.
     pub(crate) fn mirrors_with_late_gaps(&self, link: &LinkId) -> Vec<Arc<str>> {
-        let inner = lock(&self.inner);
+        let inner = self.inner.lock();
         let is_late = |stats: &Arc<PartitionStats>| stats.has_late_gap();
         let late =
             inner.mirrors.iter().filter(|(mirror, all)| mirror.link == *link && all.values().any(is_late));
@@ -162,7 +163,7 @@ impl StatusRegistry {
     /// Removes and returns, for each partition on this node, the gap that the mirror reached with the longest
     /// delay since the last call.
     pub(crate) fn take_late_gaps(&self, mirror: &MirrorKey) -> Vec<(u32, LateGap)> {
-        let inner = lock(&self.inner);
+        let inner = self.inner.lock();
         let all = inner.mirrors.get(mirror).into_iter().flatten();
         all.filter_map(|(partition, stats)| Some((*partition, stats.take_late_gap()?))).collect()
     }
@@ -171,7 +172,7 @@ impl StatusRegistry {
     /// next owner.
     pub(crate) fn long_lags(&self, catalog: &Catalog, node: NodeId) -> Vec<LagSamples> {
         let now_ms = self.clock.now_ms();
-        let inner = lock(&self.inner);
+        let inner = self.inner.lock();
         let of_mirror = |(mirror, all): (&MirrorKey, &BTreeMap<u32, Arc<PartitionStats>>)| {
             let known = catalog.mirror(mirror)?;
             let lag = |(partition, stats): (&u32, &Arc<PartitionStats>)| {
@@ -189,31 +190,31 @@ impl StatusRegistry {
     /// Returns the link's bytes between fetch and acknowledgement on this node, or `None` if the link does
     /// not run here.
     pub fn credit_in_use_bytes(&self, link: &LinkId) -> Option<usize> {
-        lock(&self.inner).pipelines.get(link).map(|(credit, _)| credit.in_use_bytes())
+        self.inner.lock().pipelines.get(link).map(|(credit, _)| credit.in_use_bytes())
     }
 
     /// Returns the link's write limits on this node, or `None` if the link does not run here.
     pub fn pacer(&self, link: &LinkId) -> Option<Arc<dyn PacerStatus>> {
-        lock(&self.inner).pipelines.get(link).map(|(_, pacer)| pacer.clone())
+        self.inner.lock().pipelines.get(link).map(|(_, pacer)| pacer.clone())
     }
 
     pub fn link(&self, link: &LinkId) -> Option<LinkView> {
-        lock(&self.inner).links.get(link).cloned()
+        self.inner.lock().links.get(link).cloned()
     }
 
     /// Returns, for each link on this node, whether both of its clusters are reachable.
     pub(crate) fn reachable_links(&self) -> ReachableLinks {
-        lock(&self.inner).links.iter().map(|(id, link)| (id.clone(), link.state == "ACTIVE")).collect()
+        self.inner.lock().links.iter().map(|(id, link)| (id.clone(), link.state == "ACTIVE")).collect()
     }
 
     /// Returns the wait reason of a mirror topic, for example during its setup or its stop.
     pub fn waiting_for(&self, mirror: &MirrorKey) -> Option<String> {
-        lock(&self.inner).waiting.get(mirror).cloned()
+        self.inner.lock().waiting.get(mirror).cloned()
     }
 
     /// Returns the bytes appended by each partition that runs on this node or is temporarily stopped here.
     pub fn appended_bytes(&self) -> Vec<(PartitionKey, u64)> {
-        let inner = lock(&self.inner);
+        let inner = self.inner.lock();
         let all = inner.mirrors.iter().flat_map(|(mirror, all)| all.iter().map(move |(p, s)| (mirror, p, s)));
         let total = |(mirror, partition, stats): (&MirrorKey, &u32, &Arc<PartitionStats>)| {
             let key = PartitionKey { mirror: mirror.clone(), partition: *partition };
@@ -224,7 +225,7 @@ impl StatusRegistry {
 
     /// Returns the number of mirror partitions that run on this node.
     pub fn running(&self) -> u32 {
-        let inner = lock(&self.inner);
+        let inner = self.inner.lock();
         let all = inner.mirrors.values().flat_map(BTreeMap::values);
         let has_lease = self.lease.expired_for().is_none();
         let running = all.filter(|stats| stats.is_running() && (has_lease || !stats.needs_lease()));
@@ -232,7 +233,7 @@ impl StatusRegistry {
     }
 
     pub(crate) fn set_link(&self, link: &LinkId, view: Option<LinkView>) {
-        let mut inner = lock(&self.inner);
+        let mut inner = self.inner.lock();
         match view {
             Some(view) => {
                 let before = inner.links.get(link).filter(|before| before.state == view.state);
@@ -248,12 +249,12 @@ impl StatusRegistry {
 
     /// Logs each outage of the link's source and destination that has begun or ended since the last call.
     pub(crate) fn log_outages(&self, link: &catalog::Link, outages: &[Option<Outage>; 2]) {
-        lock(&self.outages).update(&link.id, &link.name, outages);
+        self.outages.lock().update(&link.id, &link.name, outages);
     }
 
     /// Forgets the outages of deleted links.
     pub(crate) fn retain_outages(&self, catalog: &Catalog) {
-        lock(&self.outages).retain(|id| catalog.links.contains_key(id));
+        self.outages.lock().retain(|id| catalog.links.contains_key(id));
     }
 
     /// Shows the credit and the write limits of a link that starts on this node.
@@ -263,16 +264,16 @@ impl StatusRegistry {
         credit: Arc<dyn CreditStatus>,
         pacer: Arc<dyn PacerStatus>,
     ) {
-        lock(&self.inner).pipelines.insert(link.clone(), (credit, pacer));
+        self.inner.lock().pipelines.insert(link.clone(), (credit, pacer));
     }
 
     pub(crate) fn clear_pipeline(&self, link: &LinkId) {
-        lock(&self.inner).pipelines.remove(link);
+        self.inner.lock().pipelines.remove(link);
     }
 
     /// Returns the status of the link's background tasks on this node.
     pub fn tasks(&self, link: &LinkId) -> Vec<TaskView> {
-        let inner = lock(&self.inner);
+        let inner = self.inner.lock();
         let mut tasks: Vec<TaskView> =
             inner.tasks.get(link).into_iter().flat_map(BTreeMap::values).cloned().collect();
         if let Some(configs) = tasks.iter_mut().find(|task| task.name == TOPIC_CONFIGS_TASK) {
@@ -284,20 +285,21 @@ impl StatusRegistry {
 
     /// Returns the configs that the mirror topic did not get, or `None` if this node has not checked the topic.
     pub fn left_out(&self, mirror: &MirrorKey) -> Option<Vec<LeftOut>> {
-        lock(&self.inner).left_out.get(mirror).cloned()
+        self.inner.lock().left_out.get(mirror).cloned()
     }
 
     pub(crate) fn set_left_out(&self, mirror: &MirrorKey, configs: Vec<LeftOut>) {
-        lock(&self.inner).left_out.insert(mirror.clone(), configs);
+        self.inner.lock().left_out.insert(mirror.clone(), configs);
     }
 
     pub(crate) fn set_add_partition_error(&self, mirror: &MirrorKey, error: TaskError) {
-        lock(&self.inner).add_partition_errors.insert(mirror.clone(), error);
+        self.inner.lock().add_partition_errors.insert(mirror.clone(), error);
     }
 
     /// Clears the errors of the link's mirror topics that no longer need more partitions.
     pub(crate) fn retain_add_partition_errors(&self, link: &LinkId, is_wanted: impl Fn(&Arc<str>) -> bool) {
-        lock(&self.inner)
+        self.inner
+            .lock()
             .add_partition_errors
             .retain(|mirror, _| mirror.link != *link || is_wanted(&mirror.topic));
     }
@@ -312,18 +314,18 @@ impl StatusRegistry {
     }
 
     pub(crate) fn set_task(&self, link: &LinkId, task: TaskView) {
-        lock(&self.inner).tasks.entry(link.clone()).or_default().insert(task.name, task);
+        self.inner.lock().tasks.entry(link.clone()).or_default().insert(task.name, task);
     }
 
     /// Removes the status of a task that no longer runs on this node.
     pub(crate) fn clear_task(&self, link: &LinkId, task: &'static str) {
-        if let Some(tasks) = lock(&self.inner).tasks.get_mut(link) {
+        if let Some(tasks) = self.inner.lock().tasks.get_mut(link) {
             tasks.remove(task);
         }
     }
 
     pub(crate) fn set_waiting(&self, mirror: &MirrorKey, waits_for: Option<String>) {
-        let mut inner = lock(&self.inner);
+        let mut inner = self.inner.lock();
         match waits_for {
             Some(text) => inner.waiting.insert(mirror.clone(), text),
             None => inner.waiting.remove(mirror),
@@ -337,7 +339,7 @@ impl StatusRegistry {
         mirror: &MirrorTopic,
         partition: u32,
     ) -> Arc<PartitionStats> {
-        let mut inner = lock(&self.inner);
+        let mut inner = self.inner.lock();
         let stats = inner.mirrors.entry(key.clone()).or_default().entry(partition).or_default().clone();
         if let Some(known) = mirror.partitions.get(partition as usize).and_then(|p| p.lag_history.as_deref())
         {
@@ -349,7 +351,7 @@ impl StatusRegistry {
     /// Removes the link's partitions for which `keep` returns false. The state of a whole topic, such as its
     /// wait reason, is removed with partition 0, because the owner of that partition runs the topic's jobs.
     pub(crate) fn retain(&self, link: &LinkId, keep: impl Fn(&Arc<str>, u32) -> bool) {
-        let mut inner = lock(&self.inner);
+        let mut inner = self.inner.lock();
         inner.waiting.retain(|mirror, _| mirror.link != *link || keep(&mirror.topic, 0));
         inner.add_partition_errors.retain(|mirror, _| mirror.link != *link || keep(&mirror.topic, 0));
         inner.left_out.retain(|mirror, _| mirror.link != *link || keep(&mirror.topic, 0));
@@ -360,10 +362,6 @@ impl StatusRegistry {
             !partitions.is_empty()
         });
     }
-}
-
-pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
@@ -391,10 +389,10 @@ mod tests {
     fn a_long_time_without_a_lease_is_reported_as_an_error() {
         let now = Arc::new(Mutex::new(Duration::ZERO));
         let clock = now.clone();
-        let lease = NodeLease::new(Uptime::new(move || *lock(&clock)));
+        let lease = NodeLease::new(Uptime::new(move || *clock.lock()));
         let registry = StatusRegistry::new(WallClock::new(|| 0), lease.clone());
         assert_eq!(registry.no_lease_error(), None);
-        *lock(&now) = NO_LEASE_ERROR_AFTER;
+        *now.lock() = NO_LEASE_ERROR_AFTER;
         assert!(registry.no_lease_error().expect("an error").message.contains("no Raft leader"));
         lease.on_applied(0, true);
         assert_eq!(registry.no_lease_error(), None);

@@ -8,7 +8,7 @@ use catalog::command::ObservedEnd;
 use catalog::model::SourceObservation;
 use catalog::{Catalog, MirrorKey, MirrorTopic, NodeId, PartitionKey};
 
-use crate::status::registry::{PartitionStats, StatusRegistry, lock};
+use crate::status::registry::{PartitionStats, StatusRegistry};
 
 impl StatusRegistry {
     /// Returns the observations of one mirror topic that the catalog does not have yet.
@@ -18,14 +18,14 @@ impl StatusRegistry {
         mirror: &MirrorTopic,
         node: NodeId,
     ) -> Vec<ObservedEnd> {
-        let inner = lock(&self.inner);
+        let inner = self.inner.lock();
         inner.mirrors.get(key).map(|stats| changes(key, mirror, node, stats, false)).unwrap_or_default()
     }
 
     /// Returns new observations for the links whose source is unavailable, and withdraws the stored
     /// observations that a newer response has superseded. The result is empty while all sources respond.
     pub(crate) fn source_ends_of_outages(&self, catalog: &Catalog, node: NodeId) -> Vec<ObservedEnd> {
-        let inner = lock(&self.inner);
+        let inner = self.inner.lock();
         let of_mirror = |(key, stats): (&MirrorKey, _)| {
             let mirror = catalog.mirror(key).filter(|mirror| !mirror.is_fenced())?;
             Some(changes(key, mirror, node, stats, inner.links.get(&key.link)?.source_available))

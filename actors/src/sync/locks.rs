@@ -1,7 +1,8 @@
 //! The locks and signals through which a link's syncs, stops and partitions coordinate on this node.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, RwLock, Semaphore, watch};
 
 use crate::sync::group_offsets::ledger::Ledger;
@@ -60,7 +61,7 @@ impl SyncLocks {
 
     /// Returns the record of this node's group commits. The offset sync and the last sync of a promotion share it.
     pub(crate) fn commit_ledger(&self) -> MutexGuard<'_, Ledger> {
-        self.commit_ledger.lock().unwrap_or_else(PoisonError::into_inner)
+        self.commit_ledger.lock()
     }
 
     /// Returns the semaphore that limits how many partitions are compared with their source for adoption.

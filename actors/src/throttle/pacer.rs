@@ -1,11 +1,12 @@
 //! Decides when an appender may send a batch that is ready. Three limits apply: the link's throughput cap,
 //! the destination's governor, and the broker's quota (KIP-124, KIP-219).
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use catalog::{Link, NodeId};
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use crate::config::link_keys::{CLIENT_WRITES_FIRST, THROUGHPUT_MAX};
@@ -59,7 +60,7 @@ impl Default for ThroughputCap {
 impl ThroughputCap {
     fn set(&self, bytes_per_second: Option<u64>) {
         let now = self.began.elapsed();
-        let mut bucket = self.bucket();
+        let mut bucket = self.bucket.lock();
         match (&mut *bucket, bytes_per_second) {
             (Some(bucket), Some(bytes_per_second)) => bucket.set_rate(bytes_per_second, now),
             (bucket, bytes_per_second) => {
@@ -70,18 +71,14 @@ impl ThroughputCap {
 
     fn wait(&self) -> Option<Duration> {
         let now = self.began.elapsed();
-        self.bucket().as_mut()?.wait(now)
+        self.bucket.lock().as_mut()?.wait(now)
     }
 
     fn consume(&self, bytes: usize) {
         let now = self.began.elapsed();
-        if let Some(bucket) = &mut *self.bucket() {
+        if let Some(bucket) = &mut *self.bucket.lock() {
             bucket.consume(bytes, now);
         }
-    }
-
-    fn bucket(&self) -> MutexGuard<'_, Option<TokenBucket>> {
-        self.bucket.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -133,7 +130,7 @@ impl LinkPacer {
     }
 
     fn record_wait(&self, until: Instant, reason: ThrottleReason) {
-        let mut last = self.last_wait.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last_wait.lock();
         *last = last.filter(|(known, _)| *known > until).or(Some((until, reason)));
     }
 }

@@ -12,12 +12,13 @@ mod server;
 pub(crate) mod wire;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use catalog::NodeId;
 use catalog::codec;
+use parking_lot::Mutex;
 use peers::{Call, CallError, Service};
 use tokio::time::Instant;
 
@@ -86,7 +87,7 @@ impl Rpc {
         match codec::decode(&response) {
             Ok(RaftResponse::Failed(failure)) => {
                 if failure == RemoteFailure::Removed {
-                    self.contacts().removed = true;
+                    self.contacts.lock().removed = true;
                 }
                 Err(RpcError::Failed(node, failure))
             }
@@ -96,29 +97,24 @@ impl Rpc {
     }
 
     pub(crate) fn mark_seen(&self, from: u64) {
-        self.contacts().last_seen.insert(from, Instant::now());
+        self.contacts.lock().last_seen.insert(from, Instant::now());
     }
 
     pub(crate) fn seen_within(&self, node: u64, age: Duration) -> bool {
-        self.contacts().last_seen.get(&node).is_some_and(|at| at.elapsed() <= age)
+        self.contacts.lock().last_seen.get(&node).is_some_and(|at| at.elapsed() <= age)
     }
 
     pub(crate) fn removed(&self) -> bool {
-        self.contacts().removed
+        self.contacts.lock().removed
     }
 
     pub(crate) fn set_transfer_from(&self, leader_vote: Option<Vote>) {
-        self.contacts().transfer_from = leader_vote;
+        self.contacts.lock().transfer_from = leader_vote;
     }
 
     /// Returns the vote of the leader that requested this election, if the election is a leadership transfer.
     fn transfer_for(&self, candidate_vote: &Vote) -> Option<Vote> {
         let term = candidate_vote.leader_id().term;
-        self.contacts().transfer_from.filter(|leader_vote| leader_vote.leader_id().term + 1 == term)
-    }
-
-    fn contacts(&self) -> MutexGuard<'_, MemberContacts> {
-        // No code panics while it holds the lock, and all fields are plain values.
-        self.contacts.lock().unwrap_or_else(PoisonError::into_inner)
+        self.contacts.lock().transfer_from.filter(|leader_vote| leader_vote.leader_id().term + 1 == term)
     }
 }

@@ -1,6 +1,6 @@
 //! Serves the Raft requests of other members.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -120,7 +120,7 @@ impl Inner {
         }
         let assembled = {
             // No code panics while it holds the lock.
-            let mut assembly = self.append_assembler.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut assembly = self.append_assembler.lock();
             assembly.add_part((from, vote, total), offset, &data.0)
         };
         match assembled {

@@ -23,7 +23,7 @@ impl Store {
             return inconsistent("entries", purged, "were purged, but the snapshot ends at", snapshot_last);
         }
         let last = self.check_log(purged)?;
-        let committed = self.committed().last;
+        let committed = self.0.committed.lock().last;
         if committed > last.max(snapshot_last) {
             return inconsistent(
                 "entries",

@@ -26,11 +26,12 @@ mod suite_tests;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, OnceLock};
 
 use catalog::Catalog;
 use catalog::codec::{self, CodecError};
 use openraft::AnyError;
+use parking_lot::Mutex;
 use redb::{
     Database, ReadTransaction, ReadableDatabase, StorageBackend, TableDefinition, TableError,
     WriteTransaction,
@@ -261,7 +262,7 @@ impl Store {
             .snapshot_index
             .send_replace(snapshot.and_then(|(meta, _)| meta.last_log_id).map(|id| id.index));
         let saved = store.read_raft(COMMITTED_KEY)?.flatten();
-        *store.committed() = Committed { last: saved, saved };
+        *store.0.committed.lock() = Committed { last: saved, saved };
         Ok((store, receiver))
     }
 
@@ -291,8 +292,8 @@ impl Store {
         &self,
         change: impl FnOnce(&WriteTransaction) -> Result<T, StoreError>,
     ) -> Result<T, StoreError> {
-        let committed = self.committed().last;
-        let save_committed = committed != self.committed().saved;
+        let committed = self.0.committed.lock().last;
+        let save_committed = committed != self.0.committed.lock().saved;
         let value = without_panic(|| {
             let txn = begin(&self.0.db)?;
             let value = change(&txn)?;
@@ -302,7 +303,7 @@ impl Store {
             txn.commit()?;
             Ok(value)
         })?;
-        self.committed().saved = committed;
+        self.0.committed.lock().saved = committed;
         Ok(value)
     }
 
@@ -318,11 +319,6 @@ impl Store {
             let value = txn.open_table(RAFT)?.get(key)?;
             value.map(|v| decode(key, v.value())).transpose()
         })
-    }
-
-    fn committed(&self) -> MutexGuard<'_, Committed> {
-        // No code panics while it holds the lock, and both fields are plain values.
-        self.0.committed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -25,7 +25,7 @@ impl Store {
         let mut state = StoredState {
             vote,
             last: meta.last_log_id,
-            committed: self.committed().last.max(meta.last_log_id),
+            committed: self.0.committed.lock().last.max(meta.last_log_id),
             membership: meta.last_membership,
             catalog,
             last_command_ms: None,

@@ -3,11 +3,11 @@
 //! a connection one at a time.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, PoisonError};
 
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::{ApiKey, CreateTopicsRequest, CreateTopicsResponse};
 use kafka_protocol::protocol::StrBytes;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
@@ -97,7 +97,7 @@ pub async fn create(
         .with_replication_factor(replication_factor.unwrap_or(BROKER_DEFAULT))
         .with_configs(configs.collect());
     let (result_sender, receiver) = oneshot::channel();
-    client.create_topics_queue().pending().push(PendingTopic { topic, validate_only, result_sender });
+    client.create_topics_queue().pending.lock().push(PendingTopic { topic, validate_only, result_sender });
     // A separate task sends the request, because this caller may be cancelled while other callers wait for
     // the same request.
     let task = tokio::spawn(send_queued(client.clone()));
@@ -117,14 +117,14 @@ pub async fn create(
 async fn send_queued(client: Client) {
     let creations = client.create_topics_queue();
     let _in_flight = creations.in_flight.lock().await;
-    creations.pending().retain(PendingTopic::is_awaited);
-    if creations.pending().is_empty() {
+    creations.pending.lock().retain(PendingTopic::is_awaited);
+    if creations.pending.lock().is_empty() {
         return;
     }
     // A dial can take a long time. It comes first, so that topics whose callers cancel in the meantime are
     // not sent.
     let dialled = client.any_broker().await;
-    let pending = take_next_batch(&mut creations.pending());
+    let pending = take_next_batch(&mut creations.pending.lock());
     let Some(first) = pending.first() else { return };
     let request = CreateTopicsRequest::default()
         .with_topics(pending.iter().map(|entry| entry.topic.clone()).collect())
@@ -176,12 +176,6 @@ fn take_next_batch(pending: &mut Vec<PendingTopic>) -> Vec<PendingTopic> {
     );
     *pending = later;
     now
-}
-
-impl CreateTopicsQueue {
-    fn pending(&self) -> std::sync::MutexGuard<'_, Vec<PendingTopic>> {
-        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 #[cfg(test)]

@@ -36,10 +36,10 @@ impl Client {
         let poll_request =
             || Arc::new(if topics.is_some() { request.clone() } else { metadata_request(Some(&[])) });
         let mut first = None;
-        if self.lock(&self.inner.poll_set).is_empty() {
+        if self.inner.poll_set.lock().is_empty() {
             let response = self.request_from_any_broker(&request).await?;
             self.adopt(None, &response);
-            if self.lock(&self.inner.poll_set).is_empty() {
+            if self.inner.poll_set.lock().is_empty() {
                 return Ok(response);
             }
             first = Some(response);
@@ -59,7 +59,7 @@ impl Client {
         request: Arc<MetadataRequest>,
         mut fallback: Option<Metadata>,
     ) -> Result<(Option<i32>, Metadata), Error> {
-        let members = self.lock(&self.inner.poll_set).members_to_poll();
+        let members = self.inner.poll_set.lock().members_to_poll();
         let (sender, mut receiver) = mpsc::channel::<Response>(members.len() + 1);
         let mut awaited: Vec<Arc<PolledBroker>> =
             members.iter().filter(|m| m.is_responsive()).cloned().collect();
@@ -108,7 +108,7 @@ impl Client {
             }
         }
         awaited.iter().for_each(|member| member.set_responsive(false));
-        let trusted = self.lock(&self.inner.poll_set).trusted;
+        let trusted = self.inner.poll_set.lock().trusted;
         match newest(&responses, trusted).and_then(|broker| responses.remove_entry(&broker)) {
             Some((broker, response)) => Ok((Some(broker), response)),
             None => Ok((None, fallback.ok_or(failure.unwrap_or(Error::UnknownBroker(-1)))?)),
@@ -138,23 +138,23 @@ impl Client {
         let response = self.request_metadata(&self.any_broker().await?, request).await;
         if matches!(response, Err(Error::WrongCluster { .. })) {
             // The address belongs to another cluster now. DNS may have been fixed since, so start from the bootstrap list.
-            self.lock(&self.inner.slots).clear();
-            self.lock(&self.inner.brokers).clear();
+            self.inner.slots.lock().clear();
+            self.inner.brokers.lock().clear();
         }
         response
     }
 
     /// Takes the broker list from the newest response, and points [`Client::any_broker`] at the broker that gave it.
     fn adopt(&self, broker: Option<i32>, response: &Metadata) {
-        self.lock(&self.inner.brokers).clone_from(&response.brokers);
+        self.inner.brokers.lock().clone_from(&response.brokers);
         // Without a cluster id, the client cannot check whether a listed address leads to the same cluster.
         if self.inner.cluster_id.is_some() {
-            let mut poll_set = self.lock(&self.inner.poll_set);
+            let mut poll_set = self.inner.poll_set.lock();
             poll_set.trusted = broker;
             poll_set.update(&response.brokers, Instant::now());
         }
         let Some(address) = self.trusted_address() else { return };
-        let shared = self.lock(&self.inner.slots).get(&None).cloned();
+        let shared = self.inner.slots.lock().get(&None).cloned();
         // A locked slot is being dialled. The next call checks which broker that dial reached.
         if let Some(Ok(mut shared)) = shared.as_ref().map(|shared| shared.try_lock()) {
             shared.take_if(|connection| connection.address() != &*address);
@@ -163,13 +163,13 @@ impl Client {
 
     /// Returns the address of the broker that gave the newest metadata, if several brokers were compared.
     pub(super) fn trusted_address(&self) -> Option<Arc<str>> {
-        let broker = self.lock(&self.inner.poll_set).trusted?;
-        self.lock(&self.inner.brokers).get(&broker).cloned()
+        let broker = self.inner.poll_set.lock().trusted?;
+        self.inner.brokers.lock().get(&broker).cloned()
     }
 
     /// Clears the poll set, so that the next call tries one broker at a time. A wrong password then costs
     /// only one login per call.
     pub(super) fn clear_poll_set(&self) {
-        *self.lock(&self.inner.poll_set) = PollSet::default();
+        *self.inner.poll_set.lock() = PollSet::default();
     }
 }

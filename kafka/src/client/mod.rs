@@ -9,12 +9,13 @@ mod metadata_poll;
 mod poll_set;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{ApiKey, MetadataRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
+use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -136,7 +137,9 @@ impl Client {
     /// delay other requests on the shared connection.
     pub async fn request_permit(&self, broker: i32) -> Option<OwnedSemaphorePermit> {
         let permits = self
-            .lock(&self.inner.permits)
+            .inner
+            .permits
+            .lock()
             .entry(broker)
             .or_insert_with(|| Arc::new(Semaphore::new(PERMITS_PER_BROKER)))
             .clone();
@@ -175,7 +178,7 @@ impl Client {
     /// Returns the last error if no known broker and no bootstrap address responds.
     pub async fn metadata(&self, topics: Option<&[&str]>) -> Result<Metadata, Error> {
         let mut metadata = self.poll_metadata(topics).await.inspect_err(|_| self.clear_poll_set())?;
-        self.lock(&self.inner.epochs).apply(&mut metadata);
+        self.inner.epochs.lock().apply(&mut metadata);
         Ok(metadata)
     }
 
@@ -186,7 +189,7 @@ impl Client {
 
     /// Returns the ids of the brokers in the last metadata.
     pub(crate) fn listed_brokers(&self) -> BTreeSet<i32> {
-        self.lock(&self.inner.brokers).keys().copied().collect()
+        self.inner.brokers.lock().keys().copied().collect()
     }
 
     /// Sends a Metadata request and checks the cluster id. The client must never dial the brokers that
@@ -206,7 +209,7 @@ impl Client {
             _ => {
                 // Recording a list of all topics would fill the memory with topics that are not mirrored.
                 if self.inner.cluster_id.is_some() && request.topics.is_some() {
-                    self.lock(&self.inner.epochs).record(&metadata, Instant::now());
+                    self.inner.epochs.lock().record(&metadata, Instant::now());
                 }
                 Ok(metadata)
             }
@@ -218,7 +221,7 @@ impl Client {
     /// # Errors
     /// Returns [`Error::UnknownBroker`] if the metadata does not list the broker, or the error of the dial.
     pub async fn control(&self, broker: i32) -> Result<Connection, Error> {
-        let slot = self.lock(&self.inner.slots).entry(Some(broker)).or_default().clone();
+        let slot = self.inner.slots.lock().entry(Some(broker)).or_default().clone();
         let mut slot = slot.lock().await;
         if let Some(connection) = slot.as_ref().filter(|c| c.closed().is_none()) {
             return Ok(connection.clone());
@@ -233,7 +236,7 @@ impl Client {
     /// # Errors
     /// Returns [`Error::UnknownBroker`] if the metadata does not list the broker, or the error of the dial.
     pub async fn dial_broker(&self, broker: i32) -> Result<Connection, Error> {
-        let address = self.lock(&self.inner.brokers).get(&broker).cloned();
+        let address = self.inner.brokers.lock().get(&broker).cloned();
         let address = match address {
             Some(address) => address,
             None => {
@@ -256,7 +259,9 @@ impl Client {
         // Another open connection could lead to a broker with stale metadata.
         let is_usable = |broker: &Option<i32>| trusted.is_none() || broker.is_none();
         let slots: Vec<ConnectionSlot> = self
-            .lock(&self.inner.slots)
+            .inner
+            .slots
+            .lock()
             .iter()
             .filter(|(broker, _)| is_usable(broker))
             .map(|(_, slot)| slot.clone())
@@ -269,12 +274,12 @@ impl Client {
                 return Ok(connection.clone());
             }
         }
-        let slot = self.lock(&self.inner.slots).entry(None).or_default().clone();
+        let slot = self.inner.slots.lock().entry(None).or_default().clone();
         let mut slot = slot.lock().await;
         if let Some(connection) = slot.as_ref().filter(|c| c.closed().is_none()) {
             return Ok(connection.clone());
         }
-        let known: Vec<Arc<str>> = self.lock(&self.inner.brokers).values().cloned().collect();
+        let known: Vec<Arc<str>> = self.inner.brokers.lock().values().cloned().collect();
         let others = self.inner.config.bootstrap.iter().cloned().chain(known);
         let addresses =
             trusted.clone().into_iter().chain(others.filter(|address| Some(address) != trusted.as_ref()));
@@ -346,14 +351,14 @@ impl Client {
     /// Dials the address, unless a dial to it has just failed. Callers that were waiting for the same broker
     /// then get the same error, instead of each waiting for a dead host in turn.
     async fn open(&self, address: Arc<str>) -> Result<Connection, Error> {
-        let failed = self.lock(&self.inner.failed_dials).get(&address).cloned();
+        let failed = self.inner.failed_dials.lock().get(&address).cloned();
         if let Some((at, error)) = failed
             && at.elapsed() < DIAL_BACKOFF
         {
             return Err(error);
         }
         let opened = self.inner.dialer.open(address.clone()).await;
-        let mut failed_dials = self.lock(&self.inner.failed_dials);
+        let mut failed_dials = self.inner.failed_dials.lock();
         match &opened {
             Err(error @ (Error::Resolve { .. } | Error::Connect { .. } | Error::Deadline { .. })) => {
                 failed_dials.insert(address, (Instant::now(), error.clone()));
@@ -365,10 +370,6 @@ impl Client {
             }
         }
         opened
-    }
-
-    fn lock<'a, T>(&self, mutex: &'a Mutex<T>) -> std::sync::MutexGuard<'a, T> {
-        mutex.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -6,9 +6,10 @@
 //! memory must count `retained_bytes`.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncReadExt};
 
 /// The smallest buffer size. Each further size is twice the previous one. Smaller frames are not pooled,
@@ -97,7 +98,7 @@ impl AsRef<[u8]> for PooledFrame {
 impl Drop for PooledFrame {
     fn drop(&mut self) {
         let buffer = std::mem::take(&mut self.buffer);
-        let mut state = self.pool.state();
+        let mut state = self.pool.state.lock();
         state.used_bytes -= self.retained_bytes;
         if buffer.capacity() == self.retained_bytes && self.retained_bytes <= with_overhead(POOLED_BYTES_MAX)
         {
@@ -105,12 +106,6 @@ impl Drop for PooledFrame {
             state.idle.push_back(buffer);
         }
         state.shrink_to(self.pool.retained_bytes_max);
-    }
-}
-
-impl PoolInner {
-    fn state(&self) -> std::sync::MutexGuard<'_, PoolState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -122,7 +117,7 @@ impl FramePool {
     /// Returns an idle buffer of the right size for `length`, or a new buffer.
     fn take(&self, length: usize) -> PooledFrame {
         let retained = retained_bytes(length);
-        let mut state = self.inner.state();
+        let mut state = self.inner.state.lock();
         let found = state.idle.iter().rposition(|buffer| buffer.capacity() == retained);
         let mut buffer = found.and_then(|at| state.idle.remove(at)).unwrap_or_default();
         state.idle_bytes -= buffer.capacity();
@@ -185,7 +180,7 @@ mod tests {
         let address = frame.as_ptr();
         let slice = frame.slice(10..20);
         drop(frame);
-        assert_eq!(pool.inner.state().idle.len(), 0, "a slice still uses the buffer");
+        assert_eq!(pool.inner.state.lock().idle.len(), 0, "a slice still uses the buffer");
         drop(slice);
         let again = pool.read(&mut &data[..], data.len()).await.expect("read");
         assert_eq!(again.as_ptr(), address);
@@ -202,7 +197,7 @@ mod tests {
             pool.read(&mut &data[..], length).await.expect("read")
         };
         let kept = || {
-            let state = pool.inner.state();
+            let state = pool.inner.state.lock();
             assert_eq!(state.idle.iter().map(Vec::capacity).sum::<usize>(), state.idle_bytes);
             (state.used_bytes, state.idle_bytes)
         };

@@ -1,7 +1,7 @@
 //! Produces the demo's load: order records with a key, a value and a header, at a steady rate.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use anyhow::Result;
@@ -12,6 +12,7 @@ use kafka_protocol::records::{
     Compression, NO_PARTITION_LEADER_EPOCH, NO_PRODUCER_EPOCH, NO_PRODUCER_ID, Record, RecordBatchEncoder,
     RecordEncodeOptions, TimestampType,
 };
+use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
 use tokio::time::{Instant, MissedTickBehavior};
@@ -54,7 +55,7 @@ impl Load {
     /// Fails if a partition received no records, because comparing an empty partition verifies nothing.
     pub fn check_all_produced(&self) -> Result<(), String> {
         let Some(empty) = self.ends().iter().position(|end| *end == 0) else { return Ok(()) };
-        let last_error = self.last_error.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let last_error = self.last_error.lock().clone();
         let why = last_error.map(|why| format!(": {why}")).unwrap_or_default();
         Err(format!("nothing was produced to {TOPIC}-{empty}{why}"))
     }
@@ -63,7 +64,7 @@ impl Load {
     pub async fn wait_until_stopped(&self, deadline: Instant) -> Result<(), String> {
         while self.running.load(Ordering::Relaxed) > 0 {
             if Instant::now() >= deadline {
-                let last_error = self.last_error.lock().unwrap_or_else(PoisonError::into_inner).clone();
+                let last_error = self.last_error.lock().clone();
                 return Err(format!(
                     "the producers did not stop in time: {}",
                     last_error.unwrap_or_default()
@@ -78,7 +79,7 @@ impl Load {
     pub async fn run(self: Arc<Self>, bootstrap: String, partition: i32, records_per_second: f64) {
         self.running.fetch_add(1, Ordering::Relaxed);
         while let Err(error) = self.produce(&bootstrap, partition, records_per_second).await {
-            *self.last_error.lock().unwrap_or_else(PoisonError::into_inner) = Some(format!("{error:#}"));
+            *self.last_error.lock() = Some(format!("{error:#}"));
             tokio::time::sleep(RETRY_PAUSE).await;
         }
         self.running.fetch_sub(1, Ordering::Relaxed);

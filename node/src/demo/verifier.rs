@@ -1,11 +1,12 @@
 //! The demo's verifier. It reads both clusters and compares the records at each offset.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use anyhow::Result;
 use kafka_protocol::records::Record;
+use parking_lot::Mutex;
 
 use super::TOPIC;
 use super::kafka_client::PartitionClient;
@@ -49,12 +50,12 @@ impl Verifier {
     }
 
     pub fn difference(&self) -> Option<String> {
-        self.difference.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.difference.lock().clone()
     }
 
     /// Returns the error that currently blocks the verification, if any.
     pub fn last_error(&self) -> Option<String> {
-        self.last_error.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.last_error.lock().clone()
     }
 
     /// Verifies one partition continuously, and retries after errors.
@@ -64,7 +65,7 @@ impl Verifier {
                 Ok(()) => return,
                 Err(error) => format!("{error:#}"),
             };
-            *self.last_error.lock().unwrap_or_else(PoisonError::into_inner) = Some(failed);
+            *self.last_error.lock() = Some(failed);
             tokio::time::sleep(RETRY_PAUSE).await;
         }
     }
@@ -84,21 +85,21 @@ impl Verifier {
             let originals = east.fetch(from).await?;
             if let Some(difference) = surplus(&originals, &copies) {
                 let text = format!("{TOPIC}-{partition}: {difference}");
-                *self.difference.lock().unwrap_or_else(PoisonError::into_inner) = Some(text);
+                *self.difference.lock() = Some(text);
                 return Ok(());
             }
             for (original, copy) in originals.iter().zip(&copies) {
                 let expected = compared.end.load(Ordering::Relaxed);
                 if let Some(difference) = difference(original, copy, expected) {
                     let text = format!("{TOPIC}-{partition}: {difference}");
-                    *self.difference.lock().unwrap_or_else(PoisonError::into_inner) = Some(text);
+                    *self.difference.lock() = Some(text);
                     return Ok(());
                 }
-                let mut checksums = compared.checksums.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut checksums = compared.checksums.lock();
                 *checksums = (appended(checksums.0, original), appended(checksums.1, copy));
                 compared.end.store(expected + 1, Ordering::Relaxed);
             }
-            *self.last_error.lock().unwrap_or_else(PoisonError::into_inner) = None;
+            *self.last_error.lock() = None;
         }
     }
 
@@ -106,7 +107,7 @@ impl Verifier {
     pub fn summary(&self, ends: &[i64]) -> String {
         let records: i64 = ends.iter().sum();
         let rows = (0..).zip(&self.partitions).zip(ends).map(|((index, partition), end): ((i32, _), _)| {
-            let (east, west) = *partition.checksums.lock().unwrap_or_else(PoisonError::into_inner);
+            let (east, west) = *partition.checksums.lock();
             vec![
                 format!("{TOPIC}-{index}"),
                 format!("0..{end}"),

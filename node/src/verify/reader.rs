@@ -6,9 +6,10 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::panic::AssertUnwindSafe;
-use std::sync::{Mutex, PoisonError, mpsc};
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use rdkafka::client::ClientContext;
 use rdkafka::config::{ClientConfig, RDKafkaLogLevel};
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
@@ -88,18 +89,12 @@ impl ClientContext for LastErrorContext {
         match error.rdkafka_error_code() {
             // These codes are harmless, or less informative than the previous error.
             None | Some(PartitionEOF | AutoOffsetReset | AllBrokersDown | GroupAuthorizationFailed) => {}
-            Some(code) => *self.lock() = Some((code, reason.to_owned())),
+            Some(code) => *self.0.lock() = Some((code, reason.to_owned())),
         }
     }
 }
 
 impl ConsumerContext for LastErrorContext {}
-
-impl LastErrorContext {
-    fn lock(&self) -> std::sync::MutexGuard<'_, Option<(RDKafkaErrorCode, String)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
 
 impl Reader {
     /// Creates the consumer, which starts to connect in the background.
@@ -140,7 +135,7 @@ impl Reader {
     fn auth_failure(&self) -> Option<String> {
         use RDKafkaErrorCode::{Authentication, SSL, SaslAuthenticationFailed};
         while self.consumer.poll(POLL).is_some() {}
-        match &*self.consumer.context().lock() {
+        match &*self.consumer.context().0.lock() {
             Some((Authentication | SaslAuthenticationFailed | SSL, reason)) => Some(reason.clone()),
             _ => None,
         }
@@ -300,7 +295,7 @@ impl Reader {
     }
 
     fn timeout_error(&self, what: &str) -> VerifyReadError {
-        let last_error = self.consumer.context().lock();
+        let last_error = self.consumer.context().0.lock();
         let reason =
             last_error.as_ref().map_or(String::new(), |(_, reason)| format!("; last error: {reason}"));
         VerifyReadError::Unavailable(format!(

@@ -7,9 +7,9 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use parking_lot::{Mutex, MutexGuard};
 use tokio::time::Instant;
 
 /// The number of failures after which a source is blocked. It allows for typing mistakes but stops guessing.
@@ -40,7 +40,7 @@ impl Window {
 
 impl JoinRateLimiter {
     fn windows(&self) -> MutexGuard<'_, BTreeMap<String, Window>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Returns how long the caller at `from` must wait before its next attempt, or `None` if it may try now.

@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use actors::status::registry::PartitionView;
 use broker::{Partition, State as Cluster};
 use catalog::NodeId;
 use consensus::Applied;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::checks::invariants::{self, Invariant};
 use crate::env::disk::DiskHandle;
@@ -283,6 +284,6 @@ impl Checker {
     }
 
     fn state(&self) -> MutexGuard<'_, CheckerState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

@@ -9,7 +9,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,6 +17,7 @@ use catalog::stop::StoppedPartition;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{FetchRequest, ListOffsetsRequest, MetadataRequest};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::env::clusters::{Side, topic_name};
 use crate::model::batches::StoredBatch;
@@ -120,7 +121,7 @@ impl Verifier {
     }
 
     fn state(&self) -> MutexGuard<'_, VerifierState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 
     /// Compares each of these mirror partitions with its source and with the oracle. Returns how many

@@ -4,7 +4,9 @@
 //! another.
 
 use std::ops::RangeInclusive;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::Mutex;
 
 /// A SplitMix64 generator. It is implemented here so that no dependency upgrade can change its output.
 #[derive(Clone, Debug)]
@@ -63,7 +65,7 @@ impl SharedRng {
     }
 
     pub fn with<T>(&self, how: impl FnOnce(&mut SeededRng) -> T) -> T {
-        how(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner))
+        how(&mut self.0.lock())
     }
 }
 

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use broker::{Caller, Change, Cluster, Fault, Late};
@@ -15,6 +15,7 @@ use kafka_protocol::messages::{
     MetadataRequest, OffsetCommitRequest, OffsetFetchRequest, OffsetForLeaderEpochRequest, ProduceRequest,
     ProduceResponse, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use crate::env::rng::SharedRng;
@@ -301,7 +302,7 @@ impl RequestInterceptor {
     }
 
     fn state(&self) -> MutexGuard<'_, InterceptorState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

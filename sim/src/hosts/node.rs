@@ -2,8 +2,8 @@
 //! assembled by the binary's `wiring`. Only the disk, network, clock and randomness are simulated.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use actors::pipeline::credit::CreditLimits;
 use actors::supervisor::engine::Engine;
@@ -13,6 +13,7 @@ use catalog::{Action, CommandError, NodeId, fleet};
 use consensus::{Consensus, DiskDelay, SubmitError};
 use lockstep::status;
 use lockstep::wiring::Wiring;
+use parking_lot::Mutex;
 use peers::address_book::Addresses;
 use peers::{Call, DeferredTransport, Security, Transport};
 use tokio::sync::watch;
@@ -129,7 +130,7 @@ impl NodeHost {
         let peers = DeferredTransport::default();
         let consensus = self.open(disk_handle, &peers).await?;
         let node = consensus.node_id();
-        *lock(&self.id) = Some(node);
+        *self.id.lock() = Some(node);
         self.founded.store(true, Ordering::Relaxed);
         tracing::info!("node: {node} is open");
         let standing = Arc::<Mutex<RaftStatus>>::default();
@@ -228,7 +229,7 @@ impl NodeHost {
         };
         let peer_dial = Arc::new(PeerDial(self.rng.clone()));
         let is_founded = consensus.watch().borrow().catalog.fleet.id.is_some();
-        let let_in = lock(&self.membership).clone();
+        let let_in = self.membership.lock().clone();
         let is_member = is_founded || let_in.is_some();
         let (mut members, mut recorded) = (let_in.unwrap_or_default(), false);
         if !is_member && consensus.status().voters.is_empty() {
@@ -241,7 +242,7 @@ impl NodeHost {
             found_fleet(consensus).await?;
             recorded = true;
         }
-        lock(&self.membership).replace(members.clone());
+        self.membership.lock().replace(members.clone());
         let kept = self.membership.clone();
         let options = peers::transport::Options {
             node,
@@ -252,7 +253,7 @@ impl NodeHost {
             security: Security::UnprotectedForSimulation,
             dial: peer_dial,
             book: consensus::watch_address_book(consensus, members, move |addresses| {
-                lock(&kept).replace(addresses.clone());
+                kept.lock().replace(addresses.clone());
             }),
         };
         let door = peer_network::join_handler(consensus, address);
@@ -289,7 +290,7 @@ impl NodeHost {
     }
 
     pub fn view(&self) -> Option<NodeHandle> {
-        lock(&self.view).clone()
+        self.view.lock().clone()
     }
 
     /// Which one was the last to begin.
@@ -299,7 +300,7 @@ impl NodeHost {
 
     /// As which it was a member last.
     pub fn id(&self) -> Option<NodeId> {
-        *lock(&self.id)
+        *self.id.lock()
     }
 
     pub fn is_founded(&self) -> bool {
@@ -326,7 +327,7 @@ impl NodeHost {
     pub fn replace(&self, joins: bool) {
         self.disk.replace();
         self.founded.store(false, Ordering::Relaxed);
-        lock(&self.membership).take();
+        self.membership.lock().take();
         self.joins.store(joins, Ordering::Relaxed);
     }
 
@@ -335,12 +336,8 @@ impl NodeHost {
     }
 
     fn set_view(&self, view: Option<NodeHandle>) {
-        *lock(&self.view) = view;
+        *self.view.lock() = view;
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 async fn found_fleet(consensus: &Consensus) -> Result<(), SubmitError> {

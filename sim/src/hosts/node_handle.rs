@@ -1,12 +1,13 @@
 //! A handle to a running node process. The simulation uses it to observe the node and to request linearizable
 //! reads for the checker.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use actors::status::registry::StatusRegistry;
 use catalog::NodeId;
 use consensus::{Applied, Consensus};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::checks::checker::{Observation, ProcessObserver};
@@ -38,19 +39,15 @@ pub struct RaftStatus {
 
 impl NodeHandle {
     pub fn raft_status(&self) -> RaftStatus {
-        lock(&self.raft_status).clone()
+        self.raft_status.lock().clone()
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 pub async fn publish_raft_status(consensus: Consensus, raft_status: Arc<Mutex<RaftStatus>>) {
     loop {
         let status = consensus.status();
         let now = RaftStatus { is_leader: status.is_leader, voters: status.voters };
-        let before = std::mem::replace(&mut *lock(&raft_status), now.clone());
+        let before = std::mem::replace(&mut *raft_status.lock(), now.clone());
         if before != now {
             tracing::info!(
                 "node: {}, voters {:?}",

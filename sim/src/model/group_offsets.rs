@@ -3,11 +3,12 @@
 //! commit arrives. Each commit is therefore compared with the last read on the same connection.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use broker::{Caller, Cluster, Committed, Fault};
 use kafka_protocol::messages::offset_fetch_response::OffsetFetchResponseGroup;
 use kafka_protocol::messages::{OffsetCommitRequest, OffsetFetchRequest, OffsetFetchResponse};
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::model::source_history::TopicPartition;
 
@@ -103,7 +104,7 @@ impl OffsetMonitor {
     }
 
     fn state(&self) -> MutexGuard<'_, MonitorState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -2,7 +2,9 @@
 //! record. A write without a response may or may not be in the log.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
+
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::model::source_history::TopicPartition;
 
@@ -51,7 +53,7 @@ impl Oracle {
     }
 
     fn state(&self) -> MutexGuard<'_, OracleState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

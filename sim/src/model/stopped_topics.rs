@@ -1,10 +1,11 @@
 //! Tracks the stopped mirror topics, which other clients then write to.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use catalog::MirrorStatus;
 use consensus::Applied;
+use parking_lot::{Mutex, MutexGuard};
 
 use crate::env::clusters::DESTINATION;
 use crate::model::catalog_events::CatalogEvents;
@@ -104,6 +105,6 @@ impl StoppedTopics {
     }
 
     fn state(&self) -> MutexGuard<'_, StoppedTopicsState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }

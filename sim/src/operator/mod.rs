@@ -9,10 +9,11 @@ pub(crate) mod http;
 pub(crate) mod next_command;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::NodeId;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use crate::checks::checker::{Checker, Observation};
@@ -155,7 +156,7 @@ impl Operator {
     }
 
     fn state(&self) -> MutexGuard<'_, OperatorState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

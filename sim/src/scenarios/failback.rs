@@ -4,12 +4,13 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::fail_back::FailbackMode;
 use catalog::{Catalog, Link, MirrorStatus};
 use kafka_protocol::messages::ApiKey;
+use parking_lot::Mutex;
 
 use crate::env::clusters::{ClusterSpec, DESTINATION, SOURCE, Side};
 use crate::env::rng::SeededRng;
@@ -126,7 +127,7 @@ impl FailbackScenario {
 
     /// One for each partition.
     pub fn producer_is_done(&self, now: Duration) {
-        let mut producers = self.producers.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut producers = self.producers.lock();
         producers.done += 1;
         producers.last_at = now;
     }
@@ -139,12 +140,12 @@ impl FailbackScenario {
 
     /// Its mirror was to get everything.
     pub fn was_promoted(&self) -> bool {
-        !self.producers.lock().unwrap_or_else(PoisonError::into_inner).may_lose
+        !self.producers.lock().may_lose
     }
 
     /// Nobody but the product writes to the topic any more.
     fn producers_are_done(&self, now: Duration) -> bool {
-        let producers = self.producers.lock().unwrap_or_else(PoisonError::into_inner);
+        let producers = self.producers.lock();
         producers.done == self.topic.partitions && producers.last_at + IN_FLIGHT_MAX <= now
     }
 }
@@ -249,7 +250,7 @@ impl FailbackDriver {
     }
 
     fn fail_over(&self, forward_link: &Link) -> ApiRequest {
-        self.scenario.producers.lock().unwrap_or_else(PoisonError::into_inner).may_lose = true;
+        self.scenario.producers.lock().may_lose = true;
         ApiRequest::fail_over(forward_link, &[&mirror_topic_name()])
     }
 

@@ -9,9 +9,10 @@ pub(crate) mod marks;
 pub(crate) mod status_changes;
 
 use std::fmt::{self, Write as _};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use parking_lot::Mutex;
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Level, Metadata, Subscriber};
@@ -55,18 +56,14 @@ impl Trace {
 
     /// The lines since the last call.
     pub fn take(&self) -> String {
-        std::mem::take(&mut lock(&self.0.text))
+        std::mem::take(&mut self.0.text.lock())
     }
 
     fn host(&self) -> String {
         let host = self.0.host.load(Ordering::Relaxed) as usize;
-        let name = host.checked_sub(1).and_then(|place| lock(&self.0.hosts).get(place).cloned());
+        let name = host.checked_sub(1).and_then(|place| self.0.hosts.lock().get(place).cloned());
         name.unwrap_or_else(|| "-".to_owned())
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Subscriber for Trace {
@@ -81,7 +78,7 @@ impl Subscriber for Trace {
     fn new_span(&self, attributes: &Attributes<'_>) -> Id {
         let mut name = Fields::default();
         attributes.record(&mut name);
-        let mut hosts = lock(&self.0.hosts);
+        let mut hosts = self.0.hosts.lock();
         let place = hosts.iter().position(|host| *host == name.message).unwrap_or_else(|| {
             hosts.push(name.message);
             hosts.len() - 1
@@ -103,7 +100,7 @@ impl Subscriber for Trace {
         let host = self.host();
         let Fields { message, others } = fields;
         let line = format!("{:>12.6} {host:<8} {target}: {level}{message}{others}\n", at.as_secs_f64());
-        lock(&self.0.text).push_str(&line);
+        self.0.text.lock().push_str(&line);
     }
 
     fn enter(&self, span: &Id) {

@@ -1,9 +1,10 @@
 //! Sends this node's heartbeats to the coordinator, and records the lease grants in the responses.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::{NodeId, codec};
+use parking_lot::Mutex;
 use peers::{Call, Service};
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
@@ -129,7 +130,7 @@ fn on_response(
     match response {
         CoordinatorResponse::Lease { applied, live_peers: live } => {
             lease.on_grant(Grant { applied, requested_at });
-            *live_peers.lock().unwrap_or_else(PoisonError::into_inner) = live;
+            *live_peers.lock() = live;
             true
         }
         // `Malformed` comes from a version that does not know the request, so repeating the request would not

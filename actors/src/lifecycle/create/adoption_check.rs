@@ -7,11 +7,11 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use catalog::adoption::ExistingTopicState;
 use catalog::{Action, KeylessRecords, MirrorError, MirrorKey, MirrorTopic};
+use parking_lot::Mutex;
 
 use super::{SetupError, take_over};
 use crate::clusters::link_clusters::LinkClusters;
@@ -131,7 +131,7 @@ impl<'a> AdoptionCheck<'a> {
 
     /// Records in the catalog the records without a key that the topic lacks, as if this mirror had left them out.
     async fn record_keyless(&self, catalog: &dyn CatalogPort) -> Result<(), SetupError> {
-        let counted = self.keyless.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let counted = self.keyless.lock().clone();
         for (index, counted) in counted {
             let Some(KeylessRecords { count, last }) = counted else { continue };
             let applied = catalog.applied();
@@ -165,10 +165,7 @@ impl<'a> AdoptionCheck<'a> {
                     .filter(|_| may_lack_keyless)
             {
                 reached.store(offset + 1, Ordering::Relaxed);
-                keyless::count(
-                    self.keyless.lock().unwrap_or_else(PoisonError::into_inner).entry(index).or_default(),
-                    offset,
-                );
+                keyless::count(self.keyless.lock().entry(index).or_default(), offset);
                 source_record = source_side.next_record().await?;
             }
             if let Some(difference) = difference(destination_record.as_ref(), source_record.as_ref()) {

@@ -63,13 +63,13 @@ pub(super) async fn poll_forever(shared: &GovernorShared) {
             };
             if let Some(ObservedWrites { clients, mirrored: bytes }) = writes {
                 mirrored = bytes;
-                let mut state = shared.state();
+                let mut state = shared.state.lock();
                 (state.clients, state.pending_activity) = (clients, Some(clients));
             }
         }
         let shares = node_share(links(), shared.catalog.node());
         {
-            let mut state = shared.state();
+            let mut state = shared.state.lock();
             let sent = std::mem::take(&mut state.sent_since_poll);
             let share = shares.of_capacity(sent, mirrored);
             state.share = share.max(shares.even);
@@ -80,7 +80,7 @@ pub(super) async fn poll_forever(shared: &GovernorShared) {
             );
             state.set_spare_capacity(shared.now(), spare);
         }
-        let is_unlimited = shared.state().controller.budget() == Budget::Unlimited;
+        let is_unlimited = shared.state.lock().controller.budget() == Budget::Unlimited;
         let every = if is_unlimited { POLL_INTERVAL } else { POLL_INTERVAL_LIMITED };
         // The first measurement needs two polls, and mirroring is limited until then. So the second poll is
         // never delayed.

@@ -14,10 +14,11 @@ mod queue_estimate;
 mod window;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use kafka::Client;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
 
@@ -108,26 +109,22 @@ impl Governors {
         client: &Client,
         catalog: &Arc<dyn CatalogPort>,
     ) -> Registration {
-        let mut governors = self.by_cluster.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut governors = self.by_cluster.lock();
         governors.retain(|_, governor| governor.strong_count() > 0);
         let governor = governors.get(cluster_id).and_then(Weak::upgrade).unwrap_or_else(|| {
             let governor = Governor::new(cluster_id.clone(), catalog.clone());
-            self.new_tasks().insert(cluster_id.clone(), governor.task());
+            self.new_tasks.lock().insert(cluster_id.clone(), governor.task());
             governors.insert(cluster_id.clone(), Arc::downgrade(&governor));
             governor
         });
-        let number = governor.shared.state().register(client.with_own_connections(REQUEST_TIMEOUT));
+        let number = governor.shared.state.lock().register(client.with_own_connections(REQUEST_TIMEOUT));
         Registration { governor, number }
     }
 
     /// Returns the tasks of the governors that were created since the last call, by cluster id. A governor outlives the
     /// link that created it, so the root actor supervises these tasks.
     pub(crate) fn take_new_tasks(&self) -> BTreeMap<Arc<str>, TaskSpec> {
-        std::mem::take(&mut self.new_tasks())
-    }
-
-    fn new_tasks(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, TaskSpec>> {
-        self.new_tasks.lock().unwrap_or_else(PoisonError::into_inner)
+        std::mem::take(&mut self.new_tasks.lock())
     }
 }
 
@@ -139,7 +136,7 @@ impl Registration {
 
 impl Drop for Registration {
     fn drop(&mut self) {
-        self.governor.shared.state().registrations.remove(&self.number);
+        self.governor.shared.state.lock().registrations.remove(&self.number);
     }
 }
 
@@ -171,42 +168,42 @@ impl Governor {
         let shared = self.shared.clone();
         TaskSpec::new(label, start).on_health(move |health| {
             if let TaskHealth::Failed(_) = health {
-                shared.state().reset(shared.now());
+                shared.state.lock().reset(shared.now());
             }
         })
     }
 
     pub fn budget(&self) -> Budget {
-        self.shared.state().budget()
+        self.shared.state.lock().budget()
     }
 
     pub fn clients(&self) -> ClientActivity {
-        self.shared.state().clients
+        self.shared.state.lock().clients
     }
 
     /// Returns how long an appender with `in_flight` requests must wait before it sends, or `None` if it may
     /// send now. The appender checks again after that time or after the next response.
     pub fn wait(&self, in_flight: usize) -> Option<Duration> {
         let now = self.shared.now();
-        self.shared.state().wait(now, in_flight)
+        self.shared.state.lock().wait(now, in_flight)
     }
 
     /// Returns the maximum size of one produce request.
     pub fn request_bytes_max(&self) -> usize {
-        self.shared.state().request_bytes_max()
+        self.shared.state.lock().request_bytes_max()
     }
 
     /// Returns the limit for all in-flight markers on one connection, as an equivalent number of record
     /// bytes.
     pub fn marker_bytes_max(&self) -> usize {
-        self.shared.state().marker_bytes_max()
+        self.shared.state.lock().marker_bytes_max()
     }
 
     /// Records that markers are sent which cost the broker as much work as `bytes` of records. They do not
     /// count as log growth.
     pub fn on_markers_sent(&self, bytes: usize) {
         let now = self.shared.now();
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         state.bucket.consume(bytes, now);
         state.sent_bytes += bytes as u64;
     }
@@ -214,7 +211,7 @@ impl Governor {
     /// Records the latency of a marker request.
     pub fn on_markers_response(&self, bytes: usize, latency: Duration) {
         let now = self.shared.now();
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         if state.controller.budget() != Budget::Unlimited {
             state.marker_queue.record(now, bytes, latency);
         }
@@ -223,7 +220,7 @@ impl Governor {
     /// Records that a produce request with `bytes` of records is sent.
     pub fn on_request_sent(&self, bytes: usize) {
         let now = self.shared.now();
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         state.bucket.consume(bytes, now);
         state.sent_bytes += bytes as u64;
         state.sent_since_poll += bytes as u64;
@@ -233,20 +230,20 @@ impl Governor {
     /// broker has stalled, returns how long the appender should yield to its clients.
     pub fn on_response(&self, bytes: usize, latency: Duration, throttle: Duration) -> Option<Duration> {
         let now = self.shared.now();
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         state.throttled |= throttle > Duration::ZERO;
         state.on_response(now, bytes, latency)
     }
 
     pub fn track_broker(&self, broker: i32) -> ActiveBrokerGuard {
-        *self.shared.state().brokers.entry(broker).or_default() += 1;
+        *self.shared.state.lock().brokers.entry(broker).or_default() += 1;
         ActiveBrokerGuard { shared: self.shared.clone(), broker }
     }
 }
 
 impl Drop for ActiveBrokerGuard {
     fn drop(&mut self) {
-        let mut state = self.shared.state();
+        let mut state = self.shared.state.lock();
         if let Some(count) = state.brokers.get_mut(&self.broker) {
             *count -= 1;
             if *count == 0 {
@@ -257,10 +254,6 @@ impl Drop for ActiveBrokerGuard {
 }
 
 impl GovernorShared {
-    fn state(&self) -> MutexGuard<'_, GovernorState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Returns the time since the governor was created.
     fn now(&self) -> Duration {
         self.began.elapsed()
@@ -268,7 +261,7 @@ impl GovernorShared {
 
     /// Returns the client of the most recently registered link, because that link has the newest settings.
     fn client(&self) -> Option<Client> {
-        self.state().registrations.values().next_back().cloned()
+        self.state.lock().registrations.values().next_back().cloned()
     }
 }
 
@@ -395,7 +388,7 @@ async fn run_control_loop(shared: &GovernorShared) {
     loop {
         ticks.tick().await;
         let now = shared.now();
-        shared.state().step(now);
+        shared.state.lock().step(now);
     }
 }
 

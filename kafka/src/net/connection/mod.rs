@@ -16,12 +16,13 @@ mod stream;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use kafka_protocol::messages::ApiVersionsRequest;
 use kafka_protocol::protocol::{Decodable, Request};
+use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::task::AbortHandle;
@@ -215,19 +216,19 @@ impl Connection {
 
     /// Returns the end of the mute while the broker does not read this connection because of a quota.
     pub fn muted_until(&self) -> Option<Instant> {
-        self.shared.state().mute.until(Instant::now())
+        self.shared.state.lock().mute.until(Instant::now())
     }
 
     /// Returns the time until which a quota may keep the broker from reading a write request that is in
     /// flight. The broker can execute that write even after the connection has been closed.
     pub fn unread_until(&self) -> Option<Instant> {
-        let state = self.shared.state();
+        let state = self.shared.state.lock();
         state.unread_until.or_else(|| state.mute.unread_until(Instant::now(), state.in_flight_kinds()))
     }
 
     /// Returns the reason why the connection was closed, or `None` if it is open.
     pub fn closed(&self) -> Option<Error> {
-        self.shared.state().closed.clone()
+        self.shared.state.lock().closed.clone()
     }
 
     /// Waits until the connection is closed and returns the reason. This also works on an idle connection.
@@ -429,10 +430,6 @@ static API_VERSIONS: Api = Api {
 };
 
 impl Shared {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Writes the request directly if the writer is free, and otherwise queues it for the writer task. A
     /// small request then needs no task switch.
     async fn submit(&self, request: OutgoingRequest) -> Result<(), Error> {
@@ -465,18 +462,18 @@ impl Shared {
     }
 
     fn write_timing(&self, request: &OutgoingRequest) -> WriteTiming {
-        let state = self.state();
+        let state = self.state.lock();
         state.mute.write_timing(Instant::now(), RequestKind::of(request.key), state.in_flight_kinds())
     }
 
     fn close_reason(&self) -> Error {
-        let closed = self.state().closed.clone();
+        let closed = self.state.lock().closed.clone();
         closed.unwrap_or_else(|| Error::Closed { address: self.address.to_string(), reason: "closed".into() })
     }
 
     /// Fails a request that was withdrawn before any of its bytes were written.
     fn fail_unsent(&self, correlation_id: i32) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         let Some(index) = state.in_flight.iter().position(|w| w.correlation_id == correlation_id) else {
             return;
         };
@@ -489,7 +486,7 @@ impl Shared {
     /// connection's tasks, which closes the stream.
     fn close(&self, cause: Error) {
         let (in_flight, aborts) = {
-            let mut state = self.state();
+            let mut state = self.state.lock();
             if state.closed.is_some() {
                 return;
             }
@@ -507,7 +504,7 @@ impl Shared {
 
     /// Aborts the task when the connection is closed, or at once if it is already closed.
     fn abort_on_close(&self, task: AbortHandle) {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         match state.closed {
             Some(_) => task.abort(),
             None => state.aborts.push(task),
@@ -526,7 +523,7 @@ impl Shared {
         if error.kind() != std::io::ErrorKind::UnexpectedEof {
             return self.closed_error(error);
         }
-        let state = self.state();
+        let state = self.state.lock();
         // ApiVersions is the only request that a SASL listener serves before authentication.
         if state.responses_received == 1 && !state.in_flight.is_empty() {
             return self.closed_error(

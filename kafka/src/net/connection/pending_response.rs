@@ -55,7 +55,7 @@ impl Shared {
     }
 
     fn extend(&self, Deadline { api, timeout, .. }: &Deadline) -> Result<Instant, Error> {
-        let (state, now) = (self.state(), Instant::now());
+        let (state, now) = (self.state.lock(), Instant::now());
         let extended =
             state.mute.extended_deadline(now, (RequestKind::of(api.key), *timeout), state.in_flight_kinds());
         extended.ok_or_else(|| match state.mute.until(now) {

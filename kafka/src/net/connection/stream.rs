@@ -81,7 +81,7 @@ impl Writer {
         let head = request_head(&request, self.correlation_id, &self.client_id);
         let OutgoingRequest { key, flexible, body, frame_bytes_max, reply, permit, gate, .. } = request;
         {
-            let mut state = shared.state();
+            let mut state = shared.state.lock();
             if let Some(cause) = &state.closed {
                 let _ = reply.send(Err(cause.clone()));
                 return;
@@ -258,7 +258,7 @@ async fn read_response<S: AsyncRead + Unpin>(
     if let Some(reason) = tls::detect_other_protocol(length.to_be_bytes()) {
         return Err(protocol_error(reason.into()));
     }
-    let limit = shared.state().in_flight.front().map(|w| w.frame_bytes_max);
+    let limit = shared.state.lock().in_flight.front().map(|w| w.frame_bytes_max);
     let limit = limit.ok_or_else(|| protocol_error(format!("an unsolicited frame of {length} bytes")))?;
     let length = usize::try_from(length).ok().filter(|l| (4..=limit).contains(l)).ok_or_else(|| {
         protocol_error(format!("a frame of {length} bytes where 4 to {limit} were expected"))
@@ -266,7 +266,7 @@ async fn read_response<S: AsyncRead + Unpin>(
     let mut frame = frames.read(stream, length).await.map_err(|e| shared.stream_error(e))?;
     let correlation_id = frame.get_i32();
     let waiting = {
-        let mut state = shared.state();
+        let mut state = shared.state.lock();
         state.responses_received += 1;
         let waiting = state.in_flight.pop_front();
         let expected = waiting.as_ref().filter(|w| w.correlation_id == correlation_id);

@@ -12,9 +12,10 @@ mod diagnostics;
 mod pem;
 mod verifier;
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use rustls::RootCertStore;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
@@ -70,7 +71,7 @@ impl Tls {
     /// Returns a [`ConfigError`] that names the key whose value cannot be read or used.
     pub fn prepare(&self) -> Result<Arc<rustls::ClientConfig>, ConfigError> {
         let material = Material::read(&self.settings)?;
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = self.last.lock();
         if let Some((_, config)) = last.as_ref().filter(|(known, _)| *known == material) {
             return Ok(config.clone());
         }

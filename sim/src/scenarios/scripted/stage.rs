@@ -1,13 +1,14 @@
 //! Connects a script to the rest of the simulation. The script reads the clusters and the newest catalog. It leaves
 //! commands for the operator, and faults and excuses for the world.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use broker::{Cluster, Partition};
 use catalog::{Catalog, MirrorStatus, MirrorTopic, NodeId};
 use consensus::Applied;
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use crate::env::clusters::{DESTINATION, SOURCE};
@@ -101,12 +102,12 @@ pub fn batches(partition: &Partition) -> Vec<StoredBatch> {
 impl Stage {
     /// Returns the mirror of `topic` from the newest catalog.
     pub fn mirror(&self, topic: &str) -> Option<Arc<MirrorTopic>> {
-        let applied = self.state().applied.clone()?;
+        let applied = self.state.lock().applied.clone()?;
         link(&applied.catalog, &SOURCE, &DESTINATION)?.mirrors.get(&*mirror_name(topic)).cloned()
     }
 
     pub fn link_config(&self, key: &str) -> Option<String> {
-        let applied = self.state().applied.clone()?;
+        let applied = self.state.lock().applied.clone()?;
         link(&applied.catalog, &SOURCE, &DESTINATION)?.configs.get(key).cloned()
     }
 
@@ -122,7 +123,7 @@ impl Stage {
 
     /// Asks the operator to mirror `topic`, with one replica per partition.
     pub fn request_mirror(&self, topic: &'static str) {
-        self.state().to_mirror.push(topic);
+        self.state.lock().to_mirror.push(topic);
     }
 
     /// Mirrors `topic` and waits until every partition has records.
@@ -137,7 +138,7 @@ impl Stage {
     }
 
     pub fn request_failover(&self, topic: &'static str) {
-        self.state().to_fail_over.push(topic);
+        self.state.lock().to_fail_over.push(topic);
     }
 
     /// Fails the mirror of `topic` over and returns it once it is STOPPED.
@@ -162,7 +163,7 @@ impl Stage {
     }
 
     pub fn cause(&self, effect: Effect) {
-        self.state().effects.push(effect);
+        self.state.lock().effects.push(effect);
     }
 
     pub fn excuse(&self, excuse: Excuse) {
@@ -171,11 +172,7 @@ impl Stage {
 
     pub(super) fn finish(&self, outcome: Result<(), String>) {
         tracing::info!("script: {}", outcome.as_ref().err().map_or("the scene is complete", String::as_str));
-        self.state().outcome = Some(outcome);
-    }
-
-    fn state(&self) -> MutexGuard<'_, StageState> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().outcome = Some(outcome);
     }
 }
 
@@ -191,7 +188,7 @@ impl Stage {
     /// # Errors
     /// Returns the script's error once it has failed.
     pub fn exchange(&self, applied: Option<Arc<Applied>>) -> Result<Vec<Effect>> {
-        let mut state = self.state();
+        let mut state = self.state.lock();
         state.applied = applied;
         match &state.outcome {
             Some(Err(why)) => Err(anyhow!("{why}")),
@@ -200,7 +197,7 @@ impl Stage {
     }
 
     pub fn is_complete(&self) -> bool {
-        self.state().outcome == Some(Ok(()))
+        self.state.lock().outcome == Some(Ok(()))
     }
 
     /// Returns the operator's next command. It depends on the catalog alone, so a lost command is sent again.
@@ -208,7 +205,7 @@ impl Stage {
         let is_fleet_complete = catalog.nodes.len() as u64 == self.nodes;
         let link = link(catalog, &SOURCE, &DESTINATION).filter(|_| is_fleet_complete)?;
         let mirror = |topic: &str| link.mirrors.get(&*mirror_name(topic));
-        let state = self.state();
+        let state = self.state.lock();
         if let Some(topic) = state.to_mirror.iter().find(|topic| mirror(topic).is_none()) {
             return Some(ApiRequest::create_mirror(link, &mirror_name(topic), topic, Some(1)));
         }

@@ -1,12 +1,13 @@
 //! Holds Lockstep's requests in a broker's queue for as long as a script wants. Lockstep sees the connection close.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use anyhow::Result;
 use broker::{Caller, Cluster, Fault, InterceptorId};
 use kafka::config::CLIENT_ID_DEFAULT;
 use kafka_protocol::protocol::Request;
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use super::stage::{STEP_TIMEOUT, wait_for};
@@ -46,7 +47,7 @@ impl<Q: Request + Clone + Send + 'static> Trap<Q> {
             tracing::info!("script: holds a {:?} request", caller.api);
             let (release, released) = oneshot::channel();
             let held = HeldRequest { request: request.clone(), release };
-            queue.lock().unwrap_or_else(PoisonError::into_inner).push_back(held);
+            queue.lock().push_back(held);
             Fault::DropThenApply(Box::pin(async move {
                 if released.await.is_err() {
                     std::future::pending::<()>().await;
@@ -67,7 +68,7 @@ impl<Q: Request + Clone + Send + 'static> Trap<Q> {
     }
 
     fn pop(&self) -> Option<HeldRequest<Q>> {
-        self.caught.lock().unwrap_or_else(PoisonError::into_inner).pop_front()
+        self.caught.lock().pop_front()
     }
 }
 

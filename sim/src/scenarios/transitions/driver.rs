@@ -3,12 +3,13 @@
 //! dropped is sent again.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::fail_back::FailbackMode;
 use catalog::{Catalog, MirrorStatus, MirrorTopic, NodeId};
 use kafka_protocol::messages::ApiKey;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::steps::LASTS;
 use super::{MirrorEvent, NODES, Transition, WRITTEN_BY};
@@ -179,7 +180,7 @@ impl TransitionDriver {
     }
 
     fn state(&self) -> MutexGuard<'_, DriverState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 

@@ -3,13 +3,14 @@
 //! ends before a catalog entry is an extra step, because the node's decision depends on it.
 
 use std::fmt;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use broker::{Caller, Stop};
 use clap::ValueEnum;
 use kafka::config::CLIENT_ID_DEFAULT;
 use kafka_protocol::messages::ApiKey;
+use parking_lot::{Mutex, MutexGuard};
 
 use super::NODES;
 use crate::env::clusters::Side;
@@ -183,7 +184,7 @@ impl StepCounter {
     }
 
     fn state(&self) -> MutexGuard<'_, CounterState> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
