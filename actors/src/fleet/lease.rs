@@ -96,7 +96,7 @@ pub struct NodeLease {
 impl LeaseStatus for NodeLease {
     fn expired_for(&self) -> Option<Duration> {
         let now = self.clock.now();
-        let lease = self.lock();
+        let lease = self.lease.lock();
         lease.current_generation(now).is_none().then(|| now.saturating_sub(lease.until))
     }
 }

@@ -137,7 +137,7 @@ impl LinkPacer {
 
 impl PacerStatus for LinkPacer {
     fn throttled_within(&self, period: Duration) -> Option<ThrottleReason> {
-        let (until, reason) = (*self.last_wait.lock().unwrap_or_else(PoisonError::into_inner))?;
+        let (until, reason) = (*self.last_wait.lock())?;
         (Instant::now() <= until + period).then_some(reason)
     }
 

@@ -15,12 +15,11 @@ use kafka::client::{Dial, DialFuture};
 use kafka::net::connection::BoxedStream;
 use kafka::record::batch;
 use kafka::record::records::{self, Records};
+use test_client::batch::{BatchIdentity, Record};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf, duplex, split};
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
-
-use crate::batches;
 
 pub const TOPIC: &str = "orders";
 const START_MS: i64 = 1_800_000_000_000;
@@ -165,7 +164,7 @@ impl Clusters {
     pub fn write_once_to(&self, partition: u32) {
         let now_ms = START_MS + self.began.elapsed().as_millis() as i64;
         let values: Vec<String> = (0..10).map(|i| format!("{partition}-{i}")).collect();
-        append(&self.east, partition, &batches::write(now_ms, &values), now_ms);
+        append(&self.east, partition, &batch_of(now_ms, &values), now_ms);
     }
 
     /// Appends a commit marker without any records to a source partition.
@@ -195,7 +194,7 @@ impl Clusters {
                 for partition in partitions.iter().copied() {
                     let value = |i| format!("{partition}-{n}-{i:>value_bytes$}");
                     let values: Vec<String> = (0..10).map(value).collect();
-                    append(&east, partition, &batches::write(now_ms - age_ms, &values), now_ms);
+                    append(&east, partition, &batch_of(now_ms - age_ms, &values), now_ms);
                 }
                 tokio::time::sleep(PRODUCE_EVERY).await;
             }
@@ -256,6 +255,11 @@ pub fn mirror() -> MirrorKey {
 
 fn end(cluster: &Cluster, partition: u32) -> i64 {
     cluster.with(|state| state.partition(TOPIC, partition as i32).map_or(-1, |p| p.log.end()))
+}
+
+fn batch_of(timestamp_ms: i64, values: &[String]) -> Bytes {
+    let records: Vec<_> = values.iter().map(|value| Record::new(timestamp_ms, value.as_str())).collect();
+    test_client::batch::write(&records, BatchIdentity::NONE)
 }
 
 fn append(cluster: &Cluster, partition: u32, batch: &Bytes, now_ms: i64) {

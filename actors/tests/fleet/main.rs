@@ -2,7 +2,6 @@
 //! owners and stop nodes, and verify that the mirror stays an exact copy of the source.
 
 mod balancing;
-mod batches;
 mod clusters;
 mod fake_consensus;
 mod high_latency;

@@ -1,8 +1,6 @@
 //! Fleet tests that run in real time, one at a time. They print the measured pauses, and their assertions
 //! leave a margin for a busy machine.
 
-#[path = "../fleet/batches.rs"]
-mod batches;
 #[path = "../fleet/clusters.rs"]
 mod clusters;
 mod fleet;

@@ -5,12 +5,19 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use harness::verify::wire::{Api, Connection, Cursor, put_string};
+use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kafka_protocol::messages::{
+    BrokerId, CreateTopicsRequest, DeleteTopicsRequest, ListOffsetsRequest, TopicName,
+};
+use kafka_protocol::protocol::StrBytes;
+use test_client::BlockingConnection;
 
-const LIST_OFFSETS: Api = Api { name: "ListOffsets", key: 2, version: 2 };
-const CREATE_TOPICS: Api = Api { name: "CreateTopics", key: 19, version: 4 };
-const DELETE_TOPICS: Api = Api { name: "DeleteTopics", key: 20, version: 1 };
+const LIST_OFFSETS_VERSION: i16 = 2;
+const CREATE_TOPICS_VERSION: i16 = 4;
+const DELETE_TOPICS_VERSION: i16 = 1;
 
+const CLIENT_ID: &str = "lockstep-bench";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const BROKER_TIMEOUT_MS: i32 = 20_000;
 /// A deleted topic's name is free again within a moment.
@@ -22,13 +29,14 @@ const UNKNOWN_TOPIC: i16 = 3;
 const TOPIC_ALREADY_EXISTS: i16 = 36;
 
 /// A connection to a cluster's only broker.
-pub struct Client(Connection);
+pub struct Client(BlockingConnection);
 
 impl Client {
     pub fn open(address: &str) -> Result<Client> {
         let address: SocketAddr =
             address.parse().with_context(|| format!("{address:?} is not an address"))?;
-        Ok(Client(Connection::open(address, REQUEST_TIMEOUT)?))
+        let connection = BlockingConnection::connect(address, CLIENT_ID, REQUEST_TIMEOUT);
+        Ok(Client(connection.with_context(|| format!("connect to {address}"))?))
     }
 
     pub fn create_topic(&mut self, topic: &str, partitions: i32) -> Result<()> {
@@ -41,73 +49,63 @@ impl Client {
         partitions: i32,
         configs: &[(&str, &str)],
     ) -> Result<()> {
-        let mut body = 1i32.to_be_bytes().to_vec();
-        put_string(&mut body, Some(topic));
-        body.extend(partitions.to_be_bytes());
-        body.extend(1i16.to_be_bytes()); // replication_factor
-        body.extend(0i32.to_be_bytes()); // assignments
-        body.extend((configs.len() as i32).to_be_bytes());
-        for (key, value) in configs {
-            put_string(&mut body, Some(key));
-            put_string(&mut body, Some(value));
-        }
-        body.extend(BROKER_TIMEOUT_MS.to_be_bytes());
-        body.push(0); // validate_only
+        let configs = configs.iter().map(|(key, value)| {
+            CreatableTopicConfig::default().with_name(text(key)).with_value(Some(text(value)))
+        });
+        let creatable = CreatableTopic::default()
+            .with_name(TopicName(text(topic)))
+            .with_num_partitions(partitions)
+            .with_replication_factor(1)
+            .with_configs(configs.collect());
+        let request =
+            CreateTopicsRequest::default().with_topics(vec![creatable]).with_timeout_ms(BROKER_TIMEOUT_MS);
         let deadline = Instant::now() + RECREATE_TIMEOUT;
         loop {
-            let response = self.0.call(CREATE_TOPICS, &body)?;
-            let mut cursor = Cursor::new(&response);
-            cursor.i32()?; // throttle_time_ms
-            let results = cursor.list(|cursor| Ok((cursor.string()?, cursor.i16()?, cursor.string()?)))?;
-            let (_, code, message) = results.into_iter().next().context("an empty answer")?;
-            match code {
+            let response = self
+                .0
+                .call(CREATE_TOPICS_VERSION, &request)
+                .with_context(|| format!("create topic {topic}"))?;
+            let result = response.topics.into_iter().next().context("the CreateTopics response is empty")?;
+            match result.error_code {
                 0 => return Ok(()),
                 TOPIC_ALREADY_EXISTS if Instant::now() < deadline => std::thread::sleep(RECREATE_INTERVAL),
-                code => bail!("create topic {topic}: error {code}: {}", message.unwrap_or_default()),
+                code => {
+                    bail!("create topic {topic}: error {code}: {}", result.error_message.unwrap_or_default())
+                }
             }
         }
     }
 
     /// Deletes topics; one that isn't there is as good as deleted.
     pub fn delete_topics(&mut self, topics: &[String]) -> Result<()> {
-        let mut body = i32::try_from(topics.len()).context("too many topics")?.to_be_bytes().to_vec();
-        for topic in topics {
-            put_string(&mut body, Some(topic));
-        }
-        body.extend(BROKER_TIMEOUT_MS.to_be_bytes());
-        let response = self.0.call(DELETE_TOPICS, &body)?;
-        let mut cursor = Cursor::new(&response);
-        cursor.i32()?; // throttle_time_ms
-        for (topic, code) in cursor.list(|cursor| Ok((cursor.string()?, cursor.i16()?)))? {
-            ensure!(code == 0 || code == UNKNOWN_TOPIC, "delete topic {topic:?}: error {code}");
+        let names = topics.iter().map(|topic| TopicName(text(topic)));
+        let request = DeleteTopicsRequest::default()
+            .with_topic_names(names.collect())
+            .with_timeout_ms(BROKER_TIMEOUT_MS);
+        for result in self.0.call(DELETE_TOPICS_VERSION, &request).context("delete topics")?.responses {
+            let (topic, code) = (result.name.unwrap_or_default().0, result.error_code);
+            ensure!(code == 0 || code == UNKNOWN_TOPIC, "delete topic {topic}: error {code}");
         }
         Ok(())
     }
 
     /// The log ends of all partitions added up; a partition that isn't there yet counts nothing.
     pub fn end_offset_sum(&mut self, topic: &str, partitions: i32) -> Result<i64> {
-        let mut body = (-1i32).to_be_bytes().to_vec(); // replica_id: a client
-        body.push(0); // read uncommitted
-        body.extend(1i32.to_be_bytes());
-        put_string(&mut body, Some(topic));
-        body.extend(partitions.to_be_bytes());
-        for partition in 0..partitions {
-            body.extend(partition.to_be_bytes());
-            body.extend(LATEST.to_be_bytes());
-        }
-        let response = self.0.call(LIST_OFFSETS, &body)?;
-        let mut cursor = Cursor::new(&response);
-        cursor.i32()?; // throttle_time_ms
-        let topics = cursor.list(|cursor| {
-            cursor.string()?;
-            cursor.list(|cursor| {
-                cursor.i32()?; // partition
-                let code = cursor.i16()?;
-                cursor.i64()?; // timestamp
-                let end = cursor.i64()?;
-                Ok(if code == 0 { end } else { 0 })
-            })
-        })?;
-        Ok(topics.into_iter().flatten().sum())
+        let latest =
+            |index| ListOffsetsPartition::default().with_partition_index(index).with_timestamp(LATEST);
+        let listed = ListOffsetsTopic::default()
+            .with_name(TopicName(text(topic)))
+            .with_partitions((0..partitions).map(latest).collect());
+        let request = ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(vec![listed]);
+        let response = self
+            .0
+            .call(LIST_OFFSETS_VERSION, &request)
+            .with_context(|| format!("list the offsets of {topic}"))?;
+        let ends = response.topics.iter().flat_map(|topic| &topic.partitions);
+        Ok(ends.filter(|end| end.error_code == 0).map(|end| end.offset).sum())
     }
+}
+
+fn text(text: &str) -> StrBytes {
+    StrBytes::from_string(text.to_owned())
 }

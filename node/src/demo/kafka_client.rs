@@ -1,25 +1,22 @@
-//! A minimal Kafka client for the demo's producers and verifier. It shares no code with the product's client,
-//! so that a bug in one cannot hide a bug in the other.
+//! Produces to and fetches from one partition, for the demo's producers and verifier. It uses the test client
+//! instead of the product's client, so that a bug in one cannot hide a bug in the other.
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
-use bytes::{Buf, Bytes, BytesMut};
+use anyhow::{Context, Result, ensure};
+use bytes::{Buf, Bytes};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use kafka_protocol::messages::{
-    BrokerId, FetchRequest, MetadataRequest, ProduceRequest, RequestHeader, ResponseHeader, TopicName,
-};
-use kafka_protocol::protocol::{
-    Decodable, HeaderVersion, Request, StrBytes, encode_request_header_into_buffer,
-};
+use kafka_protocol::messages::{BrokerId, FetchRequest, MetadataRequest, ProduceRequest, TopicName};
+use kafka_protocol::protocol::{Request, StrBytes};
 use kafka_protocol::records::{Record, RecordBatchDecoder};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use test_client::Connection;
+use test_client::batch::OVERHEAD_BYTES;
 use tokio::net::TcpStream;
 
+const CLIENT_ID: &str = "lockstep-demo";
 const CALL_MAX: Duration = Duration::from_secs(10);
-const FRAME_BYTES_MAX: usize = 64 << 20;
 const PRODUCE_WAIT_MS: i32 = 5_000;
 const FETCH_WAIT_MS: i32 = 200;
 const FETCH_BYTES_MAX: i32 = 1 << 20;
@@ -33,8 +30,7 @@ mod version {
 
 /// A connection to the leader of one partition.
 pub struct PartitionClient {
-    stream: TcpStream,
-    correlation_id: i32,
+    connection: Connection<TcpStream>,
     topic: TopicName,
     index: i32,
 }
@@ -65,7 +61,7 @@ impl PartitionClient {
         let stream =
             TcpStream::connect(address).await.with_context(|| format!("cannot connect to {address}"))?;
         stream.set_nodelay(true)?;
-        Ok(Self { stream, correlation_id: 0, topic, index })
+        Ok(Self { connection: Connection::new(stream, CLIENT_ID), topic, index })
     }
 
     async fn leader(&mut self) -> Result<String> {
@@ -126,41 +122,13 @@ impl PartitionClient {
     }
 
     async fn call<Q: Request>(&mut self, version: i16, request: &Q) -> Result<Q::Response> {
-        tokio::time::timeout(CALL_MAX, self.exchange(version, request))
-            .await
-            .context("the request timed out")?
-    }
-
-    async fn exchange<Q: Request>(&mut self, version: i16, request: &Q) -> Result<Q::Response> {
-        self.correlation_id += 1;
-        let header = RequestHeader::default()
-            .with_request_api_key(Q::KEY)
-            .with_request_api_version(version)
-            .with_correlation_id(self.correlation_id)
-            .with_client_id(Some(StrBytes::from_static_str("lockstep-demo")));
-        let mut frame = BytesMut::from(&[0; 4][..]);
-        encode_request_header_into_buffer(&mut frame, &header)?;
-        request.encode(&mut frame, version)?;
-        let length = i32::try_from(frame.len() - 4)?;
-        frame[..4].copy_from_slice(&length.to_be_bytes());
-        self.stream.write_all(&frame).await?;
-
-        let length = usize::try_from(self.stream.read_i32().await?)?;
-        ensure!(length <= FRAME_BYTES_MAX, "the response is too large: {length} bytes");
-        let mut response = vec![0; length];
-        self.stream.read_exact(&mut response).await?;
-        let mut answer = Bytes::from(response);
-        let header = ResponseHeader::decode(&mut answer, Q::Response::header_version(version))?;
-        if header.correlation_id != self.correlation_id {
-            bail!("the response has an unexpected correlation id");
-        }
-        Q::Response::decode(&mut answer, version)
+        let response = tokio::time::timeout(CALL_MAX, self.connection.call(version, request)).await;
+        Ok(response.context("the request timed out")??)
     }
 }
 
 /// Drops the partial batch that a broker may return at the end of a fetch.
 fn whole_batches(records: Bytes) -> Bytes {
-    const OVERHEAD_BYTES: usize = 12;
     let mut whole = 0;
     while let Some(mut length) = records.get(whole + 8..whole + OVERHEAD_BYTES) {
         let end = whole + OVERHEAD_BYTES + length.get_u32() as usize;

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
 
 use anyhow::Result;
+use bytes::Bytes;
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::indexmap::IndexMap;
 use kafka_protocol::protocol::StrBytes;
@@ -15,6 +16,7 @@ use kafka_protocol::records::{
 use parking_lot::Mutex;
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
+use test_client::batch::{self, BatchIdentity, Record};
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::TOPIC;
@@ -101,49 +103,31 @@ impl Load {
                 continue;
             }
             records_due -= f64::from(count);
-            let base = partition.produce(batch(count, &mut random)?).await?;
+            let base = partition.produce(orders(count, &mut random)?).await?;
             self.ends[index as usize].store(base + i64::from(count), Ordering::Relaxed);
         }
         Ok(())
     }
 }
 
-fn batch(count: i32, random: &mut SmallRng) -> Result<Bytes> {
+fn orders(count: i32, random: &mut SmallRng) -> Result<Bytes> {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_millis() as i64;
-    let records: Vec<Record> = (0..count).map(|index| order(index, now, random)).collect();
-    encoded(&records)
+    let records: Vec<Record> = (0..count).map(|_| order(now, random)).collect();
+    Ok(batch::write(&records, BatchIdentity::NONE))
 }
 
-pub(super) fn encoded(records: &[Record]) -> Result<Bytes> {
-    let options = RecordEncodeOptions { version: 2, compression: Compression::None };
-    let mut out = BytesMut::new();
-    RecordBatchEncoder::encode(&mut out, records, &options)?;
-    Ok(out.freeze())
-}
-
-fn order(index: i32, now_ms: i64, random: &mut SmallRng) -> Record {
+fn order(now_ms: i64, random: &mut SmallRng) -> Record {
     let number: u32 = random.random();
     let (customer, cents) = (random.random_range(1..10_000), random.random_range(100..100_000));
     let value = format!(
         "{{\"order\":{number},\"customer\":{customer},\"cents\":{cents},\"note\":\"{:x}\"}}",
         random.random::<u128>()
     );
-    let trace = StrBytes::from_static_str("trace");
     Record {
-        transactional: false,
-        control: false,
-        delete_horizon: false,
-        partition_leader_epoch: NO_PARTITION_LEADER_EPOCH,
-        producer_id: NO_PRODUCER_ID,
-        producer_epoch: NO_PRODUCER_EPOCH,
-        timestamp_type: TimestampType::Creation,
-        offset: i64::from(index),
-        // The encoder starts a new batch wherever the sequence and the offset do not advance together.
-        sequence: index,
-        timestamp: now_ms,
+        timestamp_ms: now_ms,
         key: Some(format!("order-{number}").into()),
         value: Some(value.into()),
-        headers: IndexMap::from([(trace, Some(random.random::<u64>().to_be_bytes().to_vec().into()))]),
+        headers: vec![("trace".to_owned(), random.random::<u64>().to_be_bytes().to_vec())],
     }
 }
 

@@ -162,9 +162,9 @@ fn appended(checksum: u32, record: &Record) -> u32 {
 mod tests {
     use broker::TopicConfigs;
     use kafka_protocol::records::TimestampType;
+    use test_client::batch::{self, BatchIdentity};
 
     use super::super::clusters::Clusters;
-    use super::super::load::encoded;
     use super::super::{PARTITIONS, SURPLUS_WAIT};
     use super::*;
 
@@ -213,7 +213,9 @@ mod tests {
         for (values, bootstrap) in [(east, &clusters.east.bootstrap), (west, &clusters.west.bootstrap)] {
             let mut wire = PartitionClient::open(bootstrap, TOPIC, 0).await.unwrap();
             for value in values {
-                wire.produce(encoded(&[record(0, value)]).unwrap()).await.unwrap();
+                wire.produce(batch::write(&[batch::Record::new(5, *value)], BatchIdentity::NONE))
+                    .await
+                    .unwrap();
             }
         }
         let verifier = Arc::new(Verifier::new(1));

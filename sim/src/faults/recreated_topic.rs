@@ -2,8 +2,7 @@
 
 use broker::{Committed, Committer, State, Topic};
 use catalog::TopicId;
-
-use crate::model::batches::{self, BatchIdentity, Record};
+use test_client::batch::{self, BatchIdentity, Record};
 
 const BATCH_RECORDS: usize = 100;
 
@@ -32,7 +31,7 @@ pub fn create(state: &mut State, name: &str, deleted: &Topic, successor: Recreat
     let id = state.create_assigned(name, replicas, configs);
     let (key, value) = (Some(Vec::new()), Some(GROUP.into()));
     let record = Record { timestamp_ms: now_ms, key, value, headers: Vec::new() };
-    let batch = batches::write(&vec![record; BATCH_RECORDS], BatchIdentity::NONE);
+    let batch = batch::write(&vec![record; BATCH_RECORDS], BatchIdentity::NONE);
     for (index, before) in (0..).zip(&deleted.partitions) {
         let log = &mut state.partition_mut(name, index).expect("just made").log;
         while successor != RecreatedLogs::Empty && log.end() <= before.log.end() {

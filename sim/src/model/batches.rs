@@ -1,115 +1,15 @@
-//! Encodes and decodes record batches (magic 2, KIP-98) for the simulation's clients. This codec shares no
-//! code with Lockstep or the broker, so it cannot hide a bug in either by repeating it.
+//! Decodes stored record batches (magic 2, KIP-98) for the models and checks. This decoder shares no code
+//! with Lockstep or the broker, so it cannot hide a bug in either by repeating it.
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
+use test_client::batch::{
+    CODEC_MASK, CONTROL, CRC_START, HEADER_BYTES, LOG_APPEND_TIME, OVERHEAD_BYTES, TRANSACTIONAL,
+};
 
 use crate::env::disk::Fnv;
 
-/// Base offset to record count: what precedes the records.
-pub const HEADER_BYTES: usize = 61;
-/// Base offset and length, which the length doesn't count.
-const OVERHEAD_BYTES: usize = 12;
-/// The checksum covers everything from here on.
-const CRC_START: usize = 21;
-const CODEC_MASK: i16 = 0x07;
-const APPEND_TIME: i16 = 0x08;
-const TRANSACTIONAL: i16 = 0x10;
-const CONTROL: i16 = 0x20;
 /// The header key that marks a filler record (`gap.fill`). On a compacted topic, it is the record key.
 const FILLER: &[u8] = b"__lockstep.filler";
-
-/// The producer id, epoch and base sequence of a batch.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct BatchIdentity {
-    pub producer_id: i64,
-    pub producer_epoch: i16,
-    pub base_sequence: i32,
-}
-
-impl BatchIdentity {
-    /// Not idempotent.
-    pub const NONE: Self = Self { producer_id: -1, producer_epoch: -1, base_sequence: -1 };
-}
-
-#[derive(Clone, Debug)]
-pub struct Record {
-    pub timestamp_ms: i64,
-    pub key: Option<Vec<u8>>,
-    /// None: a tombstone.
-    pub value: Option<Vec<u8>>,
-    pub headers: Vec<(String, Vec<u8>)>,
-}
-
-/// One uncompressed batch as a producer sends it.
-pub fn write(records: &[Record], identity: BatchIdentity) -> Bytes {
-    write_with(0, records, identity)
-}
-
-/// As part of a transaction.
-pub fn write_transactional(records: &[Record], identity: BatchIdentity) -> Bytes {
-    write_with(TRANSACTIONAL, records, identity)
-}
-
-fn write_with(attributes: i16, records: &[Record], identity: BatchIdentity) -> Bytes {
-    let base_ms = records.first().map_or(-1, |record| record.timestamp_ms);
-    let max_ms = records.iter().map(|record| record.timestamp_ms).max().unwrap_or(-1);
-    let count = i32::try_from(records.len()).unwrap_or(i32::MAX);
-    let mut covered = BytesMut::new();
-    covered.put_i16(attributes);
-    covered.put_i32(count - 1);
-    covered.put_i64(base_ms);
-    covered.put_i64(max_ms);
-    covered.put_i64(identity.producer_id);
-    covered.put_i16(identity.producer_epoch);
-    covered.put_i32(identity.base_sequence);
-    covered.put_i32(count);
-    for (delta, record) in (0..).zip(records) {
-        let body = body(record, record.timestamp_ms - base_ms, delta);
-        put_varint(&mut covered, body.len() as i64);
-        covered.put_slice(&body);
-    }
-    let mut batch = BytesMut::new();
-    batch.put_i64(0);
-    batch.put_i32(i32::try_from(covered.len() + CRC_START - OVERHEAD_BYTES).unwrap_or(i32::MAX));
-    batch.put_i32(-1);
-    batch.put_i8(2);
-    batch.put_u32(crc32c::crc32c(&covered));
-    batch.put_slice(&covered);
-    batch.freeze()
-}
-
-fn body(record: &Record, timestamp_delta: i64, offset_delta: i64) -> BytesMut {
-    let mut body = BytesMut::new();
-    body.put_i8(0);
-    put_varint(&mut body, timestamp_delta);
-    put_varint(&mut body, offset_delta);
-    for nullable in [&record.key, &record.value] {
-        match nullable {
-            None => put_varint(&mut body, -1),
-            Some(bytes) => put_bytes(&mut body, bytes),
-        }
-    }
-    put_varint(&mut body, record.headers.len() as i64);
-    for (name, value) in &record.headers {
-        put_bytes(&mut body, name.as_bytes());
-        put_bytes(&mut body, value);
-    }
-    body
-}
-
-fn put_bytes(out: &mut BytesMut, bytes: &[u8]) {
-    put_varint(out, bytes.len() as i64);
-    out.put_slice(bytes);
-}
-
-fn put_varint(out: &mut BytesMut, value: i64) {
-    let mut rest = ((value << 1) ^ (value >> 63)).cast_unsigned();
-    while rest >= 0x80 {
-        out.put_u8((rest as u8 & 0x7f) | 0x80);
-        rest >>= 7;
-    }
-    out.put_u8(rest as u8);
-}
 
 /// A record batch as stored in a log.
 #[derive(Clone, Debug)]
@@ -129,10 +29,10 @@ pub struct StoredBatch {
 impl StoredBatch {
     /// The batch at the start of `bytes`, and what follows it; None when no whole one is there.
     pub fn read(bytes: &Bytes) -> Option<(Self, Bytes)> {
-        let injector = |at: usize| bytes.get(at..);
-        let i64_at = |at: usize| Some(i64::from_be_bytes(injector(at)?.get(..8)?.try_into().ok()?));
-        let i32_at = |at: usize| Some(i32::from_be_bytes(injector(at)?.get(..4)?.try_into().ok()?));
-        let i16_at = |at: usize| Some(i16::from_be_bytes(injector(at)?.get(..2)?.try_into().ok()?));
+        let rest_at = |at: usize| bytes.get(at..);
+        let i64_at = |at: usize| Some(i64::from_be_bytes(rest_at(at)?.get(..8)?.try_into().ok()?));
+        let i32_at = |at: usize| Some(i32::from_be_bytes(rest_at(at)?.get(..4)?.try_into().ok()?));
+        let i16_at = |at: usize| Some(i16::from_be_bytes(rest_at(at)?.get(..2)?.try_into().ok()?));
         let total = usize::try_from(i32_at(8)?).ok()? + OVERHEAD_BYTES;
         if total < HEADER_BYTES || total > bytes.len() {
             return None;
@@ -171,12 +71,12 @@ impl StoredBatch {
 
     /// Its records have the time at which it was appended, whatever they say.
     pub fn has_append_time(&self) -> bool {
-        self.header_fields.0 & APPEND_TIME != 0
+        self.header_fields.0 & LOG_APPEND_TIME != 0
     }
 
     /// As a broker keeps it that gives it the time of its append.
     pub fn appended_at(mut self, time_ms: i64) -> Self {
-        (self.header_fields.0, self.header_fields.3) = (self.header_fields.0 | APPEND_TIME, time_ms);
+        (self.header_fields.0, self.header_fields.3) = (self.header_fields.0 | LOG_APPEND_TIME, time_ms);
         self
     }
 
@@ -184,7 +84,7 @@ impl StoredBatch {
     pub fn mirrored_header_fields(&self) -> (i16, i32, i64, i64, i32) {
         let (attributes, last_delta, base_ms, max_ms, count) = self.header_fields;
         let base_ms = if self.has_append_time() { max_ms } else { base_ms };
-        (attributes & !(TRANSACTIONAL | APPEND_TIME), last_delta, base_ms, max_ms, count)
+        (attributes & !(TRANSACTIONAL | LOG_APPEND_TIME), last_delta, base_ms, max_ms, count)
     }
 
     /// Of a marker: whether its transaction was committed.
@@ -289,6 +189,9 @@ fn varint(rest: &mut &[u8]) -> Option<i64> {
 
 #[cfg(test)]
 pub mod tests {
+    use bytes::{BufMut as _, BytesMut};
+    use test_client::batch::{BatchIdentity, Record, write, write_with};
+
     use super::*;
 
     /// A batch of records with these values, at an offset.

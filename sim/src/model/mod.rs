@@ -1,4 +1,4 @@
-//! Independent records of what the clusters and the catalog should contain, and the batch codec that reads
+//! Independent records of what the clusters and the catalog should contain, and the batch decoder that reads
 //! the logs. The checks compare Lockstep's behaviour with them. The folder also holds the plain descriptions
 //! of topics, limits and API requests that the folders above share.
 

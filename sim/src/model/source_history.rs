@@ -259,7 +259,7 @@ impl PartitionHistory {
             self.compacted.range(offset..batch.next_offset()).next().is_none()
         };
         let whole = batches.filter(|(offset, batch)| is_whole(*offset, batch));
-        whole.map(|(_, batch)| crate::model::batches::HEADER_BYTES + batch.payload.len()).sum()
+        whole.map(|(_, batch)| test_client::batch::HEADER_BYTES + batch.payload.len()).sum()
     }
 }
 
@@ -284,9 +284,9 @@ mod tests {
     use std::sync::Arc;
 
     use broker::{Cluster, Endpoint, Settings, TopicConfigs};
+    use test_client::batch::{self, BatchIdentity, Record};
 
     use super::*;
-    use crate::model::batches::{self, BatchIdentity, Record};
 
     const TOPIC: &str = "orders";
 
@@ -298,7 +298,7 @@ mod tests {
             value: Some(b"v".to_vec()),
             headers: vec![],
         };
-        let batch = batches::write(&[record], BatchIdentity::NONE);
+        let batch = batch::write(&[record], BatchIdentity::NONE);
         log.append(&batch, &configs.rules(), 0, 1_000).expect("taken");
     }
 

@@ -9,12 +9,12 @@ use std::time::Duration;
 use broker::{Caller, Fault};
 use kafka::config::CLIENT_ID_DEFAULT;
 use kafka_protocol::messages::{ProduceRequest, ProduceResponse};
+use test_client::batch::{self, BatchIdentity};
 
 use crate::env::clusters::Side;
 use crate::env::rng::SeededRng;
 use crate::env::time::SimTime;
 use crate::faults::cluster::SimCluster;
-use crate::model::batches::{self, BatchIdentity};
 use crate::model::source_topic::SourceTopic;
 use crate::scenarios::options::SimOptions;
 use crate::workload::producer::Producers;
@@ -130,7 +130,7 @@ async fn write(all: Producers, topic: SourceTopic, partition: i32, on_latency: i
     while all.time.elapsed() < all.options.busy {
         tokio::time::sleep(topic.pause).await;
         let records = client.records();
-        let (sent, batch) = (all.time.elapsed(), batches::write(&records, BatchIdentity::NONE));
+        let (sent, batch) = (all.time.elapsed(), batch::write(&records, BatchIdentity::NONE));
         if client.send_batch(&batch, records.len()).await.is_some() {
             on_latency(all.time.elapsed() - sent);
         }

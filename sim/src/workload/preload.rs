@@ -2,10 +2,10 @@
 //! beginning of some logs.
 
 use broker::{Appended, Marker};
+use test_client::batch::{self, BatchIdentity, Record};
 
 use crate::env::rng::SeededRng;
 use crate::faults::cluster::SimCluster;
-use crate::model::batches::{self, BatchIdentity, Record};
 use crate::workload::producer::{AppendPosition, Producer, Producers};
 
 /// Of a batch that is gone before anything runs.
@@ -57,7 +57,7 @@ fn append_position(appended: &Appended) -> AppendPosition {
 
 impl Producer {
     fn preload(&mut self, source: &SimCluster, records: &[Record]) {
-        let batch = batches::write(records, BatchIdentity::NONE);
+        let batch = batch::write(records, BatchIdentity::NONE);
         let now_ms = self.time.wall_ms();
         let key = self.key();
         let appended = source.cluster.with(|state| {
@@ -81,7 +81,7 @@ impl Producer {
             let mut records = self.records();
             // Often enough a transaction is one record, and its marker follows at once.
             records.truncate(if rng.percent(30) { 1 } else { usize::MAX });
-            let batch = batches::write_transactional(&records, identity);
+            let batch = batch::write_with(batch::TRANSACTIONAL, &records, identity);
             identity.base_sequence += records.len() as i32;
             let appended = source.cluster.with(|state| {
                 let rules = state.topic(&key.0)?.configs.rules();

@@ -12,11 +12,12 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{InitProducerIdRequest, MetadataRequest, ProduceRequest, TransactionalId};
 use kafka_protocol::protocol::StrBytes;
+use test_client::batch::{self, BatchIdentity, Record};
 
 use crate::env::clusters::{Side, topic_name};
 use crate::env::rng::SeededRng;
 use crate::env::time::SimTime;
-use crate::model::batches::{self, BatchIdentity, Record, StoredBatch};
+use crate::model::batches::StoredBatch;
 use crate::model::oracle::Oracle;
 use crate::model::source_history::TopicPartition;
 use crate::model::source_topic::{CompactionPlan, RecordAge, SourceTopic};
@@ -213,7 +214,7 @@ impl Producer {
             let Some(identity) = self.init_producer_id().await else { return false };
             self.identity = identity;
         }
-        let batch = batches::write(records, self.identity);
+        let batch = batch::write(records, self.identity);
         for _ in 0..TRIES_MAX {
             match self.try_once(&batch).await {
                 Some((0, position)) => {

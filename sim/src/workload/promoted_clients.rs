@@ -3,9 +3,11 @@
 
 use std::time::Duration;
 
+use test_client::batch::{self, BatchIdentity};
+
 use crate::env::clusters::Side;
 use crate::env::rng::SeededRng;
-use crate::model::batches::{self, BatchIdentity, StoredBatch};
+use crate::model::batches::StoredBatch;
 use crate::model::source_topic::{CompactionPlan, RecordAge, SourceTopic, VALUE_BYTES_MAX};
 use crate::model::stopped_topics::StoppedTopics;
 use crate::workload::producer::{Producer, Producers};
@@ -70,7 +72,7 @@ impl PromotedTopicClient {
         for _ in 0..self.batches {
             tokio::time::sleep(self.producer.topic.pause).await;
             let records = self.producer.records();
-            let sent = StoredBatch::read(&batches::write(&records, BatchIdentity::NONE));
+            let sent = StoredBatch::read(&batch::write(&records, BatchIdentity::NONE));
             self.stopped.record_sent(&key, &sent.and_then(|(sent, _)| sent.records()).unwrap_or_default());
             misses += u64::from(!self.producer.send(&records).await);
             if misses == FAILURES_MAX {

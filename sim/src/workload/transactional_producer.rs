@@ -17,10 +17,10 @@ use kafka_protocol::messages::{
     TransactionalId,
 };
 use kafka_protocol::protocol::StrBytes;
+use test_client::batch::{self, BatchIdentity, Record};
 
 use crate::env::clusters::{Side, topic_name};
 use crate::env::rng::SeededRng;
-use crate::model::batches::{self, BatchIdentity, Record};
 use crate::model::source_history::TopicPartition;
 use crate::workload::kafka_client::KafkaConnection;
 use crate::workload::producer::{self, AppendPosition, HOST, Producer, Producers, RETRY_DELAY_MS, TRIES_MAX};
@@ -233,7 +233,7 @@ impl TransactionalProducer {
         let mut sent = Vec::new();
         for (key, records) in parts.iter().filter(|(_, records)| !records.is_empty()) {
             let line = self.partition_producers.get_mut(key)?;
-            let batch = batches::write_transactional(records, line.identity);
+            let batch = batch::write_with(batch::TRANSACTIONAL, records, line.identity);
             let place = line.send_batch(&batch, records.len()).await?;
             sent.push((key.clone(), place, batch));
         }

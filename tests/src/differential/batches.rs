@@ -3,13 +3,11 @@
 use std::io::Write;
 
 use bytes::Bytes;
+use test_client::batch::{self, BatchHeader, BatchIdentity, CRC_START, OVERHEAD_BYTES};
+pub use test_client::batch::{CONTROL, LOG_APPEND_TIME, TRANSACTIONAL};
 
-const CHECKED_FROM: usize = 21;
 const MAGIC: i8 = 2;
 const SNAPPY: i16 = 2;
-pub const LOG_APPEND_TIME: i16 = 0x08;
-pub const TRANSACTIONAL: i16 = 0x10;
-pub const CONTROL: i16 = 0x20;
 
 #[derive(Clone, Debug)]
 pub struct Record {
@@ -95,7 +93,8 @@ impl Batch {
 
     fn encode_one(&self) -> Vec<u8> {
         let spoiled = |spoil: Corruption| self.corruptions.contains(&spoil);
-        let mut payload: Vec<u8> = self.records.iter().flat_map(record).collect();
+        let mut payload = Vec::new();
+        self.records.iter().for_each(|record| put_record(&mut payload, record));
         if spoiled(Corruption::Trailing) {
             payload.extend([0, 0, 0]);
         }
@@ -104,25 +103,28 @@ impl Batch {
             let from = self.length_prefix_bytes(&payload);
             payload[from..].iter_mut().for_each(|byte| *byte = byte.wrapping_mul(7).wrapping_add(3));
         }
-        let mut out = Vec::new();
-        out.extend(self.base_offset.to_be_bytes());
-        let length = 49 + payload.len() as i32 + if spoiled(Corruption::TooLong) { 10 } else { 0 };
-        out.extend(length.to_be_bytes());
-        out.extend(self.leader_epoch.to_be_bytes());
-        out.extend(self.magic.to_be_bytes());
-        out.extend([0; 4]);
-        out.extend((self.codec | self.flags).to_be_bytes());
-        out.extend(self.last_offset_delta.to_be_bytes());
-        out.extend(self.base_timestamp.to_be_bytes());
-        out.extend(self.max_timestamp.to_be_bytes());
-        out.extend(self.producer_id.to_be_bytes());
-        out.extend(self.producer_epoch.to_be_bytes());
-        out.extend(self.base_sequence.to_be_bytes());
-        out.extend(self.count.to_be_bytes());
-        out.extend(payload);
-        let crc = crc32c::crc32c(&out[CHECKED_FROM..]) ^ u32::from(spoiled(Corruption::Checksum));
-        out[17..21].copy_from_slice(&crc.to_be_bytes());
+        let mut out = self.header().encode(&payload);
+        if spoiled(Corruption::TooLong) {
+            let length = (out.len() - OVERHEAD_BYTES + 10) as i32;
+            out[8..OVERHEAD_BYTES].copy_from_slice(&length.to_be_bytes());
+        }
+        out[CRC_START - 1] ^= u8::from(spoiled(Corruption::Checksum));
         out
+    }
+
+    fn header(&self) -> BatchHeader {
+        let Self { producer_id, producer_epoch, base_sequence, .. } = *self;
+        BatchHeader {
+            base_offset: self.base_offset,
+            leader_epoch: self.leader_epoch,
+            magic: self.magic,
+            attributes: self.codec | self.flags,
+            last_offset_delta: self.last_offset_delta,
+            base_timestamp_ms: self.base_timestamp,
+            max_timestamp_ms: self.max_timestamp,
+            identity: BatchIdentity { producer_id, producer_epoch, base_sequence },
+            count: self.count,
+        }
     }
 
     /// How many bytes tell what snappy unfolds to. They stay: Kafka makes room for whatever they say, and
@@ -133,35 +135,14 @@ impl Batch {
     }
 }
 
-fn record(record: &Record) -> Vec<u8> {
-    let mut body = vec![0];
-    varint(&mut body, record.timestamp_delta);
-    varint(&mut body, i64::from(record.offset_delta));
-    nullable(&mut body, record.key.as_deref());
-    nullable(&mut body, record.value.as_deref());
-    varint(&mut body, record.headers as i64);
-    for _ in 0..record.headers {
-        nullable(&mut body, Some(b"name"));
-        nullable(&mut body, Some(b"value"));
-    }
-    let mut out = Vec::new();
-    varint(&mut out, body.len() as i64);
-    out.extend(body);
-    out
-}
-
-fn nullable(out: &mut Vec<u8>, bytes: Option<&[u8]>) {
-    varint(out, bytes.map_or(-1, |bytes| bytes.len() as i64));
-    out.extend(bytes.unwrap_or_default());
-}
-
-fn varint(out: &mut Vec<u8>, value: i64) {
-    let mut rest = (value.wrapping_shl(1) ^ (value >> 63)).cast_unsigned();
-    while rest >= 0x80 {
-        out.push((rest & 0x7f) as u8 | 0x80);
-        rest >>= 7;
-    }
-    out.push(rest as u8);
+fn put_record(payload: &mut Vec<u8>, record: &Record) {
+    let relative = batch::Record {
+        timestamp_ms: record.timestamp_delta,
+        key: record.key.clone(),
+        value: record.value.clone(),
+        headers: vec![("name".to_owned(), b"value".to_vec()); record.headers],
+    };
+    batch::put_record(payload, &relative, 0, record.offset_delta);
 }
 
 fn compress(codec: i16, payload: Vec<u8>) -> Vec<u8> {

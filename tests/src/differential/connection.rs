@@ -1,16 +1,14 @@
 //! A blocking connection with timeouts that can send any request of the protocol crate. If the broker closes
 //! the connection, that counts as the outcome of the request, and the next request reconnects.
 
-use std::io::{ErrorKind, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use bytes::{Buf, Bytes, BytesMut};
-use kafka_protocol::messages::{
-    ApiKey, ApiVersionsRequest, RequestHeader, RequestKind, ResponseHeader, ResponseKind,
-};
-use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
+use bytes::Bytes;
+use kafka_protocol::messages::{ApiKey, ApiVersionsRequest, RequestKind, ResponseHeader, ResponseKind};
+use kafka_protocol::protocol::Decodable;
+use test_client::BlockingConnection;
 
 const CLIENT_ID: &str = "lockstep-differential";
 /// Nothing that is asked may wait longer than a second; a busy machine takes the rest.
@@ -39,13 +37,12 @@ pub enum CallOutcome {
 #[derive(Debug)]
 pub struct Connection {
     address: SocketAddr,
-    stream: Option<TcpStream>,
-    correlation: i32,
+    stream: Option<BlockingConnection>,
 }
 
 impl Connection {
     pub fn new(address: SocketAddr) -> Connection {
-        Connection { address, stream: None, correlation: 0 }
+        Connection { address, stream: None }
     }
 
     /// Sends `call` and waits for what comes of it.
@@ -97,9 +94,6 @@ impl Connection {
             self.stream = None;
             return Ok(CallOutcome::Closed);
         };
-        ensure!(frame.len() >= 4, "an answer of {} bytes", frame.len());
-        let answered = (&frame[..4]).get_i32();
-        ensure!(answered == self.correlation, "answer {answered} to request {}", self.correlation);
         if silent {
             return Ok(CallOutcome::NoResponse);
         }
@@ -113,63 +107,23 @@ impl Connection {
 
     /// Whether the broker took it.
     fn send(&mut self, api: ApiKey, version: i16, request: &RequestKind) -> Result<bool> {
-        self.correlation += 1;
-        let header = RequestHeader::default()
-            .with_request_api_key(api as i16)
-            .with_request_api_version(version)
-            .with_correlation_id(self.correlation)
-            .with_client_id(Some(StrBytes::from_static_str(CLIENT_ID)));
-        let mut frame = BytesMut::from(&[0; 4][..]);
-        header.encode(&mut frame, api.request_header_version(version))?;
-        request.encode(&mut frame, version)?;
-        let length = i32::try_from(frame.len() - 4)?;
-        frame[..4].copy_from_slice(&length.to_be_bytes());
         let stream = match &mut self.stream {
             Some(stream) => stream,
-            none => none.insert(connect(self.address)?),
+            none => none.insert(
+                BlockingConnection::connect(self.address, CLIENT_ID, RESPONSE_TIMEOUT).context("connect")?,
+            ),
         };
-        match stream.write_all(&frame) {
-            Ok(()) => Ok(true),
-            Err(error) if is_disconnect(error.kind()) => Ok(false),
-            Err(error) => Err(error).context("send"),
-        }
+        stream.send(api, version, |frame| request.encode(frame, version)).context("send")
     }
 
     /// The next frame; none when the broker ended the connection.
     fn receive(&mut self) -> Result<Option<Bytes>> {
         let stream = self.stream.as_mut().context("something was sent before")?;
-        let mut length = [0; 4];
-        if !read_or_end(stream, &mut length)? {
-            return Ok(None);
-        }
-        let mut frame = vec![0; usize::try_from(i32::from_be_bytes(length)).context("an answer's length")?];
-        let whole = read_or_end(stream, &mut frame)?;
-        ensure!(whole, "the connection ended in the middle of an answer");
-        Ok(Some(frame.into()))
+        stream.receive().context("receive")
     }
-}
-
-fn connect(address: SocketAddr) -> Result<TcpStream> {
-    let stream = TcpStream::connect_timeout(&address, RESPONSE_TIMEOUT).context("connect")?;
-    stream.set_nodelay(true).context("set TCP_NODELAY")?;
-    stream.set_read_timeout(Some(RESPONSE_TIMEOUT)).context("set the read timeout")?;
-    stream.set_write_timeout(Some(RESPONSE_TIMEOUT)).context("set the write timeout")?;
-    Ok(stream)
 }
 
 fn decode(api: ApiKey, version: i16, frame: &mut Bytes) -> Result<ResponseKind> {
     ResponseHeader::decode(frame, api.response_header_version(version))?;
     ResponseKind::decode(api, frame, version)
-}
-
-fn is_disconnect(kind: ErrorKind) -> bool {
-    matches!(kind, ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe)
-}
-
-fn read_or_end(stream: &mut TcpStream, into: &mut [u8]) -> Result<bool> {
-    match stream.read_exact(into) {
-        Ok(()) => Ok(true),
-        Err(error) if is_disconnect(error.kind()) => Ok(false),
-        Err(error) => Err(error).context("receive"),
-    }
 }

@@ -2,17 +2,13 @@
 //! two clusters. All other bytes stay unchanged. Truncated and corrupt batches are supported.
 
 use bytes::{Bytes, BytesMut};
+use test_client::batch::{
+    CONTROL, CRC_AT, CRC_START, HEADER_BYTES, LOG_APPEND_TIME, OVERHEAD_BYTES, update_checksum,
+};
 
-/// Everything before the records.
-const BATCH_HEADER_BYTES: usize = 61;
-const OVERHEAD_BYTES: usize = 12;
-const CRC_AT: usize = 17;
-const CHECKED_FROM: usize = 21;
 const BASE_TIMESTAMP_AT: usize = 27;
 const MAX_TIMESTAMP_AT: usize = 35;
 const PRODUCER_ID_AT: usize = 43;
-const LOG_APPEND_TIME: i16 = 0x08;
-const CONTROL: i16 = 0x20;
 
 /// Replaces placeholders with a cluster's own producer ids. A valid checksum stays valid.
 pub fn localised(records: &Bytes, own: impl Fn(i64) -> i64) -> Bytes {
@@ -22,8 +18,7 @@ pub fn localised(records: &Bytes, own: impl Fn(i64) -> i64) -> Bytes {
         let intact = whole && is_intact(batch);
         put(batch, PRODUCER_ID_AT, &own(mark).to_be_bytes());
         if intact {
-            let crc = crc32c::crc32c(&batch[CHECKED_FROM..]);
-            put(batch, CRC_AT, &crc.to_be_bytes());
+            update_checksum(batch);
         }
     });
     out.freeze()
@@ -67,7 +62,7 @@ fn each_batch(records: &mut [u8], mut act: impl FnMut(&mut [u8], bool)) {
         let Ok(claimed) = usize::try_from(claimed) else { return };
         let total = claimed + OVERHEAD_BYTES;
         let (batch, behind) = rest.split_at_mut(total.min(rest.len()));
-        if batch.len() >= BATCH_HEADER_BYTES {
+        if batch.len() >= HEADER_BYTES {
             let whole = batch.len() == total;
             act(batch, whole);
         } else if batch.len() > CRC_AT {
@@ -78,7 +73,7 @@ fn each_batch(records: &mut [u8], mut act: impl FnMut(&mut [u8], bool)) {
 }
 
 fn is_intact(batch: &[u8]) -> bool {
-    batch[CRC_AT..CHECKED_FROM] == crc32c::crc32c(&batch[CHECKED_FROM..]).to_be_bytes()
+    batch[CRC_AT..CRC_START] == crc32c::crc32c(&batch[CRC_START..]).to_be_bytes()
 }
 
 fn i64_at(batch: &[u8], at: usize) -> i64 {
@@ -92,7 +87,7 @@ fn put(batch: &mut [u8], at: usize, value: &[u8]) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::differential::batches::{Batch, LOG_APPEND_TIME, Record};
+    use crate::differential::batches::{Batch, Record};
 
     fn batch(producer_id: i64, max_timestamp: i64, value: &[u8]) -> Bytes {
         let value = Some(value.to_vec());

@@ -98,8 +98,7 @@ pub(crate) mod tests {
         let mut bytes = [&out.head[..], &out.payload].concat();
         bytes[0..8].copy_from_slice(&offset.to_be_bytes());
         bytes[21..23].copy_from_slice(&attributes.to_be_bytes());
-        let crc = crc32c::crc32c(&bytes[21..]);
-        bytes[17..21].copy_from_slice(&crc.to_be_bytes());
+        test_client::batch::update_checksum(&mut bytes);
         bytes
     }
 

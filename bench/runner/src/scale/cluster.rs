@@ -11,6 +11,7 @@ use harness::poll_until;
 use harness::support::ports::PortLease;
 use harness::support::process::{Process, log_tail};
 use harness::verify::wire::{Api, Connection, Cursor, Metadata, put_string};
+use test_client::batch::{self, BatchIdentity, HEADER_BYTES, Record};
 
 use crate::client::Client;
 
@@ -30,9 +31,6 @@ const LATEST: i64 = -1;
 /// Of a whole answer, and of one partition's share: what a partition holds is some hundred bytes.
 const RESPONSE_BYTES_MAX: i32 = 50 << 20;
 const PARTITION_BYTES_MAX: i32 = 64 << 10;
-/// Up to here a batch tells who wrote it.
-const HEADER_BYTES: usize = 61;
-const CRC_FROM: usize = 21;
 
 /// A partition, by its topic's name.
 pub type PartitionName = (String, i32);
@@ -281,36 +279,7 @@ fn consecutive_ports() -> Result<Vec<PortLease>> {
 
 /// A batch of one record without a key.
 fn batch(value: &str, now_ms: i64) -> Vec<u8> {
-    // Attributes, timestamp delta, offset delta, no key, the value, no headers.
-    let mut fields = vec![0, 0, 0, 1];
-    put_varint(&mut fields, value.len());
-    fields.extend(value.as_bytes());
-    fields.push(0);
-    let mut batch = vec![0; HEADER_BYTES];
-    put_varint(&mut batch, fields.len());
-    batch.extend(fields);
-    let length = (batch.len() - 12) as i32;
-    let mut put = |from: usize, bytes: &[u8]| batch[from..from + bytes.len()].copy_from_slice(bytes);
-    put(8, &length.to_be_bytes());
-    put(12, &(-1i32).to_be_bytes()); // leader epoch
-    put(16, &[2]); // format
-    put(27, &now_ms.to_be_bytes());
-    put(35, &now_ms.to_be_bytes());
-    put(43, &[0xff; 14]); // no producer
-    put(57, &1i32.to_be_bytes());
-    let checksum = crc32c::crc32c(&batch[CRC_FROM..]);
-    batch[17..CRC_FROM].copy_from_slice(&checksum.to_be_bytes());
-    batch
-}
-
-/// Zigzag, of what isn't negative.
-fn put_varint(out: &mut Vec<u8>, value: usize) {
-    let mut rest = value << 1;
-    while rest >= 0x80 {
-        out.push((rest & 0x7f) as u8 | 0x80);
-        rest >>= 7;
-    }
-    out.push(rest as u8);
+    batch::write(&[Record::new(now_ms, value)], BatchIdentity::NONE).into()
 }
 
 /// What lies behind the headers of batches, each with its base offset.

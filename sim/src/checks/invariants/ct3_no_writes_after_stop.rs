@@ -284,9 +284,9 @@ mod tests {
     use std::sync::Arc;
 
     use broker::{Cluster, Endpoint, Settings};
+    use test_client::batch::{self, BatchIdentity, Record};
 
     use super::*;
-    use crate::model::batches::{self, BatchIdentity, Record};
     use crate::model::expected_failures::ExpectedFailures;
     use crate::model::mirrors::MirrorModels;
     use crate::model::source_history::SourceHistory;
@@ -345,7 +345,7 @@ mod tests {
         let record =
             Record { timestamp_ms: 1_000, key: None, value: Some(b"a".to_vec()), headers: Vec::new() };
         let identity = BatchIdentity { producer_id, producer_epoch: 0, base_sequence: 0 };
-        let batch = batches::write(&[record], identity);
+        let batch = batch::write(&[record], identity);
         let stopped = StoppedTopics::default();
         if was_sent {
             let records =

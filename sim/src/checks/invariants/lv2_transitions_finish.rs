@@ -51,9 +51,9 @@ mod tests {
     use std::time::Duration;
 
     use broker::{Cluster, Endpoint, Marker, Settings, TopicConfigs};
+    use test_client::batch::{self, BatchIdentity, Record};
 
     use super::*;
-    use crate::model::batches::{self, BatchIdentity, Record};
     use crate::model::expected_failures::ExpectedFailures;
     use crate::model::intent::Intent;
     use crate::model::lifecycle::tests::{after, name};
@@ -90,7 +90,7 @@ mod tests {
             state.create_topic(&key.0, 1, 1, TopicConfigs::default());
             let record = Record { timestamp_ms: 1, key: None, value: None, headers: Vec::new() };
             let identity = BatchIdentity { producer_id: PRODUCER, producer_epoch: 0, base_sequence: 0 };
-            let batch = batches::write_transactional(&[record], identity);
+            let batch = batch::write_with(batch::TRANSACTIONAL, &[record], identity);
             let log = &mut state.partition_mut(&key.0, key.1).expect("created").log;
             log.append(&batch, &TopicConfigs::default().rules(), 0, 1).expect("taken");
         });

@@ -1,7 +1,8 @@
 use bytes::BytesMut;
+use test_client::batch::{self, BatchIdentity, Record};
 
 use super::*;
-use crate::model::batches::{self, BatchIdentity, Record};
+use crate::model::batches;
 
 const SOURCE_PRODUCER: i64 = 5;
 
@@ -34,9 +35,11 @@ fn read(batches: &[Bytes], aborted: &[(i64, i64)]) -> Vec<i64> {
 
 #[test]
 fn aborted_records_markers_and_fillers_are_skipped() {
-    let part = |value: &str| batches::write_transactional(&[record(value, &[])], identity(SOURCE_PRODUCER));
-    let plain = batches::write(&[record("b", &[])], BatchIdentity::NONE);
-    let filler = batches::write(&[record("", &["__lockstep.filler"])], BatchIdentity::NONE);
+    let part = |value: &str| {
+        batch::write_with(batch::TRANSACTIONAL, &[record(value, &[])], identity(SOURCE_PRODUCER))
+    };
+    let plain = batch::write(&[record("b", &[])], BatchIdentity::NONE);
+    let filler = batch::write(&[record("", &["__lockstep.filler"])], BatchIdentity::NONE);
     let (abort, commit) =
         (batches::tests::marker(SOURCE_PRODUCER, false), batches::tests::marker(SOURCE_PRODUCER, true));
     let all = [part("a"), plain, abort, part("c"), commit, filler];

@@ -6,25 +6,17 @@ use crate::clusters::sequences::sequence_at;
 use crate::pipeline::credit::{CreditLimits, LinkCredit};
 use kafka::record::batch::{RawBatch, containing};
 use std::sync::atomic::AtomicUsize;
+use test_client::batch::{BatchHeader, BatchIdentity};
 
 const NOW_MS: i64 = 1_800_000_000_000;
 const DAY_MS: i64 = 24 * 3600 * 1000;
 
 /// Returns a batch of `count` records at `base_offset` whose newest timestamp is `timestamp_ms`.
 fn batch(base_offset: i64, count: i32, timestamp_ms: i64) -> RawBatch {
-    let mut b = vec![0u8; 61];
-    b[0..8].copy_from_slice(&base_offset.to_be_bytes());
-    b.extend_from_slice(b"records");
-    let length = (b.len() - 12) as i32;
-    b[8..12].copy_from_slice(&length.to_be_bytes());
-    b[16] = 2;
-    b[23..27].copy_from_slice(&(count - 1).to_be_bytes());
-    b[27..35].copy_from_slice(&timestamp_ms.to_be_bytes());
-    b[35..43].copy_from_slice(&timestamp_ms.to_be_bytes());
-    b[57..61].copy_from_slice(&count.to_be_bytes());
-    let crc = crc32c::crc32c(&b[21..]);
-    b[17..21].copy_from_slice(&crc.to_be_bytes());
-    containing(&b.into(), base_offset).expect("a whole batch")
+    let identity = BatchIdentity { producer_id: 0, producer_epoch: 0, base_sequence: 0 };
+    let header =
+        BatchHeader { base_offset, leader_epoch: 0, identity, ..BatchHeader::new(count, timestamp_ms) };
+    containing(&header.encode(b"records").into(), base_offset).expect("a whole batch")
 }
 
 struct QueueFixture {

@@ -47,13 +47,13 @@ fn add(cluster: &Cluster, piece: &LogEntry<'_>) {
                 return marker(log, SOURCE_PRODUCER, matches!(piece, LogEntry::Commit));
             }
             LogEntry::Marker => return marker(log, GAP_PRODUCER, false),
-            LogEntry::Plain(values) => batches::write(&records(values), BatchIdentity::NONE),
-            LogEntry::Filler => batches::write(&[record("", &[FILLER])], BatchIdentity::NONE),
+            LogEntry::Plain(values) => batch::write(&records(values), BatchIdentity::NONE),
+            LogEntry::Filler => batch::write(&[record("", &[FILLER])], BatchIdentity::NONE),
             LogEntry::Transactional(values) => {
                 let next = log.producers.get(SOURCE_PRODUCER).map_or(0, |known| known.last_sequence() + 1);
                 let identity =
                     BatchIdentity { producer_id: SOURCE_PRODUCER, producer_epoch: 0, base_sequence: next };
-                batches::write_transactional(&records(values), identity)
+                batch::write_with(batch::TRANSACTIONAL, &records(values), identity)
             }
         };
         log.append(&batch, &rules, 0, 1_000).expect("taken");
@@ -134,8 +134,13 @@ fn mirror_may_not_pass_the_last_stable_offset() {
         let rules = TopicConfigs::default().rules();
         for producer_id in [SOURCE_PRODUCER, SOURCE_PRODUCER + 1] {
             let identity = BatchIdentity { producer_id, producer_epoch: 0, base_sequence: 0 };
-            log.append(&batches::write_transactional(&[record("b", &[])], identity), &rules, 0, 1_000)
-                .expect("taken");
+            log.append(
+                &batch::write_with(batch::TRANSACTIONAL, &[record("b", &[])], identity),
+                &rules,
+                0,
+                1_000,
+            )
+            .expect("taken");
         }
     });
     let mirror = holding(&[Plain(&["a"])]);

@@ -11,6 +11,7 @@ use actors::pipeline::credit::CreditLimits;
 use actors::status::registry::PartitionView;
 use broker::{Cluster, Endpoint, Settings, State, TopicConfigs};
 use consensus::Applied;
+use test_client::batch::{self, BatchIdentity, Record};
 
 use super::log_scan::PerPartition;
 use super::{
@@ -18,7 +19,6 @@ use super::{
     dp4_monotonic_position, dp5_within_credit,
 };
 use crate::checks::checker::{ClusterLogs, Observation, PartitionRow, ReportedStatus};
-use crate::model::batches::{self, BatchIdentity, Record};
 use crate::model::expected_failures::ExpectedFailures;
 use crate::model::intent::{Intent, LinkName, MirrorName};
 use crate::model::memory_limits::MemoryLimits;
@@ -50,7 +50,7 @@ fn put(state: &mut State, values: &[&str]) {
         value: Some(value.as_bytes().to_vec()),
         headers: Vec::new(),
     };
-    let batch = batches::write(&values.iter().map(record).collect::<Vec<_>>(), BatchIdentity::NONE);
+    let batch = batch::write(&values.iter().map(record).collect::<Vec<_>>(), BatchIdentity::NONE);
     let log = &mut state.partition_mut(TOPIC, 0).expect("created").log;
     log.append(&batch, &TopicConfigs::default().rules(), 0, 1_000).expect("taken");
 }
