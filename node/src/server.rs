@@ -97,7 +97,7 @@ async fn node(
 
     let (stop, stopping) = watch::channel(false);
     let fleet = StatusCollector {
-        node_id: node_id,
+        node_id,
         peers: Arc::new(peers.clone()),
         registry: Arc::default(),
         tls: Arc::default(),

@@ -70,7 +70,7 @@ pub async fn add_partitions(
     clusters: Arc<LinkClusters>,
     locks: Arc<SyncLocks>,
     catalog: Arc<dyn CatalogPort>,
-    observatory: Arc<StatusRegistry>,
+    node_status: Arc<StatusRegistry>,
     mirror: MirrorKey,
     partitions: u32,
 ) {
@@ -97,11 +97,11 @@ pub async fn add_partitions(
         clusters: clusters.clone(),
         locks: locks.clone(),
         catalog: catalog.clone(),
-        observatory: observatory.clone(),
+        node_status: node_status.clone(),
     };
     if let Err(error) = configs.sync_before_adding_partitions(&mirror).await {
         tracing::warn!(topic, partitions, error = error.message, "cannot add partitions yet");
-        observatory.set_add_partition_error(&mirror, error);
+        node_status.set_add_partition_error(&mirror, error);
         return;
     }
     let writer = SyncWriter::Sync { catalog: catalog.clone(), link, node };
@@ -113,7 +113,7 @@ pub async fn add_partitions(
         && !already_has_partitions(&error)
     {
         tracing::warn!(topic, partitions, %error, "cannot add partitions to the mirror topic; retrying");
-        observatory.set_add_partition_error(&mirror, to_task_error(partitions, &error));
+        node_status.set_add_partition_error(&mirror, to_task_error(partitions, &error));
         return;
     }
     tracing::info!(topic, partitions, "added partitions to the mirror topic to match its source");

@@ -111,11 +111,13 @@ pub struct StatusRegistry {
     outages: Mutex<outages::OutageLog>,
 }
 
+type PipelineStatus = (Arc<dyn CreditStatus>, Arc<dyn PacerStatus>);
+
 #[derive(Default)]
 pub(super) struct Inner {
     pub(super) mirrors: BTreeMap<MirrorKey, BTreeMap<u32, Arc<PartitionStats>>>,
     pub(super) links: BTreeMap<LinkId, LinkView>,
-    pipelines: BTreeMap<LinkId, (Arc<dyn CreditStatus>, Arc<dyn PacerStatus>)>,
+    pipelines: BTreeMap<LinkId, PipelineStatus>,
     waiting: BTreeMap<MirrorKey, String>,
     tasks: BTreeMap<LinkId, BTreeMap<&'static str, TaskView>>,
     /// The reason why the source's new partitions cannot be added to a mirror topic.
@@ -125,7 +127,7 @@ pub(super) struct Inner {
 
 impl StatusRegistry {
     pub fn new(clock: crate::support::clock::WallClock, lease: Arc<dyn LeaseStatus>) -> Self {
-        Self { clock: clock, lease, inner: Mutex::default(), outages: Mutex::default() }
+        Self { clock, lease, inner: Mutex::default(), outages: Mutex::default() }
     }
 
     /// Returns the status rows of a mirror topic's partitions on this node, in partition order.

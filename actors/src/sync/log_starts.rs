@@ -50,7 +50,7 @@ pub struct LogStartSync {
     pub clusters: Arc<LinkClusters>,
     pub locks: Arc<SyncLocks>,
     pub catalog: Arc<dyn CatalogPort>,
-    pub observatory: Arc<StatusRegistry>,
+    pub node_status: Arc<StatusRegistry>,
 }
 
 pub fn is_enabled(configs: &BTreeMap<String, String>) -> bool {
@@ -64,7 +64,7 @@ impl LogStartSync {
             tokio::time::sleep(SYNC_INTERVAL).await;
             let link = self.catalog.watch().borrow().catalog.links.get(&self.link).cloned();
             let Some(link) = link.filter(|link| is_enabled(&link.configs)) else {
-                self.observatory.clear_task(&self.link, TASK);
+                self.node_status.clear_task(&self.link, TASK);
                 count_round(&self.catalog.applied().catalog, &self.link, TASK, RoundResult::Skipped);
                 continue;
             };
@@ -72,7 +72,7 @@ impl LogStartSync {
             for (topic, error) in errors.iter().filter(|_| !self.clusters.has_outage()) {
                 tracing::warn!(%topic, "{TASK}: {}", error.message);
             }
-            self.observatory.set_task(&self.link, TaskView { name: TASK, errors, remarks });
+            self.node_status.set_task(&self.link, TaskView { name: TASK, errors, remarks });
             count_round(&self.catalog.applied().catalog, &self.link, TASK, RoundResult::Completed);
         }
     }
@@ -80,20 +80,23 @@ impl LogStartSync {
     async fn round(&self, link: &Link) -> RoundReport {
         let mut found = RoundReport::default();
         let managed = link.mirrors.values().filter(|mirror| is_synced_by(link, mirror, self.node));
-        let ours: Vec<Arc<MirrorTopic>> = managed.cloned().collect();
-        if ours.is_empty() {
+        let own_mirrors: Vec<Arc<MirrorTopic>> = managed.cloned().collect();
+        if own_mirrors.is_empty() {
             return found;
         }
-        let (source, destination, mirrors, errors) =
-            match read::verify_topics(self.clusters.group_source(), self.clusters.group_destination(), &ours)
-                .await
-            {
-                Ok(topics) => topics,
-                Err(error) => {
-                    found.add_general_error(error);
-                    return found;
-                }
-            };
+        let (source, destination, mirrors, errors) = match read::verify_topics(
+            self.clusters.group_source(),
+            self.clusters.group_destination(),
+            &own_mirrors,
+        )
+        .await
+        {
+            Ok(topics) => topics,
+            Err(error) => {
+                found.add_general_error(error);
+                return found;
+            }
+        };
         found.add(errors);
         let starts = self.read_offsets(&mirrors, &source, &destination, &mut found.errors).await;
         let behind: Vec<PartitionOffsets> =
@@ -104,16 +107,19 @@ impl LogStartSync {
         }
         // The topic ids are checked again, because the log starts may have come from a topic that was
         // recreated in the meantime.
-        let same =
-            match read::verify_topics(self.clusters.group_source(), self.clusters.group_destination(), &ours)
-                .await
-            {
-                Ok((_, _, same, _)) => same.into_iter().map(|mirror| &mirror.name).collect::<BTreeSet<_>>(),
-                Err(error) => {
-                    found.add_general_error(error);
-                    return found;
-                }
-            };
+        let same = match read::verify_topics(
+            self.clusters.group_source(),
+            self.clusters.group_destination(),
+            &own_mirrors,
+        )
+        .await
+        {
+            Ok((_, _, same, _)) => same.into_iter().map(|mirror| &mirror.name).collect::<BTreeSet<_>>(),
+            Err(error) => {
+                found.add_general_error(error);
+                return found;
+            }
+        };
         let groups =
             read::groups(Side::Destination, self.clusters.group_destination(), &destination, |_| true).await;
         if !groups.is_complete || !groups.errors.is_empty() {
@@ -211,11 +217,11 @@ impl LogStartSync {
             failures.iter().for_each(|error| add_general_error(errors, read::cluster_error(side, error)));
             found
         };
-        let theirs = known(Side::Source, source_starts);
+        let known_starts = known(Side::Source, source_starts);
         let (starts, ends) = (known(Side::Destination, starts), known(Side::Destination, ends));
         let log = |(source, mirror, topic): (TopicPartition, TopicPartition, Arc<MirrorTopic>)| {
             let (source_start, start, end) =
-                (*theirs.get(&source)?, *starts.get(&mirror)?, *ends.get(&mirror)?);
+                (*known_starts.get(&source)?, *starts.get(&mirror)?, *ends.get(&mirror)?);
             Some(PartitionOffsets { topic, mirror, source_start, start, end })
         };
         wanted.into_iter().filter_map(log).collect()

@@ -25,7 +25,7 @@ pub struct MissedTombstoneWatch {
     pub link: LinkId,
     pub clusters: Arc<LinkClusters>,
     pub catalog: Arc<dyn CatalogPort>,
-    pub observatory: Arc<StatusRegistry>,
+    pub node_status: Arc<StatusRegistry>,
 }
 
 impl MissedTombstoneWatch {
@@ -33,7 +33,7 @@ impl MissedTombstoneWatch {
     pub async fn run(self) {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
-            let late = self.observatory.mirrors_with_late_gaps(&self.link);
+            let late = self.node_status.mirrors_with_late_gaps(&self.link);
             let link = self.catalog.watch().borrow().catalog.links.get(&self.link).cloned();
             let Some(link) = link.filter(|_| !late.is_empty()) else { continue };
             let late: Vec<&MirrorTopic> =
@@ -54,7 +54,7 @@ impl MissedTombstoneWatch {
         for mirror in mirrors {
             let Some(Ok(configs)) = described.get(&*mirror.source_topic) else { continue };
             let key = MirrorKey { link: self.link.clone(), topic: mirror.name.clone() };
-            for (partition, gap) in self.observatory.take_late_gaps(&key) {
+            for (partition, gap) in self.node_status.take_late_gaps(&key) {
                 if let Some(missed) = missed(gap, earliest_known_ms(mirror), configs) {
                     self.record(mirror, &key, partition, missed).await;
                 }

@@ -142,16 +142,16 @@ async fn send_queued(client: Client) {
     };
     for PendingTopic { topic, result_sender: answer, .. } in pending {
         let outcome = response.as_ref().map_err(|error| error.clone().into()).and_then(|response| {
-            let told = response.topics.iter().find(|told| told.name == topic.name);
-            let told = told.ok_or_else(|| Error::Protocol {
+            let topic_result = response.topics.iter().find(|topic_result| topic_result.name == topic.name);
+            let topic_result = topic_result.ok_or_else(|| Error::Protocol {
                 address: client.bootstrap(),
                 reason: format!("CreateTopics response without topic '{}'", topic.name.as_str()),
             })?;
-            check_admin_result(told.error_code, told.error_message.as_ref())?;
-            let configs = told.configs.iter().flatten();
+            check_admin_result(topic_result.error_code, topic_result.error_message.as_ref())?;
+            let configs = topic_result.configs.iter().flatten();
             let configs = configs
                 .filter_map(|config| Some((config.name.to_string(), config.value.as_ref()?.to_string())));
-            Ok(CreatedTopic { topic_id: told.topic_id, configs: configs.collect() })
+            Ok(CreatedTopic { topic_id: topic_result.topic_id, configs: configs.collect() })
         });
         let _ = answer.send(outcome);
     }

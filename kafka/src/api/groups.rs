@@ -173,7 +173,7 @@ pub async fn offsets(
         });
         return Ok(results.collect());
     }
-    let mut told = BTreeMap::new();
+    let mut by_group = BTreeMap::new();
     for question in queries {
         let topics = question.topics().map(|topics| {
             let topic = |(name, partitions)| {
@@ -197,9 +197,9 @@ pub async fn offsets(
                 (topic.name.as_str(), row)
             })
         });
-        told.insert(question.group.to_owned(), collect_offsets(response.error_code, partitions));
+        by_group.insert(question.group.to_owned(), collect_offsets(response.error_code, partitions));
     }
-    Ok(told)
+    Ok(by_group)
 }
 
 /// Collects the offsets of one group. An error in one partition fails the whole group, because a partial

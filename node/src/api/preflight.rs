@@ -240,8 +240,9 @@ impl Preflight for LivePreflight {
     fn preview_acl_sync<'a>(&'a self, catalog: &'a Catalog, link: &'a Link) -> AclPreviewFuture<'a> {
         Box::pin(async move {
             let result = tokio::time::timeout(TIMEOUT, preview(self.0.clone(), catalog, link)).await;
-            let told = result.unwrap_or_else(|_| Err(format!("no response within {} s", TIMEOUT.as_secs())));
-            told.unwrap_or_else(|error| vec![format!("cannot preview the changes of AclSync: {error}")])
+            let previewed =
+                result.unwrap_or_else(|_| Err(format!("no response within {} s", TIMEOUT.as_secs())));
+            previewed.unwrap_or_else(|error| vec![format!("cannot preview the changes of AclSync: {error}")])
         })
     }
 }

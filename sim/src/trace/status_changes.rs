@@ -12,7 +12,7 @@ pub struct StatusChangeLog(BTreeMap<String, String>);
 impl StatusChangeLog {
     /// Tells what is new since the last look.
     pub fn trace_changes(&mut self, node: &str, applied: &Applied, registry: Option<&StatusRegistry>) {
-        let now = registry.map(|observatory| states(applied, observatory)).unwrap_or_default();
+        let now = registry.map(|node_status| states(applied, node_status)).unwrap_or_default();
         for (what, state) in &now {
             if self.0.get(what) != Some(state) {
                 tracing::info!("shown: {what} {state} ({node})");

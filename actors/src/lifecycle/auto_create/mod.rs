@@ -65,7 +65,7 @@ pub struct AutoCreate {
     pub node: NodeId,
     pub clusters: Arc<LinkClusters>,
     pub catalog: Arc<dyn CatalogPort>,
-    pub observatory: Arc<StatusRegistry>,
+    pub node_status: Arc<StatusRegistry>,
 }
 
 /// The source topics that could not be mirrored, by name.
@@ -98,7 +98,7 @@ impl AutoCreate {
             tokio::time::sleep(CHECK_INTERVAL).await;
             let Some((link, filters)) = self.active_link() else {
                 (failures, last) = (FailedTopics::new(), None);
-                self.observatory.clear_task(&self.link, TASK);
+                self.node_status.clear_task(&self.link, TASK);
                 count_round(&self.catalog.applied().catalog, &self.link, TASK, RoundResult::Skipped);
                 continue;
             };
@@ -110,7 +110,7 @@ impl AutoCreate {
             }
             last = Some((Instant::now(), filters.clone()));
             let task = self.round(&clients, &link, &filters, &mut failures, &mut interval).await;
-            self.observatory.set_task(&self.link, task);
+            self.node_status.set_task(&self.link, task);
             count_round(&self.catalog.applied().catalog, &self.link, TASK, RoundResult::Completed);
         }
     }

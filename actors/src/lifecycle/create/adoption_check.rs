@@ -56,7 +56,7 @@ pub(crate) fn comparable_offsets(
 pub(super) struct AdoptionCheck<'a> {
     clusters: &'a LinkClusters,
     locks: &'a SyncLocks,
-    observatory: &'a StatusRegistry,
+    node_status: &'a StatusRegistry,
     key: &'a MirrorKey,
     mirror: &'a MirrorTopic,
     /// The offset below which the logs are known to match, indexed by partition.
@@ -69,13 +69,13 @@ impl<'a> AdoptionCheck<'a> {
     pub fn new(
         clusters: &'a LinkClusters,
         locks: &'a SyncLocks,
-        observatory: &'a StatusRegistry,
+        node_status: &'a StatusRegistry,
         key: &'a MirrorKey,
         mirror: &'a MirrorTopic,
     ) -> Self {
         let reached =
             mirror.adopted.iter().flat_map(|adopted| &adopted.ends).map(|_| AtomicI64::new(0)).collect();
-        Self { clusters, locks, observatory, key, mirror, reached, keyless: Mutex::default() }
+        Self { clusters, locks, node_status, key, mirror, reached, keyless: Mutex::default() }
     }
 
     pub async fn run(
@@ -106,19 +106,19 @@ impl<'a> AdoptionCheck<'a> {
             let shared = shared.map_err(|why| self.refusal(index, &why))?;
             let left = shared.start.max(reached.load(Ordering::Relaxed))..shared.end;
             let at = |name| topic_partition(name, index as u32);
-            let ours = CommittedRecordReader::new(
+            let at_mirror = CommittedRecordReader::new(
                 ("destination", clusters.group_destination()),
                 &topic,
                 at(&mirror.name),
                 left.clone(),
             );
-            let theirs = CommittedRecordReader::new(
+            let at_source = CommittedRecordReader::new(
                 ("source", clusters.group_source()),
                 &source,
                 at(&mirror.source_topic),
                 left,
             );
-            comparisons.push(self.compare(index, (ours, theirs), reached, may_lack_keyless));
+            comparisons.push(self.compare(index, (at_mirror, at_source), reached, may_lack_keyless));
             all.push(shared);
         }
         tokio::select! {
@@ -186,7 +186,7 @@ impl<'a> AdoptionCheck<'a> {
             };
             let done: i64 = shared.iter().zip(&self.reached).map(done).sum();
             let message = format!("its records to be compared with the source's: {done} of {all} offsets");
-            self.observatory.set_waiting(self.key, Some(message));
+            self.node_status.set_waiting(self.key, Some(message));
             tokio::time::sleep(PROGRESS_INTERVAL).await;
         }
     }
@@ -210,8 +210,8 @@ fn keyless_only_at_source(
     destination_side: Option<&CommittedRecord>,
     source_side: Option<&CommittedRecord>,
 ) -> Option<i64> {
-    let theirs = source_side.filter(|theirs| kafka::record::keyless::has_null_key(&theirs.body))?;
-    destination_side.is_none_or(|ours| ours.offset > theirs.offset).then_some(theirs.offset)
+    let at_source = source_side.filter(|at_source| kafka::record::keyless::has_null_key(&at_source.body))?;
+    destination_side.is_none_or(|at_mirror| at_mirror.offset > at_source.offset).then_some(at_source.offset)
 }
 
 /// Describes how the next records of the two logs differ, given that all earlier records matched. Returns
@@ -221,17 +221,18 @@ fn difference(
     source_side: Option<&CommittedRecord>,
 ) -> Option<String> {
     let offset = destination_side.iter().chain(&source_side).map(|record| record.offset).min()?;
-    let what = match [destination_side, source_side]
-        .map(|record| record.filter(|record| record.offset == offset))
-    {
-        [None, _] => "lacks the record that the source has",
-        [_, None] => "has a record where the source has none,",
-        [Some(ours), Some(theirs)] if ours.body != theirs.body => "has a different record than the source",
-        [Some(ours), Some(theirs)] if ours.timestamp_ms != theirs.timestamp_ms => {
-            "has a different timestamp than the source"
-        }
-        _ => return None,
-    };
+    let what =
+        match [destination_side, source_side].map(|record| record.filter(|record| record.offset == offset)) {
+            [None, _] => "lacks the record that the source has",
+            [_, None] => "has a record where the source has none,",
+            [Some(at_mirror), Some(at_source)] if at_mirror.body != at_source.body => {
+                "has a different record than the source"
+            }
+            [Some(at_mirror), Some(at_source)] if at_mirror.timestamp_ms != at_source.timestamp_ms => {
+                "has a different timestamp than the source"
+            }
+            _ => return None,
+        };
     Some(format!("{what} at offset {offset}"))
 }
 

@@ -91,7 +91,7 @@ pub(super) fn included(catalog: &dyn CatalogPort, key: &MirrorKey) -> BTreeSet<S
 pub(super) struct ConfigureStep<'a> {
     pub clusters: &'a LinkClusters,
     pub catalog: &'a dyn CatalogPort,
-    pub observatory: &'a StatusRegistry,
+    pub node_status: &'a StatusRegistry,
     pub key: &'a MirrorKey,
     pub mirror: &'a MirrorTopic,
 }
@@ -135,7 +135,7 @@ impl ConfigureStep<'_> {
         // A key that the link does not sync is the user's choice, and does not block the mirror.
         left_out.retain(|config| required.contains_key(&config.key) || topic::is_held(&config.key));
         let blocked = blocked(name, &left_out, policy_mode);
-        self.observatory.set_left_out(self.key, left_out);
+        self.node_status.set_left_out(self.key, left_out);
         if let Some(message) = blocked {
             return Err(SetupError::Retriable(message));
         }

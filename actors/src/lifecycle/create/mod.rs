@@ -108,12 +108,12 @@ pub async fn run(
     clusters: Arc<LinkClusters>,
     locks: Arc<SyncLocks>,
     catalog: Arc<dyn CatalogPort>,
-    observatory: Arc<StatusRegistry>,
+    node_status: Arc<StatusRegistry>,
     key: MirrorKey,
     mirror: Arc<MirrorTopic>,
 ) {
     let (mut back_off, mut source_missing_since) = (RETRY.first, None);
-    let adoption_check = AdoptionCheck::new(&clusters, &locks, &observatory, &key, &mirror);
+    let adoption_check = AdoptionCheck::new(&clusters, &locks, &node_status, &key, &mirror);
     loop {
         let applied = catalog.applied();
         // The mirror was deleted and created again, and this node did not observe the state in between.
@@ -131,7 +131,7 @@ pub async fn run(
         };
         let prepared = match begins {
             Ok(policy_mode) => {
-                prepare(&clusters, &*catalog, &observatory, (&key, &mirror), &adoption_check, policy_mode)
+                prepare(&clusters, &*catalog, &node_status, (&key, &mirror), &adoption_check, policy_mode)
                     .await
             }
             Err(not_yet) => {
@@ -161,7 +161,7 @@ pub async fn run(
             }
             Err(SetupError::Retriable(message)) => {
                 tracing::info!(topic = %key.topic, "mirror topic is not ready yet: {message}");
-                observatory.set_waiting(&key, Some(message));
+                node_status.set_waiting(&key, Some(message));
                 tokio::time::sleep(back_off).await;
                 back_off = RETRY.after(back_off);
                 continue;
@@ -172,7 +172,7 @@ pub async fn run(
         }
         break;
     }
-    observatory.set_waiting(&key, None);
+    node_status.set_waiting(&key, None);
 }
 
 /// Fails if the source topic was recreated, or if it has been missing for as long as a running mirror would
@@ -210,7 +210,7 @@ fn source_recreated(mirror: &MirrorTopic) -> SetupError {
 async fn prepare(
     clusters: &LinkClusters,
     catalog: &dyn CatalogPort,
-    observatory: &StatusRegistry,
+    node_status: &StatusRegistry,
     (key, mirror): (&MirrorKey, &Arc<MirrorTopic>),
     adoption_check: &AdoptionCheck<'_>,
     policy_mode: start_offset::CleanupPolicyMode,
@@ -222,7 +222,7 @@ async fn prepare(
     }
     let gate = take_over::gate(clusters, catalog, key, mirror);
     let include = configs::included(catalog, key);
-    let configure = configs::ConfigureStep { clusters, catalog, observatory, key, mirror };
+    let configure = configs::ConfigureStep { clusters, catalog, node_status, key, mirror };
     // The source is read first, so that no topic is created for a source topic that is gone.
     let synced = configure.synced_values().await?;
     let topic = match (mirror.existing_topic(), &mirror.former_source) {

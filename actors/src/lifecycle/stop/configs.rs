@@ -63,7 +63,7 @@ pub async fn release_held(
         ));
     }
     let destination_configs = match topics::topic_configs(destination, topic).await {
-        Ok(ours) => ours,
+        Ok(current) => current,
         Err(Error::Broker { code: ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, .. }) => return Ok(remarks),
         Err(Error::Broker { code: ErrorCode::TOPIC_AUTHORIZATION_FAILED, .. }) => {
             remarks.push(

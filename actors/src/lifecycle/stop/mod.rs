@@ -73,7 +73,7 @@ pub struct StopJob {
     pub clusters: Arc<LinkClusters>,
     pub locks: Arc<SyncLocks>,
     pub catalog: Arc<dyn CatalogPort>,
-    pub observatory: Arc<StatusRegistry>,
+    pub node_status: Arc<StatusRegistry>,
     pub reports: StopReports,
     pub key: MirrorKey,
 }
@@ -151,7 +151,7 @@ impl StopJob {
             }
             tokio::time::sleep(CHECK_INTERVAL).await;
         }
-        self.observatory.set_waiting(&self.key, None);
+        self.node_status.set_waiting(&self.key, None);
     }
 
     /// Returns `Waiting` while the group offset sync has an error. After the fence, a stop can neither wait
@@ -206,13 +206,13 @@ impl StopJob {
         // count at the source.
         let mirror_ends =
             read_end_offsets(destination, mirror_topic, &mirror.name, EndOffsetKind::HighWatermark).await;
-        let ours = mirror_ends.map_err(|e| format!("the destination: {e}"))?;
+        let mirror_ends = mirror_ends.map_err(|e| format!("the destination: {e}"))?;
         let asked = Instant::now();
         let source_ends =
             read_end_offsets(source, source_topic, &mirror.source_topic, EndOffsetKind::LogEnd).await;
-        let theirs = source_ends.map_err(|e| format!("the source: {e}. {NEXT_STEP}"))?;
+        let source_ends = source_ends.map_err(|e| format!("the source: {e}. {NEXT_STEP}"))?;
         let both = |partition: &u32| {
-            let (mirror, source) = (*ours.get(partition)?, *theirs.get(partition)?);
+            let (mirror, source) = (*mirror_ends.get(partition)?, *source_ends.get(partition)?);
             Some(LogEndPair { mirror, source })
         };
         let ends = (0..count as u32).map(|partition| (partition, both(&partition))).collect();
@@ -277,7 +277,7 @@ impl StopJob {
                 }
             }
         }
-        self.observatory.set_waiting(&self.key, None);
+        self.node_status.set_waiting(&self.key, None);
     }
 
     async fn try_to_stop(
@@ -393,7 +393,7 @@ impl StopJob {
     }
 
     fn set_waiting(&self, message: String) {
-        self.observatory.set_waiting(&self.key, Some(message));
+        self.node_status.set_waiting(&self.key, Some(message));
     }
 }
 

@@ -28,7 +28,7 @@ impl SourceProducers {
             let description = at_source(clusters, mirror, partition).await.unwrap_or_default();
             self.0 = Some((Instant::now(), description));
         }
-        self.0.as_ref().map_or("", |(_, told)| told)
+        self.0.as_ref().map_or("", |(_, description)| description)
     }
 }
 

@@ -125,6 +125,7 @@ impl PartitionStateMachine {
     }
 
     /// Returns the number of the current or last run.
+    #[cfg(test)]
     pub fn run(&self) -> u64 {
         self.run
     }

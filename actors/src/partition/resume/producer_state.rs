@@ -78,8 +78,8 @@ pub(in crate::partition) fn build_queue_start(
         );
         return Err(fail(MirrorError::IllegalState, position, message));
     }
-    let ours = own_state.filter(|p| p.producer_epoch == own_epoch);
-    let last = ours.map(|p| p.last_sequence).filter(|sequence| *sequence >= 0);
+    let current_state = own_state.filter(|p| p.producer_epoch == own_epoch);
+    let last = current_state.map(|p| p.last_sequence).filter(|sequence| *sequence >= 0);
     let next_sequence = match last.filter(|_| context.fill.is_some()) {
         // Markers take offsets but no sequence numbers, so continue from the broker's last sequence.
         Some(last) => sequences::sequence_after(last, 1),
@@ -88,7 +88,7 @@ pub(in crate::partition) fn build_queue_start(
     // Without markers, every batch takes its sequence from its offset. A different sequence means that an
     // earlier request arrived between the reads of the log end and the producer state. Combining the sequence
     // from one read with the offset from the other would append a batch twice.
-    if let Some(p) = ours.filter(|p| p.last_sequence >= 0)
+    if let Some(p) = current_state.filter(|p| p.last_sequence >= 0)
         && sequences::sequence_after(p.last_sequence, 1) != next_sequence
     {
         return Err(retry(format!(
@@ -103,7 +103,7 @@ pub(in crate::partition) fn build_queue_start(
         next_sequence,
         fill_method: GapFillMethod::NotAcquired,
         batch_bytes: cap_batch_sizes(context.batch_bytes, limits),
-        producer_timestamp_ms: ours.map(|p| p.last_timestamp_ms),
+        producer_timestamp_ms: current_state.map(|p| p.last_timestamp_ms),
         expiration_ms: limits.producer_expiration_ms,
         request_bytes_max: limits.request_bytes_max,
         in_flight_expires_at,

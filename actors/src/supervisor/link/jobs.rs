@@ -23,17 +23,17 @@ impl LinkSupervisorState {
         status_registry.set_waiting(&key, None);
         let (health_registry, health_key) = (status_registry.clone(), key.clone());
         let start = move || {
-            let (clusters, catalog, observatory) =
+            let (clusters, catalog, node_status) =
                 (clusters.clone(), catalog.clone(), status_registry.clone());
             let (locks, reports, key, mirror) = (locks.clone(), reports.clone(), key.clone(), mirror.clone());
             async move {
                 match job {
-                    TopicJob::SetUp => create::run(clusters, locks, catalog, observatory, key, mirror).await,
+                    TopicJob::SetUp => create::run(clusters, locks, catalog, node_status, key, mirror).await,
                     TopicJob::CatchUp => {
-                        StopJob { clusters, locks, catalog, observatory, reports, key }.catch_up().await
+                        StopJob { clusters, locks, catalog, node_status, reports, key }.catch_up().await
                     }
                     TopicJob::Fence => {
-                        StopJob { clusters, locks, catalog, observatory, reports, key }.fence().await
+                        StopJob { clusters, locks, catalog, node_status, reports, key }.fence().await
                     }
                 }
             }
@@ -66,7 +66,7 @@ impl LinkSupervisorState {
         let NodeContext { catalog, status_registry, .. } = self.node_context.clone();
         let (health_registry, health_key) = (status_registry.clone(), key.clone());
         let start = move || {
-            let (clusters, catalog, observatory) =
+            let (clusters, catalog, node_status) =
                 (clusters.clone(), catalog.clone(), status_registry.clone());
             let (locks, key) = (locks.clone(), key.clone());
             async move {
@@ -75,7 +75,7 @@ impl LinkSupervisorState {
                 if let Some(partitions) = mirror
                     .and_then(|m| add_partitions::target_partition_count(&m, &clusters.metadata().source))
                 {
-                    add_partitions::add_partitions(clusters, locks, catalog, observatory, key, partitions)
+                    add_partitions::add_partitions(clusters, locks, catalog, node_status, key, partitions)
                         .await;
                 }
             }

@@ -52,39 +52,39 @@ impl LinkTaskContext {
             self.listed(
                 topic_configs::TASK,
                 |Self { link, node, clusters, locks, catalog, status_registry, .. }| {
-                    ConfigSync { link, node, clusters, locks, catalog, observatory: status_registry }.run()
+                    ConfigSync { link, node, clusters, locks, catalog, node_status: status_registry }.run()
                 },
             ),
             self.listed(
                 group_offsets::TASK,
-                |Self { link, node, clusters, locks, catalog, status_registry: observatory, .. }| {
-                    OffsetSync { link, node, clusters, locks, catalog, registry: observatory }.run()
+                |Self { link, node, clusters, locks, catalog, status_registry: node_status, .. }| {
+                    OffsetSync { link, node, clusters, locks, catalog, registry: node_status }.run()
                 },
             ),
             self.listed(
                 acls::TASK,
                 |Self {
-                     link, node, clusters, locks, catalog, status_registry: observatory, dial, ..
+                     link, node, clusters, locks, catalog, status_registry: node_status, dial, ..
                  }| {
-                    AclSync { link, node, clusters, locks, catalog, registry: observatory, dial }.run()
+                    AclSync { link, node, clusters, locks, catalog, registry: node_status, dial }.run()
                 },
             ),
             self.listed(
                 auto_create::TASK,
-                |Self { link, node, clusters, catalog, status_registry: observatory, .. }| {
-                    AutoCreate { link, node, clusters, catalog, observatory }.run()
+                |Self { link, node, clusters, catalog, status_registry: node_status, .. }| {
+                    AutoCreate { link, node, clusters, catalog, node_status }.run()
                 },
             ),
             self.listed(
                 log_starts::TASK,
-                |Self { link, node, clusters, locks, catalog, status_registry: observatory, .. }| {
-                    LogStartSync { link, node, clusters, locks, catalog, observatory }.run()
+                |Self { link, node, clusters, locks, catalog, status_registry: node_status, .. }| {
+                    LogStartSync { link, node, clusters, locks, catalog, node_status }.run()
                 },
             ),
             self.internal(
                 "DeletionWatch",
-                |Self { link, clusters, catalog, status_registry: observatory, .. }| {
-                    MissedTombstoneWatch { link, clusters, catalog, observatory }.run()
+                |Self { link, clusters, catalog, status_registry: node_status, .. }| {
+                    MissedTombstoneWatch { link, clusters, catalog, node_status }.run()
                 },
             ),
             self.internal("IdentityKeeper", |Self { link, node, clusters, catalog, .. }| {

@@ -259,8 +259,11 @@ mod tests {
             let message = AclFilters::parse(wrong).expect_err(wrong);
             assert!(message.contains(EXAMPLE), "{message}");
         }
-        let told = AclFilters::parse(&one("", r#""operation":"look""#)).expect_err("no operation");
-        assert!(told.starts_with("operation 'look' must be one of any, ALL, READ, WRITE"), "{told}");
+        let error_text = AclFilters::parse(&one("", r#""operation":"look""#)).expect_err("no operation");
+        assert!(
+            error_text.starts_with("operation 'look' must be one of any, ALL, READ, WRITE"),
+            "{error_text}"
+        );
         let filter = r#"{"resourceFilter":{},"accessFilter":{}}"#;
         let many = format!(r#"{{"aclFilters":[{}]}}"#, vec![filter; FILTERS_MAX + 1].join(","));
         assert_eq!(

@@ -278,9 +278,9 @@ impl AclPlan {
             .filter(|_| stopped_topic.is_some() || input.settings.mode != AclSyncMode::Additive)
         {
             Some(topic) => {
-                let told =
+                let error_text =
                     format!("it allows writes to mirror topic '{topic}': delete it manually; {message}");
-                self.errors.insert(acl.clone(), told);
+                self.errors.insert(acl.clone(), error_text);
             }
             None => drop(self.remarks.insert(acl.clone(), message)),
         }

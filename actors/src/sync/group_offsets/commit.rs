@@ -123,8 +123,8 @@ impl GroupBatch {
                     continue;
                 }
                 Err(code) => {
-                    let trouble = GroupCommitError::Failed(group_error(Side::Destination, code));
-                    results.push(wanted.result(Err(trouble)));
+                    let commit_error = GroupCommitError::Failed(group_error(Side::Destination, code));
+                    results.push(wanted.result(Err(commit_error)));
                     continue;
                 }
             };

@@ -154,10 +154,10 @@ impl OffsetSync {
             }
             last = Some((Instant::now(), settings.clone()));
             let owned = link.mirrors.values().filter(|m| super::is_synced_by(&link, m, self.node));
-            let ours: Vec<Arc<MirrorTopic>> = owned.cloned().collect();
+            let own_mirrors: Vec<Arc<MirrorTopic>> = owned.cloned().collect();
             let begun = Instant::now();
             let RoundOutcome { mut found, blocker } =
-                round(&context, &ours, &settings, &mut cache, keeps_marks).await;
+                round(&context, &own_mirrors, &settings, &mut cache, keeps_marks).await;
             for (group, cause) in &upkeep.remaining_marks {
                 found.remarks.entry(group.clone()).or_insert_with(|| cause.clone());
             }

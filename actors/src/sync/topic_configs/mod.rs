@@ -52,7 +52,7 @@ pub struct ConfigSync {
     pub clusters: Arc<LinkClusters>,
     pub locks: Arc<SyncLocks>,
     pub catalog: Arc<dyn CatalogPort>,
-    pub observatory: Arc<StatusRegistry>,
+    pub node_status: Arc<StatusRegistry>,
 }
 
 impl ConfigSync {
@@ -69,7 +69,7 @@ impl ConfigSync {
             for (topic, error) in errors.iter().filter(|_| !self.clusters.has_outage()) {
                 tracing::warn!(%topic, "{TASK}: {}", error.message);
             }
-            self.observatory.set_task(&self.link, TaskView { name: TASK, errors, remarks: BTreeMap::new() });
+            self.node_status.set_task(&self.link, TaskView { name: TASK, errors, remarks: BTreeMap::new() });
             count_round(&self.catalog.applied().catalog, &self.link, TASK, RoundResult::Completed);
         }
     }
@@ -107,7 +107,7 @@ impl ConfigSync {
         .run(mirrors)
         .await;
         for (topic, left_out) in &outcome.left_out {
-            self.observatory.set_left_out(&link.key(topic), left_out.clone());
+            self.node_status.set_left_out(&link.key(topic), left_out.clone());
         }
         outcome
     }
@@ -244,14 +244,15 @@ impl ConfigSyncRound<'_> {
         let both = |mirror: &'a Arc<MirrorTopic>| {
             let source_configs =
                 configs_of_topic(&source, &mirror.source_topic, mirror.source_topic_id, "source");
-            let theirs = source_configs
-                .map(|(theirs, partitions)| (self.without_temporary_configs(mirror, theirs), partitions));
+            let source_values = source_configs.map(|(source_values, partitions)| {
+                (self.without_temporary_configs(mirror, source_values), partitions)
+            });
             let at_mirror =
                 configs_of_topic(&destination, &mirror.name, mirror.destination_topic_id, "destination");
-            let found = theirs.and_then(|(theirs, at_source)| {
+            let found = source_values.and_then(|(source_values, at_source)| {
                 let (destination_configs, at_destination) = at_mirror?;
                 Ok(ConfigPair {
-                    source: theirs,
+                    source: source_values,
                     destination: destination_configs,
                     partitions: [at_source, at_destination],
                 })

@@ -312,11 +312,4 @@ mod tests {
         one.pop();
         assert!(records_of(&one).is_err());
     }
-
-    #[test]
-    fn a_long_value_has_a_length_of_two_bytes() {
-        let mut out = Vec::new();
-        put_varint(&mut out, 150);
-        assert_eq!(out, [0xac, 0x02]);
-    }
 }

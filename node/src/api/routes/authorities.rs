@@ -70,7 +70,7 @@ pub async fn rotate(
     let authority = create(&fleet, api.clock.now_ms())
         .map_err(|error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, error.to_string()))?;
     let id = fingerprint(&authority.certificate);
-    api.submit(Action::AddAuthority { authority: authority }, false).await?;
+    api.submit(Action::AddAuthority { authority }, false).await?;
     let (applied, snapshot) = collect_trust(&api).await;
     let row = authority_rows(&applied.catalog, &snapshot).into_iter().find(|row| row.authority_id == id);
     let row =

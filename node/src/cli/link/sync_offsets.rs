@@ -40,12 +40,12 @@ impl SyncOffsets {
         let mut targets = TargetOffsets::default();
         let mut metadata = MetadataWaits::default();
         let status = loop {
-            let mut told: GroupOffsets = typed(&client.get(&offsets)?)?;
-            metadata.update(&told.out_of_step);
-            told.out_of_step.retain(|row| !targets.is_reached(row) || metadata.contains(row));
-            let is_settled = told.errors.is_empty() && told.out_of_step.iter().all(is_ahead);
+            let mut reported: GroupOffsets = typed(&client.get(&offsets)?)?;
+            metadata.update(&reported.out_of_step);
+            reported.out_of_step.retain(|row| !targets.is_reached(row) || metadata.contains(row));
+            let is_settled = reported.errors.is_empty() && reported.out_of_step.iter().all(is_ahead);
             if is_settled || Instant::now() >= deadline {
-                break told;
+                break reported;
             }
             thread::sleep(POLL);
         };

@@ -408,5 +408,5 @@ pub(super) fn stop_summary(row: &MirrorRow) -> String {
 fn with_transition_errors(summary: String, row: &MirrorRow) -> String {
     row.mirror_state_transition_errors
         .iter()
-        .fold(summary, |told, error| format!("{told}; {}", error.error_message))
+        .fold(summary, |text, error| format!("{text}; {}", error.error_message))
 }

@@ -191,9 +191,9 @@ fn literal_acls_of_a_stopping_mirror_are_left_to_the_stop() {
         {
             let world = world(&[]).mirrored("orders").stopped("orders").recorded(&[WRITE], state);
             let plan = world.at_source(at_source).at_destination(at_destination).plan();
-            let (changes, told) =
+            let (changes, reported) =
                 (plan.record.len() + plan.delete.len(), plan.errors.len() + plan.remarks.len());
-            assert_eq!((changes, told), (0, 0), "{state:?} {at_source:?} {at_destination:?}");
+            assert_eq!((changes, reported), (0, 0), "{state:?} {at_source:?} {at_destination:?}");
         }
     }
 }
@@ -262,10 +262,10 @@ fn deletions_above_the_percentage_limit_are_blocked() {
             (if is_deleted { gone } else { 0 }, is_deleted),
             "{what}"
         );
-        if let Some(told) = message {
+        if let Some(reported) = message {
             assert!(
-                told.contains(&format!("{gone} of the link's {of} ACLs"))
-                    && told.contains("raise acl.sync.delete")
+                reported.contains(&format!("{gone} of the link's {of} ACLs"))
+                    && reported.contains("raise acl.sync.delete")
             );
         }
     }
