@@ -1,5 +1,5 @@
-# Two Kafka clusters of one broker each, and a fleet of three Lockstep nodes, for trying things on one
-# machine. Needs a secret first: see ../README.md.
+# A trial setup for one machine: two single-broker Kafka clusters and three Lockstep nodes. Create the join
+# secret first, as described in ../README.md.
 
 x-kafka: &kafka
   image: apache/kafka:4.1.1
@@ -29,8 +29,8 @@ x-node: &node
   build:
     context: ../..
     dockerfile: deploy/container/Containerfile
-  # A node that can't join yet is started again. No `depends_on`: after a stop of all of them the first
-  # one needs the others as much as they need it.
+  # A node that cannot join yet is restarted. There is no `depends_on`, because after a full stop the first
+  # node also needs the others for a majority.
   restart: unless-stopped
   stop_grace_period: 30s
   read_only: true
@@ -45,11 +45,11 @@ x-node: &node
 
 x-settings: &settings
   LOCKSTEP_DATA_DIR: /var/lib/lockstep
-  # The API has no authentication yet: `docker compose exec` reaches it here, nobody else does.
+  # The API has no authentication, so only `docker compose exec` can reach it.
   LOCKSTEP_LISTEN: 127.0.0.1:7780
   LOCKSTEP_PEER_LISTEN: 0.0.0.0:7781
   LOCKSTEP_METRICS_LISTEN: 0.0.0.0:7782
-  # For the metrics, which are to be read from outside.
+  # The non-loopback metrics address requires this setting.
   LOCKSTEP_INSECURE: "true"
   LOCKSTEP_JOIN_TOKEN_FILE: /run/secrets/join-token
 
@@ -80,8 +80,8 @@ services:
       <<: *settings
       LOCKSTEP_NODE_NAME: lockstep-1
       LOCKSTEP_ADVERTISE: lockstep-1:7781
-      # Ignored once the volume has a node in it. Take it away then: with an empty volume this node would
-      # found a second fleet instead of joining the one there is.
+      # Only the first start uses this setting, so remove it afterwards. Otherwise the node creates a second
+      # fleet if it loses its volume.
       LOCKSTEP_BOOTSTRAP: "true"
     ports: ["127.0.0.1:17782:7782"]
     volumes: ["lockstep-1:/var/lib/lockstep"]

@@ -4,5 +4,5 @@ description: A fleet of Lockstep nodes, which mirror topics between Apache Kafka
 type: application
 version: 0.1.0
 appVersion: 0.1.0
-# Eviction of pods that aren't ready, and what becomes of volume claims, are on by default from here on.
+# Kubernetes 1.27 enables the unhealthy pod eviction policy and the claim retention policy by default.
 kubeVersion: ">=1.27.0-0"

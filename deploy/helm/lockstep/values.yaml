@@ -1,57 +1,57 @@
-# Nodes of the fleet. Up to five of them vote, an odd number; the others run mirrors. One runs without
-# standing by. Change it here, not with `kubectl scale`: each node has a file of its own.
+# The number of nodes. All nodes run mirrors, and an odd number of up to five also vote. A single node has no
+# standby. Change this value instead of using `kubectl scale`, because each pod needs its own config file.
 replicas: 3
 
 image:
-  # Built from deploy/container/Containerfile and pushed to where the cluster pulls from.
+  # Build the image from deploy/container/Containerfile, and push it to a registry that the cluster can use.
   repository: lockstep
-  # The chart's appVersion by default.
+  # The default is the chart's appVersion.
   tag: ""
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
 fleet:
-  # The first pod founds the fleet when its volume is empty. Set this to false after the installation: a
-  # first pod that has lost its volume then joins the others, instead of founding a second fleet.
+  # The first pod creates the fleet if its volume is empty. Set this to false after the installation.
+  # Otherwise that pod creates a second fleet if it loses its volume.
   bootstrap: true
   joinToken:
-    # A Secret with what joining nodes show. By default one is made at the installation; name one here
-    # where manifests are rendered without access to the cluster, or each rendering makes another.
+    # The name of a Secret with the join secret. By default, the chart generates one at installation. Set
+    # this if manifests are rendered without cluster access, because each rendering would generate a new one.
     existingSecret: ""
     key: join-token
 
-# Where peers and metrics are listened to: "[::]" where pods have IPv6 addresses only.
+# The listen address for other nodes and for metrics. Use "[::]" if pods have only IPv6 addresses.
 listenAddress: 0.0.0.0
 clusterDomain: cluster.local
 
 api:
-  # The API has neither TLS nor authentication in this version: whoever reaches it can change everything.
-  # By default it is on each pod's loopback, for `kubectl exec` and `kubectl port-forward`. True puts it
+  # The API has no TLS and no authentication, so anyone who reaches it has full control. By default it listens
+  # on each pod's loopback address, for `kubectl exec` and `kubectl port-forward`. Set this to true to put it
   # on the pod network behind a Service.
   expose: false
-  # Who may reach it then, as `from` of a NetworkPolicy. Needed, and enforced only by network plugins that
-  # know NetworkPolicies.
+  # The clients that may reach an exposed API, as the `from` list of a NetworkPolicy. `expose` requires this
+  # list. It has no effect unless the network plugin enforces NetworkPolicies.
   allowFrom: []
 
 metrics:
-  # Who may read /metrics, as `from` of a NetworkPolicy; empty: everybody.
+  # The clients that may read /metrics, as the `from` list of a NetworkPolicy. An empty list allows everyone.
   allowFrom: []
 
 networkPolicy:
   enabled: true
 
-# Which log lines, such as `info` or `info,actors=debug`, and whether `text` or `json`.
+# The log filter, such as `info` or `info,actors=debug`, and the log format, `text` or `json`.
 log: info
 logFormat: json
 
-# Secrets that clusters' configurations refer to: each key of Secret NAME is the file
-# /etc/lockstep/secrets/NAME/KEY in every pod, read anew by every connection.
+# The Secrets for `file:` references in cluster configs. Each key of the Secret NAME is mounted in every pod
+# as /etc/lockstep/secrets/NAME/KEY. Each new connection reads the file again.
 credentials: []
 
 persistence:
-  # What a node must not lose; a node with an empty volume is a new one.
+  # The volume for the node's data directory. A pod that starts with an empty volume is a new node.
   size: 8Gi
-  # The cluster's default by default.
+  # An empty value selects the cluster's default storage class.
   storageClass: ""
 
 resources:
@@ -61,17 +61,17 @@ resources:
   limits:
     memory: 2Gi
 
-# `required`: never two nodes on one machine, whose loss would take both. `preferred` for trying things
-# on fewer machines than nodes.
+# `required` never puts two nodes on one machine, whose loss would stop both. Use `preferred` for a trial
+# with fewer machines than nodes.
 antiAffinity: required
-# Spreads the nodes over zones where it can.
+# Spreads the nodes across zones where possible.
 zoneSpread: true
 
-# A majority of voters must stay.
+# A majority of the voters must keep running.
 podDisruptionBudget:
   maxUnavailable: 1
 
-# A stop hands the mirrors over and takes up to 10 s.
+# A stopping node hands its partitions over, which takes up to 10 s.
 terminationGracePeriodSeconds: 30
 
 priorityClassName: ""

@@ -1,6 +1,6 @@
 {{- define "lockstep.fullname" -}}
 {{- $name := contains .Chart.Name .Release.Name | ternary .Release.Name (printf "%s-%s" .Release.Name .Chart.Name) -}}
-{{- /* Pods add an ordinal and Services a word; a name has 63 characters at most. */ -}}
+{{- /* A name has at most 63 characters. Leave room for the suffixes of pods and Services. */ -}}
 {{- $name | trunc 48 | trimSuffix "-" -}}
 {{- end }}
 
@@ -24,7 +24,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{ .Values.fleet.joinToken.existingSecret | default (printf "%s-join" (include "lockstep.fullname" .)) }}
 {{- end }}
 
-{{- /* Names under which pods are known whatever address they have, without the pod's own. */ -}}
+{{- /* The DNS domain of the pods. A pod's stable name is its own name followed by this domain. */ -}}
 {{- define "lockstep.domain" -}}
 {{ include "lockstep.peers" . }}.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
 {{- end }}

@@ -1,5 +1,5 @@
-# What each pod needs to know at its first start, in a file named after it. A started node ignores it, so
-# that a change here restarts nothing.
+# Each pod has its own file with the settings for its first start. Later starts ignore these settings, so a
+# change here restarts no pod.
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -7,7 +7,7 @@ metadata:
     {{- include "lockstep.labels" . | nindent 4 }}
 spec:
   maxUnavailable: {{ .Values.podDisruptionBudget.maxUnavailable }}
-  # A node that isn't ready counts for no majority and may leave a machine that is being drained.
+  # A pod that is not ready does not count towards a majority, so it may be evicted from a draining machine.
   unhealthyPodEvictionPolicy: AlwaysAllow
   selector:
     matchLabels:

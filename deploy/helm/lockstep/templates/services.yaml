@@ -1,4 +1,4 @@
-# Gives each pod a name of its own that stays. Also of pods that aren't ready: nodes that start together
+# Gives each pod a stable DNS name. This includes pods that are not ready, because nodes that start together
 # must find each other.
 apiVersion: v1
 kind: Service

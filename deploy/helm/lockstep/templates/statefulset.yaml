@@ -8,13 +8,13 @@ metadata:
 spec:
   replicas: {{ .Values.replicas }}
   serviceName: {{ include "lockstep.peers" . }}
-  # After a stop of all of them no node has a majority before others run too.
+  # Start all pods together, because after a full stop no node has a majority alone.
   podManagementPolicy: Parallel
-  # One after the other, each only when the one before is back in its fleet: see the readiness probe.
+  # Replace one pod at a time. The readiness probe waits until a pod has rejoined its fleet.
   updateStrategy:
     type: RollingUpdate
   minReadySeconds: 15
-  # A volume is a node.
+  # Keep the claims, because a volume holds a node's identity.
   persistentVolumeClaimRetentionPolicy:
     whenDeleted: Retain
     whenScaled: Retain
@@ -40,7 +40,7 @@ spec:
       {{- with .Values.priorityClassName }}
       priorityClassName: {{ . }}
       {{- end }}
-      # It never talks to Kubernetes.
+      # Lockstep never calls the Kubernetes API.
       automountServiceAccountToken: false
       enableServiceLinks: false
       terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
@@ -111,7 +111,7 @@ spec:
               value: {{ printf "%s:7781" .Values.listenAddress | quote }}
             - name: LOCKSTEP_METRICS_LISTEN
               value: {{ printf "%s:7782" .Values.listenAddress | quote }}
-            # The metrics are to be read from outside the pod.
+            # The non-loopback metrics address requires this setting.
             - name: LOCKSTEP_INSECURE
               value: "true"
             - name: LOCKSTEP_ADVERTISE
@@ -131,7 +131,7 @@ spec:
               containerPort: 7781
             - name: metrics
               containerPort: 7782
-          # Opening the store: five minutes, where a volume is slow.
+          # Allow five minutes for opening the store on a slow volume.
           startupProbe:
             httpGet:
               path: /healthz
