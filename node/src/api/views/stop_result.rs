@@ -3,7 +3,7 @@
 use actors::lifecycle::start_offset::StartOffsetSpec;
 use catalog::model::{MirrorPartition, SourceObservation};
 use catalog::stop::{Stop, StopKind, StoppedPartition, total_lost};
-use catalog::writers::FenceDecision;
+use catalog::writers::{FenceDecision, FenceReason};
 use catalog::{MirrorStatus, MirrorTopic};
 
 use crate::api::types::StopResult;
@@ -18,10 +18,12 @@ pub fn of(mirror: &MirrorTopic) -> Option<StopResult> {
         matching.map(|(index, _)| index).collect()
     };
     let (inside, maybe_inside) = (partitions_where(Some(true)), partitions_where(None));
-    let missing = missing_inside(mirror);
+    let mut missing = missing_inside(mirror);
+    missing.extend(unverified(mirror, stop));
     let complete = total_lost(&stop.ends) == Some(0) && missing.is_empty() && stop.remarks.is_empty();
     let mut sentences = vec![match total_lost(&stop.ends) {
         Some(0) if complete => "the topic has all records that the source had".to_owned(),
+        Some(0) if stop.ends.iter().any(is_ahead) => "the topic ends after the source".to_owned(),
         Some(0) => "the topic ends at the same offsets as the source".to_owned(),
         Some(lost) => format!("{lost} offsets of the source are missing from the topic"),
         None => unreachable_source_summary(mirror, stop),
@@ -101,11 +103,14 @@ fn missing_inside(mirror: &MirrorTopic) -> Vec<String> {
     let partitions = &mirror.partitions;
     let lost: u64 = partitions.iter().filter_map(|partition| partition.lost).map(|lost| lost.count).sum();
     let keyless: u64 = partitions.iter().filter_map(|partition| partition.keyless).map(|k| k.count).sum();
+    let deleted = partitions.iter().filter_map(|partition| partition.deleted_early);
+    let deleted: i64 = deleted.map(|deleted| deleted.to - deleted.from).sum();
     let start = StartOffsetSpec::from_configs(&mirror.configs);
     let begins_later =
         start != StartOffsetSpec::Earliest && partitions.iter().any(|partition| partition.prefix.is_some());
     let sentences = [
         (lost > 0).then(|| format!("{lost} offsets were deleted at the source before they were mirrored")),
+        (deleted > 0).then(|| format!("the topic deleted {deleted} offsets earlier than the source")),
         (keyless > 0).then(|| format!("{keyless} records without a key were left out")),
         begins_later.then(|| format!("the topic has no records from before its start offset ({start})")),
         partitions
@@ -116,10 +121,41 @@ fn missing_inside(mirror: &MirrorTopic) -> Vec<String> {
     sentences.into_iter().flatten().collect()
 }
 
+fn is_ahead(end: &StoppedPartition) -> bool {
+    end.source_end.is_some_and(|source_end| source_end < end.records_end)
+}
+
+/// Returns one sentence for each reason why equal log ends would not prove equal records.
+fn unverified(mirror: &MirrorTopic, stop: &Stop) -> Vec<String> {
+    let ahead: Vec<u32> =
+        (0..).zip(&stop.ends).filter(|(_, end)| is_ahead(end)).map(|(index, _)| index).collect();
+    let has_failed =
+        |partition: &MirrorPartition| partition.failure.is_some() || partition.divergence.is_some();
+    let failed: Vec<u32> = (0..)
+        .zip(&mirror.partitions)
+        .filter(|(_, partition)| has_failed(partition))
+        .map(|(index, _)| index)
+        .collect();
+    // Nodes acknowledge a stop only after all of them are upgraded. The released version compares no log starts.
+    let may_be_old_stop = mirror.writers.fence == FenceDecision::Needed(FenceReason::WritersUnknown)
+        && mirror.writers.acknowledged.is_empty();
+    let sentences = [
+        format_partition_list(&ahead).map(|named| {
+            format!("the source ends before the topic in {named}, so it has lost records and its last ones may differ")
+        }),
+        format_partition_list(&failed)
+            .map(|named| format!("mirroring had failed in {named}, so the last records may differ from the source's")),
+        (may_be_old_stop && total_lost(&stop.ends) == Some(0))
+            .then(|| "an older version may have run the stop, without comparing the log starts".to_owned()),
+    ];
+    sentences.into_iter().flatten().collect()
+}
+
 #[cfg(test)]
 mod tests {
-    use catalog::writers::{FenceReason, Writers};
-    use catalog::{Fill, LostOffsets, TopicId};
+    use catalog::model::EarlyDeletion;
+    use catalog::writers::Writers;
+    use catalog::{Failure, Fill, LostOffsets, MirrorError, NodeId, TopicId};
 
     use super::*;
 
@@ -166,6 +202,39 @@ mod tests {
         let expected = "the topic ends at the same offsets as the source; 4 offsets were deleted at the source before \
              they were mirrored";
         assert_eq!((incomplete.complete, &*incomplete.summary), (false, expected));
+    }
+
+    #[test]
+    fn a_stop_is_not_complete_if_its_records_may_differ() {
+        type Change = fn(&mut MirrorTopic);
+        let cases: [(Change, &str); 4] = [
+            (
+                |m| m.stop.as_mut().unwrap().ends[1].source_end = Some(8),
+                "source ends before the topic in partition 1",
+            ),
+            (
+                |m| {
+                    let error = MirrorError::DestinationLogDiverged;
+                    m.partitions[0].failure =
+                        Some(Failure { error, offset: 10, message: String::new(), at_ms: 1 });
+                },
+                "mirroring had failed in partition 0",
+            ),
+            (
+                |m| m.partitions[0].deleted_early = Some(EarlyDeletion { from: 2, to: 9 }),
+                "deleted 7 offsets earlier",
+            ),
+            (|m| m.writers = Writers::default(), "an older version may have run the stop"),
+        ];
+        for (change, expected) in cases {
+            let mut mirror = stopped(StopKind::FailOver, Some(10));
+            change(&mut mirror);
+            let result = of(&mirror).unwrap();
+            assert!(!result.complete && result.summary.contains(expected), "{}", result.summary);
+        }
+        let mut upgraded = stopped(StopKind::Promote, Some(10));
+        upgraded.writers = Writers { acknowledged: [NodeId(1)].into(), ..Writers::default() };
+        assert!(of(&upgraded).unwrap().complete);
     }
 
     #[test]

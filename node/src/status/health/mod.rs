@@ -149,6 +149,13 @@ pub fn of_mirror(
     if let Some(config) = left_out.into_iter().flatten().rfind(LeftOutConfig::needs_attention) {
         topic = more_urgent(topic, Health::Degraded.because(config.message));
     }
+    let deleted = (0u32..).zip(&mirror.partitions).find_map(|(index, p)| Some((index, p.deleted_early?)));
+    if let Some((index, deleted)) = deleted.filter(|_| topic.health != Health::Off) {
+        let (first, last) = (deleted.from, deleted.to - 1);
+        let reason =
+            format!("partition {index} has deleted offsets {first} to {last}, which the source still has");
+        topic = more_urgent(topic, Health::Degraded.because(reason));
+    }
     MirrorHealth { topic, partitions }
 }
 

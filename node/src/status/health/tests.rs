@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use actors::status::flow::ThrottleReason;
 use actors::status::registry::{PartitionView, ProgressView, THROTTLED};
-use catalog::model::MirrorPartition;
+use catalog::model::{EarlyDeletion, MirrorPartition};
 use catalog::{
     Assignment, Catalog, Failure, Link, LinkId, MirrorError, MirrorStatus, MirrorTopic, Node, NodeId,
     NodeState, TopicId,
@@ -222,6 +222,13 @@ fn the_most_urgent_partition_decides_for_topic_and_link() {
         Failure { error: MirrorError::ForeignWrite, offset: 7, message: "not ours".into(), at_ms: 0 };
     fleet.mirror().partitions[1].failure = Some(failure);
     fleet.check(Health::Failed, "partition 1: FOREIGN_WRITE at offset 7");
+}
+
+#[test]
+fn an_early_deletion_degrades_the_mirror() {
+    let mut fleet = TestFleet::new();
+    fleet.mirror().partitions[1].deleted_early = Some(EarlyDeletion { from: 2, to: 9 });
+    fleet.check(Health::Degraded, "partition 1 has deleted offsets 2 to 8");
 }
 
 #[test]
