@@ -2,7 +2,7 @@
 //!
 //! A broker ages a segment by the largest timestamp in it. Only a segment without any timestamp ages by the
 //! modification time of its file (`LogSegment.largestTimestamp`). A filler with a timestamp therefore sets the age of
-//! all records without a timestamp that share its segment. `docs/adr/0003-fillers-from-1970.md` has the trade-offs.
+//! all records without a timestamp that share its segment. `docs/adr/0003-filler-timestamps.md` has the trade-offs.
 
 use bytes::Bytes;
 
