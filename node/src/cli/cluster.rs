@@ -37,13 +37,17 @@ enum Verb {
     List,
     /// Show a cluster and its client configuration
     #[command(after_help = "Example:\n  lockstep cluster describe east")]
-    Describe { name: String },
+    Describe {
+        /// Name of the cluster in Lockstep
+        name: String,
+    },
     /// Change a cluster's client configuration. Links that use the cluster apply the change immediately
     #[command(after_help = UPDATE_EXAMPLE)]
     Update(Update),
     /// Unregister a cluster that no link uses
     #[command(after_help = "Example:\n  lockstep cluster delete east")]
     Delete {
+        /// Name of the cluster in Lockstep
         name: String,
         /// Validate the request without applying it
         #[arg(long)]
@@ -53,6 +57,7 @@ enum Verb {
 
 #[derive(Debug, Args)]
 struct Create {
+    /// Name of the cluster in Lockstep
     name: String,
     /// Bootstrap servers of the cluster
     #[arg(long, value_name = "HOST:PORT,…")]
@@ -73,6 +78,7 @@ struct Create {
 
 #[derive(Debug, Args)]
 struct Update {
+    /// Name of the cluster in Lockstep
     name: String,
     /// New bootstrap servers of the cluster
     #[arg(long, value_name = "HOST:PORT,…")]

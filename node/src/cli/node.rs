@@ -41,10 +41,14 @@ enum Verb {
     List,
     /// Show one node
     #[command(after_help = "Example:\n  lockstep node describe node-2")]
-    Describe { name: String },
+    Describe {
+        /// Name of the node
+        name: String,
+    },
     /// Move a node's partitions to other nodes and stop assigning partitions to it
     #[command(after_help = "Example:\n  lockstep node drain node-2 --wait=60s")]
     Drain {
+        /// Name of the node
         name: String,
         /// Cancel the drain, so that the node is assigned partitions again
         #[arg(long)]
@@ -59,6 +63,7 @@ enum Verb {
              remove node-2 --lost    remove a node that is permanently lost"
     )]
     Remove {
+        /// Name of the node
         name: String,
         /// Remove a permanently lost node. Other nodes take over its partitions as after a crash
         #[arg(long)]

@@ -14,6 +14,7 @@ const STOP_LIMIT: Duration = Duration::from_secs(5 * 60);
 
 #[derive(Debug, Args)]
 pub struct Delete {
+    /// Name of the link
     name: String,
     #[command(flatten)]
     scope: Scope,

@@ -51,6 +51,7 @@ enum Verb {
     /// Show a link and its configuration
     #[command(after_help = "Example:\n  lockstep link describe east-west")]
     Describe {
+        /// Name of the link
         name: String,
         #[command(flatten)]
         scope: Scope,
@@ -77,6 +78,7 @@ enum Verb {
     /// Pause mirroring and syncing on a link. You can still fail over its mirror topics
     #[command(after_help = "Example:\n  lockstep link pause east-west")]
     Pause {
+        /// Name of the link
         name: String,
         #[command(flatten)]
         scope: Scope,
@@ -84,6 +86,7 @@ enum Verb {
     /// Resume a paused link from where it stopped
     #[command(after_help = "Example:\n  lockstep link resume east-west")]
     Resume {
+        /// Name of the link
         name: String,
         #[command(flatten)]
         scope: Scope,
@@ -96,6 +99,7 @@ enum Verb {
 
 #[derive(Debug, Args)]
 struct Create {
+    /// Name of the link
     name: String,
     /// Registered cluster to mirror from
     #[arg(
@@ -139,6 +143,7 @@ enum TaskVerb {
     /// List a link's tasks with their state, errors and notes
     #[command(after_help = "Example:\n  lockstep link task list east-west -o json")]
     List {
+        /// Name of the link
         name: String,
         #[command(flatten)]
         scope: Scope,
@@ -150,6 +155,7 @@ enum ConfigurationVerb {
     /// List a link's configuration, including default values
     #[command(after_help = "Example:\n  lockstep link configuration list east-west -o json")]
     List {
+        /// Name of the link
         name: String,
         #[command(flatten)]
         scope: Scope,
@@ -161,6 +167,7 @@ enum ConfigurationVerb {
 
 #[derive(Debug, Args)]
 struct Update {
+    /// Name of the link
     name: String,
     #[command(flatten)]
     scope: Scope,

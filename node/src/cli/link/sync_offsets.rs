@@ -18,6 +18,7 @@ const POLL: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Args)]
 pub struct SyncOffsets {
+    /// Name of the link
     name: String,
     #[command(flatten)]
     scope: Scope,

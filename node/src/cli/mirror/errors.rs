@@ -10,6 +10,7 @@ pub enum Verb {
     /// List a mirror topic's recorded failures and the problems left unresolved by its stop, newest first
     #[command(after_help = "Example:\n  lockstep mirror state-transition-error list orders --link east-west")]
     List {
+        /// Name of the mirror topic
         topic: String,
         #[command(flatten)]
         of: LinkArgs,

@@ -60,6 +60,7 @@ enum Verb {
     /// Show a mirror topic and each of its partitions
     #[command(after_help = "Example:\n  lockstep mirror describe orders --link east-west")]
     Describe {
+        /// Name of the mirror topic
         topic: String,
         #[command(flatten)]
         of: LinkArgs,
@@ -113,6 +114,7 @@ enum Verb {
     #[command(after_help = "Examples:\n  lockstep mirror delete orders --link east-west --yes\n  \
                             lockstep mirror delete orders --link east-west --delete-topic")]
     Delete {
+        /// Name of the mirror topic
         topic: String,
         #[command(flatten)]
         of: LinkArgs,
@@ -143,6 +145,7 @@ pub struct LinkArgs {
 
 #[derive(Debug, Args)]
 pub struct TopicSelection {
+    /// Names of the mirror topics
     #[arg(required_unless_present = "pattern", value_name = "TOPIC")]
     topics: Vec<String>,
     /// Select every mirror topic of the link whose whole name matches. Fails if none matches
