@@ -118,12 +118,12 @@ impl Inner {
         loop {
             let leader = self.wait_for_leader(deadline).await?;
             let response = if leader == self.identity.node_id {
-                let answer = timeout_at(deadline, self.read_index()).await;
-                answer.unwrap_or(RaftResponse::Failed(RemoteFailure::NoQuorum))
+                let received = timeout_at(deadline, self.read_index()).await;
+                received.unwrap_or(RaftResponse::Failed(RemoteFailure::NoQuorum))
             } else {
                 let within = deadline.saturating_duration_since(Instant::now());
-                let answer = self.rpc.call(leader, &RaftRequest::ReadIndex, within).await;
-                answer.unwrap_or(RaftResponse::NotLeader(None))
+                let received = self.rpc.call(leader, &RaftRequest::ReadIndex, within).await;
+                received.unwrap_or(RaftResponse::NotLeader(None))
             };
             match response {
                 RaftResponse::ReadIndex(index) => return self.wait_until_applied(index, deadline).await,

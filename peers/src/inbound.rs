@@ -177,7 +177,7 @@ impl RequestReader {
             let response = tokio::select! {
                 biased;
                 () = shared.stopped() => return,
-                answer = serve_call(&*serve, node, service, frame) => answer,
+                reply = serve_call(&*serve, node, service, frame) => reply,
             };
             // The connection may have closed.
             let _ = responses.send((response, Some(service), Some(permit))).await;
@@ -196,10 +196,10 @@ pub(crate) async fn serve_call(serve: &dyn Serve, from: NodeId, service: Service
         Ok(response) if response.len() <= CALL_BYTES_MAX => {
             Frame::for_call(FrameKind::Response, frame.call, response)
         }
-        Ok(answer) => {
+        Ok(reply) => {
             let message = format!(
                 "the response has {} bytes, which exceeds the limit of {CALL_BYTES_MAX}",
-                answer.len()
+                reply.len()
             );
             not_served_frame(frame.call, NotServedReason::TooLarge, message)
         }

@@ -150,7 +150,7 @@ impl Call for Transport {
             let response = tokio::select! {
                 biased;
                 () = shared.stopped() => Err(CallError::Stopping),
-                answer = call(&shared, to, service, request, within) => answer,
+                reply = call(&shared, to, service, request, within) => reply,
             };
             metrics::call(service, response.as_ref().err().map_or("answered", CallError::name));
             response

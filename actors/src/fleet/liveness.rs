@@ -77,7 +77,7 @@ impl LivenessTracker {
     pub fn liveness_of(&self, now: Duration, node: NodeId) -> NodeLiveness {
         match self.heartbeats.get(&node) {
             Some(times) if now < times.last + LOST_AFTER => NodeLiveness::Live { since: times.since },
-            Some(heard) => NodeLiveness::Lost { since: heard.last + LOST_AFTER },
+            Some(times) => NodeLiveness::Lost { since: times.last + LOST_AFTER },
             None => {
                 let due = self.member_since.get(&node).copied().unwrap_or(self.began) + LOST_AFTER;
                 if now < due { NodeLiveness::Unknown } else { NodeLiveness::Lost { since: due } }

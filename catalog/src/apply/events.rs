@@ -80,12 +80,12 @@ impl Catalog {
             Action::FailBack(request) if self.promotes_first(request) => {
                 (&request.stopped, TransitionCause::PromoteRequested)
             }
-            Action::FailBack(asked) => {
-                let cause = match asked.mode {
+            Action::FailBack(requested) => {
+                let cause = match requested.mode {
                     FailbackMode::Reverse => TransitionCause::ReverseRequested,
                     FailbackMode::Restore => TransitionCause::RestoreRequested,
                 };
-                (&asked.mirror.mirror, cause)
+                (&requested.mirror.mirror, cause)
             }
             Action::MirrorReady { mirror, .. } | Action::AdoptionVerified { mirror, .. } => {
                 (mirror, TransitionCause::SetUp)

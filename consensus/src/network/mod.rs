@@ -91,7 +91,7 @@ impl Rpc {
                 }
                 Err(RpcError::Failed(node, failure))
             }
-            Ok(answer) => Ok(answer),
+            Ok(reply) => Ok(reply),
             Err(e) => Err(RpcError::Unreadable(node, Some(e))),
         }
     }

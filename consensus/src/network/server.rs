@@ -59,7 +59,7 @@ impl Inner {
         let response = match self.check_and_decode(from, &request) {
             Ok(request) => {
                 match timeout(SERVE_TIMEOUT, self.unless_closing(self.dispatch(from, request))).await {
-                    Ok(answer) => answer.unwrap_or_else(|| self.stopped_response()),
+                    Ok(reply) => reply.unwrap_or_else(|| self.stopped_response()),
                     Err(_) => RaftResponse::Failed(RemoteFailure::Deadline),
                 }
             }

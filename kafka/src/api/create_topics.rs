@@ -103,7 +103,7 @@ pub async fn create(
     let task = tokio::spawn(send_queued(client.clone()));
     let result = tokio::select! {
         biased;
-        answer = receiver => answer.ok(),
+        reply = receiver => reply.ok(),
         // A task that panics may leave the topic in the queue, where it would never get a result.
         Err(_) = task => None,
     };
@@ -140,7 +140,7 @@ async fn send_queued(client: Client) {
         Ok(_) => client.send_to_controller(create, code).await,
         Err(error) => Err(error),
     };
-    for PendingTopic { topic, result_sender: answer, .. } in pending {
+    for PendingTopic { topic, result_sender: reply, .. } in pending {
         let outcome = response.as_ref().map_err(|error| error.clone().into()).and_then(|response| {
             let topic_result = response.topics.iter().find(|topic_result| topic_result.name == topic.name);
             let topic_result = topic_result.ok_or_else(|| Error::Protocol {
@@ -153,7 +153,7 @@ async fn send_queued(client: Client) {
                 .filter_map(|config| Some((config.name.to_string(), config.value.as_ref()?.to_string())));
             Ok(CreatedTopic { topic_id: topic_result.topic_id, configs: configs.collect() })
         });
-        let _ = answer.send(outcome);
+        let _ = reply.send(outcome);
     }
 }
 

@@ -142,12 +142,12 @@ async fn list_offset(
         .with_topics(topics);
     let (response, _) = connection.call(&LIST_OFFSETS, &request).await?;
     let result = response.topics.first().and_then(|t| t.partitions.first());
-    let answer = result.filter(|p| p.partition_index == partition).ok_or_else(|| Error::Protocol {
+    let reply = result.filter(|p| p.partition_index == partition).ok_or_else(|| Error::Protocol {
         address: connection.address().to_owned(),
         reason: format!("ListOffsets response without {topic}[{partition}]"),
     })?;
-    ErrorCode::check(answer.error_code, format!("ListOffsets of {topic}[{partition}]"))?;
-    Ok(answer.offset)
+    ErrorCode::check(reply.error_code, format!("ListOffsets of {topic}[{partition}]"))?;
+    Ok(reply.offset)
 }
 
 /// The end of the records that were written up to a given leader epoch.
@@ -182,12 +182,12 @@ pub async fn epoch_end(
     let request = OffsetForLeaderEpochRequest::default().with_replica_id(CONSUMER).with_topics(topics);
     let (response, _) = connection.call(&OFFSET_FOR_LEADER_EPOCH, &request).await?;
     let result = response.topics.first().and_then(|t| t.partitions.first());
-    let answer = result.filter(|p| p.partition == *partition).ok_or_else(|| Error::Protocol {
+    let reply = result.filter(|p| p.partition == *partition).ok_or_else(|| Error::Protocol {
         address: connection.address().to_owned(),
         reason: format!("OffsetForLeaderEpoch response without {topic}[{partition}]"),
     })?;
-    ErrorCode::check(answer.error_code, format!("OffsetForLeaderEpoch of {topic}[{partition}]"))?;
-    let (leader_epoch, end_offset) = (answer.leader_epoch, answer.end_offset);
+    ErrorCode::check(reply.error_code, format!("OffsetForLeaderEpoch of {topic}[{partition}]"))?;
+    let (leader_epoch, end_offset) = (reply.leader_epoch, reply.end_offset);
     Ok((end_offset >= 0).then_some(EpochEnd { leader_epoch, end_offset }))
 }
 
@@ -293,9 +293,9 @@ pub async fn delete_records_gated(
         .with_timeout_ms(DELETE_TIMEOUT.as_millis() as i32);
     let response = connection.call_gated_within(&DELETE_RECORDS, &request, DELETE_DEADLINE, gate).await?;
     let result = response.topics.first().and_then(|t| t.partitions.first());
-    let answer = result.filter(|p| p.partition_index == partition).ok_or_else(|| Error::Protocol {
+    let reply = result.filter(|p| p.partition_index == partition).ok_or_else(|| Error::Protocol {
         address: connection.address().to_owned(),
         reason: format!("DeleteRecords response without {topic}[{partition}]"),
     })?;
-    ErrorCode::check(answer.error_code, format!("DeleteRecords of {topic}[{partition}] up to {log_start}"))
+    ErrorCode::check(reply.error_code, format!("DeleteRecords of {topic}[{partition}] up to {log_start}"))
 }

@@ -94,11 +94,11 @@ pub async fn describe_producers(
     let response =
         connection.call_bounded(&DESCRIBE_PRODUCERS, &request, timeout, METADATA_FRAME_BYTES_MAX).await?;
     let result = response.topics.first().and_then(|t| t.partitions.first());
-    let answer = result.filter(|p| p.partition_index == partition).ok_or_else(|| Error::Protocol {
+    let reply = result.filter(|p| p.partition_index == partition).ok_or_else(|| Error::Protocol {
         address: connection.address().to_owned(),
         reason: format!("DescribeProducers response without {topic}[{partition}]"),
     })?;
-    ErrorCode::check(answer.error_code, format!("DescribeProducers of {topic}[{partition}]"))?;
+    ErrorCode::check(reply.error_code, format!("DescribeProducers of {topic}[{partition}]"))?;
     let state = |p: &kafka_protocol::messages::describe_producers_response::ProducerState| ProducerState {
         producer_id: p.producer_id.0,
         producer_epoch: p.producer_epoch,
@@ -106,7 +106,7 @@ pub async fn describe_producers(
         last_timestamp_ms: p.last_timestamp,
         is_in_transaction: p.current_txn_start_offset >= 0,
     };
-    Ok(answer.active_producers.iter().map(state).collect())
+    Ok(reply.active_producers.iter().map(state).collect())
 }
 
 /// The default time for which brokers keep producer state (`producer.id.expiration.ms`).

@@ -83,11 +83,11 @@ pub async fn create_partitions(
     let code =
         |response: &CreatePartitionsResponse| response.results.first().map_or(0, |result| result.error_code);
     let response = client.send_to_controller(send, code).await?;
-    let answer = response.results.first().ok_or_else(|| Error::Protocol {
+    let reply = response.results.first().ok_or_else(|| Error::Protocol {
         address: client.bootstrap(),
         reason: "CreatePartitions response without the topic".into(),
     })?;
-    check_admin_result(answer.error_code, answer.error_message.as_ref())
+    check_admin_result(reply.error_code, reply.error_message.as_ref())
 }
 
 static DELETE_TOPICS: Api = Api {
@@ -118,11 +118,11 @@ pub async fn delete_topic(
     let code =
         |response: &DeleteTopicsResponse| response.responses.first().map_or(0, |result| result.error_code);
     let response = client.send_to_controller(delete, code).await?;
-    let answer = response.responses.first().ok_or_else(|| Error::Protocol {
+    let reply = response.responses.first().ok_or_else(|| Error::Protocol {
         address: client.bootstrap(),
         reason: "DeleteTopics response without the topic".into(),
     })?;
-    check_admin_result(answer.error_code, answer.error_message.as_ref())
+    check_admin_result(reply.error_code, reply.error_message.as_ref())
 }
 
 /// One config value, and where it was set.

@@ -71,7 +71,7 @@ pub trait Preflight: Send + Sync {
     fn read_divergent_records<'a>(
         &'a self,
         catalog: &'a Catalog,
-        sides: FailbackRoute<'a>,
+        route: FailbackRoute<'a>,
         partition: u32,
         offset: i64,
     ) -> PreflightFuture<'a, ExportedRecordPage>;
@@ -153,10 +153,10 @@ impl Preflight for LivePreflight {
             clusters_by_link.entry(&back.id).or_insert_with(clusters);
         }
         let deadline = Instant::now() + ALL_PLANS_TIMEOUT;
-        let plan = |(index, sides): (usize, FailbackRoute<'a>)| {
-            let clusters = clusters_by_link[&sides.back.id].clone();
+        let plan = |(index, route): (usize, FailbackRoute<'a>)| {
+            let clusters = clusters_by_link[&route.back.id].clone();
             async move {
-                let names = format!("source or destination of link '{}'", sides.back.name);
+                let names = format!("source or destination of link '{}'", route.back.name);
                 let limit = TIMEOUT.min(deadline.saturating_duration_since(Instant::now()));
                 let planned = match &*clusters {
                     Err(error) => Err(error.clone().into()),
@@ -166,7 +166,7 @@ impl Preflight for LivePreflight {
                         Err(PreflightError::Unreachable { cluster: names, message: message.into() })
                     }
                     Ok(clusters) => {
-                        with_timeout(limit, names, fail_back::plan(clusters, sides, options)).await
+                        with_timeout(limit, names, fail_back::plan(clusters, route, options)).await
                     }
                 };
                 (index, planned)
@@ -183,14 +183,14 @@ impl Preflight for LivePreflight {
     fn read_divergent_records<'a>(
         &'a self,
         catalog: &'a Catalog,
-        sides: FailbackRoute<'a>,
+        route: FailbackRoute<'a>,
         partition: u32,
         offset: i64,
     ) -> PreflightFuture<'a, ExportedRecordPage> {
-        let cluster = format!("cluster '{}'", sides.back.destination);
+        let cluster = format!("cluster '{}'", route.back.destination);
         Box::pin(with_default_timeout(
             cluster,
-            divergent::read(self.0.clone(), catalog, sides, partition, offset),
+            divergent::read(self.0.clone(), catalog, route, partition, offset),
         ))
     }
 

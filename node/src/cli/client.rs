@@ -163,11 +163,11 @@ impl Client {
             Method::Patch(body) => self.agent.patch(&target).send_json(body),
             Method::Delete => self.agent.delete(&target).call(),
         };
-        let answer = response.and_then(|answer| {
-            let (parts, mut body) = answer.into_parts();
+        let reply = response.and_then(|reply| {
+            let (parts, mut body) = reply.into_parts();
             Ok((parts.status, body.with_config().limit(RESPONSE_BYTES_MAX).read_to_string()?))
         });
-        match answer {
+        match reply {
             Ok((status, text)) => parse_response(status, &text),
             // Trying another node is safe, because the request was not sent or is read-only.
             Err(error) if is_unreachable(&error) || matches!(method, Method::Get) => {

@@ -51,7 +51,7 @@ impl RecoverArgs {
         let RecoveryPreview { recovered, catalog } = consensus::preview_recovery(&options).map_err(failed)?;
         let probes = probe_other_nodes(&self.data_dir, recovered.node_id, &catalog)?;
         probes.iter().for_each(|probe| output::print_message(&probe.to_string()));
-        let responding = probes.iter().filter(|heard| heard.is_alive).count();
+        let responding = probes.iter().filter(|entry| entry.is_alive).count();
         if responding > 0 && !self.although_others_answer {
             let message =
                 format!("{responding} of {} other nodes responded; nothing was changed", probes.len());
@@ -80,10 +80,10 @@ struct NodeProbe {
 
 impl std::fmt::Display for NodeProbe {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { node: who, address, outcome: answer, .. } = self;
+        let Self { node: who, address, outcome: reply, .. } = self;
         match address {
-            Some(address) => write!(f, "probed {who} at {address}: {answer}"),
-            None => write!(f, "{who} was not probed: {answer}"),
+            Some(address) => write!(f, "probed {who} at {address}: {reply}"),
+            None => write!(f, "{who} was not probed: {reply}"),
         }
     }
 }
@@ -123,8 +123,8 @@ fn probe_other_nodes(data_dir: &Path, me: NodeId, catalog: &Catalog) -> Result<V
     })
 }
 
-fn classify_probe(who: String, address: Option<Arc<str>>, answer: Result<Bytes, CallError>) -> NodeProbe {
-    let (lives, answer) = match answer {
+fn classify_probe(who: String, address: Option<Arc<str>>, reply: Result<Bytes, CallError>) -> NodeProbe {
+    let (lives, reply) = match reply {
         Ok(_) | Err(CallError::Busy(_) | CallError::NotServed { .. }) => (true, "running".to_owned()),
         Err(CallError::Refused {
             why: why @ (HandshakeError::Fleet(_) | HandshakeError::Malformed(_)),
@@ -134,7 +134,7 @@ fn classify_probe(who: String, address: Option<Arc<str>>, answer: Result<Bytes, 
         Err(CallError::Unreachable { why, .. }) => (false, format!("no response: {why}")),
         Err(error) => (false, format!("no response: {error}")),
     };
-    NodeProbe { node: who, address, outcome: answer, is_alive: lives }
+    NodeProbe { node: who, address, outcome: reply, is_alive: lives }
 }
 
 fn prompt(recovered: &Recovered) -> String {
@@ -194,7 +194,7 @@ mod tests {
     fn member_that_rejects_this_node_counts_as_alive() {
         let node = NodeId(7);
         let refused = |why| Err(CallError::Refused { node, address: "b:1".into(), why });
-        let lives = |answer| classify_probe("node b".into(), Some("b:1".into()), answer).is_alive;
+        let lives = |reply| classify_probe("node b".into(), Some("b:1".into()), reply).is_alive;
         assert!(lives(Ok(Bytes::new())));
         assert!(lives(Err(CallError::Busy(node))));
         assert!(lives(refused(HandshakeError::Removed("removed".into()))));

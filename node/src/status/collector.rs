@@ -46,7 +46,7 @@ impl StatusCollector {
     /// fails to parse.
     pub fn serve(&self, request: &[u8]) -> Bytes {
         let response = serde_json::from_slice(request).ok().map(|question| self.local_status(&question));
-        response.and_then(|answer| serde_json::to_vec(&answer).ok()).unwrap_or_default().into()
+        response.and_then(|reply| serde_json::to_vec(&reply).ok()).unwrap_or_default().into()
     }
 
     /// Returns the state of these links on every node, without their mirror topics.
@@ -169,17 +169,17 @@ impl StatusCollector {
         }
         let mut responses = BTreeMap::from([(self.node_id, local)]);
         while let Some(Ok((node, response))) = calls.join_next().await {
-            let answer = response.map_err(|error| error.to_string()).and_then(|bytes| {
+            let reply = response.map_err(|error| error.to_string()).and_then(|bytes| {
                 serde_json::from_slice(&bytes).map_err(|_| "its response cannot be parsed".to_owned())
             });
-            match answer {
-                Ok(answer) => drop(responses.insert(node, answer)),
+            match reply {
+                Ok(reply) => drop(responses.insert(node, reply)),
                 Err(why) => drop(snapshot.unresponsive.insert(node, why)),
             }
         }
         // Merging in node id order makes the result independent of the requesting node and of the order of
         // the responses.
-        responses.into_iter().for_each(|(node, answer)| snapshot.add(node, name(node), answer));
+        responses.into_iter().for_each(|(node, reply)| snapshot.add(node, name(node), reply));
         snapshot
     }
 }

@@ -72,14 +72,14 @@ pub async fn join(
             unreachable("cannot sign the join request: the system provided no random bytes".into())
         })?;
         let request = Frame::new(FrameKind::JoinRequest, codec::encode(&signed));
-        let answer = exchange(&mut handshake_stream, request, address).await?;
-        if answer.kind != FrameKind::Admitted {
+        let reply = exchange(&mut handshake_stream, request, address).await?;
+        if reply.kind != FrameKind::Admitted {
             return Err(unreachable("the member sent an unexpected response".into()));
         }
-        codec::decode(&answer.body).map_err(|error| unreachable(error.to_string()))
+        codec::decode(&reply.body).map_err(|error| unreachable(error.to_string()))
     };
     match tokio::time::timeout(JOIN_TIMEOUT, attempt).await {
-        Ok(answer) => answer,
+        Ok(reply) => reply,
         Err(_) => Err(unreachable(format!("no response within {JOIN_TIMEOUT:?}"))),
     }
 }

@@ -107,7 +107,7 @@ impl JoinServer {
         stream.send(&Frame::new(FrameKind::JoinProof, proof)).await?;
         let frame = stream.receive().await?;
         let signed = match codec::decode::<SignedJoinRequest>(&frame.body) {
-            Ok(asked) if frame.kind == FrameKind::JoinRequest => asked,
+            Ok(requested) if frame.kind == FrameKind::JoinRequest => requested,
             _ => {
                 return refuse(stream, HandshakeError::Malformed("the join request is malformed".into()))
                     .await;

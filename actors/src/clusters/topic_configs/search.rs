@@ -52,8 +52,8 @@ where
     }
     // The policy may require one of the keys that were left out together with the refused key.
     for key in order {
-        if let Ok(answer) = outcome(validate(BTreeSet::from([key.clone()])).await)? {
-            return Ok((BTreeMap::from([(key, first)]), answer));
+        if let Ok(reply) = outcome(validate(BTreeSet::from([key.clone()])).await)? {
+            return Ok((BTreeMap::from([(key, first)]), reply));
         }
     }
     Err(TopicAdminError::Refused { code, message })

@@ -111,7 +111,7 @@ impl HeartbeatSender {
                 Err(error) => Err(error.to_string()),
             };
             match response {
-                Ok(answer) => on_response(&lease, &live_peers, answer, now),
+                Ok(reply) => on_response(&lease, &live_peers, reply, now),
                 Err(error) => {
                     tracing::debug!(coordinator = %leader, error, "no valid response from the coordinator");
                     false

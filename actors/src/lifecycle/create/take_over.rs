@@ -36,12 +36,12 @@ pub fn gate(
     requested: &Arc<MirrorTopic>,
 ) -> Gate {
     let lease = clusters.lease().gate(clusters.lease().current_generation(), Duration::ZERO);
-    let (applied, node, key, asked) = (catalog.watch(), catalog.node(), key.clone(), requested.clone());
+    let (applied, node, key, original) = (catalog.watch(), catalog.node(), key.clone(), requested.clone());
     Arc::new(move || {
         let applied = applied.borrow();
         let is_managed_here = |mirror: &Arc<MirrorTopic>| {
             mirror.status == MirrorStatus::PendingMirror
-                && (&mirror.former_source, &mirror.adopted) == (&asked.former_source, &asked.adopted)
+                && (&mirror.former_source, &mirror.adopted) == (&original.former_source, &original.adopted)
                 && mirror.is_managed_by(node)
         };
         lease() && applied.catalog.mirror(&key).is_some_and(is_managed_here)

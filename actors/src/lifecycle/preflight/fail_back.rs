@@ -98,7 +98,7 @@ impl FailbackClients {
 /// The user's options for a failback.
 #[derive(Clone, Copy, Debug)]
 pub struct FailbackOptions {
-    pub way: FailbackMode,
+    pub mode: FailbackMode,
     /// For a restore: true if both logs are read to find where they diverge. Otherwise they are assumed to
     /// diverge where mirroring ended.
     pub compare_logs: bool,
@@ -127,11 +127,11 @@ pub struct Overlap {
 /// Returns a [`PreflightError`] that says why the failback cannot run.
 pub async fn plan(
     clusters: &FailbackClients,
-    sides: FailbackRoute<'_>,
-    FailbackOptions { way: mode, compare_logs }: FailbackOptions,
+    route: FailbackRoute<'_>,
+    FailbackOptions { mode, compare_logs }: FailbackOptions,
 ) -> Result<FailbackPlan, PreflightError> {
     let FailbackClients { source, destination } = clusters;
-    let FailbackRoute { link, stopped, back } = sides;
+    let FailbackRoute { link, stopped, back } = route;
     let source_name = format!("cluster '{}'", link.destination);
     let destination_name = format!("cluster '{}'", back.destination);
 
@@ -195,7 +195,7 @@ pub async fn plan(
         FailbackMode::Restore => {
             let new_logs = self::logs(source, &source_name, &stopped.name, &new).await?;
             let found = [(&old, &logs[..]), (&new, &new_logs[..])];
-            overlaps(clusters, sides, found, topic::is_compacted(&mirror.configs), compare_logs).await?
+            overlaps(clusters, route, found, topic::is_compacted(&mirror.configs), compare_logs).await?
         }
     };
     let command = FailBack {

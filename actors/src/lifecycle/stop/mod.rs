@@ -1,5 +1,5 @@
-//! Stops a mirror topic. A promotion first catches up with the source and then fences the topic. A failover
-//! starts with the fence.
+//! Stops a mirror topic. A promotion first catches up with the source, and a failover does not. The stop is
+//! then final, which the catalog calls "fenced". Fence markers are written only if a node may still write.
 //!
 //! The owner of partition 0 runs the stop, as it runs the set-up. The next owner can repeat every step, and
 //! two nodes can safely run the stop at the same time. Lockstep writes nothing for the topic once it is
@@ -207,7 +207,7 @@ impl StopJob {
         let mirror_ends =
             read_end_offsets(destination, mirror_topic, &mirror.name, EndOffsetKind::HighWatermark).await;
         let mirror_ends = mirror_ends.map_err(|e| format!("the destination: {e}"))?;
-        let asked = Instant::now();
+        let requested = Instant::now();
         let source_ends =
             read_end_offsets(source, source_topic, &mirror.source_topic, EndOffsetKind::LogEnd).await;
         let source_ends = source_ends.map_err(|e| format!("the source: {e}. {NEXT_STEP}"))?;
@@ -217,15 +217,15 @@ impl StopJob {
         };
         let ends = (0..count as u32).map(|partition| (partition, both(&partition))).collect();
         Ok(LogEndReading {
-            requested_at: asked,
+            requested_at: requested,
             ends,
             source: source_topic.clone(),
             destination: mirror_topic.clone(),
         })
     }
 
-    /// Fences and stops the mirror. Runs until the mirror is STOPPED or this node is no longer responsible
-    /// for the stop.
+    /// Completes a final stop, with fence markers if they are needed. Runs until the mirror is STOPPED or
+    /// this node is no longer responsible for the stop.
     pub async fn fence(self) {
         self.reports.wait_until_idle().await;
         self.await_fence_decision().await;
@@ -290,27 +290,27 @@ impl StopJob {
         let (result, acls) = match fenced {
             Some(fenced) => fenced,
             None => {
-                let mut stands =
+                let mut ended =
                     fence::end_mirror(self.clusters.destination(), &self.key, mirror, gate, retry_state)
                         .await?;
                 let ends = tokio::time::timeout(SOURCE_LIMIT, self.source_ends(mirror)).await;
                 let ends = ends.ok().flatten().unwrap_or_default();
-                for (partition, end) in (0..).zip(&mut stands.ends) {
+                for (partition, end) in (0..).zip(&mut ended.ends) {
                     end.source_end = ends.get(&partition).copied();
                 }
-                stands.remarks.extend(never_mirrored(mirror.partitions.len(), &ends));
+                ended.remarks.extend(never_mirrored(mirror.partitions.len(), &ends));
                 // The topic ends like its source, so only its start can still make it incomplete.
-                if !stands.is_gone && total_lost(&stands.ends) == Some(0) {
-                    stands.remarks.extend(log_starts::missing_offsets(&self.clusters, mirror).await);
+                if !ended.is_gone && total_lost(&ended.ends) == Some(0) {
+                    ended.remarks.extend(log_starts::missing_offsets(&self.clusters, mirror).await);
                 }
                 let is_promotion = mirror.stop.as_ref().is_some_and(|stop| stop.kind == StopKind::Promote);
                 let mut acls = None;
-                if is_promotion && !stands.is_gone {
+                if is_promotion && !ended.is_gone {
                     let (left, found) = self.final_sync(mirror, gate).await;
-                    stands.remarks.extend(left);
+                    ended.remarks.extend(left);
                     acls = found;
                 }
-                fenced.insert((stands, acls))
+                fenced.insert((ended, acls))
             }
         };
         let mut remarks = result.remarks.clone();

@@ -264,15 +264,20 @@ impl AppenderTask {
             }
             let lease_generation = self.lease.current_generation();
             let sent_at = self.lease.now();
-            let AssembledRequest { parts, runs, guarded_until, lease_generation: pass, has_started_fill } =
-                self.assemble_request(lease_generation, sent_at);
+            let AssembledRequest {
+                parts,
+                runs,
+                guarded_until,
+                lease_generation: run_generation,
+                has_started_fill,
+            } = self.assemble_request(lease_generation, sent_at);
             match (parts.is_empty(), has_started_fill) {
                 (true, true) => continue,
                 (true, false) => break,
                 (false, _) => {}
             }
             let started_at = Instant::now();
-            let gate = self.lease.gate(pass, guarded_until);
+            let gate = self.lease.gate(run_generation, guarded_until);
             let bytes = parts.iter().map(|part| part.batch.size_bytes()).sum();
             self.pace.on_request_sent(bytes);
             let reply = produce::start(&self.connection, &parts, PRODUCE_TIMEOUT, Some(gate)).await?;
@@ -360,8 +365,14 @@ impl AppenderTask {
             (PartitionBatch { topic: key.topic.clone(), partition: key.partition, batch }, (key, run))
         };
         let (parts, runs) = taken.into_iter().map(part).unzip();
-        let pass = lease_generation.filter(|_| first_has_lease == Some(true));
-        AssembledRequest { parts, runs, guarded_until, lease_generation: pass, has_started_fill: markers > 0 }
+        let run_generation = lease_generation.filter(|_| first_has_lease == Some(true));
+        AssembledRequest {
+            parts,
+            runs,
+            guarded_until,
+            lease_generation: run_generation,
+            has_started_fill: markers > 0,
+        }
     }
 
     fn on_response(&mut self, response: Result<bytes::Bytes, Error>) -> Result<(), Error> {
@@ -375,12 +386,12 @@ impl AppenderTask {
             }
             return Ok(());
         }
-        let answer = response?;
+        let returned = response?;
         let latency = request.started_at.elapsed();
         self.metrics.produce_seconds.record(latency);
-        self.metrics.destination_response_bytes.increment(answer.len() as u64);
-        let (responses, throttle) = produce::decode_response(&self.connection, answer)?;
-        let mut answers: BTreeMap<(String, i32), PartitionResponse> =
+        self.metrics.destination_response_bytes.increment(returned.len() as u64);
+        let (responses, throttle) = produce::decode_response(&self.connection, returned)?;
+        let mut by_partition: BTreeMap<(String, i32), PartitionResponse> =
             responses.into_iter().map(|a| ((a.topic.clone(), a.partition), a)).collect();
         let (now, now_ms, lease_generation) =
             (Instant::now(), self.clock.now_ms(), self.lease.current_generation());
@@ -388,20 +399,20 @@ impl AppenderTask {
         self.record_throttle(now, request.bytes, throttle);
         let mut slowest_ms = None;
         for (key, run) in request.parts {
-            let answer = answers.remove(&(key.topic.to_string(), key.partition));
-            let answer = answer.ok_or_else(|| Error::Protocol {
+            let returned = by_partition.remove(&(key.topic.to_string(), key.partition));
+            let returned = returned.ok_or_else(|| Error::Protocol {
                 address: self.connection.address().into(),
                 reason: format!("the Produce response has no entry for {}[{}]", key.topic, key.partition),
             })?;
             let Some(entry) = self.queues.get_mut(&key).filter(|e| e.owner.run == run) else { continue };
-            if entry.queue.is_already_appended(&answer) {
+            if entry.queue.is_already_appended(&returned) {
                 entry.queue.on_concurrent_write(
                     now,
                     lease_generation.is_some() && entry.lease_generation == lease_generation,
                 );
             }
-            entry.queue.check_timestamp(&answer);
-            if let Some(appended) = entry.queue.on_response(answer.base_offset, request.sent_at) {
+            entry.queue.check_timestamp(&returned);
+            if let Some(appended) = entry.queue.on_response(returned.base_offset, request.sent_at) {
                 entry.stats.appended_to(appended.end_offset, now_ms);
                 entry.stats.guarded.store(entry.queue.is_guarded(now_ms), Ordering::Relaxed);
                 entry.stats.appended_bytes.fetch_add(appended.bytes as u64, Ordering::Relaxed);

@@ -245,7 +245,7 @@ impl FetcherTask {
             }
             loop {
                 match inbox.try_recv() {
-                    Ok(order) => self.handle_command(order),
+                    Ok(next_command) => self.handle_command(next_command),
                     Err(mpsc::error::TryRecvError::Empty) => break,
                     Err(mpsc::error::TryRecvError::Disconnected) => return,
                 }
@@ -338,15 +338,15 @@ impl FetcherTask {
         self.metrics.source_response_bytes.increment(body.len() as u64);
         let frame = reserved.fit(body.len());
         // Apply pending commands first, so that runs that ended during the fetch receive no data.
-        while let Ok(order) = inbox.try_recv() {
-            self.handle_command(order);
+        while let Ok(next_command) = inbox.try_recv() {
+            self.handle_command(next_command);
         }
         let now_ms = self.clock.now_ms();
         let partitions = self.session.finish(&self.connection, body)?;
         let is_idle = awaits_credit && partitions.iter().all(|fetched| fetched.records.is_empty());
         self.record_omitted(&partitions, now_ms);
-        for share in partitions {
-            self.forward(share, &frame, now_ms).await;
+        for fetched_partition in partitions {
+            self.forward(fetched_partition, &frame, now_ms).await;
         }
         self.forward_leading_gaps(&frame).await;
         if is_idle {
@@ -415,41 +415,43 @@ async fn split_and_forward(
     let stats = &assignment.stats;
     stats.record_fetch_response(fetched.high_watermark, fetched.last_stable_offset, now_ms);
     let from = assignment.next_offset.max(assignment.visible_from);
-    let mut cut = split::split_without_keyless(
+    let mut split_result = split::split_without_keyless(
         &fetched.records,
         from,
         fetched.aborted.clone(),
         assignment.keyless_below,
     );
-    if let Some(gone) = cut.first_removed
+    if let Some(gone) = split_result.first_removed
         && let Some(after_ms) = gone.after_ms.or(assignment.newest_ms)
     {
         stats.record_late_gap(LateGap { offset: gone.from, after_ms, at_ms: now_ms });
     }
-    assignment.newest_ms = cut.newest_ms.or(assignment.newest_ms);
-    cut.begin_at(assignment.next_offset);
-    assignment.deferred_offset = cut.truncate_to_end(fetched.high_watermark, assignment.deferred_offset);
+    assignment.newest_ms = split_result.newest_ms.or(assignment.newest_ms);
+    split_result.begin_at(assignment.next_offset);
+    assignment.deferred_offset =
+        split_result.truncate_to_end(fetched.high_watermark, assignment.deferred_offset);
     let is_starved = fetched.records.is_empty() && fetched.last_stable_offset > assignment.position.offset;
     assignment.position.bytes_max = next_fetch_bytes_max(
         assignment.position.bytes_max,
         fetched.records.len(),
-        cut.bytes_at_gap_limit,
+        split_result.bytes_at_gap_limit,
         is_starved,
     );
     // Retention has deleted all records, and none has been produced since.
     let (start, readable_end) = (fetched.log_start_offset, fetched.last_stable_offset);
     if fetched.records.is_empty() && assignment.next_offset < start && readable_end <= start {
-        cut.push_gap(assignment.next_offset, start, -1);
+        split_result.push_gap(assignment.next_offset, start, -1);
     }
-    assignment.gap_dating.apply(&mut cut.pieces);
+    assignment.gap_dating.apply(&mut split_result.pieces);
     stats.fetched(&FetchedRange {
-        offsets: assignment.next_offset..cut.pieces.last().map_or(assignment.next_offset, Piece::next_offset),
-        batches: &cut.transaction_batches,
+        offsets: assignment.next_offset
+            ..split_result.pieces.last().map_or(assignment.next_offset, Piece::next_offset),
+        batches: &split_result.transaction_batches,
         log_start: fetched.log_start_offset,
         high_watermark: fetched.high_watermark,
     });
-    let lost = send_to_appender(assignment, cut.pieces, credit, fetched.records.len()).await;
-    lost.or(cut.unmirrorable.map(FetchStopReason::Unmirrorable))
+    let lost = send_to_appender(assignment, split_result.pieces, credit, fetched.records.len()).await;
+    lost.or(split_result.unmirrorable.map(FetchStopReason::Unmirrorable))
 }
 
 /// Sends the pieces, if there are any, to the partition's appender. Returns a stop reason if the appender has

@@ -199,10 +199,10 @@ pub async fn log_ends(
         }
     }
     let requests = by_leader.into_iter();
-    let asked =
+    let requested =
         requests.map(|(leader, partitions)| high_watermarks(client.clone(), leader, partitions)).collect();
     let (mut ends, mut errors) = (BTreeMap::new(), Errors::new());
-    for response in join_unordered(REQUESTS_MAX, asked).await {
+    for response in join_unordered(REQUESTS_MAX, requested).await {
         match response {
             Ok(chunk) => ends.extend(chunk),
             Err(error) => add_general_error(&mut errors, cluster_error(Side::Destination, &error)),

@@ -68,8 +68,8 @@ pub async fn reset(
         (0..mirror.partitions.len() as u32).map(move |index| topic_partition(&name, index))
     };
     let partitions: Vec<TopicPartition> = mirrors.iter().flat_map(partitions).collect();
-    let asked = Some(partitions.iter().collect());
-    let (connection, mut there) = fetch(&destination, group, asked).await.map_err(failed)?;
+    let original = Some(partitions.iter().collect());
+    let (connection, mut there) = fetch(&destination, group, original).await.map_err(failed)?;
     there.retain(|_, position| !plan::is_marked(position));
     // This commit moves no offset. It fails if the group has members, and it clears the consumers' leader epochs.
     groups::commit(&connection, group, &there, None).await.map_err(failed)?;

@@ -159,8 +159,8 @@ async fn collect_responses<T: 'static>(
     let (mut results, mut has_response, mut last_error) = (Vec::new(), false, None);
     while let Some(response) = requests.join_next().await {
         match response {
-            Ok(Ok(answer)) => {
-                results.extend(answer);
+            Ok(Ok(reply)) => {
+                results.extend(reply);
                 has_response = true;
             }
             Ok(Err(error)) => {

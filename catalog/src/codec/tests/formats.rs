@@ -207,13 +207,13 @@ fn an_operator_request_is_a_new_variant_and_cannot_be_nested() {
     let bytes = encode(&Command { at_ms: 5, action: deletion.clone() });
     assert_eq!(bytes, [1, 10, 3, 1, b'c']);
     let request = Action::OperatorRequest { via_node: NodeId(7), action: Box::new(deletion) };
-    let asked = Command { at_ms: 5, action: request };
-    let bytes = encode(&asked);
+    let requested = Command { at_ms: 5, action: request };
+    let bytes = encode(&requested);
     assert_eq!(bytes, [1, 10, 35, 7, 3, 1, b'c']);
-    assert_eq!(decode::<Command>(&bytes).expect("readable"), asked);
+    assert_eq!(decode::<Command>(&bytes).expect("readable"), requested);
     let nested = [vec![1, 10], [35, 7].repeat(1_000_000)].concat();
     decode::<Command>(&nested).expect_err("nested requests are rejected");
-    assert_eq!(decode::<Command>(&bytes).expect("decoding still works after the error"), asked);
+    assert_eq!(decode::<Command>(&bytes).expect("decoding still works after the error"), requested);
 }
 
 /// An older build must be able to read the catalog during a rolling upgrade.

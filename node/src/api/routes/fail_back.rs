@@ -89,15 +89,16 @@ async fn reverse(
     let link = find_link(catalog, &cluster, &link)?;
     let topics = select_topics(link, body, false)?;
     let mut rows = TopicResults::new(api, (catalog, link), validate_only, topics.len());
-    let options = FailbackOptions { way: FailbackMode::Reverse, compare_logs: false };
+    let options = FailbackOptions { mode: FailbackMode::Reverse, compare_logs: false };
     for (topic, plan) in plan_fail_back(api, catalog, link, topics, query.back_link.as_deref(), options).await
     {
         let new_mirror = plan
             .as_ref()
             .ok()
             .and_then(|planned| mirror_path_by_key(catalog, &planned.command.mirror.mirror));
-        let action =
-            plan.map(|FailbackPlan { command: asked, .. }| Action::FailBack(FailBack { is_paused, ..asked }));
+        let action = plan.map(|FailbackPlan { command: requested, .. }| {
+            Action::FailBack(FailBack { is_paused, ..requested })
+        });
         rows.submit(topic, action).await?;
         if let Some(row) = rows.data.last_mut().filter(|row| row.body.error_code.is_none()) {
             row.body.reversed_mirror = new_mirror;
@@ -117,10 +118,10 @@ pub(crate) async fn plan_fail_back(
 ) -> BTreeMap<String, ApiResult<FailbackPlan>> {
     let (mut results, mut valid_topics, mut requests) = (BTreeMap::new(), Vec::new(), Vec::new());
     for topic in topics {
-        match find_sides(catalog, link, &topic, back_link, options.way) {
-            Ok(sides) => {
+        match find_sides(catalog, link, &topic, back_link, options.mode) {
+            Ok(route) => {
                 valid_topics.push(topic);
-                requests.push(sides);
+                requests.push(route);
             }
             Err(error) => {
                 results.insert(topic, Err(error));
@@ -140,10 +141,10 @@ pub(crate) fn find_sides<'a>(
     link: &'a Link,
     topic: &str,
     back_link: Option<&str>,
-    way: FailbackMode,
+    mode: FailbackMode,
 ) -> ApiResult<FailbackRoute<'a>> {
     let stopped = link.mirrors.get(topic).ok_or_else(|| ApiError::no_mirror(topic, &link.name))?;
-    if way == FailbackMode::Restore {
+    if mode == FailbackMode::Restore {
         stopped.stopped()?;
     }
     Ok(FailbackRoute { link, stopped, back: find_reverse_link(catalog, link, stopped, back_link)? })

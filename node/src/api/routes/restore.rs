@@ -52,7 +52,7 @@ pub async fn truncate_and_restore(
     let link = find_link(catalog, &cluster, &link)?;
     let topics = select_topics(link, &AlterMirrors { mirror_topic_names, mirror_topic_name_pattern }, false)?;
     let mut rows = TopicResults::new(&api, (catalog, link), validate_only, topics.len());
-    let options = FailbackOptions { way: FailbackMode::Restore, compare_logs: !skip_comparison };
+    let options = FailbackOptions { mode: FailbackMode::Restore, compare_logs: !skip_comparison };
     for (topic, plan) in
         plan_fail_back(&api, catalog, link, topics, query.back_link.as_deref(), options).await
     {
@@ -61,13 +61,13 @@ pub async fn truncate_and_restore(
             .as_ref()
             .ok()
             .and_then(|planned| mirror_path_by_key(catalog, &planned.command.mirror.mirror));
-        let command = plan.and_then(|FailbackPlan { command: asked, .. }| match source_log_ends.get(&topic) {
-            Some(ends) if *ends != asked.ends => Err(ApiError::new(
+        let command = plan.and_then(|FailbackPlan { command: requested, .. }| match source_log_ends.get(&topic) {
+            Some(ends) if *ends != requested.ends => Err(ApiError::new(
                 StatusCode::CONFLICT,
                 format!("the source of mirror topic '{topic}' has changed since the preview; check again which \
                      records would be deleted"),
             )),
-            _ => Ok(asked),
+            _ => Ok(requested),
         });
         rows.submit(topic, command.map(Action::FailBack)).await?;
         if let Some(row) = rows.data.last_mut() {
@@ -78,7 +78,7 @@ pub async fn truncate_and_restore(
     Ok(rows.into_page(&uri))
 }
 
-fn partitions(FailbackPlan { command: asked, overlaps }: &FailbackPlan) -> Vec<DivergentPartition> {
+fn partitions(FailbackPlan { command: requested, overlaps }: &FailbackPlan) -> Vec<DivergentPartition> {
     let partition = |(partition, (overlap, end)): (u32, (&Overlap, &i64))| DivergentPartition {
         partition,
         log_start_offset: overlap.log_start,
@@ -86,7 +86,7 @@ fn partitions(FailbackPlan { command: asked, overlaps }: &FailbackPlan) -> Vec<D
         mirrored_end_offset: overlap.mirrored.end,
         log_end_offset: *end,
     };
-    (0..).zip(overlaps.iter().zip(&asked.ends)).map(partition).collect()
+    (0..).zip(overlaps.iter().zip(&requested.ends)).map(partition).collect()
 }
 
 #[derive(Debug, Default, Deserialize, IntoParams)]
@@ -117,8 +117,8 @@ pub async fn divergent_records(
 ) -> ApiResult<Json<DivergentRecords>> {
     let applied = api.catalog();
     let link = find_link(&applied.catalog, &cluster, &link)?;
-    let sides = find_sides(&applied.catalog, link, &topic, back_link.as_deref(), FailbackMode::Restore)?;
-    let found = api.preflight.read_divergent_records(&applied.catalog, sides, partition, offset).await?;
+    let route = find_sides(&applied.catalog, link, &topic, back_link.as_deref(), FailbackMode::Restore)?;
+    let found = api.preflight.read_divergent_records(&applied.catalog, route, partition, offset).await?;
     let records = found.records.into_iter().map(|record| row(partition, record)).collect();
     Ok(Json(DivergentRecords { records, next_offset: found.next_offset }))
 }

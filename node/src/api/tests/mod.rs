@@ -106,9 +106,9 @@ impl Preflight for FakeClusters {
         &'a self,
         _: &'a Catalog,
         mirrors: Vec<FailbackRoute<'a>>,
-        FailbackOptions { way, .. }: FailbackOptions,
+        FailbackOptions { mode, .. }: FailbackOptions,
     ) -> PlansFuture<'a> {
-        Box::pin(async move { mirrors.into_iter().map(|sides| Ok(fail_back_plan(sides, way))).collect() })
+        Box::pin(async move { mirrors.into_iter().map(|route| Ok(fail_back_plan(route, mode))).collect() })
     }
 
     fn read_divergent_records<'a>(
@@ -216,7 +216,7 @@ impl FakeClusters {
 /// name begins with `more`.
 fn fail_back_plan(
     FailbackRoute { link, stopped, back }: FailbackRoute<'_>,
-    way: FailbackMode,
+    mode: FailbackMode,
 ) -> FailbackPlan {
     let topic = &stopped.source_topic;
     let ends = vec![if topic.starts_with("more") { 12 } else { 7 }; stopped.partitions.len()];
@@ -230,9 +230,9 @@ fn fail_back_plan(
     };
     let (stopped, producer) = (link.key(&stopped.name), stopped.producer);
     let overlaps = vec![Overlap { log_start: 2, mirrored: 5..7 }; ends.len()];
-    let asked =
-        FailBack { stopped, producer, mode: way, topic_id: TopicId([7; 16]), ends, mirror, is_paused: false };
-    FailbackPlan { command: asked, overlaps }
+    let requested =
+        FailBack { stopped, producer, mode, topic_id: TopicId([7; 16]), ends, mirror, is_paused: false };
+    FailbackPlan { command: requested, overlaps }
 }
 
 struct TestNode {

@@ -57,7 +57,7 @@ impl Restore {
             Ok((response, rows))
         };
         let body = several.body();
-        let (answer, rows) = send(
+        let (reply, rows) = send(
             true,
             &RestoreMirrors {
                 mirror_topic_names: body.mirror_topic_names,
@@ -91,7 +91,7 @@ impl Restore {
                     "Would delete the source topic of {topic} and recreate it as a mirror."
                 ))
             });
-            output::show(remote.output, &answer["data"], String::new)?;
+            output::show(remote.output, &reply["data"], String::new)?;
         } else if !topics.is_empty() {
             let ends = |partitions: Vec<DivergentPartition>| {
                 partitions.into_iter().map(|partition| partition.log_end_offset).collect()
@@ -107,13 +107,13 @@ impl Restore {
                     .map(|(topic, partitions)| (topic, ends(partitions)))
                     .collect(),
             };
-            let (answer, rows) = send(false, &body)?;
+            let (reply, rows) = send(false, &body)?;
             rejected += print_rejected(&rows);
             let started = started_stops(rows);
             started
                 .keys()
                 .for_each(|topic| print_message(&format!("Restoring the source topic of '{topic}'.")));
-            output::show(remote.output, &answer["data"], String::new)?;
+            output::show(remote.output, &reply["data"], String::new)?;
             if let Some(limit) = wait {
                 if started.values().any(Option::is_none) {
                     return Err(Failure::new(

@@ -99,7 +99,7 @@ impl Stop {
             let rows: Vec<AlterMirrorRow> = typed(&response["data"])?;
             Ok((response, rows))
         };
-        let (answer, rows) = send(true, &several.body())?;
+        let (reply, rows) = send(true, &several.body())?;
         several.require_match(remote, &rows)?;
         let mut rejected = print_rejected(&rows);
         let total = rows.len();
@@ -111,19 +111,19 @@ impl Stop {
         let descriptions = with_lags(client, &path, &topics, kind);
         if several.dry_run {
             descriptions.values().for_each(|topic| print_message(&format!("{} {topic}.", kind.dry_run_verb)));
-            output::show(remote.output, &answer["data"], String::new)?;
+            output::show(remote.output, &reply["data"], String::new)?;
         } else if !topics.is_empty() {
             output::confirm(&prompt(kind, &several.of.link, &descriptions), yes)?;
             // Send the names, because the pattern might now match topics that the user did not confirm.
-            let answer = send_in_batches(&topics, |body| send(false, body).map(|(answer, _)| answer))?;
-            let rows: Vec<AlterMirrorRow> = typed_all(&answer)?;
+            let reply = send_in_batches(&topics, |body| send(false, body).map(|(reply, _)| reply))?;
+            let rows: Vec<AlterMirrorRow> = typed_all(&reply)?;
             rejected += print_rejected(&rows);
             let started = started_stops(rows);
             let shown = |topic| descriptions.get(topic).unwrap_or(topic);
             started
                 .keys()
                 .for_each(|topic| print_message(&format!("{} {}.", kind.progress_verb, shown(topic))));
-            output::show(remote.output, &Value::Array(answer), String::new)?;
+            output::show(remote.output, &Value::Array(reply), String::new)?;
             if let Some(limit) = wait {
                 wait_for(client, &path, &started, limit)?;
             }

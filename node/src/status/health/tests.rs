@@ -296,17 +296,17 @@ fn health_is_derived_from_state_and_lag_for_an_older_node() {
         let row =
             json!({"partition": 1, "state": state, "lag_ms": lag_ms, "error": error, "error_message": "why"});
         let key = TestFleet::new().link.key(&"orders".into());
-        let answer = json!({"links": [["id", link]], "mirrors": [[key, {"partitions": [row]}]]});
-        serde_json::from_value::<StatusResponse>(answer).expect("a response")
+        let reply = json!({"links": [["id", link]], "mirrors": [[key, {"partitions": [row]}]]});
+        serde_json::from_value::<StatusResponse>(reply).expect("a response")
     };
     let mut fleet = TestFleet::new();
-    for (answer, health, expected_text) in [
+    for (reply, health, expected_text) in [
         (response("RUNNING", json!(20), Value::Null), Health::Ok, ""),
         (response("RUNNING", json!(60_000), Value::Null), Health::Unknown, "node b runs a version"),
         (response("RUNNING", Value::Null, Value::Null), Health::Unknown, "node b runs a version"),
         (response("PARKED", Value::Null, json!("UNKNOWN")), Health::Parked, "UNKNOWN: why"),
     ] {
-        fleet.responses.insert(2, answer);
+        fleet.responses.insert(2, reply);
         fleet.check(health, expected_text);
     }
     let request: StatusRequest =

@@ -36,8 +36,8 @@ impl World {
 
     fn commit(&mut self, offset: i64, result: Option<CommitResult>) {
         self.ledger.on_send(GROUP, &at(), &position(offset), self.now);
-        if let Some(answer) = result {
-            self.ledger.on_response(GROUP, &at(), &position(offset), answer, self.now);
+        if let Some(reply) = result {
+            self.ledger.on_response(GROUP, &at(), &position(offset), reply, self.now);
         }
     }
 
