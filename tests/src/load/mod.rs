@@ -50,6 +50,9 @@ const BATCH_BYTES_MAX: &str = "16000000";
 
 /// Consecutive records for one partition, so that producers that linger fill real batches.
 const BURST_RECORDS_MAX: u32 = 200;
+/// A producer pauses while it has more unacknowledged records. Without this limit, a slow machine builds a
+/// backlog that takes longer than [`DELIVERY_LIMIT`] to send.
+const BACKLOG_RECORDS_MAX: i32 = 500;
 /// Half of Kafka's default limit for a batch (1 MiB), so that no codec can push one over it.
 const VALUE_BYTES_MAX: usize = 400 * 1024;
 /// Backdated records stay well inside a day, the time a broker remembers producers by default.
@@ -318,7 +321,8 @@ impl Worker {
                 sent += 1;
             }
             let due = Duration::from_secs_f64(f64::from(sent) / self.records_per_second);
-            while started.elapsed() < due && !self.stopped() {
+            let is_backlogged = || self.sender.producer.in_flight_count() > BACKLOG_RECORDS_MAX;
+            while (started.elapsed() < due || is_backlogged()) && !self.stopped() {
                 std::thread::sleep(STOP_POLL);
             }
         }
