@@ -6,11 +6,15 @@ use std::thread::JoinHandle;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result};
+use rdkafka::producer::Producer;
 
 use crate::load::{LoadReport, Profile, Record, Sender, all_acknowledged};
 
 /// Nothing lingers, nothing is doubled.
 const PROFILE: Profile = Profile { codec: "none", idempotent: true, linger_ms: 0, batch_records_max: 1 };
+/// A tick is skipped while more ticks are unacknowledged. Each record takes its own request, so a slow source
+/// would otherwise get a backlog that outlasts the final flush.
+const BACKLOG_TICKS_MAX: i32 = 10;
 
 /// A running producer; dropping it stops it without a report.
 #[derive(Debug)]
@@ -41,8 +45,10 @@ impl Ticker {
                     timestamp_ms: Some(i64::try_from(now.as_millis()).context("a far future")?),
                     ..Record::default()
                 };
-                for partition in 0..partitions {
-                    sender.send(partition, &record)?;
+                if sender.producer.in_flight_count() <= partitions * BACKLOG_TICKS_MAX {
+                    for partition in 0..partitions {
+                        sender.send(partition, &record)?;
+                    }
                 }
                 std::thread::sleep(every);
             }
