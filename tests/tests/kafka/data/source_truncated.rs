@@ -103,7 +103,10 @@ fn mirror_stops_when_the_source_diverges_with_similar_log_ends() {
             });
             let failed = failed.with_context(|| format!("not FAILED: {last}"))?;
             ensure!(failed["mirror_topic_error"] == "UNEXPECTED_TRUNCATION", "{last}");
-            ensure!(last.contains("from offset 1 on"), "the first offset that differs isn't named: {last}");
+            ensure!(
+                last.contains("partition 0 at offset 1:"),
+                "the first offset that differs isn't named: {last}"
+            );
             ensure!(mirror_end(TOPIC)? == 4, "something was written behind what differs");
             let described = node.cli(&["mirror", "describe", TOPIC, "--link", LINK])?;
             ensure!(described.contains("Next step"), "{described}");
