@@ -22,6 +22,10 @@ const PRODUCER_EPOCH: usize = 51;
 const BASE_SEQUENCE: usize = 53;
 const RECORD_COUNT: usize = 57;
 
+pub const CODEC_NONE: i16 = 0;
+pub const CODEC_LZ4: i16 = 3;
+pub const CODEC_ZSTD: i16 = 4;
+pub const TRANSACTIONAL: i16 = 0x10;
 /// Codec, transactional and control: with any of them a batch is left as it is.
 const NOT_PLAIN: i16 = 0x37;
 /// What the length, timestamp and offset of one record can grow by when it moves into another batch.
@@ -66,7 +70,12 @@ pub fn rewrite_header(batch: &mut [u8], producer: Producer) {
     set_producer(batch, base_offset, producer);
 }
 
-fn set_producer(batch: &mut [u8], base_offset: i64, producer: Producer) {
+pub fn record_count(batch: &[u8]) -> i32 {
+    i32_at(batch, RECORD_COUNT)
+}
+
+/// Gives a batch the producer's identity, and the sequence that corresponds to `base_offset`.
+pub fn set_producer(batch: &mut [u8], base_offset: i64, producer: Producer) {
     put_i64(batch, PRODUCER_ID, producer.id);
     put_i16(batch, PRODUCER_EPOCH, producer.epoch);
     put_i32(batch, BASE_SEQUENCE, (base_offset & 0x7fff_ffff) as i32);
@@ -162,9 +171,15 @@ fn shift_records(records: &[u8], offset_shift: i64, timestamp_shift: i64, out: &
 
 /// A record without key and headers at this place of its batch.
 pub fn record(value: &[u8], offset_delta: i64) -> Vec<u8> {
+    keyed_record(None, value, offset_delta)
+}
+
+/// Encodes a record without headers.
+pub fn keyed_record(key: Option<&[u8]>, value: &[u8], offset_delta: i64) -> Vec<u8> {
     let mut body = vec![0, 0]; // attributes, timestamp delta
     put_varint(&mut body, offset_delta);
-    put_varint(&mut body, -1); // null key
+    put_varint(&mut body, key.map_or(-1, |key| key.len() as i64));
+    body.extend_from_slice(key.unwrap_or_default());
     put_varint(&mut body, value.len() as i64);
     body.extend_from_slice(value);
     put_varint(&mut body, 0); // headers

@@ -1,25 +1,29 @@
 //! `raw-path load` fills a topic with batches of one exact shape, which client libraries cannot do. It prints
 //! the amount written as one line of JSON.
 
-use std::io::IoSlice;
+use std::io::{IoSlice, Write};
 use std::time::SystemTime;
 
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
+use lz4_flex::frame::{BlockSize, FrameEncoder, FrameInfo};
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
 use serde_json::json;
 
 use crate::append::write_all;
-use crate::batch::{HEADER_BYTES, plain, record};
+use crate::batch::{CODEC_LZ4, CODEC_NONE, CODEC_ZSTD, HEADER_BYTES, plain, record};
 use crate::wire::{Connection, parse_produce, partition_head, read_frame};
+use crate::{changelog, transactions};
 
 const VALUE_BYTES: usize = 1024;
 /// Enough that no cache sees the same bytes soon again, few enough to be made in no time.
 const TEMPLATES: usize = 16;
 pub const IN_FLIGHT_MAX: usize = 5;
-const CODEC_NONE: i16 = 0;
-const CODEC_ZSTD: i16 = 4;
+/// The value size of the shapes that measure the work for each batch or gap, which large values would hide.
+const SHORT_VALUE_BYTES: usize = 200;
+/// Three days, which is longer than a broker keeps producer state by default.
+const OLD_AGE_MS: i64 = 3 * 24 * 60 * 60 * 1000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Shape {
@@ -29,6 +33,18 @@ pub enum Shape {
     Small,
     /// JSON documents of about 1 KiB in zstd batches of 256 KiB before compression
     Json,
+    /// The same batches as `small`, three days old
+    Old,
+    /// One record of 200 bytes in each batch
+    Single,
+    /// JSON documents of about 200 bytes in lz4 batches of 40 records
+    Lz4,
+    /// Keyed records of 200 bytes, of which the cleaner leaves a scattered third. The topic must be compacted and
+    /// have a `segment.ms` of five minutes
+    Compacted,
+    /// Committed transactions of five records of 200 bytes in each partition. The broker must have
+    /// `transaction.partition.verification.enable=false`
+    ExactlyOnce,
 }
 
 #[derive(Clone, Debug, clap::Args)]
@@ -52,16 +68,21 @@ pub struct Arguments {
 /// A batch to be sent again and again.
 pub struct Template {
     pub batch: Vec<u8>,
-    records: u64,
+    pub records: u64,
     /// With its header, before compression.
     raw_bytes: u64,
 }
 
+/// The contents of a loaded topic.
 #[derive(Default)]
-struct Written {
-    records: u64,
-    raw_bytes: u64,
-    stored_bytes: u64,
+pub struct Written {
+    pub records: u64,
+    /// The offsets below each partition's last record that have no record.
+    pub empty_offsets: u64,
+    /// The runs of adjacent empty offsets.
+    pub gaps: u64,
+    pub raw_bytes: u64,
+    pub stored_bytes: u64,
 }
 
 impl Shape {
@@ -69,17 +90,24 @@ impl Shape {
     fn batch_bytes_max(self) -> usize {
         match self {
             Shape::Large | Shape::Json => 256 * 1024,
-            Shape::Small => 16 * 1024,
+            _ => 16 * 1024,
+        }
+    }
+
+    fn batch_records_max(self) -> i32 {
+        match self {
+            Shape::Single => 1,
+            Shape::ExactlyOnce => 5,
+            Shape::Lz4 => 40,
+            _ => i32::MAX,
         }
     }
 
     pub fn value(self, rng: &mut StdRng) -> Vec<u8> {
         match self {
-            Shape::Large | Shape::Small => {
-                let mut value = vec![0; VALUE_BYTES];
-                rng.fill_bytes(&mut value);
-                value
-            }
+            Shape::Large | Shape::Small | Shape::Old => random_bytes(rng, VALUE_BYTES),
+            Shape::Single | Shape::Compacted | Shape::ExactlyOnce => random_bytes(rng, SHORT_VALUE_BYTES),
+            Shape::Lz4 => short_document(rng),
             Shape::Json => document(rng),
         }
     }
@@ -96,7 +124,7 @@ impl Shape {
         timestamp_ms: i64,
     ) -> Result<Template> {
         let (mut records, mut count) = (Vec::new(), 0);
-        loop {
+        while count < self.batch_records_max() {
             let next = record(&self.value(rng), i64::from(count));
             if HEADER_BYTES + records.len() + next.len() > bytes_max {
                 break;
@@ -106,12 +134,40 @@ impl Shape {
         }
         let raw_bytes = (HEADER_BYTES + records.len()) as u64;
         let (codec, payload) = match self {
-            Shape::Large | Shape::Small => (CODEC_NONE, records),
+            Shape::Lz4 => (CODEC_LZ4, lz4(&records).context("compress")?),
             Shape::Json => (CODEC_ZSTD, zstd::encode_all(&records[..], 0).context("compress")?),
+            _ => (CODEC_NONE, records),
         };
         let batch = plain(&payload, count, codec, timestamp_ms);
         Ok(Template { batch, records: u64::from(count.unsigned_abs()), raw_bytes })
     }
+}
+
+fn random_bytes(rng: &mut StdRng, length: usize) -> Vec<u8> {
+    let mut bytes = vec![0; length];
+    rng.fill_bytes(&mut bytes);
+    bytes
+}
+
+/// Compresses with the block size of Kafka's Java producer.
+fn lz4(records: &[u8]) -> Result<Vec<u8>> {
+    let mut encoder =
+        FrameEncoder::with_frame_info(FrameInfo::new().block_size(BlockSize::Max64KB), Vec::new());
+    encoder.write_all(records)?;
+    Ok(encoder.finish()?)
+}
+
+/// Returns a click event of about 200 bytes.
+fn short_document(rng: &mut StdRng) -> Vec<u8> {
+    let document = json!({
+        "event": "page.viewed",
+        "id": format!("{:016x}{:016x}", rng.next_u64(), rng.next_u64()),
+        "customer_id": rng.random_range(0..50_000_000u32),
+        "created_at_ms": 1_764_000_000_000u64 + rng.random_range(0..86_400_000),
+        "path": format!("/catalog/products/{}", rng.random_range(0..1_000_000)),
+        "client": { "app": "shop-android", "version": "7.12" },
+    });
+    document.to_string().into_bytes()
 }
 
 /// An event as services write it: names repeat, ids and numbers don't.
@@ -147,11 +203,29 @@ fn document(rng: &mut StdRng) -> Vec<u8> {
 
 pub fn run(arguments: &Arguments) -> Result<()> {
     let mut rng = StdRng::seed_from_u64(arguments.seed);
-    let timestamp_ms = now_ms()?;
-    let templates: Vec<Template> =
-        (0..TEMPLATES).map(|_| arguments.shape.template(&mut rng, timestamp_ms)).collect::<Result<_>>()?;
+    let Arguments { ref topic, partitions, bytes, .. } = *arguments;
     let mut connection = Connection::open(&arguments.broker)?;
-    connection.log_ends(&arguments.topic, arguments.partitions)?;
+    connection.log_ends(topic, partitions)?;
+    let written = match arguments.shape {
+        Shape::Compacted => changelog::load(connection, topic, partitions, bytes, &mut rng)?,
+        Shape::ExactlyOnce => transactions::load(connection, topic, partitions, bytes, &mut rng)?,
+        _ => repeat_templates(connection, arguments, &mut rng)?,
+    };
+    let summary = json!({
+        "records": written.records,
+        "empty_offsets": written.empty_offsets,
+        "gaps": written.gaps,
+        "raw_bytes": written.raw_bytes,
+        "stored_bytes": written.stored_bytes,
+    });
+    println!("{summary}");
+    Ok(())
+}
+
+fn repeat_templates(mut connection: Connection, arguments: &Arguments, rng: &mut StdRng) -> Result<Written> {
+    let timestamp_ms = now_ms()? - if arguments.shape == Shape::Old { OLD_AGE_MS } else { 0 };
+    let templates: Vec<Template> =
+        (0..TEMPLATES).map(|_| arguments.shape.template(rng, timestamp_ms)).collect::<Result<_>>()?;
     let (mut written, mut in_flight, mut number) = (Written::default(), 0, 0);
     while written.raw_bytes < arguments.bytes {
         if in_flight == IN_FLIGHT_MAX {
@@ -174,9 +248,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     for _ in 0..in_flight {
         await_response(&mut connection, &arguments.topic)?;
     }
-    let Written { records, raw_bytes, stored_bytes } = written;
-    println!("{}", json!({ "records": records, "raw_bytes": raw_bytes, "stored_bytes": stored_bytes }));
-    Ok(())
+    Ok(written)
 }
 
 fn send(connection: &mut Connection, topic: &str, chosen: &[&Template]) -> Result<()> {
@@ -195,7 +267,7 @@ fn send(connection: &mut Connection, topic: &str, chosen: &[&Template]) -> Resul
 }
 
 /// Takes the oldest answer.
-fn await_response(connection: &mut Connection, topic: &str) -> Result<()> {
+pub fn await_response(connection: &mut Connection, topic: &str) -> Result<()> {
     let mut response = Vec::new();
     read_frame(&mut connection.stream, &mut response).context("receive a produce answer")?;
     for appended in parse_produce(&response, topic) {
@@ -226,6 +298,16 @@ mod tests {
             assert_eq!(template.batch.len() as u64, template.raw_bytes);
             let missing = kib * 1024 - template.batch.len();
             assert!(missing < VALUE_BYTES + 16, "{missing} bytes missing");
+        }
+    }
+
+    #[test]
+    fn short_records_come_in_batches_of_a_fixed_count() {
+        for (shape, records) in [(Shape::Single, 1), (Shape::ExactlyOnce, 5), (Shape::Lz4, 40)] {
+            let template = template(shape);
+            assert_eq!(template.records, records);
+            let record_bytes = (template.raw_bytes - HEADER_BYTES as u64) / records;
+            assert!((190..220).contains(&record_bytes), "{shape:?}: {record_bytes} bytes");
         }
     }
 

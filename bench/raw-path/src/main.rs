@@ -7,17 +7,19 @@
 //!
 //! The binary also has tools for benchmarking any mirror. `load` and `offsets` write topics of an exact
 //! shape. `probe` measures the latency through an idle mirror. `pace` is a producer that measures how a
-//! mirror affects client latency.
+//! mirror affects client latency. `gaps` is the baseline for topics with transaction markers.
 
 mod append;
 mod batch;
 mod buffer;
+mod changelog;
 mod copy;
 mod fetch;
 mod load;
 mod offsets;
 mod pace;
 mod probe;
+mod transactions;
 mod wire;
 
 use std::process::ExitCode;
@@ -35,6 +37,8 @@ struct Arguments {
 enum Command {
     /// Copy a topic into an existing topic that is empty or holds a partial copy
     Copy(copy::Arguments),
+    /// Write records and gaps to an empty topic as fast as shared requests allow, until killed
+    Gaps(transactions::GapArguments),
     /// Write batches of an exact shape and print the amount written
     Load(load::Arguments),
     /// Fill a topic with many offsets in few bytes, or with one-record transactions
@@ -48,6 +52,7 @@ enum Command {
 fn main() -> ExitCode {
     let outcome = match Arguments::parse().command {
         Command::Copy(arguments) => copy::run(&arguments),
+        Command::Gaps(arguments) => transactions::run_gap_probe(&arguments),
         Command::Load(arguments) => load::run(&arguments),
         Command::Offsets(arguments) => offsets::run(&arguments),
         Command::Pace(arguments) => pace::run(&arguments),

@@ -6,16 +6,16 @@ use std::io::{IoSlice, Write};
 use anyhow::{Context, Result, ensure};
 
 use crate::append::write_all;
-use crate::batch::{plain, put_varint};
-use crate::load::{IN_FLIGHT_MAX, now_ms};
-use crate::wire::{Connection, Producer, parse_produce, partition_head, read_frame};
+use crate::batch::{CODEC_NONE, CODEC_ZSTD, plain, put_varint};
+use crate::load::{IN_FLIGHT_MAX, await_response, now_ms};
+use crate::wire::{Connection, Producer, partition_head, read_frame};
 
 /// In a batch. Brokers read through them one by one.
 const RECORDS_MAX: i32 = 200_000;
-const CODEC_ZSTD: i16 = 4;
-const CODEC_NONE: i16 = 0;
 /// Of the record in a tiny transaction.
 const VALUE_BYTES: usize = 100;
+pub const MARKERS_KEY: i16 = 27;
+pub const MARKERS_VERSION: i16 = 1;
 
 #[derive(Clone, Debug, clap::Args)]
 pub struct Arguments {
@@ -91,7 +91,7 @@ fn write_offsets(connection: &mut Connection, topic: &str, partitions: i32, coun
 fn write_transactions(connection: &mut Connection, topic: &str, partitions: i32, count: i32) -> Result<()> {
     let producer = connection.init_producer()?;
     let record = batch(1, &[b'v'; VALUE_BYTES], CODEC_NONE)?;
-    let marker = markers(producer, topic, partitions);
+    let marker = markers(producer, true, topic, partitions);
     let await_both = |connection: &mut Connection| {
         await_response(connection, topic)?;
         read_frame(&mut connection.stream, &mut Vec::new()).context("receive an answer to markers").map(drop)
@@ -103,7 +103,7 @@ fn write_transactions(connection: &mut Connection, topic: &str, partitions: i32,
             in_flight -= 1;
         }
         send(connection, topic, partitions, &record)?;
-        let frame = connection.frame(27, 1, &marker);
+        let frame = connection.frame(MARKERS_KEY, MARKERS_VERSION, &marker);
         connection.stream.write_all(&frame).context("send a marker")?;
         in_flight += 1;
     }
@@ -111,7 +111,7 @@ fn write_transactions(connection: &mut Connection, topic: &str, partitions: i32,
 }
 
 /// The same batch to each partition.
-fn send(connection: &mut Connection, topic: &str, partitions: i32, batch: &[u8]) -> Result<()> {
+pub fn send(connection: &mut Connection, topic: &str, partitions: i32, batch: &[u8]) -> Result<()> {
     let count = partitions as usize;
     let head = connection.produce_head(topic, count, batch.len() * count);
     let heads: Vec<_> = (0..partitions).map(|partition| partition_head(partition, batch.len())).collect();
@@ -122,19 +122,8 @@ fn send(connection: &mut Connection, topic: &str, partitions: i32, batch: &[u8])
     write_all(&mut connection.stream, &mut slices).context("send a produce request")
 }
 
-/// Takes the oldest answer.
-fn await_response(connection: &mut Connection, topic: &str) -> Result<()> {
-    let mut response = Vec::new();
-    read_frame(&mut connection.stream, &mut response).context("receive a produce answer")?;
-    for appended in parse_produce(&response, topic) {
-        let (partition, code) = (appended.partition, appended.error);
-        ensure!(code == 0, "{topic}-{partition}: Produce answers error {code}");
-    }
-    Ok(())
-}
-
-/// WriteTxnMarkers, version 1, behind the head: one marker of a commit for each partition.
-fn markers(producer: Producer, topic: &str, partitions: i32) -> Vec<u8> {
+/// WriteTxnMarkers, version 1, behind the head: one marker for each partition.
+pub fn markers(producer: Producer, committed: bool, topic: &str, partitions: i32) -> Vec<u8> {
     const NO_TAGS: u8 = 0;
     let put_compact_length = |out: &mut Vec<u8>, count: usize| {
         // A compact length is one more, seven bits a byte.
@@ -149,7 +138,7 @@ fn markers(producer: Producer, topic: &str, partitions: i32) -> Vec<u8> {
     put_compact_length(&mut body, 1);
     body.extend(producer.id.to_be_bytes());
     body.extend(producer.epoch.to_be_bytes());
-    body.push(1); // committed
+    body.push(u8::from(committed));
     put_compact_length(&mut body, 1);
     put_compact_length(&mut body, topic.len());
     body.extend(topic.as_bytes());

@@ -41,7 +41,7 @@ fn length_at(bytes: &[u8], at: usize) -> usize {
     usize::try_from(i32_at(bytes, at)).unwrap_or(0)
 }
 
-fn put_text(out: &mut Vec<u8>, text: &str) {
+pub fn put_text(out: &mut Vec<u8>, text: &str) {
     out.extend((text.len() as i16).to_be_bytes());
     out.extend(text.as_bytes());
 }

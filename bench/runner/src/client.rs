@@ -6,15 +6,18 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{
-    BrokerId, CreateTopicsRequest, DeleteTopicsRequest, ListOffsetsRequest, TopicName,
+    BrokerId, CreateTopicsRequest, DeleteTopicsRequest, IncrementalAlterConfigsRequest, ListOffsetsRequest,
+    TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
 use test_client::BlockingConnection;
 
 const LIST_OFFSETS_VERSION: i16 = 2;
 const CREATE_TOPICS_VERSION: i16 = 4;
+const ALTER_CONFIGS_VERSION: i16 = 0;
 const DELETE_TOPICS_VERSION: i16 = 1;
 
 const CLIENT_ID: &str = "lockstep-bench";
@@ -24,6 +27,8 @@ const BROKER_TIMEOUT_MS: i32 = 20_000;
 const RECREATE_TIMEOUT: Duration = Duration::from_secs(10);
 const RECREATE_INTERVAL: Duration = Duration::from_millis(100);
 
+const TOPIC_RESOURCE: i8 = 2;
+const DELETE_OPERATION: i8 = 1;
 const LATEST: i64 = -1;
 const UNKNOWN_TOPIC: i16 = 3;
 const TOPIC_ALREADY_EXISTS: i16 = 36;
@@ -76,6 +81,21 @@ impl Client {
         }
     }
 
+    /// Restores the default of a topic config.
+    pub fn reset_config(&mut self, topic: &str, key: &str) -> Result<()> {
+        let config = AlterableConfig::default().with_name(text(key)).with_config_operation(DELETE_OPERATION);
+        let resource = AlterConfigsResource::default()
+            .with_resource_type(TOPIC_RESOURCE)
+            .with_resource_name(text(topic))
+            .with_configs(vec![config]);
+        let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+        for result in self.0.call(ALTER_CONFIGS_VERSION, &request).context("alter a topic config")?.responses
+        {
+            ensure!(result.error_code == 0, "reset {key} of {topic}: error {}", result.error_code);
+        }
+        Ok(())
+    }
+
     /// Deletes topics; one that isn't there is as good as deleted.
     pub fn delete_topics(&mut self, topics: &[String]) -> Result<()> {
         let names = topics.iter().map(|topic| TopicName(text(topic)));
@@ -91,6 +111,23 @@ impl Client {
 
     /// The log ends of all partitions added up; a partition that isn't there yet counts nothing.
     pub fn end_offset_sum(&mut self, topic: &str, partitions: i32) -> Result<i64> {
+        Ok(self.end_offsets(topic, partitions)?.iter().sum())
+    }
+
+    /// Waits until every partition of a new topic has a leader.
+    pub fn await_leaders(&mut self, topic: &str, partitions: i32) -> Result<()> {
+        let deadline = Instant::now() + REQUEST_TIMEOUT;
+        while self.end_offsets(topic, partitions)?.len() < partitions as usize {
+            ensure!(
+                Instant::now() < deadline,
+                "a partition of {topic} has no leader after {REQUEST_TIMEOUT:?}"
+            );
+            std::thread::sleep(RECREATE_INTERVAL);
+        }
+        Ok(())
+    }
+
+    fn end_offsets(&mut self, topic: &str, partitions: i32) -> Result<Vec<i64>> {
         let latest =
             |index| ListOffsetsPartition::default().with_partition_index(index).with_timestamp(LATEST);
         let listed = ListOffsetsTopic::default()
@@ -102,7 +139,7 @@ impl Client {
             .call(LIST_OFFSETS_VERSION, &request)
             .with_context(|| format!("list the offsets of {topic}"))?;
         let ends = response.topics.iter().flat_map(|topic| &topic.partitions);
-        Ok(ends.filter(|end| end.error_code == 0).map(|end| end.offset).sum())
+        Ok(ends.filter(|end| end.error_code == 0).map(|end| end.offset).collect())
     }
 }
 

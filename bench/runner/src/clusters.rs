@@ -21,6 +21,17 @@ const BROKER_JVM: [&str; 2] = ["-Xms1g", "-Xmx1g"];
 /// Deleted topics give their space back before the next run fills it again.
 const DELETE_DELAY: (&str, &str) = ("log.segment.delete.delay.ms", "500");
 
+/// The settings of both brokers in the comparison. The cleaner's buffer has Kafka's default size, which test brokers
+/// reduce. The removal of deleted logs begins at once instead of 30 seconds after the start.
+const COMPARISON: [(&str, &str); 2] =
+    [("log.cleaner.dedupe.buffer.size", "134217728"), ("log.initial.task.delay.ms", "500")];
+/// These settings only shorten the loading of backlogs with gaps. The destination keeps the defaults.
+const COMPARISON_SOURCE: [(&str, &str); 2] =
+    [("log.cleaner.backoff.ms", "500"), ("transaction.partition.verification.enable", "false")];
+/// A deleted log is usually gone within a second.
+const REMOVAL_LIMIT: Duration = Duration::from_secs(60);
+const REMOVAL_POLL: Duration = Duration::from_millis(20);
+
 /// Both clusters, running.
 pub struct BenchClusters {
     pub source: BenchCluster,
@@ -45,14 +56,24 @@ impl BenchClusters {
         BenchClusters::start_with_options(version, [directory; 2], [&[]; 2])
     }
 
+    /// Starts the brokers for the comparison of mirrors. They touch their heaps first, so that no run pays for that.
+    pub fn start_for_comparison(version: &str, directory: &Path) -> Result<BenchClusters> {
+        let start = |name, settings: &[_]| {
+            BenchCluster::start(name, version, directory, &["-XX:+AlwaysPreTouch"], settings)
+        };
+        let (source, proxy) = start("source", &[COMPARISON, COMPARISON_SOURCE].concat())?;
+        let (destination, _) = start("destination", &COMPARISON)?;
+        Ok(BenchClusters { source, destination, proxy })
+    }
+
     /// Source and destination, each below a directory of its own and with more options for its broker's Java.
     pub fn start_with_options(
         version: &str,
         directories: [&Path; 2],
         jvm: [&[&str]; 2],
     ) -> Result<BenchClusters> {
-        let (source, proxy) = BenchCluster::start("source", version, directories[0], jvm[0])?;
-        let (destination, _) = BenchCluster::start("destination", version, directories[1], jvm[1])?;
+        let (source, proxy) = BenchCluster::start("source", version, directories[0], jvm[0], &[])?;
+        let (destination, _) = BenchCluster::start("destination", version, directories[1], jvm[1], &[])?;
         Ok(BenchClusters { source, destination, proxy })
     }
 
@@ -70,7 +91,13 @@ impl BenchClusters {
 }
 
 impl BenchCluster {
-    fn start(name: &str, version: &str, parent: &Path, jvm: &[&str]) -> Result<(BenchCluster, Proxy)> {
+    fn start(
+        name: &str,
+        version: &str,
+        parent: &Path,
+        jvm: &[&str],
+        settings: &[(&str, &str)],
+    ) -> Result<(BenchCluster, Proxy)> {
         let mut config = KafkaConfig::single(name, parent);
         version.clone_into(&mut config.version);
         fs::create_dir_all(&config.directory)
@@ -87,6 +114,7 @@ impl BenchCluster {
         let [first, _, tls, behind, proxied] = ports.each_ref().map(PortLease::port);
         config.first_port = Some(first);
         config.properties.extend(properties(first, [tls, behind, proxied], &pem));
+        let config = settings.iter().fold(config, |config, (key, value)| config.property(key, value));
         let jvm = BROKER_JVM.iter().chain(jvm).map(|option| (*option).to_owned()).collect();
         let cluster = KafkaCluster::start_tuned(config, &[], jvm)?;
         let local = |port: u16| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
@@ -109,6 +137,19 @@ impl BenchCluster {
 
     pub fn client(&self) -> Result<Client> {
         Client::open(&self.plain)
+    }
+
+    /// Deletes a topic and waits until its files are gone, so that their removal does not disturb the next run.
+    pub fn remove_topic(&self, topic: &str) -> Result<()> {
+        self.client()?.delete_topics(&[topic.to_owned()])?;
+        let broker = self.cluster.running_brokers().pop().context("the broker has ended")?;
+        let (data, prefix) = (broker.properties.with_file_name("data"), format!("{topic}-"));
+        let is_gone = || {
+            let mut logs = fs::read_dir(&data).ok()?.flatten();
+            logs.all(|log| !log.file_name().to_string_lossy().starts_with(&prefix)).then_some(())
+        };
+        harness::poll_until(REMOVAL_LIMIT, REMOVAL_POLL, is_gone)
+            .with_context(|| format!("the files of {topic} remain {REMOVAL_LIMIT:?} after its deletion"))
     }
 
     /// An error when the broker has ended.

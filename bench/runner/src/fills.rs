@@ -14,7 +14,6 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, anyhow, ensure};
 use harness::lockstep::node::Node;
 use serde::Serialize;
-use xtask::build::released;
 use xtask::checkouts::describe_head;
 use xtask::exec;
 use xtask::reports::utc;
@@ -132,7 +131,7 @@ impl FillRun {
 pub fn run(arguments: &Arguments) -> Result<()> {
     let load = load_average()?;
     let lockstep = arguments.ground.lockstep()?;
-    let raw_path = released(&["-p", "raw-path"], "raw-path")?;
+    let raw_path = arguments.ground.raw_path(&[])?;
     let _machine = arguments.ground.lock_machine()?;
     let (begun, started) = (Instant::now(), utc("%FT%TZ")?);
     let directory = BenchDirectory::make()?;

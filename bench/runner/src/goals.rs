@@ -4,7 +4,7 @@
 use serde::Serialize;
 
 use super::outcome::{BenchRun, CopyResult, RunKey, partitions};
-use super::plan::{BenchPart, NetworkPath, ROUND_TRIP_MS, Shape, System};
+use super::plan::{BenchPart, NetworkPath, ROUND_TRIP_MS, Row, Shape, System};
 use super::stats::median;
 
 /// Lockstep's CPU time per GB, over the floor's.
@@ -16,6 +16,53 @@ const LATENCY_ADDED_MS_MAX: f64 = 0.3;
 const MEMORY_MIB_MAX: f64 = 100.0;
 /// Lockstep's rate behind a long round trip, over the one behind none.
 const DELAYED_RATIO_MIN: f64 = 0.8;
+/// A single partition cannot spread its fetches as many partitions can.
+const DELAYED_ONE_PARTITION_RATIO_MIN: f64 = 0.7;
+/// Large batches on many partitions need the least work, so their goals are stricter.
+const LARGE_CPU_RATIO_MAX: f64 = 1.15;
+const LARGE_RATE_RATIO_MIN: f64 = 0.95;
+/// The goals of the part `backlogs`.
+const BACKLOG_GOALS: [RateRatio; 6] = [
+    RateRatio {
+        own: Row::Compacted.key(System::LockstepCleaner),
+        other: Row::Compacted.key(System::MirrorMaker),
+        min: 2.0,
+    },
+    RateRatio::within(Row::ExactlyOnce, System::MirrorMaker, 1.0),
+    RateRatio::within(Row::ExactlyOnce, System::GapProbe, 0.8),
+    // Old batches should be as fast as fresh batches. A tenth allows for noise.
+    RateRatio { own: Row::Old.key(System::Lockstep), other: Row::Small16.key(System::Lockstep), min: 0.9 },
+    RateRatio::within(Row::Single, System::MirrorMaker, 4.0),
+    RateRatio::within(Row::Lz4, System::MirrorMaker, 4.0),
+];
+
+/// A lower bound on the rate of the runs `own`, relative to the runs `other`.
+#[derive(Clone, Copy, Debug)]
+pub struct RateRatio {
+    pub own: RunKey,
+    pub other: RunKey,
+    pub min: f64,
+}
+
+impl RateRatio {
+    /// Compares Lockstep with another system on the same backlog.
+    pub const fn within(row: Row, other: System, min: f64) -> RateRatio {
+        RateRatio { own: row.key(System::Lockstep), other: row.key(other), min }
+    }
+
+    pub fn evaluate(&self, runs: &[BenchRun]) -> Goal {
+        let RateRatio { own, other, min } = *self;
+        let mut what =
+            format!("{}: rate of {} over {}", own.load_label(), own.system.label(), other.system.label());
+        if own.shape != other.shape {
+            what += &format!(" ({})", other.shape.label());
+        }
+        if own.road != other.road {
+            what += &format!(" ({} over {})", own.road.label(), other.road.label());
+        }
+        at_least(what, min, ratio(runs, own, other, |copied| copied.megabytes_per_second))
+    }
+}
 
 #[derive(Clone, Debug, Serialize)]
 pub struct Goal {
@@ -43,9 +90,9 @@ impl GoalStatus {
     }
 }
 
-/// What Lockstep is held against: for small batches the floor that joins them.
+/// Returns the system that a table's ratios refer to.
 pub fn reference(shape: Shape) -> System {
-    if shape == Shape::Small { System::FloorJoining } else { System::Floor }
+    shape.baseline().unwrap_or(System::Floor)
 }
 
 /// The goals of the parts that ran.
@@ -61,17 +108,20 @@ pub fn evaluate(runs: &[BenchRun]) -> Vec<Goal> {
         match (key.part, key.road) {
             (BenchPart::Throughput | BenchPart::Small, _) => {
                 goals.extend(throughput(runs, key, reference(key.shape)));
+                if key == Row::Large16.key(System::Lockstep) {
+                    goals.push(memory(runs, key));
+                }
             }
             (BenchPart::Latency, NetworkPath::Plain) => goals.push(latency(runs, key)),
             (BenchPart::Memory, _) => goals.push(memory(runs, key)),
-            (BenchPart::Delay, NetworkPath::Proxied { round_trip_ms: ROUND_TRIP_MS })
-                if key.partitions > 1 =>
-            {
+            (BenchPart::Delay, NetworkPath::Proxied { round_trip_ms: ROUND_TRIP_MS }) => {
                 goals.push(delay(runs, key));
             }
             _ => {}
         }
     }
+    let ran = BACKLOG_GOALS.iter().filter(|goal| runs.iter().any(|run| run.key == goal.own));
+    goals.extend(ran.map(|goal| goal.evaluate(runs)));
     goals
 }
 
@@ -79,14 +129,15 @@ fn throughput(runs: &[BenchRun], key: RunKey, floor: System) -> [Goal; 2] {
     let floor = RunKey { system: floor, ..key };
     let of = |value: fn(&CopyResult) -> f64| ratio(runs, key, floor, value);
     let place = key.load_label();
+    let (cpu_max, rate_min) = if key == Row::Large16.key(System::Lockstep) {
+        (LARGE_CPU_RATIO_MAX, LARGE_RATE_RATIO_MIN)
+    } else {
+        (CPU_RATIO_MAX, RATE_RATIO_MIN)
+    };
     let against = floor.system.label();
     [
-        at_most(format!("{place}: CPU per GB over the {against}'s"), CPU_RATIO_MAX, of(|c| c.mirror_cpu)),
-        at_least(
-            format!("{place}: MB/s over the {against}'s"),
-            RATE_RATIO_MIN,
-            of(|c| c.megabytes_per_second),
-        ),
+        at_most(format!("{place}: CPU per GB over the {against}'s"), cpu_max, of(|c| c.mirror_cpu)),
+        at_least(format!("{place}: MB/s over the {against}'s"), rate_min, of(|c| c.megabytes_per_second)),
     ]
 }
 
@@ -113,7 +164,7 @@ fn delay(runs: &[BenchRun], key: RunKey) -> Goal {
     let without = RunKey { road: NetworkPath::Proxied { round_trip_ms: 0 }, ..key };
     at_least(
         format!("{ROUND_TRIP_MS} ms, {}: MB/s over those at 0 ms", partitions(key.partitions)),
-        DELAYED_RATIO_MIN,
+        if key.partitions == 1 { DELAYED_ONE_PARTITION_RATIO_MIN } else { DELAYED_RATIO_MIN },
         ratio(runs, key, without, |copied| copied.megabytes_per_second),
     )
 }
@@ -164,7 +215,7 @@ fn goal(what: String, wanted: String, measured: Option<f64>, holds: impl Fn(f64)
 #[cfg(test)]
 pub mod tests {
     use super::*;
-    use crate::outcome::{ProbeResult, RunOutcome};
+    use crate::outcome::{BacklogFigures, ProbeResult, RunOutcome};
 
     pub fn key(part: BenchPart, system: System, road: NetworkPath) -> RunKey {
         RunKey { part, shape: Shape::Large, partitions: 16, system, road }
@@ -183,6 +234,7 @@ pub mod tests {
             first_record_seconds: 0.25,
             cut: false,
             steal_seconds: 0.0,
+            backlog: BacklogFigures::default(),
             profile: None,
         };
         BenchRun { key, round, outcome: RunOutcome::Copied(copied) }
@@ -201,7 +253,7 @@ pub mod tests {
 
     #[test]
     fn ratios_are_taken_within_a_round() {
-        let own = key(BenchPart::Throughput, System::Lockstep, NetworkPath::Plain);
+        let own = RunKey { partitions: 1, ..Row::Large16.key(System::Lockstep) };
         let floor = RunKey { system: System::Floor, ..own };
         // A machine that halves its speed in the second round changes no ratio.
         let runs = [
@@ -220,11 +272,28 @@ pub mod tests {
 
     #[test]
     fn a_goal_without_its_floor_is_not_measured() {
-        let own = key(BenchPart::Throughput, System::Lockstep, NetworkPath::Plain);
+        let own = RunKey { partitions: 1, ..Row::Large16.key(System::Lockstep) };
         let floor = RunKey { system: System::Floor, ..own };
         let failed = BenchRun { key: floor, round: 1, outcome: RunOutcome::Failed { reason: "gone".into() } };
         let runs = [failed, copied(own, 1, 500.0, 1.0, 50)];
         assert!(verdicts(&runs).iter().all(|(_, verdict)| *verdict == GoalStatus::Unmeasured));
+    }
+
+    #[test]
+    fn large_batches_on_many_partitions_have_stricter_goals() {
+        let run = |system, rate, cpu| copied(Row::Large16.key(system), 1, rate, cpu, 101);
+        let runs = [run(System::Floor, 100.0, 1.0), run(System::Lockstep, 92.0, 1.2)];
+        assert_eq!(
+            verdicts(&runs),
+            ["1.20", "0.92", "101.00"].map(|value| (value.into(), GoalStatus::Missed))
+        );
+    }
+
+    #[test]
+    fn exactly_once_output_is_compared_with_mirror_maker_and_the_gap_probe() {
+        let runs = [(System::Lockstep, 30.0), (System::MirrorMaker, 20.0), (System::GapProbe, 60.0)]
+            .map(|(system, rate)| copied(Row::ExactlyOnce.key(system), 1, rate, 1.0, 50));
+        assert_eq!(verdicts(&runs), [("1.50".into(), GoalStatus::Met), ("0.50".into(), GoalStatus::Missed)]);
     }
 
     #[test]

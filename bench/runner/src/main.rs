@@ -1,9 +1,11 @@
 //! `cargo xtask bench` compares the speed of Lockstep with the `raw-path` baseline ("floor") and MirrorMaker
 //! 2, on the same brokers and topics. The report goes to `target/reports/`. A missed goal is reported and
-//! does not fail the command.
+//! does not fail the command. Only `--quick` fails when Lockstep is too slow.
 
+mod backlog;
 mod client;
 mod clusters;
+mod fillers;
 mod fills;
 mod goals;
 mod impact;
@@ -17,6 +19,7 @@ mod plan;
 mod proc;
 mod profile;
 mod proxy;
+mod quick;
 mod report;
 mod runner;
 mod scale;
@@ -30,10 +33,9 @@ use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, ensure};
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 use harness::kafka::artifacts::{Artifacts, MIRROR_MAKER_DEFAULT, kafka_home};
 use harness::workspace_root;
-use xtask::build::released;
 use xtask::checkouts::describe_head;
 use xtask::exec;
 use xtask::reports::utc;
@@ -42,13 +44,12 @@ use self::clusters::BenchClusters;
 use self::mirror::Programs;
 use self::options::CommonOptions;
 use self::outcome::{BenchRun, RunOutcome};
-use self::plan::{BenchPart, Scale, System};
+use self::plan::{BenchPart, BenchScenario, MeasurementKind, Row, Scale, Shape, System};
 use self::report::BenchEnvironment;
 use self::runner::BenchRunner;
 
-/// No run begins later; the last one and the clean-up fit into the rest of 25 and of 4 minutes.
-const LIMIT: Duration = Duration::from_secs(24 * 60);
-const LIMIT_QUICK: Duration = Duration::from_secs(3 * 60 + 15);
+/// The logs hold a backlog and its copy. The factor leaves a margin.
+const LOGS_PER_BACKLOG: f64 = 2.5;
 
 /// Measure Lockstep against a raw copy and MirrorMaker 2. The report goes to target/reports
 #[derive(Clone, Debug, Parser)]
@@ -56,24 +57,64 @@ const LIMIT_QUICK: Duration = Duration::from_secs(3 * 60 + 15);
 struct Arguments {
     #[command(subcommand)]
     other: Option<Benchmark>,
-    /// Run one round of small copies as a trial. The figures are not reliable
-    #[arg(long)]
+    /// Compare Lockstep with the baselines on the key backlogs for a few minutes, and fail on a regression
+    #[arg(long, conflicts_with_all = ["only", "system", "profile", "all_rows"])]
     quick: bool,
+    /// Measure only these key backlogs
+    #[arg(long, value_enum, value_delimiter = ',', conflicts_with = "only")]
+    row: Vec<Row>,
+    /// Measure every backlog that --row can name
+    #[arg(long, conflicts_with_all = ["only", "row"])]
+    all_rows: bool,
+    /// Run only these systems. `floor` also selects the joining floor and the gap probe
+    #[arg(long, value_enum, value_delimiter = ',')]
+    system: Vec<System>,
+    /// Add CPU profiles of Lockstep's copies to the report
+    #[arg(long)]
+    profile: bool,
+    /// Directory for the brokers' logs. In memory, no disk disturbs the rates
+    #[arg(long, value_name = "DIRECTORY", default_value = "/dev/shm")]
+    logs: PathBuf,
     /// Measure only this part. May be repeated
     #[arg(long, value_enum, value_name = "PART")]
     only: Vec<BenchPart>,
-    /// Number of rounds, each of which runs every system once. 3 by default, 1 with --quick
+    /// Number of rounds, each of which runs every system once. 3 by default
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100))]
     runs: Option<u32>,
-    /// Size in MB of a copy of large batches, from which other loads are derived. 1500 by default, 400 with
+    /// Size in MB of a copy of large batches, from which other loads are derived. 3000 by default, 1000 with
     /// --quick
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(50..=4_000))]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(50..=6_000))]
     megabytes: Option<u64>,
-    /// Start no run after this many minutes, not counting builds. 24 by default, 3 with --quick
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1_440))]
-    minutes: Option<u64>,
+    /// Start no run after this many minutes, not counting builds
+    #[arg(long, default_value_t = 60, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=1_440))]
+    minutes: u64,
     #[command(flatten)]
     ground: CommonOptions,
+}
+
+impl Arguments {
+    fn scenarios(&self, scale: Scale) -> Vec<BenchScenario> {
+        let mut scenarios = plan::scenarios(&self.only, scale);
+        let rows = if self.all_rows { Row::value_variants() } else { &self.row };
+        if self.quick {
+            plan::retain(&mut scenarios, |key| quick::needs(rows, key));
+        } else if !rows.is_empty() {
+            plan::retain(&mut scenarios, |key| rows.iter().any(|row| row.needs(key)));
+        }
+        if !self.system.is_empty() {
+            let with_baselines = self.system.contains(&System::Floor);
+            plan::retain(&mut scenarios, |key| {
+                self.system.contains(&key.system)
+                    || with_baselines && key.shape.baseline() == Some(key.system)
+            });
+        }
+        for scenario in &mut scenarios {
+            if self.profile && scenario.kind == MeasurementKind::Copy {
+                scenario.kind = MeasurementKind::Profile;
+            }
+        }
+        scenarios
+    }
 }
 
 /// The benchmarks other than the comparison of mirrors.
@@ -118,20 +159,21 @@ fn run(arguments: &Arguments) -> Result<()> {
     // Before our own builds add to it.
     let load = load_average()?;
     let scale = Scale::new(arguments.quick, arguments.runs, arguments.megabytes);
-    let scenarios = plan::scenarios(&arguments.only, scale);
+    let scenarios = arguments.scenarios(scale);
+    ensure!(!scenarios.is_empty(), "the selected systems do not run on the selected backlogs");
     let parts_with = |system| {
         scenarios
             .iter()
             .any(|scenario| scenario.contenders.iter().any(|contender| contender.system == system))
     };
     if let Some(hint) =
-        profile::hint().filter(|_| scenarios.iter().any(|scene| scene.part == BenchPart::Profile))
+        profile::hint().filter(|_| scenarios.iter().any(|scene| scene.kind == MeasurementKind::Profile))
     {
         eprintln!("{hint}");
     }
     let programs = Programs {
         lockstep: arguments.ground.lockstep()?,
-        raw_path: released(&["-p", "raw-path"], "raw-path")?,
+        raw_path: arguments.ground.raw_path(&[])?,
         mirror_maker: if parts_with(System::MirrorMaker) {
             Artifacts::ensure_mirror_maker(MIRROR_MAKER_DEFAULT)
         } else {
@@ -140,24 +182,26 @@ fn run(arguments: &Arguments) -> Result<()> {
     };
     let _machine = arguments.ground.lock_machine()?;
     let started = Instant::now();
-    let limit = if arguments.quick { LIMIT_QUICK } else { LIMIT };
-    let limit = arguments.minutes.map_or(limit, |minutes| Duration::from_secs(minutes * 60));
+    let logs = BenchDirectory::make_in(&arguments.logs.join("lockstep"))?;
+    // JSON is stored compressed, and then takes less space than the large batches beside it.
+    let sizes =
+        scenarios.iter().filter(|scenario| scenario.shape != Shape::Json).map(|scenario| scenario.bytes);
+    impact::ensure_free_space(&logs.path, sizes.max().unwrap_or(0) as f64 * LOGS_PER_BACKLOG / 1e9)?;
     let directory = BenchDirectory::make()?;
     let setting = setting(arguments, scale, load)?;
     let mut bench = BenchRunner {
-        clusters: BenchClusters::start(&arguments.ground.kafka, &directory.path)?,
+        worker: None,
+        clusters: BenchClusters::start_for_comparison(&arguments.ground.kafka, &logs.path)?,
         programs,
         directory: directory.path.clone(),
         seed: setting.seed,
-        probe_records: scale.probe_records(),
-        deadline: started + limit,
+        logs: logs.path.clone(),
+        awaits_cleaner: !arguments.quick,
+        deadline: started + Duration::from_secs(arguments.minutes * 60),
         count: 0,
     };
     let path = report_path("bench", &setting.started)?;
     let mut runs = Vec::new();
-    for scene in plan::warm_up(&scenarios, scale) {
-        bench.warm_up(&scene)?;
-    }
     let mut outcome = Ok(());
     for scene in &scenarios {
         outcome = bench.run_scenario(scene, &mut |run: BenchRun| {
@@ -165,17 +209,20 @@ fn run(arguments: &Arguments) -> Result<()> {
             runs.push(run);
         });
         // What is measured stays, whatever comes.
-        write_report(&path, &setting, &runs, started)?;
+        write_report(&path, &setting, &runs, started, "")?;
         if outcome.is_err() {
             break;
         }
     }
-    println!("{}", report::summary(&runs));
+    let checks = if arguments.quick { quick::evaluate(&arguments.row, &runs) } else { Vec::new() };
+    let appendix = quick::section(&checks);
+    write_report(&path, &setting, &runs, started, &appendix)?;
+    println!("{}{appendix}", report::summary(&runs));
     println!("report: {}", path.strip_prefix(workspace_root()).unwrap_or(&path).display());
     outcome?;
     let failed = runs.iter().filter(|run| matches!(run.outcome, RunOutcome::Failed { .. })).count();
     ensure!(failed < runs.len(), "no run gave a figure");
-    Ok(())
+    quick::ensure_passed(&checks, &runs)
 }
 
 /// One at a time; what an interrupted bench left there is removed by the next.
@@ -225,9 +272,15 @@ fn save_and_print_report(kind: &str, started: &str, report: &str) -> Result<()> 
     Ok(())
 }
 
-fn write_report(path: &Path, setting: &BenchEnvironment, runs: &[BenchRun], started: Instant) -> Result<()> {
+fn write_report(
+    path: &Path,
+    setting: &BenchEnvironment,
+    runs: &[BenchRun],
+    started: Instant,
+    appendix: &str,
+) -> Result<()> {
     let minutes = started.elapsed().as_secs_f64() / 60.0;
-    let text = report::markdown(setting, runs, minutes);
+    let text = report::markdown(setting, runs, minutes) + appendix;
     fs::write(path, text).with_context(|| format!("write {}", path.display()))
 }
 
@@ -242,7 +295,11 @@ fn setting(arguments: &Arguments, scale: Scale, load: String) -> Result<BenchEnv
         command: arguments.ground.command_line(),
         machine: machine_line()?,
         load,
-        kafka: format!("Apache Kafka {}, one broker a cluster", arguments.ground.kafka),
+        kafka: format!(
+            "Apache Kafka {}, one broker a cluster, logs in {}",
+            arguments.ground.kafka,
+            arguments.logs.display()
+        ),
         mirror_maker: MIRROR_MAKER_DEFAULT.to_owned(),
         java: first_line(Command::new("java").arg("-version"))?,
         rust: first_line(Command::new("rustc").arg("--version"))?,
@@ -274,4 +331,45 @@ fn machine_line() -> Result<String> {
         "{cores} cores, {model}, {gibibytes:.1} GiB, Linux {}",
         kernel.split('-').next().unwrap_or_default().trim()
     ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::outcome::RunKey;
+
+    pub fn planned(flags: &str) -> Vec<RunKey> {
+        let arguments = Arguments::parse_from(std::iter::once("bench").chain(flags.split(' ')));
+        let scenarios = arguments.scenarios(Scale::new(arguments.quick, None, None));
+        scenarios
+            .iter()
+            .flat_map(|scenario| scenario.contenders.iter().map(|contender| scenario.key(*contender)))
+            .collect()
+    }
+
+    #[test]
+    fn the_floor_selects_the_baseline_of_each_row() {
+        let systems: Vec<_> = planned("--row large-16,small-1,exactly-once,compacted --system floor")
+            .iter()
+            .map(|key| key.system)
+            .collect();
+        assert_eq!(systems, [System::Floor, System::FloorJoining, System::GapProbe]);
+    }
+
+    #[test]
+    fn old_batches_are_measured_beside_fresh_batches() {
+        assert_eq!(
+            planned("--row old --system lockstep"),
+            [Row::Small16, Row::Old].map(|row| row.key(System::Lockstep))
+        );
+    }
+
+    #[test]
+    fn every_row_runs_lockstep_and_mirror_maker() {
+        let keys = planned("--all-rows");
+        for row in Row::value_variants() {
+            assert!(keys.contains(&row.key(System::Lockstep)), "{row:?}");
+            assert!(keys.contains(&row.key(System::MirrorMaker)), "{row:?}");
+        }
+    }
 }

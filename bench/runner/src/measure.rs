@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 
 use super::client::Client;
-use super::outcome::CopyResult;
+use super::outcome::{BacklogFigures, CopyResult};
 use super::proc::{self, Cpu};
 
 /// A JVM that starts beside two brokers takes ten seconds.
@@ -134,6 +134,7 @@ fn figures(
         first_record_seconds: first.at.duration_since(started).as_secs_f64(),
         cut,
         steal_seconds: last.steal_seconds - first.steal_seconds,
+        backlog: BacklogFigures::default(),
         profile: None,
     }
 }

@@ -1,5 +1,5 @@
-//! A common interface to Lockstep, the baseline and MirrorMaker 2. Each run starts a fresh process that
-//! mirrors one topic.
+//! A common interface to Lockstep, the baseline and MirrorMaker 2. Each run starts a fresh process or
+//! connector that mirrors one topic.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -10,7 +10,7 @@ use harness::lockstep::node::Node;
 use harness::support::process::{Process, log_tail};
 
 use super::clusters::BenchClusters;
-use super::mirror_maker;
+use super::mirror_maker::{self, Connector};
 use super::plan::{MeasurementKind, NetworkPath, Shape, System};
 
 /// The programs that are compared.
@@ -64,11 +64,13 @@ impl MirrorTask<'_> {
     }
 }
 
-/// A running system; dropping it kills it.
+/// A running system; dropping it kills its own process, if it has one.
 pub enum RunningMirror {
     Lockstep(Box<Node>),
     /// The floor or MirrorMaker.
     Process(Process),
+    /// MirrorMaker 2 in the long-lived worker.
+    Connector(Connector),
 }
 
 impl RunningMirror {
@@ -76,7 +78,7 @@ impl RunningMirror {
     pub fn start(task: &MirrorTask, clusters: &BenchClusters, programs: &Programs) -> Result<RunningMirror> {
         let (source, destination) = clusters.select_network_path(task.network_path);
         match task.system {
-            System::Lockstep | System::LockstepApart => {
+            System::Lockstep | System::LockstepCleaner | System::LockstepApart => {
                 let node = Node::bootstrap_binary(programs.lockstep.clone(), "node", &task.directory)?;
                 Ok(RunningMirror::Lockstep(Box::new(node)))
             }
@@ -94,6 +96,14 @@ impl RunningMirror {
                     .args(["--partitions", &task.partitions.to_string()]);
                 spawn("the floor", command, &task.directory)
             }
+            System::GapProbe => {
+                clusters.destination.client()?.create_topic(&task.mirror_topic(), task.partitions)?;
+                let mut command = Command::new(&programs.raw_path);
+                command
+                    .args(["gaps", "--broker", &destination, "--topic", &task.mirror_topic()])
+                    .args(["--partitions", &task.partitions.to_string()]);
+                spawn("the gap probe", command, &task.directory)
+            }
             System::MirrorMaker => {
                 let artifacts = programs.mirror_maker.as_ref();
                 let artifacts = artifacts.map_err(|error| anyhow!("MirrorMaker 2: {error:#}"))?;
@@ -106,7 +116,11 @@ impl RunningMirror {
 
     /// What a user would do by hand after the start.
     pub fn configure(&self, task: &MirrorTask, clusters: &BenchClusters) -> Result<()> {
-        let RunningMirror::Lockstep(node) = self else { return Ok(()) };
+        let node = match self {
+            RunningMirror::Lockstep(node) => node,
+            RunningMirror::Connector(connector) => return connector.create(task, clusters),
+            RunningMirror::Process(_) => return Ok(()),
+        };
         let (source, destination) = clusters.select_network_path(task.network_path);
         let tls = |ca: &Path| format!("security.protocol=SSL,ssl.truststore.location={}", ca.display());
         for (name, bootstrap, ca) in [
@@ -132,6 +146,7 @@ impl RunningMirror {
         match self {
             RunningMirror::Lockstep(node) => node.pid(),
             RunningMirror::Process(process) => Ok(process.pid()),
+            RunningMirror::Connector(connector) => Ok(connector.worker_pid),
         }
     }
 
@@ -144,6 +159,7 @@ impl RunningMirror {
                 description.unwrap_or_else(|error| format!("{error:#}"))
             }
             RunningMirror::Process(process) => log_tail(process.log()),
+            RunningMirror::Connector(connector) => log_tail(&connector.worker_log),
         }
     }
 
@@ -151,6 +167,7 @@ impl RunningMirror {
         match self {
             RunningMirror::Lockstep(mut node) => node.kill9(),
             RunningMirror::Process(mut process) => process.kill(),
+            RunningMirror::Connector(connector) => connector.delete(),
         }
     }
 }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use anyhow::{Context, Result};
 use harness::kafka::artifacts::KAFKA_DEFAULT;
 use harness::support::machine;
-use xtask::build::release_lockstep;
+use xtask::build::{release_lockstep, released};
 use xtask::fresh_seed;
 
 #[derive(Clone, Debug, clap::Args)]
@@ -20,6 +20,9 @@ pub struct CommonOptions {
     /// Measure this binary instead of building one from this checkout
     #[arg(long, value_name = "FILE")]
     lockstep: Option<PathBuf>,
+    /// Use this `raw-path` binary instead of building one from this checkout
+    #[arg(long, value_name = "FILE")]
+    raw_path: Option<PathBuf>,
     /// Do not take the machine lock that keeps tests from running at the same time. For trial runs only
     #[arg(long)]
     beside_others: bool,
@@ -36,6 +39,17 @@ impl CommonOptions {
         fs::canonicalize(given).with_context(|| format!("--lockstep {}", given.display()))
     }
 
+    /// Returns the `raw-path` binary. A build includes only the named features.
+    pub fn raw_path(&self, features: &[&str]) -> Result<PathBuf> {
+        let Some(given) = &self.raw_path else {
+            return released(
+                &["-p", "raw-path", "--no-default-features", "--features", &features.join(",")],
+                "raw-path",
+            );
+        };
+        fs::canonicalize(given).with_context(|| format!("--raw-path {}", given.display()))
+    }
+
     /// The machine for this bench alone, while it is held.
     pub fn lock_machine(&self) -> Result<Option<File>> {
         if self.beside_others {
@@ -47,10 +61,9 @@ impl CommonOptions {
 
     /// As it was typed, but for a path, which is this machine's own.
     pub fn command_line(&self) -> String {
-        let given = self.lockstep.as_ref().map(|path| path.display().to_string());
-        let words = std::env::args().skip(1).map(|word| match &given {
-            Some(path) => word.replace(path.as_str(), "FILE"),
-            None => word,
+        let words = std::env::args().skip(1).map(|word| {
+            let given = self.lockstep.iter().chain(&self.raw_path);
+            given.fold(word, |word, path| word.replace(&path.display().to_string(), "FILE"))
         });
         format!("cargo xtask bench {}", words.collect::<Vec<_>>().join(" ")).trim_end().to_owned()
     }

@@ -52,8 +52,23 @@ pub struct CopyResult {
     pub cut: bool,
     /// In which the host ran others.
     pub steal_seconds: f64,
+    #[serde(flatten)]
+    pub backlog: BacklogFigures,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub profile: Option<Profile>,
+}
+
+/// The figures that only the comparison of mirrors has.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct BacklogFigures {
+    /// Fillers and markers do not count as records.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub records_per_second: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub gaps_per_second: Option<f64>,
+    /// The time from the first record until the mirror reported no more uncleaned fillers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fillers_gone_seconds: Option<f64>,
 }
 
 /// Latency of single records, in milliseconds.
@@ -127,10 +142,21 @@ impl BenchRun {
     }
 }
 
+impl BacklogFigures {
+    fn line(&self) -> String {
+        let figures = [
+            (self.records_per_second, "records/s"),
+            (self.gaps_per_second, "gaps/s"),
+            (self.fillers_gone_seconds, "s until the fillers were gone"),
+        ];
+        figures.into_iter().filter_map(|(value, unit)| Some(format!("  {:.0} {unit}", value?))).collect()
+    }
+}
+
 impl CopyResult {
     fn line(&self) -> String {
         format!(
-            "{:7.1} MB/s  CPU-s/GB {:5.2} (brokers {:.2}, {:.2})  {:4.0} MiB  first {:.2} s  {:.1} s{}",
+            "{:7.1} MB/s  CPU-s/GB {:5.2} (brokers {:.2}, {:.2})  {:4.0} MiB  first {:.2} s  {:.1} s{}{}",
             self.megabytes_per_second,
             self.mirror_cpu,
             self.source_cpu,
@@ -138,7 +164,8 @@ impl CopyResult {
             self.memory_peak_bytes as f64 / (1024.0 * 1024.0),
             self.first_record_seconds,
             self.seconds,
-            if self.cut { ", cut" } else { "" }
+            if self.cut { ", cut" } else { "" },
+            self.backlog.line()
         )
     }
 }

@@ -59,8 +59,9 @@ Two clusters of one broker each, the mirror and the bench share this machine; so
 report, not with another machine's. The systems take turns on the same topic. A figure is the median
 of its rounds, a ratio the median of the ratios within a round. MB and GB are 10⁶ and 10⁹ bytes of
 batches before compression. MB/s and CPU time count from the first record seen at the destination to
-the last; MirrorMaker's warming up is inside, its start is not. *First* is from the start of the
-process to the first record, set-up by the CLI included. *Floor* is the raw-path prototype: the least
+the last; MirrorMaker 2 is a connector in one long-lived Connect worker, which copies each backlog
+unmeasured first. Its peak memory is that of the worker so far. *First* is from the start of the
+process or connector to the first record, set-up by the CLI included. *Floor* is the raw-path prototype: the least
 work that mirrors at all, without any of the safety. A rate marked with * ended at its time limit
 before the last record.
 ";
@@ -71,6 +72,7 @@ pub fn summary(runs: &[BenchRun]) -> String {
     for (part, title) in [
         (BenchPart::Throughput, "Throughput"),
         (BenchPart::Small, "Small batches"),
+        (BenchPart::Backlogs, "Other backlogs"),
         (BenchPart::Tls, "TLS to both clusters"),
         (BenchPart::Delay, "A long round trip to the source"),
         (BenchPart::Memory, "Memory while catching up"),
@@ -79,6 +81,9 @@ pub fn summary(runs: &[BenchRun]) -> String {
         let part_keys = keys(runs, part);
         if !part_keys.is_empty() {
             text += &format!("\n## {title}\n\n{}\n", copies_table(runs, &part_keys));
+        }
+        if part == BenchPart::Backlogs && !part_keys.is_empty() {
+            text += &format!("\n{}\n\n{BACKLOGS_NOTE}", records_table(runs, &part_keys));
         }
         if part == BenchPart::Delay && !part_keys.is_empty() {
             text += &bandwidth_delay_note(runs, &part_keys);
@@ -162,7 +167,7 @@ const COPY_COLUMNS: [&str; 11] = [
 fn baseline(key: RunKey) -> Option<(RunKey, &'static str)> {
     let lockstep = |road| RunKey { system: System::Lockstep, road, ..key };
     match key.part {
-        BenchPart::Throughput | BenchPart::Small => {
+        BenchPart::Throughput | BenchPart::Small | BenchPart::Backlogs => {
             Some((RunKey { system: reference(key.shape), ..key }, "floor"))
         }
         BenchPart::Tls => Some((lockstep(NetworkPath::Plain), "plain Lockstep")),
@@ -201,6 +206,35 @@ fn copies_row(runs: &[BenchRun], key: RunKey) -> Vec<String> {
         row.insert(5, against(|c| c.megabytes_per_second));
     }
     row
+}
+
+const BACKLOGS_NOTE: &str = "\
+Rates count only the source's records, never fillers or markers. Both times count from the first record.
+The floor of exactly-once output is the gap probe, which reads no source. The destination has the default
+`log.cleaner.backoff.ms` of 15 s, so the time until the fillers are gone includes the cleaner's sleep.
+";
+
+fn records_table(runs: &[BenchRun], keys: &[RunKey]) -> String {
+    let head =
+        ["load", "system", "records/s", "to MirrorMaker 2", "gaps/s", "last record s", "fillers gone s"];
+    let row = |key: &RunKey| {
+        // A median of only the rounds that finished would hide the slowest rounds.
+        let of = |value: fn(&CopyResult) -> Option<f64>| {
+            let matching = runs.iter().filter(|run| run.key == *key).filter_map(BenchRun::copied);
+            median(&matching.map(value).collect::<Option<Vec<_>>>()?)
+        };
+        let mirror_maker = RunKey { system: System::MirrorMaker, ..*key };
+        vec![
+            key.load_label(),
+            key.system.label().to_owned(),
+            number(of(|c| c.backlog.records_per_second), 0),
+            number(ratio(runs, *key, mirror_maker, |c| c.megabytes_per_second), 2),
+            number(of(|c| c.backlog.gaps_per_second), 0),
+            number(of(|c| (!c.cut).then_some(c.seconds)), 1),
+            number(of(|c| c.backlog.fillers_gone_seconds), 1),
+        ]
+    };
+    table(&head, keys.iter().map(row))
 }
 
 /// What must be under way to fill the pipe, beside what the mirror took.
@@ -269,7 +303,8 @@ fn profiles(runs: &[BenchRun]) -> impl Iterator<Item = (RunKey, &Profile)> {
 }
 
 fn profile_section(key: RunKey, profile: &Profile) -> String {
-    format!("\n## Where Lockstep's CPU time goes: {}\n\n{}", key.load_label(), profile_body(profile))
+    let (system, road) = (key.system.label(), key.road.label());
+    format!("\n## CPU profile: {} ({system}, {road})\n\n{}", key.load_label(), profile_body(profile))
 }
 
 pub fn profile_body(profile: &Profile) -> String {

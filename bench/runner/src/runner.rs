@@ -1,26 +1,41 @@
 //! Runs scenarios. It loads a topic, lets each system mirror the topic in turn, and cleans up after each run.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Error, Result, bail};
 use harness::workspace_root;
 use serde::Deserialize;
-use xtask::exec;
 
+use super::backlog::{self, LoadSummary, run_for_json};
 use super::clusters::BenchClusters;
-use super::measure::{self, ExpectedCopy, Pids};
+use super::fillers;
+use super::impact::reserve::MemoryReserve;
+use super::measure::{self, Pids};
 use super::mirror::{MirrorTask, Programs, RunningMirror};
-use super::outcome::{BenchRun, CopyResult, ProbeResult, RunKey, RunOutcome};
-use super::plan::{BenchScenario, Contender, MeasurementKind, Shape, System};
+use super::mirror_maker::Worker;
+use super::outcome::{BenchRun, CopyResult, ProbeResult, RunOutcome};
+use super::plan::{BenchScenario, Contender, MeasurementKind, System};
 use super::proc;
 use super::profile::Profiler;
 use super::stats::percentile;
 
-/// Enough to tell MirrorMaker's rate, most of whose runs are its start.
-const MIRROR_MAKER_LIMIT: Duration = Duration::from_secs(6);
+/// Measured rounds count from 1.
+const WARM_UP_ROUND: u32 = 0;
+/// The length of a copy that warms the brokers up.
+const WARM_UP_LIMIT: Duration = Duration::from_secs(5);
+/// The copying time in which a new MirrorMaker 2 worker compiles its code and grows its heap.
+const WORKER_WARM_UP: Duration = Duration::from_secs(30);
+/// The copying time in which a warm worker adapts to another shape of batches.
+const WORKER_SHAPE_WARM_UP: Duration = Duration::from_secs(8);
+/// A tiny backlog would need too many copies to fill the warm-up time.
+const WORKER_WARM_UP_COPIES_MAX: usize = 8;
+/// The reserve beyond the size of the backlog, for fillers and the mirror's process.
+const RESERVE_MARGIN_BYTES: u64 = 400_000_000;
+/// Ten seconds of records, which gives the 99th percentile ten samples.
+const PROBE_RECORDS: usize = 1_000;
 /// From a system's start until an empty topic is mirrored.
 const IDLE_LIMIT: Duration = Duration::from_secs(60);
 const IDLE_POLL: Duration = Duration::from_millis(50);
@@ -30,23 +45,20 @@ const PROBE_GAP_MS: &str = "10";
 
 /// What all runs share.
 pub struct BenchRunner {
+    /// MirrorMaker 2, once a run has needed it.
+    pub worker: Option<Worker>,
     pub clusters: BenchClusters,
     pub programs: Programs,
     pub directory: PathBuf,
     pub seed: u64,
-    pub probe_records: usize,
+    /// The parent of the brokers' logs.
+    pub logs: PathBuf,
+    /// Measured runs with `gap.fill=cleaner` wait until their fillers are gone.
+    pub awaits_cleaner: bool,
     /// No run begins after it.
     pub deadline: Instant,
     /// Runs begun so far.
     pub count: u32,
-}
-
-/// What `raw-path load` says it wrote.
-#[derive(Clone, Copy, Debug, Default, Deserialize)]
-pub struct LoadSummary {
-    pub records: i64,
-    pub raw_bytes: f64,
-    stored_bytes: f64,
 }
 
 /// What `raw-path probe` says it saw.
@@ -57,61 +69,95 @@ struct ProbeLatencies {
 }
 
 impl BenchRunner {
-    /// Lets the brokers do what they will be measured at; a failure here shows in the runs as well.
-    pub fn warm_up(&mut self, scenario: &BenchScenario) -> Result<()> {
-        self.run_scenario(scenario, &mut |run| eprintln!("warming up  {}", run.line()))
-    }
-
     /// Every run of a scene, told to `done` as it ends. A run that fails is an outcome; an error is
     /// a stage that can't go on.
     pub fn run_scenario(&mut self, scenario: &BenchScenario, done: &mut impl FnMut(BenchRun)) -> Result<()> {
-        if scenario.contenders.is_empty() {
-            return Ok(());
-        }
+        let are_brokers_cold = self.count == 0;
         self.count += 1;
         let topic = format!("load-{}", self.count);
-        self.clusters.source.client()?.create_topic(&topic, scenario.partitions)?;
         // Without time for a run there is none for its load; each run then says so.
-        let loaded = if self.is_time_up() { LoadSummary::default() } else { self.load(scenario, &topic)? };
+        let loaded = if self.is_time_up() {
+            LoadSummary::default()
+        } else {
+            backlog::create(&self.programs.raw_path, &self.clusters.source, &topic, scenario, self.seed)?
+        };
+        self.warm_up(scenario, &topic, loaded, are_brokers_cold);
         for round in 1..=scenario.rounds {
             for contender in order_for_round(&scenario.contenders, round) {
-                let Contender { system, network_path: road } = contender;
-                let BenchScenario { part, shape, partitions, .. } = *scenario;
-                let key = RunKey { part, shape, partitions, system, road };
-                let outcome = self.run(scenario, contender, &topic, loaded);
-                let outcome = outcome.unwrap_or_else(|error| RunOutcome::Failed {
-                    reason: error_without_workspace_path(&error),
-                });
-                done(BenchRun { key, round, outcome });
+                done(self.run(scenario, contender, round, &topic, loaded));
                 for side in [&self.clusters.source, &self.clusters.destination] {
                     proc::cpu(side.pid()?).context("a broker is gone")?;
                 }
             }
         }
-        self.clusters.source.client()?.delete_topics(&[topic])
+        self.clusters.source.remove_topic(&topic)
     }
 
     fn is_time_up(&self) -> bool {
         Instant::now() >= self.deadline
     }
 
-    fn load(&self, scenario: &BenchScenario, topic: &str) -> Result<LoadSummary> {
-        let BenchScenario { shape, partitions, bytes, .. } = *scenario;
-        load(
-            &self.programs.raw_path,
-            self.clusters.source.plain(),
-            topic,
-            partitions,
-            shape,
-            bytes,
-            self.seed,
-        )
+    /// Makes the unmeasured runs of a scenario. A failure is only printed, because the measured runs will repeat it.
+    fn warm_up(
+        &mut self,
+        scenario: &BenchScenario,
+        topic: &str,
+        loaded: LoadSummary,
+        are_brokers_cold: bool,
+    ) {
+        let has_copied = self.worker.as_ref().is_some_and(|worker| worker.has_copied);
+        let mut left = if has_copied { WORKER_SHAPE_WARM_UP } else { WORKER_WARM_UP };
+        let kind =
+            if scenario.kind == MeasurementKind::Profile { MeasurementKind::Copy } else { scenario.kind };
+        let mut copy_for = |contender, limit| {
+            let run = self.run(
+                &BenchScenario { kind, limit, ..scenario.clone() },
+                contender,
+                WARM_UP_ROUND,
+                topic,
+                loaded,
+            );
+            eprintln!("warming up  {}", run.line());
+            run.copied().map(|copied| Duration::from_secs_f64(copied.seconds))
+        };
+        for contender in scenario.warm_up(are_brokers_cold) {
+            copy_for(contender, WARM_UP_LIMIT);
+        }
+        let Some(mirror_maker) =
+            scenario.contenders.iter().find(|contender| contender.system == System::MirrorMaker)
+        else {
+            return;
+        };
+        for _ in 0..WORKER_WARM_UP_COPIES_MAX {
+            match copy_for(*mirror_maker, left.max(WARM_UP_LIMIT)) {
+                Some(copied) if copied < left => left -= copied,
+                _ => break,
+            }
+        }
+        if let Some(worker) = &mut self.worker {
+            worker.has_copied |= kind == MeasurementKind::Copy;
+        }
     }
 
     fn run(
         &mut self,
         scenario: &BenchScenario,
         contender: Contender,
+        round: u32,
+        topic: &str,
+        loaded: LoadSummary,
+    ) -> BenchRun {
+        let outcome = self
+            .try_run(scenario, contender, round, topic, loaded)
+            .unwrap_or_else(|error| RunOutcome::Failed { reason: error_without_workspace_path(&error) });
+        BenchRun { key: scenario.key(contender), round, outcome }
+    }
+
+    fn try_run(
+        &mut self,
+        scenario: &BenchScenario,
+        contender: Contender,
+        round: u32,
         topic: &str,
         loaded: LoadSummary,
     ) -> Result<RunOutcome> {
@@ -132,27 +178,54 @@ impl BenchRunner {
             link_config: contender.system.link_config(),
             directory,
         };
-        let outcome = self.watch(&task, loaded, scenario.limit);
+        if task.system == System::MirrorMaker && self.worker.is_none() {
+            self.worker = Some(Worker::start(&self.programs, &self.clusters, &self.directory)?);
+        }
+        let outcome = if round == WARM_UP_ROUND || task.kind == MeasurementKind::Probe {
+            self.watch(&task, loaded, scenario.limit, false)
+        } else {
+            let awaits_cleaner = self.awaits_cleaner && task.system == System::LockstepCleaner;
+            let limit = if awaits_cleaner { fillers::COPY_LIMIT } else { scenario.limit };
+            MemoryReserve::new(self.logs.clone(), loaded.stored_bytes as u64 + RESERVE_MARGIN_BYTES, None)
+                .release_during(|| self.watch(&task, loaded, limit, awaits_cleaner))
+        };
         // Whatever became of the run, the next one finds the stage as this one did.
-        let (at_source, at_destination) = task.topics_to_delete();
-        self.clusters.source.client()?.delete_topics(&at_source)?;
-        self.clusters.destination.client()?.delete_topics(&at_destination)?;
+        self.clusters.destination.remove_topic(&task.mirror_topic())?;
         fs::remove_dir_all(&task.directory).context("remove the run's directory")?;
         outcome
     }
 
     /// From the mirror's start to its end.
-    fn watch(&self, task: &MirrorTask, loaded: LoadSummary, limit: Duration) -> Result<RunOutcome> {
+    fn watch(
+        &self,
+        task: &MirrorTask,
+        loaded: LoadSummary,
+        limit: Duration,
+        awaits_cleaner: bool,
+    ) -> Result<RunOutcome> {
         let started = Instant::now();
-        let mirror = RunningMirror::start(task, &self.clusters, &self.programs)?;
+        let mirror = match (&self.worker, task.system) {
+            (Some(worker), System::MirrorMaker) => RunningMirror::Connector(worker.connector(task)),
+            _ => RunningMirror::start(task, &self.clusters, &self.programs)?,
+        };
         let outcome = match task.kind {
             MeasurementKind::Probe => self.probe(task, &mirror, loaded).map(RunOutcome::Probed),
             MeasurementKind::Copy | MeasurementKind::Profile => {
-                let limit = match task.system {
-                    System::MirrorMaker => limit.min(MIRROR_MAKER_LIMIT),
-                    _ => limit,
-                };
-                self.copy(task, &mirror, loaded, limit, started).map(RunOutcome::Copied)
+                self.copy(task, &mirror, loaded, limit, started).map(|mut copied| {
+                    if awaits_cleaner && !copied.cut {
+                        let first_record = started + Duration::from_secs_f64(copied.first_record_seconds);
+                        match fillers::await_cleaning(&mirror, task) {
+                            Ok(()) => {
+                                copied.backlog.fillers_gone_seconds =
+                                    Some(first_record.elapsed().as_secs_f64())
+                            }
+                            Err(error) => {
+                                eprintln!("the time until the fillers are gone is unknown: {error:#}")
+                            }
+                        }
+                    }
+                    RunOutcome::Copied(copied)
+                })
             }
         };
         let outcome = outcome.with_context(|| mirror.diagnostics(task));
@@ -173,13 +246,12 @@ impl BenchRunner {
             source: self.clusters.source.pid()?,
             destination: self.clusters.destination.pid()?,
         };
-        let record_bytes = loaded.raw_bytes / loaded.records as f64;
-        let expected = ExpectedCopy { records: loaded.records, record_bytes, limit };
+        let expected = loaded.expected(task.system, limit);
         let destination = self.clusters.destination.client()?;
         let (topic, partitions) = (task.mirror_topic(), task.partitions);
         let pid = mirror.pid()?;
-        let profiler =
-            (task.kind == MeasurementKind::Profile).then(|| Profiler::attach(pid, &task.directory));
+        let profiler = (task.kind == MeasurementKind::Profile && task.system.is_lockstep())
+            .then(|| Profiler::attach(pid, &task.directory));
         // Watched from before the mirror has its task: the first records come at once.
         let watcher = std::thread::spawn(move || {
             measure::copy(destination, &topic, partitions, pids, expected, started)
@@ -187,6 +259,7 @@ impl BenchRunner {
         mirror.configure(task, &self.clusters)?;
         let watched = watcher.join().map_err(|_| anyhow::anyhow!("the watching thread panicked"))?;
         let mut copied = watched?;
+        copied.backlog = loaded.rates(copied.megabytes_per_second);
         copied.profile = profiler.map(Profiler::finish).transpose()?;
         Ok(copied)
     }
@@ -205,8 +278,8 @@ impl BenchRunner {
             std::thread::sleep(IDLE_POLL);
         }
         std::thread::sleep(SETTLE_TIME);
-        self.probe_once(task, self.probe_records / 5)?;
-        let latencies = self.probe_once(task, self.probe_records)?;
+        self.probe_once(task, PROBE_RECORDS / 5)?;
+        let latencies = self.probe_once(task, PROBE_RECORDS)?;
         let of = |values: &[f64], percent| percentile(values, percent).context("no record was probed");
         Ok(ProbeResult {
             records: latencies.ack_to_visible_ms.len(),
@@ -229,37 +302,6 @@ impl BenchRunner {
     }
 }
 
-/// Fills a topic that is there and empty.
-pub fn load(
-    raw_path: &Path,
-    broker: &str,
-    topic: &str,
-    partitions: i32,
-    shape: Shape,
-    bytes: u64,
-    seed: u64,
-) -> Result<LoadSummary> {
-    let mut command = Command::new(raw_path);
-    command
-        .args(["load", "--broker", broker, "--topic", topic, "--partitions", &partitions.to_string()])
-        .args(["--shape", shape.argument(), "--seed", &seed.to_string()])
-        // At least a batch, so that a mirror that has it is known to run.
-        .args(["--bytes", &bytes.max(1).to_string()]);
-    let started = Instant::now();
-    let loaded: LoadSummary = run_for_json(&mut command)?;
-    // What the disk still has to do would disturb the first runs.
-    exec::capture(&mut Command::new("sync"))?;
-    eprintln!(
-        "\nloaded {} on {partitions} partitions: {} records, {:.2} GB, {:.2} GB stored, {:.0} s",
-        shape.label(),
-        loaded.records,
-        loaded.raw_bytes / 1e9,
-        loaded.stored_bytes / 1e9,
-        started.elapsed().as_secs_f64()
-    );
-    Ok(loaded)
-}
-
 /// Every round begins with another contender, so that none always follows the same one.
 fn order_for_round(contenders: &[Contender], round: u32) -> Vec<Contender> {
     let mut contenders = contenders.to_vec();
@@ -271,15 +313,6 @@ fn order_for_round(contenders: &[Contender], round: u32) -> Vec<Contender> {
 /// The report is for others, who have other directories.
 pub fn error_without_workspace_path(error: &Error) -> String {
     format!("{error:#}").replace(&format!("{}/", workspace_root().display()), "")
-}
-
-/// Runs a command that prints a line of JSON.
-fn run_for_json<T: for<'a> Deserialize<'a>>(command: &mut Command) -> Result<T> {
-    let (passed, text) = exec::capture(command)?;
-    if !passed {
-        bail!("{}", text.trim());
-    }
-    serde_json::from_str(&text).with_context(|| format!("an unexpected answer: {text}"))
 }
 
 #[cfg(test)]

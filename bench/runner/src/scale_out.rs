@@ -10,10 +10,10 @@ use anyhow::{Context, Result, anyhow};
 use harness::lockstep::fleet::Fleet;
 use harness::lockstep::node::Node;
 use serde::Serialize;
-use xtask::build::released;
 use xtask::checkouts::describe_head;
 use xtask::reports::utc;
 
+use super::backlog::{self, LoadSummary};
 use super::clusters::BenchClusters;
 use super::goals::{Goal, at_least};
 use super::measure::{self, ExpectedCopy, Pids};
@@ -21,7 +21,6 @@ use super::options::CommonOptions;
 use super::outcome::CopyResult;
 use super::plan::{NetworkPath, Shape};
 use super::report::{goals_table, json, number, table};
-use super::runner::{self, LoadSummary};
 use super::stats::median;
 use super::{BenchDirectory, load_average, machine_line, save_and_print_report};
 
@@ -56,7 +55,7 @@ struct ScaleOutRun {
 pub fn run(arguments: &Arguments) -> Result<()> {
     let load = load_average()?;
     let lockstep = arguments.ground.lockstep()?;
-    let raw_path = released(&["-p", "raw-path"], "raw-path")?;
+    let raw_path = arguments.ground.raw_path(&[])?;
     let _machine = arguments.ground.lock_machine()?;
     let (begun, started) = (Instant::now(), utc("%FT%TZ")?);
     let directory = BenchDirectory::make()?;
@@ -65,7 +64,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     clusters.source.client()?.create_topic(TOPIC, PARTITIONS)?;
     let bytes = arguments.megabytes * 1_000_000;
     let loaded =
-        runner::load(&raw_path, clusters.source.plain(), TOPIC, PARTITIONS, Shape::Large, bytes, seed)?;
+        backlog::load(&raw_path, clusters.source.plain(), TOPIC, PARTITIONS, Shape::Large, bytes, seed)?;
     let bench = ScaleOutBench { lockstep, clusters, directory: directory.path.clone(), loaded };
     // The brokers have to warm up, too.
     bench.copy(1, 0)?;

@@ -2,6 +2,7 @@
 //! responses, so a broker stall affects every batch that was due during the stall. Latency runs from the due
 //! time to the acknowledgement. The command prints one line of JSON per second and one for the whole run.
 
+#[cfg(feature = "librdkafka")]
 mod librdkafka;
 
 use std::io::IoSlice;
@@ -44,6 +45,7 @@ pub struct Arguments {
     #[arg(long)]
     seed: u64,
     /// Send each batch's records through librdkafka, as an application does, instead of as one request
+    #[cfg(feature = "librdkafka")]
     #[arg(long)]
     librdkafka: bool,
 }
@@ -60,6 +62,7 @@ struct Latencies(Vec<Duration>);
 
 pub fn run(arguments: &Arguments) -> Result<()> {
     let mut rng = StdRng::seed_from_u64(arguments.seed);
+    #[cfg(feature = "librdkafka")]
     if arguments.librdkafka {
         return librdkafka::run(arguments, &mut rng);
     }

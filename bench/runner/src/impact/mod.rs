@@ -14,7 +14,7 @@ mod figures;
 mod floor;
 mod pauses;
 mod report;
-mod reserve;
+pub mod reserve;
 mod single_run;
 
 use std::fs;
@@ -24,7 +24,6 @@ use std::time::Instant;
 
 use anyhow::{Context, Result, anyhow, ensure};
 use harness::kafka::artifacts::{Artifacts, MIRROR_MAKER_DEFAULT};
-use xtask::build::released;
 use xtask::checkouts::describe_head;
 use xtask::exec;
 use xtask::reports::utc;
@@ -35,11 +34,11 @@ use self::single_run::{
     BACKLOG, CLIENT_CORE, CLIENT_PARTITIONS, ImpactBench, OTHERS_CORE, PARTITIONS, WARM_UP_SECONDS,
     WRITER_BATCH_BYTES,
 };
+use super::backlog;
 use super::clusters::BenchClusters;
 use super::mirror::Programs;
 use super::options::CommonOptions;
 use super::plan::Shape;
-use super::runner;
 use super::{BenchDirectory, load_average, machine_line, save_and_print_report};
 
 /// As Kafka's own scripts start a broker. On one core a JVM would choose another collector.
@@ -153,12 +152,16 @@ fn programs(arguments: &Arguments) -> Result<Programs> {
     } else {
         Err(anyhow!("not to be measured"))
     };
-    Ok(Programs { lockstep, raw_path: released(&["-p", "raw-path"], "raw-path")?, mirror_maker })
+    Ok(Programs { lockstep, raw_path: arguments.ground.raw_path(&["librdkafka"])?, mirror_maker })
 }
 
 /// The brokers where they belong, and the backlog.
 fn start(arguments: &Arguments, programs: Programs, directory: &Path, logs: &Path) -> Result<ImpactBench> {
-    let reserve = reserve::MemoryReserve::new(logs.to_owned(), arguments.megabytes * LOGS_PERCENT * 10_000);
+    let reserve = reserve::MemoryReserve::new(
+        logs.to_owned(),
+        arguments.megabytes * LOGS_PERCENT * 10_000,
+        Some(CLIENT_CORE),
+    );
     let pauses = pauses::jvm_option(directory);
     let [least, most] = ["-Xms", "-Xmx"].map(|option| format!("{option}{}g", arguments.heap));
     let java = [&COLLECTOR[..], &HEAP, &[least.as_str(), most.as_str(), pauses.as_str()]].concat();
@@ -173,7 +176,7 @@ fn start(arguments: &Arguments, programs: Programs, directory: &Path, logs: &Pat
     let seed = arguments.ground.seed();
     let (bytes, shape) = (arguments.megabytes * 1_000_000, arguments.shape);
     let source = stage.source.plain();
-    let backlog = runner::load(&programs.raw_path, source, BACKLOG, PARTITIONS, shape, bytes, seed)?;
+    let backlog = backlog::load(&programs.raw_path, source, BACKLOG, PARTITIONS, shape, bytes, seed)?;
     let (directory, seconds) = (directory.to_path_buf(), arguments.seconds);
     Ok(ImpactBench {
         clusters: stage,
@@ -219,7 +222,7 @@ fn all_rounds(bench: &mut ImpactBench, kinds: &[CompetingLoad], rounds: u32) -> 
 }
 
 /// What is free in memory is no more than the machine has.
-fn ensure_free_space(directory: &Path, needed_gb: f64) -> Result<()> {
+pub fn ensure_free_space(directory: &Path, needed_gb: f64) -> Result<()> {
     let query = |command: &mut Command| -> Result<String> {
         let (passed, text) = exec::capture(command.arg(directory))?;
         ensure!(passed, "{}: {}", directory.display(), text.trim());

@@ -14,7 +14,6 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 
 use super::cores;
-use super::single_run::CLIENT_CORE;
 
 /// Free beyond what the logs have taken, for the mirror's process.
 const AHEAD_BYTES: usize = 256 << 20;
@@ -28,13 +27,15 @@ pub struct MemoryReserve {
     /// Of the destination's logs.
     directory: PathBuf,
     bytes_max: usize,
+    /// The core to which the destination is pinned, if any.
+    core: Option<usize>,
     /// So large that the allocator gives its end back to the kernel as soon as it shrinks.
     touched: Vec<u8>,
 }
 
 impl MemoryReserve {
-    pub fn new(directory: PathBuf, bytes: u64) -> Self {
-        Self { directory, bytes_max: bytes as usize, touched: Vec::new() }
+    pub fn new(directory: PathBuf, bytes: u64, core: Option<usize>) -> Self {
+        Self { directory, bytes_max: bytes as usize, core, touched: Vec::new() }
     }
 
     pub fn release_during<T>(&mut self, run: impl FnOnce() -> Result<T>) -> Result<T> {
@@ -47,7 +48,7 @@ impl MemoryReserve {
         let (runs, is_over) = channel::<()>();
         std::thread::scope(|scope| {
             let spent = scope.spawn(move || {
-                cores::pin_current_thread(CLIENT_CORE)?;
+                self.core.map_or(Ok(()), cores::pin_current_thread)?;
                 while is_over.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                     let taken = free_before.saturating_sub(self.free_bytes()?) as usize;
                     self.touched.truncate(self.bytes_max.saturating_sub(taken + AHEAD_BYTES));

@@ -8,11 +8,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 
+use super::super::backlog::LoadSummary;
 use super::super::clusters::BenchClusters;
 use super::super::mirror::{MirrorTask, Programs, RunningMirror};
 use super::super::plan::{MeasurementKind as TaskKind, NetworkPath, Shape, System};
 use super::super::proc::{self, Cpu};
-use super::super::runner::{LoadSummary, error_without_workspace_path};
+use super::super::runner::error_without_workspace_path;
 use super::client::{self, ProducerKind, TotalSummary};
 use super::cores;
 use super::figures::{CompetingLoad, ImpactOutcome, ImpactRun, ImpactSample, Measured, rate, rates};

@@ -1,4 +1,7 @@
-//! Runs MirrorMaker 2 as a separate process, tuned for each measurement.
+//! Runs MirrorMaker 2 as a separate process, tuned for each measurement. The comparison uses a long-lived
+//! [`Worker`], and the client impact benchmark starts a dedicated process for each run.
+
+mod worker;
 
 use std::fs;
 use std::path::Path;
@@ -7,6 +10,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use harness::kafka::artifacts::Artifacts;
 
+pub use self::worker::{Connector, Worker};
 use super::clusters::BenchClusters;
 use super::mirror::MirrorTask;
 use super::plan::{MeasurementKind, NetworkPath, Shape};
@@ -24,13 +28,18 @@ pub fn topics_at_source() -> Vec<String> {
     vec![format!("mm2-offset-syncs.{DESTINATION}.internal")]
 }
 
+/// Returns the command of a dedicated process.
 pub fn command(artifacts: &Artifacts, properties: &[String], directory: &Path) -> Result<Command> {
+    java(artifacts, "org.apache.kafka.connect.mirror.MirrorMaker", properties, directory)
+}
+
+fn java(artifacts: &Artifacts, class: &str, properties: &[String], directory: &Path) -> Result<Command> {
     let path = directory.join("mirror-maker.properties");
     fs::write(&path, properties.join("\n")).with_context(|| format!("write {}", path.display()))?;
     let mut command = Command::new("java");
     command
         .args([JVM, "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"])
-        .args(["-cp", &artifacts.class_path(), "org.apache.kafka.connect.mirror.MirrorMaker"])
+        .args(["-cp", &artifacts.class_path(), class])
         .arg(&path)
         .current_dir(directory);
     Ok(command)
@@ -45,9 +54,6 @@ pub fn properties(
 ) -> Vec<String> {
     let alias = task.alias();
     let flow = format!("{alias}->{DESTINATION}");
-    let (linger_ms, batch_bytes) =
-        if task.kind == MeasurementKind::Probe { (0, 16_384) } else { (50, 1_000_000) };
-    let codec = if task.shape == Shape::Json { "zstd" } else { "none" };
     let mut lines = vec![
         format!("clusters={alias},{DESTINATION}"),
         format!("{alias}.bootstrap.servers={source}"),
@@ -61,17 +67,6 @@ pub fn properties(
         "sync.group.offsets.enabled=false".to_owned(),
         "sync.topic.acls.enabled=false".to_owned(),
         "refresh.groups.enabled=false".to_owned(),
-        format!("{alias}.consumer.fetch.max.bytes=52428800"),
-        format!("{alias}.consumer.max.partition.fetch.bytes=8388608"),
-        format!("{alias}.consumer.max.poll.records=5000"),
-        format!("{alias}.consumer.receive.buffer.bytes=-1"),
-        format!("{DESTINATION}.producer.linger.ms={linger_ms}"),
-        format!("{DESTINATION}.producer.batch.size={batch_bytes}"),
-        format!("{DESTINATION}.producer.buffer.memory=134217728"),
-        format!("{DESTINATION}.producer.max.in.flight.requests.per.connection=5"),
-        format!("{DESTINATION}.producer.enable.idempotence=true"),
-        format!("{DESTINATION}.producer.compression.type={codec}"),
-        format!("{DESTINATION}.producer.send.buffer.bytes=-1"),
         format!("{DESTINATION}.offset.storage.partitions=1"),
         format!("{DESTINATION}.status.storage.partitions=1"),
     ];
@@ -83,12 +78,54 @@ pub fn properties(
         "config.storage.replication.factor",
     ];
     lines.extend(single_copies.map(|key| format!("{key}=1")));
-    if task.network_path == NetworkPath::Tls {
-        for (name, side) in [(alias.as_str(), &clusters.source), (DESTINATION, &clusters.destination)] {
-            lines.push(format!("{name}.security.protocol=SSL"));
-            lines.push(format!("{name}.ssl.truststore.type=PEM"));
-            lines.push(format!("{name}.ssl.truststore.location={}", side.ca.display()));
-        }
-    }
+    lines.extend(prefixed(&format!("{alias}.consumer"), consumer_settings(task)));
+    lines.extend(prefixed(&format!("{DESTINATION}.producer"), producer_settings(task)));
+    lines.extend(prefixed(&alias, security_settings(task, &clusters.source.ca)));
+    lines.extend(prefixed(DESTINATION, security_settings(task, &clusters.destination.ca)));
     lines
+}
+
+fn prefixed(prefix: &str, settings: Vec<String>) -> impl Iterator<Item = String> {
+    settings.into_iter().map(move |setting| format!("{prefix}.{setting}"))
+}
+
+fn consumer_settings(task: &MirrorTask) -> Vec<String> {
+    let isolation = if task.shape == Shape::ExactlyOnce { "read_committed" } else { "read_uncommitted" };
+    vec![
+        format!("isolation.level={isolation}"),
+        "fetch.max.bytes=52428800".to_owned(),
+        "max.partition.fetch.bytes=8388608".to_owned(),
+        "max.poll.records=5000".to_owned(),
+        "receive.buffer.bytes=-1".to_owned(),
+    ]
+}
+
+fn producer_settings(task: &MirrorTask) -> Vec<String> {
+    let (linger_ms, batch_bytes) =
+        if task.kind == MeasurementKind::Probe { (0, 16_384) } else { (50, 1_000_000) };
+    let codec = match task.shape {
+        Shape::Json => "zstd",
+        Shape::Lz4 => "lz4",
+        _ => "none",
+    };
+    vec![
+        format!("linger.ms={linger_ms}"),
+        format!("batch.size={batch_bytes}"),
+        format!("compression.type={codec}"),
+        "buffer.memory=134217728".to_owned(),
+        "max.in.flight.requests.per.connection=5".to_owned(),
+        "enable.idempotence=true".to_owned(),
+        "send.buffer.bytes=-1".to_owned(),
+    ]
+}
+
+fn security_settings(task: &MirrorTask, ca: &Path) -> Vec<String> {
+    if task.network_path != NetworkPath::Tls {
+        return Vec::new();
+    }
+    vec![
+        "security.protocol=SSL".to_owned(),
+        "ssl.truststore.type=PEM".to_owned(),
+        format!("ssl.truststore.location={}", ca.display()),
+    ]
 }

@@ -1,13 +1,23 @@
 //! Turns the command-line flags into a list of scenarios. A scenario is a loaded topic and the systems that
 //! mirror it in turn. This module does no I/O.
 
+mod dimensions;
+mod rows;
+
 use std::time::Duration;
 
 use clap::ValueEnum;
 use serde::Serialize;
 
-const MIB: u64 = 1024 * 1024;
-const GIB: u64 = 1024 * MIB;
+pub use self::dimensions::{NetworkPath, Shape, System};
+pub use self::rows::Row;
+use crate::outcome::RunKey;
+
+/// Many times what a mirror may hold in memory.
+const MEMORY_BACKLOG_BYTES: u64 = 4 << 30;
+/// A copy that takes longer is cut, because its rate is steady by then.
+const COPY_LIMIT: Duration = Duration::from_secs(10);
+const COPY_LIMIT_QUICK: Duration = Duration::from_secs(4);
 /// The largest topic on a slow disk.
 const MEMORY_LIMIT: Duration = Duration::from_secs(60);
 
@@ -19,6 +29,8 @@ pub enum BenchPart {
     Throughput,
     /// Small batches, with and without coalescing
     Small,
+    /// Compacted, exactly-once and old topics, and tiny batches
+    Backlogs,
     /// Single records through an idle mirror, 100 per second
     Latency,
     /// TLS to both clusters
@@ -32,39 +44,6 @@ pub enum BenchPart {
     Mm2,
     /// A CPU profile of Lockstep
     Profile,
-}
-
-/// Shape of a load, as `raw-path load` names it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
-#[serde(rename_all = "lowercase")]
-pub enum Shape {
-    Large,
-    Small,
-    Json,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum System {
-    Floor,
-    /// The floor, joining small batches.
-    FloorJoining,
-    Lockstep,
-    /// With `batch.coalesce=off`.
-    LockstepApart,
-    MirrorMaker,
-}
-
-/// How the clusters are reached.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum NetworkPath {
-    Plain,
-    Tls,
-    /// The source behind the proxy, which adds this much.
-    Proxied {
-        round_trip_ms: u64,
-    },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,57 +87,13 @@ pub struct Scale {
     pub bytes: u64,
 }
 
+const PARTITION_COUNTS: [i32; 2] = [1, 16];
 /// The round trip of the part `delay`: between continents.
 pub const ROUND_TRIP_MS: u64 = 80;
 
-impl Shape {
-    pub fn argument(self) -> &'static str {
-        match self {
-            Shape::Large => "large",
-            Shape::Small => "small",
-            Shape::Json => "json",
-        }
-    }
-
-    pub fn label(self) -> &'static str {
-        match self {
-            Shape::Large => "1 KiB records, 256 KiB batches",
-            Shape::Small => "1 KiB records, 16 KiB batches",
-            Shape::Json => "zstd JSON (raw GB)",
-        }
-    }
-}
-
-impl System {
-    /// Of Lockstep's link, as KEY=VALUE.
-    pub fn link_config(self) -> &'static [&'static str] {
-        if self == System::LockstepApart { &["batch.coalesce=off"] } else { &[] }
-    }
-
-    pub fn label(self) -> &'static str {
-        match self {
-            System::Floor => "floor",
-            System::FloorJoining => "floor, joining",
-            System::Lockstep => "Lockstep",
-            System::LockstepApart => "Lockstep, not joining",
-            System::MirrorMaker => "MirrorMaker 2",
-        }
-    }
-}
-
-impl NetworkPath {
-    pub fn label(self) -> String {
-        match self {
-            NetworkPath::Plain => "plain".to_owned(),
-            NetworkPath::Tls => "TLS".to_owned(),
-            NetworkPath::Proxied { round_trip_ms } => format!("proxy, {round_trip_ms} ms"),
-        }
-    }
-}
-
 impl Scale {
     pub fn new(quick: bool, rounds: Option<u32>, megabytes: Option<u64>) -> Scale {
-        let (default_rounds, default_megabytes) = if quick { (1, 400) } else { (3, 1_500) };
+        let (default_rounds, default_megabytes) = if quick { (3, 1_000) } else { (3, 3_000) };
         Scale {
             quick,
             rounds: rounds.unwrap_or(default_rounds),
@@ -168,16 +103,15 @@ impl Scale {
 
     fn bytes_of(&self, shape: Shape) -> u64 {
         match shape {
-            Shape::Large => self.bytes,
-            // As they come, small batches take three times as long.
-            Shape::Small => self.bytes / 2,
+            Shape::Large | Shape::Small | Shape::Old => self.bytes,
+            // Short records cost more for each byte. A changelog has this size before compaction.
+            Shape::Compacted => self.bytes / 2,
+            Shape::Lz4 => self.bytes / 3,
+            // The source appends tiny batches one by one, so loading takes longer than copying.
+            Shape::Single | Shape::ExactlyOnce => self.bytes / 8,
             // Per raw GB, compressed ones take a fraction.
             Shape::Json => self.bytes * 2,
         }
-    }
-
-    fn partition_counts(&self) -> &'static [i32] {
-        if self.quick { &[16] } else { &[1, 16] }
     }
 
     /// A full topic, copied within the usual limit.
@@ -201,41 +135,35 @@ impl Scale {
         }
     }
 
-    fn memory_bytes(&self) -> u64 {
-        if self.quick { GIB / 2 } else { 4 * GIB }
-    }
-
-    /// Several times what a healthy copy takes.
     fn copy_limit(&self) -> Duration {
-        Duration::from_secs(if self.quick { 8 } else { 20 })
-    }
-
-    /// Rates behind a long round trip are steady, so that a part of the topic tells.
-    fn delay_limit(&self) -> Duration {
-        Duration::from_secs(if self.quick { 6 } else { 12 })
-    }
-
-    /// Records of one probe, after as many seconds of warming up as it has hundreds.
-    pub fn probe_records(&self) -> usize {
-        if self.quick { 200 } else { 1_000 }
+        if self.quick { COPY_LIMIT_QUICK } else { COPY_LIMIT }
     }
 }
 
-/// What brokers do before they are measured: their code is compiled by use, and the first copy
-/// would pay for it.
-pub fn warm_up(scenarios: &[BenchScenario], scale: Scale) -> Vec<BenchScenario> {
-    let mut contenders = vec![plain(System::FloorJoining); 2];
-    let uses_tls = |scenario: &BenchScenario| {
-        scenario.contenders.iter().any(|contender| contender.network_path == NetworkPath::Tls)
-    };
-    if scenarios.iter().any(uses_tls) {
-        contenders.push(tls(System::Lockstep));
+impl BenchScenario {
+    pub fn key(&self, contender: Contender) -> RunKey {
+        let BenchScenario { part, shape, partitions, .. } = *self;
+        RunKey { part, shape, partitions, system: contender.system, road: contender.network_path }
     }
-    let of = |shape, contenders| {
-        let scene = scale.scenario(BenchPart::Throughput, shape, 16, contenders);
-        BenchScenario { rounds: 1, limit: scale.delay_limit(), ..scene }
-    };
-    vec![of(Shape::Small, contenders), of(Shape::Large, vec![plain(System::Floor); 2])]
+
+    /// Returns the contenders that copy the topic once before the first round, so that the brokers compile the code
+    /// for its shape. Brokers that have just started need more copies. MirrorMaker 2 has its own warm-up.
+    pub fn warm_up(&self, are_brokers_cold: bool) -> Vec<Contender> {
+        let others = self.contenders.iter().filter(|contender| contender.system != System::MirrorMaker);
+        let needed = others.enumerate().filter(|(at, contender)| {
+            *at == 0 || are_brokers_cold || contender.network_path == NetworkPath::Tls
+        });
+        needed.map(|(_, contender)| *contender).collect()
+    }
+}
+
+/// Keeps the wanted runs, and drops the scenarios that then have none.
+pub fn retain(scenarios: &mut Vec<BenchScenario>, is_wanted: impl Fn(RunKey) -> bool) {
+    scenarios.retain_mut(|scenario| {
+        let contenders = scenario.contenders.iter().copied();
+        scenario.contenders = contenders.filter(|contender| is_wanted(scenario.key(*contender))).collect();
+        !scenario.contenders.is_empty()
+    });
 }
 
 /// Everything to be measured, in order. `only` empty means all.
@@ -248,6 +176,7 @@ pub fn scenarios(only: &[BenchPart], scale: Scale) -> Vec<BenchScenario> {
     for part in [
         BenchPart::Throughput,
         BenchPart::Small,
+        BenchPart::Backlogs,
         BenchPart::Latency,
         BenchPart::Memory,
         BenchPart::Delay,
@@ -259,22 +188,12 @@ pub fn scenarios(only: &[BenchPart], scale: Scale) -> Vec<BenchScenario> {
         }
     }
     let with_mirror_maker = all || only.contains(&BenchPart::Mm2);
-    for scenario in &mut scenarios {
-        // Its start takes longer than everything else in a quick scene.
-        let worth_it = !scale.quick || scenario.part == BenchPart::Latency || scenario.shape == Shape::Large;
-        scenario.contenders.retain(|contender| match contender.system {
-            System::MirrorMaker => with_mirror_maker && worth_it,
-            _ => !alone,
-        });
-    }
+    retain(&mut scenarios, |key| if key.system == System::MirrorMaker { with_mirror_maker } else { !alone });
     scenarios
 }
 
 fn takes_mirror_maker(part: BenchPart) -> bool {
-    matches!(
-        part,
-        BenchPart::Throughput | BenchPart::Small | BenchPart::Latency | BenchPart::Tls | BenchPart::Delay
-    )
+    !matches!(part, BenchPart::Memory | BenchPart::Profile | BenchPart::Mm2)
 }
 
 fn scenarios_of(part: BenchPart, scale: Scale) -> Vec<BenchScenario> {
@@ -291,8 +210,9 @@ fn scenarios_of(part: BenchPart, scale: Scale) -> Vec<BenchScenario> {
             ];
             let of =
                 |partitions: &i32| scale.scenario(part, Shape::Small, *partitions, systems.map(plain).into());
-            scale.partition_counts().iter().map(of).collect()
+            PARTITION_COUNTS.iter().map(of).collect()
         }
+        BenchPart::Backlogs => backlogs(scale),
         BenchPart::Latency => {
             let contenders = vec![
                 plain(System::Floor),
@@ -310,7 +230,7 @@ fn scenarios_of(part: BenchPart, scale: Scale) -> Vec<BenchScenario> {
         BenchPart::Delay => delay(scale),
         BenchPart::Memory => {
             let scene = scale.scenario(part, Shape::Large, 64, lockstep);
-            vec![BenchScenario { bytes: scale.memory_bytes(), limit: MEMORY_LIMIT, ..scene }]
+            vec![BenchScenario { bytes: MEMORY_BACKLOG_BYTES, limit: MEMORY_LIMIT, ..scene }]
         }
         BenchPart::Profile => {
             let of = |shape| {
@@ -326,12 +246,23 @@ fn scenarios_of(part: BenchPart, scale: Scale) -> Vec<BenchScenario> {
 fn throughput(scale: Scale) -> Vec<BenchScenario> {
     let mut scenarios = Vec::new();
     for shape in [Shape::Large, Shape::Json] {
-        for partitions in scale.partition_counts() {
+        for partitions in PARTITION_COUNTS {
             let contenders = [System::Floor, System::Lockstep, System::MirrorMaker].map(plain).into();
-            scenarios.push(scale.scenario(BenchPart::Throughput, shape, *partitions, contenders));
+            scenarios.push(scale.scenario(BenchPart::Throughput, shape, partitions, contenders));
         }
     }
     scenarios
+}
+
+fn backlogs(scale: Scale) -> Vec<BenchScenario> {
+    let scenario = |row: Row| {
+        let RunKey { part, shape, partitions, .. } = row.key(System::Lockstep);
+        let systems =
+            [shape.baseline().unwrap_or(System::LockstepCleaner), System::Lockstep, System::MirrorMaker];
+        scale.scenario(part, shape, partitions, systems.map(plain).into())
+    };
+    // Old batches come first, directly after the fresh batches that they are compared with.
+    [Row::Old, Row::Single, Row::Lz4, Row::ExactlyOnce, Row::Compacted].map(scenario).into()
 }
 
 /// Lockstep without delay goes through the proxy as well: only the delay differs.
@@ -344,11 +275,9 @@ fn delay(scale: Scale) -> Vec<BenchScenario> {
         behind(System::Floor, ROUND_TRIP_MS),
         behind(System::MirrorMaker, ROUND_TRIP_MS),
     ];
-    let of = |partitions: &i32| {
-        let scenario = scale.scenario(BenchPart::Delay, Shape::Large, *partitions, contenders.clone());
-        BenchScenario { limit: scale.delay_limit(), ..scenario }
-    };
-    scale.partition_counts().iter().map(of).collect()
+    let of =
+        |partitions: &i32| scale.scenario(BenchPart::Delay, Shape::Large, *partitions, contenders.clone());
+    PARTITION_COUNTS.iter().map(of).collect()
 }
 
 fn plain(system: System) -> Contender {
@@ -402,30 +331,13 @@ mod tests {
     }
 
     #[test]
-    fn a_quick_bench_has_every_part_but_starts_mirror_maker_seldom() {
-        let of = |quick| {
-            let scenes = scenarios(&[], Scale::new(quick, None, None));
-            let parts: std::collections::BTreeSet<BenchPart> =
-                scenes.iter().map(|scenario| scenario.part).collect();
-            let contenders = scenes.iter().flat_map(|scene| &scene.contenders);
-            let starts = contenders.filter(|contender| contender.system == System::MirrorMaker).count();
-            (parts, starts)
+    fn warm_brokers_need_one_copy_and_another_for_tls() {
+        let copies = |part, are_brokers_cold| {
+            scenarios_of(part, Scale::new(false, None, None))[0].warm_up(are_brokers_cold)
         };
-        let ((quick_parts, quick_starts), (parts, starts)) = (of(true), of(false));
-        assert_eq!(quick_parts, parts);
-        assert_eq!((quick_starts, starts), (4, 10));
-    }
-
-    #[test]
-    fn brokers_warm_up_their_tls_when_it_will_be_measured() {
-        let scale = Scale::new(false, None, None);
-        let warms_tls = |only: &[BenchPart]| {
-            let warming = warm_up(&scenarios(only, scale), scale);
-            let mut contenders = warming.iter().flat_map(|scenario| &scenario.contenders);
-            contenders.any(|contender| contender.network_path == NetworkPath::Tls)
-        };
-        assert!(warms_tls(&[BenchPart::Tls]));
-        assert!(!warms_tls(&[BenchPart::Throughput]));
+        assert_eq!(copies(BenchPart::Tls, false), [plain(System::Lockstep), tls(System::Lockstep)]);
+        assert_eq!(copies(BenchPart::Throughput, false), [plain(System::Floor)]);
+        assert_eq!(copies(BenchPart::Throughput, true), [plain(System::Floor), plain(System::Lockstep)]);
     }
 
     #[test]

@@ -1,0 +1,125 @@
+//! The dimensions in which runs differ: the shape of the load, the system and the network path.
+
+use clap::ValueEnum;
+use serde::Serialize;
+
+/// Shape of a load, as `raw-path load` names it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub enum Shape {
+    Large,
+    Small,
+    Json,
+    Old,
+    Single,
+    Lz4,
+    // Other benchmarks cannot select the shapes with gaps, which need special topics and brokers.
+    #[value(skip)]
+    Compacted,
+    #[value(skip)]
+    ExactlyOnce,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub enum System {
+    Floor,
+    /// The floor, joining small batches.
+    FloorJoining,
+    /// The baseline for gaps, which writes records and markers without reading a source.
+    GapProbe,
+    Lockstep,
+    /// With `gap.fill=cleaner`.
+    LockstepCleaner,
+    /// With `batch.coalesce=off`.
+    LockstepApart,
+    #[value(name = "mm2")]
+    MirrorMaker,
+}
+
+/// How the clusters are reached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum NetworkPath {
+    Plain,
+    Tls,
+    /// The source behind the proxy, which adds this much.
+    Proxied {
+        round_trip_ms: u64,
+    },
+}
+
+impl Shape {
+    /// Returns the minimal program that Lockstep is compared with. No such program copies a compacted topic.
+    pub fn baseline(self) -> Option<System> {
+        match self {
+            Shape::Large | Shape::Json | Shape::Lz4 => Some(System::Floor),
+            Shape::Small | Shape::Old | Shape::Single => Some(System::FloorJoining),
+            Shape::ExactlyOnce => Some(System::GapProbe),
+            Shape::Compacted => None,
+        }
+    }
+
+    pub fn argument(self) -> &'static str {
+        match self {
+            Shape::Large => "large",
+            Shape::Small => "small",
+            Shape::Json => "json",
+            Shape::Old => "old",
+            Shape::Single => "single",
+            Shape::Lz4 => "lz4",
+            Shape::Compacted => "compacted",
+            Shape::ExactlyOnce => "exactly-once",
+        }
+    }
+
+    pub fn label(self) -> &'static str {
+        match self {
+            Shape::Large => "1 KiB records, 256 KiB batches",
+            Shape::Small => "1 KiB records, 16 KiB batches",
+            Shape::Json => "zstd JSON (raw GB)",
+            Shape::Old => "16 KiB batches, three days old",
+            Shape::Single => "200 B records, one a batch",
+            Shape::Lz4 => "200 B JSON, lz4 batches of 40",
+            Shape::Compacted => "compacted changelog",
+            Shape::ExactlyOnce => "exactly-once output",
+        }
+    }
+}
+
+impl System {
+    /// Of Lockstep's link, as KEY=VALUE.
+    pub fn link_config(self) -> &'static [&'static str] {
+        match self {
+            System::LockstepApart => &["batch.coalesce=off"],
+            System::LockstepCleaner => &["gap.fill=cleaner"],
+            _ => &[],
+        }
+    }
+
+    pub fn is_lockstep(self) -> bool {
+        matches!(self, System::Lockstep | System::LockstepCleaner | System::LockstepApart)
+    }
+
+    pub fn label(self) -> &'static str {
+        match self {
+            System::Floor => "floor",
+            System::FloorJoining => "floor, joining",
+            System::Lockstep => "Lockstep",
+            System::LockstepCleaner => "Lockstep, cleaner",
+            System::GapProbe => "gap probe",
+            System::LockstepApart => "Lockstep, not joining",
+            System::MirrorMaker => "MirrorMaker 2",
+        }
+    }
+}
+
+impl NetworkPath {
+    pub fn label(self) -> String {
+        match self {
+            NetworkPath::Plain => "plain".to_owned(),
+            NetworkPath::Tls => "TLS".to_owned(),
+            NetworkPath::Proxied { round_trip_ms } => format!("proxy, {round_trip_ms} ms"),
+        }
+    }
+}
