@@ -10,6 +10,8 @@
 //! - [`stop`]: promotion and failover.
 //! - [`fail_back`], [`adoption`]: how a topic that already holds records becomes a mirror.
 //! - [`writers`]: the nodes that may write to a mirror topic, and whether its stop needs a fence.
+//! - [`fillers`]: the filler records that the destination's log cleaner has yet to remove.
+//! - [`replaced_configs`]: the topic configs to restore once those fillers are gone.
 //! - [`positions`]: the committed group offsets that count as Lockstep's own commits.
 //! - [`secret_keys`]: the id of the key that encrypts stored secrets.
 //! - [`voters`]: plans the Raft membership, one change at a time.
@@ -30,10 +32,12 @@ pub mod command;
 pub mod events;
 pub mod fail_back;
 pub mod fill;
+pub mod fillers;
 pub mod fleet;
 pub mod model;
 pub mod placement;
 pub mod positions;
+pub mod replaced_configs;
 pub mod secret_keys;
 pub mod stop;
 pub mod voters;
@@ -41,6 +45,7 @@ pub mod writers;
 
 pub use command::{Action, Command, CommandError, Outcome};
 pub use fill::{Fill, FillIdentity};
+pub use fillers::Fillers;
 pub use fleet::{FleetId, Node, NodeState, PartitionKey};
 pub use model::{
     Assignment, Catalog, Cluster, Divergence, EarlyDeletion, Failure, KeylessRecords, Link, LinkId,

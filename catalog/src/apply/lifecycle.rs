@@ -242,12 +242,15 @@ impl Catalog {
         at_ms: i64,
     ) -> ApplyResult {
         let mirror = self.mirror_with_producer(key, producer)?;
+        let has_fillers = mirror.leader_fillers().next().is_some();
         match &mut mirror.stop {
             // The command refers to a different promotion, so the current one may not have caught up.
             Some(stop) if stop.requested_at_ms != requested_at_ms => {
                 Err(CommandError::Stale(format!("mirror topic '{}'", key.topic)))
             }
             Some(Stop { fenced_at_ms: Some(_), .. }) => Ok(Outcome::Unchanged),
+            // The proposer's copy of the catalog did not show these fillers yet.
+            Some(_) if has_fillers => Err(CommandError::Stale(format!("mirror topic '{}'", key.topic))),
             Some(stop) => {
                 stop.fenced_at_ms = Some(at_ms);
                 Ok(Outcome::Done)

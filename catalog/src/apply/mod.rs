@@ -7,6 +7,7 @@ mod audit;
 mod auto_create;
 mod events;
 mod fail_back;
+mod fillers;
 mod fleet;
 mod lifecycle;
 mod ownership;
@@ -17,6 +18,7 @@ use std::sync::Arc;
 
 use crate::command::{Action, Command, CommandError, NewLink, NewMirror, Outcome};
 use crate::fill::{Fill, FillIdentity};
+use crate::fillers::FILLERS_FROM_LEVEL;
 use crate::model::{
     Catalog, Cluster, Divergence, KeylessRecords, Link, LinkId, LostOffsets, MirrorKey, MirrorPartition,
     MirrorStatus, MirrorTopic, Prefix, TopicId,
@@ -77,10 +79,13 @@ impl Catalog {
                 self.create_link_both_ways(forward, reverse)
             }
             Action::AlterLinkConfigs { link: id, expected, configs } => {
+                let tracks_fillers = self.level() >= FILLERS_FROM_LEVEL;
                 let link = self.link_mut(&id)?;
                 if link.configs != expected {
                     return Err(CommandError::Stale(format!("link '{}'", link.name)));
                 }
+                link.has_used_filler_records |=
+                    tracks_fillers && fillers::replaces_record_method(&link.configs, &configs);
                 let outcome = replace(&mut link.configs, configs);
                 if !self.tracks_deleted_mirrors(&id) {
                     self.deleted_mirrors.remove(&id);
@@ -191,6 +196,12 @@ impl Catalog {
                 self.use_secret_key(crate::secret_keys::SecretKey { id, generation, since_ms: at_ms })
             }
             Action::ReplaceSecret { old, new } => self.replace_secret(&old, &new),
+            Action::SetFillers { mirror, partition, assignment_epoch, revision, fillers } => {
+                self.set_fillers(&mirror, partition, assignment_epoch, revision, fillers)
+            }
+            Action::RecordReplacedConfigs { mirror, assignment_epoch, configs } => {
+                self.record_replaced_configs(&mirror, assignment_epoch, configs)
+            }
             Action::RecordChange(_) => Ok(Outcome::Done),
             Action::RecordRefusals { node, refusals } => self.record_refusals(node, refusals, at_ms),
             // `apply` has already unwrapped the outer request, so this one is nested.
@@ -281,6 +292,7 @@ impl Catalog {
             destination_cluster_id,
             configs: new.configs,
             mirrors: Default::default(),
+            has_used_filler_records: false,
         };
         self.links.insert(new.id, Arc::new(link));
         Ok(Outcome::Done)
@@ -351,6 +363,7 @@ impl Catalog {
             former_source: None,
             adopted: None,
             overridden_source_configs: Default::default(),
+            replaced_configs: Default::default(),
             writers: self.new_writers(),
         };
         self.link_mut(&new.mirror.link)?.mirrors.insert(topic, Arc::new(mirror));

@@ -14,10 +14,12 @@ use crate::audit::{Change, RefusedAttempts};
 use crate::events::LinkReport;
 use crate::fail_back::FailBack;
 use crate::fill::FillIdentity;
+use crate::fillers::Fillers;
 use crate::fleet::{Authority, FleetId, JoinToken, NodeState};
 use crate::model::{
     EarlyDeletion, Failure, LinkId, MirrorKey, MissedDeletions, NodeId, ProducerIdentity, TopicId,
 };
+use crate::replaced_configs::ReplacedConfigs;
 use crate::stop::StoppedPartition;
 use crate::writers::StopAcknowledgement;
 
@@ -365,6 +367,22 @@ pub enum Action {
     ReplaceSecret {
         old: Arc<str>,
         new: Arc<str>,
+    },
+    /// Replaces a partition's fillers and raises their revision. The command is rejected unless `revision` is the
+    /// current one, and once the mirror is fenced.
+    SetFillers {
+        mirror: MirrorKey,
+        partition: u32,
+        assignment_epoch: u64,
+        revision: u64,
+        fillers: Option<Fillers>,
+    },
+    /// Adds or updates entries of a mirror's replaced configs. Their earlier temporary values are kept.
+    RecordReplacedConfigs {
+        mirror: MirrorKey,
+        /// The assignment epoch of partition 0.
+        assignment_epoch: u64,
+        configs: ReplacedConfigs,
     },
 }
 

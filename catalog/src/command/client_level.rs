@@ -6,7 +6,8 @@
 use std::collections::BTreeMap;
 
 use super::CommandError;
-use crate::model::Catalog;
+use crate::fillers::FILLERS_FROM_LEVEL;
+use crate::model::{Catalog, Link};
 use crate::secret_keys::SECRETS_FROM_LEVEL;
 
 const GENERAL_KEYS: [&str; 5] = [
@@ -88,8 +89,12 @@ impl Catalog {
     /// # Errors
     /// Returns [`CommandError::Illegal`] with the config key and a member that must be upgraded first.
     pub fn may_store(&self, configs: &BTreeMap<String, String>) -> Result<(), CommandError> {
-        let old = self.nodes.values().find(|node| node.level < SECRETS_FROM_LEVEL);
-        match old.and_then(|node| Some((node, newer_client_config(configs)?))) {
+        let below = |level| self.nodes.values().find(|node| node.level < level);
+        let cleaner =
+            Link::fills_gaps_by(configs, "cleaner").then_some((Link::GAP_FILL_KEY, "the value 'cleaner'"));
+        let client_config =
+            below(SECRETS_FROM_LEVEL).and_then(|node| Some((node, newer_client_config(configs)?)));
+        match client_config.or(below(FILLERS_FROM_LEVEL).zip(cleaner)) {
             None => Ok(()),
             Some((node, (key, part))) => Err(CommandError::Illegal(format!(
                 "{key}: node '{}' runs a version of lockstep that does not support {part}; finish the upgrade \

@@ -6,6 +6,7 @@ use super::client_level::newer_client_config;
 use super::{Action, NewLink};
 use crate::audit::AUDIT_FROM_LEVEL;
 use crate::events::EVENTS_FROM_LEVEL;
+use crate::fillers::FILLERS_FROM_LEVEL;
 use crate::model::{Link, is_enabled};
 use crate::secret_keys::SECRETS_FROM_LEVEL;
 
@@ -14,7 +15,20 @@ impl Action {
     pub fn level(&self) -> u32 {
         let has_newer_config =
             self.configs().into_iter().any(|configs| newer_client_config(configs).is_some());
-        self.level_of_kind().max(if has_newer_config { SECRETS_FROM_LEVEL } else { 1 })
+        self.level_of_kind()
+            .max(if has_newer_config { SECRETS_FROM_LEVEL } else { 1 })
+            .max(if self.has_newer_gap_fill() { FILLERS_FROM_LEVEL } else { 1 })
+    }
+
+    /// Returns true if the action sets `gap.fill=cleaner` on a link, or any `gap.fill` on a mirror. An older node
+    /// would ignore the former, and would send the latter to the destination as a topic config.
+    fn has_newer_gap_fill(&self) -> bool {
+        match self.inner() {
+            Self::CreateMirror(mirror) | Self::AdoptTopic { mirror, .. } => {
+                mirror.configs.contains_key(Link::GAP_FILL_KEY)
+            }
+            action => action.configs().into_iter().any(|configs| Link::fills_gaps_by(configs, "cleaner")),
+        }
     }
 
     fn level_of_kind(&self) -> u32 {
@@ -73,6 +87,7 @@ impl Action {
             | Self::SavePositions { .. }
             | Self::RecordEarlyDeletions { .. }
             | Self::SkipKeylessRecords { .. } => 18,
+            Self::SetFillers { .. } | Self::RecordReplacedConfigs { .. } => FILLERS_FROM_LEVEL,
             Self::OperatorRequest { action, .. } => action.level().max(EVENTS_FROM_LEVEL),
             Self::AuditedRequest { action, .. } => action.level().max(AUDIT_FROM_LEVEL),
             Self::RecordChange(_) | Self::RecordRefusals { .. } => AUDIT_FROM_LEVEL,

@@ -21,6 +21,8 @@ pub struct Link {
     pub configs: BTreeMap<String, String>,
     /// The mirror topics, by their name at the destination.
     pub mirrors: BTreeMap<Arc<str>, Arc<MirrorTopic>>,
+    /// True if an earlier value of `gap.fill` wrote filler records. It says nothing about the current value.
+    pub has_used_filler_records: bool,
 }
 
 impl Link {
@@ -40,6 +42,13 @@ impl Link {
     pub const PREFIX_KEY: &str = "cluster.link.prefix";
     /// The config key that applies the same prefix to consumer group ids.
     pub const GROUP_PREFIX_KEY: &str = "consumer.group.prefix.enable";
+    /// The config key for the method that fills gaps. A mirror's configs may hold it too.
+    pub const GAP_FILL_KEY: &str = "gap.fill";
+
+    /// Returns true if these configs set `gap.fill` to `method`.
+    pub fn fills_gaps_by(configs: &BTreeMap<String, String>, method: &str) -> bool {
+        configs.get(Self::GAP_FILL_KEY).is_some_and(|value| value.trim().eq_ignore_ascii_case(method))
+    }
 
     /// Returns the prefix that a link with these configs adds to group ids at the destination.
     pub fn group_prefix(configs: &BTreeMap<String, String>) -> &str {

@@ -9,6 +9,8 @@ use super::{Assignment, Failure, MirrorPartition, NodeId, TopicId};
 use crate::adoption::ExistingTopicState;
 use crate::events::History;
 use crate::fail_back::{FailbackMode, FormerSource};
+use crate::fillers::Fillers;
+use crate::replaced_configs::ReplacedConfigs;
 use crate::stop::Stop;
 use crate::writers::Writers;
 
@@ -84,6 +86,8 @@ pub struct MirrorTopic {
     pub overridden_source_configs: BTreeMap<String, String>,
     /// The nodes that may write to the topic.
     pub writers: Writers,
+    /// The configs that were changed so that the destination's log cleaner removes fillers.
+    pub replaced_configs: ReplacedConfigs,
 }
 
 impl MirrorTopic {
@@ -121,6 +125,21 @@ impl MirrorTopic {
     pub fn start_offset(&self, partition: usize) -> i64 {
         let prefix = self.partitions.get(partition).and_then(|partition| partition.prefix);
         prefix.map_or(0, |prefix| prefix.log_start)
+    }
+
+    /// Returns the partitions in which a replica may hold fillers of `gap.fill=cleaner`.
+    pub fn fillers(&self) -> impl Iterator<Item = (usize, &Fillers)> {
+        self.partitions.iter().enumerate().filter_map(|(index, p)| Some((index, p.fillers.as_ref()?)))
+    }
+
+    /// Returns the partitions whose leader may hold fillers, which consumers would read.
+    pub fn leader_fillers(&self) -> impl Iterator<Item = (usize, &Fillers)> {
+        self.fillers().filter(|(_, fillers)| fillers.is_on_leader())
+    }
+
+    /// Returns true if `gap.fill=cleaner` may have written fillers at any time.
+    pub fn has_had_fillers(&self) -> bool {
+        self.partitions.iter().any(|partition| partition.fillers_revision > 0)
     }
 
     /// Returns the status that the API and the CLI show.

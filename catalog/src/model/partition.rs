@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Divergence, Failure, NodeId};
 use crate::fill::Fill;
+use crate::fillers::Fillers;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorPartition {
@@ -30,6 +31,10 @@ pub struct MirrorPartition {
     pub keyless: Option<KeylessRecords>,
     /// Set while the source has records that the mirror deleted early.
     pub deleted_early: Option<EarlyDeletion>,
+    /// Set while a replica may hold fillers of `gap.fill=cleaner`. A stop keeps the last value.
+    pub fillers: Option<Fillers>,
+    /// The number of updates of `fillers`. It keeps a late update from replacing a newer one.
+    pub fillers_revision: u64,
 }
 
 /// The owner of a mirror partition. Assignment epochs only rise (CT-2).

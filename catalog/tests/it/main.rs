@@ -6,6 +6,7 @@ mod audit;
 mod auto_create;
 mod events;
 mod fail_back;
+mod fillers;
 mod fills;
 mod fleet;
 mod lifecycle;

@@ -224,6 +224,18 @@ fn one_of_each_kind() -> Vec<Action> {
         },
         Action::UseSecretKey { id: 5, generation: 2 },
         Action::ReplaceSecret { old: "a".into(), new: "b".into() },
+        Action::SetFillers {
+            mirror: MirrorKey { link: LinkId("l".into()), topic: "t".into() },
+            partition: 1,
+            assignment_epoch: 2,
+            revision: 3,
+            fillers: Some(Fillers { from: 1, to: Some(2), leader: 3, leader_from: 4, since_ms: 5, cleaned_at_ms: Some(6), obstacle: Some("o".into()) }),
+        },
+        Action::RecordReplacedConfigs {
+            mirror: MirrorKey { link: LinkId("l".into()), topic: "t".into() },
+            assignment_epoch: 2,
+            configs: [("k".into(), replaced_configs::ReplacedConfig { original: "a".into(), is_set_on_topic: true, temporary: ["b".into()].into() })].into(),
+        },
     ]
 }
 

@@ -1,0 +1,133 @@
+//! Tests of the state of `gap.fill=cleaner`.
+
+use catalog::command::Move;
+use catalog::replaced_configs::ReplacedConfig;
+use catalog::stop::StoppedPartition;
+use catalog::*;
+
+use crate::support::{NODE, apply, founded, key, new_link, new_mirror};
+
+const PRODUCER: ProducerIdentity = ProducerIdentity { producer_id: 1, producer_epoch: 0 };
+
+fn running(level: u32) -> Catalog {
+    let mut catalog = founded(level, &["east", "west"]);
+    let moves = vec![Move { mirror: key("t"), partition: 0, node: NODE, expected_epoch: None }];
+    for action in [
+        Action::CreateLink(new_link()),
+        Action::CreateMirror(new_mirror("t", 1)),
+        Action::Assign { moves },
+        Action::MirrorReady { mirror: key("t"), destination_topic_id: TopicId::NONE, producer: PRODUCER },
+    ] {
+        accept(&mut catalog, action);
+    }
+    catalog
+}
+
+#[track_caller]
+fn accept(catalog: &mut Catalog, action: Action) {
+    assert_eq!(apply(catalog, action), Ok(Outcome::Done));
+}
+
+fn is_stale(catalog: &mut Catalog, action: Action) -> bool {
+    matches!(apply(catalog, action), Err(CommandError::Stale(_)))
+}
+
+fn set(assignment_epoch: u64, revision: u64, fillers: Option<Fillers>) -> Action {
+    Action::SetFillers { mirror: key("t"), partition: 0, assignment_epoch, revision, fillers }
+}
+
+fn open() -> Fillers {
+    Fillers::begin(None, 5, 1, 0)
+}
+
+fn set_method(catalog: &Catalog, method: &str) -> Action {
+    let link = key("t").link;
+    let expected = catalog.links[&link].configs.clone();
+    Action::AlterLinkConfigs { link, expected, configs: [("gap.fill".into(), method.into())].into() }
+}
+
+#[test]
+fn an_update_needs_the_current_assignment_epoch_and_revision() {
+    let mut catalog = running(fleet::LEVEL);
+    assert!(is_stale(&mut catalog, set(2, 0, Some(open()))));
+    accept(&mut catalog, set(1, 0, Some(open())));
+    assert!(is_stale(&mut catalog, set(1, 0, None)));
+    accept(&mut catalog, set(1, 1, None));
+}
+
+#[test]
+fn a_promotion_is_fenced_only_without_fillers_on_a_leader() {
+    let mut catalog = running(fleet::LEVEL);
+    let fence = || Action::FenceMirror { mirror: key("t"), producer: PRODUCER, requested_at_ms: 1 };
+    accept(&mut catalog, Action::PromoteMirror { mirror: key("t") });
+    accept(&mut catalog, set(1, 0, Some(open())));
+    assert!(is_stale(&mut catalog, fence()));
+    accept(&mut catalog, set(1, 1, Some(Fillers { to: Some(9), leader_from: 9, ..open() })));
+    accept(&mut catalog, fence());
+    assert!(is_stale(&mut catalog, set(1, 2, Some(open()))));
+}
+
+#[test]
+fn a_failover_keeps_the_fillers() {
+    let mut catalog = running(fleet::LEVEL);
+    accept(&mut catalog, set(1, 0, Some(open())));
+    accept(&mut catalog, Action::FailOverMirror { mirror: key("t") });
+    let ends = vec![StoppedPartition { records_end: 9, log_end: 9, source_end: None }];
+    accept(
+        &mut catalog,
+        Action::MirrorStopped {
+            mirror: key("t"),
+            producer: PRODUCER,
+            assignment_epoch: 1,
+            ends,
+            remarks: vec![],
+        },
+    );
+    assert_eq!(catalog.mirror(&key("t")).expect("the mirror").partitions[0].fillers, Some(open()));
+}
+
+#[test]
+fn a_link_remembers_a_method_that_wrote_records() {
+    for (level, first, expected) in
+        [(18, "Record", true), (18, "cleaner", true), (18, "fail", false), (17, "record", false)]
+    {
+        let mut catalog = running(level);
+        for method in [first, "auto", "control"] {
+            let action = set_method(&catalog, method);
+            accept(&mut catalog, action);
+        }
+        assert_eq!(catalog.links[&key("t").link].has_used_filler_records, expected, "{first} at {level}");
+    }
+}
+
+#[test]
+fn the_cleaner_and_a_method_for_one_mirror_need_upgraded_nodes() {
+    let (old, new) = (running(17), running(18));
+    let error = old.may_propose(&set_method(&old, "cleaner")).expect_err("an old node").to_string();
+    assert!(error.starts_with("gap.fill: node 'n'") && error.contains("upgrade"), "{error}");
+    assert_eq!(old.may_propose(&set_method(&old, "record")), Ok(()));
+    assert_eq!(new.may_propose(&set_method(&new, "cleaner")), Ok(()));
+    let mut mirror = new_mirror("u", 1);
+    mirror.configs.insert("gap.fill".into(), "record".into());
+    assert_eq!(Action::CreateMirror(mirror).level(), 18);
+}
+
+#[test]
+fn temporary_values_accumulate_until_the_stop() {
+    let mut catalog = running(fleet::LEVEL);
+    let record = |assignment_epoch, value: &str| {
+        let config =
+            ReplacedConfig { original: "9".into(), is_set_on_topic: true, temporary: [value.into()].into() };
+        Action::RecordReplacedConfigs {
+            mirror: key("t"),
+            assignment_epoch,
+            configs: [("k".into(), config)].into(),
+        }
+    };
+    accept(&mut catalog, record(1, "1"));
+    accept(&mut catalog, record(1, "2"));
+    assert!(is_stale(&mut catalog, record(2, "3")));
+    accept(&mut catalog, Action::FailOverMirror { mirror: key("t") });
+    assert!(is_stale(&mut catalog, record(1, "4")));
+    assert_eq!(catalog.mirror(&key("t")).expect("the mirror").replaced_configs["k"].temporary.len(), 2);
+}
