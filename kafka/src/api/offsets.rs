@@ -231,27 +231,28 @@ async fn list_all(
     partitions: &[(TopicPartition, i32)],
     (replica, timestamp): (BrokerId, i64),
 ) -> Result<Vec<(TopicPartition, i64)>, Error> {
-    let names: BTreeMap<&str, &Arc<str>> = partitions.iter().map(|(p, _)| (&*p.topic, &p.topic)).collect();
-    let topic = |name: &&str| {
-        let wanted = partitions.iter().filter(|(partition, _)| *partition.topic == **name);
-        let wanted = wanted.map(|(partition, leader_epoch)| {
-            ListOffsetsPartition::default()
-                .with_partition_index(partition.partition)
-                .with_current_leader_epoch(*leader_epoch)
-                .with_timestamp(timestamp)
-        });
-        ListOffsetsTopic::default().with_name(topic_name(name)).with_partitions(wanted.collect())
-    };
-    let topics = names.keys().map(topic).collect();
+    let mut by_topic: BTreeMap<Arc<str>, Vec<ListOffsetsPartition>> = BTreeMap::new();
+    for (partition, leader_epoch) in partitions {
+        let wanted = ListOffsetsPartition::default()
+            .with_partition_index(partition.partition)
+            .with_current_leader_epoch(*leader_epoch)
+            .with_timestamp(timestamp);
+        by_topic.entry(partition.topic.clone()).or_default().push(wanted);
+    }
+    let topics = by_topic
+        .iter_mut()
+        .map(|(name, wanted)| {
+            ListOffsetsTopic::default().with_name(topic_name(name)).with_partitions(std::mem::take(wanted))
+        })
+        .collect();
     let request = ListOffsetsRequest::default().with_replica_id(replica).with_topics(topics);
     let (response, _) = connection.call(&LIST_OFFSETS, &request).await?;
     let mut ends = Vec::with_capacity(partitions.len());
     for topic in response.topics {
-        let Some(name) = names.get(topic.name.as_str()) else { continue };
+        let Some((name, _)) = by_topic.get_key_value(topic.name.as_str()) else { continue };
         let found = topic.partitions.iter().filter(|p| ErrorCode::of(p.error_code).is_none());
         ends.extend(
-            found
-                .map(|p| (TopicPartition { topic: (*name).clone(), partition: p.partition_index }, p.offset)),
+            found.map(|p| (TopicPartition { topic: name.clone(), partition: p.partition_index }, p.offset)),
         );
     }
     Ok(ends)

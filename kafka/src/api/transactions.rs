@@ -16,6 +16,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 
 use crate::api::coordinator;
+use crate::api::fetch::TopicPartition;
 use crate::client::{Client, topic_name};
 use crate::error::{Error, ErrorCode};
 use crate::net::bounds_check;
@@ -113,34 +114,85 @@ pub async fn commit(
 /// written.
 pub async fn write_markers(
     connection: &Connection,
-    (producer_id, producer_epoch): (i64, i16),
+    producer: (i64, i16),
     topic: &str,
     partitions: &[i32],
     count: usize,
     gate: Option<Gate>,
 ) -> Result<(), Error> {
-    let topics = vec![
-        WritableTxnMarkerTopic::default()
-            .with_name(topic_name(topic))
-            .with_partition_indexes(partitions.to_vec()),
-    ];
-    let marker = WritableTxnMarker::default()
-        .with_producer_id(ProducerId(producer_id))
-        .with_producer_epoch(producer_epoch)
-        .with_transaction_result(true)
-        .with_topics(topics);
-    let request = WriteTxnMarkersRequest::default().with_markers(vec![marker; count]);
-    let response = connection.call_gated(&WRITE_TXN_MARKERS, &request, gate).await?;
-    let rows = || response.markers.iter().flat_map(|m| &m.topics).flat_map(|t| &t.partitions);
-    for row in rows() {
-        ErrorCode::check(row.error_code, format!("WriteTxnMarkers of {topic}[{}]", row.partition_index))?;
+    let markers = |&partition| Markers {
+        partition: TopicPartition { topic: topic.into(), partition },
+        producer,
+        count,
+    };
+    let codes =
+        write_markers_to_many(connection, &partitions.iter().map(markers).collect::<Vec<_>>(), gate).await?;
+    match partitions.iter().zip(codes).find_map(|(partition, code)| Some((partition, code?))) {
+        Some((partition, code)) => {
+            Err(Error::Broker { what: format!("WriteTxnMarkers of {topic}[{partition}]"), code })
+        }
+        None => Ok(()),
     }
-    for partition in partitions {
-        if !rows().any(|row| row.partition_index == *partition) {
-            return Err(missing_partition_error(connection, "WriteTxnMarkers", topic, *partition));
+}
+
+/// The markers for one partition.
+#[derive(Clone, Debug)]
+pub struct Markers {
+    pub partition: TopicPartition,
+    /// The producer id and the producer epoch.
+    pub producer: (i64, i16),
+    pub count: usize,
+}
+
+/// Writes markers to many partitions of one leader with one request. Returns the error code of each entry of
+/// `markers`. The broker reports only the result of the partition's marker that completed last.
+///
+/// # Errors
+/// Returns the errors of [`Connection::call`].
+pub async fn write_markers_to_many(
+    connection: &Connection,
+    markers: &[Markers],
+    gate: Option<Gate>,
+) -> Result<Vec<Option<ErrorCode>>, Error> {
+    let request = WriteTxnMarkersRequest::default().with_markers(request_entries(markers));
+    let response = connection.call_gated(&WRITE_TXN_MARKERS, &request, gate).await?;
+    let mut codes: BTreeMap<(i32, &str), Option<ErrorCode>> = BTreeMap::new();
+    for topic in response.markers.iter().flat_map(|marker| &marker.topics) {
+        for row in &topic.partitions {
+            let code = codes.entry((row.partition_index, topic.name.as_str())).or_default();
+            *code = code.or(ErrorCode::of(row.error_code));
         }
     }
-    Ok(())
+    let code = |Markers { partition: TopicPartition { topic, partition }, .. }: &Markers| {
+        let code = codes.get(&(*partition, &**topic)).copied();
+        code.ok_or_else(|| missing_partition_error(connection, "WriteTxnMarkers", topic, *partition))
+    };
+    markers.iter().map(code).collect()
+}
+
+/// Returns as few request entries as possible, because much of a broker's work is for each entry. An entry writes
+/// one marker of one producer to each of its partitions.
+fn request_entries(markers: &[Markers]) -> Vec<WritableTxnMarker> {
+    let mut groups: BTreeMap<_, Vec<&Markers>> = BTreeMap::new();
+    for one in markers {
+        groups.entry((one.producer, &*one.partition.topic)).or_default().push(one);
+    }
+    let mut entries = Vec::new();
+    for (((producer_id, producer_epoch), topic), mut group) in groups {
+        let topic = WritableTxnMarkerTopic::default().with_name(topic_name(topic));
+        for written in 0..group.iter().map(|one| one.count).max().unwrap_or(0) {
+            group.retain(|one| one.count > written);
+            let partitions = group.iter().map(|one| one.partition.partition).collect();
+            entries.push(
+                WritableTxnMarker::default()
+                    .with_producer_id(ProducerId(producer_id))
+                    .with_producer_epoch(producer_epoch)
+                    .with_transaction_result(true)
+                    .with_topics(vec![topic.clone().with_partition_indexes(partitions)]),
+            );
+        }
+    }
+    entries
 }
 
 fn transactional_id(producer: &TransactionalIdentity) -> TransactionalId {
@@ -150,4 +202,22 @@ fn transactional_id(producer: &TransactionalIdentity) -> TransactionalId {
 fn missing_partition_error(connection: &Connection, api: &str, topic: &str, partition: i32) -> Error {
     let reason = format!("{api} response without {topic}[{partition}]");
     Error::Protocol { address: connection.address().to_owned(), reason }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partitions_with_the_same_producer_share_request_entries() {
+        let markers = [(0, 4, 1), (1, 4, 3), (2, 5, 1), (3, 4, 2)].map(|(partition, epoch, count)| Markers {
+            partition: TopicPartition { topic: "orders".into(), partition },
+            producer: (7, epoch),
+            count,
+        });
+        let entries = request_entries(&markers);
+        let found: Vec<_> =
+            entries.iter().map(|e| (e.producer_epoch, e.topics[0].partition_indexes.clone())).collect();
+        assert_eq!(found, [(4, vec![0, 1, 3]), (4, vec![1, 3]), (4, vec![1]), (5, vec![2])]);
+    }
 }

@@ -18,7 +18,7 @@ const POOLED_BYTES_MIN: usize = 64 * 1024;
 
 /// The largest buffer size. A larger frame, which holds a single large batch, gets its own buffer that is not
 /// pooled.
-const POOLED_BYTES_MAX: usize = 16 * 1024 * 1024;
+const POOLED_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 /// A buffer up to this size is allocated in full before its bytes arrive. Untouched pages use no physical
 /// memory.

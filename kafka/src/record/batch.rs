@@ -8,6 +8,8 @@
 
 use bytes::Bytes;
 
+use crate::record::checksum;
+
 pub const HEADER_BYTES: usize = 61;
 /// The size of the base offset and length fields, which the length field does not count.
 pub(crate) const LENGTH_OVERHEAD: usize = 12;
@@ -20,8 +22,8 @@ pub(crate) const TRANSACTIONAL_BIT: i16 = 0x10;
 pub(crate) const CONTROL_BIT: i16 = 0x20;
 pub(crate) const DELETE_HORIZON_BIT: i16 = 0x40;
 
-/// Up to this payload size, recomputing the CRC is cheaper than shifting the old CRC, which takes about 1 µs.
-const RECOMPUTE_BYTES_MAX: usize = 16 * 1024;
+/// Up to this payload size, recomputing the CRC is cheaper than shifting the old CRC, which takes under 1 µs.
+const RECOMPUTE_BYTES_MAX: usize = 4 * 1024;
 
 /// The fields of a record batch header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,6 +58,11 @@ impl BatchHeader {
     /// emptied do not.
     pub fn has_data(&self) -> bool {
         !self.is_control() && self.record_count > 0
+    }
+
+    /// Returns true if compaction has removed records from the batch.
+    pub fn has_holes(&self) -> bool {
+        i64::from(self.record_count) != i64::from(self.last_offset_delta) + 1
     }
 
     pub fn is_transactional(&self) -> bool {
@@ -160,7 +167,7 @@ impl RawBatch {
             // A CRC is linear, so it is enough to shift the difference of the headers over the length of the
             // payload.
             let changed = crc32c::crc32c(&old[CRC_START..]) ^ new_head_crc;
-            self.header.crc ^ crc32c::crc32c_combine(changed, 0, payload.len())
+            self.header.crc ^ checksum::shift(changed, payload.len())
         };
         head[17..21].copy_from_slice(&crc.to_be_bytes());
         OutgoingBatch { head: Bytes::copy_from_slice(&head), payload, source: self.header, base_sequence }

@@ -4,13 +4,16 @@
 //! Only the offset delta, the timestamp delta and the length of each record are re-encoded. Keys, values and
 //! headers are copied. The records of the first batch are not changed at all.
 
-use bytes::Bytes;
+use std::borrow::Cow;
 
 use crate::record::batch::{BatchHeader, HEADER_BYTES, RawBatch};
 use crate::record::compression::{CODEC_MASK, Compressor, NONE};
 use crate::record::records::{
     Records, build_batch, build_batch_in_place, decompress_within, put_record, varint_bytes,
 };
+
+/// Uncompressed batches above this size are not coalesced. Copying them costs more than the destination broker saves.
+const PLAIN_BYTES_MAX: usize = 128 * 1024;
 
 /// Compressed batches above this size are not coalesced. Recompressing their records costs Lockstep more than
 /// the destination broker saves (ADR 14 names the benchmark).
@@ -78,6 +81,9 @@ impl AdjacentBatches {
     /// Keeps the leading batches that fit into `bytes_max`, and always the first one. Returns the remaining
     /// batches, if there are any.
     pub fn split_off(&mut self, bytes_max: usize) -> Option<Self> {
+        if self.bytes <= bytes_max {
+            return None;
+        }
         let (mut bytes, mut kept) = (self.first.size_bytes(), 0);
         for next in &self.others {
             let more = bytes + self.added_bytes(next);
@@ -100,8 +106,7 @@ impl AdjacentBatches {
     /// which excludes transactional batches, control batches and LogAppendTime.
     fn can_coalesce(&self, next: &RawBatch) -> bool {
         let (first, last) = (&self.first.header, &self.others.last().unwrap_or(&self.first).header);
-        let is_worth_it =
-            |batch: &RawBatch| batch.header.attributes == NONE || batch.size_bytes() <= COMPRESSED_BYTES_MAX;
+        let is_worth_it = |batch: &RawBatch| batch.size_bytes() <= input_bytes_max(batch.header.attributes);
         next.header.base_offset == last.next_offset()
             && next.header.leader_epoch == first.leader_epoch
             && next.header.attributes == first.attributes
@@ -112,7 +117,7 @@ impl AdjacentBatches {
     }
 
     fn added_bytes(&self, next: &RawBatch) -> usize {
-        next.payload().len() + self.growth_bytes(&next.header)
+        next.size_bytes() - HEADER_BYTES + self.growth_bytes(&next.header)
     }
 
     /// Returns an upper bound for the growth of the records of `next` in the coalesced batch. Shifting a
@@ -134,8 +139,8 @@ impl AdjacentBatches {
     pub fn coalesce(&self) -> Result<RawBatch, String> {
         let first = &self.first.header;
         let sources = self.sources()?;
-        let mut bytes =
-            Vec::with_capacity(HEADER_BYTES + sources.iter().map(|s| s.uncompressed.len()).sum::<usize>());
+        let grown = |source: &InputBatch<'_>| source.uncompressed.len() + self.growth_bytes(source.header);
+        let mut bytes = Vec::with_capacity(HEADER_BYTES + sources.iter().map(grown).sum::<usize>());
         bytes.resize(HEADER_BYTES, 0);
         bytes.extend_from_slice(&sources[0].uncompressed);
         for source in &sources[1..] {
@@ -175,9 +180,10 @@ impl AdjacentBatches {
         let mut left = TOTAL_UNCOMPRESSED_BYTES_MAX;
         let mut sources = Vec::with_capacity(1 + self.others.len());
         for batch in std::iter::once(&self.first).chain(&self.others) {
-            let uncompressed = decompress_within(left, batch)?;
+            let mut uncompressed = Cow::Borrowed(&batch.bytes[HEADER_BYTES..]);
             // An uncompressed batch needs no additional memory, so it does not count against the limit.
             if batch.header.attributes != NONE {
+                uncompressed = Cow::Owned(decompress_within(left, batch)?.into());
                 left -= uncompressed.len();
             }
             sources.push(InputBatch { header: &batch.header, uncompressed });
@@ -186,9 +192,17 @@ impl AdjacentBatches {
     }
 }
 
+/// Returns the size of the largest batch of this codec that is worth coalescing.
+fn input_bytes_max(codec: i16) -> usize {
+    match codec {
+        NONE => PLAIN_BYTES_MAX,
+        _ => COMPRESSED_BYTES_MAX,
+    }
+}
+
 struct InputBatch<'a> {
     header: &'a BatchHeader,
-    uncompressed: Bytes,
+    uncompressed: Cow<'a, [u8]>,
 }
 
 /// Verifies that `coalesced` has every record of the inputs at the same offset, and no other records.

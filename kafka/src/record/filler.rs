@@ -11,6 +11,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 
 use crate::record::batch::{BatchHeader, RawBatch};
+use crate::record::cleaner_filler::HOLE_KEY;
 use crate::record::compression::{GZIP, NONE};
 use crate::record::filler_timestamp::EPOCH_MS;
 use crate::record::records::{self, Record, Records, build_batch, put_record, put_varint};
@@ -50,7 +51,7 @@ pub fn gap_records_max(batch_bytes_max: usize) -> i32 {
     records_that_fit(batch_bytes_max, GAP_RECORD_BYTES_MAX)
 }
 
-fn records_that_fit(batch_bytes_max: usize, record_bytes_max: usize) -> i32 {
+pub(super) fn records_that_fit(batch_bytes_max: usize, record_bytes_max: usize) -> i32 {
     if batch_bytes_max >= FULL_BYTES_MAX {
         return RECORDS_MAX;
     }
@@ -71,7 +72,7 @@ pub fn filler_batch(base_offset: i64, count: i32, is_compacted: bool) -> RawBatc
 /// Panics if `count` is not in 1..=[`RECORDS_MAX`].
 pub fn prefix_filler_batch(base_offset: i64, count: i32, timestamp_ms: i64, is_compacted: bool) -> RawBatch {
     static FULL: [OnceLock<Vec<u8>>; 2] = [const { OnceLock::new() }; 2];
-    let build = || gzip(&encode_fillers(count, &body(is_compacted, 0)));
+    let build = || gzip(&encode_fillers(count, 0, &body(is_compacted, 0)));
     let header = header(base_offset, count, timestamp_ms, GZIP);
     match count {
         RECORDS_MAX => build_batch(&header, FULL[usize::from(is_compacted)].get_or_init(build)),
@@ -86,22 +87,34 @@ pub fn prefix_filler_batch(base_offset: i64, count: i32, timestamp_ms: i64, is_c
 /// # Panics
 /// Panics if `count` is not in 1..=[`RECORDS_MAX`].
 pub fn gap_filler_batch(from: i64, count: i32, timestamp_ms: i64, is_compacted: bool) -> RawBatch {
-    let encoded = encode_fillers(count, &gap_body(is_compacted));
-    if encoded.len() <= UNCOMPRESSED_GAP_BYTES_MAX {
-        return build_batch(&header(from, count, timestamp_ms, NONE), &encoded);
-    }
-    build_batch(&header(from, count, timestamp_ms, GZIP), &gzip(&encoded))
+    repeat_record(&header(from, count, timestamp_ms, NONE), &gap_body(is_compacted))
 }
 
-/// Returns true if the batch consists of gap fillers. Only the first record is checked, because fillers never
-/// share a batch with real records.
+/// Returns a batch whose records all have this body and the header's max timestamp. A large batch is compressed.
+pub(super) fn repeat_record(header: &BatchHeader, body: &[u8]) -> RawBatch {
+    let encoded = encode_fillers(header.record_count, header.max_timestamp - header.base_timestamp, body);
+    if encoded.len() <= UNCOMPRESSED_GAP_BYTES_MAX {
+        return build_batch(header, &encoded);
+    }
+    build_batch(&BatchHeader { attributes: header.attributes | GZIP, ..*header }, &gzip(&encoded))
+}
+
+/// Returns true if the batch consists of gap fillers. Only the first record is checked, because a filler shares a
+/// batch with real records only if it has the key of one.
 pub fn is_gap_filler(batch: &RawBatch) -> bool {
     let Ok(encoded) = records::decompress(batch) else { return false };
     let Ok(mut records) = Records::new(&batch.header, &encoded) else { return false };
-    let is_filler = |record: &Record<'_>| {
-        record.value.is_none() && Iterator::eq(record.headers, [(GAP_KEY.as_bytes(), Some([].as_slice()))])
-    };
-    records.next().is_some_and(|first| first.is_ok_and(|first| is_filler(&first)))
+    let Some(Ok(first)) = records.next() else { return false };
+    is_filler(&first) && first.key.is_none_or(is_reserved_key)
+}
+
+pub(super) fn is_reserved_key(key: &[u8]) -> bool {
+    key == GAP_KEY.as_bytes() || key == HOLE_KEY.as_bytes()
+}
+
+/// Returns true if the record is a gap filler of any kind.
+pub(super) fn is_filler(record: &Record<'_>) -> bool {
+    record.value.is_none() && Iterator::eq(record.headers, [(GAP_KEY.as_bytes(), Some([].as_slice()))])
 }
 
 /// Encodes the key, the value and the headers of a gap filler.
@@ -126,16 +139,16 @@ fn body(is_compacted: bool, headers: i64) -> Vec<u8> {
     body
 }
 
-fn put_text(out: &mut Vec<u8>, text: &str) {
+pub(super) fn put_text(out: &mut Vec<u8>, text: &str) {
     put_varint(out, text.len() as i64);
     out.extend_from_slice(text.as_bytes());
 }
 
-fn encode_fillers(count: i32, body: &[u8]) -> Vec<u8> {
+fn encode_fillers(count: i32, timestamp_delta: i64, body: &[u8]) -> Vec<u8> {
     assert!((1..=RECORDS_MAX).contains(&count), "{count} fillers in one batch");
     let mut encoded = Vec::with_capacity(count as usize * (body.len() + 8));
     for delta in 0..count {
-        put_record(&mut encoded, 0, 0, delta, body);
+        put_record(&mut encoded, 0, timestamp_delta, delta, body);
     }
     encoded
 }
@@ -146,7 +159,7 @@ fn gzip(encoded: &[u8]) -> Vec<u8> {
     encoder.finish().expect("writing to memory")
 }
 
-fn header(base_offset: i64, count: i32, timestamp_ms: i64, codec: i16) -> BatchHeader {
+pub(super) fn header(base_offset: i64, count: i32, timestamp_ms: i64, codec: i16) -> BatchHeader {
     BatchHeader {
         base_offset,
         attributes: codec,

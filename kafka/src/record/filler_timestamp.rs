@@ -41,18 +41,15 @@ impl GapTimestamps {
     pub fn apply(&mut self, pieces: &mut [Piece]) {
         let mut pieces = pieces.iter_mut().peekable();
         while let Some(piece) = pieces.next() {
-            match piece {
-                Piece::Batch(batch, _) => self.previous_has_timestamp = Some(has_timestamp(&batch.header)),
-                Piece::Gap(gap) => {
-                    let next_has_timestamp = match pieces.peek() {
-                        Some(Piece::Batch(batch, _)) => Some(has_timestamp(&batch.header)),
-                        _ => None,
-                    };
-                    let neighbours = [self.previous_has_timestamp, next_has_timestamp];
-                    if neighbours.contains(&Some(false)) || !neighbours.contains(&Some(true)) {
-                        gap.timestamp_ms = NO_TIMESTAMP;
-                    }
-                }
+            let batch_has_timestamp = |piece: &Piece| piece.batch().map(|batch| has_timestamp(&batch.header));
+            let Piece::Gap(gap) = piece else {
+                self.previous_has_timestamp = batch_has_timestamp(piece);
+                continue;
+            };
+            let neighbours =
+                [self.previous_has_timestamp, pieces.peek().and_then(|next| batch_has_timestamp(next))];
+            if neighbours.contains(&Some(false)) || !neighbours.contains(&Some(true)) {
+                gap.timestamp_ms = NO_TIMESTAMP;
             }
         }
     }
@@ -98,7 +95,7 @@ mod tests {
 
     #[test]
     fn a_gap_keeps_its_timestamp_only_next_to_records_that_have_one() {
-        let gap = || Piece::Gap(Gap { from: 1, to: 2, timestamp_ms: 7 });
+        let gap = || Piece::Gap(Gap::removed(1, 2, 7));
         let records = |ms| Piece::Batch(batch(2, 0, ms), AppendPath::Raw);
         let timestamp = |timestamps: &mut GapTimestamps, next: Option<i64>| {
             let mut pieces: Vec<Piece> = [gap()].into_iter().chain(next.map(records)).collect();

@@ -31,7 +31,7 @@ pub fn has_null_key(body: &[u8]) -> bool {
 mod tests {
     use super::*;
     use crate::record::records::tests::{BatchSpec, TestRecord, decode_independently, source_batch_of};
-    use crate::record::split::{AppendPath, Piece, split_without_keyless};
+    use crate::record::split::{AppendPath, Piece, SplitOptions, split_with};
 
     /// Builds a batch with one record per character. `k` has a key, `e` has an empty key, and `-` has none.
     fn batch(base_offset: i64, codec: i16, keys: &str) -> (RawBatch, Vec<TestRecord>) {
@@ -65,11 +65,17 @@ mod tests {
             let batches = [batch(0, codec, "k--k-"), batch(5, codec, "--"), batch(7, codec, "ke")];
             let batches = [&batches[..], &[batch(9, codec, "-k-"), batch(12, codec, "-k")]].concat();
             let log: Vec<u8> = batches.iter().flat_map(|(batch, _)| batch.bytes.to_vec()).collect();
-            let cut = split_without_keyless(&log.into(), 0, Vec::new(), 10);
+            let cut = split_with(
+                &log.into(),
+                0,
+                Vec::new(),
+                SplitOptions { keyless_below: 10, padded_bytes_max: None },
+            );
             assert_eq!((&cut.unmirrorable, cut.first_removed), (&None, None), "compaction removed nothing");
             let show = |piece: &Piece| match piece {
                 Piece::Batch(batch, AppendPath::Raw) => format!("raw {}", batch.header.base_offset),
                 Piece::Batch(batch, _) => batch.header.base_offset.to_string(),
+                Piece::Padded(_) => panic!("padding is off"),
                 Piece::Gap(gap) => format!("{}..{}", gap.from, gap.to),
             };
             let shown: Vec<String> = cut.pieces.iter().map(show).collect();

@@ -2,11 +2,14 @@
 //! coalesce batches, and build filler batches. They do no I/O.
 
 pub mod batch;
+mod checksum;
+pub mod cleaner_filler;
 pub mod coalesce;
 pub(crate) mod compression;
 pub mod filler;
 pub mod filler_timestamp;
 pub mod keyless;
+mod pad;
 pub(crate) mod piece;
 pub mod records;
 pub mod reencode;

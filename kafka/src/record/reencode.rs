@@ -7,6 +7,7 @@
 use std::iter::Peekable;
 
 use crate::record::batch::{BatchHeader, RawBatch};
+use crate::record::cleaner_filler::is_cleaner_filler;
 use crate::record::compression::{CODEC_MASK, Compressor, UNCOMPRESSED_BYTES_MAX};
 use crate::record::piece::{AppendPath, Gap, PIECE_OVERHEAD_BYTES, Piece};
 use crate::record::records::{Record, Records, build_batch, decompress, put_record};
@@ -48,11 +49,11 @@ pub fn reencode_without_keyless(
     reencode_within(PIECES_BYTES_MAX, batch, RecordFilter { from, keyless_below })
 }
 
-/// Selects the records of a batch that go into the pieces.
+/// Selects the records of a batch that go into the pieces. The cleaner fillers of an upstream mirror never do.
 #[derive(Clone, Copy)]
-struct RecordFilter {
-    from: i64,
-    keyless_below: i64,
+pub(super) struct RecordFilter {
+    pub from: i64,
+    pub keyless_below: i64,
 }
 
 impl RecordFilter {
@@ -60,8 +61,10 @@ impl RecordFilter {
         Self { from, keyless_below: 0 }
     }
 
-    fn includes(&self, record: &Record) -> bool {
-        record.offset >= self.from && (record.key.is_some() || record.offset >= self.keyless_below)
+    pub fn includes(&self, record: &Record) -> bool {
+        record.offset >= self.from
+            && (record.key.is_some() || record.offset >= self.keyless_below)
+            && !is_cleaner_filler(record)
     }
 }
 
@@ -192,7 +195,7 @@ impl PieceBuilder {
     fn gap_until(&mut self, to: i64) {
         if self.next < to {
             let timestamp_ms = self.source.max_timestamp;
-            self.pieces.push(Piece::Gap(Gap { from: self.next, to, timestamp_ms }));
+            self.pieces.push(Piece::Gap(Gap::removed(self.next, to, timestamp_ms)));
             self.next = to;
         }
     }
@@ -236,8 +239,8 @@ pub enum RecordMismatch {
 }
 
 /// Compares the key, value, headers and timestamp at each offset where both batches have a record. The mirror
-/// must have what a consumer of the source sees. Compression, and offsets that only one batch has, are
-/// ignored.
+/// must have what a consumer of the source sees. Compression, cleaner fillers, and offsets that only one
+/// batch has are ignored.
 ///
 /// # Errors
 /// Returns [`RecordMismatch`] for the first offset that differs, or if a batch cannot be read.
@@ -256,6 +259,7 @@ pub fn same_records(mirror: &RawBatch, source: &RawBatch) -> Result<(), RecordMi
     for record in records {
         let record = record.map_err(unreadable("source", source))?;
         let found = record_at(&mut mirrored, record.offset).map_err(unreadable("mirror", mirror))?;
+        let found = found.filter(|found| !is_cleaner_filler(found) && !is_cleaner_filler(&record));
         if let Some(what) = found.and_then(|found| difference(&found, &record)) {
             return Err(RecordMismatch::Differs { offset: record.offset, what });
         }

@@ -9,9 +9,10 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use crate::record::batch::{self, BatchHeader, CRC_START, HEADER_BYTES, RawBatch};
-use crate::record::keyless;
-pub use crate::record::piece::{AppendPath, Gap, Piece};
-use crate::record::reencode::{PIECES_MAX, reencode_without_keyless};
+use crate::record::pad::Padder;
+pub use crate::record::piece::{AppendPath, Gap, PaddedBatch, Piece};
+use crate::record::reencode::{PIECES_MAX, RecordFilter, reencode_without_keyless};
+use crate::record::{cleaner_filler, keyless};
 
 /// The limit for the gaps in one fetched partition. Filling a gap takes several sequential round trips to the
 /// destination, so more gaps would hold memory for seconds.
@@ -97,23 +98,35 @@ pub struct AbortedTxn {
 /// re-encoded pieces take twice the memory of `records`. Records that were compressed together can take many
 /// times their size when they are separated.
 pub fn split(records: &Bytes, position: i64, aborted: Vec<AbortedTxn>) -> SplitRecords {
-    split_without_keyless(records, position, aborted, 0)
+    split_with(records, position, aborted, SplitOptions::default())
 }
 
-/// Works like `split`, and also turns records without a key into gaps if their offset is below
-/// `keyless_below`. Batches that start at or above that offset are not decoded for this check.
-pub fn split_without_keyless(
+/// The choices that [`split_with`] offers.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct SplitOptions {
+    /// Records without a key become gaps if their offset is below this one. Batches that start at or above it are
+    /// not decoded for this check.
+    pub keyless_below: i64,
+    /// If this is set, short gaps become cleaner fillers in padded batches of at most this size.
+    pub padded_bytes_max: Option<usize>,
+}
+
+/// Works like [`split`], with options.
+pub fn split_with(
     records: &Bytes,
     mut position: i64,
     aborted: Vec<AbortedTxn>,
-    keyless_below: i64,
+    options: SplitOptions,
 ) -> SplitRecords {
     let budget = SplitBudget { gaps: GAPS_MAX, reencoded_bytes: REENCODED_BYTES_MIN.max(2 * records.len()) };
+    let mut padder =
+        options.padded_bytes_max.map(|bytes_max| Padder::new(position, bytes_max, budget.reencoded_bytes));
     let mut split = SplitRecords { budget, ..SplitRecords::default() };
     let mut transactions = AbortTracker::new(aborted);
     let mut at = 0;
     let mut previous_end = 0;
     while !split.budget.is_exhausted()
+        && !padder.as_ref().is_some_and(Padder::is_full)
         && let Some((total_bytes, magic)) = batch::size_and_magic_at(records, at)
     {
         let total_bytes = match total_bytes {
@@ -146,27 +159,28 @@ pub fn split_without_keyless(
             let offsets = header.base_offset..header.next_offset();
             split.transaction_batches.push(TransactionBatch { producer_id, offsets, is_marker });
         }
-        if header.base_offset > position || has_holes(&header) {
+        if header.base_offset > position || header.has_holes() {
             split.first_removed.get_or_insert(RemovedOffsets { from: position, after_ms });
         }
         if header.base_offset > position {
-            split.push_gap(position, header.base_offset, first_timestamp(&header));
+            split.add_gap(&mut padder, Gap::removed(position, header.base_offset, first_timestamp(&header)));
             position = header.base_offset;
         }
-        let batch = RawBatch { header, bytes };
-        let needs_no_skip = || {
-            header.base_offset >= keyless_below
-                || keyless::offsets(&batch).is_ok_and(|found| found.is_empty())
-        };
-        if is_aborted || header.is_control() || header.record_count == 0 {
-            split.push_gap(position, header.next_offset(), header.max_timestamp);
-        } else if can_forward_raw(&header, position) && needs_no_skip() {
-            split.pieces.push(Piece::Batch(batch, AppendPath::Raw));
-        } else if let Err(reason) = split.reencode(&batch, position, keyless_below) {
+        let filter = RecordFilter { from: position, keyless_below: options.keyless_below };
+        if is_aborted || !header.has_data() {
+            let gap = Gap::removed(position, header.next_offset(), header.max_timestamp);
+            split.add_gap(&mut padder, Gap { is_transactional: is_aborted || header.is_control(), ..gap });
+        } else if let Err(reason) = split.add_batch(&mut padder, RawBatch { header, bytes }, filter) {
             split.unmirrorable = Some(UnmirrorableBatch::Unreadable { offset: position, reason });
             break;
         }
         position = header.next_offset();
+    }
+    if let Some((pieces, finished)) = padder.map(Padder::finish) {
+        split.pieces = pieces;
+        let unreadable =
+            finished.err().map(|reason| UnmirrorableBatch::Unreadable { offset: position, reason });
+        split.unmirrorable = split.unmirrorable.or(unreadable);
     }
     split.bytes_at_gap_limit = (split.budget.gaps == 0).then_some(at);
     split
@@ -183,10 +197,7 @@ impl SplitRecords {
     /// size.
     pub fn truncate_to_end(&mut self, end: i64, left_before: Option<i64>) -> Option<i64> {
         let beyond = self.pieces.iter().position(|piece| piece.next_offset() > end)?;
-        let from = match &self.pieces[beyond] {
-            Piece::Batch(batch, _) => batch.header.base_offset,
-            Piece::Gap(gap) => gap.from,
-        };
+        let from = self.pieces[beyond].base_offset();
         self.pieces.truncate(beyond);
         self.unmirrorable = (left_before == Some(from)).then(|| {
             let reason = format!("the batch ends beyond the log end offset {end}");
@@ -197,13 +208,43 @@ impl SplitRecords {
 
     /// Adds the offsets between `from` and the first piece as a gap.
     pub fn begin_at(&mut self, from: i64) {
-        match self.pieces.first_mut() {
-            Some(Piece::Gap(gap)) => gap.from = gap.from.min(from),
-            Some(Piece::Batch(batch, _)) if batch.header.base_offset > from => {
-                let (to, timestamp_ms) = (batch.header.base_offset, batch.header.base_timestamp);
-                self.pieces.insert(0, Piece::Gap(Gap { from, to, timestamp_ms }));
+        match self.pieces.first_mut().filter(|first| first.base_offset() > from) {
+            Some(Piece::Gap(gap)) => *gap = Gap::removed(from, gap.to, gap.timestamp_ms),
+            Some(Piece::Batch(batch, _)) => {
+                let gap = Gap::removed(from, batch.header.base_offset, batch.header.base_timestamp);
+                self.pieces.insert(0, Piece::Gap(gap));
             }
-            _ => {}
+            Some(Piece::Padded(padded)) => {
+                let gap = Gap::removed(from, padded.batch.header.base_offset, padded.oldest_ms);
+                self.pieces.insert(0, Piece::Gap(gap));
+            }
+            None => {}
+        }
+    }
+
+    fn add_gap(&mut self, padder: &mut Option<Padder>, gap: Gap) {
+        match padder {
+            Some(padder) => padder.extend_gap(gap.to, gap.timestamp_ms),
+            None => self.push_gap(gap),
+        }
+    }
+
+    fn add_batch(
+        &mut self,
+        padder: &mut Option<Padder>,
+        batch: RawBatch,
+        filter: RecordFilter,
+    ) -> Result<(), String> {
+        let is_raw = can_forward_raw(&batch.header, filter.from)
+            && (batch.header.base_offset >= filter.keyless_below
+                || keyless::offsets(&batch).is_ok_and(|found| found.is_empty()));
+        match padder {
+            Some(padder) => padder.add_batch(batch, is_raw, filter),
+            None if is_raw => {
+                self.pieces.push(Piece::Batch(batch, AppendPath::Raw));
+                Ok(())
+            }
+            None => self.reencode(&batch, filter.from, filter.keyless_below),
         }
     }
 
@@ -216,12 +257,12 @@ impl SplitRecords {
                 break;
             }
             match piece {
-                Piece::Batch(..) => {
+                Piece::Batch(..) | Piece::Padded(_) => {
                     self.budget.reencoded_bytes =
                         self.budget.reencoded_bytes.saturating_sub(piece.memory_bytes());
                     self.pieces.push(piece);
                 }
-                Piece::Gap(Gap { from, to, timestamp_ms }) => self.push_gap(from, to, timestamp_ms),
+                Piece::Gap(gap) => self.push_gap(gap),
             }
         }
         if !is_whole {
@@ -231,14 +272,16 @@ impl SplitRecords {
     }
 
     /// Appends a gap, or extends the last piece if that is already a gap.
-    pub fn push_gap(&mut self, from: i64, to: i64, timestamp_ms: i64) {
+    pub fn push_gap(&mut self, next: Gap) {
         match self.pieces.last_mut() {
             Some(Piece::Gap(gap)) => {
-                *gap = Gap { to, timestamp_ms: gap.timestamp_ms.max(timestamp_ms), ..*gap }
+                gap.to = next.to;
+                gap.timestamp_ms = gap.timestamp_ms.max(next.timestamp_ms);
+                gap.is_transactional &= next.is_transactional;
             }
             _ => {
                 self.budget.gaps = self.budget.gaps.saturating_sub(1);
-                self.pieces.push(Piece::Gap(Gap { from, to, timestamp_ms }));
+                self.pieces.push(Piece::Gap(next));
             }
         }
     }
@@ -251,19 +294,15 @@ fn first_timestamp(header: &BatchHeader) -> i64 {
     if is_replaced { header.max_timestamp } else { header.base_timestamp }
 }
 
-/// Returns true if compaction has removed records from the batch.
-fn has_holes(header: &BatchHeader) -> bool {
-    i64::from(header.record_count) != i64::from(header.last_offset_delta) + 1
-}
-
 /// Returns true if the payload can be appended unchanged. The batch must start at `position`, have no holes
 /// and use CreateTime. It must also have no delete horizon (KIP-534), which only concerns the source's log
-/// cleaner.
+/// cleaner, and no cleaner fillers of an upstream mirror.
 fn can_forward_raw(header: &BatchHeader, position: i64) -> bool {
     header.base_offset == position
-        && !has_holes(header)
+        && !header.has_holes()
         && !header.is_log_append_time()
         && !header.has_delete_horizon()
+        && !cleaner_filler::may_hold_fillers(header)
 }
 
 /// Verifies the CRC, the offsets and the record count of a batch. The last argument is the offset after the

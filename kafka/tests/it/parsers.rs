@@ -44,7 +44,7 @@ fn log(base: i64, counts: &[i32]) -> (Vec<u8>, Vec<(i64, Bytes)>) {
 fn raw_batches_from(bytes: Vec<u8>, position: i64) -> Vec<(i64, Bytes)> {
     let raw = |piece: Piece| match piece {
         Piece::Batch(batch, AppendPath::Raw) => Some((batch.header.base_offset, batch.payload())),
-        Piece::Batch(..) | Piece::Gap(_) => None,
+        Piece::Batch(..) | Piece::Gap(_) | Piece::Padded(_) => None,
     };
     split::split(&bytes.into(), position, Vec::new()).pieces.into_iter().filter_map(raw).collect()
 }

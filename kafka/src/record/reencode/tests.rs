@@ -44,6 +44,7 @@ fn decode_pieces(pieces: &[Piece], from: i64, last: i64) -> Vec<TestRecord> {
                 records.extend(batch_records);
                 next = header.next_offset();
             }
+            Piece::Padded(_) => panic!("padding is off"),
             Piece::Gap(Gap { from, to, .. }) => {
                 assert!(*from == next && to > from, "{from}..{to} at {next}");
                 next = *to;

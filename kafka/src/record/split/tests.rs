@@ -9,6 +9,7 @@ use crate::record::records::put_record;
 fn format_pieces(pieces: &[Piece]) -> Vec<String> {
     let show = |piece: &Piece| match piece {
         Piece::Batch(batch, _) => batch.header.base_offset.to_string(),
+        Piece::Padded(_) => panic!("padding is off"),
         Piece::Gap(gap) => format!("{}..{}", gap.from, gap.to),
     };
     pieces.iter().map(show).collect()

@@ -1,0 +1,272 @@
+//! Builds padded batches, in which the gap before each record is filled with tombstones of that record's key.
+//!
+//! A record and its fillers always share a batch. A broker appends a batch as a whole, so no stop can leave a filler
+//! that deletes a key. A gap that does not fit into its record's batch remains a gap.
+
+use std::ops::Range;
+
+use crate::record::batch::{BatchHeader, RawBatch};
+use crate::record::cleaner_filler::{self, RECORD_OVERHEAD_BYTES, is_cleaner_filler};
+use crate::record::compression::{CODEC_MASK, Compressor};
+use crate::record::filler;
+use crate::record::piece::{AppendPath, Gap, PaddedBatch, Piece};
+use crate::record::records::{Record, Records, build_batch, decompress, put_record};
+use crate::record::reencode::RecordFilter;
+
+/// The limit for the uncompressed size of a padded batch. The governor cannot split such a batch, so it stays close
+/// to the size of a governed request.
+const BATCH_BYTES_MAX: usize = 256 * 1024;
+/// The room that is left for the batch header and for a codec's framing.
+const FRAMING_BYTES: usize = 256;
+/// The limit for the fillers of one record. A longer gap is cheaper as a compressed hole batch.
+const FILLERS_BYTES_MAX: usize = 64 * 1024;
+/// A batch without holes joins the open padded batch up to this size, because it would otherwise need a request.
+const ABSORBED_BYTES_MAX: usize = 16 * 1024;
+/// The limit for the uncompressed bytes from one fetched partition. It bounds the time for which a fetcher is busy.
+const UNCOMPRESSED_BYTES_MAX: usize = 32 * 1024 * 1024;
+
+/// Turns the batches and gaps of one fetched partition into pieces.
+pub(super) struct Padder {
+    pieces: Vec<Piece>,
+    open: Option<OpenBatch>,
+    /// The offsets after the last record. The range is empty if no gap follows that record.
+    gap: Gap,
+    /// The oldest timestamp of the source batches that make up `gap`.
+    gap_oldest_ms: i64,
+    batch_bytes_max: usize,
+    memory_bytes_left: usize,
+    uncompressed_bytes_left: usize,
+}
+
+/// The records of the next padded batch. They are encoded last, because the base timestamp depends on all of them.
+struct OpenBatch {
+    base_offset: i64,
+    codec: i16,
+    leader_epoch: i32,
+    records: Vec<StagedRecord>,
+    /// The keys and bodies of the records.
+    staged: Vec<u8>,
+    /// An upper bound for the encoded size of the records and their fillers.
+    bytes: usize,
+    oldest_ms: i64,
+}
+
+struct StagedRecord {
+    offset: i64,
+    timestamp_ms: i64,
+    attributes: u8,
+    key: Range<usize>,
+    body: Range<usize>,
+}
+
+impl Padder {
+    /// Starts at `position`. The padder is full once its new batches take `memory_bytes_max`.
+    pub fn new(position: i64, batch_bytes_max: usize, memory_bytes_max: usize) -> Self {
+        Self {
+            pieces: Vec::new(),
+            open: None,
+            gap: Gap::removed(position, position, -1),
+            gap_oldest_ms: i64::MAX,
+            batch_bytes_max: batch_bytes_max.min(BATCH_BYTES_MAX).saturating_sub(FRAMING_BYTES),
+            memory_bytes_left: memory_bytes_max,
+            uncompressed_bytes_left: UNCOMPRESSED_BYTES_MAX,
+        }
+    }
+
+    /// Returns true if the rest of the fetched data must be left for the next fetch.
+    pub fn is_full(&self) -> bool {
+        self.memory_bytes_left == 0 || self.uncompressed_bytes_left == 0
+    }
+
+    /// Adds the offsets below `to` to the gap after the last record.
+    pub fn extend_gap(&mut self, to: i64, timestamp_ms: i64) {
+        if to > self.gap.to {
+            self.gap = Gap::removed(self.gap.from, to, self.gap.timestamp_ms.max(timestamp_ms));
+            self.gap_oldest_ms = self.gap_oldest_ms.min(timestamp_ms);
+        }
+    }
+
+    /// Adds the records of a batch, until the padder is full. `is_raw` means that the batch could be sent unchanged.
+    pub fn add_batch(&mut self, batch: RawBatch, is_raw: bool, filter: RecordFilter) -> Result<(), String> {
+        let header = batch.header;
+        let is_absorbed = batch.size_bytes() <= ABSORBED_BYTES_MAX
+            && self.open.as_ref().is_some_and(|open| open.accepts(&header) && open.has_fillers());
+        if is_raw && self.gap.offsets() == 0 && !is_absorbed {
+            self.close_batch()?;
+            self.pieces.push(Piece::Batch(batch, AppendPath::Raw));
+            self.continue_at(header.next_offset());
+            return Ok(());
+        }
+        let uncompressed = decompress(&batch)?;
+        for record in Records::new(&header, &uncompressed)? {
+            let record = record?;
+            if self.is_full() {
+                return Ok(());
+            }
+            if filter.includes(&record) {
+                self.add_record(&header, &record)?;
+            }
+        }
+        self.extend_gap(header.next_offset(), header.max_timestamp);
+        Ok(())
+    }
+
+    /// Returns the pieces, and the reason if the last batch could not be built.
+    pub fn finish(mut self) -> (Vec<Piece>, Result<(), String>) {
+        let closed = self.close_gap();
+        (self.pieces, closed)
+    }
+
+    fn add_record(&mut self, source: &BatchHeader, record: &Record<'_>) -> Result<(), String> {
+        self.extend_gap(record.offset, source.max_timestamp);
+        let (key, record_bytes) = (record.key.unwrap_or_default(), RECORD_OVERHEAD_BYTES + record.body.len());
+        let fillers = usize::try_from(self.gap.offsets()).unwrap_or(usize::MAX);
+        let mut fillers_bytes = fillers.saturating_mul(cleaner_filler::bytes_max(key));
+        let room = FILLERS_BYTES_MAX.min(self.batch_bytes_max.saturating_sub(record_bytes));
+        if fillers > 0 && (fillers_bytes > room || record.key.is_none_or(filler::is_reserved_key)) {
+            self.close_gap()?;
+            fillers_bytes = 0;
+        }
+        let bytes = fillers_bytes + record_bytes;
+        if self
+            .open
+            .as_ref()
+            .is_some_and(|open| !open.accepts(source) || open.bytes + bytes > self.batch_bytes_max)
+        {
+            self.close_batch()?;
+        }
+        let open = self.open.get_or_insert_with(|| OpenBatch::new(self.gap.from, source));
+        let (key, body) = (open.stage(key), open.stage(record.body));
+        let Record { offset, timestamp_ms, attributes, .. } = *record;
+        open.records.push(StagedRecord { offset, timestamp_ms, attributes, key, body });
+        open.bytes += bytes;
+        open.oldest_ms = open.oldest_ms.min(self.gap_oldest_ms).min(timestamp_ms);
+        self.continue_at(offset + 1);
+        Ok(())
+    }
+
+    fn continue_at(&mut self, offset: i64) {
+        (self.gap, self.gap_oldest_ms) = (Gap::removed(offset, offset, -1), i64::MAX);
+    }
+
+    /// Closes the open batch, and makes the gap after it a piece of its own.
+    fn close_gap(&mut self) -> Result<(), String> {
+        self.close_batch()?;
+        if self.gap.offsets() > 0 {
+            self.push(Piece::Gap(self.gap));
+            self.continue_at(self.gap.to);
+        }
+        Ok(())
+    }
+
+    /// A batch that cannot be built stays open, so that no piece can follow it.
+    fn close_batch(&mut self) -> Result<(), String> {
+        let Some(open) = &self.open else { return Ok(()) };
+        let padded = open.build()?;
+        self.uncompressed_bytes_left = self.uncompressed_bytes_left.saturating_sub(open.bytes);
+        self.open = None;
+        self.push(Piece::Padded(padded));
+        Ok(())
+    }
+
+    fn push(&mut self, piece: Piece) {
+        self.memory_bytes_left = self.memory_bytes_left.saturating_sub(piece.memory_bytes());
+        self.pieces.push(piece);
+    }
+}
+
+impl OpenBatch {
+    fn new(base_offset: i64, source: &BatchHeader) -> Self {
+        let (codec, leader_epoch) = (source.attributes & CODEC_MASK, source.leader_epoch);
+        Self {
+            base_offset,
+            codec,
+            leader_epoch,
+            records: Vec::new(),
+            staged: Vec::new(),
+            bytes: 0,
+            oldest_ms: i64::MAX,
+        }
+    }
+
+    fn accepts(&self, source: &BatchHeader) -> bool {
+        (self.codec, self.leader_epoch) == (source.attributes & CODEC_MASK, source.leader_epoch)
+    }
+
+    fn offsets(&self) -> i64 {
+        self.records.last().map_or(0, |last| last.offset + 1 - self.base_offset)
+    }
+
+    fn has_fillers(&self) -> bool {
+        self.offsets() > self.records.len() as i64
+    }
+
+    fn stage(&mut self, bytes: &[u8]) -> Range<usize> {
+        self.staged.extend_from_slice(bytes);
+        self.staged.len() - bytes.len()..self.staged.len()
+    }
+
+    fn build(&self) -> Result<PaddedBatch, String> {
+        let max_timestamp = self.records.iter().map(|record| record.timestamp_ms).max().unwrap_or(-1);
+        let base_timestamp = match self.records.first().filter(|_| !self.has_fillers()) {
+            Some(first) => first.timestamp_ms,
+            None => cleaner_filler::padded_base_timestamp(max_timestamp),
+        };
+        let (mut encoded, mut filler_body, mut count) = (Vec::with_capacity(self.bytes), Vec::new(), 0);
+        for record in &self.records {
+            let timestamp_delta = record.timestamp_ms.wrapping_sub(base_timestamp);
+            let offset_delta = (record.offset - self.base_offset) as i32;
+            filler_body.clear();
+            cleaner_filler::put_body(&mut filler_body, &self.staged[record.key.clone()]);
+            for filler_delta in count..offset_delta {
+                put_record(&mut encoded, 0, timestamp_delta, filler_delta, &filler_body);
+            }
+            put_record(
+                &mut encoded,
+                record.attributes,
+                timestamp_delta,
+                offset_delta,
+                &self.staged[record.body.clone()],
+            );
+            count = offset_delta + 1;
+        }
+        let header = filler::header(self.base_offset, count, max_timestamp, self.codec);
+        let header = BatchHeader { base_timestamp, leader_epoch: self.leader_epoch, ..header };
+        let payload = Compressor::new(self.codec).and_then(|mut compressor| compressor.compress(encoded));
+        let batch = build_batch(&header, &payload.map_err(|error| error.to_string())?);
+        self.check(&batch)?;
+        Ok(PaddedBatch {
+            batch,
+            fillers: self.offsets() - self.records.len() as i64,
+            oldest_ms: self.oldest_ms,
+        })
+    }
+
+    /// Reads the batch back, because the destination would store wrong records without noticing.
+    fn check(&self, batch: &RawBatch) -> Result<(), String> {
+        let uncompressed = decompress(batch)?;
+        let mut expected = self.records.iter().peekable();
+        for written in Records::new(&batch.header, &uncompressed)? {
+            let written = written?;
+            let is_right = match expected.next_if(|record| record.offset == written.offset) {
+                Some(record) => {
+                    written.timestamp_ms == record.timestamp_ms
+                        && *written.body == self.staged[record.body.clone()]
+                }
+                None => {
+                    is_cleaner_filler(&written)
+                        && written.key == expected.peek().map(|next| &self.staged[next.key.clone()])
+                }
+            };
+            if !is_right {
+                return Err(format!("the record at offset {} differs after padding", written.offset));
+            }
+        }
+        expected.next().map_or(Ok(()), |record| {
+            Err(format!("the record at offset {} is missing after padding", record.offset))
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests;
