@@ -15,20 +15,21 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDrop;
 
 use crate::clusters::link_clusters::LinkClusters;
+use crate::config::timeouts::AMBIGUITY_WAIT;
 use crate::fleet::lease::LeaseGeneration;
 use crate::partition::error_policy;
 use crate::partition::machine::{PartitionEffect, PartitionEvent, PartitionStateMachine, ReportedPhase};
 use crate::partition::resume::context::ResumeContext;
 use crate::partition::resume::point::{Feed, ResumePoint};
 use crate::partition::resume::task::{self, Feeder, ResumeTask, Resumed};
-use crate::partition::{leader, logging, prefix_trim, tasks};
-use crate::pipeline::append_queue::{AppendQueue, QueueEnd, QueueStopReason};
+use crate::partition::{cleaning, leader, logging, prefix_trim, tasks};
+use crate::pipeline::append_queue::{AppendQueue, LateWrites, QueueEnd, QueueStopReason};
 use crate::pipeline::appender::{Appender, AppenderCommand, OpenQueue, QueueKey, QueueOwner};
 use crate::pipeline::fetcher::{FetchAssignment, FetchOwner, FetchStopReason, FetcherCommand};
 use crate::pipeline::filler::{self, PrefixFill};
 use crate::pipeline::{Pipeline, RunObserver};
-use crate::status::metrics::MirrorMetrics;
-use crate::status::registry::{PartitionState, PartitionStats};
+use crate::status::metrics::{AppendMetrics, MirrorMetrics};
+use crate::status::registry::{FillerKind, PartitionState, PartitionStats};
 use crate::support::catalog_port::CatalogPort;
 use crate::support::supervision::named;
 use crate::sync::locks::SyncLocks;
@@ -90,6 +91,7 @@ struct CurrentRun {
     run: u64,
     resume_point: ResumePoint,
     trim_task: Option<AbortOnDrop>,
+    cleaning_task: Option<AbortOnDrop>,
     feeder: Feeder,
     appender: Appender,
     lease_generation: Option<LeaseGeneration>,
@@ -111,6 +113,8 @@ pub struct PartitionActorState {
     loss_reported_to: i64,
     /// The mirror's log end at the previous event. It is used to detect progress.
     last_end: i64,
+    /// The number of runs that have ended so that their cleaner fillers could be removed.
+    cleanings: u32,
     waiting_for_stop: Vec<oneshot::Sender<bool>>,
     failure: Option<(catalog::MirrorError, String)>,
 }
@@ -125,9 +129,14 @@ impl Actor for PartitionMirror {
     async fn pre_start(
         &self,
         myself: ActorRef<Self::Msg>,
-        arguments: Box<PartitionArguments>,
+        mut arguments: Box<PartitionArguments>,
     ) -> Result<Box<PartitionActorState>, ActorProcessingErr> {
         let PartitionArguments { unclean, wait, instance, .. } = *arguments;
+        if unclean {
+            // The part of the wait that exceeds the ambiguity wait covers the former owner's lease.
+            arguments.context.late_writes =
+                LateWrites::after_takeover(Instant::now() + wait.saturating_sub(AMBIGUITY_WAIT));
+        }
         let waits = (wait, arguments.clusters.topic_missing_max());
         let (machine, effects) = PartitionStateMachine::start(Instant::now(), unclean, waits, instance);
         let mut state = Box::new(PartitionActorState {
@@ -139,6 +148,7 @@ impl Actor for PartitionMirror {
             current: None,
             loss_reported_to: 0,
             last_end: -1,
+            cleanings: 0,
             waiting_for_stop: Vec::new(),
             failure: None,
         });
@@ -161,7 +171,7 @@ impl Actor for PartitionMirror {
                         Action::ClearDivergence { mirror, partition, assignment_epoch }
                     });
                 }
-                state.arguments.context.on_resumed(&resume_point);
+                state.arguments.context.on_resumed(&resume_point, lease_generation.is_some());
                 state.report_retention_loss(&resume_point);
                 state.current = Some(CurrentRun {
                     run,
@@ -170,6 +180,7 @@ impl Actor for PartitionMirror {
                     appender,
                     lease_generation,
                     trim_task: None,
+                    cleaning_task: None,
                 });
                 PartitionEvent::Resumed { run, in_flight_expires_at }
             }
@@ -192,6 +203,7 @@ impl Actor for PartitionMirror {
                 state.lost_in_flight_to = state.lost_in_flight_to.max(sent_to);
             }
         }
+        state.cleanings += u32::from(matches!(event, PartitionEvent::FillersEnded { .. }));
         logging::log_event(&state.arguments.mirror.topic, state.arguments.partition, &event);
         let end = state.arguments.stats.mirror_end.load(Ordering::Relaxed);
         let progressed = std::mem::replace(&mut state.last_end, end) < end;
@@ -231,6 +243,7 @@ impl PartitionActorState {
         for effect in effects {
             match effect {
                 PartitionEffect::FindResumePoint { run, in_flight_expiry } => {
+                    self.current.iter_mut().for_each(|ended| ended.cleaning_task = None);
                     self.resume_task.begin(run, task::start(&self.arguments, myself, run, in_flight_expiry));
                 }
                 PartitionEffect::AbortResumeCheck => self.resume_task.stop(),
@@ -325,8 +338,15 @@ impl PartitionActorState {
     /// Starts the run. The append queue is opened first, so that it exists when the first data is fetched.
     async fn begin(&mut self, myself: &ActorRef<PartitionMessage>, run: u64) {
         let queue_key = self.queue_key();
-        let Some(CurrentRun { resume_point, feeder, appender, lease_generation, trim_task, .. }) =
-            &mut self.current
+        let Some(CurrentRun {
+            resume_point,
+            feeder,
+            appender,
+            lease_generation,
+            trim_task,
+            cleaning_task,
+            ..
+        }) = &mut self.current
         else {
             return;
         };
@@ -338,12 +358,17 @@ impl PartitionActorState {
         stats.record_log_ends(position, resume_point.source_high_watermark, clusters.now_ms());
         self.last_end = position;
         let handle = Arc::new(PartitionHandle(myself.clone()));
+        let writes_cleaner_fillers = queue.writes_cleaner_fillers();
         let open = OpenQueue {
             key: queue_key.clone(),
             queue,
             stats: stats.clone(),
             owner: QueueOwner::new(handle.clone(), run),
             metrics: match resume_point.feed {
+                Feed::Source if writes_cleaner_fillers => AppendMetrics {
+                    fillers: (FillerKind::Cleaner, metrics.cleaner_fillers.clone()),
+                    ..metrics.raw.clone()
+                },
                 Feed::Source => metrics.raw.clone(),
                 Feed::Filler { .. } | Feed::Nothing => metrics.filler.clone(),
             },
@@ -383,6 +408,7 @@ impl PartitionActorState {
         };
         *trim_task = prefix_trim::maintain_trim(&self.arguments, resume_point)
             .map(|task| AbortOnDrop::new(tasks::spawn("PrefixCut", myself.clone(), task)));
+        *cleaning_task = cleaning::start(&self.arguments, myself, (run, resume_point), self.cleanings);
         let assignment = FetchAssignment {
             source: resume_point.source.clone(),
             position: kafka::api::fetch::FetchPosition {
@@ -397,7 +423,7 @@ impl PartitionActorState {
             deferred_offset: None,
             newest_ms: resume_point.newest_ms,
             visible_from: resume_point.visible_from(),
-            keyless_below: resume_point.keyless_below,
+            split_options: resume_point.split_options(),
             gap_dating: GapTimestamps::after(resume_point.newest_ms),
             queue_key: key,
             appender,

@@ -31,6 +31,7 @@ pub fn on_queue_end(end: &QueueEnd) -> Option<ErrorAction> {
     Some(match &end.reason {
         QueueStopReason::Closed => return None,
         QueueStopReason::AmbiguityWaitEnded
+        | QueueStopReason::LateMarkersFenced
         | QueueStopReason::NotSent
         | QueueStopReason::GuardUnconfirmed
         | QueueStopReason::NeedsFillMethod
@@ -42,7 +43,9 @@ pub fn on_queue_end(end: &QueueEnd) -> Option<ErrorAction> {
         }
         QueueStopReason::GapFillRefused { gap, code } => on_gap_refused(*gap, *code, &end.to_string()),
         QueueStopReason::NoLease | QueueStopReason::AnotherOwner => ErrorAction::AwaitLease,
-        QueueStopReason::OutOfOrder { .. } => ErrorAction::Retry { message: end.to_string() },
+        QueueStopReason::OutOfOrder { .. } | QueueStopReason::PaddedBatchDiffers { .. } => {
+            ErrorAction::Retry { message: end.to_string() }
+        }
         QueueStopReason::ConnectionLost { .. } => ErrorAction::Retry { message: end.to_string() },
         QueueStopReason::ExceedsRequestLimit { .. } => ErrorAction::Park {
             error: MirrorError::RecordTooLarge,
@@ -84,7 +87,8 @@ fn on_gap_refused(gap: Gap, code: Option<ErrorCode>, message: &str) -> ErrorActi
             error,
             message: format!(
                 "{message}; grant CLUSTER_ACTION (or ALTER, from Kafka 3.8 on) on the destination cluster, \
-                 or set gap.fill=record, which fills gaps with empty records that consumers see"
+                 or set gap.fill=record, which fills gaps with empty records that consumers see, or for a compacted \
+                 topic gap.fill=cleaner, whose fillers the destination's log cleaner removes"
             ),
         },
         None => ErrorAction::Fail {

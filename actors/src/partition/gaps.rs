@@ -1,17 +1,22 @@
 //! Acquires the method by which a mirror partition fills gaps. The resume check does this only after the
 //! first gap has appeared.
 
-use catalog::{Action, Fill, FillIdentity, MirrorKey};
+use catalog::{Action, Catalog, Fill, FillIdentity, MirrorKey};
 use kafka::api::fetch::TopicPartition;
 use kafka::api::{producers, topics};
 
 use crate::clusters::link_clusters::LinkClusters;
 use crate::config::link::GapFill;
+use crate::partition::cleaning;
 use crate::partition::machine::ResumeError;
 use crate::partition::resume::context::{MESSAGE_BYTES_MAX_DEFAULT, ResumeContext};
-use crate::partition::resume::point::{on_error, retry};
-use crate::pipeline::append_queue::GapFillMethod;
+use crate::partition::resume::point::{ResumePoint, on_error, retry};
+use crate::pipeline::Pipeline;
+use crate::pipeline::append_queue::{EarlyFill, GapFillMethod};
 use crate::support::catalog_port::CatalogPort;
+
+/// The first command level at which every owner writes the last offset of a gap in a request of its own.
+const EARLY_FILLS_FROM_LEVEL: u32 = 18;
 
 /// The `cleanup.policy` of a mirror topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,47 +41,89 @@ pub struct OwnedPartition<'a> {
 
 /// Returns the fill method for the next run. No request is sent until the partition has met a gap.
 pub async fn acquire_fill_method(
-    clusters: &LinkClusters,
+    pipeline: &Pipeline,
     catalog: &dyn CatalogPort,
     context: &ResumeContext,
-    leader: i32,
+    resume_point: &ResumePoint,
     owned: OwnedPartition<'_>,
 ) -> Result<GapFillMethod, ResumeError> {
-    match (clusters.gap_fill(), context.identity) {
-        (GapFill::Fail, _) => Ok(GapFillMethod::Fail),
-        (GapFill::Control, Some(identity)) => Ok(GapFillMethod::Control(identity)),
-        _ if !context.needs_fill_method => Ok(GapFillMethod::NotAcquired),
-        (GapFill::Control, None) => take_identity(clusters, catalog, context.fill.as_ref(), leader, owned)
-            .await
-            .map(GapFillMethod::Control),
-        (GapFill::Record, _) => {
-            let configs = configs(clusters, &context.mirror).await?;
+    match context.gap_fill {
+        GapFill::Fail => return Ok(GapFillMethod::Fail),
+        _ if !context.needs_fill_method => return Ok(GapFillMethod::NotAcquired),
+        GapFill::Control => {}
+        GapFill::Record | GapFill::Cleaner => {
+            let configs = configs(pipeline.clusters(), &context.mirror).await?;
             let batch_bytes_max = configs.get("max.message.bytes").and_then(|value| value.parse().ok());
-            Ok(GapFillMethod::Record {
-                batch_bytes_max: batch_bytes_max.unwrap_or(MESSAGE_BYTES_MAX_DEFAULT),
-                is_compacted: compacts(&configs),
-            })
+            let (batch_bytes_max, is_compacted) =
+                (batch_bytes_max.unwrap_or(MESSAGE_BYTES_MAX_DEFAULT), compacts(&configs));
+            if context.gap_fill == GapFill::Record {
+                return Ok(GapFillMethod::Record { batch_bytes_max, is_compacted });
+            }
+            // No cleaner would remove fillers from a topic that is not compacted, so such a topic gets markers.
+            if is_compacted {
+                if !context.has_lease {
+                    return Err(ResumeError::NoLease);
+                }
+                cleaning::begin(catalog, &owned, resume_point, pipeline.clusters().now_ms()).await?;
+                return Ok(GapFillMethod::Cleaner { batch_bytes_max });
+            }
         }
     }
+    Ok(GapFillMethod::Control(match context.identity {
+        Some(identity) => identity,
+        None => take_identity(pipeline, catalog, context, resume_point.destination_leader, owned).await?,
+    }))
+}
+
+/// Returns the ways in which the run may write markers while earlier requests can still arrive.
+pub fn early_fill(
+    catalog: &Catalog,
+    mirror: &MirrorKey,
+    context: &ResumeContext,
+    resume_point: &ResumePoint,
+) -> EarlyFill {
+    // A late batch of filler records could belong to any gap.
+    let may_have_sent_fillers = context.gap_fill == GapFill::Record
+        || context.has_used_cleaner
+        || catalog.links.get(&mirror.link).is_none_or(|link| link.has_used_filler_records);
+    match (resume_point.queue_start.fill_method, &context.fill) {
+        _ if may_have_sent_fillers || catalog.level() < EARLY_FILLS_FROM_LEVEL => EarlyFill::Never,
+        (GapFillMethod::Control(own), Some(fill)) if can_fence(fill, own, resume_point.marker_epoch) => {
+            EarlyFill::WithFence
+        }
+        _ => EarlyFill::WithoutFence,
+    }
+}
+
+/// Returns true if the broker accepts only one earlier epoch, and thus at most one late request. A gap has no room
+/// for a second fence, and no epoch fences the markers of an earlier producer id.
+fn can_fence(fill: &Fill, own: FillIdentity, broker_epoch: Option<i32>) -> bool {
+    fill.earlier.is_empty()
+        && fill.producer_id == own.producer_id
+        && broker_epoch.unwrap_or(0) + 1 == i32::from(own.producer_epoch)
 }
 
 /// Takes the next fill identity and records it in the catalog before the first marker is written. The
 /// partition's next owner then takes a higher one.
 async fn take_identity(
-    clusters: &LinkClusters,
+    pipeline: &Pipeline,
     catalog: &dyn CatalogPort,
-    known: Option<&Fill>,
+    context: &ResumeContext,
     leader: i32,
     OwnedPartition { mirror, partition, assignment_epoch }: OwnedPartition<'_>,
 ) -> Result<FillIdentity, ResumeError> {
-    let identity = match known.and_then(Fill::next) {
-        Some(identity) => identity,
+    let fresh_producer_id = async || {
+        let destination_error = |e| on_error(&e, "destination");
+        let connection =
+            pipeline.clusters().destination().control(leader).await.map_err(destination_error)?;
+        producers::fresh_producer_id(&connection, None).await.map_err(destination_error)
+    };
+    let first_epoch = |producer_id| FillIdentity { producer_id, producer_epoch: 0 };
+    let identity = match context.fill.as_ref().map(Fill::next) {
+        Some(Some(identity)) => identity,
+        Some(None) => first_epoch(fresh_producer_id().await?),
         None => {
-            let destination_error = |e| on_error(&e, "destination");
-            let connection = clusters.destination().control(leader).await.map_err(destination_error)?;
-            let producer_id =
-                producers::fresh_producer_id(&connection, None).await.map_err(destination_error)?;
-            FillIdentity { producer_id, producer_epoch: 0 }
+            first_epoch(*pipeline.marker_producer(context.producer).get_or_try_init(fresh_producer_id).await?)
         }
     };
     let action = Action::BeginFill { mirror: mirror.clone(), partition, assignment_epoch, identity };
@@ -118,6 +165,20 @@ pub(super) async fn configs(
     Ok(found.into_iter().map(|(key, found)| (key, found.value)).collect())
 }
 
-fn compacts(configs: &MirrorTopicConfigs) -> bool {
+pub(super) fn compacts(configs: &MirrorTopicConfigs) -> bool {
     configs.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn late_markers_are_fenced_only_if_no_earlier_fence_may_still_arrive() {
+        let fill = Fill { producer_id: 70, next_epoch: 5, earlier: vec![] };
+        let own = |producer_epoch| FillIdentity { producer_id: 70, producer_epoch };
+        assert!(can_fence(&fill, own(5), Some(4)) && can_fence(&fill, own(1), None));
+        assert!(!can_fence(&fill, own(5), Some(3)) && !can_fence(&fill, own(2), None));
+        assert!(!can_fence(&Fill { earlier: vec![60], ..fill }, own(1), None));
+    }
 }

@@ -99,7 +99,7 @@ pub(super) async fn skip_below(
     let source = topics::topic_configs(clusters.source(), &context.source.topic).await;
     let source = source.map_err(|error| on_error(&error, "source"))?;
     let source_is_compacted = source.get("cleanup.policy").is_some_and(|p| p.value.contains("compact"));
-    let blocker = skip_blocker(source_is_compacted, clusters.gap_fill(), catalog.applied().catalog.level());
+    let blocker = skip_blocker(source_is_compacted, context.gap_fill, catalog.applied().catalog.level());
     if is_counted && blocker.is_none() {
         return Ok(known.counted_to);
     }

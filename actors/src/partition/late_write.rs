@@ -61,7 +61,7 @@ pub(super) async fn check_displaced_markers(
             .map_err(|e| on_error(&e, "source"))?;
         match split::split(&share.records, offset, share.aborted).pieces.first() {
             Some(Piece::Gap(gap)) => offset = gap.to,
-            Some(Piece::Batch(..)) => {
+            Some(_) => {
                 let mirrored = tail_check::read_at(
                     &destination.connection,
                     &context.mirror,

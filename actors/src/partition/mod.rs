@@ -5,6 +5,7 @@
 //! checks when it sets up or stops a mirror.
 
 mod actor;
+mod cleaning;
 pub(crate) mod divergence;
 pub mod error_policy;
 mod gaps;

@@ -40,7 +40,7 @@ pub struct CreditLimits {
 }
 
 impl Default for CreditLimits {
-    /// With 80 MiB per link, a node stays below 100 MiB while it catches up, and sixteen responses of 4 MiB
+    /// With 80 MiB per link, sixteen responses of 4 MiB
     /// can be in flight from a distant source (`xtask bench`). A partition may hold two full responses, so
     /// that one is fetched while the other is appended.
     fn default() -> Self {
@@ -179,11 +179,16 @@ impl BrokerCredit {
     /// Fetches get the larger part because nodes run near the destination, so the source has the longer round
     /// trip.
     pub fn response_bytes_max(&self, wanted: usize) -> usize {
+        wanted.min(frame::fetch_bytes_within(self.fetcher_bytes()))
+    }
+
+    /// Returns one registered fetcher's part of the credit.
+    pub fn fetcher_bytes(&self) -> usize {
         let part = |bytes_max: usize, fetchers: &AtomicUsize| {
             bytes_max / 6 * 5 / fetchers.load(Ordering::Relaxed).max(1)
         };
         let broker = part(self.broker.bytes_max, &self.fetchers);
-        wanted.min(frame::fetch_bytes_within(broker.min(part(self.link.bytes_max, &self.link_fetchers))))
+        broker.min(part(self.link.bytes_max, &self.link_fetchers))
     }
 
     /// Returns true if a partition that holds `outstanding_bytes` may be fetched.

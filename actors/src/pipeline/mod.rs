@@ -17,8 +17,10 @@ pub(crate) mod filler;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use catalog::ProducerIdentity;
 use kafka::Error;
 use parking_lot::Mutex;
+use tokio::sync::{OnceCell, Semaphore};
 
 use self::append_queue::QueueEnd;
 use self::appender::{Appender, DestinationBroker};
@@ -38,6 +40,11 @@ pub trait RunObserver: Send + Sync {
     fn fetch_stopped(&self, run: u64, stop: &FetchStopReason);
 }
 
+/// The number of partitions of a link that may read their mirror for cleaner fillers at a time. It bounds the memory.
+const FILLER_SCANS_MAX: usize = 4;
+
+type MarkerProducer = Arc<OnceCell<i64>>;
+
 type Slots<K, T> = Mutex<BTreeMap<K, Arc<tokio::sync::Mutex<Option<T>>>>>;
 
 /// The fetchers, appenders and credit that all mirror partitions of one link share on this node.
@@ -50,6 +57,9 @@ pub struct Pipeline {
     broker_credits: Mutex<BTreeMap<(i32, bool), BrokerCredit>>,
     fetchers: Slots<FetchGroup, Fetcher>,
     appenders: Slots<i32, Appender>,
+    /// The producer id for the first gap markers of each mirror's partitions, by the mirror's own producer.
+    marker_producers: Mutex<BTreeMap<(i64, i16), MarkerProducer>>,
+    filler_scans: Semaphore,
 }
 
 impl Pipeline {
@@ -62,6 +72,8 @@ impl Pipeline {
             broker_credits: Mutex::default(),
             fetchers: Slots::default(),
             appenders: Slots::default(),
+            marker_producers: Mutex::default(),
+            filler_scans: Semaphore::new(FILLER_SCANS_MAX),
         })
     }
 
@@ -75,6 +87,16 @@ impl Pipeline {
 
     pub fn pace(&self) -> &Arc<LinkPacer> {
         &self.pace
+    }
+
+    pub fn filler_scans(&self) -> &Semaphore {
+        &self.filler_scans
+    }
+
+    /// Returns the slot for the producer id with which this mirror's partitions write their first markers. Producer
+    /// state is kept for each partition, so they can share the id, and then their markers share a request entry.
+    pub fn marker_producer(&self, mirror: ProducerIdentity) -> MarkerProducer {
+        self.marker_producers.lock().entry((mirror.producer_id, mirror.producer_epoch)).or_default().clone()
     }
 
     /// Returns a destination broker's part of the link's credit.

@@ -16,6 +16,8 @@ pub struct MirrorMetrics {
     pub raw: AppendMetrics,
     /// The counters for append queues that fill a missing prefix. Those queues carry no source records.
     pub filler: AppendMetrics,
+    /// The gap offsets filled with cleaner fillers.
+    pub cleaner_fillers: Counter,
     pub foreign_writes: Counter,
     pub lost_to_retention: Counter,
 }
@@ -23,7 +25,7 @@ pub struct MirrorMetrics {
 /// The append counters of one mirror topic.
 #[derive(Clone)]
 pub struct AppendMetrics {
-    /// The bytes of source records. Fillers are not counted.
+    /// The bytes of the batches that hold source records.
     pub bytes: Counter,
     pub records: Counter,
     pub batches: BTreeMap<AppendPath, Counter>,
@@ -57,6 +59,7 @@ impl MirrorMetrics {
         Self {
             filler: AppendMetrics { fillers: fillers(FillerKind::Prefix), ..raw.clone() },
             raw,
+            cleaner_fillers: gaps(FillerKind::Cleaner),
             lost_to_retention: metric_table::RETENTION_GAP_RECORDS.series(labels),
             foreign_writes: metric_table::FOREIGN_WRITES.series(labels),
         }

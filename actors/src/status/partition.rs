@@ -76,6 +76,8 @@ pub enum FillerKind {
     Control,
     /// Filler records that remain in the log.
     Record,
+    /// Tombstones that the destination's log cleaner removes.
+    Cleaner,
 }
 
 impl FillerKind {
@@ -84,6 +86,7 @@ impl FillerKind {
             Self::Prefix => "prefix",
             Self::Control => "control",
             Self::Record => "record",
+            Self::Cleaner => "cleaner",
         }
     }
 }
@@ -93,6 +96,7 @@ impl FillerKind {
 pub struct FilledCounts {
     pub prefix: u64,
     pub control: u64,
+    /// The fillers of `gap.fill=record` and of `gap.fill=cleaner`.
     pub record: u64,
 }
 
@@ -123,7 +127,7 @@ pub struct PartitionStats {
     /// The bytes appended since this process started.
     pub appended_bytes: AtomicU64,
     /// The offsets filled since this process started, indexed by [`FillerKind`].
-    filled: [AtomicU64; 3],
+    filled: [AtomicU64; 4],
     late_gap: Mutex<Option<LateGap>>,
     transactions: Mutex<SourceTransactions>,
 }
@@ -172,6 +176,11 @@ impl Default for PartitionStats {
 }
 
 impl PartitionStats {
+    /// Returns the number of offsets that were filled with this kind of filler since this process started.
+    pub fn filled(&self, filler: FillerKind) -> u64 {
+        self.filled[filler as usize].load(Ordering::Relaxed)
+    }
+
     pub fn set_state(&self, state: PartitionState, now_ms: i64) {
         let mut current = self.state.lock();
         self.progress.state_set(&current.0, &state, self.mirror_end.load(Ordering::Relaxed), now_ms);
@@ -359,7 +368,7 @@ impl PartitionStats {
         let waits =
             stuck.is_some() || (error.is_none() && lag != Some(0) && state != PartitionState::Stopped);
         let error = self.throttle.reason(now_ms).filter(|_| waits).or(stuck).or(error);
-        let filled = |filler: FillerKind| self.filled[filler as usize].load(Ordering::Relaxed);
+        let filled = |filler: FillerKind| self.filled(filler);
         PartitionView {
             partition,
             state: state.name(),
@@ -381,7 +390,7 @@ impl PartitionStats {
             filled: FilledCounts {
                 prefix: filled(FillerKind::Prefix),
                 control: filled(FillerKind::Control),
-                record: filled(FillerKind::Record),
+                record: filled(FillerKind::Record) + filled(FillerKind::Cleaner),
             },
             error,
             since_ms,

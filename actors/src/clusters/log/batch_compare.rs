@@ -35,7 +35,10 @@ pub(crate) fn compare_batches(mirror: &RawBatch, source: &RawBatch) -> Result<()
     // topic (ADR 15). Those records are transactional, and Lockstep's own batches never are.
     if source.header.is_control() {
         let what = "marker, where the mirror has a record,";
-        let is_mirrored_record = has_records(mirror) && !mirror.header.is_transactional();
+        // A padded batch has a filler or a hole at the marker's offset.
+        let from = source.header.base_offset.max(mirror.header.base_offset);
+        let has_gap = || matches!(reencode::reencode(mirror, from).as_deref(), Ok([Piece::Gap(_), ..]));
+        let is_mirrored_record = has_records(mirror) && !mirror.header.is_transactional() && !has_gap();
         return if is_mirrored_record { Err(RecordMismatch::Differs { offset: last, what }) } else { Ok(()) };
     }
     if !mirror.header.is_control() {

@@ -35,6 +35,10 @@ pub enum PartitionEvent {
     LeaderMoved,
     /// The log end of an idle mirror has changed without a write from this owner.
     LogEndMoved,
+    /// The run must stop writing cleaner fillers. The next run records where they end.
+    FillersEnded {
+        run: u64,
+    },
     Woken {
         token: u64,
     },

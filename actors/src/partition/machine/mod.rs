@@ -178,6 +178,12 @@ impl PartitionStateMachine {
             PartitionEvent::LogEndMoved if self.phase == PartitionPhase::Running => {
                 self.end_run("the mirror's log end changed unexpectedly")
             }
+            PartitionEvent::FillersEnded { run }
+                if run == self.run && self.phase == PartitionPhase::Running =>
+            {
+                self.phase = PartitionPhase::Ending { action: Some(ErrorAction::Proceed) };
+                vec![PartitionEffect::StopFetch, PartitionEffect::CloseQueue]
+            }
             PartitionEvent::Woken { token } if token == self.token && self.is_waiting() => {
                 self.start_resume_check()
             }

@@ -5,12 +5,14 @@ use std::time::Duration;
 use catalog::{Divergence, Fill, FillIdentity, Prefix, ProducerIdentity, TopicId};
 use kafka::ErrorCode;
 use kafka::api::fetch::TopicPartition;
+use tokio::time::Instant;
 
 use crate::clusters::log::tail_check::WriterIdentity;
+use crate::config::link::GapFill;
 use crate::partition::keyless::KeylessState;
 use crate::partition::machine::InFlightExpiry;
 use crate::partition::resume::point::ResumePoint;
-use crate::pipeline::append_queue::{BatchSizeLimits, GapFillMethod, QueueEnd, QueueStopReason};
+use crate::pipeline::append_queue::{BatchSizeLimits, GapFillMethod, LateWrites, QueueEnd, QueueStopReason};
 
 /// Kafka's default of `max.message.bytes`.
 pub const MESSAGE_BYTES_MAX_DEFAULT: usize = 1_048_588;
@@ -32,6 +34,12 @@ pub struct ResumeContext {
     pub destination_topic_id: TopicId,
     pub producer: ProducerIdentity,
     pub in_flight_expiry: InFlightExpiry,
+    /// The writes that may arrive until `in_flight_expiry`.
+    pub late_writes: LateWrites,
+    /// The mirror's `gap.fill`, or else its link's.
+    pub gap_fill: GapFill,
+    /// True if cleaner fillers were ever written to the partition.
+    pub has_used_cleaner: bool,
     /// True if this node held a lease when the resume check began.
     pub has_lease: bool,
     /// The time at which the resume check began, on the uptime clock.
@@ -48,7 +56,7 @@ pub struct ResumeContext {
     pub fill: Option<Fill>,
     /// The fill identity that this owner has acquired. Cleared when a run ends in doubt.
     pub identity: Option<FillIdentity>,
-    /// True once a run has met a gap.
+    /// True once a run has met a gap. Each run that writes cleaner fillers must meet a gap of its own first.
     pub needs_fill_method: bool,
     /// The progress of this owner's last run.
     pub mirrored: Option<MirroredPosition>,
@@ -66,14 +74,20 @@ pub struct ResumeContext {
 
 impl ResumeContext {
     /// Records the result of a successful resume check.
-    pub(crate) fn on_resumed(&mut self, resume_point: &ResumePoint) {
+    pub(crate) fn on_resumed(&mut self, resume_point: &ResumePoint, had_lease: bool) {
         self.prefix = resume_point.prefix;
         self.over_limit = None;
         self.displaced_at = None;
         let (leader_epoch, end) = (resume_point.source_leader_epoch, resume_point.queue_start.position);
         self.mirrored = Some(MirroredPosition { leader_epoch, end });
-        if let GapFillMethod::Control(identity) = resume_point.queue_start.fill_method {
-            self.identity = Some(identity);
+        match resume_point.queue_start.fill_method {
+            GapFillMethod::Control(identity) => self.identity = Some(identity),
+            GapFillMethod::Cleaner { .. } => self.needs_fill_method = false,
+            _ => {}
+        }
+        // Without a lease, the check may have used a stale catalog that shows no markers.
+        if had_lease {
+            self.late_writes = resume_point.queue_start.late_writes;
         }
     }
 
@@ -87,6 +101,7 @@ impl ResumeContext {
     pub(crate) fn on_queue_ended(&mut self, end: &QueueEnd) {
         // Markers under this identity may be in doubt, so the next ones must use a higher epoch.
         self.identity.take_if(|_| end.in_doubt);
+        self.late_writes.on_queue_ended(end, Instant::now());
         match end.reason {
             QueueStopReason::UnexpectedOffset { expected, actual } if actual > expected => {
                 self.displaced_at = Some(expected)
@@ -111,8 +126,6 @@ impl ResumeContext {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use tokio::time::Instant;
-
     use super::*;
     use crate::clusters::log::topic_partition;
 
@@ -126,6 +139,9 @@ pub(crate) mod tests {
             destination_topic_id: TopicId::NONE,
             producer: ProducerIdentity { producer_id: 7, producer_epoch: 0 },
             in_flight_expiry: InFlightExpiry::At(Instant::now()),
+            late_writes: LateWrites::NONE,
+            gap_fill: GapFill::Control,
+            has_used_cleaner: false,
             has_lease: true,
             checked_at: Duration::ZERO,
             prefix: None,

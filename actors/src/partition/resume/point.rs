@@ -8,9 +8,9 @@ use std::ops::Range;
 use catalog::{MirrorError, Prefix};
 use kafka::api::fetch::TopicPartition;
 use kafka::api::offsets;
-use kafka::api::producers::ProducerState;
-use kafka::record::batch::{self, RawBatch};
+use kafka::record::batch::RawBatch;
 use kafka::record::filler_timestamp::{self, NO_TIMESTAMP};
+use kafka::record::split::SplitOptions;
 use kafka::{Error, ErrorCode};
 use tokio::time::Instant;
 use uuid::Uuid;
@@ -25,9 +25,10 @@ use crate::partition::leader::{self, ConnectedLeader};
 use crate::partition::machine::ResumeError;
 use crate::partition::prefix::PrefixFillOptions;
 use crate::partition::resume::context::ResumeContext;
+use crate::partition::resume::mirror_batches::{begins_with_records, own_tail, records_below};
 use crate::partition::resume::producer_state;
 use crate::partition::{gaps, keyless, late_write, prefix};
-use crate::pipeline::append_queue::{AppendQueue, QueueStart};
+use crate::pipeline::append_queue::{AppendQueue, GapFillMethod, LateWrites, QueueStart};
 use crate::sync::locks::SyncLocks;
 
 /// The bytes of the source's first batches that decide the timestamp of prefix fillers.
@@ -64,6 +65,8 @@ pub struct ResumePoint {
     /// This run leaves out the records without a key below this offset.
     pub keyless_below: i64,
     pub queue_start: QueueStart,
+    /// The highest epoch of the partition's gap markers that the destination knows.
+    pub marker_epoch: Option<i32>,
     pub source: TopicPartition,
     pub source_topic_id: Uuid,
     pub source_leader: i32,
@@ -88,6 +91,19 @@ impl ResumePoint {
         // Offsets that are missing before the mirror's first record are not a loss either.
         let is_loss = self.feed == Feed::Source && self.has_mirrored && !is_prefix;
         (is_loss && !lost.is_empty()).then_some(lost)
+    }
+
+    pub fn split_options(&self) -> SplitOptions {
+        let limits = self.queue_start.batch_bytes;
+        let padded_bytes_max = match self.queue_start.fill_method {
+            // The limit for coalesced batches also follows the request size limit, and shrinks after a rejection.
+            GapFillMethod::Cleaner { batch_bytes_max } if limits.coalesced_max > 0 => {
+                Some(batch_bytes_max.min(limits.coalesced_max))
+            }
+            GapFillMethod::Cleaner { batch_bytes_max } => Some(batch_bytes_max.min(limits.max)),
+            _ => None,
+        };
+        SplitOptions { keyless_below: self.keyless_below, padded_bytes_max }
     }
 
     /// Returns the first offset at which the mirror may hold a record.
@@ -178,10 +194,11 @@ pub async fn find_resume_point(
         clusters.limits(),
         in_flight_expires_at,
     )?;
-    let lane = QueueStart { is_end_read_after_expiry: started_at >= in_flight_expires_at, ..queue_start };
-    findings.guarded = AppendQueue::new(lane).is_guarded(clusters.now_ms());
+    let queue_start =
+        QueueStart { is_end_read_after_expiry: started_at >= in_flight_expires_at, ..queue_start };
+    findings.guarded = AppendQueue::new(queue_start).is_guarded(clusters.now_ms());
     // For a new mirror, the append queue decides whether the first batch may be sent.
-    let is_unguarded = !lane.is_new() && !findings.guarded;
+    let is_unguarded = !queue_start.is_new() && !findings.guarded;
     if is_unguarded && !context.has_lease {
         return Err(ResumeError::NoLease);
     }
@@ -200,7 +217,7 @@ pub async fn find_resume_point(
         || prefix::trim_offset(Feed::Source, mirror_ends, context.prefix).is_some();
     let policy =
         if needs_policy { checked_policy(clusters, locks, context).await? } else { CleanupPolicy::DELETE };
-    let options = PrefixFillOptions { gap_fill: clusters.gap_fill(), policy };
+    let options = PrefixFillOptions { gap_fill: context.gap_fill, policy };
     let logs = LogPair { source: &source, destination: &destination, context, source_ends, mirror_ends };
     let compared = compare(clusters, &logs, (position, first_batch), options, tail.as_ref()).await;
     if first_batch.max(source_ends.start_offset) > position
@@ -256,6 +273,14 @@ pub async fn find_resume_point(
         }
         _ => NO_TIMESTAMP,
     };
+    let records_end = last_records
+        .as_ref()
+        .filter(|last| invisible_tail::has_records(last))
+        .map(|last| last.header.next_offset());
+    let late_writes = match queue_start.is_end_read_after_expiry {
+        true => LateWrites::NONE,
+        false => queue_start.late_writes.after_read(started_at, position, records_end),
+    };
     Ok(ResumePoint {
         feed,
         prefix,
@@ -266,7 +291,8 @@ pub async fn find_resume_point(
         is_compacted: policy.is_compacted,
         filler_timestamp_ms,
         keyless_below: 0,
-        queue_start: lane,
+        queue_start: QueueStart { late_writes, ..queue_start },
+        marker_epoch: producer_state::marker_epoch(context, &producers),
         source: context.source.clone(),
         source_topic_id: source.topic_id,
         source_leader: source.broker,
@@ -383,45 +409,6 @@ async fn trim_prefix(
     result.map_err(|e| prefix::on_trim_error(&e))
 }
 
-/// Returns the mirror's last batch. Fails if Lockstep did not write it, or if it is at the wrong offset.
-async fn own_tail(
-    destination: &ConnectedLeader,
-    context: &ResumeContext,
-    ends: offsets::LogEnds,
-    producers: &[ProducerState],
-) -> Result<Option<RawBatch>, ResumeError> {
-    let (connection, topic_id) = (&destination.connection, destination.topic_id);
-    let tail = tail_check::read_tail(connection, &context.mirror, topic_id, ends).await;
-    let tail = tail.map_err(|e| on_error(&e, "destination"))?;
-    let Err(detail) = tail_check::check_writer(tail.as_ref(), context.writer_identity()) else {
-        return Ok(tail);
-    };
-    let known = tail.as_ref().map_or(ends.end_offset, |tail| tail.header.base_offset);
-    let range = (ends.start_offset, known);
-    let first =
-        tail_check::first_foreign(connection, &context.mirror, context.writer_identity(), topic_id, range)
-            .await;
-    if let Some(copy) = late_write::copy_at(destination, context, ends.start_offset, first).await {
-        return Err(copy);
-    }
-    let own_state = producer_state::own_producer_state(context, producers).filter(|_| context.fill.is_none());
-    Err(tail_check::foreign_write(&detail, first, ends, own_state).into())
-}
-
-/// Returns the mirror's last batch with source records, if the tail has none. Prefix fillers do not count.
-async fn records_below(
-    destination: &ConnectedLeader,
-    context: &ResumeContext,
-    ends: offsets::LogEnds,
-    tail: Option<&RawBatch>,
-) -> Result<Option<RawBatch>, ResumeError> {
-    let Some(tail) = tail else { return Ok(None) };
-    let start = context.prefix.map_or(0, |prefix| prefix.log_start).max(ends.start_offset);
-    let (connection, topic_id) = (&destination.connection, destination.topic_id);
-    let found = invisible_tail::read_records_below(connection, &context.mirror, topic_id, start, tail).await;
-    found.map_err(|e| on_error(&e, "destination"))
-}
-
 /// Returns the base offset of the first batch to mirror. The source is read only if a prefix must be filled
 /// up to that batch.
 async fn first_batch(
@@ -438,22 +425,6 @@ async fn first_batch(
     let batch = tail_check::read_at(&source.connection, partition, source.topic_id, start).await;
     let batch = batch.map_err(|e| on_error(&e, "source"))?;
     Ok(batch.map_or(start, |b| b.header.base_offset))
-}
-
-/// Returns true if the mirror's first batch has records. This covers a retention gap that is longer than the
-/// backward search from the log end.
-async fn begins_with_records(
-    destination: &ConnectedLeader,
-    context: &ResumeContext,
-    ends: offsets::LogEnds,
-) -> Result<bool, ResumeError> {
-    if ends.start_offset >= ends.end_offset {
-        return Ok(false);
-    }
-    let (connection, topic_id) = (&destination.connection, destination.topic_id);
-    let first = tail_check::read_some(connection, &context.mirror, topic_id, ends.start_offset, 1).await;
-    let first = first.map_err(|e| on_error(&e, "destination"))?;
-    Ok(batch::at_or_after(&first, ends.start_offset).is_some_and(|batch| invisible_tail::has_records(&batch)))
 }
 
 #[cfg(test)]

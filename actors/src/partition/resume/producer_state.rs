@@ -12,7 +12,9 @@ use crate::partition::leader::ConnectedLeader;
 use crate::partition::machine::ResumeError;
 use crate::partition::resume::context::ResumeContext;
 use crate::partition::resume::point::{fail, on_error, retry};
-use crate::pipeline::append_queue::{self, BatchSizeLimits, GapFillMethod, QueueStart};
+use crate::pipeline::append_queue::{
+    self, BatchSizeLimits, EarlyFill, GapFillMethod, LateMarkers, LateWrites, QueueStart,
+};
 
 /// Returns the mirror's log offsets and the destination's producer states.
 pub(in crate::partition) async fn read(
@@ -58,6 +60,12 @@ pub(in crate::partition) fn own_producer_state<'a>(
     states: &'a [ProducerState],
 ) -> Option<&'a ProducerState> {
     states.iter().find(|p| p.producer_id == context.producer.producer_id)
+}
+
+/// Returns the highest epoch of the partition's gap markers that the destination knows.
+pub(in crate::partition) fn marker_epoch(context: &ResumeContext, states: &[ProducerState]) -> Option<i32> {
+    let fill = context.fill.as_ref()?;
+    states.iter().find(|state| state.producer_id == fill.producer_id).map(|state| state.producer_epoch)
 }
 
 /// Builds the initial state of the append queue from the destination's state for the mirror's producer id.
@@ -108,6 +116,12 @@ pub(in crate::partition) fn build_queue_start(
         request_bytes_max: limits.request_bytes_max,
         in_flight_expires_at,
         is_end_read_after_expiry: false,
+        // An owner records its fill identity before its first marker.
+        late_writes: match context.fill {
+            Some(_) => context.late_writes,
+            None => LateWrites { markers: LateMarkers::None, ..context.late_writes },
+        },
+        early_fill: EarlyFill::Never,
         guard_confirmed_at: context.checked_at,
     })
 }

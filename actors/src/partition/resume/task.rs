@@ -16,7 +16,7 @@ use crate::partition::gaps::{self, OwnedPartition};
 use crate::partition::machine::{InFlightExpiry, PartitionEvent, ResumeError};
 use crate::partition::resume::context::ResumeContext;
 use crate::partition::resume::point::{self, Feed, ResumeFindings, ResumePoint};
-use crate::partition::{keyless, message_size, tasks};
+use crate::partition::{cleaning, keyless, message_size, tasks};
 use crate::pipeline::Pipeline;
 use crate::pipeline::appender::Appender;
 use crate::pipeline::fetch_group::FetchGroup;
@@ -86,6 +86,8 @@ pub(crate) fn start(
         ResumeContext { in_flight_expiry, has_lease, checked_at, fill, ..arguments.context.clone() };
     context.keyless.counted_to =
         keyless::counted_to(&*arguments.catalog, &arguments.mirror, arguments.partition);
+    context.has_used_cleaner =
+        cleaning::recorded(&*arguments.catalog, &arguments.mirror, arguments.partition).revision > 0;
     if context.is_compact_only {
         let applied = arguments.catalog.applied();
         context.awaits_trim = applied
@@ -129,7 +131,6 @@ pub(crate) fn start(
                 set_prefix,
             )
             .await?;
-            let leader = resumed.resume_point.destination_leader;
             let ResumePoint { queue_start, source_log_start, .. } = &resumed.resume_point;
             if let Some(bytes) = context.oversized_batch_bytes(queue_start.position.max(*source_log_start)) {
                 message_size::raise_limit(&clusters, &locks, &catalog, &context.mirror, &owned, bytes)
@@ -138,7 +139,10 @@ pub(crate) fn start(
             resumed.resume_point.keyless_below =
                 keyless::skip_below(&clusters, &*catalog, &context, &resumed.resume_point, &owned).await?;
             resumed.resume_point.queue_start.fill_method =
-                gaps::acquire_fill_method(&clusters, &*catalog, &context, leader, owned).await?;
+                gaps::acquire_fill_method(&pipeline, &*catalog, &context, &resumed.resume_point, owned)
+                    .await?;
+            resumed.resume_point.queue_start.early_fill =
+                gaps::early_fill(&catalog.applied().catalog, mirror, &context, &resumed.resume_point);
             Ok(resumed)
         };
         let found = tokio::time::timeout(RESUME_CHECK_TIMEOUT, check).await.unwrap_or_else(|_| {

@@ -46,6 +46,11 @@ pub enum QueueStopReason {
     GapFillRefused { gap: Gap, code: Option<ErrorCode> },
     /// Some of the gap's markers may be in the log, or may still arrive.
     GapInDoubt { gap: Gap, cause: GapFillError },
+    /// A marker with a higher epoch has fenced the late markers. Some of them may have arrived before it.
+    LateMarkersFenced,
+    /// The response to a padded batch has another timestamp. Either an earlier run padded a less compacted source, or
+    /// the broker replaced the timestamps. The next resume check finds out which.
+    PaddedBatchDiffers { offset: i64 },
     /// The next item does not start at the expected offset. This is a bug in Lockstep, and the item is not
     /// sent.
     OutOfOrder { expected: i64, actual: i64 },
@@ -134,6 +139,12 @@ impl std::fmt::Display for QueueEnd {
             }
             QueueStopReason::GapInDoubt { gap: Gap { from, to, .. }, cause } => {
                 write!(f, "offsets {from} to {} were being filled: {cause}", to - 1)?;
+            }
+            QueueStopReason::LateMarkersFenced => {
+                f.write_str("late markers are fenced, so the log end must be read again")?
+            }
+            QueueStopReason::PaddedBatchDiffers { offset } => {
+                write!(f, "the destination reported another timestamp for the batch at offset {offset}")?;
             }
             QueueStopReason::Closed => f.write_str("closed")?,
         }

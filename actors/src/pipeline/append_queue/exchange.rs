@@ -7,7 +7,7 @@ use kafka::record::batch::OutgoingBatch;
 use kafka::record::split::{AppendPath, Gap};
 use tokio::time::Instant;
 
-use super::{BatchSizeLimits, GapFillMethod};
+use super::{BatchSizeLimits, EarlyFill, GapFillMethod, LateWrites};
 
 /// The initial state of an append queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -31,6 +31,9 @@ pub struct QueueStart {
     /// True if the log end was read after `in_flight_expires_at`. Otherwise it must be read again before
     /// anything unguarded is sent.
     pub is_end_read_after_expiry: bool,
+    /// The writes that may arrive until `in_flight_expires_at`.
+    pub late_writes: LateWrites,
+    pub early_fill: EarlyFill,
     /// The time at which the producer state was last confirmed, on the uptime clock.
     pub guard_confirmed_at: Duration,
 }
@@ -56,6 +59,8 @@ pub enum NextItem {
     Batch(NextBatch),
     /// A gap to fill with markers of this identity. The caller reports the outcome with `on_gap_filled`.
     Gap(Gap, FillIdentity),
+    /// One offset to fill with a marker that fences late markers. Only the response proves that it was written.
+    Fence(Gap, FillIdentity),
 }
 
 /// A batch that may be sent now.
@@ -72,7 +77,9 @@ pub struct NextBatch {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AppendedBatch {
     pub end_offset: i64,
+    /// The number of records, including fillers.
     pub records: i64,
+    pub fillers: i64,
     pub bytes: usize,
     pub path: AppendPath,
     /// The newest record timestamp, in milliseconds since the Unix epoch.

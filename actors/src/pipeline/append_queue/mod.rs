@@ -19,8 +19,8 @@
 //!   (`on_concurrent_write`).
 //! - The first batch of a run is sent alone. If the broker has no producer state, rejects one batch and
 //!   accepts the next, the second batch would get the offset of the first.
-//! - A gap is filled only while nothing else is in flight. Markers have no sequence numbers, so they are
-//!   treated like unguarded batches: they need the lease, and earlier requests must have expired. The next
+//! - A gap is filled only while nothing else is in flight. Markers have no sequence numbers, so they need
+//!   the lease, and they wait for any earlier request that could reach their gap (`late_writes`). The next
 //!   batch is sent only once the log is known to end where the gap ends.
 //! - Adjacent pending batches are coalesced, so different owners and runs may group the same records
 //!   differently. This is safe while the broker has producer state. The broker accepts only a batch that
@@ -32,6 +32,7 @@
 mod end;
 mod exchange;
 pub(crate) mod gap;
+mod late_writes;
 mod mute;
 mod others;
 mod queue;
@@ -52,9 +53,10 @@ use crate::pipeline::credit::ChunkCredit;
 pub use end::{QueueEnd, QueueStopReason};
 pub use exchange::{AppendedBatch, NextBatch, NextItem, QueueStart, SendPermit};
 pub use gap::{GapFillError, GapFillMethod};
+pub use late_writes::{EarlyFill, LateMarkers, LateWrites};
 pub use queue::{BatchSizeLimits, COALESCED_BYTES_MAX};
 
-use queue::{DequeuedBatch, PendingItem, PendingItems};
+use queue::{BatchGroup, DequeuedBatch, PendingItem, PendingItems};
 
 /// The margin subtracted from the broker's producer expiration time. It covers clock skew between this node
 /// and the broker, and the time a request may be in flight.
@@ -80,6 +82,7 @@ struct InFlightBatch {
     max_timestamp_ms: i64,
     size_bytes: usize,
     records: i64,
+    fillers: i64,
     path: AppendPath,
     _credit: Vec<Arc<ChunkCredit>>,
 }
@@ -91,6 +94,8 @@ pub struct AppendQueue {
     pending: PendingItems,
     in_flight: VecDeque<InFlightBatch>,
     filling: Option<Gap>,
+    /// True if `filling` is the marker that fences late markers.
+    is_fencing: bool,
     /// The maximum number of markers in one fill.
     markers_max: i64,
     producer_timestamp_ms: Option<i64>,
@@ -111,6 +116,7 @@ impl AppendQueue {
             pending: PendingItems::new(start.batch_bytes),
             in_flight: VecDeque::new(),
             filling: None,
+            is_fencing: false,
             markers_max: gap::MARKERS_MAX,
             producer_timestamp_ms: start.producer_timestamp_ms,
             has_appended: false,
@@ -133,25 +139,32 @@ impl AppendQueue {
             return None;
         }
         self.fill_with_records();
+        if let Some(until) = self.awaited_lease_end() {
+            if now >= until {
+                self.stop(QueueStopReason::AmbiguityWaitEnded, false);
+            }
+            return None;
+        }
         match self.pending.front()? {
             PendingItem::Batches(_) => self.next_batch(now, now_ms, permit).map(NextItem::Batch),
-            PendingItem::Gap(gap, _) => self.next_gap(*gap, now, permit),
+            PendingItem::Gap(gap, _) => self.next_gap(*gap, now, now_ms, permit),
         }
     }
 
     fn next_batch(&mut self, now: Instant, now_ms: i64, permit: SendPermit) -> Option<NextBatch> {
         let Some(PendingItem::Batches(front)) = self.pending.front() else { return None };
         let actual = front.batches.first().header.base_offset;
-        // Use the oldest of the coalesced batches. Any of them may have been sent alone earlier and may still
-        // arrive.
-        let needs_lease = !self.keeps_guard(front.batches.least_max_timestamp(), now_ms);
+        let (needs_lease, fillers) = (self.is_unguarded(front, now_ms), front.fillers);
         if !self.may_send(now, now_ms, needs_lease) {
             return None;
         }
-        let guarded_until = self.start.guard_confirmed_at + GUARD_VALIDITY;
-        if !permit.has_lease && (needs_lease || permit.uptime >= guarded_until) {
+        // Cleaner fillers need the lease too. A former owner could otherwise write some that no owner knows of.
+        let is_leased = needs_lease || (fillers > 0 && self.writes_cleaner_fillers());
+        let guarded_until =
+            if is_leased { Duration::ZERO } else { self.start.guard_confirmed_at + GUARD_VALIDITY };
+        if !permit.has_lease && permit.uptime >= guarded_until {
             self.stop(
-                if needs_lease { QueueStopReason::NoLease } else { QueueStopReason::GuardUnconfirmed },
+                if is_leased { QueueStopReason::NoLease } else { QueueStopReason::GuardUnconfirmed },
                 false,
             );
             return None;
@@ -185,6 +198,7 @@ impl AppendQueue {
             max_timestamp_ms: header.max_timestamp,
             size_bytes: batch.size_bytes(),
             records: i64::from(header.record_count),
+            fillers,
             path,
             _credit: credit,
         });
@@ -210,6 +224,15 @@ impl AppendQueue {
     /// Returns the size of the next batch, or 0 if the next item is not a batch.
     pub fn front_bytes(&self) -> usize {
         self.pending.front_bytes()
+    }
+
+    /// Returns true if sequence numbers do not keep these batches apart from the writes of earlier runs.
+    fn is_unguarded(&self, group: &BatchGroup, now_ms: i64) -> bool {
+        // An earlier run may have filled the same gap with markers. At the start of a log, it may have sent fillers
+        // without a timestamp.
+        let may_be_filled_twice =
+            group.fillers > 0 && (self.start.late_writes.markers != LateMarkers::None || self.start.is_new());
+        may_be_filled_twice || !self.keeps_guard(group.oldest_ms(), now_ms)
     }
 
     /// Returns true if the broker would deduplicate a second copy of a batch with this timestamp. Appending
@@ -243,11 +266,11 @@ impl AppendQueue {
         self.producer_timestamp_ms.is_some_and(|timestamp_ms| self.is_recent(timestamp_ms, now_ms))
     }
 
-    /// Returns the time at which earlier requests expire, if the queue is open and has pending data but
+    /// Returns the end of the wait for earlier requests, if the queue is open and has pending data but
     /// nothing in flight.
     pub fn in_flight_expires_at(&self) -> Option<Instant> {
         (self.stopped.is_none() && !self.has_in_flight() && !self.pending.is_empty())
-            .then_some(self.start.in_flight_expires_at)
+            .then(|| self.awaited_lease_end().unwrap_or(self.start.in_flight_expires_at))
     }
 
     /// Handles the broker's response to the oldest batch in flight.
@@ -270,6 +293,7 @@ impl AppendQueue {
                 return Some(AppendedBatch {
                     end_offset: sent.next_offset,
                     records: sent.records,
+                    fillers: sent.fillers,
                     bytes: sent.size_bytes,
                     path: sent.path,
                     newest_ms: sent.max_timestamp_ms,
@@ -317,13 +341,10 @@ impl AppendQueue {
 
     /// Stops the queue because the connection was lost. Anything in flight is in doubt.
     pub fn on_connection_lost(&mut self, reason: String) {
+        self.on_gap_filled(Err(GapFillError::Unconfirmed { reason: reason.clone() }));
         let in_doubt = self.has_in_flight();
         self.in_flight.clear();
-        self.filling = None;
         self.stop(QueueStopReason::ConnectionLost { reason }, in_doubt);
-        if in_doubt && let Some(end) = &mut self.stopped {
-            end.in_doubt = true;
-        }
     }
 
     /// Stops sending. The queue ends once the responses in flight have arrived.

@@ -12,7 +12,7 @@ impl AppendQueue {
         }
         self.fill_with_records();
         let Some(PendingItem::Batches(front)) = self.pending.front() else { return false };
-        !self.keeps_guard(front.batches.least_max_timestamp(), now_ms) && self.may_send(now, now_ms, true)
+        self.is_unguarded(front, now_ms) && self.may_send(now, now_ms, true)
     }
 
     /// Handles the end of a connection in which the broker may leave requests unread until `unread_until`.

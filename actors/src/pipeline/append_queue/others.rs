@@ -36,9 +36,13 @@ impl AppendQueue {
     /// differ from the source's. Call this before `on_response`.
     pub fn check_timestamp(&mut self, response: &PartitionResponse) {
         if self.timestamp_matches(response) == Some(false)
-            && let Some(InFlightBatch { base_offset: offset, .. }) = self.in_flight.front()
+            && let Some(InFlightBatch { base_offset: offset, fillers, .. }) = self.in_flight.front()
         {
-            self.stop(QueueStopReason::TimestampsReplaced { offset: *offset }, false);
+            let stop = match fillers {
+                0 => QueueStopReason::TimestampsReplaced { offset: *offset },
+                _ => QueueStopReason::PaddedBatchDiffers { offset: *offset },
+            };
+            self.stop(stop, false);
         }
     }
 
@@ -51,6 +55,7 @@ impl AppendQueue {
         if has_lease {
             self.start.in_flight_expires_at = self.start.in_flight_expires_at.max(now + TAKEOVER_WAIT);
             self.start.is_end_read_after_expiry = false;
+            self.start.late_writes.batches = true;
             self.other_owner_until = Some(self.start.in_flight_expires_at);
             if let Some(end) = &mut self.stopped {
                 end.other_owner_until = self.other_owner_until;

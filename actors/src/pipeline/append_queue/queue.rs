@@ -7,7 +7,7 @@ use std::sync::Arc;
 use kafka::record::batch::RawBatch;
 use kafka::record::coalesce::AdjacentBatches;
 use kafka::record::reencode;
-use kafka::record::split::{AppendPath, Gap, Piece};
+use kafka::record::split::{AppendPath, Gap, PaddedBatch, Piece};
 
 use crate::pipeline::credit::ChunkCredit;
 
@@ -35,6 +35,10 @@ pub(super) enum PendingItem {
 pub(super) struct BatchGroup {
     pub batches: AdjacentBatches,
     path: AppendPath,
+    /// The number of filler records in the batches.
+    pub fillers: i64,
+    /// Set for a padded batch, which is never coalesced. See [`PaddedBatch::oldest_ms`].
+    padded_oldest_ms: Option<i64>,
     credit: Vec<Arc<ChunkCredit>>,
 }
 
@@ -59,6 +63,11 @@ impl PendingItems {
     pub fn push(&mut self, piece: Piece, credit: &Arc<ChunkCredit>) {
         match piece {
             Piece::Gap(gap) => self.items.push_back(PendingItem::Gap(gap, credit.clone())),
+            Piece::Padded(PaddedBatch { batch, fillers, oldest_ms }) => {
+                let group = BatchGroup::new(batch, AppendPath::Reencoded, vec![credit.clone()]);
+                let group = BatchGroup { fillers, padded_oldest_ms: Some(oldest_ms), ..group };
+                self.items.push_back(PendingItem::Batches(group));
+            }
             Piece::Batch(batch, AppendPath::Reencoded) => {
                 // A batch that cannot be split is sent unchanged, and the broker may reject it.
                 let parts =
@@ -72,6 +81,7 @@ impl PendingItems {
     fn push_batch(&mut self, mut batch: RawBatch, path: AppendPath, credit: &Arc<ChunkCredit>) {
         if let Some(PendingItem::Batches(last)) = self.items.back_mut()
             && last.path == path
+            && last.padded_oldest_ms.is_none()
             && path != AppendPath::Filler
         {
             match last.batches.try_push(batch, self.limits.coalesced_max) {
@@ -95,6 +105,11 @@ impl PendingItems {
         self.items.front()
     }
 
+    /// Returns true if the next item or the one after it is a gap.
+    pub fn is_near_gap(&self) -> bool {
+        self.items.iter().take(2).any(|item| matches!(item, PendingItem::Gap(..)))
+    }
+
     /// Returns an upper bound on the size of the batch at the front, or 0 if no batch is at the front.
     pub fn front_bytes(&self) -> usize {
         match self.items.front() {
@@ -108,7 +123,7 @@ impl PendingItems {
     pub fn limit_front(&mut self, bytes_max: usize) {
         let Some(PendingItem::Batches(front)) = self.items.front_mut() else { return };
         let Some(rest) = front.batches.split_off(bytes_max.min(self.limits.coalesced_max)) else { return };
-        let rest = BatchGroup { batches: rest, path: front.path, credit: front.credit.clone() };
+        let rest = BatchGroup { batches: rest, credit: front.credit.clone(), ..*front };
         self.items.insert(1, PendingItem::Batches(rest));
     }
 
@@ -117,7 +132,7 @@ impl PendingItems {
     /// Returns `None` if the front is not a batch or if coalescing fails. After a failure, the group's
     /// batches are queued separately.
     pub fn take_front(&mut self) -> Option<DequeuedBatch> {
-        let BatchGroup { batches, path, credit } = match self.items.pop_front()? {
+        let BatchGroup { batches, path, credit, .. } = match self.items.pop_front()? {
             PendingItem::Batches(group) => group,
             gap @ PendingItem::Gap(..) => {
                 self.items.push_front(gap);
@@ -162,6 +177,12 @@ impl PendingItems {
 
 impl BatchGroup {
     fn new(batch: RawBatch, path: AppendPath, credit: Vec<Arc<ChunkCredit>>) -> Self {
-        Self { batches: AdjacentBatches::new(batch), path, credit }
+        let fillers = if path == AppendPath::Filler { batch.header.record_count.into() } else { 0 };
+        Self { batches: AdjacentBatches::new(batch), path, fillers, padded_oldest_ms: None, credit }
+    }
+
+    /// Returns the oldest timestamp with which an earlier run may have sent a part of this group on its own.
+    pub fn oldest_ms(&self) -> i64 {
+        self.padded_oldest_ms.unwrap_or_else(|| self.batches.least_max_timestamp())
     }
 }

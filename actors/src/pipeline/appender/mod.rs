@@ -8,6 +8,7 @@
 
 mod commands;
 mod fill;
+mod marker_round;
 mod pipelining;
 mod quota;
 
@@ -19,7 +20,6 @@ use std::time::Duration;
 use kafka::api::produce::{self, PartitionBatch, PartitionResponse};
 use kafka::{Connection, Error};
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::fleet::lease::{LeaseGeneration, NodeLease};
@@ -31,8 +31,9 @@ use crate::support::clock::WallClock;
 use crate::throttle::pacer::Pacer;
 
 pub use commands::{AppenderCommand, OpenQueue, QueueKey, QueueOwner};
-pub use fill::DestinationBroker;
+pub use marker_round::DestinationBroker;
 
+use fill::{Fills, QueuedFill};
 use pipelining::PipeliningLimit;
 
 /// The maximum number of Produce requests in flight on the connection. The broker processes one request at a
@@ -89,7 +90,7 @@ impl Appender {
             ready: VecDeque::new(),
             waiting: BTreeSet::new(),
             in_flight: VecDeque::new(),
-            fills: JoinSet::new(),
+            fills: Fills::default(),
         };
         tokio::spawn(task.run(inbox));
         Self { commands }
@@ -171,8 +172,7 @@ struct AppenderTask {
     /// The queues that have pending data and are waiting for earlier requests to expire.
     waiting: BTreeSet<QueueKey>,
     in_flight: VecDeque<InFlightRequest>,
-    /// The gap fills in progress, at most one per queue.
-    fills: JoinSet<fill::FillResult>,
+    fills: Fills,
 }
 
 impl AppenderTask {
@@ -182,6 +182,7 @@ impl AppenderTask {
             if let Err(error) = self.send_ready_batches().await {
                 break error;
             }
+            self.start_marker_round();
             let wake = self.wake_at();
             tokio::select! {
                 received = inbox.recv_many(&mut commands, COMMANDS_MAX) => {
@@ -195,8 +196,8 @@ impl AppenderTask {
                         break error;
                     }
                 }
-                Some(filled) = self.fills.join_next(), if !self.fills.is_empty() => match filled {
-                    Ok(filled) => self.on_fill_result(filled),
+                Some(filled) = self.fills.round.join_next(), if !self.fills.round.is_empty() => match filled {
+                    Ok(filled) => self.on_round_result(filled),
                     Err(error) => {
                         let reason = format!("a gap fill task failed: {error}");
                         break Error::Closed { address: self.connection.address().into(), reason };
@@ -208,6 +209,7 @@ impl AppenderTask {
         };
         // Close the channel before reporting the ends, so that no further data is accepted.
         inbox.close();
+        self.withdraw_fills(|_| true);
         let (reason, unread_until) = (error.to_string(), self.connection.unread_until());
         for entry in self.queues.values_mut() {
             entry.stats.throttle.set_mute(self.broker.id, 0);
@@ -234,6 +236,7 @@ impl AppenderTask {
             AppenderCommand::Close { key, run } => {
                 if let Some(entry) = self.queues.get_mut(&key).filter(|e| e.owner.run == run) {
                     entry.queue.close();
+                    self.withdraw_fills(|waiting| *waiting == key);
                     self.remove_if_ended(&key);
                 }
             }
@@ -320,7 +323,7 @@ impl AppenderTask {
         let mut guarded_until = Duration::MAX;
         let mut first_has_lease = None;
         let bytes_max = self.request_bytes_max.min(self.pace.request_bytes_max());
-        let (markers_max, mut markers) = (self.pace.markers_max(), 0);
+        let (markers_max, markers_share, mut markers) = (self.pace.markers_max(), self.markers_share(), 0);
         for _ in 0..self.ready.len() {
             if markers >= markers_max {
                 break;
@@ -328,7 +331,7 @@ impl AppenderTask {
             let Some(key) = self.ready.pop_front() else { break };
             let Some(entry) = self.queues.get_mut(&key) else { continue };
             let has_lease = lease_generation.is_some() && entry.lease_generation == lease_generation;
-            entry.queue.limit_front(bytes_max, markers_max - markers);
+            entry.queue.limit_front(bytes_max, markers_share.min(markers_max - markers));
             let is_full = bytes + entry.queue.front_bytes() > bytes_max;
             // Any request in flight can make the broker mute the connection, and nothing bounds how late the
             // broker would then read an unguarded batch. The queue keeps its position, so guarded queues
@@ -346,11 +349,12 @@ impl AppenderTask {
                 self.remove_if_ended(&key);
                 continue;
             };
+            let (run, is_fence) = (entry.owner.run, matches!(next, NextItem::Fence(..)));
             let NextBatch { batch, needs_lease, guarded_until: until } = match next {
                 NextItem::Batch(next) => next,
-                NextItem::Gap(gap, identity) => {
+                NextItem::Gap(gap, identity) | NextItem::Fence(gap, identity) => {
                     markers += gap.offsets();
-                    self.begin_fill(key, (gap, identity), lease_generation);
+                    self.queue_fill(QueuedFill { key, run, gap, identity, is_fence });
                     continue;
                 }
             };
@@ -358,7 +362,7 @@ impl AppenderTask {
             bytes += batch.size_bytes();
             first_has_lease.get_or_insert(has_lease);
             make_ready(&mut self.ready, &key, entry);
-            taken.push((key, entry.owner.run, batch));
+            taken.push((key, run, batch));
         }
         taken.sort_by(|a, b| a.0.cmp(&b.0));
         let part = |(key, run, batch): (QueueKey, u64, _)| {

@@ -25,7 +25,8 @@ pub fn attach_credit(
     bytes: usize,
 ) -> (Vec<Piece>, Arc<ChunkCredit>) {
     let gap_offsets = |piece: &Piece| if let Piece::Gap(gap) = piece { gap.offsets() } else { 0 };
-    let is_reencoded = pieces.iter().any(|piece| matches!(piece, Piece::Batch(_, AppendPath::Reencoded)));
+    let is_reencoded =
+        pieces.iter().any(|piece| matches!(piece, Piece::Batch(_, AppendPath::Reencoded) | Piece::Padded(_)));
     let gaps = pieces.iter().filter(|piece| matches!(piece, Piece::Gap(_))).count();
     let is_slow = pieces.iter().map(gap_offsets).sum::<i64>() >= SLOW_GAP_OFFSETS
         || (is_reencoded && gaps >= SLOW_GAPS);
@@ -65,7 +66,8 @@ mod tests {
         let credit = link.for_broker(true);
         let full_of_gaps = || {
             let stats = PartitionStats::default();
-            let gap = |from| Piece::Gap(Gap { from, to: from + 1, timestamp_ms: -1 });
+            let gap =
+                |from| Piece::Gap(Gap { from, to: from + 1, timestamp_ms: -1, is_transactional: false });
             (stats, (0..SLOW_GAP_OFFSETS).map(gap).collect::<Vec<_>>())
         };
         let mut chunks = Vec::new();
@@ -86,7 +88,9 @@ mod tests {
         let (credit, stats) = (link.for_broker(true), PartitionStats::default());
         let frame = credit.reserve(1 << 20).await.fit(1 << 20);
         let is_slow = |gaps: i64, path| {
-            let gap = |at| Piece::Gap(Gap { from: 10 * at, to: 10 * at + 1, timestamp_ms: -1 });
+            let gap = |at| {
+                Piece::Gap(Gap { from: 10 * at, to: 10 * at + 1, timestamp_ms: -1, is_transactional: false })
+            };
             let batch = |at| Piece::Batch(filler_batch(10 * at + 1, 9, false), path);
             let pieces = (0..gaps).flat_map(|at| [gap(at), batch(at)]).collect();
             attach_credit(pieces, &stats, (&credit, &frame), 1 << 20).1.is_slow()
@@ -104,7 +108,7 @@ mod tests {
         let (credit, stats) = (link.for_broker(true), PartitionStats::default());
         let frame = credit.reserve(8 << 20).await.fit(8 << 20);
         let batch = || Piece::Batch(filler_batch(0, 10, false), AppendPath::Raw);
-        let gap = |to| Piece::Gap(Gap { from: 10, to, timestamp_ms: -1 });
+        let gap = |to| Piece::Gap(Gap { from: 10, to, timestamp_ms: -1, is_transactional: false });
         let attach = |pieces| attach_credit(pieces, &stats, (&credit, &frame), 1 << 20).1;
         let fills_gaps = || stats.slow_chunks.load(Ordering::Relaxed) > 0;
 

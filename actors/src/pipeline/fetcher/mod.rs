@@ -7,7 +7,9 @@
 //! that to every partition. It never retries and never decides where a partition resumes. An error, or data
 //! that cannot be mirrored, stops the partition's run.
 
+mod forward;
 mod held;
+mod read_ahead;
 mod share_bytes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,20 +21,20 @@ use kafka::api::fetch::{
     FetchLimits, FetchPosition, FetchSession, FetchedPartition, Isolation, TopicPartition,
 };
 use kafka::record::filler_timestamp::GapTimestamps;
-use kafka::record::split::{self, Gap, Piece, UnmirrorableBatch};
+use kafka::record::split::{Gap, Piece, SplitOptions, UnmirrorableBatch};
 use kafka::{Connection, Error, ErrorCode};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::config::link::FetchSettings;
 use crate::pipeline::RunObserver;
-use crate::pipeline::appender::{Appender, AppenderCommand, QueueKey};
+use crate::pipeline::appender::{Appender, QueueKey};
 use crate::pipeline::credit::{BrokerCredit, FetcherRegistration, FrameCredit};
 use crate::status::link_metrics::LinkMetrics;
-use crate::status::registry::{FetchedRange, LateGap, PartitionStats};
+use crate::status::registry::PartitionStats;
 use crate::support::clock::WallClock;
-use held::attach_credit;
-use share_bytes::next_fetch_bytes_max;
+use forward::{send_to_appender, split_and_forward};
+use read_ahead::ReadAhead;
 
 /// The capacity of the command channel. The fetcher handles commands promptly, except while it forwards a
 /// response.
@@ -86,8 +88,7 @@ pub struct FetchAssignment {
     /// The newest timestamp of the data last forwarded, in this run or an earlier one, in milliseconds since
     /// the Unix epoch.
     pub newest_ms: Option<i64>,
-    /// Records without a key below this offset become gaps.
-    pub keyless_below: i64,
+    pub split_options: SplitOptions,
     pub gap_dating: GapTimestamps,
     pub queue_key: QueueKey,
     pub appender: Appender,
@@ -194,6 +195,7 @@ impl Fetcher {
             registration: None,
             credit,
             settings,
+            read_ahead: ReadAhead::new(settings.response_bytes_max),
             metrics,
             clock,
             session: FetchSession::default(),
@@ -228,6 +230,7 @@ struct FetcherTask {
     metrics: LinkMetrics,
     clock: WallClock,
     session: FetchSession,
+    read_ahead: ReadAhead,
     entries: BTreeMap<EntryKey, FetchAssignment>,
     /// The time of the latest assignment.
     assigned_at: Instant,
@@ -290,11 +293,15 @@ impl FetcherTask {
 
     /// Fetches once for all partitions that have credit, and forwards the data.
     async fn fetch(&mut self, inbox: &mut mpsc::Receiver<FetcherCommand>) -> Result<(), Error> {
-        let mut awaits_credit = false;
+        let (mut awaits_credit, mut queued_bytes) = (false, 0);
         let mut wanted: Vec<(TopicPartition, FetchPosition)> = Vec::new();
         for ((source, _), entry) in &mut self.entries {
             let fills_gaps = entry.fills_gaps || entry.stats.slow_chunks.load(Ordering::Relaxed) > 0;
-            let outstanding_bytes = entry.stats.outstanding_bytes.load(Ordering::Relaxed);
+            let mut outstanding_bytes = entry.stats.outstanding_bytes.load(Ordering::Relaxed);
+            if !fills_gaps {
+                queued_bytes += outstanding_bytes;
+                outstanding_bytes = outstanding_bytes.saturating_sub(self.read_ahead.grown_bytes());
+            }
             entry.is_requested = self.credit.has_room(outstanding_bytes, fills_gaps);
             if !entry.is_requested {
                 awaits_credit = true;
@@ -309,11 +316,11 @@ impl FetcherTask {
         }
         // The entries are sorted, so building the map in bulk is much faster than inserting them one by one.
         let wanted = BTreeMap::from_iter(wanted);
-        if wanted.is_empty() {
+        if wanted.is_empty() || self.read_ahead.should_delay(queued_bytes, Instant::now()) {
             tokio::time::sleep(CREDIT_WAIT).await;
             return Ok(());
         }
-        let response_bytes_max = self.credit.response_bytes_max(self.settings.response_bytes_max);
+        let response_bytes_max = self.credit.response_bytes_max(self.read_ahead.response_bytes());
         let reserved = self.credit.reserve(response_bytes_max).await;
         let limits = FetchLimits {
             wait_max_ms: self.wait_max_ms(),
@@ -336,6 +343,14 @@ impl FetcherTask {
         };
         self.metrics.fetch_seconds.record(started_at.elapsed());
         self.metrics.source_response_bytes.increment(body.len() as u64);
+        if let Some(round_trip) = self.connection.round_trip().filter(|_| self.settings.may_grow) {
+            self.read_ahead.on_response(
+                body.len(),
+                started_at.elapsed(),
+                round_trip,
+                self.credit.fetcher_bytes(),
+            );
+        }
         let frame = reserved.fit(body.len());
         // Apply pending commands first, so that runs that ended during the fetch receive no data.
         while let Ok(next_command) = inbox.try_recv() {
@@ -377,7 +392,7 @@ impl FetcherTask {
         let with_gap = self.entries.iter().filter(|(_, entry)| entry.has_leading_gap());
         for key in with_gap.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             let Some(entry) = self.entries.get_mut(&key) else { continue };
-            let gap = Gap { from: entry.next_offset, to: entry.visible_from, timestamp_ms: -1 };
+            let gap = Gap::removed(entry.next_offset, entry.visible_from, -1);
             if let Some(stop) = send_to_appender(entry, vec![Piece::Gap(gap)], (&self.credit, frame), 0).await
                 && let Some(mut entry) = self.entries.remove(&key)
             {
@@ -403,78 +418,6 @@ impl FetcherTask {
             }
         }
     }
-}
-
-/// Splits one partition's fetched data into batches and gaps, and forwards them to the appender.
-async fn split_and_forward(
-    assignment: &mut FetchAssignment,
-    fetched: &FetchedPartition,
-    credit: (&BrokerCredit, &Arc<FrameCredit>),
-    now_ms: i64,
-) -> Option<FetchStopReason> {
-    let stats = &assignment.stats;
-    stats.record_fetch_response(fetched.high_watermark, fetched.last_stable_offset, now_ms);
-    let from = assignment.next_offset.max(assignment.visible_from);
-    let mut split_result = split::split_without_keyless(
-        &fetched.records,
-        from,
-        fetched.aborted.clone(),
-        assignment.keyless_below,
-    );
-    if let Some(gone) = split_result.first_removed
-        && let Some(after_ms) = gone.after_ms.or(assignment.newest_ms)
-    {
-        stats.record_late_gap(LateGap { offset: gone.from, after_ms, at_ms: now_ms });
-    }
-    assignment.newest_ms = split_result.newest_ms.or(assignment.newest_ms);
-    split_result.begin_at(assignment.next_offset);
-    assignment.deferred_offset =
-        split_result.truncate_to_end(fetched.high_watermark, assignment.deferred_offset);
-    let is_starved = fetched.records.is_empty() && fetched.last_stable_offset > assignment.position.offset;
-    assignment.position.bytes_max = next_fetch_bytes_max(
-        assignment.position.bytes_max,
-        fetched.records.len(),
-        split_result.bytes_at_gap_limit,
-        is_starved,
-    );
-    // Retention has deleted all records, and none has been produced since.
-    let (start, readable_end) = (fetched.log_start_offset, fetched.last_stable_offset);
-    if fetched.records.is_empty() && assignment.next_offset < start && readable_end <= start {
-        split_result.push_gap(assignment.next_offset, start, -1);
-    }
-    assignment.gap_dating.apply(&mut split_result.pieces);
-    stats.fetched(&FetchedRange {
-        offsets: assignment.next_offset
-            ..split_result.pieces.last().map_or(assignment.next_offset, Piece::next_offset),
-        batches: &split_result.transaction_batches,
-        log_start: fetched.log_start_offset,
-        high_watermark: fetched.high_watermark,
-    });
-    let lost = send_to_appender(assignment, split_result.pieces, credit, fetched.records.len()).await;
-    lost.or(split_result.unmirrorable.map(FetchStopReason::Unmirrorable))
-}
-
-/// Sends the pieces, if there are any, to the partition's appender. Returns a stop reason if the appender has
-/// ended.
-async fn send_to_appender(
-    assignment: &mut FetchAssignment,
-    pieces: Vec<Piece>,
-    credit: (&BrokerCredit, &Arc<FrameCredit>),
-    bytes: usize,
-) -> Option<FetchStopReason> {
-    assignment.next_offset = pieces.last()?.next_offset();
-    assignment.position.offset = assignment.position.offset.max(assignment.next_offset);
-    assignment.stats.fetch_offset.store(assignment.position.offset, Ordering::Relaxed);
-    let (pieces, credit) = attach_credit(pieces, &assignment.stats, credit, bytes);
-    assignment.fills_gaps = credit.is_slow();
-    let command = AppenderCommand::Enqueue {
-        key: assignment.queue_key.clone(),
-        run: assignment.owner.run,
-        pieces,
-        credit,
-    };
-    let is_sent = assignment.appender.send(command).await;
-    (!is_sent).then(|| FetchStopReason::ConnectionLost { reason: "the appender ended".into() })
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ use crate::partition::{
     InFlightExpiry, MESSAGE_BYTES_MAX_DEFAULT, PartitionArguments, PartitionMessage, PartitionMirror,
     ResumeContext,
 };
-use crate::pipeline::append_queue::{BatchSizeLimits, COALESCED_BYTES_MAX};
+use crate::pipeline::append_queue::{BatchSizeLimits, COALESCED_BYTES_MAX, LateWrites};
 use crate::status::metrics::MirrorMetrics;
 use crate::status::registry::{PartitionState, PartitionStats};
 use crate::supervisor::in_doubt::InDoubtPartitions;
@@ -45,6 +45,9 @@ impl LinkSupervisorState {
             destination_topic_id: mirror.destination_topic_id,
             producer,
             in_flight_expiry: InFlightExpiry::At(Instant::now()),
+            late_writes: LateWrites::NONE,
+            gap_fill: self.clusters.gap_fill().for_mirror(&mirror),
+            has_used_cleaner: false,
             has_lease: false,
             checked_at: Duration::ZERO,
             prefix: mirror.partitions.get(*partition as usize).and_then(|p| p.prefix),

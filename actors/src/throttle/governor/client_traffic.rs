@@ -20,6 +20,8 @@ use crate::status::flow::{Budget, ClientActivity};
 /// clients write or may write.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const POLL_INTERVAL_LIMITED: Duration = Duration::from_millis(500);
+/// The first measurement needs two polls, and mirroring is limited until then.
+const FIRST_POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// A poll costs the brokers work for each partition, so the interval grows by its base value for every this
 /// many partitions.
 const PARTITIONS_PER_INTERVAL: usize = 5_000;
@@ -82,10 +84,8 @@ pub(super) async fn poll_forever(shared: &GovernorShared) {
         }
         let is_unlimited = shared.state.lock().controller.budget() == Budget::Unlimited;
         let every = if is_unlimited { POLL_INTERVAL } else { POLL_INTERVAL_LIMITED };
-        // The first measurement needs two polls, and mirroring is limited until then. So the second poll is
-        // never delayed.
-        let times = if count == 0 { 1 } else { (partitions / PARTITIONS_PER_INTERVAL) as u32 + 1 };
-        tokio::time::sleep((every * times).min(POLL_INTERVAL_MAX)).await;
+        let every = every * ((partitions / PARTITIONS_PER_INTERVAL) as u32 + 1);
+        tokio::time::sleep(if count == 0 { FIRST_POLL_INTERVAL } else { every.min(POLL_INTERVAL_MAX) }).await;
     }
 }
 

@@ -22,7 +22,7 @@ const INITIAL_BYTES_PER_SECOND: u64 = 16 * 1024 * 1024;
 const CLIENTS_ACTIVE_MIN: Duration = Duration::from_secs(2);
 const CLIENTS_ACTIVE_MAX: Duration = Duration::from_secs(30);
 /// The time after which the limit is lifted if no client write was ever seen. It covers two polls.
-const INITIAL_OBSERVATION: Duration = Duration::from_secs(1);
+const INITIAL_OBSERVATION: Duration = STEP;
 
 /// The target for the average number of mirror requests queued at each broker. It is below one, because a
 /// queued request delays clients.

@@ -3,31 +3,36 @@ use catalog::FillIdentity;
 use super::*;
 use crate::pipeline::append_queue::gap::MARKERS_MAX;
 
-const IDENTITY: FillIdentity = FillIdentity { producer_id: 70, producer_epoch: 4 };
+pub const IDENTITY: FillIdentity = FillIdentity { producer_id: 70, producer_epoch: 4 };
 
 /// Returns a queue at offset 100 that fills gaps with the given method.
-async fn with_fill_method(fill_method: GapFillMethod, expires_in: Duration) -> QueueFixture {
+pub async fn with_fill_method(fill_method: GapFillMethod, expires_in: Duration) -> QueueFixture {
     let mut w = QueueFixture::new(100, Some(NOW_MS), expires_in).await;
     w.queue.start.fill_method = fill_method;
     w
 }
 
-async fn queue_gap(w: &mut QueueFixture, offsets: i64) -> Gap {
-    let gap = Gap { from: w.next_offset, to: w.next_offset + offsets, timestamp_ms: NOW_MS };
+pub async fn queue_gap(w: &mut QueueFixture, offsets: i64) -> Gap {
+    let gap = Gap {
+        from: w.next_offset,
+        to: w.next_offset + offsets,
+        timestamp_ms: NOW_MS,
+        is_transactional: true,
+    };
     let frame = LinkCredit::new(CreditLimits::default()).for_broker(true).reserve(1024).await.fit(1024);
     w.queue.push(vec![Piece::Gap(gap)], &ChunkCredit::new(&frame, &w.outstanding, 1));
     w.next_offset = gap.to;
     gap
 }
 
-fn next(w: &mut QueueFixture) -> Option<(Gap, FillIdentity)> {
+pub fn next(w: &mut QueueFixture) -> Option<(Gap, FillIdentity)> {
     match w.queue.next(w.now, NOW_MS, w.permit)? {
         NextItem::Gap(gap, identity) => Some((gap, identity)),
-        NextItem::Batch(batch) => panic!("{batch:?}"),
+        other => panic!("{other:?}"),
     }
 }
 
-fn stop_of(w: &QueueFixture) -> (&QueueStopReason, bool) {
+pub fn stop_of(w: &QueueFixture) -> (&QueueStopReason, bool) {
     let end = w.queue.end().expect("ended");
     (&end.reason, end.in_doubt)
 }
@@ -41,6 +46,9 @@ async fn a_gap_is_filled_with_nothing_else_in_flight() {
     assert_eq!(w.send(), [100]);
     assert!(next(&mut w).is_none(), "a batch is in flight");
     w.queue.on_response(Ok(100), Duration::ZERO);
+    let (body, gap) = (Gap { to: 112, ..gap }, Gap { from: 112, ..gap });
+    assert_eq!(next(&mut w), Some((body, IDENTITY)), "the last offset is filled on its own");
+    assert_eq!(w.queue.on_gap_filled(Ok(())), Some(body));
     assert_eq!(next(&mut w), Some((gap, IDENTITY)));
     assert!(next(&mut w).is_none(), "the gap is returned only once");
     assert!(w.queue.in_flight_expires_at().is_none(), "the queue is not waiting");
@@ -72,7 +80,7 @@ async fn markers_need_a_lease_and_wait_for_earlier_requests_to_expire() {
 async fn a_failed_fill_ends_the_queue_and_reports_if_it_is_in_doubt() {
     let after = async |outcome| {
         let mut w = with_fill_method(GapFillMethod::Control(IDENTITY), Duration::ZERO).await;
-        let gap = queue_gap(&mut w, 2).await;
+        let gap = queue_gap(&mut w, 1).await;
         w.enqueue(&[NOW_MS]).await;
         next(&mut w).expect("the gap is returned");
         assert_eq!(w.queue.on_gap_filled(Err(outcome)), None);
@@ -110,7 +118,7 @@ async fn a_long_gap_is_filled_in_parts_and_a_close_waits_for_one_part() {
     let gap = queue_gap(&mut w, 2 * MARKERS_MAX + 7).await;
     w.enqueue(&[NOW_MS]).await;
     let mut from = gap.from;
-    for (markers_max, offsets) in [(i64::MAX, MARKERS_MAX), (7, 7), (i64::MAX, MARKERS_MAX)] {
+    for (markers_max, offsets) in [(i64::MAX, MARKERS_MAX), (7, 7), (i64::MAX, MARKERS_MAX - 1), (7, 1)] {
         w.queue.limit_front(usize::MAX, markers_max);
         let (part, _) = next(&mut w).expect("the gap is returned");
         assert_eq!((part.from, part.offsets()), (from, offsets));

@@ -91,7 +91,7 @@ async fn a_group_is_split_to_fit_a_small_request() {
 async fn gaps_and_fillers_are_not_coalesced() {
     let mut w = coalescing(COALESCED_BYTES_MAX).await;
     queue_small(&mut w, &[NOW_MS; 2]).await;
-    let gap = Gap { from: 120, to: 125, timestamp_ms: NOW_MS };
+    let gap = Gap::removed(120, 125, NOW_MS);
     w.queue.push(vec![Piece::Gap(gap)], &credit(&w.outstanding).await);
     w.next_offset = 125;
     queue_small(&mut w, &[NOW_MS; 2]).await;
@@ -247,6 +247,8 @@ impl ModelOwner {
             request_bytes_max: 100 << 20,
             in_flight_expires_at: now + Duration::from_secs(20),
             is_end_read_after_expiry: false,
+            late_writes: LateWrites::NONE,
+            early_fill: EarlyFill::Never,
             guard_confirmed_at: Duration::ZERO,
         });
         Self { queue, has_lease, fed_to: position, in_flight: VecDeque::new() }

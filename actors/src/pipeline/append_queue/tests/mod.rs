@@ -1,5 +1,6 @@
 mod gaps;
 mod joining;
+mod late_writes;
 
 use super::*;
 use crate::clusters::sequences::sequence_at;
@@ -41,6 +42,8 @@ impl QueueFixture {
             request_bytes_max: 100 << 20,
             in_flight_expires_at: now + expires_in,
             is_end_read_after_expiry: expires_in.is_zero(),
+            late_writes: LateWrites::NONE,
+            early_fill: EarlyFill::Never,
             guard_confirmed_at: Duration::ZERO,
         });
         let permit = SendPermit { has_lease: true, uptime: Duration::ZERO };
@@ -63,7 +66,7 @@ impl QueueFixture {
     fn next_batch(&mut self) -> Option<NextBatch> {
         match self.queue.next(self.now, NOW_MS, self.permit)? {
             NextItem::Batch(next) => Some(next),
-            NextItem::Gap(gap, _) => panic!("{gap:?}"),
+            gap => panic!("{gap:?}"),
         }
     }
 

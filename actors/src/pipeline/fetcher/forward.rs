@@ -1,0 +1,82 @@
+//! Turns one partition's part of a fetch response into pieces, and hands them to the partition's appender.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use kafka::api::fetch::FetchedPartition;
+use kafka::record::split::{self, Gap, Piece};
+
+use super::held::attach_credit;
+use super::share_bytes::next_fetch_bytes_max;
+use super::{FetchAssignment, FetchStopReason};
+use crate::pipeline::appender::AppenderCommand;
+use crate::pipeline::credit::{BrokerCredit, FrameCredit};
+use crate::status::registry::{FetchedRange, LateGap};
+
+/// Splits one partition's fetched data into batches and gaps, and forwards them to the appender.
+pub(super) async fn split_and_forward(
+    assignment: &mut FetchAssignment,
+    fetched: &FetchedPartition,
+    credit: (&BrokerCredit, &Arc<FrameCredit>),
+    now_ms: i64,
+) -> Option<FetchStopReason> {
+    let stats = &assignment.stats;
+    stats.record_fetch_response(fetched.high_watermark, fetched.last_stable_offset, now_ms);
+    let from = assignment.next_offset.max(assignment.visible_from);
+    let mut split_result =
+        split::split_with(&fetched.records, from, fetched.aborted.clone(), assignment.split_options);
+    if let Some(gone) = split_result.first_removed
+        && let Some(after_ms) = gone.after_ms.or(assignment.newest_ms)
+    {
+        stats.record_late_gap(LateGap { offset: gone.from, after_ms, at_ms: now_ms });
+    }
+    assignment.newest_ms = split_result.newest_ms.or(assignment.newest_ms);
+    split_result.begin_at(assignment.next_offset);
+    assignment.deferred_offset =
+        split_result.truncate_to_end(fetched.high_watermark, assignment.deferred_offset);
+    let is_starved = fetched.records.is_empty() && fetched.last_stable_offset > assignment.position.offset;
+    assignment.position.bytes_max = next_fetch_bytes_max(
+        assignment.position.bytes_max,
+        fetched.records.len(),
+        split_result.bytes_at_gap_limit,
+        is_starved,
+    );
+    // Retention has deleted all records, and none has been produced since.
+    let (start, readable_end) = (fetched.log_start_offset, fetched.last_stable_offset);
+    if fetched.records.is_empty() && assignment.next_offset < start && readable_end <= start {
+        split_result.push_gap(Gap::removed(assignment.next_offset, start, -1));
+    }
+    assignment.gap_dating.apply(&mut split_result.pieces);
+    stats.fetched(&FetchedRange {
+        offsets: assignment.next_offset
+            ..split_result.pieces.last().map_or(assignment.next_offset, Piece::next_offset),
+        batches: &split_result.transaction_batches,
+        log_start: fetched.log_start_offset,
+        high_watermark: fetched.high_watermark,
+    });
+    let lost = send_to_appender(assignment, split_result.pieces, credit, fetched.records.len()).await;
+    lost.or(split_result.unmirrorable.map(FetchStopReason::Unmirrorable))
+}
+
+/// Sends the pieces, if there are any, to the partition's appender. Returns a stop reason if the appender has
+/// ended.
+pub(super) async fn send_to_appender(
+    assignment: &mut FetchAssignment,
+    pieces: Vec<Piece>,
+    credit: (&BrokerCredit, &Arc<FrameCredit>),
+    bytes: usize,
+) -> Option<FetchStopReason> {
+    assignment.next_offset = pieces.last()?.next_offset();
+    assignment.position.offset = assignment.position.offset.max(assignment.next_offset);
+    assignment.stats.fetch_offset.store(assignment.position.offset, Ordering::Relaxed);
+    let (pieces, credit) = attach_credit(pieces, &assignment.stats, credit, bytes);
+    assignment.fills_gaps = credit.is_slow();
+    let command = AppenderCommand::Enqueue {
+        key: assignment.queue_key.clone(),
+        run: assignment.owner.run,
+        pieces,
+        credit,
+    };
+    let is_sent = assignment.appender.send(command).await;
+    (!is_sent).then(|| FetchStopReason::ConnectionLost { reason: "the appender ended".into() })
+}
