@@ -125,7 +125,11 @@ fn append(state: &mut State, broker: i32, requested: &WritableTxnMarker, key: &K
         commit: requested.transaction_result,
         coordinator_epoch: requested.coordinator_epoch,
     };
-    partition.log.append_marker(marker, &rules, leader_epoch, now_ms, high_watermark)?;
+    partition.log.append_marker(marker, &rules, leader_epoch, now_ms, high_watermark).inspect_err(
+        |code| {
+            tracing::debug!(topic, partition = index, error = code.code(), "a marker is refused");
+        },
+    )?;
     Ok(partition.log.end())
 }
 

@@ -3,6 +3,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use super::compression::compress;
 use super::records::FullRecord;
 
 /// Base offset to record count: what precedes the records.
@@ -158,10 +159,17 @@ pub fn rewritten(
     let newest = records.iter().map(|record| record.timestamp).fold(NO_TIMESTAMP, i64::max);
     let horizon = if delete_horizon_ms.is_some() { DELETE_HORIZON } else { 0 };
     let mut out = BytesMut::from(&batch[..HEADER_BYTES]);
-    records.iter().for_each(|record| record.write(base_timestamp, &mut out));
+    let mut payload = BytesMut::new();
+    records.iter().for_each(|record| record.write(base_timestamp, &mut payload));
+    // An empty batch has no codec (`DefaultRecordBatch.writeEmptyHeader`).
+    let codec = if records.is_empty() { 0 } else { header.codec() };
+    out.put_slice(
+        &compress(codec, &payload).unwrap_or_else(|_| unreachable!("writing to memory cannot fail")),
+    );
+    let attributes = (header.attributes & !(DELETE_HORIZON | CODEC_MASK)) | horizon | codec;
     let length = (out.len() - OVERHEAD_BYTES) as i32;
     out[8..12].copy_from_slice(&length.to_be_bytes());
-    out[21..23].copy_from_slice(&((header.attributes & !DELETE_HORIZON) | horizon).to_be_bytes());
+    out[21..23].copy_from_slice(&attributes.to_be_bytes());
     out[27..35].copy_from_slice(&base_timestamp.to_be_bytes());
     let max_timestamp = if is_append_time { header.max_timestamp } else { newest };
     out[35..43].copy_from_slice(&max_timestamp.to_be_bytes());

@@ -1,6 +1,6 @@
-//! Decompresses record batches with the four Kafka codecs, in pure Rust.
+//! Compresses and decompresses record batches with the four Kafka codecs, in pure Rust.
 
-use std::io::{self, Read};
+use std::io::{self, Read, Write as _};
 
 /// Java wraps snappy in the xerial library's framing: a magic, two versions, then blocks.
 const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
@@ -16,6 +16,25 @@ pub fn decompress(codec: i16, bytes: &[u8]) -> Option<io::Result<Vec<u8>>> {
         3 => Some(read_bounded(lz4_flex::frame::FrameDecoder::new(bytes))),
         4 => Some(zstd(bytes)),
         _ => None,
+    }
+}
+
+/// Compresses the records that compaction has left of a batch. Any other codec than 1 to 4 copies them.
+pub fn compress(codec: i16, bytes: &[u8]) -> io::Result<Vec<u8>> {
+    match codec {
+        1 => {
+            let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
+            encoder.write_all(bytes)?;
+            encoder.finish()
+        }
+        2 => Ok(snap::raw::Encoder::new().compress_vec(bytes)?),
+        3 => {
+            let mut encoder = lz4_flex::frame::FrameEncoder::new(Vec::new());
+            encoder.write_all(bytes)?;
+            Ok(encoder.finish()?)
+        }
+        4 => Ok(ruzstd::encoding::compress_to_vec(bytes, ruzstd::encoding::CompressionLevel::Fastest)),
+        _ => Ok(bytes.to_vec()),
     }
 }
 

@@ -195,13 +195,19 @@ impl Log {
         if offset >= self.end {
             return;
         }
-        while self.batches.back().is_some_and(|batch| batch.header.last_offset() >= offset) {
+        let mut dropped_from = offset;
+        while let Some(batch) = self.batches.back().filter(|batch| batch.header.last_offset() >= offset) {
+            dropped_from = dropped_from.min(batch.header.base_offset);
             self.batches.pop_back();
         }
         while self.segments.len() > 1 && self.segments.back().is_some_and(|segment| segment.base >= offset) {
             self.segments.pop_back();
         }
         self.end = self.batches.back().map_or(offset, |batch| batch.header.last_offset() + 1).min(offset);
+        // Replicated offsets stay in use even if compaction has removed their batches.
+        if offset >= self.cleaned_to {
+            self.end = dropped_from;
+        }
         self.start = self.start.min(self.end);
         self.saved_start = self.saved_start.min(self.end);
         if let Some(active) = self.segments.back_mut() {

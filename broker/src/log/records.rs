@@ -29,14 +29,7 @@ pub enum RecordError {
 /// # Errors
 /// [`RecordError`] when they aren't what the header says.
 pub fn read(header: &Header, batch: &[u8]) -> Result<Vec<Record>, RecordError> {
-    let payload = batch.get(HEADER_BYTES..).ok_or(RecordError::Malformed)?;
-    let payload = match header.codec() {
-        0 => Cow::Borrowed(payload),
-        codec => match decompress(codec, payload) {
-            Some(Ok(unfolded)) => Cow::Owned(unfolded),
-            Some(Err(_)) | None => return Err(RecordError::Compression),
-        },
-    };
+    let payload = decompressed(header, batch)?;
     let mut rest: &[u8] = &payload;
     let mut records = Vec::new();
     for _ in 0..header.count {
@@ -46,6 +39,16 @@ pub fn read(header: &Header, batch: &[u8]) -> Result<Vec<Record>, RecordError> {
         records.push(read_record(record, header)?);
     }
     if rest.is_empty() { Ok(records) } else { Err(RecordError::Malformed) }
+}
+
+fn decompressed<'a>(header: &Header, batch: &'a [u8]) -> Result<Cow<'a, [u8]>, RecordError> {
+    let payload = batch.get(HEADER_BYTES..).ok_or(RecordError::Malformed)?;
+    match header.codec() {
+        0 => Ok(Cow::Borrowed(payload)),
+        codec => {
+            decompress(codec, payload).and_then(Result::ok).map(Cow::Owned).ok_or(RecordError::Compression)
+        }
+    }
 }
 
 /// One record with all that it says.
@@ -76,15 +79,13 @@ impl FullRecord {
     }
 }
 
-/// All records of an uncompressed `batch`.
+/// All records of `batch`.
 ///
 /// # Errors
-/// [`RecordError`], of a compressed one always: this cluster unfolds batches, and folds none.
+/// [`RecordError`] when they aren't what the header says.
 pub fn read_full(header: &Header, batch: &[u8]) -> Result<Vec<FullRecord>, RecordError> {
-    if header.codec() != 0 {
-        return Err(RecordError::Compression);
-    }
-    let mut rest = batch.get(HEADER_BYTES..).ok_or(RecordError::Malformed)?;
+    let payload = decompressed(header, batch)?;
+    let mut rest: &[u8] = &payload;
     let mut records = Vec::new();
     for _ in 0..header.count {
         let length = usize::try_from(varint(&mut rest)?).map_err(|_| RecordError::Malformed)?;

@@ -225,3 +225,62 @@ fn open_recent_active_or_barely_dirty_segments_are_not_compacted() {
     );
     assert!(all(&mut log, COMPACTION, NOW_MS).0);
 }
+
+/// Returns `batch` with other attributes and another base timestamp. Its records keep their timestamps.
+fn reencoded(batch: &[u8], attributes: i16, base_timestamp: i64) -> Vec<u8> {
+    let header = Header::read(batch).expect("whole");
+    let records = records::read_full(&header, batch).expect("readable");
+    let records: Vec<_> = records.iter().collect();
+    let mut out =
+        rewritten(batch, &Header { attributes, ..header }, &records, Some(base_timestamp)).1.to_vec();
+    out[21..23].copy_from_slice(&attributes.to_be_bytes());
+    let crc = crc32c::crc32c(&out[21..]);
+    out[17..21].copy_from_slice(&crc.to_be_bytes());
+    out
+}
+
+/// Returns a log with this one batch, whose segment a refused batch has rolled.
+fn rolled_by_refusal(only: &[u8]) -> Log {
+    let rules = Rules { segment_bytes: 1 << 20, segment_ms: 1, ..rules() };
+    let mut log = Log::new();
+    let end = log.append(only, &rules, 0, NOW_MS).expect("taken").end;
+    assert!(!compact(&mut log, NOW_MS), "the batch is in the active segment");
+    let newer = batch((7, -2, 0), 0, &[("a", None); 9]);
+    assert_eq!(log.append(&newer, &rules, 0, NOW_MS).map_err(|refusal| refusal.code.code()), Err(47));
+    assert_eq!(log.end(), end);
+    log
+}
+
+#[test]
+fn thinned_batch_keeps_its_codec_and_its_timestamps() {
+    for codec in 0..=4 {
+        let plain = batch(NO_PRODUCER, 0, &[("a", None), ("a", Some("1"))]);
+        let mut log = rolled_by_refusal(&reencoded(&plain, codec, NOW_MS + 2));
+        assert!(compact(&mut log, NOW_MS));
+        let Batch { header, bytes, .. } = log.batches().next().expect("kept");
+        let left = records::read_full(header, bytes).expect("readable");
+        let left: Vec<_> = left.iter().map(|record| (record.offset_delta, record.timestamp)).collect();
+        assert_eq!((header.codec(), header.base_timestamp, left), (codec, NOW_MS + 1, vec![(1, NOW_MS + 1)]));
+    }
+}
+
+#[test]
+fn produced_delete_horizon_removes_tombstones_in_the_first_pass() {
+    for codec in [0, 1] {
+        let plain = batch((7, 0, 0), 0, &[("a", None), ("a", None)]);
+        let mut log = rolled_by_refusal(&reencoded(&plain, DELETE_HORIZON | codec, 0));
+        assert!(compact(&mut log, NOW_MS));
+        let header = log.batches().next().expect("the producer's last batch").header;
+        assert_eq!((header.count, header.attributes, header.last_offset()), (0, 0, 1));
+    }
+}
+
+#[test]
+fn truncation_keeps_the_offsets_of_removed_batches() {
+    let mut log = rolled_by_refusal(&reencoded(&batch(NO_PRODUCER, 0, &[("a", Some("1"))]), 0, NOW_MS));
+    put(&mut log, &reencoded(&batch(NO_PRODUCER, 0, &[("b", None)]), DELETE_HORIZON, 0));
+    roll(&mut log);
+    assert!(compact(&mut log, NOW_MS));
+    log.truncate(2);
+    assert_eq!((log.batches().count(), log.end()), (1, 2));
+}
