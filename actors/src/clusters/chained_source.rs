@@ -2,7 +2,7 @@
 //!
 //! While the upstream mirror fills its prefix, its log holds fillers that are trimmed later and must not be
 //! mirrored. The upstream topic may also have temporary or held configs that the downstream mirror must not
-//! copy.
+//! copy. A new mirror also waits for the upstream topic's log cleaner to remove the fillers of `gap.fill=cleaner`.
 
 use std::collections::BTreeMap;
 
@@ -10,19 +10,35 @@ use catalog::{Catalog, Link, MirrorKey, MirrorStatus, MirrorTopic};
 use kafka::api::topics::ConfigValue;
 
 use crate::clusters::temporary_cleanup_policy;
+use crate::config::topic::cleaning;
 
 /// The time within which a mirror that has become ready records whether it has a prefix to fill.
 const PREFIX_KNOWN_WITHIN_MS: i64 = 5_000;
 
-/// Returns the reason to wait if the source topic is a mirror whose prefix may not be settled yet.
+/// Returns the reason to wait if the source topic is a mirror whose prefix may not be settled yet, or whose
+/// fillers are about to be removed.
 pub fn wait_reason(catalog: &Catalog, key: &MirrorKey, mirror: &MirrorTopic, now_ms: i64) -> Option<String> {
     let mut upstream = upstream_mirrors(catalog, catalog.links.get(&key.link)?, &mirror.source_topic);
-    let (link, upstream) = upstream.find(|(_, upstream)| !is_prefix_settled(upstream, now_ms))?;
-    Some(format!(
-        "its source is itself a mirror, of link '{}', that is {}",
-        link.name,
-        upstream.display_status()
-    ))
+    upstream.find_map(|(link, upstream)| {
+        let fillers = match awaits_cleaning(upstream, mirror.status_since_ms) {
+            true => " and holds fillers that the log cleaner has yet to remove",
+            false if is_prefix_settled(upstream, now_ms) => return None,
+            false => "",
+        };
+        let status = upstream.display_status();
+        Some(format!("its source is itself a mirror, of link '{}', that is {status}{fillers}", link.name))
+    })
+}
+
+/// Returns true if a mirror that was created at `created_ms` waits for the fillers of `upstream`.
+///
+/// A partition that writes fillers all the time is never clean, so one cleaning is enough for it. The fillers of a
+/// stopped mirror are no longer tracked. Not waiting is safe, because a mirror never copies these fillers.
+fn awaits_cleaning(upstream: &MirrorTopic, created_ms: i64) -> bool {
+    upstream.status != MirrorStatus::Stopped
+        && upstream.leader_fillers().any(|(_, fillers)| {
+            fillers.to.is_some() || fillers.cleaned_at_ms.is_none_or(|at_ms| at_ms <= created_ms)
+        })
 }
 
 /// Returns the mirrors, including stopped ones, whose destination topic is the given source topic of `link`.
@@ -36,14 +52,19 @@ fn upstream_mirrors<'a>(
     upstream_link.filter_map(|there| Some((&**there, &**there.mirrors.get(topic)?)))
 }
 
-/// Replaces the temporary cleanup policy and retention in `found` with the original values, if the source
-/// topic is a mirror that still has the temporary configs.
+/// Replaces the temporary configs in `found` with the original values, if the source topic is a mirror that
+/// still has a temporary cleanup policy or the configs for removing fillers.
 pub fn undo_temporary_configs(
     catalog: &Catalog,
     link: &Link,
     topic: &str,
     found: &mut BTreeMap<String, ConfigValue>,
 ) {
+    for (_, mirror) in upstream_mirrors(catalog, link, topic) {
+        if mirror.status != MirrorStatus::Stopped {
+            cleaning::show_originals(&mirror.replaced_configs, found);
+        }
+    }
     let temporary = upstream_mirrors(catalog, link, topic)
         .find(|(_, mirror)| temporary_cleanup_policy::is_in_effect(mirror, found));
     let Some((_, mirror)) = temporary.filter(|(_, mirror)| mirror.is_compact_only()) else { return };
@@ -123,6 +144,22 @@ mod tests {
             mirror
         });
         (catalog, keys)
+    }
+
+    #[test]
+    fn a_chained_mirror_waits_only_for_fillers_that_will_be_gone() {
+        let waits = |status, to, cleaned_at_ms| {
+            let fillers =
+                Some(catalog::Fillers { to, cleaned_at_ms, ..catalog::Fillers::begin(None, 5, 1, 0) });
+            let partitions = vec![catalog::model::MirrorPartition { fillers, ..Default::default() }];
+            awaits_cleaning(&MirrorTopic { status, partitions, ..Default::default() }, 100)
+        };
+        assert!(waits(MirrorStatus::Active, None, None));
+        assert!(waits(MirrorStatus::Active, None, Some(99)));
+        assert!(waits(MirrorStatus::Active, Some(9), Some(101)));
+        assert!(!waits(MirrorStatus::Active, None, Some(101)), "it writes fillers all the time");
+        assert!(!waits(MirrorStatus::Active, Some(5), None), "only followers hold fillers");
+        assert!(!waits(MirrorStatus::Stopped, None, None));
     }
 
     /// A chained mirror must not record the held values of its source as the values to restore.

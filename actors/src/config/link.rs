@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use catalog::MirrorTopic;
+
 use super::{link_keys, topic};
 
 /// The wait time and size limits of fetch requests.
@@ -11,6 +13,8 @@ pub struct FetchSettings {
     pub wait_max_ms: i32,
     pub min_bytes: i32,
     pub response_bytes_max: usize,
+    /// True if that size is the default, so that the responses of a distant source may exceed it.
+    pub may_grow: bool,
     /// The configured limit per partition. By default, the response size is divided evenly.
     pub partition_bytes_max: Option<usize>,
 }
@@ -52,6 +56,7 @@ impl LinkSettings {
                 wait_max_ms: link_keys::FETCH_WAIT_MAX_MS.number(configs) as i32,
                 min_bytes: link_keys::FETCH_MIN_BYTES.number(configs) as i32,
                 response_bytes_max: link_keys::FETCH_RESPONSE_MAX_BYTES.number(configs) as usize,
+                may_grow: link_keys::FETCH_RESPONSE_MAX_BYTES.configured_number(configs).is_none(),
                 partition_bytes_max: link_keys::FETCH_MAX_BYTES
                     .configured_number(configs)
                     .map(|bytes| bytes as usize),
@@ -72,6 +77,8 @@ impl LinkSettings {
 pub enum GapFill {
     Control,
     Record,
+    /// Tombstones that the destination's log cleaner removes. It means `Control` on a topic that is not compacted.
+    Cleaner,
     Fail,
 }
 
@@ -81,15 +88,27 @@ impl GapFill {
     pub fn from_configs(configs: &BTreeMap<String, String>) -> Self {
         match link_keys::GAP_FILL.keyword(configs) {
             "record" => Self::Record,
+            "cleaner" => Self::Cleaner,
             "fail" => Self::Fail,
             _ => Self::Control,
         }
+    }
+
+    /// Returns the mirror's own method if it has one, and otherwise `self`, which is the link's method.
+    pub fn for_mirror(self, mirror: &MirrorTopic) -> Self {
+        self.overridden_by(&mirror.configs)
+    }
+
+    /// Like [`Self::for_mirror`], for a mirror with these `configs`.
+    pub fn overridden_by(self, configs: &BTreeMap<String, String>) -> Self {
+        link_keys::GAP_FILL.configured(configs).map_or(self, |_| Self::from_configs(configs))
     }
 
     pub fn name(self) -> &'static str {
         match self {
             Self::Control => "control",
             Self::Record => "record",
+            Self::Cleaner => "cleaner",
             Self::Fail => "fail",
         }
     }

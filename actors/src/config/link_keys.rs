@@ -7,6 +7,9 @@ use catalog::Link;
 
 use super::key::{AUTO, DefaultValue, Key, Section, Update, ValueType, declare_keys};
 
+/// The values of `gap.fill`. The first one is the default.
+pub const GAP_FILL_METHODS: [&str; 5] = ["auto", "control", "record", "cleaner", "fail"];
+
 const KIB: i64 = 1024;
 const MIB: i64 = 1024 * KIB;
 const HOUR_MS: i64 = 3_600_000;
@@ -45,7 +48,8 @@ declare_keys! {
         /// an even share of the response, and at least 1 MiB.
         FETCH_MAX_BYTES = Key::new("replica.fetch.max.bytes", ValueType::IntegerOrAuto { min: KIB, max: 64 * MIB })
             .with_default_text(AUTO);
-        /// The maximum size of a fetch response.
+        /// The maximum size of a fetch response. If this key is not set, the responses of a distant source grow to
+        /// as much as 32 MiB while the round trip limits the rate.
         FETCH_RESPONSE_MAX_BYTES =
             Key::integer("replica.fetch.response.max.bytes", 8 * MIB, (64 * KIB, 64 * MIB));
         /// The number of bytes that a source broker waits for before it responds to a fetch.
@@ -57,8 +61,13 @@ declare_keys! {
         BATCH_COALESCE = Key::one_of("batch.coalesce", &["auto", "off"]);
         /// The method that fills offsets without a record, such as those left by transactions and compaction.
         /// `control` writes transaction markers, which consumers do not see, and `auto` does the same. `record`
-        /// writes empty records with the header `__lockstep.filler`. `fail` fails the partition at a gap.
-        GAP_FILL = Key::one_of("gap.fill", &["auto", "control", "record", "fail"]);
+        /// writes empty records with the header `__lockstep.filler`. `cleaner` writes tombstones that consumers
+        /// see until the destination's log cleaner removes them, and means `control` on a topic that is not
+        /// compacted. `fail` fails the partition at a gap.
+        GAP_FILL = Key::one_of("gap.fill", &GAP_FILL_METHODS);
+        /// The upper limit of a mirror topic's `segment.ms` while the fillers of `gap.fill=cleaner` wait to be
+        /// removed. A follower cleans them only after it has rolled its active segment.
+        GAP_FILL_CLEANER_SEGMENT_MS = Key::integer("gap.fill.cleaner.segment.ms", 600_000, (1_000, i64::MAX)).live();
         /// The maximum number of offsets before a partition's first record that are filled with markers, for a
         /// topic that is only compacted. More offsets are filled with records, which are then deleted. Above
         /// the default, that is faster than writing markers.

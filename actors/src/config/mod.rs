@@ -9,11 +9,13 @@
 //! - [`other_keys`] lists the keys of other programs, which are aliases or have no effect.
 //! - [`link`] collects the settings that a link's data plane starts with.
 //! - [`topic`] lists the topic configs that Lockstep syncs or holds, and compares their values.
+//! - [`fill_rates`] estimates how long each value of `gap.fill` takes.
 //! - `client` builds the Kafka client configs of a link.
 //! - `timeouts` has the fixed durations that make a change of owner safe.
 
 pub(crate) mod client;
 pub mod cluster_keys;
+pub mod fill_rates;
 pub mod key;
 pub mod link;
 pub mod link_keys;

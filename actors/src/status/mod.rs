@@ -3,6 +3,7 @@
 //!
 //! The registry reads the credit, the pacer and the lease through the traits in `flow`.
 
+pub mod fillers;
 pub mod flow;
 pub(crate) mod lag;
 pub mod link_metrics;

@@ -194,6 +194,7 @@ mod tests {
             former_source: None,
             adopted: None,
             overridden_source_configs: BTreeMap::new(),
+            replaced_configs: Default::default(),
             writers: Default::default(),
         };
         Link {
@@ -205,6 +206,7 @@ mod tests {
             destination_cluster_id: "b".into(),
             configs: Default::default(),
             mirrors: BTreeMap::from([("orders".into(), Arc::new(mirror))]),
+            has_used_filler_records: false,
         }
     }
 

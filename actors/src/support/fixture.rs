@@ -36,6 +36,7 @@ pub fn link(topics: &[(&str, Vec<MirrorPartition>)]) -> Link {
         former_source: None,
         adopted: None,
         overridden_source_configs: BTreeMap::new(),
+        replaced_configs: Default::default(),
         writers: Default::default(),
     };
     Link {
@@ -47,6 +48,7 @@ pub fn link(topics: &[(&str, Vec<MirrorPartition>)]) -> Link {
         destination_cluster_id: "b".into(),
         configs: BTreeMap::new(),
         mirrors: topics.iter().map(|topic| (topic.0.into(), Arc::new(mirror(topic)))).collect(),
+        has_used_filler_records: false,
     }
 }
 

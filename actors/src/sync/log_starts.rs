@@ -383,6 +383,7 @@ mod tests {
             former_source: None,
             adopted: None,
             overridden_source_configs: BTreeMap::new(),
+            replaced_configs: Default::default(),
             writers: Default::default(),
         }
     }

@@ -27,6 +27,7 @@ async fn planning_a_mirror_takes_less_than_two_seconds() {
         replication_factor: None,
         configs: [("mirror.start.offset.spec".to_owned(), "latest".to_owned())].into(),
         adopt: false,
+        estimates_gaps: false,
     };
     let begun = Instant::now();
     let plan = preflight::plan_mirror(world.dial(), &catalog, link, &request).await.expect("a valid plan");

@@ -4,6 +4,7 @@
 mod balancing;
 mod clusters;
 mod fake_consensus;
+mod gap_fill;
 mod high_latency;
 mod ignored_configs;
 mod panics;

@@ -1,9 +1,11 @@
 //! The topic configs that a mirror follows or holds, and the comparison of their values.
 //!
+//! - [`cleaning`] decides which configs a topic has while its fillers wait for the log cleaner.
 //! - [`left_out`] describes a config that a destination has refused or ignored.
 //! - [`retention`] decides whether one set of configs deletes records that another set keeps.
 //! - [`overrides`] holds the retention that a user has set for one mirror.
 
+pub mod cleaning;
 pub mod left_out;
 pub mod overrides;
 pub mod retention;
@@ -12,7 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use kafka::api::topics::{ConfigSource, ConfigValue};
 
-use crate::config::link_keys::START_OFFSET;
+use crate::config::link_keys::{GAP_FILL, START_OFFSET};
 
 pub const POLICY: &str = "cleanup.policy";
 
@@ -94,7 +96,7 @@ pub fn values(configs: &BTreeMap<String, ConfigValue>) -> Values {
 
 /// Returns false for the keys that Lockstep stores among a mirror's configs and never sends to a broker.
 pub fn is_topic_config(key: &str) -> bool {
-    key != START_OFFSET.name && key != overrides::KEY
+    ![START_OFFSET.name, GAP_FILL.name, overrides::KEY].contains(&key)
 }
 
 pub fn is_held(key: &str) -> bool {
@@ -105,7 +107,9 @@ pub fn is_held(key: &str) -> bool {
 pub fn same(key: &str, one: &str, other: &str) -> bool {
     let set = |list: &str| list.split(',').map(|item| item.trim().to_owned()).collect::<BTreeSet<_>>();
     let number = |value: &str| value.trim().parse::<i64>().ok();
+    let ratio = |value: &str| value.trim().parse::<f64>().ok();
     one == other
+        || (key == cleaning::DIRTY_RATIO && ratio(one).is_some_and(|one| Some(one) == ratio(other)))
         || (key == POLICY && set(one) == set(other))
         || number(one).is_some_and(|one| Some(one) == number(other))
 }

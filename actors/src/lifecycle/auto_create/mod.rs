@@ -259,6 +259,7 @@ impl AutoCreateClients {
             replication_factor: None,
             configs: BTreeMap::new(),
             adopt: false,
+            estimates_gaps: false,
         };
         let applied = catalog.applied();
         let of = (&applied.catalog, link);

@@ -1,4 +1,4 @@
-//! Deletes or fences the destination topic after its mirror was removed from the catalog.
+//! Deletes or fences the destination topic, or restores its configs, after its mirror was removed from the catalog.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,7 +12,9 @@ use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::PreflightError;
+use crate::clusters::topic_id;
 use crate::config::client::client_configs;
+use crate::config::topic::cleaning;
 use crate::lifecycle::stop::fence::{self, FenceRetryState};
 
 const RETRY_AFTER: Duration = Duration::from_millis(500);
@@ -78,6 +80,35 @@ pub async fn fence(
             return Err(PreflightError::NotFenced { topic, cluster, message });
         }
         tokio::time::sleep(RETRY_AFTER).await;
+    }
+}
+
+/// Restores the configs that were changed for removing fillers. A topic that no longer exists needs nothing.
+///
+/// # Errors
+/// Returns the reason why the configs could not be read or set.
+pub async fn restore_configs(
+    dial: Arc<dyn Dial>,
+    catalog: &Catalog,
+    link: &Link,
+    mirror: &MirrorTopic,
+) -> Result<(), PreflightError> {
+    let (destination, topic) = (destination(dial, catalog, link)?, &*mirror.name);
+    let cluster = format!("cluster '{}'", link.destination);
+    let read = async {
+        let actual = topics::topic_configs(&destination, topic).await?;
+        let is_recreated = topic_id::has_changed(&destination, topic, mirror.destination_topic_id).await?;
+        let changes = cleaning::restore(&mirror.replaced_configs, &actual);
+        Ok::<_, kafka::Error>((!is_recreated && !changes.is_empty()).then_some(changes))
+    };
+    match read.await {
+        Ok(Some(changes)) => topics::alter_topic_configs(&destination, topic, &changes, None)
+            .await
+            .map_err(|error| PreflightError::Unreachable { cluster, message: error.to_string() }),
+        Err(error) if error.code() != Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {
+            Err(super::unreachable(&cluster, &error))
+        }
+        Ok(None) | Err(_) => Ok(()),
     }
 }
 

@@ -8,7 +8,7 @@ use kafka::api::offsets::LogEnds;
 
 use super::{MirrorPlan, MirrorRequest, PreflightError, unreachable};
 use crate::clusters::partition_leaders;
-use crate::config::link_keys::START_OFFSET;
+use crate::config::link_keys::{GAP_FILL, START_OFFSET};
 use crate::config::topic::retention;
 use crate::lifecycle::create::adoption_check;
 use crate::lifecycle::start_offset::SourceLog;
@@ -79,9 +79,12 @@ pub(super) async fn inspect(
     Ok(ExistingTopic::Empty)
 }
 
-/// An adopted topic keeps its replicas and its own configs. A request may only choose its retention.
+/// An adopted topic keeps its replicas and its own configs. A request may only choose its retention and `gap.fill`.
 fn check_adoption_request(request: &MirrorRequest) -> Result<(), PreflightError> {
-    let other_key = request.configs.keys().find(|key| !retention::LIMITS.contains(&key.as_str()));
+    let other_key = request
+        .configs
+        .keys()
+        .find(|key| *key != GAP_FILL.name && !retention::LIMITS.contains(&key.as_str()));
     let (field, message) = match (request.replication_factor, other_key) {
         (Some(_), _) => (
             "replication_factor",

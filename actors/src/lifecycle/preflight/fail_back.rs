@@ -161,6 +161,7 @@ pub async fn plan(
         replication_factor: old.partitions.values().next().map(|partition| partition.replicas.len() as i16),
         configs,
         adopt: false,
+        estimates_gaps: false,
     };
     let include = link::synced_topic_configs(&back.configs);
     // A mirror that has not stopped may still have a temporary cleanup policy. It ends with its source's

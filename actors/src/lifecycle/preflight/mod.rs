@@ -10,6 +10,8 @@ mod divergence_point;
 pub mod divergent;
 mod existing;
 pub mod fail_back;
+mod gap_fill;
+mod gap_sample;
 mod plan;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +28,7 @@ use crate::config::client::client_configs;
 use crate::config::link;
 use crate::config::link_keys::START_OFFSET;
 use crate::config::topic::left_out::LeftOut;
-use crate::config::topic::{ALWAYS, HELD, overrides, retention};
+use crate::config::topic::{ALWAYS, HELD, is_compacted, overrides, retention};
 use crate::lifecycle::create;
 use crate::lifecycle::start_offset::{self, StartOffsetSpec};
 
@@ -43,6 +45,8 @@ pub struct MirrorRequest {
     pub configs: BTreeMap<String, String>,
     /// Adopts an existing destination topic that has records, provided that they match the source's records.
     pub adopt: bool,
+    /// Estimates the gaps of any topic, for a dry run. Otherwise only a compacted topic is sampled.
+    pub estimates_gaps: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -86,10 +90,15 @@ pub async fn plan_mirror(
         |config, cluster_id: &Arc<str>| Client::for_cluster(config, dial.clone(), cluster_id.clone());
     let source = client(source, &link.source_cluster_id);
     let destination = client(destination, &link.destination_cluster_id);
-    plan_mirror_with_clients(&source, &destination, (catalog, link), request).await
+    let mut plan = plan_mirror_with_clients(&source, &destination, (catalog, link), request).await?;
+    if request.estimates_gaps || is_compacted(&plan.topic_configs) {
+        plan.gaps = gap_sample::estimate(&source, &destination, &plan).await;
+    }
+    Ok(plan)
 }
 
-/// Plans one mirror topic like [`plan_mirror`], using existing clients of the link's two clusters.
+/// Plans one mirror topic like [`plan_mirror`], using existing clients of the link's two clusters. It does not
+/// estimate gaps.
 ///
 /// # Errors
 /// Returns a [`PreflightError`] that says why the mirror cannot be created.
@@ -108,6 +117,7 @@ pub async fn plan_mirror_with_clients(
     crate::clusters::chained_source::undo_temporary_configs(catalog, link, &request.source_topic, &mut found);
     let mut topic_configs = topic_configs(&found, request, &synced)?;
     configs::check_level(&topic_configs, catalog.level())?;
+    gap_fill::check(&mut topic_configs, catalog.level())?;
     let start = start_offset_spec(link, request)?;
     if start != StartOffsetSpec::Earliest {
         topic_configs.insert(START_OFFSET.name.to_owned(), start.to_string());
@@ -136,6 +146,7 @@ pub async fn plan_mirror_with_clients(
         markers_max: temporary_cleanup_policy::markers_max(&link.configs),
         existing: None,
         left_out: Vec::new(),
+        gaps: None,
     };
     let left_out = if let Some(left_out) =
         validate_creation(destination, &destination_name, request, &plan, &synced).await?

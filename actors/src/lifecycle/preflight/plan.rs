@@ -7,6 +7,7 @@ use catalog::command::NewMirror;
 use catalog::{Action, Link, MirrorStatus, MirrorTopic, TopicId};
 
 use super::{Adoption, ExistingTopic};
+use crate::config::fill_rates::{self, GapCounts, GapEstimate};
 use crate::config::link_keys::START_OFFSET;
 use crate::config::topic;
 use crate::config::topic::left_out::LeftOut;
@@ -32,15 +33,9 @@ pub struct MirrorPlan {
     pub existing: Option<ExistingTopic>,
     /// The synced and held configs that the destination refuses or ignores.
     pub left_out: Vec<LeftOut>,
+    /// The gaps from the first mirrored offset on, according to a sample. `None` if no sample was read.
+    pub gaps: Option<GapEstimate>,
 }
-
-/// Measured fill rates in offsets per second, for filler records and for markers (`cargo xtask bench fills`).
-/// Each pair holds the rate of one partition and the rate of a whole destination.
-const FILLERS_PER_SECOND: [i64; 2] = [3_000_000, 6_000_000];
-const MARKERS_PER_SECOND: [i64; 2] = [10_000, 30_000];
-/// The fill rates for gaps of one offset. Each such gap needs its own round trips, and so does the record
-/// after it.
-const SINGLE_GAPS_PER_SECOND: [i64; 2] = [1_000, 2_000];
 
 impl MirrorPlan {
     /// Records the existing destination topic in the plan. An adopted topic continues from its log end and
@@ -73,11 +68,11 @@ impl MirrorPlan {
     /// Returns an estimate of the time until the first record is mirrored.
     pub fn prefix_fill_time(&self) -> Duration {
         match topic::can_trim(&self.topic_configs) {
-            true => fill_time(FILLERS_PER_SECOND, self.offsets_to_fill()),
+            true => fill_rates::prefix_time(self.offsets_to_fill()),
             false if self.offsets_to_fill().any(|offsets| offsets > self.markers_max) => {
-                fill_time(FILLERS_PER_SECOND, self.offsets_to_fill()) + TRIM_SETTLES_AFTER
+                fill_rates::prefix_time(self.offsets_to_fill()) + TRIM_SETTLES_AFTER
             }
-            false => fill_time(MARKERS_PER_SECOND, self.offsets_to_fill()),
+            false => GapEstimate::new(self.offsets_to_fill().map(GapCounts::of_gap), 1).marker_time,
         }
     }
 
@@ -85,10 +80,10 @@ impl MirrorPlan {
     /// second offset is a gap, because only a read of the whole log gives the real number.
     pub fn gap_fill_time_max(&self) -> Duration {
         match topic::is_compacted(&self.topic_configs) {
-            true => fill_time(
-                SINGLE_GAPS_PER_SECOND,
-                self.source_logs.iter().map(|log| (log.end_offset - log.first_offset) / 2),
-            ),
+            true => {
+                let offsets = self.source_logs.iter().map(|log| log.end_offset - log.first_offset);
+                GapEstimate::new(offsets.map(GapCounts::alternating), 1).marker_time
+            }
             false => Duration::ZERO,
         }
     }
@@ -118,11 +113,6 @@ impl MirrorPlan {
     }
 }
 
-fn fill_time([partition, all]: [i64; 2], offsets: impl Iterator<Item = i64> + Clone) -> Duration {
-    let seconds = (offsets.clone().max().unwrap_or(0) / partition).max(offsets.sum::<i64>() / all);
-    Duration::from_secs(u64::try_from(seconds).unwrap_or(0))
-}
-
 /// The mirror topic as it would be recorded.
 pub(super) fn draft(plan: &MirrorPlan) -> MirrorTopic {
     MirrorTopic {
@@ -141,6 +131,7 @@ pub(super) fn draft(plan: &MirrorPlan) -> MirrorTopic {
         former_source: None,
         adopted: None,
         overridden_source_configs: BTreeMap::new(),
+        replaced_configs: Default::default(),
         writers: Default::default(),
     }
 }
@@ -162,11 +153,17 @@ mod tests {
             markers_max: 1_000_000,
             existing: None,
             left_out: Vec::new(),
+            gaps: None,
         };
         assert_eq!(plan("delete", 0).gap_fill_time_max(), Duration::ZERO);
-        assert_eq!(plan("compact", 0).gap_fill_time_max(), Duration::from_secs(3_000));
+        let alternating = GapEstimate::new([GapCounts::of_gap(1).times(1_500_000.0); 4], 1);
+        assert_eq!(plan("compact", 0).gap_fill_time_max(), alternating.marker_time);
         let fill_takes = |policy, first_offset| plan(policy, first_offset).prefix_fill_time().as_secs();
-        assert_eq!(fill_takes("compact", 900_000), 120, "markers, at the rate of the whole destination");
+        assert_eq!(
+            fill_takes("compact", 900_000),
+            (3_600_000.0 / fill_rates::MARKERS_PER_SECOND) as u64,
+            "markers, at the rate of one broker"
+        );
         assert_eq!(
             fill_takes("compact", 3_000_000),
             72,

@@ -37,8 +37,8 @@ fn changes(
     held_keys().filter(|key| destination_configs.contains_key(*key)).filter_map(change).collect()
 }
 
-/// Sets the held configs to the source's values and undoes a temporary cleanup policy. `source` is `None` if
-/// the source did not respond.
+/// Sets the held configs to the source's values, and undoes a temporary cleanup policy and the configs for
+/// removing fillers. `source` is `None` if the source did not respond.
 ///
 /// Returns remarks about the configs that could not be restored. The topic becomes an ordinary topic
 /// regardless.
@@ -77,6 +77,7 @@ pub async fn release_held(
     };
     let mut changes = changes(&destination_configs, source.unwrap_or(&mirror.overridden_source_configs));
     changes.extend(temporary_cleanup_policy::original_configs(mirror, &destination_configs));
+    changes.extend(topic::cleaning::restore(&mirror.replaced_configs, &destination_configs));
     if changes.is_empty() {
         return Ok(remarks);
     }

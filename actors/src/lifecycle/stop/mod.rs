@@ -43,6 +43,7 @@ use crate::clusters::link_clusters::LinkClusters;
 use crate::clusters::log::topic_partition;
 use crate::config::link;
 use crate::config::link_keys::{OFFSET_GROUP_FILTERS, OFFSET_SYNC_ENABLE};
+use crate::status::fillers;
 use crate::status::registry::StatusRegistry;
 use crate::support::catalog_port::CatalogPort;
 use crate::sync;
@@ -130,6 +131,8 @@ impl StopJob {
                     CatchUpProgress::Waiting { message: waits_for, partition: 0 }
                 }
             };
+            // This copy of the catalog may be stale, so the catalog also rejects the fence while fillers remain.
+            let progress = progress.and_wait_for(fillers::wait_reason(&mirror, self.clusters.now_ms()));
             match (progress, mirror.producer, &mirror.stop) {
                 (CatchUpProgress::Done, Some(producer), Some(stop)) => {
                     let reverses = stop.reversal.is_some();
@@ -354,7 +357,15 @@ impl StopJob {
         drop(self.locks.sync_writes().write().await);
         let include = link::synced_topic_configs(&link.configs);
         self.set_waiting("the final sync of its topic configs".into());
-        let configs = sync::topic_configs::final_sync(&self.clusters, &self.locks, mirror, &include, gate);
+        let configs = sync::topic_configs::final_sync(
+            &self.clusters,
+            &self.locks,
+            &*self.catalog,
+            &link.id,
+            mirror,
+            &include,
+            gate,
+        );
         let configs = tokio::time::timeout(LAST_CONFIGS_MAX, configs).await;
         let configs = configs.unwrap_or_else(|_| vec!["it timed out".into()]);
         let mut remarks: Vec<String> =

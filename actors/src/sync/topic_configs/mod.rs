@@ -3,8 +3,9 @@
 //!
 //! The owner of a mirror's partition 0 runs the sync. A change is sent only while that node holds its lease
 //! and the topic is still mirrored. The gate checks both when the request is sent. Nothing is changed if the
-//! source could not be read.
+//! source could not be read, except for the configs that `cleaning` sets while a mirror holds fillers.
 
+mod cleaning;
 mod held_at_source;
 mod outcome;
 
@@ -45,6 +46,8 @@ const REQUESTED_ROUND_INTERVAL_MIN: Duration = Duration::from_secs(1);
 pub const TOPICS_PER_REQUEST: usize = 200;
 
 pub(super) type Configs = BTreeMap<String, ConfigValue>;
+/// Errors by mirror topic.
+type Errors = BTreeMap<Arc<str>, TaskError>;
 
 pub struct ConfigSync {
     pub link: LinkId,
@@ -58,6 +61,24 @@ pub struct ConfigSync {
 impl ConfigSync {
     /// Runs until the task is aborted or the link is deleted.
     pub async fn run(self) {
+        // The two loops share one row of the task list.
+        let latest = parking_lot::Mutex::new([Errors::new(), Errors::new()]);
+        let report = |part: usize, errors: Errors| {
+            for (topic, error) in errors.iter().filter(|_| !self.clusters.has_outage()) {
+                tracing::warn!(%topic, "{TASK}: {}", error.message);
+            }
+            let mut latest = latest.lock();
+            latest[part] = errors;
+            let errors = outcome::merge_errors(&*latest);
+            self.node_status.set_task(&self.link, TaskView { name: TASK, errors, remarks: BTreeMap::new() });
+        };
+        tokio::join!(
+            self.follow_source(|errors| report(0, errors)),
+            self.follow_fillers(|errors| report(1, errors))
+        );
+    }
+
+    async fn follow_source(&self, report: impl Fn(Errors)) {
         loop {
             let Some(link) =
                 wait_for_next_round(self.catalog.watch(), &self.link, self.locks.config_sync_requests())
@@ -65,11 +86,7 @@ impl ConfigSync {
             else {
                 return;
             };
-            let errors = self.round(&link).await;
-            for (topic, error) in errors.iter().filter(|_| !self.clusters.has_outage()) {
-                tracing::warn!(%topic, "{TASK}: {}", error.message);
-            }
-            self.node_status.set_task(&self.link, TaskView { name: TASK, errors, remarks: BTreeMap::new() });
+            report(self.round(&link).await);
             count_round(&self.catalog.applied().catalog, &self.link, TASK, RoundResult::Completed);
         }
     }
@@ -93,19 +110,19 @@ impl ConfigSync {
             && (!mirror.source_topic_id.is_none() || mirror.first_failure().is_none())
     }
 
+    fn writer(&self) -> SyncWriter {
+        SyncWriter::Sync { catalog: self.catalog.clone(), link: self.link.clone(), node: self.node }
+    }
+
+    fn new_round<'a>(&'a self, include: &'a BTreeSet<String>, writer: &'a SyncWriter) -> ConfigSyncRound<'a> {
+        let Self { clusters, locks, catalog, link, .. } = self;
+        ConfigSyncRound { clusters, locks, catalog: &**catalog, link, include, writer }
+    }
+
     /// Syncs these mirrors and publishes the configs that each of them did not get.
     async fn sync(&self, link: &Link, mirrors: &[&Arc<MirrorTopic>]) -> ConfigSyncOutcome {
         let include = link::synced_topic_configs(&link.configs);
-        let writer =
-            SyncWriter::Sync { catalog: self.catalog.clone(), link: self.link.clone(), node: self.node };
-        let outcome = ConfigSyncRound {
-            clusters: &self.clusters,
-            locks: &self.locks,
-            include: &include,
-            writer: &writer,
-        }
-        .run(mirrors)
-        .await;
+        let outcome = self.new_round(&include, &self.writer()).run(mirrors).await;
         for (topic, left_out) in &outcome.left_out {
             self.node_status.set_left_out(&link.key(topic), left_out.clone());
         }
@@ -169,11 +186,14 @@ async fn wait_for_next_round(
 pub async fn final_sync(
     clusters: &LinkClusters,
     locks: &SyncLocks,
+    catalog: &dyn CatalogPort,
+    link: &LinkId,
     mirror: &Arc<MirrorTopic>,
     include: &BTreeSet<String>,
     gate: &Gate,
 ) -> Vec<String> {
-    let round = ConfigSyncRound { clusters, locks, include, writer: &SyncWriter::Stop(gate.clone()) };
+    let round =
+        ConfigSyncRound { clusters, locks, catalog, link, include, writer: &SyncWriter::Stop(gate.clone()) };
     round.run(&[mirror]).await.errors.into_values().map(|error| error.message).collect()
 }
 
@@ -181,6 +201,8 @@ pub async fn final_sync(
 struct ConfigSyncRound<'a> {
     clusters: &'a LinkClusters,
     locks: &'a SyncLocks,
+    catalog: &'a dyn CatalogPort,
+    link: &'a LinkId,
     include: &'a BTreeSet<String>,
     writer: &'a SyncWriter,
 }
@@ -264,9 +286,8 @@ impl ConfigSyncRound<'_> {
 
     /// Removes the temporary configs of a source that is itself a mirror, so that they are not copied.
     fn without_temporary_configs(&self, mirror: &MirrorTopic, mut source_configs: Configs) -> Configs {
-        let SyncWriter::Sync { catalog, link, .. } = self.writer else { return source_configs };
-        let applied = catalog.applied();
-        if let Some(link) = applied.catalog.links.get(link) {
+        let applied = self.catalog.applied();
+        if let Some(link) = applied.catalog.links.get(self.link) {
             chained_source::undo_temporary_configs(
                 &applied.catalog,
                 link,
@@ -294,6 +315,7 @@ impl ConfigSyncRound<'_> {
         let is_sync = matches!(self.writer, SyncWriter::Sync { .. });
         if is_sync {
             changes.retain(|key, value| !lowers_limit(key, value.as_deref(), &destination_configs));
+            self.respect_limits(mirror, &source_configs, &destination_configs, &mut changes).await;
         }
         adjust_for_temporary_policy(mirror, &source_configs, &destination_configs, is_sync, &mut changes);
         let before = topic::values(&destination_configs);

@@ -1,0 +1,132 @@
+//! The rates at which offsets without a record are filled, and the estimates that follow from them.
+//!
+//! The rates apply to a nearby destination to which no clients write.
+
+use std::time::Duration;
+
+/// The rounds of marker requests that a broker completes. All of its partitions share each round.
+pub const MARKER_ROUNDS_PER_SECOND: f64 = 2_500.0;
+/// The gaps that one broker takes, over all of its partitions.
+pub const GAPS_PER_SECOND: f64 = 20_000.0;
+/// The markers that one broker takes, over all of its partitions.
+pub const MARKERS_PER_SECOND: f64 = 65_000.0;
+/// The offsets that `gap.fill=cleaner` fills.
+pub const CLEANER_OFFSETS_PER_SECOND: f64 = 1_500_000.0;
+/// The time from the last filler until the fillers are gone. It is mostly Kafka's `log.cleaner.backoff.ms`.
+pub const CLEANING_TIME: Duration = Duration::from_secs(15);
+/// The filler records that one partition's prefix takes (`cargo xtask bench fills`).
+pub const PREFIX_FILLERS_PER_SECOND: f64 = 3_000_000.0;
+/// The filler records that all prefixes of a destination take together.
+pub const ALL_PREFIX_FILLERS_PER_SECOND: f64 = 6_000_000.0;
+
+/// The gaps of one partition. The numbers are fractions because they are extrapolated.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub struct GapCounts {
+    pub gaps: f64,
+    /// The offsets in those gaps.
+    pub offsets: f64,
+    /// The rounds of marker requests that fill them.
+    pub rounds: f64,
+}
+
+impl GapCounts {
+    /// Returns the counts of one gap. Its last offset is written in a round of its own.
+    pub fn of_gap(offsets: i64) -> Self {
+        Self {
+            gaps: offsets.clamp(0, 1) as f64,
+            offsets: offsets.max(0) as f64,
+            rounds: offsets.clamp(0, 2) as f64,
+        }
+    }
+
+    /// Returns the counts of a log of this many `offsets` in which every second one is a gap.
+    pub fn alternating(offsets: i64) -> Self {
+        Self::of_gap(1).times((offsets.max(0) / 2) as f64)
+    }
+
+    pub fn times(self, factor: f64) -> Self {
+        Self { gaps: self.gaps * factor, offsets: self.offsets * factor, rounds: self.rounds * factor }
+    }
+
+    pub fn plus(self, other: Self) -> Self {
+        Self {
+            gaps: self.gaps + other.gaps,
+            offsets: self.offsets + other.offsets,
+            rounds: self.rounds + other.rounds,
+        }
+    }
+}
+
+/// The gaps of some partitions, and the time that each method needs for them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct GapEstimate {
+    pub gaps: u64,
+    pub offsets: u64,
+    pub marker_time: Duration,
+    /// The time until the fillers are gone.
+    pub cleaner_time: Duration,
+}
+
+impl GapEstimate {
+    /// Returns the estimate for partitions whose leaders are spread evenly over the destination's `brokers`.
+    pub fn new(partitions: impl IntoIterator<Item = GapCounts>, brokers: usize) -> Self {
+        let on_one_broker =
+            |counts: GapCounts| (counts.gaps / GAPS_PER_SECOND).max(counts.offsets / MARKERS_PER_SECOND);
+        let (mut all, mut slowest) = (GapCounts::default(), 0.0_f64);
+        for counts in partitions {
+            all = all.plus(counts);
+            slowest = slowest.max(counts.rounds / MARKER_ROUNDS_PER_SECOND).max(on_one_broker(counts));
+        }
+        let cleaning = if all.offsets > 0.0 { CLEANING_TIME } else { Duration::ZERO };
+        Self {
+            gaps: all.gaps.round() as u64,
+            offsets: all.offsets.round() as u64,
+            marker_time: whole_seconds(slowest.max(on_one_broker(all) / brokers.max(1) as f64)),
+            cleaner_time: whole_seconds(all.offsets / CLEANER_OFFSETS_PER_SECOND).saturating_add(cleaning),
+        }
+    }
+
+    pub fn is_cleaner_faster(&self) -> bool {
+        self.cleaner_time < self.marker_time
+    }
+}
+
+/// Returns the time to fill prefixes of these lengths with filler records.
+pub fn prefix_time(offsets: impl Iterator<Item = i64> + Clone) -> Duration {
+    let longest = offsets.clone().max().unwrap_or(0) as f64;
+    let all: f64 = offsets.map(|offsets| offsets as f64).sum();
+    whole_seconds((longest / PREFIX_FILLERS_PER_SECOND).max(all / ALL_PREFIX_FILLERS_PER_SECOND))
+}
+
+fn whole_seconds(seconds: f64) -> Duration {
+    Duration::from_secs(seconds as u64)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn marker_seconds(each: GapCounts, partitions: usize, brokers: usize) -> u64 {
+        GapEstimate::new(vec![each; partitions], brokers).marker_time.as_secs()
+    }
+
+    #[test]
+    fn partitions_share_rounds_until_the_broker_is_the_limit() {
+        let gaps = |offsets| GapCounts::of_gap(offsets).times(MARKER_ROUNDS_PER_SECOND * 10.0);
+        assert_eq!([1, 2].map(|partitions| marker_seconds(gaps(1), partitions, 1)), [10, 10]);
+        assert_eq!(marker_seconds(gaps(3), 1, 1), 20);
+        let busy = GapCounts::of_gap(1).times(GAPS_PER_SECOND);
+        assert_eq!([1, 3].map(|brokers| marker_seconds(busy, 300, brokers)), [300, 100]);
+    }
+
+    #[test]
+    fn more_brokers_do_not_shorten_one_long_gap() {
+        assert_eq!(marker_seconds(GapCounts::of_gap(MARKERS_PER_SECOND as i64 * 9), 1, 3), 9);
+    }
+
+    #[test]
+    fn the_cleaner_is_faster_only_if_markers_take_longer_than_cleaning() {
+        let is_faster = |offsets| GapEstimate::new([GapCounts::alternating(offsets)], 1).is_cleaner_faster();
+        assert_eq!([-1, 0, 1_000, 10_000_000, i64::MAX].map(is_faster), [false, false, false, true, true]);
+    }
+}

@@ -1,0 +1,139 @@
+//! Sets and restores the configs that make the destination's log cleaner remove fillers.
+//!
+//! This part of the sync has its own loop and reads only the destination, so an unavailable source does not delay it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::replaced_configs::ReplacedConfigs;
+use catalog::{Action, Link, MirrorKey, MirrorTopic};
+use tokio::time::Instant;
+
+use super::outcome::ConfigSyncOutcome;
+use super::{
+    ConfigSync, ConfigSyncRound, Configs, DescribedTopics, Errors, TOPICS_PER_REQUEST, configs_of_topic,
+    describe_topics,
+};
+use crate::clusters::topic_configs::alter::Altered;
+use crate::config::topic::cleaning::{self, CleaningPlan, Limits};
+use crate::config::topic::{self, Changes};
+use crate::status::registry::TaskError;
+use crate::sync::is_synced_by;
+
+/// The pause before the next look at the catalog. It merges the updates of a topic's partitions into one round.
+const PAUSE: Duration = Duration::from_millis(250);
+/// The interval at which unchanged limits are checked again, to retry a failed request or to undo a late one.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+impl ConfigSync {
+    /// Runs until the link is deleted, and passes the errors of each round to `report`.
+    pub(super) async fn follow_fillers(&self, report: impl Fn(Errors)) {
+        let mut applied = self.catalog.watch();
+        let (mut checked, mut due) = (BTreeMap::new(), Instant::now());
+        loop {
+            let link = applied.borrow_and_update().catalog.links.get(&self.link).cloned();
+            let Some(link) = link else { return };
+            let wanted = self.wanted_limits(&link);
+            if wanted != checked || (!wanted.is_empty() && Instant::now() >= due) {
+                let (include, writer) = (Default::default(), self.writer());
+                report(self.new_round(&include, &writer).apply_limits(&link, &wanted).await);
+                (checked, due) = (wanted, Instant::now() + RECHECK_INTERVAL);
+            }
+            let changed = match checked.is_empty() {
+                true => applied.changed().await,
+                false => tokio::time::timeout_at(due, applied.changed()).await.unwrap_or(Ok(())),
+            };
+            if changed.is_err() {
+                return;
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    /// Returns the limits of this node's mirrors that need any, or that have had any.
+    fn wanted_limits(&self, link: &Link) -> BTreeMap<Arc<str>, Limits> {
+        let managed = link.mirrors.values().filter(|mirror| is_synced_by(link, mirror, self.node));
+        managed
+            .map(|mirror| (mirror, cleaning::limits(link, mirror)))
+            .filter(|(mirror, limits)| !limits.is_empty() || !mirror.replaced_configs.is_empty())
+            .map(|(mirror, limits)| (mirror.name.clone(), limits))
+            .collect()
+    }
+}
+
+impl ConfigSyncRound<'_> {
+    async fn apply_limits(&self, link: &Link, wanted: &BTreeMap<Arc<str>, Limits>) -> Errors {
+        let mut outcome = ConfigSyncOutcome::default();
+        let names: Vec<&str> = wanted.keys().map(|name| &**name).collect();
+        for names in names.chunks(TOPICS_PER_REQUEST) {
+            let described = match describe_topics(self.clusters.destination(), names, &cleaning::KEYS).await {
+                Ok(described) => described,
+                Err(error) => {
+                    outcome
+                        .errors
+                        .insert("".into(), TaskError::internal(format!("the destination: {error}")));
+                    break;
+                }
+            };
+            let mut altered = BTreeMap::new();
+            for &name in names {
+                match self.limit_topic(&link.mirrors[name], &wanted[name], &described).await {
+                    Ok(done) => altered.extend(done.map(|done| (name.to_owned(), done))),
+                    Err(error) => drop(outcome.errors.insert(name.into(), error)),
+                }
+            }
+            self.read_back(&altered, BTreeMap::new(), &mut outcome).await;
+        }
+        for error in outcome.errors.values_mut() {
+            error.message = format!("the configs for removing fillers (gap.fill=cleaner): {}", error.message);
+        }
+        outcome.errors
+    }
+
+    async fn limit_topic(
+        &self,
+        mirror: &MirrorTopic,
+        limits: &Limits,
+        described: &DescribedTopics,
+    ) -> Result<Option<Altered>, TaskError> {
+        let (actual, _) =
+            configs_of_topic(described, &mirror.name, mirror.destination_topic_id, "destination")?;
+        let CleaningPlan { record, changes } = cleaning::plan(limits, &mirror.replaced_configs, &actual);
+        if changes.is_empty() || !self.record_replaced(mirror, record).await {
+            return Ok(None);
+        }
+        self.alter(mirror, topic::values(&actual), changes).await
+    }
+
+    /// Keeps a round that copies the source's configs from lifting the limits. The source's values are recorded
+    /// instead, as the values to restore.
+    pub(super) async fn respect_limits(
+        &self,
+        mirror: &MirrorTopic,
+        source: &Configs,
+        actual: &Configs,
+        changes: &mut Changes,
+    ) {
+        // A limit may have been set since the round began.
+        let applied = self.catalog.applied();
+        let Some(link) = applied.catalog.links.get(self.link) else { return };
+        let Some(current) = link.mirrors.get(&mirror.name) else { return };
+        let replaced = &current.replaced_configs;
+        cleaning::keep_limits(&cleaning::limits(link, current), replaced, actual, changes);
+        let changed = cleaning::changed_at_source(replaced, self.synced(), source);
+        self.record_replaced(mirror, changed).await;
+    }
+
+    /// Returns true once the catalog has these entries. Otherwise the next round, or the next owner, tries again.
+    async fn record_replaced(&self, mirror: &MirrorTopic, configs: ReplacedConfigs) -> bool {
+        let Some(assignment_epoch) = mirror.first_assignment().map(|owner| owner.epoch) else { return false };
+        let mirror = MirrorKey { link: self.link.clone(), topic: mirror.name.clone() };
+        configs.is_empty()
+            || self
+                .catalog
+                .submit(Action::RecordReplacedConfigs { mirror, assignment_epoch, configs })
+                .await
+                .is_ok()
+    }
+}

@@ -1,0 +1,137 @@
+//! Tests the topic configs of a mirror that holds fillers, and the estimate of a new mirror's gaps.
+
+use actors::config::topic::cleaning::{DIRTY_RATIO, KEYS, SEGMENT_MS};
+use actors::lifecycle::preflight::{self, MirrorRequest, after_delete};
+use broker::{Caller, Fault};
+use catalog::{Action, Failure, Fillers, MirrorError, MirrorStatus};
+use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
+use kafka_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
+
+use crate::SECOND;
+use crate::clusters::{TOPIC, mirror};
+use crate::world::{TestFleet, node};
+
+const WEEK_MS: &str = "604800000";
+const LIMITED: [&str; 2] = ["0", "600000"];
+
+/// Starts a mirror whose partition 1 has failed, so that only the test changes that partition's fillers.
+async fn start() -> TestFleet {
+    let world = TestFleet::start(2, 2).await;
+    world.write_once();
+    world.wait_until_exact(30 * SECOND).await;
+    let failure = Failure { error: MirrorError::Unknown, offset: 10, message: "m".into(), at_ms: 0 };
+    let assignment_epoch = world.assignment(1).epoch;
+    world
+        .consensus
+        .apply(Action::FailPartition { mirror: mirror(), partition: 1, assignment_epoch, failure })
+        .expect("accepted");
+    tokio::time::sleep(SECOND).await;
+    world
+}
+
+fn fillers_to(to: Option<i64>) -> Fillers {
+    Fillers { to, ..Fillers::begin(None, 0, 1, 0) }
+}
+
+fn set(world: &TestFleet, fillers: Option<Fillers>) {
+    let revision =
+        world.consensus.catalog().mirror(&mirror()).expect("a mirror").partitions[1].fillers_revision;
+    let assignment_epoch = world.assignment(1).epoch;
+    world
+        .consensus
+        .apply(Action::SetFillers { mirror: mirror(), partition: 1, assignment_epoch, revision, fillers })
+        .expect("accepted");
+}
+
+fn configs(world: &TestFleet) -> [String; 2] {
+    world.west.with(|state| KEYS.map(|key| state.topic(TOPIC).expect("a topic").configs.get(key).to_owned()))
+}
+
+async fn start_limited() -> TestFleet {
+    let world = start().await;
+    set(&world, Some(fillers_to(Some(9))));
+    world.until("both limits", SECOND, || configs(&world) == LIMITED).await;
+    world
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_configs_follow_the_fillers_and_the_next_owner_restores_them() {
+    let world = start().await;
+    world.west.with(|state| state.configure_topic(TOPIC, DIRTY_RATIO, "0.2")).expect("a valid config");
+    set(&world, Some(fillers_to(None)));
+    world.until("the ratio", SECOND, || configs(&world) == ["0", WEEK_MS]).await;
+    set(&world, Some(fillers_to(Some(9))));
+    world.until("both limits", SECOND, || configs(&world) == LIMITED).await;
+    world.east.with(|state| state.configure_topic(TOPIC, SEGMENT_MS, "700000")).expect("a valid config");
+    for _ in 0..200 {
+        tokio::time::sleep(SECOND / 10).await;
+        assert_eq!(configs(&world), LIMITED, "the sync must not lift a limit");
+    }
+    world.reassign(0, 2);
+    set(&world, None);
+    world.until("the original values", SECOND, || configs(&world) == ["0.2", "700000"]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failover_restores_the_configs() {
+    let world = start_limited().await;
+    world.consensus.apply(Action::FailOverMirror { mirror: mirror() }).expect("accepted");
+    let status = || world.consensus.catalog().mirror(&mirror()).expect("a mirror").status;
+    world.until("the stop", 60 * SECOND, || status() == MirrorStatus::Stopped).await;
+    assert_eq!(configs(&world), ["0.5", WEEK_MS]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_configs_can_be_restored_after_a_deletion() {
+    let world = start_limited().await;
+    let catalog = world.consensus.catalog();
+    let link = &catalog.links[&mirror().link];
+    world.consensus.apply(Action::DeleteMirror { mirror: mirror() }).expect("accepted");
+    after_delete::restore_configs(world.dial(), &catalog, link, &link.mirrors[TOPIC])
+        .await
+        .expect("restored");
+    assert_eq!(configs(&world), ["0.5", WEEK_MS]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_refused_config_is_reported_and_retried() {
+    let world = start().await;
+    let refusing = world.west.interceptors().add(|_: &Caller, _: &IncrementalAlterConfigsRequest| {
+        let refusal =
+            AlterConfigsResourceResponse::default().with_error_code(kafka::ErrorCode::POLICY_VIOLATION.0);
+        Fault::Answer(IncrementalAlterConfigsResponse::default().with_responses(vec![refusal]))
+    });
+    let is_reported = || {
+        let tasks = world.consensus.engine(node(1)).status_registry().tasks(&mirror().link);
+        tasks
+            .iter()
+            .filter_map(|task| task.errors.get(TOPIC))
+            .any(|error| error.message.contains(DIRTY_RATIO))
+    };
+    set(&world, Some(fillers_to(None)));
+    world.until("the error", SECOND, is_reported).await;
+    world.west.interceptors().remove(refusing);
+    world.until("the retry", 10 * SECOND, || configs(&world)[0] == "0" && !is_reported()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_dry_run_estimates_transaction_gaps_from_a_sample() {
+    let world = TestFleet::start(1, 6).await;
+    world.consensus.apply(Action::DeleteMirror { mirror: mirror() }).expect("accepted");
+    for _ in 0..2_000 {
+        world.write_once();
+        (0..world.partitions).for_each(|partition| world.write_marker(partition));
+    }
+    let catalog = world.consensus.catalog();
+    let request = MirrorRequest {
+        source_topic: TOPIC.into(),
+        mirror_topic: "copy".into(),
+        replication_factor: None,
+        configs: [("gap.fill".to_owned(), "control".to_owned())].into(),
+        adopt: false,
+        estimates_gaps: true,
+    };
+    let plan = preflight::plan_mirror(world.dial(), &catalog, &catalog.links[&mirror().link], &request).await;
+    let estimate = plan.expect("a plan").gaps.expect("an estimate");
+    assert!((11_500..12_500).contains(&estimate.gaps), "{estimate:?}");
+}
