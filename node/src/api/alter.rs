@@ -126,6 +126,7 @@ mod tests {
             destination_cluster_id: "w".into(),
             configs: bootstrap.into_iter().chain([wait]).collect(),
             mirrors: BTreeMap::new(),
+            has_used_filler_records: false,
         }
     }
 

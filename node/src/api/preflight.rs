@@ -35,6 +35,9 @@ const ALL_PLANS_TIMEOUT: Duration = Duration::from_secs(40);
 /// unfenced.
 pub const FENCE_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// The timeout for restoring topic configs. It ends while the request that deletes the mirror still waits.
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(8);
+
 pub type PreflightFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, PreflightError>> + Send + 'a>>;
 
 pub type PlansFuture<'a> =
@@ -92,6 +95,14 @@ pub trait Preflight: Send + Sync {
         link: &'a Link,
         mirror: &'a MirrorTopic,
         gate: Gate,
+    ) -> PreflightFuture<'a, ()>;
+
+    /// Restores the configs that a deleted mirror had changed on its topic for removing fillers.
+    fn restore_configs<'a>(
+        &'a self,
+        catalog: &'a Catalog,
+        link: &'a Link,
+        mirror: &'a MirrorTopic,
     ) -> PreflightFuture<'a, ()>;
 
     /// Compares the committed offsets of the link's synced groups at the source and the destination.
@@ -216,6 +227,20 @@ impl Preflight for LivePreflight {
         gate: Gate,
     ) -> PreflightFuture<'a, ()> {
         Box::pin(after_delete::fence(self.0.clone(), catalog, link, mirror, (gate, FENCE_TIMEOUT)))
+    }
+
+    fn restore_configs<'a>(
+        &'a self,
+        catalog: &'a Catalog,
+        link: &'a Link,
+        mirror: &'a MirrorTopic,
+    ) -> PreflightFuture<'a, ()> {
+        let cluster = format!("cluster '{}'", link.destination);
+        Box::pin(with_timeout(
+            RESTORE_TIMEOUT,
+            cluster,
+            after_delete::restore_configs(self.0.clone(), catalog, link, mirror),
+        ))
     }
 
     fn compare_group_offsets<'a>(

@@ -31,7 +31,8 @@ fn hint_for(error: MirrorError) -> &'static str {
              mirror delete' and 'lockstep mirror create' to mirror the source again."
         }
         MirrorError::RetentionGap | MirrorError::GapFillRefused => {
-            "run 'lockstep link update --config gap.fill=auto', then 'lockstep mirror resume'."
+            "run 'lockstep link update --config gap.fill=auto', then 'lockstep mirror resume'. A mirror that \
+             was created with its own gap.fill must be deleted and created again instead."
         }
         MirrorError::RecordTooLarge | MirrorError::AuthorizationError => {
             "fix the error above. Lockstep retries automatically. To retry now, run 'lockstep mirror resume'."

@@ -164,7 +164,13 @@ fn mirror_topic(gauges: &mut Gauges, [link, cluster]: [&str; 2], row: &MirrorRow
             gauges.add(table::LAG_RECORDS, labels, lag as f64);
         }
     }
-    omissions(gauges, topic, row, &local.iter().map(|lag| lag.partition).collect());
+    let partitions: BTreeSet<u32> = local.iter().map(|lag| lag.partition).collect();
+    omissions(gauges, topic, row, &partitions);
+    if row.compacted_early {
+        let uncleaned =
+            row.uncleaned_fillers.iter().filter(|fillers| partitions.contains(&fillers.partition));
+        gauges.set(table::FILLER_PARTITIONS, topic, uncleaned.count() as f64);
+    }
     // The topic's lag is that of its slowest partition. If any partition's lag is unknown, the topic has no
     // series.
     let lags: Option<Vec<i64>> = local.iter().map(|lag| lag.lag_ms).collect();

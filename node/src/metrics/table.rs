@@ -42,6 +42,9 @@ declare_metrics! {
     KEYLESS_SKIPPED: Gauge("lockstep_mirror_keyless_records_skipped", Records, [link, cluster, topic])
         "Records without a key that were not mirrored to a compacted topic, in this node's partitions of \
          the topic. A topic without such records has no series.";
+    FILLER_PARTITIONS: Gauge("lockstep_mirror_uncleaned_filler_partitions", Count, [link, cluster, topic])
+        "This node's partitions of the topic whose leader may hold fillers of gap.fill=cleaner. A topic that \
+         never had such fillers has no series.";
 
     THROTTLE_SECONDS: Counter("lockstep_throttle_seconds_total", Seconds, [link, cluster, reason])
         "Time that this node's requests waited before they were sent. The reason is clients (the \

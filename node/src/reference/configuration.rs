@@ -157,9 +157,10 @@ fn add_topic_configs(page: &mut Page) {
     let include = code(link_keys::TOPIC_CONFIG_SYNC_INCLUDE);
     page.heading(2, MIRROR);
     page.paragraph(&format!(
-        "`lockstep mirror create --config` takes Kafka topic configs. It also takes `{}`,\n\
-         which overrides the link's value for that mirror.",
-        link_keys::START_OFFSET
+        "`lockstep mirror create --config` takes Kafka topic configs. It also takes `{}` and `{}`,\n\
+         which override the link's values for that mirror.",
+        link_keys::START_OFFSET,
+        link_keys::GAP_FILL
     ));
     page.table(
         ["Topic configs", "Value at the mirror", "Can be set with `--config`"],

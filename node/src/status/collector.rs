@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use actors::status::registry::StatusRegistry;
+use actors::support::clock::WallClock;
 use bytes::Bytes;
 use catalog::{Catalog, Link, LinkId, MirrorKey, MirrorStatus, MirrorTopic, NodeId};
 use peers::{Call, Service, Tls};
@@ -151,7 +152,8 @@ impl StatusCollector {
         nodes: BTreeSet<NodeId>,
         question: &StatusRequest,
     ) -> FleetSnapshot {
-        let mut snapshot = FleetSnapshot::default();
+        let mut snapshot =
+            FleetSnapshot { taken_at_ms: WallClock::system().now_ms(), ..FleetSnapshot::default() };
         let name =
             |node: NodeId| catalog.nodes.get(&node).filter(|_| catalog.nodes.len() > 1).map(|n| &*n.name);
         let Ok(payload) = serde_json::to_vec(question).map(Bytes::from) else { return snapshot };

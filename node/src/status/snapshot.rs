@@ -89,6 +89,8 @@ pub struct ObservedMirror {
 /// The merged status responses of the fleet's nodes.
 #[derive(Clone, Debug, Default)]
 pub struct FleetSnapshot {
+    /// The time at which the nodes were asked, in milliseconds since the Unix epoch.
+    pub taken_at_ms: i64,
     /// The worst state of each link on any node, with the task errors and remarks of all nodes.
     pub links: BTreeMap<LinkId, ObservedLink>,
     /// Each link as each node sees it, without its tasks.

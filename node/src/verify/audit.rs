@@ -1,16 +1,18 @@
 //! Compares a link's mirror topics with their sources, one partition at a time.
 //!
 //! The audit holds one record from each cluster at a time, so librdkafka's two bounded queues determine its
-//! memory use.
+//! memory use. For a mirror that was compacted early, it also holds a bounded number of key hashes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
 use super::Side;
+use super::compaction::{KEYS_MAX, MissingRecords};
 use super::comparison::{Comparison, Step};
 use super::extent::{self, Limit, LogRange, Note};
 use super::rate_limiter::ReadRateLimiter;
 use super::reader::{Reader, VerifyReadError, record};
+use super::record::Record;
 use super::report::{PartitionReport, TopicReport};
 
 /// An upper bound on a record's size beyond its key, value and headers. A record in its own batch has a
@@ -26,6 +28,8 @@ pub struct MirrorTopic {
     pub mirror_name: String,
     /// The offset of the last record without a key that the mirror left out, by partition.
     pub last_keyless: BTreeMap<i32, i64>,
+    /// True if `gap.fill=cleaner` may have made the destination compact the mirror further than its source.
+    pub is_compacted_early: bool,
 }
 
 /// The current position of the audit.
@@ -120,6 +124,11 @@ impl Audit<'_> {
         if comparison.keyless_left_out > 0 {
             row.notes.push(Note::KeylessLeftOut(comparison.keyless_left_out).to_string());
         }
+        for (side, count) in
+            [(Side::Source, comparison.source_fillers), (Side::Mirror, comparison.mirror_fillers)]
+        {
+            row.notes.extend((count > 0).then(|| Note::Fillers { side, count }.to_string()));
+        }
         row.to_offset = Some(comparison.position());
         (row.records, row.bytes) = (comparison.records, comparison.bytes);
         row.conclude(match found? {
@@ -144,10 +153,12 @@ impl Audit<'_> {
         row: &mut PartitionReport,
         comparison: &mut Comparison,
     ) -> Result<Step, VerifyReadError> {
+        let (from, mut missing) = (comparison.position(), MissingRecords::default());
         while !comparison.is_done() {
-            let result = self.read(topic, row.partition, comparison);
+            let result = self.read(topic, row.partition, comparison, &mut missing);
             match result {
                 Err(VerifyReadError::Deleted) => {}
+                Ok(Step::Equal) => break,
                 other => return other,
             }
             let position = comparison.position();
@@ -161,7 +172,44 @@ impl Audit<'_> {
             comparison.skip_to(start);
             row.notes.push(Note::DeletedMeanwhile(position..comparison.position()).to_string());
         }
+        let from = if missing.has_tombstone() { from } else { comparison.to() };
+        self.explain((&topic.mirror_name, row.partition), from, &mut missing)?;
+        if let Some(offset) = missing.first_unexplained() {
+            return Ok(comparison.only_at(Side::Source, offset));
+        }
+        row.notes.extend((missing.count > 0).then(|| Note::Compacted(missing.count).to_string()));
         Ok(Step::Equal)
+    }
+
+    /// Reads the mirror from `from` to its current log end, until every missing record has a later one. A running
+    /// mirror may have replaced records with ones beyond the compared range.
+    fn explain(
+        &mut self,
+        at: (&str, i32),
+        from: i64,
+        missing: &mut MissingRecords,
+    ) -> Result<(), VerifyReadError> {
+        if missing.keys() == 0 {
+            return Ok(());
+        }
+        let log = self.mirror.log(at.0, at.1)?;
+        let mut position = from.max(log.start_offset);
+        self.mirror.start(at.0, at.1, position)?;
+        while missing.keys() > 0 && position < log.end_offset {
+            let Some(message) = self.mirror.next(at, position, log.end_offset)? else { break };
+            let found = record(&message)?;
+            missing.observe(&found);
+            position = found.offset + 1;
+            self.pace(found.bytes());
+        }
+        Ok(())
+    }
+
+    /// Waits as long as the rate limit requires after a record of this size.
+    fn pace(&mut self, bytes: u64) {
+        if let Some(wait) = self.rate_limiter.consume(bytes + RECORD_OVERHEAD_BYTES, Instant::now()) {
+            std::thread::sleep(wait);
+        }
     }
 
     fn read(
@@ -169,6 +217,7 @@ impl Audit<'_> {
         topic: &MirrorTopic,
         partition: i32,
         comparison: &mut Comparison,
+        missing: &mut MissingRecords,
     ) -> Result<Step, VerifyReadError> {
         let (at_source, at_mirror) = ((&*topic.source_name, partition), (&*topic.mirror_name, partition));
         self.source.start(at_source.0, partition, comparison.position())?;
@@ -176,7 +225,8 @@ impl Audit<'_> {
         // The mirror's next message, if it was read while the source's record was left out.
         let mut read_ahead = None;
         loop {
-            if (comparison.records + comparison.keyless_left_out).is_multiple_of(PROGRESS_RECORDS) {
+            let skipped = comparison.keyless_left_out + comparison.source_fillers + missing.count;
+            if (comparison.records + skipped).is_multiple_of(PROGRESS_RECORDS) {
                 let (position, to) = (comparison.position(), comparison.to());
                 (self.on_progress)(&Progress { topic: at_mirror.0, partition, position, to });
             }
@@ -187,36 +237,59 @@ impl Audit<'_> {
                 None => self.mirror.next(at_mirror, position, to)?,
             };
             let source = source.as_ref().map(record).transpose()?;
-            let has_none = |offset| {
-                source.as_ref().is_none_or(|source| {
-                    source.offset > offset || (source.offset == offset && comparison.may_be_left_out(source))
-                })
-            };
+            // The offsets below this one are gaps, which the mirror may have filled.
+            let gap_end = source.as_ref().map_or(i64::MAX, |source| {
+                source.offset + i64::from(source.is_filler() || comparison.may_be_left_out(source))
+            });
             while let Some(message) = &mirror {
                 let found = record(message)?;
-                if !found.is_filler() || !has_none(found.offset) || source.as_ref() == Some(&found) {
+                if !found.is_filler() || found.offset >= gap_end || source.as_ref() == Some(&found) {
                     break;
                 }
+                comparison.mirror_fillers += 1;
                 mirror = self.mirror.next(at_mirror, found.offset + 1, to)?;
             }
             let found = mirror.as_ref().map(record).transpose()?;
-            if source.as_ref().is_some_and(|source| comparison.skip_keyless(source, found.as_ref())) {
+            if let Some(source) = &source
+                && (comparison.skip_filler(source, found.as_ref())
+                    || comparison.skip_keyless(source, found.as_ref())
+                    || (topic.is_compacted_early && defer(source, found.as_ref(), comparison, missing)?))
+            {
                 if comparison.is_done() {
                     return Ok(Step::Equal);
                 }
                 read_ahead = Some(mirror);
             } else {
+                found.iter().for_each(|found| missing.observe(found));
                 match comparison.compare_next(source.as_ref(), found.as_ref()) {
                     Step::Next => {}
                     step => return Ok(step),
                 }
             }
-            let bytes = source.map_or(0, |record| record.bytes()) + RECORD_OVERHEAD_BYTES;
-            if let Some(wait) = self.rate_limiter.consume(bytes, Instant::now()) {
-                std::thread::sleep(wait);
-            }
+            self.pace(source.map_or(0, |record| record.bytes()));
         }
     }
+}
+
+/// Skips the source's next record if the mirror lacks it, until it is known whether compaction explains that.
+/// Returns true if the record was skipped.
+fn defer(
+    source: &Record<'_>,
+    mirror: Option<&Record<'_>>,
+    comparison: &mut Comparison,
+    missing: &mut MissingRecords,
+) -> Result<bool, VerifyReadError> {
+    if mirror.is_some_and(|mirror| mirror.offset <= source.offset) || !missing.add(source) {
+        return Ok(false);
+    }
+    if missing.keys() > KEYS_MAX {
+        return Err(VerifyReadError::Unreadable(format!(
+            "the mirror lacks records of more than {KEYS_MAX} keys, which compaction may explain; compare fewer \
+             offsets with --last, or repeat the command after the source has been compacted"
+        )));
+    }
+    comparison.skip_to(source.offset + 1);
+    Ok(true)
 }
 
 /// Stores the error of an unfinished step in `error`. Aborts the audit if a cluster has stopped responding.

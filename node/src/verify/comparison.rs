@@ -19,6 +19,10 @@ pub struct Comparison {
     pub last_keyless: Option<i64>,
     /// The number of records without a key that were skipped.
     pub keyless_left_out: u64,
+    /// The number of fillers that were skipped at the source.
+    pub source_fillers: u64,
+    /// The number of fillers that were skipped at the mirror.
+    pub mirror_fillers: u64,
 }
 
 /// The result of comparing one pair of records.
@@ -34,7 +38,16 @@ pub enum Step {
 impl Comparison {
     pub fn new(range: Range<i64>) -> Self {
         let (position, to) = (range.start, range.end.max(range.start));
-        Self { position, to, records: 0, bytes: 0, last_keyless: None, keyless_left_out: 0 }
+        Self {
+            position,
+            to,
+            records: 0,
+            bytes: 0,
+            last_keyless: None,
+            keyless_left_out: 0,
+            source_fillers: 0,
+            mirror_fillers: 0,
+        }
     }
 
     /// Returns whether a record of the source has no key and lies within the offsets that the mirror reports.
@@ -52,6 +65,17 @@ impl Comparison {
             self.position = source.offset + 1;
         }
         is_left_out
+    }
+
+    /// Skips the source's next record if it is a filler that the mirror lacks. A source that is or was a mirror
+    /// may hold fillers. Returns true if the record was skipped.
+    pub fn skip_filler(&mut self, source: &Record<'_>, mirror: Option<&Record<'_>>) -> bool {
+        let is_skipped = source.is_filler() && mirror.is_none_or(|mirror| mirror.offset > source.offset);
+        if is_skipped {
+            self.source_fillers += 1;
+            self.position = source.offset + 1;
+        }
+        is_skipped
     }
 
     /// Returns the first offset that has not been compared yet.
@@ -113,7 +137,8 @@ impl Comparison {
         if self.is_done() { Step::Equal } else { Step::Next }
     }
 
-    fn only_at(&mut self, side: Side, offset: i64) -> Step {
+    /// Ends the comparison at a record that only `side` has.
+    pub fn only_at(&mut self, side: Side, offset: i64) -> Step {
         self.position = offset;
         let kind = match side {
             Side::Source => DifferenceKind::OnlyAtSource,
@@ -210,6 +235,16 @@ mod tests {
         assert!(comparison.skip_keyless(&five, Some(&seven)) && comparison.skip_keyless(&six, None));
         assert!(!comparison.skip_keyless(&seven, None), "it lies above the reported offsets");
         assert_eq!((comparison.keyless_left_out, comparison.position()), (2, 7));
+    }
+
+    #[test]
+    fn a_filler_at_the_source_is_a_gap() {
+        let [five, six] = [5, 6].map(|offset| at(&[offset]).remove(0));
+        let filler = Record { value: None, headers: vec![("__lockstep.filler", None)], ..five.clone() };
+        let mut comparison = Comparison::new(5..8);
+        assert!(!comparison.skip_filler(&five, Some(&six)) && !comparison.skip_filler(&filler, Some(&five)));
+        assert!(comparison.skip_filler(&filler, Some(&six)));
+        assert_eq!((comparison.source_fillers, comparison.position()), (1, 6));
     }
 
     #[test]

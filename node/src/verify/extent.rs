@@ -48,6 +48,10 @@ pub enum Note {
     DeletedMeanwhile(Range<i64>),
     /// The mirror lacks this many records without a key, and reports that it left them out.
     KeylessLeftOut(u64),
+    /// The log on `side` has this many fillers at offsets where the other log has no record.
+    Fillers { side: Side, count: u64 },
+    /// The mirror lacks this many records that later records or tombstones have replaced.
+    Compacted(u64),
 }
 
 /// Returns the range to compare. The caller must read the mirror's end offset before the source's. Otherwise
@@ -111,6 +115,13 @@ impl fmt::Display for Note {
             }
             Self::KeylessLeftOut(count) => {
                 write!(f, "{count} records without a key are left out of the compacted mirror")
+            }
+            Self::Fillers { side, count } => write!(
+                f,
+                "the {side} has {count} fillers in gaps; consumers see them, and they were not compared"
+            ),
+            Self::Compacted(count) => {
+                write!(f, "compaction has removed {count} replaced or deleted records from the mirror only")
             }
             Self::DeletedMeanwhile(range) => write!(
                 f,

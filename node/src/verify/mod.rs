@@ -7,6 +7,7 @@
 //!
 //! - `record` compares two records.
 //! - `comparison` compares two streams of records over a range of offsets.
+//! - `compaction` decides whether compaction explains a record that the mirror lacks.
 //! - `extent` determines which offsets are compared.
 //! - `rate_limiter` limits the read rate.
 //! - `report` holds the results.
@@ -20,6 +21,7 @@
 //! after a NUL character.
 
 pub mod audit;
+mod compaction;
 pub mod comparison;
 pub mod extent;
 pub mod rate_limiter;

@@ -31,6 +31,7 @@ fn effect(configs: &Configs) -> (String, ClientConfig) {
         destination_cluster_id: "b".into(),
         configs: configs.clone(),
         mirrors: BTreeMap::new(),
+        has_used_filler_records: false,
     };
     let cluster = Cluster { name: "west".into(), cluster_id: "b".into(), configs: configs.clone() };
     let mut synced = link::synced_topic_configs(configs);
@@ -40,6 +41,7 @@ fn effect(configs: &Configs) -> (String, ClientConfig) {
         (
             StartOffsetSpec::from_configs(configs),
             temporary_cleanup_policy::markers_max(configs),
+            link_keys::GAP_FILL_CLEANER_SEGMENT_MS.number(configs),
             log_starts::is_enabled(configs),
         ),
         (

@@ -88,7 +88,10 @@ fn an_invalid_config_is_rejected_with_its_key_and_a_next_step() {
         ),
         (vec![source, ("acl.sync.ms", "500")], "acl.sync.ms: must be an integer from 1000 to 86400000"),
         (vec![source, ("batch.coalesce", "always")], "batch.coalesce: must be one of: auto, off"),
-        (vec![source, ("gap.fill", "markers")], "gap.fill: must be one of: auto, control, record, fail"),
+        (
+            vec![source, ("gap.fill", "markers")],
+            "gap.fill: must be one of: auto, control, record, cleaner, fail",
+        ),
         (
             vec![("bootstrap.servers", "a:1"), ("link.mode", "BIDIRECTIONAL")],
             "link.mode: a BIDIRECTIONAL link writes to both clusters; register the source and set \

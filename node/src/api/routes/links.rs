@@ -90,6 +90,7 @@ pub async fn create(
         destination_cluster_id: destination.cluster_id.clone(),
         configs: new.configs.clone(),
         mirrors: BTreeMap::new(),
+        has_used_filler_records: false,
     };
     let mut row = views::link(&applied.catalog, &link, &FleetSnapshot::default(), false);
     row.body.warnings = checked.warnings;

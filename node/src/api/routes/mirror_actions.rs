@@ -227,7 +227,12 @@ impl<'a> TopicResults<'a> {
         };
         let refusal = outcome.err();
         let path = views::mirror_path(self.link, &topic);
+        let mirror = self.link.mirrors.get(topic.as_str());
+        let (uncleaned_fillers, follower_fillers) =
+            mirror.map(|mirror| views::gaps::fillers(mirror, self.api.clock.now_ms())).unwrap_or_default();
         let row = AlterMirrorRow {
+            uncleaned_fillers,
+            follower_fillers,
             mirror_topic_name: topic,
             error_code: refusal.as_ref().map(|e| e.code),
             error_message: refusal.map(|e| e.message),

@@ -80,7 +80,7 @@ pub async fn delete(
     };
     // The task continues if the client disconnects, or if the outcome of the deletion is in doubt.
     let fencing = (!query.validate_only)
-        .then(|| tokio::spawn(fence_if_needed(api.clone(), applied.clone(), link.key(&mirror.name))));
+        .then(|| tokio::spawn(release_topic(api.clone(), applied.clone(), link.key(&mirror.name))));
     let note = query
         .delete_topic
         .then(|| Change::TopicDeletionRequested { link: LinkName::of(link), topic: mirror.name.clone() });
@@ -129,9 +129,9 @@ async fn delete_topic(api: &Api, catalog: &Catalog, link: &Link, mirror: &Mirror
     Ok(api.preflight.delete_topic(catalog, link, &mirror.name, mirror.destination_topic_id).await?)
 }
 
-/// Waits until the mirror is deleted, then fences its topic unless every node confirms that the mirror has
-/// stopped. The fence blocks writes from an owner that is cut off from the fleet.
-async fn fence_if_needed(api: Api, applied: Arc<Applied>, key: MirrorKey) -> ApiResult<()> {
+/// Waits until the mirror is deleted, then restores the configs that it changed for removing fillers. It also fences
+/// the topic, unless every node confirms that the mirror has stopped.
+async fn release_topic(api: Api, applied: Arc<Applied>, key: MirrorKey) -> ApiResult<()> {
     let link = applied.catalog.links.get(&key.link);
     let Some((link, mirror)) = link.and_then(|link| Some((link, link.mirrors.get(&key.topic)?))) else {
         return Ok(());
@@ -141,13 +141,46 @@ async fn fence_if_needed(api: Api, applied: Arc<Applied>, key: MirrorKey) -> Api
         return Ok(());
     }
     let mut catalog_watch = api.consensus.watch();
-    let is_gone =
-        |current: &Arc<Applied>| current.catalog.mirror(&key).is_none_or(|m| m.producer != mirror.producer);
+    // The owner may replace a config between the start of the request and the deletion.
+    let mut latest = mirror.clone();
+    let is_gone = |current: &Arc<Applied>| {
+        let found = current.catalog.mirror(&key).filter(|m| m.producer == mirror.producer);
+        found.inspect(|found| latest = Arc::clone(found)).is_none()
+    };
     let is_deleted =
         timeout(STOP_TIMEOUT, catalog_watch.wait_for(is_gone)).await.is_ok_and(|result| result.is_ok());
-    if !is_deleted || is_stopped_everywhere(&api, &key).await {
+    if !is_deleted {
         return Ok(());
     }
+    let restore = restore_configs(&api, &applied.catalog, link, &latest);
+    if is_stopped_everywhere(&api, &key).await {
+        return restore.await;
+    }
+    let (fenced, restored) = tokio::join!(fence(&api, &applied.catalog, link, mirror), restore);
+    fenced.and(restored)
+}
+
+async fn restore_configs(api: &Api, catalog: &Catalog, link: &Link, mirror: &MirrorTopic) -> ApiResult<()> {
+    if mirror.replaced_configs.is_empty() {
+        return Ok(());
+    }
+    api.preflight.restore_configs(catalog, link, mirror).await.map_err(|error| {
+        let originals =
+            mirror.replaced_configs.iter().map(|(key, config)| format!("{key}={}", config.original));
+        let message = format!(
+            "topic '{}' may still have the configs for removing fillers: {error}; set {} with Kafka's tools",
+            mirror.name,
+            originals.collect::<Vec<_>>().join(" and ")
+        );
+        // The client may have disconnected.
+        tracing::warn!("{message}");
+        ApiError::new(StatusCode::CONFLICT, message)
+    })
+}
+
+/// Fences the topic of a deleted mirror, which blocks writes from an owner that is cut off from the fleet.
+async fn fence(api: &Api, catalog: &Catalog, link: &Link, mirror: &MirrorTopic) -> ApiResult<()> {
+    let (key, catalog_watch) = (link.key(&mirror.name), api.consensus.watch());
     // A new mirror with the same name reuses the producer id, unless it adopts the topic. Fencing must stop
     // before it can affect such a mirror.
     let (started, mirror_key) = (Instant::now(), key.clone());
@@ -155,7 +188,7 @@ async fn fence_if_needed(api: Api, applied: Arc<Applied>, key: MirrorKey) -> Api
         started.elapsed() < FENCE_TIMEOUT
             && catalog_watch.borrow().catalog.mirror(&mirror_key).is_none_or(|next| next.adopted.is_some())
     };
-    let fenced = api.preflight.fence(&applied.catalog, link, mirror, Arc::new(gate)).await;
+    let fenced = api.preflight.fence(catalog, link, mirror, Arc::new(gate)).await;
     // Log the result, because the client may have disconnected.
     match &fenced {
         Ok(()) => tracing::info!(topic = %key.topic, "fenced the topic of a deleted mirror"),

@@ -63,7 +63,7 @@ pub async fn create(
 ) -> ApiResult<Response> {
     let applied = api.catalog();
     let link = find_link(&applied.catalog, &cluster, &link)?;
-    let request = read_request(link, body)?;
+    let request = read_request(link, body, query.validate_only)?;
     // Check the catalog first. Its errors are more specific than the preflight error that the topic already
     // exists.
     api.dry_run(&applied.catalog, Action::CreateMirror(draft(link, &request)))?;
@@ -73,18 +73,21 @@ pub async fn create(
         return Ok(Json(plan_body(link, plan)).into_response());
     }
     let key = link.key(&plan.mirror_topic.as_str().into());
+    let estimated_gaps = plan.gaps.map(|gaps| views::gaps::estimated(link, &plan.topic_configs, gaps));
     api.submit(plan.into_action(link), false).await?;
     let applied = api.catalog();
     match applied.catalog.links.get(&key.link).zip(applied.catalog.mirror(&key)) {
         Some((link, mirror)) => {
-            Ok((StatusCode::CREATED, Json(row(&api, &applied.catalog, link, mirror).await)).into_response())
+            let mut created = row(&api, &applied.catalog, link, mirror).await;
+            created.body.estimated_gaps = estimated_gaps;
+            Ok((StatusCode::CREATED, Json(created)).into_response())
         }
         // Another request deleted the mirror right after it was created.
         None => Ok(StatusCode::NO_CONTENT.into_response()),
     }
 }
 
-fn read_request(link: &Link, body: CreateMirror) -> ApiResult<MirrorRequest> {
+fn read_request(link: &Link, body: CreateMirror, is_dry_run: bool) -> ApiResult<MirrorRequest> {
     check_topic("source_topic_name", &body.source_topic_name)?;
     let mirror_topic = body.mirror_topic_name.unwrap_or_else(|| link.mirror_name(&body.source_topic_name));
     check_topic("mirror_topic_name", &mirror_topic)?;
@@ -108,6 +111,7 @@ fn read_request(link: &Link, body: CreateMirror) -> ApiResult<MirrorRequest> {
         replication_factor: body.replication_factor,
         configs: keys::to_map(&body.configs)?,
         adopt: body.adopt,
+        estimates_gaps: is_dry_run,
     })
 }
 
@@ -151,6 +155,7 @@ fn plan_body(link: &Link, mut plan: MirrorPlan) -> MirrorPlanBody {
         offsets_to_fill,
         fill_seconds: fill_takes.as_secs(),
         holes_seconds_max: holes_take.as_secs(),
+        estimated_gaps: plan.gaps.map(|gaps| views::gaps::estimated(link, &plan.topic_configs, gaps)),
         offsets_to_mirror: plan.source_logs.iter().map(|log| log.end_offset - log.first_offset).sum(),
         adopts_existing: plan.existing.is_some(),
         adoption,

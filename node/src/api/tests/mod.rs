@@ -100,6 +100,7 @@ impl Preflight for FakeClusters {
                     markers_max: 1_000_000,
                     existing: None,
                     left_out: Vec::new(),
+                    gaps: None,
                 }),
             }
         })
@@ -143,6 +144,15 @@ impl Preflight for FakeClusters {
     ) -> PreflightFuture<'a, ()> {
         assert_eq!(topic_id, DESTINATION_TOPIC_ID, "the topic id must be that of the mirror topic");
         Box::pin(async move { FakeClusters::delete(topic) })
+    }
+
+    fn restore_configs<'a>(
+        &'a self,
+        _: &'a Catalog,
+        _: &'a Link,
+        _: &'a MirrorTopic,
+    ) -> PreflightFuture<'a, ()> {
+        Box::pin(async { Ok(()) })
     }
 
     fn fence<'a>(

@@ -70,6 +70,7 @@ fn mirror_row_with(link: Option<ObservedLink>, mut snapshot: FleetSnapshot) -> M
         former_source: None,
         adopted: None,
         overridden_source_configs: BTreeMap::new(),
+        replaced_configs: Default::default(),
         writers: Default::default(),
     };
     let parent = Link {
@@ -81,6 +82,7 @@ fn mirror_row_with(link: Option<ObservedLink>, mut snapshot: FleetSnapshot) -> M
         destination_cluster_id: "w".into(),
         configs: BTreeMap::new(),
         mirrors: BTreeMap::new(),
+        has_used_filler_records: false,
     };
     let mut catalog = Catalog::default();
     catalog.nodes.insert(NodeId(1), Node::of_level_1("node-1".into(), 1));

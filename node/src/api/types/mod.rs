@@ -6,6 +6,7 @@
 mod events;
 mod fail_back;
 mod fleet;
+mod gaps;
 mod group_offsets;
 mod omissions;
 mod secret_keys;
@@ -18,6 +19,7 @@ use utoipa::ToSchema;
 pub use events::{EventRow, TransitionErrorRow};
 pub use fail_back::{DivergentPartition, DivergentRecords, RecordHeader, RecordRow, RestoreMirrors};
 pub use fleet::{AssignmentRow, AuthorityRow, CreateJoinToken, FleetBody, JoinTokenBody, NodeRow};
+pub use gaps::{EstimatedGaps, FillersRow};
 pub use group_offsets::{GroupOffsetRow, GroupOffsets, ResetGroup};
 pub use omissions::{DeletedEarlyRow, KeylessRecordsRow};
 pub use secret_keys::SecretKeyRow;
@@ -253,8 +255,8 @@ pub struct CreateMirror {
     /// The replication factor. The default is that of the destination cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replication_factor: Option<i16>,
-    /// Topic configs to set in addition to the synced ones. `mirror.start.offset.spec` overrides the link's
-    /// value. `retention.ms`, `retention.bytes`, `delete.retention.ms` and `min.compaction.lag.ms` replace
+    /// Topic configs to set in addition to the synced ones. `mirror.start.offset.spec` and `gap.fill` override
+    /// the link's values. `retention.ms`, `retention.bytes`, `delete.retention.ms` and `min.compaction.lag.ms` replace
     /// the source's values for this mirror.
     #[serde(default)]
     pub configs: Vec<ConfigEntry>,
@@ -288,6 +290,9 @@ pub struct MirrorPlanBody {
     /// removed.
     #[serde(default)]
     pub holes_seconds_max: u64,
+    /// The gaps among the offsets to mirror. Null if there are no such offsets, or if no sample could be read.
+    #[serde(default)]
+    pub estimated_gaps: Option<EstimatedGaps>,
     /// The number of offsets from the first mirrored offset to the source's log end, summed over all
     /// partitions.
     pub offsets_to_mirror: i64,
@@ -365,10 +370,24 @@ pub struct MirrorRow {
     /// Retention limits that were set for this mirror and do not follow the source.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub config_overrides: Vec<ConfigEntry>,
-    /// The method that fills offsets without a record: `control`, `record` or `fail`. Offsets before the
+    /// The method that fills offsets without a record: `control`, `record`, `cleaner` or `fail`. Offsets before the
     /// mirror's first record are filled and then deleted, regardless of this value.
     #[serde(default)]
     pub gap_fill: String,
+    /// The partitions whose leader may hold fillers of `gap.fill=cleaner`, which consumers read as tombstones. For
+    /// a STOPPED mirror, this is the state at the stop.
+    #[serde(default)]
+    pub uncleaned_fillers: Vec<FillersRow>,
+    /// The partitions in which only followers may hold such fillers.
+    #[serde(default)]
+    pub follower_fillers: Vec<FillersRow>,
+    /// True once `gap.fill=cleaner` has asked the destination to compact the topic. The topic may then lack replaced
+    /// records that its source still has.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub compacted_early: bool,
+    /// The gaps of a compacted topic. It is present only in the response that creates the mirror.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub estimated_gaps: Option<EstimatedGaps>,
     /// The filled offsets, summed over all partitions. Null if the count of any partition is unknown.
     #[serde(default)]
     pub gap_offsets_filled: Option<FilledOffsets>,
@@ -405,7 +424,7 @@ pub struct FilledOffsets {
     pub prefix: u64,
     /// Offsets filled with control batches, which consumers do not see.
     pub control: u64,
-    /// Offsets filled with empty records, which consumers see.
+    /// Offsets filled with empty records or with the tombstones of `gap.fill=cleaner`, which consumers see.
     pub record: u64,
 }
 
@@ -415,7 +434,8 @@ pub struct DeletedMirror {
     #[serde(flatten)]
     pub mirror: MirrorRow,
     pub topic_deleted: bool,
-    /// Set if the topic could not be deleted as requested, or if a node may still write to it.
+    /// Set if the topic could not be deleted as requested, if a node may still write to it, or if its configs
+    /// could not be restored.
     pub error_code: Option<u32>,
     pub error_message: Option<String>,
 }
@@ -478,6 +498,12 @@ pub struct AlterMirrorRow {
     pub mirror_topic_name: String,
     pub error_code: Option<u32>,
     pub error_message: Option<String>,
+    /// The partitions whose leader may hold fillers. A promotion waits for them, and a failover leaves them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub uncleaned_fillers: Vec<FillersRow>,
+    /// The partitions in which only followers may hold fillers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub follower_fillers: Vec<FillersRow>,
     /// For a restore, the offset range of each source partition and the part of it that was mirrored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub source_partitions: Option<Vec<DivergentPartition>>,

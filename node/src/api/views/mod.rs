@@ -2,6 +2,7 @@
 //!
 //! The functions are pure. A value that was not observed is reported as unknown.
 
+pub(crate) mod gaps;
 pub(crate) mod omissions;
 pub(crate) mod stop_result;
 
@@ -9,7 +10,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use actors::config::link::GapFill;
 use actors::status::registry::{FilledCounts, PartitionView};
 use actors::sync::acls::settings::AclSettings;
 use actors::sync::group_offsets::settings::OffsetSettings;
@@ -233,6 +233,7 @@ pub fn mirror(
             row.since = rfc3339(failure.at_ms);
             row.retry_at = None;
         }
+        gaps::offer_cleaner(link, mirror, &mut row);
         row
     });
     let lags: Vec<LagRow> = lags.collect();
@@ -250,6 +251,7 @@ pub fn mirror(
         || (actors::supervisor::link::paused_lag::is_resumable(mirror) && !link.is_mirroring(mirror));
     let waiting_for = snapshot.waiting_for(&link.key(&mirror.name)).filter(|_| waits);
     let reversal = mirror.stop.as_ref().and_then(|stop| stop.reversal.as_ref());
+    let (uncleaned_fillers, follower_fillers) = gaps::fillers(mirror, snapshot.taken_at_ms);
     let row = MirrorRow {
         link_name: link.name.to_string(),
         destination_cluster: link.destination.to_string(),
@@ -258,7 +260,11 @@ pub fn mirror(
         num_partitions: mirror.partitions.len() as u32,
         configs_left_out: snapshot.configs_left_out(link, mirror),
         config_overrides: redacted_configs(&actors::config::topic::overrides::values(&mirror.configs)),
-        gap_fill: GapFill::from_configs(&link.configs).name().to_owned(),
+        gap_fill: gaps::method(link, mirror).name().to_owned(),
+        uncleaned_fillers,
+        follower_fillers,
+        compacted_early: mirror.has_had_fillers(),
+        estimated_gaps: None,
         gap_offsets_filled: filled(&lags),
         timestamp_lookups: timestamp_lookups(mirror),
         missed_deletions: missed_deletions(mirror),

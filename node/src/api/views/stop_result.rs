@@ -29,14 +29,18 @@ pub fn of(mirror: &MirrorTopic) -> Option<StopResult> {
         None => unreachable_source_summary(mirror, stop),
     }];
     sentences.extend(missing);
+    sentences.extend(remaining_fillers(mirror));
     sentences.extend(format_partition_list(&inside).map(|named| {
         format!(
             "the topic ends inside a source transaction in {named}, so consumers see only a part of that \
              transaction"
         )
     }));
-    // Gap markers are the only lasting sign that the source has transactions.
-    if !inside.is_empty() || mirror.partitions.iter().any(|partition| partition.fill.is_some()) {
+    // Filled gaps are the only lasting sign that the source has transactions.
+    if !inside.is_empty()
+        || mirror.has_had_fillers()
+        || mirror.partitions.iter().any(|partition| partition.fill.is_some())
+    {
         sentences.extend(
             format_partition_list(&maybe_inside)
                 .map(|named| format!("the topic may end inside a source transaction in {named}")),
@@ -121,6 +125,23 @@ fn missing_inside(mirror: &MirrorTopic) -> Vec<String> {
     sentences.into_iter().flatten().collect()
 }
 
+/// Returns one sentence for the fillers on partition leaders, and one for those that only followers hold.
+fn remaining_fillers(mirror: &MirrorTopic) -> impl Iterator<Item = String> {
+    let named = |is_on_leader| {
+        let matching = mirror.fillers().filter(|(_, fillers)| fillers.is_on_leader() == is_on_leader);
+        format_partition_list(&matching.map(|(index, _)| index as u32).collect::<Vec<_>>())
+    };
+    let on_leaders = named(true).map(|named| {
+        format!("{named} may hold fillers, which consumers read as tombstones until the topic is compacted")
+    });
+    let on_followers = named(false).map(|named| {
+        format!(
+            "followers of {named} may hold fillers, which a new leader serves until it has compacted its log"
+        )
+    });
+    on_leaders.into_iter().chain(on_followers)
+}
+
 fn is_ahead(end: &StoppedPartition) -> bool {
     end.source_end.is_some_and(|source_end| source_end < end.records_end)
 }
@@ -185,8 +206,20 @@ mod tests {
             former_source: None,
             adopted: None,
             overridden_source_configs: Default::default(),
+            replaced_configs: Default::default(),
             writers: Writers { fence: FenceDecision::NotNeeded, ..Writers::default() },
         }
+    }
+
+    #[test]
+    fn the_result_names_the_fillers_of_leaders_and_of_followers() {
+        let mut mirror = stopped(StopKind::FailOver, Some(10));
+        let open = catalog::Fillers::begin(None, 2, 1, 0);
+        mirror.partitions[1].fillers = Some(catalog::Fillers { to: Some(9), leader_from: 9, ..open.clone() });
+        mirror.partitions[0].fillers = Some(open);
+        let summary = of(&mirror).expect("a result").summary;
+        assert!(summary.contains("; partition 0 may hold fillers"), "{summary}");
+        assert!(summary.contains("; followers of partition 1 may hold fillers"), "{summary}");
     }
 
     #[test]

@@ -28,7 +28,7 @@ pub struct Create {
     /// Replication factor of the mirror topic (default: the destination's default)
     #[arg(long, value_name = "N")]
     replication_factor: Option<i16>,
-    /// Additional topic configs, retention overrides and mirror.start.offset.spec: key=value pairs or a
+    /// Additional topic configs, retention overrides, gap.fill and mirror.start.offset.spec: key=value pairs or a
     /// properties file (repeatable)
     #[arg(long, visible_alias = "config-file", value_name = "K=V,…|FILE")]
     config: Vec<String>,
@@ -87,6 +87,9 @@ impl Create {
         let created = post(false)?;
         let name = created["mirror_topic_name"].as_str().unwrap_or(&self.topic);
         print_message(&format!("Created mirror topic '{name}' on link '{}'.", self.of.link));
+        if let Some(advice) = created["estimated_gaps"]["advice"].as_str() {
+            print_message(advice);
+        }
         if let Some(adoption) = adoption {
             print_message(&format!(
                 "Offsets to compare before mirroring starts: {}. Run 'lockstep mirror describe' to see the \
@@ -121,18 +124,43 @@ fn show_plan(plan: &MirrorPlanBody) -> String {
         ("Offsets to mirror", plan.offsets_to_mirror.to_string()),
     ];
     fields.extend(plan.adoption.map(|adoption| ("Offsets to compare", to_compare(adoption))));
-    if plan.holes_seconds_max > 0 {
-        let duration = humantime::format_duration(Duration::from_secs(plan.holes_seconds_max));
-        let text = format!(
-            "unknown until mirrored. Filling them adds at most {duration}, if every second offset is a gap \
-             and no clients write to the destination. Set delete.retention.ms at the source higher than the \
-             time that mirroring takes, or tombstones will be missed. gap.fill=record is faster."
-        );
-        fields.push(("Offsets without a record", text));
-    }
+    fields.extend(gaps(plan).map(|text| ("Offsets without a record", text)));
+    fields
+        .extend(plan.estimated_gaps.as_ref().and_then(|gaps| Some(("Faster method", gaps.advice.clone()?))));
     fields.extend(plan.configs.iter().map(|c| ("Config", format!("{}={}", c.name, c.value))));
     fields.extend(plan.configs_left_out.iter().map(|config| config.line()));
     output::fields(&fields)
+}
+
+/// Describes the gaps among the offsets to mirror, and the time to fill them.
+fn gaps(plan: &MirrorPlanBody) -> Option<String> {
+    let time = |seconds: u64| humantime::format_duration(Duration::from_secs(seconds.max(1)));
+    let mut text = match &plan.estimated_gaps {
+        Some(found) if found.gaps > 0 => {
+            let cleaner = found
+                .cleaner_seconds
+                .map(|seconds| format!(", or about {} with gap.fill=cleaner", time(seconds)));
+            format!(
+                "about {} in {} gaps, according to a sample. Filling them takes about {} with markers{}.",
+                found.offsets,
+                found.gaps,
+                time(found.marker_seconds),
+                cleaner.unwrap_or_default()
+            )
+        }
+        _ if plan.holes_seconds_max == 0 => return None,
+        Some(_) => "none in a sample.".to_owned(),
+        None => format!(
+            "unknown, because no sample was read. Markers take about {} if every second offset is a gap. \
+             gap.fill=cleaner is faster for many gaps.",
+            time(plan.holes_seconds_max)
+        ),
+    };
+    if plan.holes_seconds_max > 0 {
+        text += " Set delete.retention.ms at the source higher than the time that mirroring takes, or tombstones \
+                 will be missed.";
+    }
+    Some(text)
 }
 
 fn to_compare(adoption: PlannedAdoption) -> String {

@@ -94,6 +94,8 @@ pub fn describe(row: &MirrorRow) -> String {
     let overrides = row.config_overrides.iter();
     fields.extend(overrides.map(|config| ("Config override", format!("{}={}", config.name, config.value))));
     fields.push(("Gaps", gaps(row)));
+    fields.extend(super::fillers::lines("Uncleaned fillers", &row.uncleaned_fillers));
+    fields.extend(super::fillers::lines("Follower fillers", &row.follower_fillers));
     fields.extend(row.timestamp_lookups.clone().map(|warning| ("Timestamp lookups", warning)));
     fields.extend(row.lost_to_retention.clone().map(|lost| ("Lost", lost)));
     fields.extend(super::omissions::deleted_early(&row.deleted_early));
@@ -125,6 +127,7 @@ fn gaps(row: &MirrorRow) -> String {
     let method = match row.gap_fill.as_str() {
         "control" => "filled with control batches, which consumers do not see",
         "record" => "filled with empty records",
+        "cleaner" => "filled with tombstones, which the destination's log cleaner removes",
         "fail" => "not filled; a gap fails the mirror",
         other => other,
     };
@@ -134,7 +137,7 @@ fn gaps(row: &MirrorRow) -> String {
     let counted = [
         (prefix, "before the first record"),
         (control, "with control batches"),
-        (record, "with empty records"),
+        (record, if row.compacted_early { "with tombstones" } else { "with empty records" }),
     ];
     let counted: Vec<String> = counted
         .iter()

@@ -4,6 +4,7 @@
 mod create;
 mod display;
 pub mod errors;
+mod fillers;
 mod omissions;
 pub mod restore;
 pub mod stop;

@@ -28,7 +28,7 @@ pub fn keyless_records(rows: &[KeylessRecordsRow]) -> Option<(&'static str, Stri
     Some(("Left out", text))
 }
 
-fn list<T>(rows: &[T], show: impl Fn(&T) -> String) -> Option<String> {
+pub(super) fn list<T>(rows: &[T], show: impl Fn(&T) -> String) -> Option<String> {
     let mut named: Vec<String> = rows.iter().take(NAMED_MAX).map(show).collect();
     if rows.len() > NAMED_MAX {
         named.push(format!("and some in {} more partitions", rows.len() - NAMED_MAX));

@@ -47,6 +47,8 @@ pub struct StopAction {
     progress_verb: &'static str,
     /// The text after "N offsets" that explains what happens to the lag.
     lag: &'static str,
+    /// The text after "fillers" that explains what happens to them.
+    fillers: &'static str,
     /// The warning at the end of the confirmation prompt.
     warning: &'static str,
 }
@@ -57,6 +59,7 @@ pub const PROMOTE: StopAction = StopAction {
     dry_run_verb: "Would promote",
     progress_verb: "Promoting",
     lag: "to catch up",
+    fillers: "must be removed first",
     warning: "This cannot be undone.",
 };
 
@@ -66,6 +69,7 @@ pub const FAIL_OVER: StopAction = StopAction {
     dry_run_verb: "Would fail over",
     progress_verb: "Failing over",
     lag: "will be lost",
+    fillers: "stay visible until the topic is compacted",
     warning: "This cannot be undone.",
 };
 
@@ -75,6 +79,7 @@ pub const REVERSE_AND_START: StopAction = StopAction {
     dry_run_verb: "Would reverse",
     progress_verb: "Reversing",
     lag: "to catch up",
+    fillers: "must be removed first",
     warning: "Producers must no longer write to the source topics.",
 };
 
@@ -143,14 +148,15 @@ pub fn print_rejected(rows: &[AlterMirrorRow]) -> usize {
 impl StopAction {
     pub fn with_lag(&self, row: &MirrorRow) -> String {
         let (topic, lags) = (&row.mirror_topic_name, &row.mirror_lags);
+        let fillers = super::fillers::preview(row, self.fillers);
         match (total_lag(lags), last_known_lag(lags)) {
             (None, Some((lag, at))) => {
                 format!(
-                    "{topic} (an unknown number of offsets {}; the last known lag was {lag} at {at})",
+                    "{topic} (an unknown number of offsets {}; the last known lag was {lag} at {at}{fillers})",
                     self.lag
                 )
             }
-            (lag, _) => format!("{topic} ({} offsets {})", or_unknown(lag), self.lag),
+            (lag, _) => format!("{topic} ({} offsets {}{fillers})", or_unknown(lag), self.lag),
         }
     }
 }

@@ -188,6 +188,7 @@ fn choose(link: &str, mirrors: &[MirrorRow], names: &[String]) -> Result<Vec<Mir
             source_name: row.source_topic_name.clone(),
             mirror_name: name.to_owned(),
             last_keyless,
+            is_compacted_early: row.compacted_early,
         })
     };
     wanted.into_iter().map(find).collect()

@@ -129,6 +129,7 @@ impl TestFleet {
             former_source: None,
             adopted: None,
             overridden_source_configs: BTreeMap::new(),
+            replaced_configs: Default::default(),
             writers: Default::default(),
         };
         let link = Link {
@@ -140,6 +141,7 @@ impl TestFleet {
             destination_cluster_id: "w".into(),
             configs: BTreeMap::new(),
             mirrors: [("orders".into(), Arc::new(mirror))].into(),
+            has_used_filler_records: false,
         };
         let mut fleet = Self { catalog: Catalog::default(), link, responses: BTreeMap::new() };
         for (id, name) in [(1, "a"), (2, "b"), (3, "c")] {
