@@ -22,6 +22,7 @@ const POLL: Duration = Duration::from_millis(250);
 const PREFERRED: i8 = 0;
 const ELECTION_NOT_NEEDED: i16 = 84;
 const RESOURCE_TOPIC: i8 = 2;
+const RESOURCE_BROKER: i8 = 4;
 const OPERATION_SET: i8 = 0;
 
 /// The partitions of one topic by number.
@@ -82,10 +83,19 @@ pub fn elect_preferred_leaders(bootstrap: &str, topic: &str, partitions: &[i32])
 
 /// Sets one config of a topic and leaves the others alone.
 pub fn set_topic_config(bootstrap: &str, topic: &str, key: &str, value: &str) -> Result<()> {
+    set_config(bootstrap, (RESOURCE_TOPIC, topic), key, value)
+}
+
+/// Sets one dynamic config for all brokers.
+pub fn set_cluster_config(bootstrap: &str, key: &str, value: &str) -> Result<()> {
+    set_config(bootstrap, (RESOURCE_BROKER, ""), key, value)
+}
+
+fn set_config(bootstrap: &str, (resource, name): (i8, &str), key: &str, value: &str) -> Result<()> {
     let mut body = Vec::new();
     body.extend(1i32.to_be_bytes());
-    body.push(RESOURCE_TOPIC.cast_unsigned());
-    put_string(&mut body, Some(topic));
+    body.push(resource.cast_unsigned());
+    put_string(&mut body, Some(name));
     body.extend(1i32.to_be_bytes());
     put_string(&mut body, Some(key));
     body.push(OPERATION_SET.cast_unsigned());
@@ -102,7 +112,7 @@ pub fn set_topic_config(bootstrap: &str, topic: &str, key: &str, value: &str) ->
         Ok((code, message))
     })?;
     for (code, message) in results {
-        check(code, INCREMENTAL_ALTER_CONFIGS, message).with_context(|| format!("{topic}: {key}={value}"))?;
+        check(code, INCREMENTAL_ALTER_CONFIGS, message).with_context(|| format!("{name}: {key}={value}"))?;
     }
     Ok(())
 }

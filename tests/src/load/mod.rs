@@ -5,6 +5,8 @@
 //! The seed determines the records. Their division into batches depends on timing.
 
 #[cfg(feature = "witness")]
+pub mod changelog;
+#[cfg(feature = "witness")]
 pub mod compaction;
 #[cfg(feature = "witness")]
 pub mod shapes;

@@ -1,6 +1,8 @@
 //! Runs the built `lockstep` binary as a node or a fleet, and provides fixtures that link two clusters.
 
 #[cfg(feature = "witness")]
+pub mod cleaner_fixture;
+#[cfg(feature = "witness")]
 pub mod fault_setup;
 #[cfg(feature = "node")]
 pub mod fleet;

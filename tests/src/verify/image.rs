@@ -91,7 +91,15 @@ pub fn read_both(source: &Side, mirror: &Side) -> Result<Vec<(LogImage, LogImage
 impl LogImage {
     /// Reads every partition of the topic, in order.
     pub fn read_all(side: &Side) -> Result<Vec<LogImage>> {
-        let mut reader = RawReader::new(&side.bootstrap)?;
+        LogImage::read_with(RawReader::new(&side.bootstrap)?, side)
+    }
+
+    /// Like [`read_all`](Self::read_all), from the replicas on one broker.
+    pub fn read_replicas(side: &Side, broker: i32) -> Result<Vec<LogImage>> {
+        LogImage::read_with(RawReader::of_replica(&side.bootstrap, broker)?, side)
+    }
+
+    fn read_with(mut reader: RawReader, side: &Side) -> Result<Vec<LogImage>> {
         let ends = reader.ends(&side.topic)?;
         let read = |(partition, range)| {
             let image = LogImage::read(&mut reader, &side.topic, partition, range);
@@ -193,7 +201,7 @@ impl LogImage {
     }
 
     /// Takes out what stands for offsets without a record.
-    fn split_fillers(&mut self) -> BTreeMap<i64, RawRecord> {
+    pub fn split_fillers(&mut self) -> BTreeMap<i64, RawRecord> {
         let filler = |_: &i64, record: &mut RawRecord| record.headers.iter().any(|(n, _)| n == FILLER_HEADER);
         self.records.extract_if(.., filler).collect()
     }

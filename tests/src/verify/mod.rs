@@ -1,6 +1,8 @@
 //! Reads source and mirror topics without any Lockstep code, and compares them.
 
 #[cfg(feature = "witness")]
+pub mod cleaned;
+#[cfg(feature = "witness")]
 pub mod compare;
 #[cfg(feature = "witness")]
 pub mod image;

@@ -63,6 +63,8 @@ pub struct RawReader {
     brokers: BTreeMap<i32, SocketAddr>,
     topics: BTreeMap<String, TopicMetadata>,
     connections: BTreeMap<i32, Connection>,
+    /// The broker that serves fetches instead of the partition leader.
+    replica: Option<i32>,
 }
 
 impl RawReader {
@@ -75,7 +77,13 @@ impl RawReader {
             brokers: BTreeMap::new(),
             topics: BTreeMap::new(),
             connections: BTreeMap::new(),
+            replica: None,
         })
+    }
+
+    /// Creates a reader that fetches from `broker`, which may be a follower. Offsets still come from the leader.
+    pub fn of_replica(bootstrap: &str, broker: i32) -> Result<RawReader> {
+        Ok(RawReader { replica: Some(broker), ..RawReader::new(bootstrap)? })
     }
 
     /// The partitions of `topic`, once every one of them has a leader.
@@ -123,6 +131,11 @@ impl RawReader {
         self.list_offset(topic, partition, LATEST, READ_COMMITTED)
     }
 
+    /// Returns the first offset whose timestamp is at least `time_ms`, or -1 if there is none.
+    pub fn offset_for_time(&mut self, topic: &str, partition: i32, time_ms: i64) -> Result<i64> {
+        self.list_offset(topic, partition, time_ms, READ_UNCOMMITTED)
+    }
+
     fn list_offset(&mut self, topic: &str, partition: i32, time: i64, isolation: i8) -> Result<i64> {
         self.retrying(topic, |reader| {
             let mut body = Vec::new();
@@ -131,7 +144,7 @@ impl RawReader {
             put_one_partition(&mut body, topic, partition);
             body.extend(time.to_be_bytes());
             let response =
-                reader.call_leader(topic, partition, LIST_OFFSETS, &body).map_err(CallError::Retriable)?;
+                reader.call_broker(topic, partition, LIST_OFFSETS, &body).map_err(CallError::Retriable)?;
 
             let mut cursor = Cursor::new(&response);
             cursor.i32()?; // throttle_time_ms
@@ -149,7 +162,7 @@ impl RawReader {
         let body = fetch_body(topic, partition, offset);
         self.retrying(topic, |reader| {
             let response =
-                reader.call_leader(topic, partition, FETCH, &body).map_err(CallError::Retriable)?;
+                reader.call_broker(topic, partition, FETCH, &body).map_err(CallError::Retriable)?;
             let mut cursor = Cursor::new(&response);
             cursor.i32()?; // throttle_time_ms
             check(cursor.i16()?, FETCH)?;
@@ -226,12 +239,13 @@ impl RawReader {
         Err(failure)
     }
 
-    fn call_leader(&mut self, topic: &str, partition: i32, api: Api, body: &[u8]) -> Result<Vec<u8>> {
+    fn call_broker(&mut self, topic: &str, partition: i32, api: Api, body: &[u8]) -> Result<Vec<u8>> {
         let found = self.topic(topic)?.partitions.get(&partition);
         let leader = found.with_context(|| format!("{topic} has no partition {partition}"))?.leader;
+        let broker = self.replica.filter(|_| api.key == FETCH.key).unwrap_or(leader);
         let address =
-            *self.brokers.get(&leader).with_context(|| format!("broker {leader} has no address"))?;
-        let connection = match self.connections.entry(leader) {
+            *self.brokers.get(&broker).with_context(|| format!("broker {broker} has no address"))?;
+        let connection = match self.connections.entry(broker) {
             Entry::Occupied(open) => open.into_mut(),
             Entry::Vacant(slot) => slot.insert(Connection::open(address, CALL_LIMIT)?),
         };

@@ -15,6 +15,7 @@ use tests::kafka::client::{Batching, delete_records, write_records, write_values
 use tests::kafka::cluster::{KafkaCluster, KafkaConfig};
 use tests::kafka::groups;
 use tests::kafka::secured::{PLAIN_USER, SecuredKafka};
+use tests::load::changelog::{CLEANER_BACKOFF, Changelog};
 use tests::load::transactions::{TransactionalProducer, wait_ended};
 use tests::load::{PROFILES, create_topic, now_ms};
 use tests::lockstep::link_fixture::{LINK, WEST, sides};
@@ -22,6 +23,7 @@ use tests::lockstep::mirror::{describe, wait_caught_up};
 use tests::lockstep::node::Node;
 use tests::poll_until;
 use tests::support::scenario::Scenario;
+use tests::verify::cleaned::{check_cleaned, wait_leaders_cleaned};
 use tests::verify::compare;
 use tests::verify::image::{check_exact, check_filled_with_records, compare_images};
 use tests::verify::settled::{check_active_or_starting, wait_no_lag};
@@ -32,6 +34,8 @@ const PLAIN: &str = "plain";
 /// Mirrored with `gap.fill=record`.
 const BY_RECORDS: &str = "by-records";
 const BY_RECORDS_LINK: &str = "east-west-by-records";
+/// A compacted topic, which is mirrored with `gap.fill=cleaner` after its markers are refused.
+const BY_CLEANER: &str = "by-cleaner";
 /// Its log starts above zero.
 const CUT: &str = "cut";
 const POLL: Duration = Duration::from_millis(100);
@@ -67,10 +71,13 @@ fn missing_acl_is_reported_and_the_mirror_resumes_when_granted() {
 }
 
 fn missing_permissions(scenario: &Scenario, version: &str, parent: &Path) -> Result<()> {
-    let east = KafkaCluster::start(KafkaConfig::single("east", parent).version(version))?;
+    let (backoff, backoff_ms) = CLEANER_BACKOFF;
+    let east = KafkaConfig::single("east", parent).version(version).property(backoff, backoff_ms);
+    let east = KafkaCluster::start(east)?;
     let secured = KafkaConfig::single(WEST, parent)
         .version(version)
         .property("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")
+        .property(backoff, backoff_ms)
         .property("super.users", "User:ANONYMOUS");
     let west = SecuredKafka::start_as(secured)?;
     let [topics, transactional_ids, cluster] = GRANTS;
@@ -117,6 +124,7 @@ fn missing_permissions(scenario: &Scenario, version: &str, parent: &Path) -> Res
     ensure!(row["state"] == "PARKED" && !row["retry_at"].is_null(), "it won't try again: {row:#}");
 
     by_records(&mut node, &east, &west.cluster)?;
+    by_cleaner(scenario, &mut node, &east, &west.cluster)?;
     write_records(&bootstrap, PLAIN, 0, 1_000, Batching::Large)?;
     wait_caught_up(&mut node, &east, &west.cluster, (LINK, PLAIN), GRANTED_LIMIT)?;
     let log_end = RawReader::new(&west.cluster.bootstrap())?.log_end(LEDGER, 0)?;
@@ -177,6 +185,21 @@ fn by_records(node: &mut Node, east: &KafkaCluster, west: &KafkaCluster) -> Resu
     let shown = node.mirror_json(WEST, BY_RECORDS_LINK, BY_RECORDS)?;
     ensure!(shown["gap_fill"] == "record" && shown["timestamp_lookups"].is_null(), "{shown:#}");
     Ok(())
+}
+
+/// The refusal on a compacted topic offers `gap.fill=cleaner`, which needs no grant. The link keeps that
+/// value, so the rest of the test also shows that its other topics still use markers.
+fn by_cleaner(scenario: &Scenario, node: &mut Node, east: &KafkaCluster, west: &KafkaCluster) -> Result<()> {
+    let mut changelog = Changelog::create(&east.bootstrap(), BY_CLEANER, 1, Duration::ZERO, scenario.seed())?;
+    changelog.write_history(1_000)?;
+    node.cli(&["mirror", "create", BY_CLEANER, "--link", LINK])?;
+    let row = wait_refused(node, BY_CLEANER, "GAP_FILL_REFUSED")?;
+    ensure!(row["error_message"].as_str().is_some_and(|text| text.contains("gap.fill=cleaner")), "{row:#}");
+    node.cli(&["link", "update", LINK, "--config", "gap.fill=cleaner"])?;
+    wait_caught_up(node, east, west, (LINK, BY_CLEANER), GRANTED_LIMIT)?;
+    let (source, mirror) = sides(east, west, BY_CLEANER);
+    wait_leaders_cleaned(&mirror).with_context(|| describe(node, LINK, BY_CLEANER))?;
+    check_cleaned(&source, &mirror)
 }
 
 /// Of each kind one, and where the gap is.

@@ -2,6 +2,10 @@
 //! faults.
 
 pub(crate) mod broker_faults;
+pub(crate) mod cleaner_failover;
+pub(crate) mod cleaner_fill;
+pub(crate) mod cleaner_kills;
+pub(crate) mod cleaner_waits;
 pub(crate) mod clients_first;
 pub(crate) mod early_deletions;
 pub(crate) mod every_topic;

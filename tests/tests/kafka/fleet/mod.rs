@@ -6,6 +6,7 @@ pub(crate) mod fleet_cuts;
 pub(crate) mod fleet_gaps;
 pub(crate) mod fleet_losses;
 pub(crate) mod fleet_majority;
+pub(crate) mod fleet_markers;
 pub(crate) mod fleet_members;
 pub(crate) mod fleet_promotions;
 pub(crate) mod fleet_stops;
