@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actors::status::registry::PartitionView;
-use broker::{Partition, State as Cluster};
+use broker::{Batch, Partition, State as Cluster};
 use catalog::NodeId;
 use consensus::Applied;
 use parking_lot::{Mutex, MutexGuard};
@@ -14,6 +14,7 @@ use parking_lot::{Mutex, MutexGuard};
 use crate::checks::invariants::{self, Invariant};
 use crate::env::disk::DiskHandle;
 use crate::model::batches::StoredBatch;
+use crate::model::cleaned_log::CleanedLog;
 use crate::model::expected_failures::ExpectedFailures;
 use crate::model::group_offsets::OffsetRewind;
 use crate::model::intent::Intent;
@@ -72,6 +73,7 @@ pub struct MirrorLog<'a> {
     pub key: TopicPartition,
     pub partition: &'a Partition,
     pub source: &'a PartitionHistory,
+    cleaned: &'a CleanedLog,
     /// How it keeps offsets without a record.
     pub fill_method: FillMethod,
     /// Below it the source's records are left out.
@@ -111,6 +113,11 @@ impl BatchContent {
 }
 
 impl MirrorLog<'_> {
+    /// Returns the mirror's batches as Lockstep wrote them, whatever the log cleaner has removed since.
+    pub fn written(&self) -> impl DoubleEndedIterator<Item = &Batch> {
+        self.cleaned.written(&self.partition.log).filter(|batch| batch.header.base_offset < self.end)
+    }
+
     /// Compressed, and below a log start that the source had, or where the mirror is to begin, or all that compaction has
     /// left: of a prefix, which is cut off.
     pub fn may_be_prefix(&self, stored: &StoredBatch) -> bool {
@@ -118,7 +125,7 @@ impl MirrorLog<'_> {
         let mut offsets = stored.base_offset..stored.next_offset();
         let mut is_compacted =
             || self.source.was_compacted() && offsets.all(|offset| self.source.may_be_gap(offset));
-        stored.is_compressed() && (is_below || is_compacted())
+        stored.is_compressed() && !stored.has_expired_tombstones() && (is_below || is_compacted())
     }
 
     /// Up to where it may have nothing of its source: what the product promises to cut, as far as that was gone, or to be left out.
@@ -140,6 +147,7 @@ impl MirrorLog<'_> {
         let wanted = match content {
             BatchContent::Records => return Err(format!("records at offset {offset}")),
             BatchContent::Marker => FillMethod::Control,
+            BatchContent::Fillers if self.fill_method == FillMethod::Cleaner => FillMethod::Cleaner,
             BatchContent::Fillers => FillMethod::Record,
         };
         if wanted != self.fill_method {
@@ -148,8 +156,14 @@ impl MirrorLog<'_> {
                 self.fill_method
             ));
         }
+        self.check_gap(offset..stored.next_offset(), content)
+    }
+
+    /// # Errors
+    /// Names the first of these offsets at which the source has a record.
+    pub fn check_gap(&self, offsets: Range<i64>, content: BatchContent) -> Result<(), String> {
         // What is left out of a log that can't be cut is a gap, too.
-        match (offset.max(self.start_offset)..stored.next_offset())
+        match (offsets.start.max(self.start_offset)..offsets.end)
             .find(|offset| !self.source.may_be_gap(*offset))
         {
             None => Ok(()),
@@ -186,6 +200,7 @@ impl<'a> ClusterLogs<'a> {
                     key,
                     partition,
                     source,
+                    cleaned: mirrors.cleaned(name, index),
                     fill_method: fills,
                     start_offset: begins,
                     may_start_inside_batch: begins_inside,

@@ -153,8 +153,9 @@ impl Verifier {
                 lost_to: lost_to(&source_key, key, history, expected_failures),
             };
             let first = source.start.max(known.start_offset(*partition));
-            let gone = gone(&source_key, history);
-            let mirror = &mirror.without(gone);
+            let cleaned = mirrors.cleaned(topic, *partition).removed();
+            let gone = &(gone(&source_key, history) | cleaned);
+            let (source, mirror) = (&source.without(cleaned), &mirror.without(gone));
             // The beginning of a log that holds no record may be cut off.
             let holds_none = |mut offsets: Range<i64>| {
                 let partition_history = history.partition(source_topic, *partition);
@@ -199,6 +200,7 @@ impl Verifier {
     pub fn compare_stopped(
         &self,
         ended: &[StoppedMirrorPartition],
+        mirrors: &MirrorModels,
         (history, expected_failures): (&SourceHistory, &ExpectedFailures),
         stopped: &StoppedTopics,
     ) -> Result<usize, String> {
@@ -220,6 +222,7 @@ impl Verifier {
                 let (lost_to, gone) =
                     (lost_to(source, key, history, expected_failures), gone(source, history));
                 let source = sources.get(source).ok_or_else(|| format!("{source:?} can't be read"))?;
+                let source = &source.without(mirrors.cleaned(topic, *partition).removed());
                 let from = source.start.max(mirror.start).max(*begins);
                 let equal = check_equal_within(source, &mirror.without(gone), from..end.records_end, lost_to);
                 compared += equal.map_err(in_words)?;
@@ -413,6 +416,10 @@ async fn read_from(
             let behind = fetch(leader, key, position, READ_UNCOMMITTED).await?;
             if StoredBatch::read(&behind.records).is_some_and(|(next, _)| next.base_offset >= end) {
                 read.end = position;
+                break;
+            }
+            // The log cleaner has removed the last batches. The comparison finds any record that is missing.
+            if behind.records.is_empty() {
                 break;
             }
             return Err(io::Error::other(format!(

@@ -20,6 +20,7 @@ use tokio::sync::oneshot;
 
 use crate::env::rng::SharedRng;
 use crate::faults::error_responses::{self, InjectableRequest};
+use crate::faults::partial_markers;
 use crate::model::expected_failures::FatalError;
 use crate::model::source_history::TopicPartition;
 
@@ -57,6 +58,8 @@ pub enum RequestFault {
     /// The connection closes, and the broker receives the request at the worst moment: after the next
     /// DescribeProducers request for its partition, and before the write that depends on that read.
     HoldUntilRead,
+    /// Like `HoldUntilRead`, but this percentage of a request's markers is appended at once.
+    HoldRest(u64),
     /// The connection closes, and the request waits for this time before it behaves like `HoldUntilRead`. It
     /// may outlast every wait.
     TooLate(Duration),
@@ -98,6 +101,7 @@ impl fmt::Display for RequestFault {
             Self::HoldUntilRead => {
                 f.write_str("lose their connection and come behind the next look at their log")
             }
+            Self::HoldRest(percent) => write!(f, "lose their connection and stall after {percent}%"),
             Self::TooLate(by) => write!(f, "lose their connection and are executed more than {by:?} later"),
             Self::Drop => f.write_str("are dropped"),
             Self::LoseResponse => f.write_str("take effect without an answer"),
@@ -120,6 +124,7 @@ struct InterceptorState {
     fatal_errors: Vec<FatalError>,
     /// Partitions that somebody wants to write markers to.
     marked: BTreeSet<TopicPartition>,
+    has_seen_shared_markers: bool,
     /// Partitions for which a request is held for too long.
     too_late: BTreeSet<TopicPartition>,
     /// Requests that wait for a look at one of these.
@@ -149,12 +154,18 @@ impl RequestInterceptor {
                 request_fault => produce.apply(request_fault, request),
             }
         });
-        let markers = interceptor.clone();
+        let (markers, brokers) = (interceptor.clone(), cluster.clone());
         cluster.interceptors().add(move |caller: &Caller, request: &WriteTxnMarkersRequest| {
-            markers.state().marked.extend(error_responses::marked_partitions(&request.markers));
-            match markers.choose_fault(caller) {
+            let request_fault = markers.choose_fault(caller);
+            markers.state().record_marked(request.writes_to(), request_fault.is_some());
+            match request_fault {
                 Some(RequestFault::ErrorAfterEffect(code)) => {
                     Fault::ApplyThenAnswer(Box::new(move |answer| with_marker_error(answer, code)))
+                }
+                Some(RequestFault::HoldRest(percent)) => {
+                    let resume = markers.state().hold(request.writes_to());
+                    partial_markers::execute(&brokers, caller.broker, request, percent, resume);
+                    Fault::Drop
                 }
                 trick => markers.apply(trick, request),
             }
@@ -212,7 +223,9 @@ impl RequestInterceptor {
             None => Fault::Pass,
             Some(RequestFault::Delay(by)) => Fault::Delay(by),
             Some(RequestFault::DelayAfterDisconnect(by)) => Fault::drop_then_apply(by),
-            Some(RequestFault::HoldUntilRead) => Fault::DropThenApply(self.state().hold(request.writes_to())),
+            Some(RequestFault::HoldUntilRead | RequestFault::HoldRest(_)) => {
+                Fault::DropThenApply(self.state().hold(request.writes_to()))
+            }
             Some(RequestFault::TooLate(by)) => {
                 let (interceptor, keys) = (self.clone(), request.writes_to());
                 self.state().too_late.extend(keys.clone());
@@ -314,11 +327,22 @@ impl InterceptorState {
             begun: 0,
             fatal_errors: Vec::new(),
             marked: BTreeSet::new(),
+            has_seen_shared_markers: false,
             too_late: BTreeSet::new(),
             held: Vec::new(),
             acls_behind: None,
             override_hook: None,
         }
+    }
+
+    fn record_marked(&mut self, keys: BTreeSet<TopicPartition>, has_fault: bool) {
+        if keys.len() > 1 && !std::mem::replace(&mut self.has_seen_shared_markers, true) {
+            tracing::info!("walked: partitions share a marker request");
+        }
+        if keys.len() > 1 && has_fault {
+            tracing::info!("walked: a fault hits a shared marker request for {keys:?}");
+        }
+        self.marked.extend(keys);
     }
 
     fn hold(&mut self, keys: BTreeSet<TopicPartition>) -> Late {

@@ -10,5 +10,6 @@ pub(crate) mod fleet;
 pub(crate) mod inject;
 pub(crate) mod interceptor;
 pub(crate) mod machine;
+mod partial_markers;
 pub(crate) mod plan;
 pub(crate) mod recreated_topic;

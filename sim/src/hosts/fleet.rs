@@ -24,9 +24,9 @@ use crate::hosts::node::{NodeHost, SharedNodeConfig};
 use crate::hosts::node_snapshot::NodeSnapshot;
 use crate::model::catalog_events::CatalogEvents;
 use crate::model::memory_limits::MemoryLimits;
-use crate::trace::handovers;
 use crate::trace::marks::CoverageMarks;
 use crate::trace::status_changes;
+use crate::trace::{fillers, handovers};
 
 /// After a fault a node's connections may hang for as long as a call may take, and are then made anew.
 const HEALTHY_AFTER: Duration = Duration::from_secs(20);
@@ -329,6 +329,7 @@ impl SimFleet {
                 events.has_prefix |= injector.mirrors.record_catalog(&applied, &DESTINATION);
                 events.has_failback |= failback.record_catalog(&applied);
                 events.has_handover |= handovers::detect(self.applied.as_deref(), &applied);
+                events.fillers_changed.extend(fillers::detect(self.applied.as_deref(), &applied));
                 epoch_exhaustion::trace_id_changes(self.applied.as_deref(), &applied);
                 injector.stopped.record_catalog(&applied, &mut events);
                 self.applied = Some(applied);

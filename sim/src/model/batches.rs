@@ -1,6 +1,8 @@
 //! Decodes stored record batches (magic 2, KIP-98) for the models and checks. This decoder shares no code
 //! with Lockstep or the broker, so it cannot hide a bug in either by repeating it.
 
+use std::io::Read as _;
+
 use bytes::Bytes;
 use test_client::batch::{
     CODEC_MASK, CONTROL, CRC_START, HEADER_BYTES, LOG_APPEND_TIME, OVERHEAD_BYTES, TRANSACTIONAL,
@@ -10,6 +12,10 @@ use crate::env::disk::Fnv;
 
 /// The header key that marks a filler record (`gap.fill`). On a compacted topic, it is the record key.
 const FILLER: &[u8] = b"__lockstep.filler";
+
+/// The key of a filler that precedes no record in its batch (`gap.fill=cleaner`).
+pub const HOLE_KEY: &[u8] = b"__lockstep.hole";
+const DELETE_HORIZON: i16 = 0x40;
 
 /// A record batch as stored in a log.
 #[derive(Clone, Debug)]
@@ -57,6 +63,28 @@ impl StoredBatch {
 
     pub fn is_compressed(&self) -> bool {
         self.header_fields.0 & CODEC_MASK != 0
+    }
+
+    /// Returns true if the first cleaning removes the batch's tombstones.
+    pub fn has_expired_tombstones(&self) -> bool {
+        self.header_fields.0 & DELETE_HORIZON != 0 && self.header_fields.2 == 0
+    }
+
+    /// Returns true if the header has the signature of a batch in which fillers may precede records.
+    pub fn is_padded(&self) -> bool {
+        self.header_fields.2 == self.header_fields.3 + 1
+    }
+
+    /// Returns the batch without compression, or `None` if its codec is not gzip.
+    pub fn decompressed(&self) -> Option<Self> {
+        let mut plain = self.clone();
+        if self.is_compressed() {
+            let mut payload = Vec::new();
+            flate2::read::MultiGzDecoder::new(&self.payload[..]).read_to_end(&mut payload).ok()?;
+            plain.payload = payload.into();
+            plain.header_fields.0 &= !CODEC_MASK;
+        }
+        Some(plain)
     }
 
     /// A marker of a transaction, and no record.
@@ -129,13 +157,14 @@ impl StoredBatch {
             let mut hash = Fnv::default();
             hash.add(&timestamp_ms.to_le_bytes());
             hash.add(record);
-            let (key, has_filler_header) = key_and_headers(record)?;
+            let (key, is_tombstone, has_filler_header) = key_and_headers(record)?;
             let is_filler = has_filler_header || key.is_some_and(|key| key == FILLER);
             let key = key.map(<[u8]>::to_vec);
             records.push(StoredRecord {
                 offset: self.base_offset + delta,
                 content_hash: hash.0,
                 key,
+                is_tombstone,
                 is_filler,
             });
         }
@@ -150,20 +179,21 @@ pub struct StoredRecord {
     /// Its timestamp, key, value and headers, as a hash.
     pub content_hash: u64,
     pub key: Option<Vec<u8>>,
+    pub is_tombstone: bool,
     /// It says of itself that it only takes up an offset.
     pub is_filler: bool,
 }
 
-/// Of a record behind its offset: the key, and whether a header says that it is a filler.
-fn key_and_headers(mut rest: &[u8]) -> Option<(Option<&[u8]>, bool)> {
+/// Of a record behind its offset: the key, whether the value is null, and whether a header says that it is a filler.
+fn key_and_headers(mut rest: &[u8]) -> Option<(Option<&[u8]>, bool, bool)> {
     let key = nullable(&mut rest)?;
-    nullable(&mut rest)?;
+    let is_tombstone = nullable(&mut rest)?.is_none();
     let mut is_filler = false;
     for _ in 0..varint(&mut rest)? {
         is_filler |= nullable(&mut rest)? == Some(FILLER);
         nullable(&mut rest)?;
     }
-    rest.is_empty().then_some((key, is_filler))
+    rest.is_empty().then_some((key, is_tombstone, is_filler))
 }
 
 /// Bytes with their length before them; None inside for a null.

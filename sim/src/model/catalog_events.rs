@@ -2,6 +2,8 @@
 
 use catalog::NodeId;
 
+use crate::model::source_history::TopicPartition;
+
 /// The catalog changes that triggered faults wait for.
 #[derive(Default)]
 pub struct CatalogEvents {
@@ -10,6 +12,8 @@ pub struct CatalogEvents {
     /// A partition between the clusters with data is to change hands.
     pub has_handover: bool,
     pub has_failback: bool,
+    /// The partitions whose range of fillers was opened or closed.
+    pub fillers_changed: Vec<TopicPartition>,
     /// Source topics of mirrors whose promotion begins to catch up.
     pub promoted: Vec<String>,
     /// Mirrors that are to stop for good, and who sees to it.

@@ -10,6 +10,7 @@ use catalog::{Prefix, TopicId};
 use consensus::Applied;
 
 use crate::env::clusters::ClusterSpec;
+use crate::model::cleaned_log::{CleanedLog, UNTOUCHED};
 use crate::model::group_offsets::{GroupPartition, OffsetAndMetadata};
 use crate::model::lifecycle;
 
@@ -21,6 +22,8 @@ pub enum FillMethod {
     Control,
     /// With records that say that they are none.
     Record,
+    /// With tombstones that the destination's log cleaner removes.
+    Cleaner,
 }
 
 #[derive(Debug, Default)]
@@ -54,6 +57,7 @@ pub struct MirrorModel {
     follows_log_start: bool,
     /// Its topic is compacted, and no record of it can be deleted.
     is_compact_only: bool,
+    cleaned: BTreeMap<i32, CleanedLog>,
 }
 
 /// Of a link, and among a mirror's configs.
@@ -98,9 +102,9 @@ impl MirrorModels {
         let is_there = |name: &Arc<str>| mirrors.iter().any(|(_, mirror)| mirror.name == *name);
         self.all.iter_mut().filter(|(name, _)| !is_there(name)).for_each(|(_, gone)| gone.is_fenced = true);
         for (link, mirror) in mirrors {
-            let new =
-                || MirrorModel::new(mirror.source_topic.clone(), FillMethod::from_configs(&link.configs));
+            let new = || MirrorModel::new(mirror.source_topic.clone(), FillMethod::default());
             let known = self.all.entry(mirror.name.clone()).or_insert_with(new);
+            known.fill_method = FillMethod::from_configs(&link.configs, &mirror.configs);
             known.producer_id = mirror.producer.map(|producer| producer.producer_id).or(known.producer_id);
             known.is_fenced |= mirror.is_fenced();
             if let Some(stop) = &mirror.stop
@@ -145,6 +149,30 @@ impl MirrorModels {
         }
     }
 
+    /// Runs the destination's log cleaner on the mirrors that rely on it, until they stop.
+    pub fn clean(&mut self, destination: &mut State) {
+        let now_ms = destination.now_ms();
+        for (name, mirror) in
+            self.all.iter_mut().filter(|(_, mirror)| mirror.fill_method == FillMethod::Cleaner)
+        {
+            let Some(how) = destination.topic(name).and_then(|topic| topic.configs.compaction()) else {
+                continue;
+            };
+            for index in 0.. {
+                let Some(partition) = destination.partition_mut(name, index) else { break };
+                if partition.leader.is_some() && mirror.fence(index).is_none() {
+                    let high_watermark = partition.high_watermark();
+                    let cleaned = mirror.cleaned.entry(index).or_default();
+                    cleaned.record(&mut partition.log, |log| log.compact(how, now_ms, high_watermark));
+                }
+            }
+        }
+    }
+
+    pub fn cleaned(&self, topic: &str, partition: i32) -> &CleanedLog {
+        self.get(topic).and_then(|mirror| mirror.cleaned.get(&partition)).unwrap_or(&UNTOUCHED)
+    }
+
     pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &MirrorModel)> {
         self.all.iter()
     }
@@ -167,6 +195,7 @@ impl MirrorModel {
             has_custom_start: false,
             follows_log_start: false,
             is_compact_only: false,
+            cleaned: BTreeMap::new(),
         }
     }
 
@@ -208,9 +237,11 @@ impl MirrorModel {
 }
 
 impl FillMethod {
-    fn from_configs(configs: &BTreeMap<String, String>) -> Self {
-        match configs.get("gap.fill").map(String::as_str) {
+    fn from_configs(link: &BTreeMap<String, String>, topic: &BTreeMap<String, String>) -> Self {
+        let is_compacted = topic.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"));
+        match link.get("gap.fill").map(String::as_str) {
             Some("record") => Self::Record,
+            Some("cleaner") if is_compacted => Self::Cleaner,
             _ => Self::Control,
         }
     }

@@ -4,6 +4,7 @@
 
 pub(crate) mod batches;
 pub(crate) mod catalog_events;
+pub(crate) mod cleaned_log;
 pub(crate) mod expected_failures;
 pub(crate) mod failback_topic;
 pub(crate) mod group_offsets;

@@ -68,13 +68,15 @@ impl SourceTopic {
     }
 }
 
-/// The settings of a topic that is compacted at the source. The destination never compacts.
+/// The settings of a topic that is compacted at the source. The destination compacts only with `gap.fill=cleaner`.
 #[derive(Clone, Copy, Debug)]
 pub struct CompactionPlan {
     /// Its records have so many.
     pub keys: u64,
     /// `cleanup.policy` is `compact,delete`.
     pub deletes: bool,
+    /// The number of preloaded batches in which many small records share a key. Compaction turns them into a long hole.
+    pub overwritten_batches: u64,
 }
 
 /// The part of a log that is deleted before the run starts.

@@ -128,7 +128,8 @@ fn build(options: SimOptions, scene: TimeLimitScene, at: Duration, rng: &mut See
             TimeLimitScenario::TooLate
         }
         TimeLimitScene::TooLateMarkers => {
-            options.topics = vec![topic(RecordAge::Fresh, 3, 300)];
+            // A guarded partition would fence most late markers long before they arrive.
+            options.topics = vec![topic(RecordAge::Old, 3, 300)];
             add_transactions(&mut options);
             if rng.percent(70) {
                 // With long gaps, surplus markers can cover a whole transaction and end in the next gap.

@@ -18,7 +18,7 @@ const fn path(name: &'static str, line: &'static [&'static str]) -> CoveredPath 
 
 /// Transactions at the source, and what mirrors keep their offsets with. What the product says stands last: its
 /// lines may be put otherwise.
-const GAP_PATHS: [CoveredPath; 20] = [
+const GAP_PATHS: [CoveredPath; 31] = [
     path("transaction committed", &["sim: transaction of ", ": commit of ", "(told)"]),
     path("transaction aborted", &["sim: transaction of ", ": abort of ", "(told)"]),
     path("transaction's end unknown", &["sim: transaction of ", "(unknown)"]),
@@ -39,6 +39,17 @@ const GAP_PATHS: [CoveredPath; 20] = [
     path("markers' answer lost", &["mischief: WriteTxnMarkers requests take effect without"]),
     path("markers late", &["mischief: WriteTxnMarkers requests come up to"]),
     path("markers after their connection", &["mischief: WriteTxnMarkers requests lose their connection"]),
+    path("marker request shared", &["walked: partitions share a marker request"]),
+    path("shared marker request disturbed", &["walked: a fault hits a shared marker request"]),
+    path("markers written in part", &["mischief: WriteTxnMarkers requests ", " and stall after "]),
+    path("late marker fenced", &["south-", "broker: a marker is refused", "error=47"]),
+    path("padded batch", &["walked: ", " has a padded batch"]),
+    path("short hole under the reserved key", &["walked: ", " has a short hole under"]),
+    path("long hole under the reserved key", &["walked: ", " has a long hole under"]),
+    path("range of fillers closed", &["sim: fillers: ", " to: Some("]),
+    path("fillers cleaned", &["sim: fillers: ", " and has None"]),
+    path("fillers cleaned during a promotion", &["sim: fillers: ", " is PENDING_STOPPED and has None"]),
+    path("stop with fillers", &["sim: fillers: ", " becomes STOPPED with fillers"]),
     path("gap filled with markers", &["gap filled with markers"]),
     path("fill in doubt", &["append queue ended: ", " were being filled: ", "(requests in doubt)"]),
     path("stopped: GAP_FILL_REFUSED", &["actors: ERROR ", "GAP_FILL_REFUSED"]),

@@ -98,9 +98,8 @@ impl CoverageMarks {
         if mirror_log.end < gaps.to {
             gaps = GapScan::default();
         }
-        let batches =
-            mirror_log.partition.log.batches().filter(|batch| batch.header.base_offset < mirror_log.end);
-        let new: Vec<_> = batches.rev().take_while(|batch| batch.header.base_offset >= gaps.to).collect();
+        let new: Vec<_> =
+            mirror_log.written().rev().take_while(|batch| batch.header.base_offset >= gaps.to).collect();
         for batch in new.into_iter().rev() {
             let Some((stored, _)) = StoredBatch::read(&batch.bytes) else { continue };
             match BatchContent::classify(&stored) {
@@ -118,6 +117,15 @@ impl CoverageMarks {
                         }
                         _ => {}
                     }
+                }
+                BatchContent::Fillers if stored.has_expired_tombstones() => {
+                    let length = if stored.is_compressed() { "long" } else { "short" };
+                    self.emit_once(format!(
+                        "{topic}[{partition}] has a {length} hole under the reserved key"
+                    ));
+                }
+                BatchContent::Records if stored.is_padded() => {
+                    self.emit_once(format!("{topic}[{partition}] has a padded batch"));
                 }
                 BatchContent::Fillers if !mirror_log.may_be_prefix(&stored) => {
                     self.emit_once(format!("{topic}[{partition}] has a record in a gap"));

@@ -4,6 +4,7 @@
 //! may contain an actor id, a memory address or the real time.
 
 pub(crate) mod coverage;
+pub(crate) mod fillers;
 pub(crate) mod handovers;
 pub(crate) mod marks;
 pub(crate) mod status_changes;

@@ -43,6 +43,9 @@ impl Producers {
                         producer.preload_transaction(source, &mut rng);
                     }
                 }
+                for _ in 0..topic.compacted.map_or(0, |plan| plan.overwritten_batches) {
+                    producer.preload_small(source);
+                }
                 if let Some(lost) = topic.deleted_prefix {
                     producer.delete_prefix(source, lost_to, lost.percent);
                 }

@@ -51,7 +51,7 @@ fn client(all: &Producers, topic: &str, partition: i32) -> PromotedTopicClient {
         deleted_prefix: None,
         has_append_time: false,
         // Its topic may be, and takes no record without a key then.
-        compacted: Some(CompactionPlan { keys: u64::MAX, deletes: false }),
+        compacted: Some(CompactionPlan { keys: u64::MAX, deletes: false, overwritten_batches: 0 }),
     };
     let batches = rng.between(1..=BATCHES_MAX);
     let mut producer = all.producer(&topic, partition);

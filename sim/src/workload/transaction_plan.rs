@@ -119,6 +119,11 @@ impl TransactionPlan {
         if !rng.percent(PERCENT) {
             return Self::default();
         }
+        Self::random(seed, busy, topics, rng)
+    }
+
+    /// Returns a plan with transactions in at least one of the topics.
+    pub fn random(seed: u64, busy: Duration, topics: &[String], mut rng: SeededRng) -> Self {
         let one = rng.pick(topics).clone();
         let mut with = BTreeMap::new();
         for topic in topics {
@@ -276,7 +281,7 @@ fn random_trigger(rng: &mut SeededRng) -> TriggeredFault {
 
 impl fmt::Display for TransactionPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.topics.is_empty() {
+        if self.topics.is_empty() && self.triggers.is_empty() {
             return Ok(());
         }
         let MarkerPlan { delay_ms, copies } = self.markers.unwrap_or_default();

@@ -12,6 +12,8 @@
 //! reports about prefixes and gaps, except for the start offset of a mirror that is configured to skip
 //! records.
 //!
+//! With `gap.fill=cleaner`, a gap holds filler records, which may share a batch with records.
+//!
 //! A mirror that follows its source's log start deletes no more than the source did, and nothing that a
 //! destination group has yet to read.
 
@@ -21,7 +23,8 @@ use std::time::Duration;
 use super::Invariant;
 use super::log_scan::{LogCheck, NewBatches};
 use crate::checks::checker::{BatchContent, MirrorLog, Observation};
-use crate::model::batches::StoredBatch;
+use crate::model::batches::{StoredBatch, StoredRecord};
+use crate::model::mirrors::FillMethod;
 use crate::model::source_history::TopicPartition;
 
 #[derive(Default)]
@@ -67,11 +70,18 @@ impl InOrderCopy {
             let is_prefix = !self.has_record && mirror_log.may_be_prefix(stored);
             return if is_prefix { Ok(()) } else { mirror_log.check_filler(stored, holds) };
         }
-        let records = stored.records().ok_or(format!("no plain batch at offset {}", stored.base_offset))?;
+        let records = stored
+            .read_records()
+            .filter(|read| read.len() as i64 == stored.next_offset() - stored.base_offset);
+        let records = records.ok_or(format!("no plain batch at offset {}", stored.base_offset))?;
         self.has_record |= stored.next_offset() > mirror_log.empty_to();
-        for (offset, record) in (stored.base_offset..).zip(&records) {
+        for StoredRecord { offset, content_hash: record, is_filler, .. } in records {
+            if is_filler && mirror_log.fill_method == FillMethod::Cleaner {
+                mirror_log.check_gap(offset..offset + 1, BatchContent::Fillers)?;
+                continue;
+            }
             let found = mirror_log.source.records_at(offset);
-            if !found.contains(record) {
+            if !found.contains(&record) {
                 return Err(format!(
                     "at offset {offset} stands record {record:x}, the source had {found:x?} there"
                 ));
@@ -177,9 +187,7 @@ impl Invariant for LogStartRespectsGroups {
 }
 
 fn first_record(mirror_log: &MirrorLog<'_>) -> Option<i64> {
-    let batches =
-        mirror_log.partition.log.batches().take_while(|batch| batch.header.base_offset < mirror_log.end);
-    let stored = batches.filter_map(|batch| Some(StoredBatch::read(&batch.bytes)?.0));
+    let stored = mirror_log.written().filter_map(|batch| Some(StoredBatch::read(&batch.bytes)?.0));
     stored
         .filter(|stored| BatchContent::classify(stored) == BatchContent::Records)
         .map(|stored| stored.base_offset)

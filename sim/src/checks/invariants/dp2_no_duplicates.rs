@@ -20,7 +20,8 @@ impl LogCheck for NoDuplicates {
         for stored in
             new.batches.iter().filter(|stored| BatchContent::classify(stored) == BatchContent::Records)
         {
-            for (offset, record) in (stored.base_offset..).zip(stored.records().unwrap_or_default()) {
+            let records = stored.read_records().into_iter().flatten().filter(|record| !record.is_filler);
+            for (offset, record) in records.map(|record| (record.offset, record.content_hash)) {
                 let count = self.0.entry(record).or_default();
                 *count += 1;
                 let allowed = mirror_log.source.count(record);

@@ -8,6 +8,7 @@
 //!   batch is copied whole and then trimmed.
 //! - The part of a compacted batch between two holes.
 //! - A gap filler, where DP-1 allows one.
+//! - With `gap.fill=cleaner`, unchanged records of one leader epoch with the fillers before them.
 //!
 //! A committed batch loses its transactional flag, because `read_committed` consumers of the mirror would
 //! otherwise wait forever. If the source batch has a log append time, each mirrored record carries that time
@@ -16,6 +17,7 @@
 use super::log_scan::{LogCheck, NewBatches};
 use crate::checks::checker::{BatchContent, MirrorLog};
 use crate::model::batches::StoredBatch;
+use crate::model::mirrors::FillMethod;
 
 #[derive(Default)]
 pub struct BytesUntouched {
@@ -52,6 +54,9 @@ fn check_matches_source(
     {
         return Ok(());
     }
+    if mirror_log.fill_method == FillMethod::Cleaner && is_padded_copy(mirror_log, stored) {
+        return Ok(());
+    }
     let candidates = mirror_log.source.batches_at(offset);
     let is_it = |theirs: &StoredBatch| {
         // A time of the append is written into each record.
@@ -75,6 +80,21 @@ fn check_matches_source(
         "the batch at offset {offset} of shape {:?} is none of the source's, {shapes:?}, nor several in one",
         stored.header_fields
     ))
+}
+
+/// DP-1 compares the records of a padded batch, and DP-7 checks its fillers.
+fn is_padded_copy(mirror_log: &MirrorLog<'_>, stored: &StoredBatch) -> bool {
+    let Some(records) = stored.read_records().filter(|_| stored.header_fields.0 == 0) else {
+        return false;
+    };
+    // A size limit can leave a part without fillers, which needs no signature.
+    if records.iter().any(|record| record.is_filler) != stored.is_padded() {
+        return false;
+    }
+    let epochs_at = |offset| mirror_log.source.batches_around(offset).map(|batch| batch.leader_epoch);
+    epochs_at(stored.last_offset).any(|epoch| {
+        records.iter().all(|record| record.is_filler || epochs_at(record.offset).any(|other| other == epoch))
+    })
 }
 
 /// After an unclean election the same records may stand there again, under another partition leader.

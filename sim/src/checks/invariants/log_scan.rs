@@ -60,14 +60,12 @@ impl<J: LogCheck> Invariant for PerPartition<J> {
 
 impl<J: LogCheck> LogScan<J> {
     pub fn advance(&mut self, mirror_log: &MirrorLog<'_>) -> Result<(), String> {
-        let log = &mirror_log.partition.log;
         if mirror_log.end < self.to {
             *self = Self::default();
         }
         let from = self.to;
         let mut batches = Vec::new();
-        let new = log.batches().rev().take_while(|batch| batch.header.last_offset() >= from);
-        for batch in new.filter(|batch| batch.header.base_offset < mirror_log.end) {
+        for batch in mirror_log.written().rev().take_while(|batch| batch.header.last_offset() >= from) {
             batches.push(StoredBatch::read(&batch.bytes).ok_or("half a batch")?.0);
         }
         batches.reverse();

@@ -5,7 +5,9 @@
 use broker::{Partition, State};
 use catalog::{Link, MirrorStatus, MirrorTopic};
 
-use super::{Invariant, ct5_safe_group_offsets, ct7_no_wrong_deletions, lv2_transitions_finish};
+use super::{
+    Invariant, ct5_safe_group_offsets, ct7_no_wrong_deletions, ct8_fillers_are_known, lv2_transitions_finish,
+};
 use crate::checks::checker::{ClusterLogs, Observation, ReportedStatus};
 use crate::env::clusters::{DESTINATION, UNREACHABLE};
 use crate::model::batches::StoredBatch;
@@ -111,7 +113,7 @@ fn check_mirror_runs(
             )?;
         }
     }
-    Ok(())
+    ct8_fillers_are_known::check_converged(mirror, logs)
 }
 
 /// Where a mirror of it ends. An unclean election may take the marker of a transaction, which then stays open for

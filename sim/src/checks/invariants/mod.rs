@@ -10,12 +10,14 @@ mod ct4_promotion_complete;
 mod ct5_safe_group_offsets;
 mod ct6_durable_commands;
 mod ct7_no_wrong_deletions;
+mod ct8_fillers_are_known;
 mod dp1_in_order_copy;
 mod dp2_no_duplicates;
 mod dp3_bytes_untouched;
 mod dp4_monotonic_position;
 mod dp5_within_credit;
 mod dp6_late_writes_reported;
+mod dp7_harmless_fillers;
 mod follows_state_table;
 mod ignores_recreated_topic;
 mod log_scan;
@@ -61,11 +63,13 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<ct6_durable_commands::CommandsAreDurable>::default(),
         Box::<ct7_no_wrong_deletions::KeepsAcls>::default(),
         Box::<ct7_no_wrong_deletions::KeepsTopics>::default(),
+        Box::<ct8_fillers_are_known::FillersAreKnown>::default(),
         Box::<follows_state_table::FollowsStateTable>::default(),
         Box::<PerPartition<dp1_in_order_copy::InOrderCopy>>::default(),
         Box::<dp1_in_order_copy::NoRecordsTrimmed>::default(),
         Box::<dp1_in_order_copy::LogStartRespectsGroups>::default(),
         Box::<PerPartition<dp2_no_duplicates::NoDuplicates>>::default(),
+        Box::<PerPartition<dp7_harmless_fillers::FillersAreHarmless>>::default(),
         Box::<PerPartition<dp3_bytes_untouched::BytesUntouched>>::default(),
         Box::<dp4_monotonic_position::PositionIsMonotonic>::default(),
         Box::<dp5_within_credit::WithinCredit>::default(),

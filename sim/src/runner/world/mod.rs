@@ -76,6 +76,8 @@ pub struct World<'a> {
     progress: ProgressTracker,
     /// When north's logs are compacted next.
     compacts_at: Duration,
+    /// When south's log cleaner runs next.
+    cleans_at: Duration,
     steps: u64,
 }
 
@@ -199,6 +201,7 @@ impl World<'_> {
             coverage_marks: CoverageMarks::default(),
             progress: ProgressTracker::default(),
             compacts_at: Duration::ZERO,
+            cleans_at: Duration::ZERO,
             steps: 0,
         }
     }
@@ -332,12 +335,28 @@ impl World<'_> {
         for (topic, owner) in events.to_stop {
             self.trigger_on_stop(&topic, owner);
         }
-        for key in self.injector.destination.interceptor.take_marked() {
-            self.trigger_on_gap_fill(&key);
+        let mut filled = events.fillers_changed;
+        filled.extend(self.injector.destination.interceptor.take_marked());
+        // A request can name many partitions, and each of them should be a target at times.
+        if let Some(key) = filled.get(self.steps as usize % filled.len().max(1)) {
+            self.trigger_on_gap_fill(key);
         }
         if self.steps.is_multiple_of(OBSERVE_EVERY_STEPS) {
             self.observe_logs();
             self.fleet.observe_status(&self.checker, &self.injector, self.options.memory);
+            self.clean_destination();
+        }
+    }
+
+    /// Runs the destination's log cleaner if it is due. The logs must not change while the verifier reads them.
+    fn clean_destination(&mut self) {
+        let now = self.sim.elapsed();
+        if let Some(every) = self.options.cleaning_every
+            && now >= self.cleans_at
+            && !self.verifier.is_requested()
+        {
+            self.cleans_at = now + every;
+            self.injector.destination.cluster.with(|state| self.injector.mirrors.clean(state));
         }
     }
 
@@ -423,7 +442,8 @@ impl World<'_> {
         let compared = compared.map_err(|why| anyhow!("the verifier: {why}"))?;
         tracing::info!("verifier: {compared} records are as at the source");
         let ended = stopped_partitions(&applied);
-        let compared_ended = self.verifier.compare_stopped(&ended, (history, expected_failures), stopped);
+        let compared_ended =
+            self.verifier.compare_stopped(&ended, mirrors, (history, expected_failures), stopped);
         let compared_ended = compared_ended.map_err(|why| anyhow!("the verifier: {why}"))?;
         if !ended.is_empty() {
             let count = ended.len();

@@ -121,7 +121,7 @@ impl World<'_> {
         }
     }
 
-    /// Somebody asks for markers there.
+    /// Somebody asks for markers there, or begins or ends a range of fillers.
     pub(super) fn trigger_on_gap_fill(&mut self, key: &TopicPartition) {
         let (now, last) = (self.sim.elapsed(), self.options.busy);
         let PendingTriggers { gaps, gaps_from: from, .. } = &mut self.triggers;

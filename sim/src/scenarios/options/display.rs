@@ -36,7 +36,7 @@ impl fmt::Display for SimOptions {
                  at most",
                 topic.batch_bytes_max
             )?;
-            if let Some(CompactionPlan { keys, deletes }) = topic.compacted {
+            if let Some(CompactionPlan { keys, deletes, .. }) = topic.compacted {
                 let deletes = if deletes { ", and may be deleted" } else { "" };
                 writeln!(
                     f,
@@ -69,6 +69,9 @@ impl fmt::Display for SimOptions {
         }
         for TriggeredFault { after, kind } in &self.handover_triggers {
             writeln!(f, "  {after:?} after a partition is to change hands {kind}")?;
+        }
+        if let Some(every) = self.cleaning_every {
+            writeln!(f, "  the destination's log cleaner runs every {every:?}")?;
         }
         self.stops.fmt(f)?;
         self.failback.iter().try_for_each(|trip| trip.fmt(f))?;

@@ -27,6 +27,7 @@ impl SimOptions {
             handover_triggers: Vec::new(),
             stops: StopPlan::default(),
             transactions: TransactionPlan::default(),
+            cleaning_every: None,
             acls: None,
             failback: None,
             busy_destination: None,

@@ -30,6 +30,7 @@ use crate::scenarios::busy_destination::{self, BusyDestination};
 use crate::scenarios::controller_loss;
 use crate::scenarios::failback::{self, FailbackScenario};
 use crate::scenarios::isolated_owner;
+use crate::scenarios::many_gaps;
 use crate::scenarios::scripted::{self, ScriptedScene};
 use crate::scenarios::time_limits;
 use crate::scenarios::topic_recreated;
@@ -140,6 +141,8 @@ pub struct SimOptions {
     pub request_timeout_ms: u64,
     pub producer_check_ms: i64,
     pub compaction_every: Duration,
+    /// The interval of the destination's log cleaner, if it runs.
+    pub cleaning_every: Option<Duration>,
     /// Of the cluster that never answers.
     pub unreachable_mode: UnreachableMode,
     pub memory: MemoryLimits,
@@ -168,7 +171,8 @@ pub struct SimOptions {
 
 impl SimOptions {
     pub fn from_seed(seed: u64) -> Self {
-        let options = Self::without_scene(seed);
+        let mut options = Self::without_scene(seed);
+        many_gaps::apply_scenario(&mut options, &mut SeededRng::new(seed, "extra gap fills"));
         let options = busy_destination::apply_scenario(options, &mut SeededRng::new(seed, "a crowd"));
         let options = time_limits::apply_scenario(options, &mut SeededRng::new(seed, "time limits"));
         scripted::apply_scenario(options, &mut SeededRng::new(seed, "the exceeded scenes"))
@@ -198,6 +202,7 @@ impl SimOptions {
             request_timeout_ms: *rng.pick(&[2_000, 5_000, 30_000]),
             producer_check_ms: *rng.pick(&PRODUCER_CHECK_MS),
             compaction_every: Duration::from_millis(*SeededRng::new(seed, "compaction").pick(&COMPACTION_MS)),
+            cleaning_every: None,
             unreachable_mode: *rng.pick(&UnreachableMode::ALL),
             memory,
             link_configs: link_configs(memory, &mut SeededRng::new(seed, "link configs")),
@@ -428,7 +433,7 @@ fn topic(number: u64, seed: u64, rng: &mut SeededRng) -> SourceTopic {
     if later.percent(COMPACTED_PERCENT) {
         // Where records can't be deleted, what is gone is filled with markers, one an offset.
         let deletes = later.percent(50) || topic.deleted_prefix.is_some();
-        topic.compacted = Some(CompactionPlan { keys: later.between(KEYS), deletes });
+        topic.compacted = Some(CompactionPlan { keys: later.between(KEYS), deletes, overwritten_batches: 0 });
         // What is compacted as soon as it is written is never seen here.
         topic.age = RecordAge::Fresh;
     }

@@ -28,7 +28,7 @@ pub fn configure(options: &mut SimOptions) {
     let deleted_prefix = Some(DeletedPrefix { batches: 3, percent: 0 });
     let topic = |name| SourceTopic { deleted_prefix, ..SourceTopic::plain(name, Duration::from_secs(3)) };
     // No key occurs twice, so compaction leaves no holes that would move the prefix.
-    let compacted = Some(CompactionPlan { keys: u64::MAX, deletes: false });
+    let compacted = Some(CompactionPlan { keys: u64::MAX, deletes: false, overwritten_batches: 0 });
     options.topics = vec![topic(TOPIC), SourceTopic { compacted, ..topic(COMPACTED_TOPIC) }];
     // The compacted mirror then gets filler records and a cut, instead of markers.
     options.link_configs.insert("gap.fill.markers.max".to_owned(), "0".to_owned());

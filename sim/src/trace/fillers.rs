@@ -1,0 +1,31 @@
+//! Traces what the catalog records about the fillers of `gap.fill=cleaner`.
+
+use consensus::Applied;
+
+use crate::model::source_history::TopicPartition;
+
+/// Returns the partitions whose range of fillers was opened or closed between the two catalogs.
+pub fn detect(before: Option<&Applied>, now: &Applied) -> Vec<TopicPartition> {
+    let mut changed = Vec::new();
+    for (id, link) in now.catalog.links.iter() {
+        for (name, mirror) in link.mirrors.iter() {
+            let Some(earlier) = before.and_then(|before| before.catalog.links.get(id)?.mirrors.get(name))
+            else {
+                continue;
+            };
+            for (index, (was, is)) in (0..).zip(earlier.partitions.iter().zip(&mirror.partitions)) {
+                let (was, is) = (was.fillers.as_ref(), is.fillers.as_ref());
+                if was != is {
+                    tracing::info!("fillers: {name}[{index}] is {} and has {is:?}", mirror.status.name());
+                }
+                if is.is_some() && earlier.status != mirror.status {
+                    tracing::info!("fillers: {name}[{index}] becomes {} with fillers", mirror.status.name());
+                }
+                if is.is_some_and(|is| was.is_none_or(|was| was.to != is.to)) {
+                    changed.push((name.to_string(), index));
+                }
+            }
+        }
+    }
+    changed
+}
