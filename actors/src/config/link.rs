@@ -56,7 +56,8 @@ impl LinkSettings {
                 wait_max_ms: link_keys::FETCH_WAIT_MAX_MS.number(configs) as i32,
                 min_bytes: link_keys::FETCH_MIN_BYTES.number(configs) as i32,
                 response_bytes_max: link_keys::FETCH_RESPONSE_MAX_BYTES.number(configs) as usize,
-                may_grow: link_keys::FETCH_RESPONSE_MAX_BYTES.configured_number(configs).is_none(),
+                may_grow: link_keys::FETCH_RESPONSE_MAX_BYTES.number(configs)
+                    == link_keys::FETCH_RESPONSE_MAX_BYTES.number(&BTreeMap::new()),
                 partition_bytes_max: link_keys::FETCH_MAX_BYTES
                     .configured_number(configs)
                     .map(|bytes| bytes as usize),

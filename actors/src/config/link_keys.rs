@@ -48,7 +48,7 @@ declare_keys! {
         /// an even share of the response, and at least 1 MiB.
         FETCH_MAX_BYTES = Key::new("replica.fetch.max.bytes", ValueType::IntegerOrAuto { min: KIB, max: 64 * MIB })
             .with_default_text(AUTO);
-        /// The maximum size of a fetch response. If this key is not set, the responses of a distant source grow to
+        /// The maximum size of a fetch response. With the default value, the responses of a distant source grow to
         /// as much as 32 MiB while the round trip limits the rate.
         FETCH_RESPONSE_MAX_BYTES =
             Key::integer("replica.fetch.response.max.bytes", 8 * MIB, (64 * KIB, 64 * MIB));

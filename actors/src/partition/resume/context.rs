@@ -36,6 +36,8 @@ pub struct ResumeContext {
     pub in_flight_expiry: InFlightExpiry,
     /// The writes that may arrive until `in_flight_expiry`.
     pub late_writes: LateWrites,
+    /// The destination's leader epoch at the read of the log on which `late_writes` rests.
+    pub late_writes_leader_epoch: i32,
     /// The mirror's `gap.fill`, or else its link's.
     pub gap_fill: GapFill,
     /// True if cleaner fillers were ever written to the partition.
@@ -88,6 +90,7 @@ impl ResumeContext {
         // Without a lease, the check may have used a stale catalog that shows no markers.
         if had_lease {
             self.late_writes = resume_point.queue_start.late_writes;
+            self.late_writes_leader_epoch = resume_point.destination_leader_epoch;
         }
     }
 
@@ -140,6 +143,7 @@ pub(crate) mod tests {
             producer: ProducerIdentity { producer_id: 7, producer_epoch: 0 },
             in_flight_expiry: InFlightExpiry::At(Instant::now()),
             late_writes: LateWrites::NONE,
+            late_writes_leader_epoch: -1,
             gap_fill: GapFill::Control,
             has_used_cleaner: false,
             has_lease: true,

@@ -273,9 +273,12 @@ pub async fn find_resume_point(
         }
         _ => NO_TIMESTAMP,
     };
+    // Under another leader epoch, the last read may have come from a deposed leader with an outdated log end.
     let records_end = last_records
         .as_ref()
-        .filter(|last| invisible_tail::has_records(last))
+        .filter(|last| {
+            destination.epoch == context.late_writes_leader_epoch && invisible_tail::has_records(last)
+        })
         .map(|last| last.header.next_offset());
     let late_writes = match queue_start.is_end_read_after_expiry {
         true => LateWrites::NONE,

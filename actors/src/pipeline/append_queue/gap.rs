@@ -162,6 +162,8 @@ impl AppendQueue {
             // The broker checks authorization before it writes any marker.
             Err(GapFillError::Rejected { code: ErrorCode::CLUSTER_AUTHORIZATION_FAILED }) => {
                 let code = Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
+                let gap =
+                    if let Some(PendingItem::Gap(whole, _)) = self.pending.front() { *whole } else { gap };
                 (QueueStopReason::GapFillRefused { gap, code }, false)
             }
             Err(GapFillError::NotSent) => (QueueStopReason::NotSent, false),

@@ -6,7 +6,7 @@ use kafka::api::produce::PartitionResponse;
 use kafka::record::split::AppendPath;
 use tokio::time::Instant;
 
-use super::{AppendQueue, InFlightBatch, QueueStopReason, TAKEOVER_WAIT};
+use super::{AppendQueue, InFlightBatch, LateMarkers, QueueStopReason, TAKEOVER_WAIT};
 
 impl AppendQueue {
     /// Returns true if the response shows that another request already appended the records of the oldest
@@ -56,6 +56,10 @@ impl AppendQueue {
             self.start.in_flight_expires_at = self.start.in_flight_expires_at.max(now + TAKEOVER_WAIT);
             self.start.is_end_read_after_expiry = false;
             self.start.late_writes.batches = true;
+            // The log is longer than it was read, so that read no longer locates the late markers.
+            if matches!(self.start.late_writes.markers, LateMarkers::At(_)) {
+                self.start.late_writes.markers = LateMarkers::SentUntil(now);
+            }
             self.other_owner_until = Some(self.start.in_flight_expires_at);
             if let Some(end) = &mut self.stopped {
                 end.other_owner_until = self.other_owner_until;

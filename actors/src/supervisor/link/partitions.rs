@@ -46,6 +46,7 @@ impl LinkSupervisorState {
             producer,
             in_flight_expiry: InFlightExpiry::At(Instant::now()),
             late_writes: LateWrites::NONE,
+            late_writes_leader_epoch: -1,
             gap_fill: self.clusters.gap_fill().for_mirror(&mirror),
             has_used_cleaner: false,
             has_lease: false,
