@@ -22,9 +22,6 @@ pub(crate) const TRANSACTIONAL_BIT: i16 = 0x10;
 pub(crate) const CONTROL_BIT: i16 = 0x20;
 pub(crate) const DELETE_HORIZON_BIT: i16 = 0x40;
 
-/// Up to this payload size, recomputing the CRC is cheaper than shifting the old CRC, which takes under 1 µs.
-const RECOMPUTE_BYTES_MAX: usize = 4 * 1024;
-
 /// The fields of a record batch header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchHeader {
@@ -139,7 +136,7 @@ impl RawBatch {
         bytes[8..12].copy_from_slice(&length.to_be_bytes());
         bytes[23..27].copy_from_slice(&(count - 1).to_be_bytes());
         bytes[57..61].copy_from_slice(&count.to_be_bytes());
-        let crc = crc32c::crc32c(&bytes[CRC_START..]);
+        let crc = checksum::crc32c(&bytes[CRC_START..]);
         bytes[17..21].copy_from_slice(&crc.to_be_bytes());
         containing(&bytes.into(), offset)
     }
@@ -147,7 +144,7 @@ impl RawBatch {
     /// Returns the batch with a header for a Produce request. The header has base offset 0, no partition
     /// leader epoch, no transactional flag, and the given producer id, producer epoch and base sequence.
     ///
-    /// For a large batch, the new CRC is derived from the verified old CRC, so it cannot hide a corruption of
+    /// The new CRC is derived from the verified old CRC, so it cannot hide a corruption of
     /// the payload.
     pub fn rewrite_header(&self, producer_id: i64, producer_epoch: i16, base_sequence: i32) -> OutgoingBatch {
         let old = &self.bytes[..HEADER_BYTES];
@@ -160,15 +157,9 @@ impl RawBatch {
         head[51..53].copy_from_slice(&producer_epoch.to_be_bytes());
         head[53..57].copy_from_slice(&base_sequence.to_be_bytes());
         let payload = self.payload();
-        let new_head_crc = crc32c::crc32c(&head[CRC_START..]);
-        let crc = if payload.len() <= RECOMPUTE_BYTES_MAX {
-            crc32c::crc32c_append(new_head_crc, &payload)
-        } else {
-            // A CRC is linear, so it is enough to shift the difference of the headers over the length of the
-            // payload.
-            let changed = crc32c::crc32c(&old[CRC_START..]) ^ new_head_crc;
-            self.header.crc ^ checksum::shift(changed, payload.len())
-        };
+        // A CRC is linear, so it is enough to shift the difference of the headers over the length of the payload.
+        let changed = checksum::crc32c(&old[CRC_START..]) ^ checksum::crc32c(&head[CRC_START..]);
+        let crc = self.header.crc ^ checksum::shift(changed, payload.len());
         head[17..21].copy_from_slice(&crc.to_be_bytes());
         OutgoingBatch { head: Bytes::copy_from_slice(&head), payload, source: self.header, base_sequence }
     }
@@ -229,7 +220,7 @@ pub fn at_or_after(records: &Bytes, offset: i64) -> Option<RawBatch> {
         let bytes = records.slice(at..at + total_bytes);
         let header = parse(&bytes);
         if offset <= header.last_offset() {
-            let intact = crc32c::crc32c(&bytes[CRC_START..]) == header.crc;
+            let intact = checksum::crc32c(&bytes[CRC_START..]) == header.crc;
             return intact.then_some(RawBatch { header, bytes });
         }
         at += total_bytes;

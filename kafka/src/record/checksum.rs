@@ -1,6 +1,8 @@
-//! Updates a batch's CRC-32C after a change of its header, without reading its records again.
+//! Computes a batch's CRC-32C, and updates it after a change of the header without reading the records again.
 //!
-//! `crc32c::crc32c_combine` has the same result, but squares matrices for tens of microseconds in each call.
+//! The combine functions of the CRC libraries could update it too, but they square matrices in each call.
+
+pub(super) use crc_fast::crc32_iscsi as crc32c;
 
 /// The Castagnoli polynomial. In this reflected form, the highest bit is the coefficient of x⁰.
 const POLYNOMIAL: u32 = 0x82f6_3b78;

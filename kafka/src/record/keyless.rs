@@ -69,7 +69,7 @@ mod tests {
                 &log.into(),
                 0,
                 Vec::new(),
-                SplitOptions { keyless_below: 10, padded_bytes_max: None },
+                SplitOptions { keyless_below: 10, ..SplitOptions::default() },
             );
             assert_eq!((&cut.unmirrorable, cut.first_removed), (&None, None), "compaction removed nothing");
             let show = |piece: &Piece| match piece {

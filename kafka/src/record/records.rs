@@ -8,6 +8,7 @@
 use bytes::{BufMut, Bytes};
 
 use crate::record::batch::{BatchHeader, CRC_START, HEADER_BYTES, LENGTH_OVERHEAD, RawBatch};
+use crate::record::checksum;
 use crate::record::compression::{CODEC_MASK, NONE, UNCOMPRESSED_BYTES_MAX, decompress_up_to};
 
 /// Returns the uncompressed records of a batch.
@@ -102,6 +103,7 @@ impl<'a> Records<'a> {
         Ok(Self { header: *header, rest: Reader(uncompressed), left: record_count, next_delta: 0 })
     }
 
+    #[inline]
     fn read_unparsed(&mut self) -> Result<UnparsedRecord<'a>, &'static str> {
         let mut bytes = Reader(self.rest.nullable_bytes()?.ok_or("a negative record length")?);
         let attributes = bytes.take(1)?[0];
@@ -147,6 +149,7 @@ impl<'a> Records<'a> {
         std::iter::from_fn(move || self.next_by(Self::read_unparsed, |frame| frame.offset))
     }
 
+    #[inline]
     fn next_by<T>(
         &mut self,
         read: impl FnOnce(&mut Self) -> Result<T, &'static str>,
@@ -188,6 +191,7 @@ const TRUNCATED: &str = "the record is truncated";
 struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
+    #[inline]
     fn take(&mut self, count: usize) -> Result<&'a [u8], &'static str> {
         let (taken, rest) = self.0.split_at_checked(count).ok_or(TRUNCATED)?;
         self.0 = rest;
@@ -196,6 +200,7 @@ impl<'a> Reader<'a> {
 
     /// Reads a varint of at most `bytes_max` bytes, without zigzag decoding. Bits beyond 64 are dropped, as
     /// in the Java client.
+    #[inline]
     fn unsigned_varint(&mut self, bytes_max: usize) -> Result<u64, &'static str> {
         let mut value: u64 = 0;
         for at in 0..bytes_max {
@@ -208,17 +213,20 @@ impl<'a> Reader<'a> {
         Err("a varint is too long")
     }
 
+    #[inline]
     fn varint(&mut self) -> Result<i32, &'static str> {
         let value = self.unsigned_varint(5)? as u32;
         Ok((value >> 1).cast_signed() ^ -(value & 1).cast_signed())
     }
 
+    #[inline]
     fn varlong(&mut self) -> Result<i64, &'static str> {
         let value = self.unsigned_varint(10)?;
         Ok((value >> 1).cast_signed() ^ -(value & 1).cast_signed())
     }
 
     /// Reads bytes with a length prefix. A negative length means null.
+    #[inline]
     fn nullable_bytes(&mut self) -> Result<Option<&'a [u8]>, &'static str> {
         match usize::try_from(self.varint()?) {
             Ok(count) => self.take(count).map(Some),
@@ -232,6 +240,7 @@ impl<'a> Reader<'a> {
 }
 
 /// Appends a record. `body` holds the encoded key, value and headers.
+#[inline]
 pub fn put_record(out: &mut Vec<u8>, attributes: u8, timestamp_delta: i64, offset_delta: i32, body: &[u8]) {
     let bytes = 1 + varint_bytes(timestamp_delta) + varint_bytes(i64::from(offset_delta)) + body.len();
     put_varint(out, bytes as i64);
@@ -242,6 +251,7 @@ pub fn put_record(out: &mut Vec<u8>, attributes: u8, timestamp_delta: i64, offse
 }
 
 /// Appends a zigzag varint of up to 64 bits. A 32-bit value has the same encoding.
+#[inline]
 pub fn put_varint(out: &mut Vec<u8>, value: i64) {
     let mut left = zigzag(value);
     while left > 0x7f {
@@ -251,6 +261,7 @@ pub fn put_varint(out: &mut Vec<u8>, value: i64) {
     out.push(left as u8);
 }
 
+#[inline]
 pub fn varint_bytes(value: i64) -> usize {
     (64 - (zigzag(value) | 1).leading_zeros()).div_ceil(7) as usize
 }
@@ -286,7 +297,7 @@ pub fn build_batch_in_place(header: &BatchHeader, mut bytes: Vec<u8>) -> RawBatc
     head.put_i16(header.producer_epoch);
     head.put_i32(header.base_sequence);
     head.put_i32(header.record_count);
-    let crc = crc32c::crc32c(&bytes[CRC_START..]);
+    let crc = checksum::crc32c(&bytes[CRC_START..]);
     bytes[17..21].copy_from_slice(&crc.to_be_bytes());
     RawBatch { header: BatchHeader { crc, ..*header }, bytes: bytes.into() }
 }

@@ -12,7 +12,7 @@ use crate::record::batch::{self, BatchHeader, CRC_START, HEADER_BYTES, RawBatch}
 use crate::record::pad::Padder;
 pub use crate::record::piece::{AppendPath, Gap, PaddedBatch, Piece};
 use crate::record::reencode::{PIECES_MAX, RecordFilter, reencode_without_keyless};
-use crate::record::{cleaner_filler, keyless};
+use crate::record::{checksum, cleaner_filler, keyless};
 
 /// The limit for the gaps in one fetched partition. Filling a gap takes several sequential round trips to the
 /// destination, so more gaps would hold memory for seconds.
@@ -109,6 +109,8 @@ pub struct SplitOptions {
     pub keyless_below: i64,
     /// If this is set, short gaps become cleaner fillers in padded batches of at most this size.
     pub padded_bytes_max: Option<usize>,
+    /// A limit for the gaps that is lower than the default.
+    pub gaps_max: Option<usize>,
 }
 
 /// Works like [`split`], with options.
@@ -118,7 +120,10 @@ pub fn split_with(
     aborted: Vec<AbortedTxn>,
     options: SplitOptions,
 ) -> SplitRecords {
-    let budget = SplitBudget { gaps: GAPS_MAX, reencoded_bytes: REENCODED_BYTES_MIN.max(2 * records.len()) };
+    let budget = SplitBudget {
+        gaps: options.gaps_max.map_or(GAPS_MAX, |gaps| gaps.clamp(1, GAPS_MAX)),
+        reencoded_bytes: REENCODED_BYTES_MIN.max(2 * records.len()),
+    };
     let mut padder =
         options.padded_bytes_max.map(|bytes_max| Padder::new(position, bytes_max, budget.reencoded_bytes));
     let mut split = SplitRecords { budget, ..SplitRecords::default() };
@@ -308,7 +313,7 @@ fn can_forward_raw(header: &BatchHeader, position: i64) -> bool {
 /// Verifies the CRC, the offsets and the record count of a batch. The last argument is the offset after the
 /// previous batch.
 fn check(header: &BatchHeader, bytes: &[u8], previous_end: i64) -> Result<(), String> {
-    let found = crc32c::crc32c(&bytes[CRC_START..]);
+    let found = checksum::crc32c(&bytes[CRC_START..]);
     if found != header.crc {
         return Err(format!(
             "the computed CRC32C is {found:08x}, but the batch header has {:08x}",

@@ -103,7 +103,7 @@ impl ResumePoint {
             GapFillMethod::Cleaner { batch_bytes_max } => Some(batch_bytes_max.min(limits.max)),
             _ => None,
         };
-        SplitOptions { keyless_below: self.keyless_below, padded_bytes_max }
+        SplitOptions { keyless_below: self.keyless_below, padded_bytes_max, gaps_max: None }
     }
 
     /// Returns the first offset at which the mirror may hold a record.

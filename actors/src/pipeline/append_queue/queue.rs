@@ -13,7 +13,7 @@ use crate::pipeline::credit::ChunkCredit;
 
 /// The maximum size of a coalesced batch. At this size, the broker's cost per batch is negligible compared
 /// with its cost for the records.
-pub const COALESCED_BYTES_MAX: usize = 512 * 1024;
+pub const COALESCED_BYTES_MAX: usize = 1_000_000;
 
 /// The size limits for the batches of a mirror.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

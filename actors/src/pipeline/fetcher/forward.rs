@@ -54,7 +54,8 @@ pub(super) async fn split_and_forward(
         log_start: fetched.log_start_offset,
         high_watermark: fetched.high_watermark,
     });
-    let lost = send_to_appender(assignment, split_result.pieces, credit, fetched.records.len()).await;
+    let bytes = split_result.bytes_at_gap_limit.unwrap_or(fetched.records.len());
+    let lost = send_to_appender(assignment, split_result.pieces, credit, bytes).await;
     lost.or(split_result.unmirrorable.map(FetchStopReason::Unmirrorable))
 }
 

@@ -10,9 +10,21 @@ use crate::status::registry::PartitionStats;
 /// A chunk with this many gap offsets is slow, because writing its markers takes longer than a Produce
 /// request.
 const SLOW_GAP_OFFSETS: i64 = 500;
-/// A chunk with this many gaps is also slow, because each gap takes several round trips. This applies only to
-/// re-encoded chunks, which have their own memory anyway.
+/// A chunk with this many gaps is also slow, because each gap takes several round trips. This applies only to chunks
+/// that are cheap to move to their own memory: re-encoded ones, and those with few bytes for each gap.
 const SLOW_GAPS: usize = 50;
+const SLOW_BYTES_PER_GAP_MAX: usize = 16 * 1024;
+
+/// The gaps in one chunk of each of a fetcher's slow partitions together.
+const SHARED_GAPS: usize = 8_000;
+/// The slow chunks that a partition may hold: one is appended while the other is fetched.
+pub const SLOW_CHUNKS_MAX: usize = 2;
+
+/// Returns the limit for the gaps in a chunk. Only partitions that hold data share a marker round, so the credit must
+/// be enough for all of them.
+pub fn gaps_max(slow_partitions: usize) -> usize {
+    (SHARED_GAPS / slow_partitions.max(1)).max(SLOW_GAPS)
+}
 
 /// Returns the pieces of a chunk together with the credit for the memory that they hold.
 ///
@@ -29,7 +41,7 @@ pub fn attach_credit(
         pieces.iter().any(|piece| matches!(piece, Piece::Batch(_, AppendPath::Reencoded) | Piece::Padded(_)));
     let gaps = pieces.iter().filter(|piece| matches!(piece, Piece::Gap(_))).count();
     let is_slow = pieces.iter().map(gap_offsets).sum::<i64>() >= SLOW_GAP_OFFSETS
-        || (is_reencoded && gaps >= SLOW_GAPS);
+        || (gaps >= SLOW_GAPS && (is_reencoded || bytes / gaps <= SLOW_BYTES_PER_GAP_MAX));
     if !is_slow && !is_reencoded {
         // A gap may have no bytes, but it must still count as outstanding.
         return (pieces, ChunkCredit::new(frame, &stats.outstanding_bytes, bytes.max(1)));
@@ -83,7 +95,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn many_short_gaps_make_a_reencoded_chunk_slow() {
+    async fn many_short_gaps_make_a_reencoded_or_small_chunk_slow() {
         let link = LinkCredit::new(CreditLimits::default());
         let (credit, stats) = (link.for_broker(true), PartitionStats::default());
         let frame = credit.reserve(1 << 20).await.fit(1 << 20);
@@ -99,6 +111,7 @@ mod tests {
             !is_slow(49, AppendPath::Reencoded)
                 && is_slow(50, AppendPath::Reencoded)
                 && !is_slow(50, AppendPath::Raw)
+                && is_slow(64, AppendPath::Raw)
         );
     }
 

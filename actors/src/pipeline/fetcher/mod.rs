@@ -295,14 +295,18 @@ impl FetcherTask {
     async fn fetch(&mut self, inbox: &mut mpsc::Receiver<FetcherCommand>) -> Result<(), Error> {
         let (mut awaits_credit, mut queued_bytes) = (false, 0);
         let mut wanted: Vec<(TopicPartition, FetchPosition)> = Vec::new();
+        let gaps_max = held::gaps_max(self.entries.values().filter(|entry| entry.fills_gaps).count());
         for ((source, _), entry) in &mut self.entries {
-            let fills_gaps = entry.fills_gaps || entry.stats.slow_chunks.load(Ordering::Relaxed) > 0;
+            entry.split_options.gaps_max = Some(gaps_max);
+            let slow_chunks = entry.stats.slow_chunks.load(Ordering::Relaxed);
+            let fills_gaps = entry.fills_gaps || slow_chunks > 0;
             let mut outstanding_bytes = entry.stats.outstanding_bytes.load(Ordering::Relaxed);
             if !fills_gaps {
                 queued_bytes += outstanding_bytes;
                 outstanding_bytes = outstanding_bytes.saturating_sub(self.read_ahead.grown_bytes());
             }
-            entry.is_requested = self.credit.has_room(outstanding_bytes, fills_gaps);
+            entry.is_requested =
+                slow_chunks < held::SLOW_CHUNKS_MAX && self.credit.has_room(outstanding_bytes, fills_gaps);
             if !entry.is_requested {
                 awaits_credit = true;
                 continue;

@@ -30,7 +30,7 @@ proptest! {
     /// DP-3: only the identity fields change, and both ways of computing the CRC give the right value.
     #[test]
     fn rewriting_the_header_changes_only_the_identity_fields(
-        size in prop_oneof![0usize..2_000, (RECOMPUTE_BYTES_MAX - 2)..(RECOMPUTE_BYTES_MAX * 3)],
+        size in prop_oneof![0usize..2_000, 2_000usize..50_000],
         fill in any::<u8>(),
         base_offset in 0i64..i64::MAX / 2,
         count in 1i32..10_000,

@@ -35,7 +35,7 @@ fn padded(source: &Bytes, from: i64, bytes_max: usize) -> Vec<Piece> {
         source,
         from,
         Vec::new(),
-        SplitOptions { keyless_below: 0, padded_bytes_max: Some(bytes_max) },
+        SplitOptions { padded_bytes_max: Some(bytes_max), ..SplitOptions::default() },
     );
     assert_eq!(found.unmirrorable, None);
     found.pieces
