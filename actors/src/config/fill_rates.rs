@@ -1,17 +1,17 @@
 //! The rates at which offsets without a record are filled, and the estimates that follow from them.
 //!
-//! The rates apply to a nearby destination to which no clients write.
+//! The rates apply to a nearby destination to which no clients write. They come from `docs/performance.md`.
 
 use std::time::Duration;
 
 /// The rounds of marker requests that a broker completes. All of its partitions share each round.
-pub const MARKER_ROUNDS_PER_SECOND: f64 = 2_500.0;
+pub const MARKER_ROUNDS_PER_SECOND: f64 = 1_250.0;
 /// The gaps that one broker takes, over all of its partitions.
-pub const GAPS_PER_SECOND: f64 = 20_000.0;
+pub const GAPS_PER_SECOND: f64 = 15_000.0;
 /// The markers that one broker takes, over all of its partitions.
 pub const MARKERS_PER_SECOND: f64 = 65_000.0;
 /// The offsets that `gap.fill=cleaner` fills.
-pub const CLEANER_OFFSETS_PER_SECOND: f64 = 1_500_000.0;
+pub const CLEANER_OFFSETS_PER_SECOND: f64 = 1_300_000.0;
 /// The time from the last filler until the fillers are gone. It is mostly Kafka's `log.cleaner.backoff.ms`.
 pub const CLEANING_TIME: Duration = Duration::from_secs(15);
 /// The filler records that one partition's prefix takes (`cargo xtask bench fills`).

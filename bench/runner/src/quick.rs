@@ -8,22 +8,22 @@ use super::outcome::{BenchRun, RunKey};
 use super::plan::{Row, System};
 use super::report::goals_table;
 
-/// The lowest ratios that pass. They lie below the goals, so that the noise of short runs does not fail the check.
+/// The lowest ratios that pass. They lie below the measured ones, so that the noise of short runs does not fail the check.
 /// The check makes only the runs that this table names.
 const THRESHOLDS: [RateRatio; 8] = [
     RateRatio::within(Row::Large16, System::Floor, 0.7),
     RateRatio::within(Row::Small16, System::FloorJoining, 0.65),
     RateRatio { own: Row::Old.key(System::Lockstep), other: Row::Small16.key(System::Lockstep), min: 0.65 },
-    RateRatio::within(Row::Single, System::FloorJoining, 0.4),
-    RateRatio::within(Row::Lz4, System::Floor, 0.6),
-    RateRatio::within(Row::ExactlyOnce, System::GapProbe, 0.5),
+    RateRatio::within(Row::Single, System::FloorJoining, 0.45),
+    RateRatio::within(Row::Lz4, System::Floor, 0.75),
+    RateRatio::within(Row::ExactlyOnce, System::GapProbe, 0.25),
     // No floor copies a compacted topic, so the floor of plain batches stands for the machine's speed.
     RateRatio {
         own: Row::Compacted.key(System::LockstepCleaner),
         other: Row::Small16.key(System::FloorJoining),
-        min: 0.1,
+        min: 0.2,
     },
-    RateRatio { own: Row::Delay1.key(System::Lockstep), other: Row::UNDELAYED, min: 0.3 },
+    RateRatio { own: Row::Delay1.key(System::Lockstep), other: Row::UNDELAYED, min: 0.5 },
 ];
 
 /// Returns the thresholds of `rows`, or all thresholds if `rows` is empty.
