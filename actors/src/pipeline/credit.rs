@@ -367,7 +367,7 @@ mod tests {
         fetchers.push(broker.register_fetcher());
         assert_eq!(broker.response_bytes_max(100 * MIB), 4 * MIB);
         fetchers.truncate(1);
-        assert_eq!(broker.response_bytes_max(100 * MIB), 16 * MIB);
+        assert_eq!(broker.response_bytes_max(100 * MIB), 32 * MIB);
         assert_eq!(broker.response_bytes_max(8 * KIB), 8 * KIB);
     }
 

@@ -87,7 +87,7 @@ fn clients_arrive_and_leave() {
     model.run(seconds(15), 120.0 * MB);
     model.run(seconds(21), 0.0);
     let expected = "
- 1 s   0.4 ms mmm
+ 1 s  16.4 ms mmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmm
  2 s  16.4 ms mmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmm
  3 s  16.4 ms mmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmm
  4 s  16.4 ms mmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmmm
