@@ -13,6 +13,7 @@
 //! - [`fillers`]: the filler records that the destination's log cleaner has yet to remove.
 //! - [`replaced_configs`]: the topic configs to restore once those fillers are gone.
 //! - [`positions`]: the committed group offsets that count as Lockstep's own commits.
+//! - [`capabilities`]: what each Kafka cluster can do.
 //! - [`secret_keys`]: the id of the key that encrypts stored secrets.
 //! - [`voters`]: plans the Raft membership, one change at a time.
 //! - [`codec`]: the versioned binary encoding, and the only user of bincode.
@@ -27,6 +28,7 @@ pub mod acls;
 pub mod adoption;
 pub mod apply;
 pub mod audit;
+pub mod capabilities;
 pub mod codec;
 pub mod command;
 pub mod events;
@@ -43,6 +45,7 @@ pub mod stop;
 pub mod voters;
 pub mod writers;
 
+pub use capabilities::{Capabilities, Capability};
 pub use command::{Action, Command, CommandError, Outcome};
 pub use fill::{Fill, FillIdentity};
 pub use fillers::Fillers;

@@ -5,6 +5,7 @@ mod acls;
 mod adoption;
 mod audit;
 mod auto_create;
+mod capabilities;
 mod events;
 mod fail_back;
 mod fillers;
@@ -73,7 +74,9 @@ impl Catalog {
                 }
                 Ok(replace(&mut Arc::make_mut(cluster).configs, configs))
             }
-            Action::DeleteCluster { name } => self.delete_cluster(&name),
+            Action::DeleteCluster { name } => {
+                self.delete_cluster(&name).inspect(|_| self.forget_unused_capabilities())
+            }
             Action::CreateLink(link) => self.create_link(link),
             Action::CreateBidirectionalLink { forward, reverse } => {
                 self.create_link_both_ways(forward, reverse)
@@ -92,7 +95,9 @@ impl Catalog {
                 }
                 Ok(outcome)
             }
-            Action::DeleteLink { link } => self.delete_link(&link),
+            Action::DeleteLink { link } => {
+                self.delete_link(&link).inspect(|_| self.forget_unused_capabilities())
+            }
             Action::CreateMirror(mirror) => self.create_mirror(mirror, at_ms),
             Action::MirrorReady { mirror, .. }
                 if self.mirror(&mirror).is_some_and(|m| m.is_unverified_adoption()) =>
@@ -201,6 +206,9 @@ impl Catalog {
             }
             Action::RecordReplacedConfigs { mirror, assignment_epoch, configs } => {
                 self.record_replaced_configs(&mirror, assignment_epoch, configs)
+            }
+            Action::RecordCapabilities { cluster_id, capabilities } => {
+                self.record_capabilities(cluster_id, capabilities)
             }
             Action::RecordChange(_) => Ok(Outcome::Done),
             Action::RecordRefusals { node, refusals } => self.record_refusals(node, refusals, at_ms),

@@ -384,6 +384,11 @@ pub enum Action {
         assignment_epoch: u64,
         configs: ReplacedConfigs,
     },
+    /// Replaces the capabilities of a registered cluster or of a link's source.
+    RecordCapabilities {
+        cluster_id: Arc<str>,
+        capabilities: crate::Capabilities,
+    },
 }
 
 impl Action {

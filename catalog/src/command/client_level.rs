@@ -29,6 +29,9 @@ const TLS_KEYS: [&str; 7] = [
 ];
 /// Every newer client key has one of these prefixes.
 const CLIENT_PREFIXES: [&str; 3] = ["sasl.", "ssl.", "https."];
+/// An older member would ignore these limits.
+const LIMIT_KEYS: [&str; 3] =
+    ["list.response.max.bytes", "broker.request.max.bytes", "broker.producer.id.expiration.ms"];
 /// An older member rejects the two keys of a pair together.
 const EXCLUSIVE: [(&str, &str); 5] = [
     ("sasl.jaas.config", "sasl.username"),
@@ -44,6 +47,9 @@ pub(super) fn newer_client_config(configs: &BTreeMap<String, String>) -> Option<
 }
 
 fn newer_part(configs: &BTreeMap<String, String>, key: &str, value: &str) -> Option<&'static str> {
+    if LIMIT_KEYS.contains(&key) {
+        return Some("this key");
+    }
     let (is_sasl, is_tls) = (SASL_KEYS.contains(&key), TLS_KEYS.contains(&key));
     if !is_sasl && !is_tls && !GENERAL_KEYS.contains(&key) {
         return CLIENT_PREFIXES.iter().any(|prefix| key.starts_with(prefix)).then_some("this key");

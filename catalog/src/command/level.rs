@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::client_level::newer_client_config;
 use super::{Action, NewLink};
 use crate::audit::AUDIT_FROM_LEVEL;
+use crate::capabilities::CAPABILITIES_FROM_LEVEL;
 use crate::events::EVENTS_FROM_LEVEL;
 use crate::fillers::FILLERS_FROM_LEVEL;
 use crate::model::{Link, is_enabled};
@@ -88,6 +89,7 @@ impl Action {
             | Self::RecordEarlyDeletions { .. }
             | Self::SkipKeylessRecords { .. } => 18,
             Self::SetFillers { .. } | Self::RecordReplacedConfigs { .. } => FILLERS_FROM_LEVEL,
+            Self::RecordCapabilities { .. } => CAPABILITIES_FROM_LEVEL,
             Self::OperatorRequest { action, .. } => action.level().max(EVENTS_FROM_LEVEL),
             Self::AuditedRequest { action, .. } => action.level().max(AUDIT_FROM_LEVEL),
             Self::RecordChange(_) | Self::RecordRefusals { .. } => AUDIT_FROM_LEVEL,

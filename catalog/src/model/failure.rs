@@ -19,10 +19,12 @@ pub enum MirrorError {
     AuthorizationError,
     IllegalState,
     Unknown,
+    /// This error only parks a partition. It is never stored, because released versions cannot decode it.
+    MissingCapability,
 }
 
 impl MirrorError {
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::SourceTopicMayBeDeleted,
         Self::SourceTopicIdChanged,
         Self::SourcePartitionsDecreased,
@@ -37,6 +39,7 @@ impl MirrorError {
         Self::AuthorizationError,
         Self::IllegalState,
         Self::Unknown,
+        Self::MissingCapability,
     ];
 
     pub fn name(self) -> &'static str {
@@ -55,6 +58,7 @@ impl MirrorError {
             Self::AuthorizationError => "AUTHORIZATION_ERROR",
             Self::IllegalState => "ILLEGAL_STATE",
             Self::Unknown => "UNKNOWN",
+            Self::MissingCapability => "MISSING_CAPABILITY",
         }
     }
 }

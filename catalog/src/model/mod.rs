@@ -47,6 +47,8 @@ pub struct Catalog {
     pub audit: Arc<AuditTrail>,
     /// `None` until the fleet has needed a key for stored secrets.
     pub secret_key: Option<crate::secret_keys::SecretKey>,
+    /// The capabilities of registered clusters and of links' sources, by Kafka cluster id.
+    pub capabilities: BTreeMap<Arc<str>, Arc<crate::Capabilities>>,
 }
 
 impl Catalog {

@@ -4,6 +4,7 @@ mod acls;
 mod apply;
 mod audit;
 mod auto_create;
+mod capabilities;
 mod events;
 mod fail_back;
 mod fillers;

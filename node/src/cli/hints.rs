@@ -34,7 +34,7 @@ fn hint_for(error: MirrorError) -> &'static str {
             "run 'lockstep link update --config gap.fill=auto', then 'lockstep mirror resume'. A mirror that \
              was created with its own gap.fill must be deleted and created again instead."
         }
-        MirrorError::RecordTooLarge | MirrorError::AuthorizationError => {
+        MirrorError::RecordTooLarge | MirrorError::AuthorizationError | MirrorError::MissingCapability => {
             "fix the error above. Lockstep retries automatically. To retry now, run 'lockstep mirror resume'."
         }
         MirrorError::IllegalState | MirrorError::Unknown => {

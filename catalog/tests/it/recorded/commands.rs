@@ -236,6 +236,15 @@ fn one_of_each_kind() -> Vec<Action> {
             assignment_epoch: 2,
             configs: [("k".into(), replaced_configs::ReplacedConfig { original: "a".into(), is_set_on_topic: true, temporary: ["b".into()].into() })].into(),
         },
+        Action::RecordCapabilities {
+            cluster_id: "c".into(),
+            capabilities: Capabilities {
+                request_versions: [(1, (2, 3))].into(),
+                looks_like_apache_kafka: true,
+                tried_at_ms: Some(4),
+                support: [(Capability::Acls, capabilities::Support::FailedTrial("f".into()))].into(),
+            },
+        },
     ]
 }
 
