@@ -108,7 +108,8 @@ impl Scale {
             Shape::Compacted => self.bytes / 2,
             Shape::Lz4 => self.bytes / 3,
             // The source appends tiny batches one by one, so loading takes longer than copying.
-            Shape::Single | Shape::ExactlyOnce => self.bytes / 8,
+            Shape::Single => self.bytes / 2,
+            Shape::ExactlyOnce => self.bytes / 8,
             // Per raw GB, compressed ones take a fraction.
             Shape::Json => self.bytes * 2,
         }
