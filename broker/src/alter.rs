@@ -112,7 +112,7 @@ impl State {
         check_legal(name)?;
         for (change, value) in listed {
             match value {
-                Some(value) => configs.set(&change.name, &value).map_err(invalid)?,
+                Some(value) => self.profile.set_config(&mut configs, &change.name, &value)?,
                 None => configs.unset(&change.name),
             }
         }
@@ -121,6 +121,7 @@ impl State {
             let message = format!("The topic '{name}' does not exist.");
             return Err(ApiError::new(Code::UnknownTopicOrPartition, message));
         };
+        self.profile.check_config_change(&topic.configs, &configs)?;
         if !only {
             topic.configs = configs;
             self.changed();

@@ -13,6 +13,7 @@ use crate::connection;
 use crate::cut_off::CutOff;
 use crate::fault::{Caller, Interceptors};
 use crate::partition::Stop;
+use crate::profile::Profile;
 use crate::state::{Settings, State};
 
 #[derive(Clone)]
@@ -82,6 +83,15 @@ impl Cluster {
         };
         self.inner.changes.send_if_modified(|known| std::mem::replace(known, changes) != changes);
         result
+    }
+
+    /// Makes the brokers follow `profile` from their next request on.
+    pub fn set_profile(&self, profile: Profile) {
+        self.lock().profile = Arc::new(profile);
+    }
+
+    pub(crate) fn profile(&self) -> Arc<Profile> {
+        self.lock().profile.clone()
     }
 
     pub fn stop_broker(&self, broker: i32, stop: Stop) {

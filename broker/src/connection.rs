@@ -11,6 +11,8 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use crate::api::{self, Reply};
 use crate::cluster::Cluster;
 use crate::fault::Caller;
+use crate::path::{Delivery, NetworkPath};
+use crate::profile::Profile;
 
 /// Key, version, correlation id: what must be there before a request can be named.
 const HEADER_BYTES_MIN: usize = 8;
@@ -28,6 +30,7 @@ pub(crate) async fn serve(
 ) {
     let connection = cluster.next_connection_id();
     let bytes_max = cluster.with(|state| state.settings.socket_request_max_bytes);
+    let mut path = NetworkPath::open();
     loop {
         let frame = match with_idle_timeout(read_frame(&mut stream, bytes_max)).await.flatten() {
             Ok(Some(frame)) => frame,
@@ -37,8 +40,22 @@ pub(crate) async fn serve(
                 return;
             }
         };
+        let profile = cluster.profile();
+        let profile = profile.for_client(client_id(&frame).unwrap_or_default());
+        match path.carry_request(profile, frame.len()).await {
+            Delivery::Arrives => {}
+            Delivery::Closes(why) => return tracing::warn!(broker, why, "connection ended"),
+            Delivery::Lost => {
+                tracing::warn!(broker, "an idle connection was dropped in silence");
+                let _ = with_idle_timeout(tokio::io::copy(&mut stream, &mut tokio::io::sink())).await;
+                return;
+            }
+        }
         let (frame, mute) =
-            match with_idle_timeout(handle_frame(cluster, (broker, connection), frame)).await.flatten() {
+            match with_idle_timeout(handle_frame(cluster, profile, (broker, connection), frame))
+                .await
+                .flatten()
+            {
                 Ok(Reply::Respond(frame)) => (frame, Duration::ZERO),
                 Ok(Reply::RespondThenMute(frame, mute)) => (frame, mute),
                 Ok(Reply::HangUpThenMute(frame, mute)) => {
@@ -55,7 +72,7 @@ pub(crate) async fn serve(
                     return;
                 }
             };
-        let written = async { stream.write_all(&frame).await.and(stream.flush().await) };
+        let written = path.carry_response(profile, &mut stream, &frame);
         if !matches!(with_idle_timeout(written).await, Ok(Ok(()))) {
             return;
         }
@@ -96,8 +113,15 @@ async fn read_frame(
     }
 }
 
+/// Returns the client id of a request. It has the same place in every header version.
+fn client_id(frame: &[u8]) -> Option<&str> {
+    let (length, rest) = frame.get(HEADER_BYTES_MIN..)?.split_first_chunk()?;
+    std::str::from_utf8(rest.get(..usize::try_from(i16::from_be_bytes(*length)).ok()?)?).ok()
+}
+
 async fn handle_frame(
     cluster: &Cluster,
+    profile: &Profile,
     (broker, connection): (i32, u64),
     mut frame: Bytes,
 ) -> Result<Reply, ConnectionError> {
@@ -110,6 +134,10 @@ async fn handle_frame(
         }
         return Err(ConnectionError(format!("{api:?} version {version} isn't modelled (broker/README.md)")));
     };
+    // A client cannot know the offered versions before its first ApiVersions request.
+    if api != ApiKey::ApiVersions && !profile.offers_version(api, version) {
+        return Err(ConnectionError(format!("the profile does not offer {api:?} version {version}")));
+    }
     let malformed =
         |error: &dyn std::fmt::Display| ConnectionError(format!("{api:?} version {version}: {error}"));
     let header = RequestHeader::decode(&mut frame, api.request_header_version(version));

@@ -3,7 +3,8 @@
 //!
 //! All brokers share one [`State`], which requests change. [`Cluster`] holds the state, supplies the time and
 //! wakes waiting requests. Faults are injected through [`Interceptors`] (per request),
-//! [`Cluster::stop_broker`] (per broker) and [`State::partition_mut`] (per partition).
+//! [`Cluster::stop_broker`] (per broker) and [`State::partition_mut`] (per partition). A [`Profile`] makes the
+//! cluster behave like another Kafka service.
 //!
 //! The crate is never used in production. It shares no code with the Kafka client that it tests.
 
@@ -24,6 +25,8 @@ mod fetch_session;
 mod groups;
 mod log;
 mod partition;
+mod path;
+mod profile;
 mod state;
 mod tcp;
 mod transactions;
@@ -34,8 +37,10 @@ pub use cluster::Cluster;
 pub use configs::TopicConfigs;
 pub use fault::{Caller, Change, Fault, InterceptorId, Interceptors, Late};
 pub use groups::{Committed, Committer, Group, GroupOffsets, GroupSettings, Groups, Phase};
+pub use kafka_protocol::messages::ApiKey;
 pub use log::{Appended, Batch, Header, Log, Marker, Producer, Refusal, Rules, TimestampType};
 pub use partition::{Partition, Stop};
+pub use profile::{ConfigRule, Profile, Quirk};
 pub use state::{Endpoint, Settings, State, Topic};
 pub use tcp::TcpCluster;
 pub use transactions::{Status, Transaction, Transactions};

@@ -2,6 +2,7 @@
 //! and the caller supplies the time. The state never waits and does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError as Code;
 use rand::rngs::SmallRng;
@@ -13,6 +14,7 @@ use crate::configs::TopicConfigs;
 use crate::fetch_session::Sessions;
 use crate::groups::{GroupSettings, Groups};
 use crate::partition::{Partition, Stop};
+use crate::profile::{Profile, Quirk};
 use crate::transactions::{CoordinatorTimers, Transactions};
 
 /// The address at which clients reach a broker.
@@ -95,6 +97,9 @@ pub struct State {
     pub groups: Groups,
     /// None: there is no authorizer.
     pub acls: Option<BTreeSet<Acl>>,
+    pub(crate) profile: Arc<Profile>,
+    /// The time at which the mutation quota has paid for all partitions created so far.
+    pub(crate) mutations_paid_ms: i64,
     down: Vec<i32>,
     random: SmallRng,
     /// Rises with whatever could be waited for.
@@ -128,6 +133,8 @@ impl State {
             transactions: Transactions::default(),
             coordinator_timers: CoordinatorTimers::new(now_ms),
             acls: None,
+            profile: Arc::default(),
+            mutations_paid_ms: i64::MIN,
             down: Vec::new(),
             changes: 0,
             timers,
@@ -232,6 +239,10 @@ impl State {
         Uuid::from_u64_pair(self.random(), self.random())
     }
 
+    pub fn profile(&self) -> &Profile {
+        &self.profile
+    }
+
     pub fn is_up(&self, broker: i32) -> bool {
         !self.down.contains(&broker) && self.endpoint(broker).is_some()
     }
@@ -280,7 +291,16 @@ impl State {
         epoch: i32,
     ) -> Result<&Partition, Code> {
         let found = self.replica(broker, topic, partition, epoch)?;
-        if found.leader == Some(broker) { Ok(found) } else { Err(Code::NotLeaderOrFollower) }
+        if found.leader == Some(broker) || self.any_broker_leads(found) {
+            Ok(found)
+        } else {
+            Err(Code::NotLeaderOrFollower)
+        }
+    }
+
+    /// Returns true if the profile lets every broker act as the partition's leader.
+    pub(crate) fn any_broker_leads(&self, partition: &Partition) -> bool {
+        self.profile.has(Quirk::AnyBrokerLeads) && partition.leader.is_some()
     }
 
     /// As [`State::leader_partition`], but any replica will do.
@@ -292,7 +312,7 @@ impl State {
         epoch: i32,
     ) -> Result<&Partition, Code> {
         let found = self.partition(topic, partition).ok_or(Code::UnknownTopicOrPartition)?;
-        if !found.replicas.contains(&broker) {
+        if !found.replicas.contains(&broker) && !self.any_broker_leads(found) {
             return Err(Code::NotLeaderOrFollower);
         }
         match epoch {
@@ -403,6 +423,7 @@ impl State {
             sessions: self.sessions.remove_entry(&broker).into_iter().collect(),
             groups: self.groups.without_members(),
             acls: self.acls.clone(),
+            profile: self.profile.clone(),
             down: self.down.clone(),
             ..Self::new(self.settings.clone(), self.now_ms)
         }

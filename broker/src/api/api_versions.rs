@@ -20,13 +20,17 @@ impl Handler for ApiVersions {
 
     const VERSIONS: std::ops::RangeInclusive<i16> = 0..=3;
 
-    fn handle(_: &mut State, caller: &Caller, request: ApiVersionsRequest) -> Step<ApiVersionsResponse> {
+    fn handle(state: &mut State, caller: &Caller, request: ApiVersionsRequest) -> Step<ApiVersionsResponse> {
         let named = [&request.client_software_name, &request.client_software_version];
         if caller.version >= NAMED_FROM_VERSION && !named.into_iter().all(|name| is_valid_software_name(name))
         {
             return Step::Done(ApiVersionsResponse::default().with_error_code(Code::InvalidRequest.code()));
         }
-        let ranges = APIS.iter().map(|api| range(api.key, *api.versions.start(), *api.versions.end()));
+        let profile = state.profile.for_client(&caller.client_id);
+        let ranges = APIS.iter().filter_map(|api| {
+            let (first, last) = profile.mask(api.key as i16, api.versions.clone().into_inner())?;
+            Some(range(api.key, first, last))
+        });
         Step::Done(ApiVersionsResponse::default().with_api_keys(ranges.collect()))
     }
 }

@@ -44,8 +44,8 @@ impl Handler for CreatePartitions {
             };
             row(TopicName(StrBytes::from_string(name)), result)
         });
-        let results = results.collect();
-        Step::Done(CreatePartitionsResponse::default().with_results(results))
+        let response = CreatePartitionsResponse::default().with_results(results.collect());
+        Step::Done(response.with_throttle_time_ms(state.mutation_throttle_ms()))
     }
 }
 
@@ -92,6 +92,7 @@ fn create(state: &mut State, topic: &CreatePartitionsTopic, validate_only: bool)
         }
     };
     if !validate_only {
+        state.charge_mutations(added.len())?;
         let added: Vec<_> = added.into_iter().map(|replicas| state.new_partition(replicas)).collect();
         if let Some(found) = state.topics.get_mut(topic.name.as_str()) {
             found.partitions.extend(added);

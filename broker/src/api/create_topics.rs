@@ -14,6 +14,7 @@ use super::{ApiError, Handler, Step, outcome};
 use crate::assignment::check_total;
 use crate::configs::{DYNAMIC_TOPIC_CONFIG, TOPIC_CONFIGS, TopicConfigs};
 use crate::fault::Caller;
+use crate::profile::Profile;
 use crate::state::State;
 
 const DEFAULT: i32 = -1;
@@ -63,7 +64,8 @@ impl Handler for CreateTopics {
             }
         }
         answers.append(&mut refused);
-        Step::Done(CreateTopicsResponse::default().with_topics(answers))
+        let response = CreateTopicsResponse::default().with_topics(answers);
+        Step::Done(response.with_throttle_time_ms(state.mutation_throttle_ms()))
     }
 }
 
@@ -92,12 +94,15 @@ fn create(
 ) -> Result<CreatableTopicResult, ApiError> {
     let name = topic.name.as_str();
     check_name(state, name)?;
-    let configs = configs(topic)?;
+    let configs = configs(&state.profile, topic)?;
     let assignment =
         if topic.assignments.is_empty() { place(state, topic)? } else { assigned(state, topic)? };
     let partitions = assignment.len() as i32;
     let replication = assignment.first().map_or(0, Vec::len) as i16;
-    let listed_configs = response_configs(&configs);
+    if !validate_only {
+        state.charge_mutations(assignment.len())?;
+    }
+    let listed_configs = response_configs(&state.profile, &configs);
     // An id that nothing will have is told even by a dry run.
     let id = match validate_only {
         true => state.random_id(),
@@ -128,7 +133,7 @@ fn check_name(state: &State, name: &str) -> Result<(), ApiError> {
     }
 }
 
-fn configs(topic: &CreatableTopic) -> Result<TopicConfigs, ApiError> {
+fn configs(profile: &Profile, topic: &CreatableTopic) -> Result<TopicConfigs, ApiError> {
     let invalid = |why: String| ApiError::new(Code::InvalidConfig, why);
     let nulls: Vec<&str> = topic
         .configs
@@ -141,7 +146,7 @@ fn configs(topic: &CreatableTopic) -> Result<TopicConfigs, ApiError> {
     }
     let mut configs = TopicConfigs::default();
     for config in &topic.configs {
-        configs.set(&config.name, config.value.as_deref().unwrap_or_default()).map_err(invalid)?;
+        profile.set_config(&mut configs, &config.name, config.value.as_deref().unwrap_or_default())?;
     }
     configs.check_together().map_err(invalid)?;
     Ok(configs)
@@ -200,7 +205,7 @@ fn assigned(state: &State, topic: &CreatableTopic) -> Result<Vec<Vec<i32>>, ApiE
 }
 
 /// The configs that the topic has, as the answer lists them (KIP-525).
-fn response_configs(configs: &TopicConfigs) -> Vec<CreatableTopicConfigs> {
+fn response_configs(profile: &Profile, configs: &TopicConfigs) -> Vec<CreatableTopicConfigs> {
     let one = |known: &crate::configs::ConfigDef| {
         let own = configs.explicit(known.name).is_some();
         CreatableTopicConfigs::default()
@@ -208,5 +213,5 @@ fn response_configs(configs: &TopicConfigs) -> Vec<CreatableTopicConfigs> {
             .with_value(Some(StrBytes::from_string(configs.get(known.name).to_owned())))
             .with_config_source(if own { DYNAMIC_TOPIC_CONFIG } else { known.default_source() })
     };
-    TOPIC_CONFIGS.iter().map(one).collect()
+    TOPIC_CONFIGS.iter().filter(|known| profile.describes_config(known.name)).map(one).collect()
 }

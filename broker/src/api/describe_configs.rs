@@ -15,6 +15,7 @@ use crate::configs::{
     ConfigDef, DEFAULT_CONFIG, DYNAMIC_TOPIC_CONFIG, Kind, STATIC_BROKER_CONFIG, TOPIC_CONFIGS, TopicConfigs,
 };
 use crate::fault::Caller;
+use crate::profile::Quirk;
 use crate::state::State;
 
 pub(crate) const TOPIC: i8 = 2;
@@ -81,7 +82,11 @@ fn describe(
         TOPIC => {
             check_legal(name)?;
             let topic = state.topic(name).ok_or(Code::UnknownTopicOrPartition)?;
-            Ok(TOPIC_CONFIGS.iter().map(|known| describe_topic_config(&topic.configs, known)).collect())
+            let described = TOPIC_CONFIGS.iter().filter(|known| state.profile.describes_config(known.name));
+            Ok(described.map(|known| describe_topic_config(&topic.configs, known)).collect())
+        }
+        BROKER if state.profile.has(Quirk::HidesBrokerConfigs) => {
+            Err(Code::ClusterAuthorizationFailed.into())
         }
         // What was set for all brokers while they ran: nothing.
         BROKER if name.is_empty() => Ok(Vec::new()),

@@ -10,6 +10,7 @@ use super::metadata::check_legal;
 use super::{ApiError, Handler, Step, outcome};
 use crate::fault::Caller;
 use crate::log::Producer;
+use crate::profile::Quirk;
 use crate::state::State;
 
 const NO_TRANSACTION: i64 = -1;
@@ -53,12 +54,11 @@ fn producers(state: &State, broker: i32, topic: &str, index: i32) -> Result<Vec<
         let message = "This server does not host this topic-partition.";
         return Err(ApiError::new(Code::UnknownTopicOrPartition, message));
     }
-    if state.topic(topic).is_none() {
-        let message = "This server does not host this topic-partition.";
-        return Err(ApiError::new(Code::UnknownTopicOrPartition, message));
-    }
     let partition = state.replica(broker, topic, index, -1)?;
-    Ok(partition.log.producers.iter().map(|(id, producer)| described(id, producer)).collect())
+    let lists_all = !state.profile.has(Quirk::DescribesOnlyOpenTransactions);
+    let listed =
+        partition.log.producers.iter().filter(|(_, producer)| lists_all || producer.open_since.is_some());
+    Ok(listed.map(|(id, producer)| described(id, producer)).collect())
 }
 
 fn described(id: i64, producer: &Producer) -> ProducerState {

@@ -16,6 +16,7 @@ use super::{Handler, Step, Wait};
 use crate::fault::Caller;
 use crate::fetch_session::{Key, RequestedPartition, ResolvedFetch};
 use crate::partition::Partition;
+use crate::profile::Quirk;
 use crate::state::State;
 
 /// Requests name the last epoch fetched, and answers where the log parts from it, from here on.
@@ -117,7 +118,14 @@ impl PendingFetch {
         let limit =
             if self.read_committed { partition.last_stable_offset() } else { partition.high_watermark() };
         let bytes_max = room.min(usize::try_from(wanted.bytes_max).unwrap_or(0));
-        let chunk = partition.log.read(wanted.offset, limit, bytes_max, first);
+        if self.remote_read_expires(state, end - wanted.offset, bytes_max) {
+            tracing::debug!(bytes_max, "a remote read expires");
+            return Ok(self.empty(partition, wanted));
+        }
+        let mut chunk = partition.log.read(wanted.offset, limit, bytes_max, first);
+        if state.profile.has(Quirk::UnsortedAbortedTransactions) {
+            chunk.aborted.reverse();
+        }
         if chunk.is_cut {
             let client = &self.caller.client_id;
             tracing::debug!(client, bytes = chunk.records.len(), "an answer is cut inside a batch");
@@ -131,6 +139,14 @@ impl PendingFetch {
         Ok(self.empty(partition, wanted).with_aborted_transactions(aborted).with_records(Some(chunk.records)))
     }
 
+    /// Returns true if a read of `bytes`, `lag` offsets before the log end, is too slow for remote storage.
+    fn remote_read_expires(&self, state: &State, lag: i64, bytes: usize) -> bool {
+        state.profile.for_client(&self.caller.client_id).quirks().any(|quirk| match quirk {
+            Quirk::RemoteReadsExpire { local_offsets, bytes_max } => lag > local_offsets && bytes > bytes_max,
+            _ => false,
+        })
+    }
+
     fn find<'s>(&self, state: &'s State, wanted: &RequestedPartition) -> Result<&'s Partition, Code> {
         let Key { topic, topic_id, partition } = &wanted.key;
         let name = match self.by_id() {
@@ -142,7 +158,11 @@ impl PendingFetch {
         if self.caller.version >= FROM_FOLLOWERS_FROM_VERSION {
             let found = state.replica(self.caller.broker, name, *partition, wanted.leader_epoch)?;
             let served = found.leader.is_some() && found.in_sync.contains(&self.caller.broker);
-            return if served { Ok(found) } else { Err(Code::NotLeaderOrFollower) };
+            return if served || state.any_broker_leads(found) {
+                Ok(found)
+            } else {
+                Err(Code::NotLeaderOrFollower)
+            };
         }
         state.leader_partition(self.caller.broker, name, *partition, wanted.leader_epoch)
     }

@@ -6,6 +6,7 @@ use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, Pr
 
 use super::{Handler, Step};
 use crate::fault::Caller;
+use crate::profile::Quirk;
 use crate::state::State;
 
 const NO_PRODUCER_ID: i64 = -1;
@@ -25,7 +26,8 @@ impl Handler for InitProducerId {
         caller: &Caller,
         request: InitProducerIdRequest,
     ) -> Step<InitProducerIdResponse> {
-        let given = init(state, caller.broker, &request);
+        let given =
+            check_profile(state, caller, &request).and_then(|()| init(state, caller.broker, &request));
         let (producer_id, epoch) = *given.as_ref().unwrap_or(&(NO_PRODUCER_ID, NO_EPOCH));
         let code = given.err().map(|code| match code {
             Code::ProducerFenced if caller.version < FENCED_FROM_VERSION => Code::InvalidProducerEpoch,
@@ -38,6 +40,17 @@ impl Handler for InitProducerId {
                 .with_producer_epoch(epoch),
         )
     }
+}
+
+fn check_profile(state: &State, caller: &Caller, request: &InitProducerIdRequest) -> Result<(), Code> {
+    let profile = state.profile.for_client(&caller.client_id);
+    if profile.has(Quirk::NoIdempotence) {
+        return Err(Code::ClusterAuthorizationFailed);
+    }
+    if profile.has(Quirk::NoTransactions) && request.transactional_id.is_some() {
+        return Err(Code::TransactionalIdAuthorizationFailed);
+    }
+    Ok(())
 }
 
 fn init(state: &mut State, broker: i32, request: &InitProducerIdRequest) -> Result<(i64, i16), Code> {

@@ -13,6 +13,7 @@ use super::{Handler, Step};
 use crate::fault::Caller;
 use crate::log::TimestampedOffset;
 use crate::partition::Partition;
+use crate::profile::Quirk;
 use crate::state::State;
 
 const LATEST: i64 = -1;
@@ -93,8 +94,9 @@ fn look_up(
     if !is_supported(requested.timestamp, caller.version) {
         return Err(Code::UnsupportedVersion);
     }
-    let (replica, index, epoch) =
-        (request.replica_id.0, requested.partition_index, requested.current_leader_epoch);
+    let replica =
+        if state.profile.has(Quirk::IgnoresDebuggingReplica) { CONSUMER } else { request.replica_id.0 };
+    let (index, epoch) = (requested.partition_index, requested.current_leader_epoch);
     let partition = if replica == DEBUGGING {
         state.replica(caller.broker, topic, index, epoch)?
     } else {

@@ -20,6 +20,9 @@ pub(crate) const OPERATIONS_OMITTED: i32 = i32::MIN;
 /// Read, write, create, delete, alter, describe, and describe and alter configs, as bits.
 const ALL_OPERATIONS: i32 = 0b1101_1111_1000;
 
+/// Where any broker leads, the named leader changes this often.
+const LEADER_ROTATION_MS: i64 = 10_000;
+
 pub(crate) struct Metadata;
 
 impl Handler for Metadata {
@@ -156,12 +159,27 @@ fn describe_partition(state: &State, index: i32, partition: &Partition) -> Metad
     let ids = |brokers: &[i32]| brokers.iter().copied().map(BrokerId).collect::<Vec<_>>();
     let offline: Vec<i32> = partition.replicas.iter().copied().filter(|id| !state.is_up(*id)).collect();
     let code = if partition.leader.is_some() { 0 } else { Code::LeaderNotAvailable.code() };
-    MetadataResponsePartition::default()
+    let described = MetadataResponsePartition::default()
         .with_error_code(code)
         .with_partition_index(index)
         .with_leader_id(BrokerId(partition.leader.unwrap_or(-1)))
         .with_leader_epoch(partition.leader_epoch)
         .with_replica_nodes(ids(&partition.replicas))
         .with_isr_nodes(ids(&partition.in_sync))
-        .with_offline_replicas(ids(&offline))
+        .with_offline_replicas(ids(&offline));
+    match rotating_leader(state, index, partition) {
+        None => described,
+        Some(leader) => described
+            .with_leader_id(BrokerId(leader))
+            .with_replica_nodes(ids(&[leader]))
+            .with_isr_nodes(ids(&[leader]))
+            .with_offline_replicas(Vec::new()),
+    }
+}
+
+/// Returns the broker to name as the only replica, if any broker leads the partition.
+fn rotating_leader(state: &State, index: i32, partition: &Partition) -> Option<i32> {
+    let live = state.any_broker_leads(partition).then(|| state.live())?;
+    let turn = usize::try_from(state.now_ms / LEADER_ROTATION_MS + i64::from(index)).ok()?;
+    live.get(turn.checked_rem(live.len())?).copied()
 }

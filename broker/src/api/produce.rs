@@ -213,7 +213,7 @@ fn append(
         return Err(Refusal { tells_log_start: true, ..code_only(Code::NotEnoughReplicas) });
     }
     let end = partition.log.end();
-    let appended = partition.log.append(batch, &rules, partition.leader_epoch, now_ms);
+    let appended = partition.log.append_as(&state.profile, batch, &rules, partition.leader_epoch, now_ms);
     match &appended {
         Ok(appended) if appended.end <= end => {
             tracing::debug!(topic, partition = data.index, offset = appended.base_offset, "a duplicate");

@@ -14,6 +14,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::{Handler, Step, Wait};
 use crate::fault::Caller;
 use crate::log::Marker;
+use crate::profile::Quirk;
 use crate::state::State;
 use crate::transactions::Key;
 
@@ -48,11 +49,14 @@ impl Handler for WriteTxnMarkers {
         caller: &Caller,
         request: WriteTxnMarkersRequest,
     ) -> Step<WriteTxnMarkersResponse> {
+        if state.profile.has(Quirk::RefusesMarkers) {
+            return Step::Done(failed(&request, Code::ClusterAuthorizationFailed));
+        }
         let broker = caller.broker;
         let mut rows = Vec::new();
         for marker in &request.markers {
             if !can_be_written(state, broker, marker) {
-                return Step::Done(failed(&request));
+                return Step::Done(failed(&request, Code::UnknownServerError));
             }
             for topic in &marker.topics {
                 for index in &topic.partition_indexes {
@@ -76,7 +80,9 @@ impl Handler for WriteTxnMarkers {
 }
 
 fn is_here(state: &State, broker: i32, topic: &str, index: i32) -> bool {
-    state.partition(topic, index).is_some_and(|found| found.replicas.contains(&broker))
+    state
+        .partition(topic, index)
+        .is_some_and(|found| found.replicas.contains(&broker) || state.any_broker_leads(found))
 }
 
 /// Kafka trips over a marker of no producer; what came before is written by then.
@@ -89,17 +95,17 @@ fn can_be_written(state: &State, broker: i32, marker: &WritableTxnMarker) -> boo
     named || !partitions.any(|(topic, index)| is_here(state, broker, topic, index))
 }
 
-/// Of markers that can't be told apart any more.
-fn failed(request: &WriteTxnMarkersRequest) -> WriteTxnMarkersResponse {
+/// Returns a response with the same error for every marker.
+fn failed(request: &WriteTxnMarkersRequest, code: Code) -> WriteTxnMarkersResponse {
     let rows = request.markers.iter().flat_map(|marker| {
         let partitions = |topic: &WritableTxnMarkerTopic| {
             let name = topic.name.to_string();
             topic.partition_indexes.iter().map(move |index| (name.clone(), *index)).collect::<Vec<_>>()
         };
-        marker.topics.iter().flat_map(partitions).map(|key| MarkerWrite {
+        marker.topics.iter().flat_map(partitions).map(move |key| MarkerWrite {
             producer_id: marker.producer_id.0,
             key,
-            progress: MarkerProgress::Ended(Err(Code::UnknownServerError)),
+            progress: MarkerProgress::Ended(Err(code)),
         })
     });
     build_response(&rows.collect::<Vec<_>>())

@@ -10,6 +10,7 @@ use super::batch::{
 };
 use super::records::{self, Record, RecordError};
 use super::{Batch, Log, Segment, control_batch};
+use crate::profile::{Profile, Quirk};
 
 /// Zstandard needs Produce 7.
 const ZSTD: i16 = 4;
@@ -126,6 +127,18 @@ impl Log {
         leader_epoch: i32,
         now_ms: i64,
     ) -> Result<Appended, Refusal> {
+        self.append_as(&Profile::default(), batch, rules, leader_epoch, now_ms)
+    }
+
+    /// Appends a client's batch with the quirks of `profile`.
+    pub(crate) fn append_as(
+        &mut self,
+        profile: &Profile,
+        batch: &[u8],
+        rules: &Rules,
+        leader_epoch: i32,
+        now_ms: i64,
+    ) -> Result<Appended, Refusal> {
         let header = check_frame(batch, rules)?;
         check_header(&header)?;
         let records = read_records(&header, batch)?;
@@ -133,18 +146,26 @@ impl Log {
         if batch.len() as u64 > rules.segment_bytes {
             return Err(Refusal::code_only(Code::RecordListTooLarge));
         }
-        let log_append_time = rules.timestamp_type == TimestampType::LogAppendTime;
+        let log_append_time =
+            rules.timestamp_type == TimestampType::LogAppendTime || profile.has(Quirk::OverwritesTimestamps);
         let newest = records.iter().map(|record| record.timestamp).fold(NO_TIMESTAMP, i64::max);
         let max_timestamp = if log_append_time { now_ms } else { newest };
         // Also for a batch that its producer's state refuses, as Kafka does.
         self.roll_before(batch.len(), max_timestamp, rules, now_ms);
-        if header.has_producer() {
+        let known = self.producers.get(header.producer_id);
+        if header.has_producer() && !profile.has(Quirk::NoDeduplication) {
+            if profile.has(Quirk::FirstSequenceMustBeZero) && known.is_none() && header.base_sequence != 0 {
+                return Err(Refusal::plain(Code::UnknownProducerId));
+            }
             if let Some(first) = self.producers.duplicate_of(&header) {
                 let (base_offset, end) = (first.base_offset, first.last_offset + 1);
                 return Ok(Appended { base_offset, end, log_append_time_ms: first.timestamp });
             }
             self.producers.check_data(&header).map_err(Refusal::plain)?;
         }
+        let begins_transaction =
+            header.is_transactional() && known.is_none_or(|known| known.open_since.is_none());
+        self.end += i64::from(begins_transaction && profile.has(Quirk::HoleBeforeTransactions));
 
         let assigned = Assigned { base_offset: self.end, leader_epoch, max_timestamp, log_append_time };
         let (header, bytes) = assign(batch, &assigned);

@@ -6,6 +6,8 @@ mod cut_off;
 mod frames;
 mod markers;
 mod product_client;
+mod product_versions;
+mod profiles;
 mod sessions;
 mod support;
 mod transactions;

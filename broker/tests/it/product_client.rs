@@ -18,9 +18,9 @@ use kafka_protocol::messages::CreateTopicsRequest;
 
 use crate::support::TestBatch;
 
-const TOPIC: &str = "orders";
+pub const TOPIC: &str = "orders";
 
-async fn cluster_and_client() -> (TcpCluster, Client) {
+pub async fn cluster_and_client() -> (TcpCluster, Client) {
     let settings = |endpoints| Settings::new("cluster", endpoints, 7);
     let ip = IpAddr::V4(Ipv4Addr::LOCALHOST);
     let cluster = TcpCluster::listen(ip, &[0, 0, 0], settings, system_clock()).await.unwrap();
@@ -29,12 +29,12 @@ async fn cluster_and_client() -> (TcpCluster, Client) {
     (cluster, client)
 }
 
-async fn created(client: &Client, partitions: i32) -> uuid::Uuid {
+pub async fn created(client: &Client, partitions: i32) -> uuid::Uuid {
     let configs = BTreeMap::from([("retention.ms".to_owned(), "-1".to_owned())]);
     create_topics::create_topic(client, TOPIC, partitions, Some(2), &configs, false).await.unwrap()
 }
 
-fn refusal<T: std::fmt::Debug>(result: Result<T, TopicAdminError>) -> ErrorCode {
+pub fn refusal<T: std::fmt::Debug>(result: Result<T, TopicAdminError>) -> ErrorCode {
     match result {
         Err(TopicAdminError::Refused { code, .. }) => code,
         other => panic!("not refused: {other:?}"),
@@ -42,7 +42,7 @@ fn refusal<T: std::fmt::Debug>(result: Result<T, TopicAdminError>) -> ErrorCode 
 }
 
 /// Three records as they would come from a source, with offsets from 0 on.
-fn source_batch() -> RawBatch {
+pub fn source_batch() -> RawBatch {
     let values = ["a", "b", "c"];
     let now_ms = (system_clock())();
     let bytes = TestBatch { timestamp_ms: now_ms, ..TestBatch::plain(&values) }.bytes();
@@ -95,8 +95,8 @@ async fn topics_are_created_described_widened_and_deleted() {
     let values: Vec<&str> = limits.values().map(|config| config.value.as_str()).collect();
     assert_eq!(values, ["86400000", "104857600"]);
 
-    topics::delete_topic(&client, id, None).await.unwrap();
-    assert_eq!(refusal(topics::delete_topic(&client, id, None).await), ErrorCode::UNKNOWN_TOPIC_ID);
+    topics::delete_topic(&client, TOPIC, id, None).await.unwrap();
+    assert_eq!(refusal(topics::delete_topic(&client, TOPIC, id, None).await), ErrorCode::UNKNOWN_TOPIC_ID);
 }
 
 /// One CreateTopics request takes about 50 ms on Kafka, so a request per topic would delay the mirroring of a
