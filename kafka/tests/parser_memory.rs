@@ -9,7 +9,7 @@ use tokio::io::AsyncWriteExt;
 
 #[path = "it/support/mod.rs"]
 mod support;
-use support::{PARSERS, any_response, damage, damaged, parse};
+use support::{PARSERS, any_body, damage, damaged, parse};
 
 #[global_allocator]
 static ALLOCATOR: PeakAlloc = PeakAlloc;
@@ -41,7 +41,7 @@ fn no_parser_panics_or_reserves_beyond_what_arrived() {
 /// the field as the next partition, which claims four billion aborted transactions.
 fn a_count_hidden_in_an_oversized_tagged_field() {
     const PARTITION: [u8; 30] = [0; 30];
-    let parser = PARSERS.iter().find(|parser| parser.name == "FETCH_V13").expect("a parser");
+    let parser = PARSERS.iter().find(|parser| parser.name == "Fetch 13").expect("a parser");
     let hidden = [&[0; 13][..], &PARTITION, &[0xff, 0xff, 0xff, 0xff, 0x0f]].concat();
     let body = [
         &[0; 10][..],
@@ -63,6 +63,11 @@ fn a_count_hidden_in_an_oversized_tagged_field() {
     let (found, growth) = growth_of(|| parse(parser, &body));
     assert_eq!(found, None, "the bounds check must fail");
     assert!(growth <= growth_max(body.len()), "{growth} bytes for {}", body.len());
+}
+
+fn any_response() -> impl Strategy<Value = (usize, Vec<u8>)> {
+    (0..PARSERS.len())
+        .prop_flat_map(|index| (Just(index), any_body(PARSERS[index].shape, PARSERS[index].version)))
 }
 
 proptest! {

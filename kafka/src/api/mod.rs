@@ -2,6 +2,8 @@
 //! Lockstep supports and converts the responses. The caller decides whether to retry.
 
 pub mod acls;
+mod alter_configs;
+pub mod authorized;
 pub mod coordinator;
 pub mod create_topics;
 pub mod fetch;
@@ -13,3 +15,5 @@ pub mod produce;
 pub mod producers;
 pub mod topics;
 pub mod transactions;
+pub mod trial;
+pub mod versions;

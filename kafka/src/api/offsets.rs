@@ -11,32 +11,37 @@ use kafka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use kafka_protocol::messages::{
-    ApiKey, BrokerId, DeleteRecordsRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest,
+    BrokerId, DeleteRecordsRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest,
 };
 
 use crate::api::fetch::TopicPartition;
+use crate::api::versions::api;
 use crate::client::topic_name;
 use crate::error::{Error, ErrorCode};
-use crate::net::bounds_check;
+use crate::net::bounds_check::Field::{Array, I16, I32, I64, Since, Str, Tags};
 use crate::net::connection::{Api, Connection, Gate};
 
-static LIST_OFFSETS: Api = Api {
-    key: ApiKey::ListOffsets as i16,
-    name: "ListOffsets",
-    versions: &[(5, false, bounds_check::LIST_OFFSETS_V5)],
-};
+/// Version 2 is the first with an isolation level. The broker checks the leader epoch from version 4 on.
+pub(crate) static LIST_OFFSETS: Api = api!(
+    ListOffsets,
+    versions: [5, 6, 7, 4, 3, 2],
+    flexible_from: 6,
+    response: &[I32, Array(&[Str, Array(&[I32, I16, I64, I64, Since(4, &[I32]), Tags]), Tags]), Tags]
+);
 
-static OFFSET_FOR_LEADER_EPOCH: Api = Api {
-    key: ApiKey::OffsetForLeaderEpoch as i16,
-    name: "OffsetForLeaderEpoch",
-    versions: &[(3, false, bounds_check::OFFSET_FOR_LEADER_EPOCH_V3)],
-};
+pub(crate) static OFFSET_FOR_LEADER_EPOCH: Api = api!(
+    OffsetForLeaderEpoch,
+    versions: [3, 4, 2],
+    flexible_from: 4,
+    response: &[I32, Array(&[Str, Array(&[I16, I32, I32, I64, Tags]), Tags]), Tags]
+);
 
-static DELETE_RECORDS: Api = Api {
-    key: ApiKey::DeleteRecords as i16,
-    name: "DeleteRecords",
-    versions: &[(1, false, bounds_check::DELETE_RECORDS_V1)],
-};
+pub(crate) static DELETE_RECORDS: Api = api!(
+    DeleteRecords,
+    versions: [1, 2, 0],
+    flexible_from: 2,
+    response: &[I32, Array(&[Str, Array(&[I32, I64, I16, Tags]), Tags]), Tags]
+);
 
 /// The timeout in a DeleteRecords request. The broker responds when every replica has the new log start
 /// offset, or after this time.
@@ -44,12 +49,12 @@ const DELETE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The client's deadline, which adds a margin for the broker's overhead to [`DELETE_TIMEOUT`].
 const DELETE_DEADLINE: Duration = Duration::from_secs(25);
 
-const LATEST: i64 = -1;
+pub(crate) const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 /// The replica ids for ListOffsets. A consumer gets the high watermark, and `DEBUGGING_REPLICA_ID` gets the
 /// log end offset (`ReplicaManager.fetchOffset`, verified on Kafka 3.9 to 4.4).
 const CONSUMER: BrokerId = BrokerId(-1);
-const DEBUGGING_REPLICA: BrokerId = BrokerId(-2);
+pub(crate) const DEBUGGING_REPLICA: BrokerId = BrokerId(-2);
 /// The replica id and isolation level of a consumer with `isolation.level=read_committed`.
 const COMMITTED: (BrokerId, i8) = (CONSUMER, 1);
 
@@ -125,7 +130,7 @@ pub async fn offset_at(
     Ok((found != NONE).then_some(found))
 }
 
-async fn list_offset(
+pub(crate) async fn list_offset(
     connection: &Connection,
     (topic, partition, leader_epoch): (&str, i32, i32),
     (replica, isolation): (BrokerId, i8),
@@ -160,7 +165,7 @@ pub struct EpochEnd {
 
 /// Returns the end offset of `earlier_epoch` in the current leader's log (KIP-320). Below that offset the log
 /// matches the log of the earlier leader, and the next epoch starts there. Returns `None` if the broker does
-/// not know the epoch.
+/// not know the epoch, or does not offer OffsetForLeaderEpoch.
 ///
 /// # Errors
 /// Returns the errors of [`Connection::call`]. Returns [`Error::Broker`] with `TOPIC_AUTHORIZATION_FAILED`
@@ -172,6 +177,9 @@ pub async fn epoch_end(
     leader_epoch: i32,
     earlier_epoch: i32,
 ) -> Result<Option<EpochEnd>, Error> {
+    if connection.version(&OFFSET_FOR_LEADER_EPOCH).is_err() {
+        return Ok(None);
+    }
     let TopicPartition { topic, partition } = topic_partition;
     let wanted = OffsetForLeaderPartition::default()
         .with_partition(*partition)

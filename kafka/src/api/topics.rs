@@ -6,25 +6,31 @@ use std::time::Duration;
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
-use kafka_protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
-use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use kafka_protocol::messages::describe_configs_response::{
+    DescribeConfigsResourceResult, DescribeConfigsResult,
+};
 use kafka_protocol::messages::{
-    ApiKey, CreatePartitionsRequest, CreatePartitionsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
-    DescribeConfigsRequest, IncrementalAlterConfigsRequest,
+    CreatePartitionsRequest, CreatePartitionsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
+    DescribeConfigsRequest,
 };
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
+pub use super::alter_configs::{alter_topic_configs, validate_topic_configs};
+use crate::api::versions::api;
 use crate::client::{Client, topic_name};
 use crate::error::{Error, ErrorCode};
-use crate::net::bounds_check;
+use crate::net::bounds_check::Field::{self, Array, Bool, I8, I16, I32, Since, Str, Tags};
 use crate::net::connection::{Api, Connection, Gate};
 
-static DESCRIBE_CONFIGS: Api = Api {
-    key: ApiKey::DescribeConfigs as i16,
-    name: "DescribeConfigs",
-    versions: &[(2, false, bounds_check::DESCRIBE_CONFIGS_V2)],
-};
+pub(crate) static DESCRIBE_CONFIGS: Api = api!(
+    DescribeConfigs,
+    versions: [2, 3, 4, 1],
+    flexible_from: 4,
+    response: &[I32, Array(&[I16, Str, I8, Str, Array(CONFIG), Tags]), Tags]
+);
+const CONFIG: &[Field] =
+    &[Str, Str, Bool, I8, Bool, Array(&[Str, Str, I8, Tags]), Since(3, &[I8, Str]), Tags];
 
 /// The timeout in a request to the controller. The broker responds when the controller has finished, or after
 /// this time.
@@ -32,7 +38,7 @@ pub(crate) const CREATE_TIMEOUT: Duration = Duration::from_secs(20);
 /// The client's deadline, which adds a margin for the broker's overhead to [`CREATE_TIMEOUT`].
 pub(crate) const CREATE_DEADLINE: Duration = Duration::from_secs(25);
 
-const TOPIC_RESOURCE: i8 = 2;
+pub(super) const TOPIC_RESOURCE: i8 = 2;
 const BROKER_RESOURCE: i8 = 4;
 
 /// The error of a request that creates, changes or deletes a topic. A rejection includes the broker's own
@@ -52,11 +58,12 @@ pub(crate) fn check_admin_result(code: i16, message: Option<&StrBytes>) -> Resul
     })
 }
 
-static CREATE_PARTITIONS: Api = Api {
-    key: ApiKey::CreatePartitions as i16,
-    name: "CreatePartitions",
-    versions: &[(1, false, bounds_check::CREATE_PARTITIONS_V1)],
-};
+pub(crate) static CREATE_PARTITIONS: Api = api!(
+    CreatePartitions,
+    versions: [1, 2, 3, 0],
+    flexible_from: 2,
+    response: &[I32, Array(&[Str, I16, Str, Tags]), Tags]
+);
 
 /// Raises a topic's partition count to `total`. The request is sent only while the optional `gate` is open.
 ///
@@ -90,27 +97,40 @@ pub async fn create_partitions(
     check_admin_result(reply.error_code, reply.error_message.as_ref())
 }
 
-static DELETE_TOPICS: Api = Api {
-    key: ApiKey::DeleteTopics as i16,
-    name: "DeleteTopics",
-    versions: &[(6, true, bounds_check::DELETE_TOPICS_V6)],
-};
+pub(crate) static DELETE_TOPICS: Api = api!(
+    DeleteTopics,
+    versions: [6, 5, 4, 3, 2, 1],
+    flexible_from: 4,
+    response: &[I32, Array(&[Str, Since(6, &[Field::Uuid]), I16, Since(5, &[Str]), Tags]), Tags]
+);
 
 /// Deletes a topic by its id, so that another topic with the same name is never affected. The request is sent
 /// only while the optional `gate` is open.
+///
+/// If the brokers cannot delete by id, the topic is deleted by name after its id has been compared. A nil id
+/// matches only on brokers that have no topic ids.
 ///
 /// # Errors
 /// Returns [`TopicAdminError::Refused`] with the broker's reason. The code is `UNKNOWN_TOPIC_ID` if the topic
 /// no longer exists.
 pub async fn delete_topic(
     client: &Client,
+    name: &str,
     topic_id: Uuid,
     gate: Option<Gate>,
 ) -> Result<(), TopicAdminError> {
-    let wanted = DeleteTopicState::default().with_name(None).with_topic_id(topic_id);
-    let request = DeleteTopicsRequest::default()
-        .with_topics(vec![wanted])
-        .with_timeout_ms(CREATE_TIMEOUT.as_millis() as i32);
+    let has_id_field = client.any_broker().await?.version(&DELETE_TOPICS)?.0 >= 6;
+    let by_name = !has_id_field || topic_id.is_nil();
+    if by_name {
+        check_topic_id(client, name, topic_id).await?;
+    }
+    let request = DeleteTopicsRequest::default().with_timeout_ms(CREATE_TIMEOUT.as_millis() as i32);
+    let request = if has_id_field {
+        let wanted = DeleteTopicState::default().with_name(by_name.then(|| topic_name(name)));
+        request.with_topics(vec![wanted.with_topic_id(topic_id)])
+    } else {
+        request.with_topic_names(vec![topic_name(name)])
+    };
     let (request, gate) = (&request, &gate);
     let delete = |connection: Connection| async move {
         connection.call_gated_within(&DELETE_TOPICS, request, CREATE_DEADLINE, gate.clone()).await
@@ -122,7 +142,26 @@ pub async fn delete_topic(
         address: client.bootstrap(),
         reason: "DeleteTopics response without the topic".into(),
     })?;
-    check_admin_result(reply.error_code, reply.error_message.as_ref())
+    let is_missing = reply.error_code == ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0;
+    let code = if is_missing { ErrorCode::UNKNOWN_TOPIC_ID.0 } else { reply.error_code };
+    check_admin_result(code, reply.error_message.as_ref())
+}
+
+/// Checks that the topic with this name has the expected id.
+async fn check_topic_id(client: &Client, name: &str, expected: Uuid) -> Result<(), TopicAdminError> {
+    let (code, message) = match client.metadata(Some(&[name])).await?.topics.remove(name) {
+        Some(Ok(found)) if found.topic_id == expected => return Ok(()),
+        Some(Ok(found)) if found.topic_id.is_nil() || expected.is_nil() => (
+            ErrorCode::INCONSISTENT_TOPIC_ID,
+            "the topic's id cannot be compared; delete it with Kafka's tools",
+        ),
+        Some(Ok(_)) => (ErrorCode::UNKNOWN_TOPIC_ID, "another topic has the name"),
+        None | Some(Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)) => {
+            (ErrorCode::UNKNOWN_TOPIC_ID, "the topic does not exist")
+        }
+        Some(Err(code)) => (code, "cannot read the topic's id"),
+    };
+    Err(TopicAdminError::Refused { code, message: message.to_owned() })
 }
 
 /// One config value, and where it was set.
@@ -192,70 +231,6 @@ pub async fn broker_configs(
     describe_configs(client, BROKER_RESOURCE, &broker.to_string(), Some((broker, keys))).await
 }
 
-static INCREMENTAL_ALTER_CONFIGS: Api = Api {
-    key: ApiKey::IncrementalAlterConfigs as i16,
-    name: "IncrementalAlterConfigs",
-    versions: &[(0, false, bounds_check::INCREMENTAL_ALTER_CONFIGS_V0)],
-};
-
-/// Sets the given configs of a topic atomically and leaves its other configs unchanged (KIP-339). `None`
-/// resets a config to the broker's default. The request is sent only while the optional `gate` is open.
-///
-/// # Errors
-/// Returns [`TopicAdminError::Refused`] with the broker's reason.
-pub async fn alter_topic_configs(
-    client: &Client,
-    topic: &str,
-    configs: &BTreeMap<String, Option<String>>,
-    gate: Option<Gate>,
-) -> Result<(), TopicAdminError> {
-    alter(client, topic, configs, gate, false).await
-}
-
-/// Checks whether [`alter_topic_configs`] would succeed, without changing anything.
-///
-/// # Errors
-/// Returns [`TopicAdminError::Refused`] with the broker's reason.
-pub async fn validate_topic_configs(
-    client: &Client,
-    topic: &str,
-    configs: &BTreeMap<String, Option<String>>,
-) -> Result<(), TopicAdminError> {
-    alter(client, topic, configs, None, true).await
-}
-
-async fn alter(
-    client: &Client,
-    topic: &str,
-    configs: &BTreeMap<String, Option<String>>,
-    gate: Option<Gate>,
-    validate_only: bool,
-) -> Result<(), TopicAdminError> {
-    const SET: i8 = 0;
-    const DELETE: i8 = 1;
-    let text = |s: &str| StrBytes::from_string(s.to_owned());
-    let configs = configs.iter().map(|(name, value)| {
-        AlterableConfig::default()
-            .with_name(text(name))
-            .with_config_operation(if value.is_some() { SET } else { DELETE })
-            .with_value(value.as_deref().map(text))
-    });
-    let resource = AlterConfigsResource::default()
-        .with_resource_type(TOPIC_RESOURCE)
-        .with_resource_name(text(topic))
-        .with_configs(configs.collect());
-    let request = IncrementalAlterConfigsRequest::default()
-        .with_resources(vec![resource])
-        .with_validate_only(validate_only);
-    let connection = client.any_broker().await?;
-    let response = connection.call_gated(&INCREMENTAL_ALTER_CONFIGS, &request, gate).await?;
-    let result = response.responses.first().ok_or_else(|| Error::Protocol {
-        address: connection.address().to_owned(),
-        reason: "IncrementalAlterConfigs response without the topic".into(),
-    })?;
-    check_admin_result(result.error_code, result.error_message.as_ref())
-}
-
 async fn describe_configs(
     client: &Client,
     resource_type: i8,
@@ -266,18 +241,27 @@ async fn describe_configs(
         Some((broker, _)) => client.control(*broker).await?,
         None => client.any_broker().await?,
     };
+    let result = describe_resource(&connection, resource_type, name, broker.map(|(_, keys)| keys)).await?;
+    ErrorCode::check(result.error_code, format!("DescribeConfigs of {name}"))?;
+    Ok(result.configs.into_iter().filter_map(config_value).collect())
+}
+
+pub(super) async fn describe_resource(
+    connection: &Connection,
+    resource_type: i8,
+    name: &str,
+    keys: Option<Vec<StrBytes>>,
+) -> Result<DescribeConfigsResult, Error> {
     let resource = DescribeConfigsResource::default()
         .with_resource_type(resource_type)
         .with_resource_name(StrBytes::from_string(name.to_owned()))
-        .with_configuration_keys(broker.map(|(_, keys)| keys));
+        .with_configuration_keys(keys);
     let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
     let (response, _) = connection.call(&DESCRIBE_CONFIGS, &request).await?;
-    let result = response.results.into_iter().next().ok_or_else(|| Error::Protocol {
+    response.results.into_iter().next().ok_or_else(|| Error::Protocol {
         address: connection.address().to_owned(),
         reason: "DescribeConfigs response without the resource".into(),
-    })?;
-    ErrorCode::check(result.error_code, format!("DescribeConfigs of {name}"))?;
-    Ok(result.configs.into_iter().filter_map(config_value).collect())
+    })
 }
 
 /// Converts one config entry. Returns `None` if the entry has no value, as is the case for sensitive configs.

@@ -11,29 +11,36 @@ use std::collections::BTreeMap;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use kafka_protocol::messages::{
-    AddPartitionsToTxnRequest, ApiKey, EndTxnRequest, ProducerId, TransactionalId, WriteTxnMarkersRequest,
+    AddPartitionsToTxnRequest, EndTxnRequest, ProducerId, TransactionalId, WriteTxnMarkersRequest,
 };
 use kafka_protocol::protocol::StrBytes;
 
 use crate::api::coordinator;
 use crate::api::fetch::TopicPartition;
+use crate::api::versions::api;
 use crate::client::{Client, topic_name};
 use crate::error::{Error, ErrorCode};
-use crate::net::bounds_check;
+use crate::net::bounds_check::Field::{Array, I16, I32, I64, Str, Tags};
 use crate::net::connection::{Api, Connection, Gate};
 
-static ADD_PARTITIONS_TO_TXN: Api = Api {
-    key: ApiKey::AddPartitionsToTxn as i16,
-    name: "AddPartitionsToTxn",
-    versions: &[(1, false, bounds_check::ADD_PARTITIONS_TO_TXN_V1)],
-};
-static END_TXN: Api =
-    Api { key: ApiKey::EndTxn as i16, name: "EndTxn", versions: &[(1, false, bounds_check::END_TXN_V1)] };
-static WRITE_TXN_MARKERS: Api = Api {
-    key: ApiKey::WriteTxnMarkers as i16,
-    name: "WriteTxnMarkers",
-    versions: &[(1, true, bounds_check::WRITE_TXN_MARKERS_V1)],
-};
+pub(crate) static ADD_PARTITIONS_TO_TXN: Api = api!(
+    AddPartitionsToTxn,
+    versions: [1, 2, 3, 0],
+    flexible_from: 3,
+    response: &[I32, Array(&[Str, Array(&[I32, I16, Tags]), Tags]), Tags]
+);
+pub(crate) static END_TXN: Api = api!(
+    EndTxn,
+    versions: [1, 2, 3, 0],
+    flexible_from: 3,
+    response: &[I32, I16, Tags]
+);
+pub(crate) static WRITE_TXN_MARKERS: Api = api!(
+    WriteTxnMarkers,
+    versions: [1],
+    flexible_from: 1,
+    response: &[Array(&[I64, Array(&[Str, Array(&[I32, I16, Tags]), Tags]), Tags]), Tags]
+);
 
 /// A transactional id with its current producer id and producer epoch.
 #[derive(Clone, Debug)]

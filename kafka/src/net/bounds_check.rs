@@ -1,16 +1,17 @@
 //! Checks that every count and length in a response fits into its frame, before the frame is decoded.
 //!
 //! The codec reserves memory for as many elements as a response claims to have. A broken or malicious peer
-//! that claims two billion elements would crash the process. This module therefore has a schema for each
-//! response version that Lockstep uses, and walks each frame along its schema first. A count that the
-//! remaining bytes cannot hold is an error. The schemas follow the message definitions in the Kafka protocol
+//! that claims two billion elements would crash the process. This module therefore walks each frame along
+//! the schema of its response first. A count that the remaining bytes cannot hold is an error. Each schema
+//! stands beside its request, covers all its versions, and follows the message definition in the Kafka protocol
 //! guide.
 
-use Field::{
-    Array, Bool, Bytes, CompactArray, CompactBytes, CompactStr, I8, I16, I32, I64, KnownTags, Str, Tags, Uuid,
-};
+use Field::{Array, Bool, Bytes, I8, I16, I32, I64, KnownTags, Since, Str, Tags, Until, Uuid};
 
 /// One field in the schema of a response.
+///
+/// In a flexible version (KIP-482), each length and count is a varint that holds the value plus one. Other
+/// versions have no tagged fields.
 #[derive(Debug)]
 pub enum Field {
     Bool,
@@ -21,18 +22,25 @@ pub enum Field {
     Uuid,
     /// A string with a 16-bit length, where -1 means null.
     Str,
-    /// A string with a varint that holds the length plus one, where 0 means null.
-    CompactStr,
     Bytes,
-    CompactBytes,
     /// An array with a 32-bit count, where -1 means null.
     Array(&'static [Field]),
-    CompactArray(&'static [Field]),
     /// Tagged fields (KIP-482) of which the codec knows none. It skips each field by its length.
     Tags,
     /// Tagged fields of which the codec knows those listed here by tag. The codec ignores the declared length
     /// of a known field, so a wrong length would make it continue at bytes that were not checked.
     KnownTags(&'static [(u32, &'static [Field])]),
+    /// Fields that exist in this version and later ones.
+    Since(i16, &'static [Field]),
+    /// Fields that exist in this version and earlier ones.
+    Until(i16, &'static [Field]),
+}
+
+/// The version in which a response is encoded.
+#[derive(Clone, Copy, Debug)]
+pub struct Version {
+    pub number: i16,
+    pub is_flexible: bool,
 }
 
 /// The error for a response that does not match its schema, with the position of the problem.
@@ -44,139 +52,12 @@ pub struct MalformedResponse {
     length: usize,
 }
 
-pub const API_VERSIONS_V0: &[Field] = &[I16, Array(&[I16, I16, I16])];
-pub const SASL_HANDSHAKE_V1: &[Field] = &[I16, Array(&[Str])];
-pub const SASL_AUTHENTICATE_V0: &[Field] = &[I16, Str, Bytes];
-pub const SASL_AUTHENTICATE_V1: &[Field] = &[I16, Str, Bytes, I64];
-const METADATA_PARTITION: &[Field] =
-    &[I16, I32, I32, I32, CompactArray(&[I32]), CompactArray(&[I32]), CompactArray(&[I32]), Tags];
-const METADATA_BROKER: &[Field] = &[I32, CompactStr, I32, CompactStr, Tags];
-pub const METADATA_V9: &[Field] = &[
-    I32,
-    CompactArray(METADATA_BROKER),
-    CompactStr,
-    I32,
-    CompactArray(&[I16, CompactStr, Bool, CompactArray(METADATA_PARTITION), I32, Tags]),
-    I32,
-    Tags,
-];
-pub const METADATA_V12: &[Field] = &[
-    I32,
-    CompactArray(METADATA_BROKER),
-    CompactStr,
-    I32,
-    CompactArray(&[I16, CompactStr, Uuid, Bool, CompactArray(METADATA_PARTITION), I32, Tags]),
-    Tags,
-];
-pub const FETCH_V11: &[Field] =
-    &[I32, I16, I32, Array(&[Str, Array(&[I32, I16, I64, I64, I64, Array(&[I64, I64]), I32, Bytes])])];
-pub const FETCH_V13: &[Field] = &[
-    I32,
-    I16,
-    I32,
-    CompactArray(&[
-        Uuid,
-        CompactArray(&[
-            I32,
-            I16,
-            I64,
-            I64,
-            I64,
-            CompactArray(&[I64, I64, Tags]),
-            I32,
-            CompactBytes,
-            // The known tags are the diverging epoch, the current leader and the snapshot id.
-            KnownTags(&[(0, &[I32, I64, Tags]), (1, &[I32, I32, Tags]), (2, &[I64, I32, Tags])]),
-        ]),
-        Tags,
-    ]),
-    Tags,
-];
-pub const PRODUCE_V8: &[Field] =
-    &[Array(&[Str, Array(&[I32, I16, I64, I64, I64, Array(&[I32, Str]), Str])]), I32];
-pub const LIST_OFFSETS_V5: &[Field] = &[I32, Array(&[Str, Array(&[I32, I16, I64, I64, I32])])];
-pub const OFFSET_FOR_LEADER_EPOCH_V3: &[Field] = &[I32, Array(&[Str, Array(&[I16, I32, I32, I64])])];
-pub const DESCRIBE_LOG_DIRS_V1: &[Field] =
-    &[I32, Array(&[I16, Str, Array(&[Str, Array(&[I32, I64, I64, Bool])])])];
-pub const DESCRIBE_LOG_DIRS_V3: &[Field] = &[
-    I32,
-    I16,
-    CompactArray(&[
-        I16,
-        CompactStr,
-        CompactArray(&[CompactStr, CompactArray(&[I32, I64, I64, Bool, Tags]), Tags]),
-        Tags,
-    ]),
-    Tags,
-];
-pub const CREATE_TOPICS_V7: &[Field] = &[
-    I32,
-    CompactArray(&[
-        CompactStr,
-        Uuid,
-        I16,
-        CompactStr,
-        I32,
-        I16,
-        CompactArray(&[CompactStr, CompactStr, Bool, I8, Bool, Tags]),
-        // The known tag is the error code that explains why the configs are omitted.
-        KnownTags(&[(0, &[I16])]),
-    ]),
-    Tags,
-];
-pub const INIT_PRODUCER_ID_V1: &[Field] = &[I32, I16, I64, I16];
-pub const FIND_COORDINATOR_V2: &[Field] = &[I32, I16, Str, I32, Str, I32];
-pub const FIND_COORDINATOR_V4: &[Field] =
-    &[I32, CompactArray(&[CompactStr, I32, CompactStr, I32, I16, CompactStr, Tags]), Tags];
-pub const DESCRIBE_PRODUCERS_V0: &[Field] = &[
-    I32,
-    CompactArray(&[
-        CompactStr,
-        CompactArray(&[I32, I16, CompactStr, CompactArray(&[I64, I32, I32, I64, I32, I64, Tags]), Tags]),
-        Tags,
-    ]),
-    Tags,
-];
-pub const LIST_GROUPS_V3: &[Field] = &[I32, I16, CompactArray(&[CompactStr, CompactStr, Tags]), Tags];
-pub const LIST_GROUPS_V4: &[Field] =
-    &[I32, I16, CompactArray(&[CompactStr, CompactStr, CompactStr, Tags]), Tags];
-const OFFSET_FETCH_TOPIC: &[Field] =
-    &[CompactStr, CompactArray(&[I32, I64, I32, CompactStr, I16, Tags]), Tags];
-pub const OFFSET_FETCH_V7: &[Field] = &[I32, CompactArray(OFFSET_FETCH_TOPIC), I16, Tags];
-pub const OFFSET_FETCH_V8: &[Field] =
-    &[I32, CompactArray(&[CompactStr, CompactArray(OFFSET_FETCH_TOPIC), I16, Tags]), Tags];
-pub const OFFSET_COMMIT_V4: &[Field] = &[I32, Array(&[Str, Array(&[I32, I16])])];
-pub const ADD_PARTITIONS_TO_TXN_V1: &[Field] = &[I32, Array(&[Str, Array(&[I32, I16])])];
-pub const END_TXN_V1: &[Field] = &[I32, I16];
-pub const WRITE_TXN_MARKERS_V1: &[Field] =
-    &[CompactArray(&[I64, CompactArray(&[CompactStr, CompactArray(&[I32, I16, Tags]), Tags]), Tags]), Tags];
-/// Version 3 only adds a resource type and has the same schema. This also applies to CreateAcls and
-/// DeleteAcls.
-pub const DESCRIBE_ACLS_V2: &[Field] = &[
-    I32,
-    I16,
-    CompactStr,
-    CompactArray(&[I8, CompactStr, I8, CompactArray(&[CompactStr, CompactStr, I8, I8, Tags]), Tags]),
-    Tags,
-];
-pub const CREATE_ACLS_V2: &[Field] = &[I32, CompactArray(&[I16, CompactStr, Tags]), Tags];
-const DELETE_ACLS_MATCHING: &[Field] =
-    &[I16, CompactStr, I8, CompactStr, I8, CompactStr, CompactStr, I8, I8, Tags];
-pub const DELETE_ACLS_V2: &[Field] =
-    &[I32, CompactArray(&[I16, CompactStr, CompactArray(DELETE_ACLS_MATCHING), Tags]), Tags];
-pub const INCREMENTAL_ALTER_CONFIGS_V0: &[Field] = &[I32, Array(&[I16, Str, I8, Str])];
-pub const DELETE_RECORDS_V1: &[Field] = &[I32, Array(&[Str, Array(&[I32, I64, I16])])];
-pub const CREATE_PARTITIONS_V1: &[Field] = &[I32, Array(&[Str, I16, Str])];
-pub const DELETE_TOPICS_V6: &[Field] = &[I32, CompactArray(&[CompactStr, Uuid, I16, CompactStr, Tags]), Tags];
-pub const DESCRIBE_CONFIGS_V2: &[Field] =
-    &[I32, Array(&[I16, Str, I8, Str, Array(&[Str, Str, Bool, I8, Bool, Array(&[Str, Str, I8])])])];
-
 /// Walks `body` along its schema and checks that every count and length fits into the remaining bytes.
 ///
 /// # Errors
 /// Returns [`MalformedResponse`] if a count or length does not fit, or if bytes are left over.
-pub fn check(body: &[u8], schema: &[Field]) -> Result<(), MalformedResponse> {
-    let mut cursor = Cursor { body, at: 0 };
+pub fn check(body: &[u8], schema: &[Field], version: Version) -> Result<(), MalformedResponse> {
+    let mut cursor = Cursor { body, at: 0, version };
     cursor.fields(schema)?;
     if cursor.at == body.len() { Ok(()) } else { Err(cursor.error("trailing bytes after the response")) }
 }
@@ -186,14 +67,24 @@ pub fn check(body: &[u8], schema: &[Field]) -> Result<(), MalformedResponse> {
 /// # Errors
 /// Returns [`MalformedResponse`] if the fields do not fit into `body`.
 pub fn tags_bytes(body: &[u8]) -> Result<usize, MalformedResponse> {
-    let mut cursor = Cursor { body, at: 0 };
-    cursor.field(&Tags)?;
+    prefix_bytes(body, &[Tags], Version { number: 0, is_flexible: true })
+}
+
+/// Returns the size of `fields` at the start of `body`.
+pub(crate) fn prefix_bytes(
+    body: &[u8],
+    fields: &[Field],
+    version: Version,
+) -> Result<usize, MalformedResponse> {
+    let mut cursor = Cursor { body, at: 0, version };
+    cursor.fields(fields)?;
     Ok(cursor.at)
 }
 
 struct Cursor<'a> {
     body: &'a [u8],
     at: usize,
+    version: Version,
 }
 
 impl Cursor<'_> {
@@ -206,34 +97,38 @@ impl Cursor<'_> {
     }
 
     fn field(&mut self, field: &Field) -> Result<(), MalformedResponse> {
+        let Version { number, is_flexible } = self.version;
         match field {
             Bool | I8 => self.skip(1),
             I16 => self.skip(2),
             I32 => self.skip(4),
             I64 => self.skip(8),
             Uuid => self.skip(16),
-            Str => {
+            Str if !is_flexible => {
                 let length = i16::from_be_bytes(self.take()?);
                 self.skip_nullable(i64::from(length))
             }
-            Bytes => {
+            Bytes if !is_flexible => {
                 let length = i32::from_be_bytes(self.take()?);
                 self.skip_nullable(i64::from(length))
             }
-            CompactStr | CompactBytes => {
+            Str | Bytes => {
                 let length = self.varint()?;
                 self.skip_nullable(i64::from(length) - 1)
             }
-            Array(fields) => {
+            Array(fields) if !is_flexible => {
                 let count = i32::from_be_bytes(self.take()?);
                 self.elements(i64::from(count), fields)
             }
-            CompactArray(fields) => {
+            Array(fields) => {
                 let count = self.varint()?;
                 self.elements(i64::from(count) - 1, fields)
             }
-            Tags => self.tags(&[]),
-            KnownTags(known) => self.tags(known),
+            Tags if is_flexible => self.tags(&[]),
+            KnownTags(known) if is_flexible => self.tags(known),
+            Since(first, fields) if number >= *first => self.fields(fields),
+            Until(last, fields) if number <= *last => self.fields(fields),
+            Tags | KnownTags(_) | Since(..) | Until(..) => Ok(()),
         }
     }
 
@@ -254,7 +149,7 @@ impl Cursor<'_> {
     }
 
     fn elements(&mut self, count: i64, fields: &[Field]) -> Result<(), MalformedResponse> {
-        let bytes_min: usize = fields.iter().map(Field::bytes_min).sum();
+        let bytes_min = bytes_min(fields, self.version).max(1);
         match usize::try_from(count) {
             Ok(count) if count.saturating_mul(bytes_min) <= self.body.len() - self.at => {
                 (0..count).try_for_each(|_| self.fields(fields))
@@ -300,37 +195,43 @@ impl Cursor<'_> {
     }
 }
 
-impl Field {
-    /// Returns the smallest size that the field can have on the wire.
-    fn bytes_min(&self) -> usize {
-        match self {
-            Bool | I8 | CompactStr | CompactBytes | CompactArray(_) | Tags | KnownTags(_) => 1,
-            I16 | Str => 2,
-            I32 | Bytes | Array(_) => 4,
-            I64 => 8,
-            Uuid => 16,
-        }
-    }
+/// Returns the smallest size that the fields can have on the wire.
+fn bytes_min(fields: &[Field], version: Version) -> usize {
+    let one = |field: &Field| match field {
+        Str | Bytes | Array(_) | Tags | KnownTags(_) if version.is_flexible => 1,
+        Bool | I8 => 1,
+        I16 | Str => 2,
+        I32 | Bytes | Array(_) => 4,
+        I64 => 8,
+        Uuid => 16,
+        Since(first, fields) if version.number >= *first => bytes_min(fields, version),
+        Until(last, fields) if version.number <= *last => bytes_min(fields, version),
+        Tags | KnownTags(_) | Since(..) | Until(..) => 0,
+    };
+    fields.iter().map(one).sum()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const API_VERSIONS: &[Field] = &[I16, Array(&[I16, I16, I16])];
+    const V0: Version = Version { number: 0, is_flexible: false };
+
     #[test]
     fn a_count_that_the_frame_cannot_hold_is_refused() {
         let mut body = vec![0, 0];
         body.extend_from_slice(&i32::MAX.to_be_bytes());
         body.extend_from_slice(&[0; 12]);
-        let error = check(&body, API_VERSIONS_V0).expect_err("hostile");
+        let error = check(&body, API_VERSIONS, V0).expect_err("hostile");
         assert_eq!(error.to_string(), "a count larger than the frame at byte 6 of 18");
     }
 
     #[test]
     fn a_well_formed_response_passes() {
         let body = [0, 0, 0, 0, 0, 1, 0, 18, 0, 0, 0, 4];
-        assert_eq!(check(&body, API_VERSIONS_V0), Ok(()));
-        assert!(check(&body[..11], API_VERSIONS_V0).is_err());
+        assert_eq!(check(&body, API_VERSIONS, V0), Ok(()));
+        assert!(check(&body[..11], API_VERSIONS, V0).is_err());
     }
 
     /// The codec would read the 13 bytes of the snapshot id regardless of the declared length, and would then
@@ -354,9 +255,11 @@ mod tests {
             body.extend_from_slice(&[0, 0]);
             body
         };
-        assert_eq!(check(&tagged(13), FETCH_V13), Ok(()));
+        let (number, is_flexible, schema) = crate::api::fetch::FETCH.versions[0];
+        let version = Version { number, is_flexible };
+        assert_eq!(check(&tagged(13), schema, version), Ok(()));
         for length in [0, 1, 12, 14, 15] {
-            let error = check(&tagged(length), FETCH_V13).expect_err("a false length").to_string();
+            let error = check(&tagged(length), schema, version).expect_err("a false length").to_string();
             assert!(
                 error.starts_with("a tagged field whose size differs from its declared length"),
                 "{length}: {error}"

@@ -12,18 +12,18 @@ use kafka::record::split::{self, AppendPath, Piece};
 use proptest::collection::vec;
 use proptest::prelude::*;
 
-use crate::support::{PARSERS, any_response, damage, damaged, parse};
+use crate::support::{PARSERS, any_body, damage, damaged, parse};
 
-proptest! {
-    #![proptest_config(ProptestConfig::with_cases(2_000))]
-
-    /// This shows that each schema matches the codec field for field.
-    #[test]
-    fn a_valid_response_round_trips((index, body) in any_response()) {
-        let parser = &PARSERS[index];
-        prop_assert_eq!(bounds_check::check(&body, parser.shape), Ok(()), "{}", parser.name);
-        let recoded = parse(parser, &body).expect("checked");
-        prop_assert_eq!(recoded.as_ref(), Ok(&body), "{}", parser.name);
+/// This shows that each schema matches the codec field for field.
+#[test]
+fn a_valid_response_round_trips_in_every_version() {
+    for parser in PARSERS.iter() {
+        proptest!(ProptestConfig::with_cases(64), |(body in any_body(parser.shape, parser.version))| {
+            let checked = bounds_check::check(&body, parser.shape, parser.version);
+            prop_assert_eq!(checked, Ok(()), "{}", parser.name);
+            let recoded = parse(parser, &body).expect("checked");
+            prop_assert_eq!(recoded.as_ref(), Ok(&body), "{}", parser.name);
+        });
     }
 }
 

@@ -80,7 +80,10 @@ impl Tally<'_> {
             return Vote::Contradicts(format!("reports {} partitions", topic.partitions.len()));
         }
         match topic.partitions.get(&index) {
-            Some(found) if (found.leader, found.leader_epoch) == (expected.leader, expected.leader_epoch) => {
+            Some(found)
+                if found.leader_epoch == expected.leader_epoch
+                    && (found.leader == expected.leader || response.is_routing_hint(topic, found)) =>
+            {
                 Vote::Agrees
             }
             Some(found) if found.leader_epoch >= expected.leader_epoch => {
@@ -159,6 +162,24 @@ mod tests {
         ] {
             let found = verdict(&[1, 2, 3], &[1, 2, 3], &[(1, same()), (2, same()), (3, newer)]);
             assert!(matches!(&found, Confirmation::Contradicted(why) if why.contains(how)), "{found:?}");
+        }
+    }
+
+    #[test]
+    fn another_leader_at_the_same_epoch_contradicts_only_where_leaders_are_elected() {
+        let is_confirmed = |lacks_elections, epoch, other| {
+            let (expected, listed) = (topic(0, &[(1, epoch)]), [1, 2].into());
+            let said = |leader| Metadata { lacks_elections, ..response(&[1, 2], Some(topic(0, &[leader]))) };
+            let responses = [(1, said((1, epoch))), (2, said(other))].into();
+            let tally = Tally { name: TOPIC, expected: &expected, listed: &listed, responses };
+            tally.confirmation(0, &expected.partitions[&0]) == Confirmation::Confirmed
+        };
+        for epoch in [-1, 0] {
+            assert!(is_confirmed(false, epoch, (1, epoch)));
+            assert!(!is_confirmed(false, epoch, (2, epoch)));
+            assert!(is_confirmed(true, epoch, (2, epoch)));
+            assert!(!is_confirmed(true, epoch, (-1, epoch)));
+            assert!(!is_confirmed(true, epoch, (2, epoch + 1)));
         }
     }
 

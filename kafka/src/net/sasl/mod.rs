@@ -21,7 +21,8 @@ use tokio::time::Instant;
 
 use crate::config::Mechanism;
 use crate::error::{Error, ErrorCode};
-use crate::net::bounds_check;
+use crate::net::bounds_check::Field::{self, Array, I16, I64, Since, Str, Tags};
+use crate::net::connection::versions::api;
 use crate::net::connection::{Api, Connection};
 use crate::net::oauth::{self, Token};
 
@@ -44,20 +45,18 @@ const LIFETIME_MIN: Duration = Duration::from_millis(500);
 const LIFETIME_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
 
 /// Version 1 announces that the tokens follow in SaslAuthenticate requests instead of raw frames.
-static HANDSHAKE: Api = Api {
+pub(crate) static HANDSHAKE: Api = Api {
     key: ApiKey::SaslHandshake as i16,
     name: "SaslHandshake",
-    versions: &[(1, false, bounds_check::SASL_HANDSHAKE_V1)],
+    versions: &[(1, false, &[I16, Array(&[Str])])],
 };
 /// Version 1 returns the session lifetime. Brokers before Kafka 2.2 support only version 0.
-static AUTHENTICATE: Api = Api {
-    key: ApiKey::SaslAuthenticate as i16,
-    name: "SaslAuthenticate",
-    versions: &[
-        (1, false, bounds_check::SASL_AUTHENTICATE_V1),
-        (0, false, bounds_check::SASL_AUTHENTICATE_V0),
-    ],
-};
+pub(crate) static AUTHENTICATE: Api = api!(
+    SaslAuthenticate,
+    versions: [1, 2, 0],
+    flexible_from: 2,
+    response: &[I16, Str, Field::Bytes, Since(1, &[I64]), Tags]
+);
 
 /// A session that the broker ends.
 #[derive(Clone, Copy, Debug)]

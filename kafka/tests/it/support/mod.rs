@@ -1,9 +1,12 @@
 //! Generates valid responses from their schemas, and damages them.
 
 use std::collections::BTreeMap;
+use std::sync::LazyLock;
 
 use bytes::Bytes;
-use kafka::net::bounds_check::{self, Field};
+use kafka::api::versions;
+use kafka::net::bounds_check::{self, Field, Version};
+use kafka::net::connection::Api;
 use kafka_protocol::messages as m;
 use kafka_protocol::protocol::{Decodable, Encodable};
 use proptest::collection::{btree_map, vec};
@@ -11,11 +14,14 @@ use proptest::prelude::*;
 
 /// A response type that the client uses, with its schema and its decoder.
 pub struct Parser {
-    pub name: &'static str,
+    pub name: String,
     pub shape: &'static [Field],
-    /// Decodes a body and encodes the result again.
-    recode: fn(Bytes) -> Result<Vec<u8>, String>,
+    pub version: Version,
+    recode: Recode,
 }
+
+/// Decodes a body of the given version and encodes the result again.
+type Recode = fn(Bytes, i16) -> Result<Vec<u8>, String>;
 
 fn recode<R: Decodable + Encodable>(mut body: Bytes, version: i16) -> Result<Vec<u8>, String> {
     let response = R::decode(&mut body, version).map_err(|e| e.to_string())?;
@@ -24,50 +30,40 @@ fn recode<R: Decodable + Encodable>(mut body: Bytes, version: i16) -> Result<Vec
     Ok(out)
 }
 
-macro_rules! parser {
-    ($shape:ident, $response:ty, $version:literal) => {
-        Parser {
-            name: stringify!($shape),
-            shape: bounds_check::$shape,
-            recode: |body| recode::<$response>(body, $version),
+/// Returns the function that recodes the responses to `$api`.
+macro_rules! codecs {
+    ($api:expr; $($response:ident),+ $(,)?) => {
+        match format!("{}Response", $api.name).as_str() {
+            $(stringify!($response) => recode::<m::$response>,)+
+            other => panic!("add {other} to the codecs"),
         }
     };
 }
 
-pub static PARSERS: [Parser; 32] = [
-    parser!(API_VERSIONS_V0, m::ApiVersionsResponse, 0),
-    parser!(SASL_HANDSHAKE_V1, m::SaslHandshakeResponse, 1),
-    parser!(SASL_AUTHENTICATE_V0, m::SaslAuthenticateResponse, 0),
-    parser!(SASL_AUTHENTICATE_V1, m::SaslAuthenticateResponse, 1),
-    parser!(METADATA_V9, m::MetadataResponse, 9),
-    parser!(METADATA_V12, m::MetadataResponse, 12),
-    parser!(FETCH_V11, m::FetchResponse, 11),
-    parser!(FETCH_V13, m::FetchResponse, 13),
-    parser!(PRODUCE_V8, m::ProduceResponse, 8),
-    parser!(LIST_OFFSETS_V5, m::ListOffsetsResponse, 5),
-    parser!(OFFSET_FOR_LEADER_EPOCH_V3, m::OffsetForLeaderEpochResponse, 3),
-    parser!(CREATE_TOPICS_V7, m::CreateTopicsResponse, 7),
-    parser!(INIT_PRODUCER_ID_V1, m::InitProducerIdResponse, 1),
-    parser!(FIND_COORDINATOR_V2, m::FindCoordinatorResponse, 2),
-    parser!(DESCRIBE_PRODUCERS_V0, m::DescribeProducersResponse, 0),
-    parser!(DELETE_RECORDS_V1, m::DeleteRecordsResponse, 1),
-    parser!(CREATE_PARTITIONS_V1, m::CreatePartitionsResponse, 1),
-    parser!(DESCRIBE_CONFIGS_V2, m::DescribeConfigsResponse, 2),
-    parser!(DELETE_TOPICS_V6, m::DeleteTopicsResponse, 6),
-    parser!(INCREMENTAL_ALTER_CONFIGS_V0, m::IncrementalAlterConfigsResponse, 0),
-    parser!(ADD_PARTITIONS_TO_TXN_V1, m::AddPartitionsToTxnResponse, 1),
-    parser!(FIND_COORDINATOR_V4, m::FindCoordinatorResponse, 4),
-    parser!(LIST_GROUPS_V3, m::ListGroupsResponse, 3),
-    parser!(LIST_GROUPS_V4, m::ListGroupsResponse, 4),
-    parser!(OFFSET_FETCH_V7, m::OffsetFetchResponse, 7),
-    parser!(OFFSET_FETCH_V8, m::OffsetFetchResponse, 8),
-    parser!(OFFSET_COMMIT_V4, m::OffsetCommitResponse, 4),
-    parser!(DESCRIBE_ACLS_V2, m::DescribeAclsResponse, 2),
-    parser!(CREATE_ACLS_V2, m::CreateAclsResponse, 2),
-    parser!(DELETE_ACLS_V2, m::DeleteAclsResponse, 2),
-    parser!(END_TXN_V1, m::EndTxnResponse, 1),
-    parser!(WRITE_TXN_MARKERS_V1, m::WriteTxnMarkersResponse, 1),
-];
+fn codec(api: &Api) -> Recode {
+    codecs!(api;
+        AddPartitionsToTxnResponse, AlterConfigsResponse, ApiVersionsResponse, CreateAclsResponse,
+        CreatePartitionsResponse, CreateTopicsResponse, DeleteAclsResponse, DeleteRecordsResponse,
+        DeleteTopicsResponse, DescribeAclsResponse, DescribeConfigsResponse, DescribeLogDirsResponse,
+        DescribeProducersResponse, EndTxnResponse, FetchResponse, FindCoordinatorResponse,
+        IncrementalAlterConfigsResponse, InitProducerIdResponse, ListGroupsResponse, ListOffsetsResponse,
+        MetadataResponse, OffsetCommitResponse, OffsetFetchResponse, OffsetForLeaderEpochResponse,
+        ProduceResponse, SaslAuthenticateResponse, SaslHandshakeResponse, WriteTxnMarkersResponse,
+    )
+}
+
+/// One parser for every version of every request that the client sends.
+pub static PARSERS: LazyLock<Vec<Parser>> = LazyLock::new(|| {
+    let parsers = |api: &'static Api| {
+        api.versions.iter().map(move |&(number, is_flexible, shape)| Parser {
+            name: format!("{} {number}", api.name),
+            shape,
+            version: Version { number, is_flexible },
+            recode: codec(api),
+        })
+    };
+    versions::spoken().iter().copied().flat_map(parsers).collect()
+});
 
 fn varint(mut value: usize) -> Vec<u8> {
     let mut out = Vec::new();
@@ -80,12 +76,12 @@ fn varint(mut value: usize) -> Vec<u8> {
 }
 
 /// Generates a valid body for this schema.
-fn any_body(shape: &'static [Field]) -> BoxedStrategy<Vec<u8>> {
-    let fields: Vec<_> = shape.iter().map(any_field).collect();
+pub fn any_body(shape: &'static [Field], version: Version) -> BoxedStrategy<Vec<u8>> {
+    let fields: Vec<_> = shape.iter().map(|field| any_field(field, version)).collect();
     fields.prop_map(|parts| parts.concat()).boxed()
 }
 
-fn any_field(field: &'static Field) -> BoxedStrategy<Vec<u8>> {
+fn any_field(field: &'static Field, version: Version) -> BoxedStrategy<Vec<u8>> {
     fn counted<T: std::fmt::Debug + 'static>(
         items: BoxedStrategy<Vec<T>>,
         count: fn(usize) -> Vec<u8>,
@@ -95,7 +91,7 @@ fn any_field(field: &'static Field) -> BoxedStrategy<Vec<u8>> {
     }
     let text = || "[a-z]{0,12}".prop_map(String::into_bytes).boxed();
     let bytes = || vec(any::<u8>(), 0..40).boxed();
-    let elements = |fields: &'static [Field]| vec(any_body(fields), 0..4).boxed();
+    let elements = |fields: &'static [Field]| vec(any_body(fields, version), 0..4).boxed();
     match field {
         Field::Bool => (0u8..2).prop_map(|b| vec![b]).boxed(),
         Field::I8 => vec(any::<u8>(), 1).boxed(),
@@ -103,25 +99,38 @@ fn any_field(field: &'static Field) -> BoxedStrategy<Vec<u8>> {
         Field::I32 => vec(any::<u8>(), 4).boxed(),
         Field::I64 => vec(any::<u8>(), 8).boxed(),
         Field::Uuid => vec(any::<u8>(), 16).boxed(),
-        Field::Str => counted(text(), |n| (n as i16).to_be_bytes().to_vec(), |b| b),
-        Field::CompactStr => counted(text(), |n| varint(n + 1), |b| b),
-        Field::Bytes => counted(bytes(), |n| (n as i32).to_be_bytes().to_vec(), |b| b),
-        Field::CompactBytes => counted(bytes(), |n| varint(n + 1), |b| b),
-        Field::Array(fields) => {
+        Field::Str if !version.is_flexible => counted(text(), |n| (n as i16).to_be_bytes().to_vec(), |b| b),
+        Field::Str => counted(text(), |n| varint(n + 1), |b| b),
+        Field::Bytes if !version.is_flexible => {
+            counted(bytes(), |n| (n as i32).to_be_bytes().to_vec(), |b| b)
+        }
+        Field::Bytes => counted(bytes(), |n| varint(n + 1), |b| b),
+        Field::Array(fields) if !version.is_flexible => {
             counted(elements(fields), |n| (n as i32).to_be_bytes().to_vec(), |e| e.concat())
         }
-        Field::CompactArray(fields) => counted(elements(fields), |n| varint(n + 1), |e| e.concat()),
-        Field::Tags => tags(&[]),
-        Field::KnownTags(known) => tags(known),
+        Field::Array(fields) => counted(elements(fields), |n| varint(n + 1), |e| e.concat()),
+        Field::Tags if version.is_flexible => tags(&[], version),
+        Field::KnownTags(known) if version.is_flexible => tags(known, version),
+        Field::Since(first, fields) if version.number >= *first => any_body(fields, version),
+        Field::Until(last, fields) if version.number <= *last => any_body(fields, version),
+        Field::Tags | Field::KnownTags(_) | Field::Since(..) | Field::Until(..) => Just(Vec::new()).boxed(),
     }
 }
 
 /// Generates valid tagged fields, both with tags that the codec knows and with unknown tags.
-fn tags(known: &'static [(u32, &'static [Field])]) -> BoxedStrategy<Vec<u8>> {
+fn tags(known: &'static [(u32, &'static [Field])], version: Version) -> BoxedStrategy<Vec<u8>> {
     const UNKNOWN_FROM: u32 = 20;
     let known: Vec<_> = known
         .iter()
-        .map(|(tag, fields)| proptest::option::of(any_body(fields).prop_map(|v| (*tag, v))))
+        .map(|(tag, fields)| {
+            // The codec omits a tagged field that has its default value, which is zero or an empty array.
+            let is_default = move |value: &[u8]| match fields {
+                [Field::Array(_)] => value == [1],
+                _ => value.iter().all(|byte| *byte == 0),
+            };
+            proptest::option::of(any_body(fields, version))
+                .prop_map(move |value| Some((*tag, value.filter(|value| !is_default(value))?)))
+        })
         .collect();
     let unknown = btree_map(UNKNOWN_FROM..UNKNOWN_FROM + 200, vec(any::<u8>(), 0..6), 0..3);
     (known, unknown)
@@ -178,12 +187,8 @@ pub fn damaged(mut frame: Vec<u8>, damages: &[Damage]) -> Vec<u8> {
     frame
 }
 
-pub fn any_response() -> impl Strategy<Value = (usize, Vec<u8>)> {
-    (0..PARSERS.len()).prop_flat_map(|index| (Just(index), any_body(PARSERS[index].shape)))
-}
-
 /// Checks and decodes a body as the client does. Returns `None` if the bounds check fails.
 pub fn parse(parser: &Parser, body: &[u8]) -> Option<Result<Vec<u8>, String>> {
-    bounds_check::check(body, parser.shape).ok()?;
-    Some((parser.recode)(Bytes::copy_from_slice(body)))
+    bounds_check::check(body, parser.shape, parser.version).ok()?;
+    Some((parser.recode)(Bytes::copy_from_slice(body), parser.version.number))
 }
