@@ -353,7 +353,10 @@ impl AbortTracker {
     /// Processes the next batch of the log and returns true if its records were aborted.
     fn advance(&mut self, header: &BatchHeader, payload: &[u8]) -> bool {
         while let Some(started) = self.upcoming.pop_if(|next| next.first_offset <= header.last_offset()) {
-            self.open.push(started.producer_id);
+            // One abort marker ends a transaction, even if the broker has listed it twice.
+            if !self.open.contains(&started.producer_id) {
+                self.open.push(started.producer_id);
+            }
         }
         let open = self.open.iter().position(|id| *id == header.producer_id);
         match open {

@@ -101,6 +101,14 @@ fn only_aborted_records_become_gaps() {
     assert_eq!(format_pieces(&split(&Bytes::from(twice), 10, aborted).pieces), ["10..16", "16"]);
 }
 
+/// Redpanda's transactions begin at an offset that no fetch returns.
+#[test]
+fn a_transaction_may_begin_in_a_hole_and_be_listed_twice() {
+    let log = [data(1, 7), marker(3, 7, false), data(5, 7), marker(7, 7, true)].concat();
+    let aborted = vec![AbortedTxn { producer_id: 7, first_offset: 0 }; 2];
+    assert_eq!(format_pieces(&split(&log.into(), 0, aborted).pieces), ["0..5", "5", "7..8"]);
+}
+
 /// The CRC of a batch does not cover its base offset.
 #[test]
 fn a_batch_beyond_the_log_end_creates_no_gap() {
