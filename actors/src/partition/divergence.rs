@@ -8,6 +8,7 @@ use std::time::Duration;
 use catalog::{Divergence, MirrorError};
 use kafka::api::offsets::LogEnds;
 use kafka::record::batch::{self, RawBatch};
+use kafka::record::cleaner_filler::skip_fillers;
 use kafka::record::reencode::RecordMismatch;
 use tokio::time::Instant;
 
@@ -51,7 +52,9 @@ impl LogPair<'_> {
         if let Some(divergence) = context.divergence {
             self.check_repaired(divergence).await?;
         }
-        let Some(mirrored) = context.mirrored else { return self.compare_at_leader_changes().await };
+        // A run on a broker that reported no leader epoch says nothing about elections.
+        let mirrored = context.mirrored.filter(|mirrored| mirrored.leader_epoch >= 0);
+        let Some(mirrored) = mirrored else { return self.compare_at_leader_changes().await };
         if mirrored.leader_epoch >= source.epoch {
             return Ok(());
         }
@@ -202,6 +205,7 @@ impl LogPair<'_> {
         if first >= self.source_ends.end_offset {
             return Ok(LogComparison::Differs { first });
         }
+        let first = skip_fillers(&mirror, first).min(self.source_ends.end_offset - 1);
         let (connection, topic_id) = (&source.connection, source.topic_id);
         let records = read_some(connection, &context.source, topic_id, first, 1).await;
         let records = records.map_err(|e| on_error(&e, "source"))?;

@@ -48,8 +48,9 @@ pub(super) fn has_moved(resume_point: &ResumePoint, context: &ResumeContext, kno
         let Some(Ok(topic)) = metadata.topics.get(&*at.topic) else { return false };
         let Some(found) = topic.partitions.get(&at.partition) else { return false };
         // Metadata from another broker may be older than the metadata with which the run began.
-        found.leader_epoch > epoch
-            || (found.leader_epoch == epoch && found.leader.is_some_and(|l| l != leader))
+        let has_other_leader =
+            found.leader.is_some_and(|l| l != leader) && !metadata.is_routing_hint(topic, found);
+        found.leader_epoch > epoch || (found.leader_epoch == epoch && has_other_leader)
     };
     let ResumePoint { source, source_leader, source_leader_epoch, .. } = resume_point;
     let ResumePoint { destination_leader, destination_leader_epoch, .. } = resume_point;

@@ -2,12 +2,13 @@
 //! coalesce batches, and build filler batches. They do no I/O.
 
 pub mod batch;
-mod checksum;
+pub(crate) mod checksum;
 pub mod cleaner_filler;
 pub mod coalesce;
 pub(crate) mod compression;
 pub mod filler;
 pub mod filler_timestamp;
+pub mod fingerprint;
 pub mod keyless;
 mod pad;
 pub(crate) mod piece;

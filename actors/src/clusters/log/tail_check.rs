@@ -66,6 +66,21 @@ pub(crate) async fn read_from(
     read_some(connection, partition, topic_id, offset, READ_BYTES).await
 }
 
+/// Reads the batch at or after `offset` and little else, because every resume check does this over a network that
+/// may be slow. A broker that returns nothing for a small limit is asked again with the usual one.
+pub(crate) async fn read_first_batch(
+    connection: &Connection,
+    partition: &TopicPartition,
+    topic_id: Uuid,
+    offset: i64,
+) -> Result<Bytes, Error> {
+    let records = read_some(connection, partition, topic_id, offset, 1).await?;
+    if batch::at_or_after(&records, offset).is_some() {
+        return Ok(records);
+    }
+    read_from(connection, partition, topic_id, offset).await
+}
+
 /// Reads up to `bytes_max` bytes from `offset`. The first batch is always returned whole (KIP-74).
 pub(crate) async fn read_some(
     connection: &Connection,
@@ -216,7 +231,7 @@ pub async fn verify(
     // The source's log start may be inside a batch whose first records the mirror has. A fetch below the log
     // start fails, but a fetch at the log start returns the whole batch.
     let (start, is_visible) = (source_ends.start_offset, last >= source_ends.start_offset);
-    let records = read_from(connection, partition, topic_id, last.max(start)).await;
+    let records = read_first_batch(connection, partition, topic_id, last.max(start)).await;
     let records = records.map_err(|e| TailError::Retriable(format!("source: {e}")))?;
     let Some(source) = batch::at_or_after(&records, last) else {
         return Err(TailError::Retriable(format!(

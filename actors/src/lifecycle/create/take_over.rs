@@ -72,7 +72,7 @@ pub(super) async fn check_unchanged(
 ) -> Result<(TopicMetadata, BTreeMap<i32, LogEnds>, TopicMetadata), SetupError> {
     let destination = clusters.destination();
     let topic = partition_leaders::topic(destination, &mirror.name).await?;
-    if topic.topic_id.as_bytes() != &former.topic_id.0 {
+    if !former.topic_id.may_match(topic.topic_id.as_bytes()) {
         let message =
             format!("topic '{}' at the destination was recreated: its topic id has changed", mirror.name);
         return Err(SetupError::Fatal(MirrorError::DestinationTopicChanged, message));
@@ -113,6 +113,12 @@ pub(super) async fn remove(
     let metadata = destination.metadata(Some(&[&mirror.name])).await?;
     match metadata.topics.get(&*mirror.name) {
         Some(Ok(found)) if found.topic_id.as_bytes() == &former.topic_id.0 => {
+            if found.topic_id.is_nil() {
+                let logs = partition_leaders::log_ends(destination, &mirror.name, &found.partitions).await?;
+                if !is_former_topic(mirror, former, found, &logs) {
+                    return Ok(());
+                }
+            }
             check_ends(destination, mirror, found, former).await?;
         }
         // The topic is deleted, or another topic has its name. The step that creates the mirror topic checks
@@ -123,12 +129,24 @@ pub(super) async fn remove(
         }
     }
     tracing::warn!(topic = %mirror.name, "deleting the topic to mirror it again");
-    let deleted =
-        topics::delete_topic(destination, Uuid::from_bytes(former.topic_id.0), Some(gate.clone())).await;
+    let topic_id = Uuid::from_bytes(former.topic_id.0);
+    let deleted = topics::delete_topic(destination, &mirror.name, topic_id, Some(gate.clone())).await;
     match deleted {
         Ok(()) | Err(TopicAdminError::Refused { code: ErrorCode::UNKNOWN_TOPIC_ID, .. }) => Ok(()),
         Err(error) => Err(refused("be deleted", &error, "DELETE")),
     }
+}
+
+/// Returns true if `found` is the topic that a restore must delete. Without topic ids, an empty topic with the
+/// mirror's partition count is taken for its successor.
+pub(super) fn is_former_topic(
+    mirror: &MirrorTopic,
+    former: &ExistingTopicState,
+    found: &TopicMetadata,
+    logs: &BTreeMap<i32, LogEnds>,
+) -> bool {
+    let is_successor = found.topic_id.is_nil() && super::check_empty(mirror, logs).is_ok();
+    found.topic_id.as_bytes() == &former.topic_id.0 && !is_successor
 }
 
 fn refused(what: &str, error: &TopicAdminError, grant: &str) -> SetupError {

@@ -70,7 +70,7 @@ pub async fn delete(
 ) -> ApiResult<Json<Resource<DeletedMirror>>> {
     let applied = api.catalog();
     let (link, mirror) = find_mirror(&applied.catalog, &cluster, &link, &topic)?;
-    if query.delete_topic && mirror.destination_topic_id.is_none() {
+    if query.delete_topic && mirror.destination_topic_id.is_none() && mirror.producer.is_none() {
         let message = "the mirror has no destination topic yet; delete the mirror without this option";
         return Err(ApiError::invalid("delete_topic", message));
     }
