@@ -7,6 +7,7 @@ use std::time::Duration;
 use kafka_protocol::error::ResponseError;
 
 use crate::config::ConfigError;
+use crate::config::limits::LIST_BYTES_KEY;
 
 /// An error code in a Kafka response (see "Error Codes" in the protocol guide). Code 0 means success and is
 /// never wrapped in this type.
@@ -34,6 +35,7 @@ impl ErrorCode {
     pub const ILLEGAL_SASL_STATE: Self = Self(34);
     pub const INVALID_TIMESTAMP: Self = Self(32);
     pub const TOPIC_ALREADY_EXISTS: Self = Self(36);
+    pub const INVALID_PARTITIONS: Self = Self(37);
     pub const NOT_CONTROLLER: Self = Self(41);
     pub const POLICY_VIOLATION: Self = Self(44);
     pub const OUT_OF_ORDER_SEQUENCE_NUMBER: Self = Self(45);
@@ -50,6 +52,7 @@ impl ErrorCode {
     pub const UNKNOWN_LEADER_EPOCH: Self = Self(75);
     pub const OFFSET_NOT_AVAILABLE: Self = Self(78);
     pub const INVALID_RECORD: Self = Self(87);
+    pub const THROTTLING_QUOTA_EXCEEDED: Self = Self(89);
     pub const PRODUCER_FENCED: Self = Self(90);
     pub const UNKNOWN_TOPIC_ID: Self = Self(100);
     pub const INCONSISTENT_TOPIC_ID: Self = Self(103);
@@ -66,6 +69,11 @@ impl ErrorCode {
     /// Wraps an error code. Returns `None` for 0, which means success.
     pub fn of(code: i16) -> Option<Self> {
         (code != 0).then_some(Self(code))
+    }
+
+    /// Returns true if the protocol guide lists the code as retriable.
+    pub fn is_retriable(self) -> bool {
+        ResponseError::try_from_code(self.0).is_some_and(|known| known.is_retriable())
     }
 
     /// Returns `Ok` for code 0, and otherwise [`Error::Broker`] for the operation `what`.
@@ -124,6 +132,19 @@ pub enum Error {
     Protocol { address: String, reason: String },
     #[error("{address} supports {api} {offered}; lockstep needs version {needed}")]
     Unsupported { address: String, api: &'static str, offered: String, needed: String },
+    /// A list was refused by its length, before it was read. That closed the connection.
+    #[error(
+        "the list of {what} from {address} has {bytes} bytes, and the limit is {limit}; raise {key} in the \
+         cluster's configs",
+        key = LIST_BYTES_KEY
+    )]
+    ListTooLarge { address: String, what: &'static str, bytes: usize, limit: usize },
+    /// A topic was not created, extended or deleted, because the cluster has asked the client to wait.
+    #[error(
+        "the cluster's quota for creating and deleting partitions (controller_mutation_rate) is used up for \
+         another {seconds} s"
+    )]
+    MutationQuota { seconds: u64 },
     /// The broker responded with an error code.
     #[error("{what}: {code}")]
     Broker { what: String, code: ErrorCode },
@@ -135,10 +156,17 @@ pub enum Error {
 }
 
 impl Error {
+    /// Returns true if the request is beyond what the cluster offers or its configs allow, so that a retry
+    /// fails in the same way.
+    pub fn is_beyond_limits(&self) -> bool {
+        matches!(self, Self::Unsupported { .. } | Self::ListTooLarge { .. })
+    }
+
     /// Returns the broker's error code, if the broker responded with one.
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
             Self::Broker { code, .. } => Some(*code),
+            Self::MutationQuota { .. } => Some(ErrorCode::THROTTLING_QUOTA_EXCEEDED),
             _ => None,
         }
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use kafka::api::topics;
+use kafka::config::limits::{self, ClusterLimits};
 use kafka::{Client, ErrorCode};
 use tokio::task::JoinSet;
 
@@ -63,13 +64,19 @@ pub(crate) async fn read_limits(
                     let values = configs.into_iter().map(|(key, config)| (key, config.value));
                     by_broker.insert(broker, values.collect());
                 }
-                Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
+                Err(error)
+                    if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
+                        || error.is_beyond_limits() =>
+                {
                     by_broker.entry(broker).or_insert_with(|| {
-                        tracing::warn!(
-                            %error,
-                            "cannot read the producer expiration time of the destination's brokers, \
-                             assuming one day; grant DESCRIBE_CONFIGS on the destination cluster"
-                        );
+                        if destination.limits().producer_expiration_ms.is_none() {
+                            tracing::warn!(
+                                %error,
+                                "cannot read the producer expiration time of the destination's brokers, \
+                                 assuming one day; grant DESCRIBE_CONFIGS on the destination cluster, or set {}",
+                                limits::PRODUCER_EXPIRATION_KEY
+                            );
+                        }
                         BTreeMap::new()
                     });
                 }
@@ -80,25 +87,36 @@ pub(crate) async fn read_limits(
     if tokio::time::timeout(CONFIGS_TIMEOUT, responses).await.is_err() {
         tracing::debug!("not all brokers returned their configs within {CONFIGS_TIMEOUT:?}");
     }
-    BrokerLimits::from_configs(by_broker)
+    BrokerLimits::strictest(by_broker, destination.limits())
 }
 
 impl BrokerLimits {
-    fn from_configs(by_broker: &ConfigsByBroker) -> Self {
+    /// Returns the limits that apply until a broker has reported its own.
+    pub(crate) fn assumed(destination: &Client) -> Self {
+        Self::strictest(&ConfigsByBroker::new(), destination.limits())
+    }
+
+    fn strictest(by_broker: &ConfigsByBroker, stated: ClusterLimits) -> Self {
         let default = Self::default();
         // For each broker, use the first of the keys that it reports.
-        let smallest = |keys: &[&str]| {
+        let smallest = |keys: &[&str], stated: Option<i64>| {
             let broker_value = |configs: &BTreeMap<String, String>| {
                 keys.iter().find_map(|key| configs.get(*key)).and_then(|value| value.parse::<i64>().ok())
             };
-            by_broker.values().filter_map(broker_value).filter(|value| *value > 0).min()
+            by_broker.values().filter_map(broker_value).filter(|value| *value > 0).chain(stated).min()
         };
         Self {
-            producer_expiration_ms: smallest(&[PRODUCER_EXPIRATION_KEY, OLD_PRODUCER_EXPIRATION_KEY])
-                .unwrap_or(default.producer_expiration_ms),
-            request_bytes_max: smallest(&[REQUEST_BYTES_KEY])
-                .and_then(|bytes| usize::try_from(bytes).ok())
-                .unwrap_or(default.request_bytes_max),
+            producer_expiration_ms: smallest(
+                &[PRODUCER_EXPIRATION_KEY, OLD_PRODUCER_EXPIRATION_KEY],
+                stated.producer_expiration_ms,
+            )
+            .unwrap_or(default.producer_expiration_ms),
+            request_bytes_max: smallest(
+                &[REQUEST_BYTES_KEY],
+                stated.request_bytes_max.map(|bytes| bytes as i64),
+            )
+            .and_then(|bytes| usize::try_from(bytes).ok())
+            .unwrap_or(default.request_bytes_max),
             checkpoint_excess: by_broker
                 .values()
                 .filter_map(|configs| configs.get(CHECKPOINT_KEY)?.parse().ok())
@@ -112,6 +130,28 @@ impl BrokerLimits {
 mod tests {
     use super::*;
 
+    const UNSTATED: ClusterLimits =
+        ClusterLimits { list_bytes_max: 0, request_bytes_max: None, producer_expiration_ms: None };
+
+    fn reported(by_broker: &ConfigsByBroker) -> BrokerLimits {
+        BrokerLimits::strictest(by_broker, UNSTATED)
+    }
+
+    #[test]
+    fn a_stated_limit_applies_unless_a_broker_reports_a_lower_one() {
+        let stated = ClusterLimits {
+            request_bytes_max: Some(1_046_528),
+            producer_expiration_ms: Some(604_800_000),
+            ..UNSTATED
+        };
+        let limits = |by_broker: ConfigsByBroker| {
+            let limits = BrokerLimits::strictest(&by_broker, stated);
+            (limits.producer_expiration_ms, limits.request_bytes_max)
+        };
+        assert_eq!(limits(BTreeMap::new()), (604_800_000, 1_046_528));
+        assert_eq!(limits([(1, broker_config("3600000", "104857600"))].into()), (3_600_000, 1_046_528));
+    }
+
     fn broker_config(expiration: &str, bytes: &str) -> BTreeMap<String, String> {
         [(PRODUCER_EXPIRATION_KEY, expiration), (REQUEST_BYTES_KEY, bytes)]
             .map(|(key, value)| (key.to_owned(), value.to_owned()))
@@ -120,7 +160,7 @@ mod tests {
 
     #[test]
     fn the_smallest_value_of_any_broker_sets_each_limit() {
-        let limits = BrokerLimits::from_configs(
+        let limits = reported(
             &[(1, broker_config("86400000", "5000000")), (2, broker_config("3600000", "104857600"))].into(),
         );
         assert_eq!(
@@ -136,7 +176,7 @@ mod tests {
     #[test]
     fn the_longest_checkpoint_interval_extends_the_wait_for_a_trim() {
         let every = |ms: &str| BTreeMap::from([(CHECKPOINT_KEY.to_owned(), ms.to_owned())]);
-        let excess = |by_broker: ConfigsByBroker| BrokerLimits::from_configs(&by_broker).checkpoint_excess;
+        let excess = |by_broker: ConfigsByBroker| reported(&by_broker).checkpoint_excess;
         assert_eq!(excess([(1, every("1000"))].into()), Duration::ZERO);
         assert_eq!(excess([(1, every("1000")), (2, every("300000"))].into()), Duration::from_secs(240));
     }
@@ -147,7 +187,7 @@ mod tests {
     fn before_3_4_producers_expire_like_transactional_ids() {
         let expiration = |keys: &[(&str, &str)]| {
             let configs = keys.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));
-            BrokerLimits::from_configs(&[(1, configs.collect())].into()).producer_expiration_ms
+            reported(&[(1, configs.collect())].into()).producer_expiration_ms
         };
         let hour = (OLD_PRODUCER_EXPIRATION_KEY, "3600000");
         assert_eq!(expiration(&[hour]), 3_600_000);
@@ -156,10 +196,7 @@ mod tests {
 
     #[test]
     fn missing_or_invalid_values_use_kafka_defaults() {
-        assert_eq!(BrokerLimits::from_configs(&BTreeMap::new()), BrokerLimits::default());
-        assert_eq!(
-            BrokerLimits::from_configs(&[(1, broker_config("", "-1"))].into()),
-            BrokerLimits::default()
-        );
+        assert_eq!(reported(&BTreeMap::new()), BrokerLimits::default());
+        assert_eq!(reported(&[(1, broker_config("", "-1"))].into()), BrokerLimits::default());
     }
 }

@@ -6,34 +6,37 @@ use std::sync::Arc;
 
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
-use kafka_protocol::messages::{ApiKey, CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
+use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
 use kafka_protocol::protocol::StrBytes;
 
+use crate::api::versions::api;
 use crate::error::{Error, ErrorCode};
-use crate::net::bounds_check;
+use crate::net::bounds_check::Field::{Array, I8, I16, I32, Str, Tags};
 use crate::net::connection::{Api, Connection, Gate};
 
-static DESCRIBE_ACLS: Api = Api {
-    key: ApiKey::DescribeAcls as i16,
-    name: "DescribeAcls",
-    versions: &[(3, true, bounds_check::DESCRIBE_ACLS_V2), (2, true, bounds_check::DESCRIBE_ACLS_V2)],
-};
-static CREATE_ACLS: Api = Api {
-    key: ApiKey::CreateAcls as i16,
-    name: "CreateAcls",
-    versions: &[(3, true, bounds_check::CREATE_ACLS_V2), (2, true, bounds_check::CREATE_ACLS_V2)],
-};
-static DELETE_ACLS: Api = Api {
-    key: ApiKey::DeleteAcls as i16,
-    name: "DeleteAcls",
-    versions: &[(3, true, bounds_check::DELETE_ACLS_V2), (2, true, bounds_check::DELETE_ACLS_V2)],
-};
-
-/// The size limit of a DescribeAcls response. About 50,000 ACLs fit.
-const FRAME_BYTES_MAX: usize = 8 * 1024 * 1024;
+pub(crate) static DESCRIBE_ACLS: Api = api!(
+    DescribeAcls,
+    versions: [3, 2, 1],
+    flexible_from: 2,
+    response: &[I32, I16, Str, Array(&[I8, Str, I8, Array(&[Str, Str, I8, I8, Tags]), Tags]), Tags]
+);
+pub(crate) static CREATE_ACLS: Api = api!(
+    CreateAcls,
+    versions: [3, 2, 1],
+    flexible_from: 2,
+    response: &[I32, Array(&[I16, Str, Tags]), Tags]
+);
+pub(crate) static DELETE_ACLS: Api = api!(
+    DeleteAcls,
+    versions: [3, 2, 1],
+    flexible_from: 2,
+    response: &[I32, Array(&[I16, Str, Array(&[I16, Str, I8, Str, I8, Str, Str, I8, I8, Tags]), Tags]), Tags]
+);
 
 /// The filter value that matches everything.
 const ANY: i8 = 1;
+/// The filter value that matches every pattern that applies to a name.
+const MATCH: i8 = 2;
 
 /// Defines an enum with Kafka's codes and names. `UNKNOWN` and the values that only filters use are left out.
 macro_rules! kinds {
@@ -132,7 +135,36 @@ impl fmt::Display for Acl {
     }
 }
 
-/// All ACLs of a cluster.
+impl Acl {
+    /// Returns true if the ACL applies to a resource with this name.
+    pub fn covers(&self, name: &str) -> bool {
+        match self.pattern_type {
+            PatternType::Literal => &*self.resource_name == "*" || &*self.resource_name == name,
+            PatternType::Prefixed => name.starts_with(&*self.resource_name),
+        }
+    }
+}
+
+/// A filter that a broker applies to its ACLs. A field that is `None` matches every value.
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct AclQuery {
+    pub resource_type: Option<ResourceType>,
+    /// Selects the literal, prefixed and wildcard ACLs that apply to a resource with this name.
+    pub covering: Option<Arc<str>>,
+    pub principal: Option<Arc<str>>,
+    pub permission: Option<Permission>,
+}
+
+impl AclQuery {
+    pub fn matches(&self, acl: &Acl) -> bool {
+        self.resource_type.is_none_or(|wanted| wanted == acl.resource_type)
+            && self.covering.as_ref().is_none_or(|name| acl.covers(name))
+            && self.principal.as_ref().is_none_or(|wanted| *wanted == acl.principal)
+            && self.permission.is_none_or(|wanted| wanted == acl.permission)
+    }
+}
+
+/// The ACLs that a broker has listed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DescribedAcls {
     pub acls: BTreeSet<Acl>,
@@ -165,16 +197,23 @@ impl fmt::Display for AclError {
 /// Returns [`Error::Broker`] with `CLUSTER_AUTHORIZATION_FAILED` without DESCRIBE on the cluster, or with
 /// `SECURITY_DISABLED` if the cluster has no authorizer.
 pub async fn describe(connection: &Connection) -> Result<DescribedAcls, Error> {
+    describe_matching(connection, &AclQuery::default()).await
+}
+
+/// Returns the ACLs that match the query.
+///
+/// # Errors
+/// Returns the errors of [`describe`].
+pub async fn describe_matching(connection: &Connection, query: &AclQuery) -> Result<DescribedAcls, Error> {
     let request = DescribeAclsRequest::default()
-        .with_resource_type_filter(ANY)
-        .with_resource_name_filter(None)
-        .with_pattern_type_filter(ANY)
-        .with_principal_filter(None)
+        .with_resource_type_filter(query.resource_type.map_or(ANY, ResourceType::code))
+        .with_resource_name_filter(query.covering.as_deref().map(text))
+        .with_pattern_type_filter(if query.covering.is_some() { MATCH } else { ANY })
+        .with_principal_filter(query.principal.as_deref().map(text))
         .with_host_filter(None)
         .with_operation(ANY)
-        .with_permission_type(ANY);
-    let timeout = connection.request_timeout();
-    let response = connection.call_bounded(&DESCRIBE_ACLS, &request, timeout, FRAME_BYTES_MAX).await?;
+        .with_permission_type(query.permission.map_or(ANY, Permission::code));
+    let response = connection.call_for_list(&DESCRIBE_ACLS, &request).await?;
     ErrorCode::check(response.error_code, "DescribeAcls")?;
     let mut described = DescribedAcls::default();
     for resource in &response.resources {

@@ -2,19 +2,26 @@
 
 use std::collections::BTreeMap;
 
-use kafka_protocol::messages::{ApiKey, FindCoordinatorRequest};
+use kafka_protocol::messages::FindCoordinatorRequest;
 use kafka_protocol::protocol::StrBytes;
 
+use crate::api::versions::api;
 use crate::client::Client;
 use crate::error::{Error, ErrorCode};
-use crate::net::bounds_check;
+use crate::net::bounds_check::Field::{Array, I16, I32, Since, Str, Tags, Until};
 use crate::net::connection::{Api, Connection};
 
-static FIND_COORDINATOR: Api = Api {
-    key: ApiKey::FindCoordinator as i16,
-    name: "FindCoordinator",
-    versions: &[(4, true, bounds_check::FIND_COORDINATOR_V4), (2, false, bounds_check::FIND_COORDINATOR_V2)],
-};
+pub(crate) static FIND_COORDINATOR: Api = api!(
+    FindCoordinator,
+    versions: [4, 2, 3, 1],
+    flexible_from: 3,
+    response: &[
+        I32,
+        Until(3, &[I16, Str, I32, Str, I32]),
+        Since(4, &[Array(&[Str, I32, Str, I32, I16, Str, Tags])]),
+        Tags,
+    ]
+);
 
 /// The first version in which one request can have several keys (KIP-699).
 const BATCHED_LOOKUP_VERSION: i16 = 4;

@@ -5,26 +5,41 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
-use kafka_protocol::messages::{ApiKey, CreateTopicsRequest, CreateTopicsResponse};
+use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use kafka_protocol::protocol::StrBytes;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
-use crate::api::topics::{CREATE_DEADLINE, CREATE_TIMEOUT, TopicAdminError, check_admin_result};
+use crate::api::topics::{self, CREATE_DEADLINE, CREATE_TIMEOUT, TopicAdminError, check_admin_result};
+use crate::api::versions::api;
 use crate::client::{Client, topic_name};
-use crate::error::Error;
-use crate::net::bounds_check;
+use crate::error::{Error, ErrorCode};
+use crate::net::bounds_check::Field::{self, Array, Bool, I8, I16, I32, KnownTags, Since, Str, Tags};
 use crate::net::connection::{Api, Connection};
 
-static CREATE_TOPICS: Api = Api {
-    key: ApiKey::CreateTopics as i16,
-    name: "CreateTopics",
-    versions: &[(7, true, bounds_check::CREATE_TOPICS_V7)],
-};
+pub(crate) static CREATE_TOPICS: Api = api!(
+    CreateTopics,
+    versions: [7, 6, 5, 4, 3, 2],
+    flexible_from: 5,
+    response: &[I32, Array(TOPIC), Tags]
+);
+const TOPIC: &[Field] = &[
+    Str,
+    Since(7, &[Field::Uuid]),
+    I16,
+    Str,
+    Since(5, &[I32, I16, Array(&[Str, Str, Bool, I8, Bool, Tags])]),
+    // The known tag is the error code that explains why the configs are omitted.
+    KnownTags(&[(0, &[I16])]),
+];
 
 /// The value that selects the broker's default replication factor (KIP-464).
 const BROKER_DEFAULT: i16 = -1;
+/// The first version that accepts [`BROKER_DEFAULT`].
+const BROKER_DEFAULT_VERSION: i16 = 4;
+/// The replication factor on brokers that neither apply nor report their default, if there are enough brokers.
+const USUAL_REPLICATION_FACTOR: usize = 3;
 
 /// The limit for the metadata records of one request, which counts topics, partitions and configs. A
 /// controller accepts 10,000 records and rejects all topics of a larger request (`MAX_RECORDS_PER_USER_OP`).
@@ -53,9 +68,10 @@ impl PendingTopic {
 /// A topic that was created, or that would be created without `validate_only`.
 #[derive(Clone, Debug)]
 pub struct CreatedTopic {
+    /// The id is nil before version 7 of the request.
     pub topic_id: Uuid,
     /// The topic's effective configs as the controller computes them (KIP-525). The map is empty without the
-    /// DESCRIBE_CONFIGS permission.
+    /// DESCRIBE_CONFIGS permission, before version 5, and for a validation while the mutation quota is used up.
     pub configs: BTreeMap<String, String>,
 }
 
@@ -77,6 +93,9 @@ pub async fn create_topic(
 
 /// Works like [`create_topic`], and also returns the topic's configs.
 ///
+/// A validation that succeeds counts against the controller mutation quota like a creation. It therefore asks for
+/// one partition, and for all of them only if a policy refuses that.
+///
 /// # Errors
 /// Returns [`TopicAdminError::Refused`] with the broker's reason.
 pub async fn create(
@@ -96,6 +115,23 @@ pub async fn create(
         .with_num_partitions(partitions)
         .with_replication_factor(replication_factor.unwrap_or(BROKER_DEFAULT))
         .with_configs(configs.collect());
+    if validate_only && partitions > 1 {
+        match submit(client, topic.clone().with_num_partitions(1), true).await {
+            Err(TopicAdminError::Refused {
+                code: ErrorCode::POLICY_VIOLATION | ErrorCode::INVALID_PARTITIONS,
+                ..
+            }) => {}
+            result => return result,
+        }
+    }
+    submit(client, topic, validate_only).await
+}
+
+async fn submit(
+    client: &Client,
+    topic: CreatableTopic,
+    validate_only: bool,
+) -> Result<CreatedTopic, TopicAdminError> {
     let (result_sender, receiver) = oneshot::channel();
     client.create_topics_queue().pending.lock().push(PendingTopic { topic, validate_only, result_sender });
     // A separate task sends the request, because this caller may be cancelled while other callers wait for
@@ -123,20 +159,29 @@ async fn send_queued(client: Client) {
     }
     // A dial can take a long time. It comes first, so that topics whose callers cancel in the meantime are
     // not sent.
-    let dialled = client.any_broker().await;
+    let default_factor = default_replication_factor(&client).await;
     let pending = take_next_batch(&mut creations.pending.lock());
     let Some(first) = pending.first() else { return };
+    let validate_only = first.validate_only;
+    let with_factor =
+        |PendingTopic { topic, .. }: &PendingTopic| match (topic.replication_factor, &default_factor) {
+            (BROKER_DEFAULT, Ok(factor)) => topic.clone().with_replication_factor(*factor),
+            _ => topic.clone(),
+        };
     let request = CreateTopicsRequest::default()
-        .with_topics(pending.iter().map(|entry| entry.topic.clone()).collect())
+        .with_topics(pending.iter().map(with_factor).collect())
         .with_timeout_ms(CREATE_TIMEOUT.as_millis() as i32)
-        .with_validate_only(first.validate_only);
+        .with_validate_only(validate_only);
     let request = &request;
     let create = |connection: Connection| async move {
         connection.call_within(&CREATE_TOPICS, request, CREATE_DEADLINE).await
     };
-    let code =
-        |response: &CreateTopicsResponse| response.topics.first().map_or(0, |result| result.error_code);
-    let response = match dialled {
+    // The request may be sent again only if all its topics were rejected for the same reason.
+    let code = |response: &CreateTopicsResponse| {
+        let codes = response.topics.iter().map(|result| effective_code(result.error_code, validate_only));
+        codes.reduce(|one, other| if one == other { one } else { 0 }).unwrap_or(0)
+    };
+    let response = match default_factor {
         Ok(_) => client.send_to_controller(create, code).await,
         Err(error) => Err(error),
     };
@@ -147,7 +192,8 @@ async fn send_queued(client: Client) {
                 address: client.bootstrap(),
                 reason: format!("CreateTopics response without topic '{}'", topic.name.as_str()),
             })?;
-            check_admin_result(topic_result.error_code, topic_result.error_message.as_ref())?;
+            let code = effective_code(topic_result.error_code, validate_only);
+            check_admin_result(code, topic_result.error_message.as_ref())?;
             let configs = topic_result.configs.iter().flatten();
             let configs = configs
                 .filter_map(|config| Some((config.name.to_string(), config.value.as_ref()?.to_string())));
@@ -155,6 +201,28 @@ async fn send_queued(client: Client) {
         });
         let _ = reply.send(outcome);
     }
+}
+
+/// A controller applies the mutation quota after all other checks (`ReplicationControlManager.createTopic`), so a
+/// validation that fails only for the quota has passed.
+fn effective_code(code: i16, validate_only: bool) -> i16 {
+    if validate_only && code == ErrorCode::THROTTLING_QUOTA_EXCEEDED.0 { 0 } else { code }
+}
+
+/// Dials the connection for mutations, and returns the replication factor to send for a topic that sets none.
+async fn default_replication_factor(client: &Client) -> Result<i16, Error> {
+    const KEY: &str = "default.replication.factor";
+    if client.mutation_connection().await?.version(&CREATE_TOPICS)?.0 >= BROKER_DEFAULT_VERSION {
+        return Ok(BROKER_DEFAULT);
+    }
+    let brokers = client.metadata(Some(&[])).await?.brokers;
+    let broker = *brokers.keys().next().ok_or(Error::UnknownBroker(-1))?;
+    let reported = match topics::broker_configs(client, broker, &[KEY]).await {
+        Ok(configs) => configs.get(KEY).and_then(|config| config.value.parse().ok()),
+        Err(Error::Broker { .. } | Error::Unsupported { .. }) => None,
+        Err(error) => return Err(error),
+    };
+    Ok(reported.unwrap_or(brokers.len().min(USUAL_REPLICATION_FACTOR) as i16))
 }
 
 /// Removes and returns the topics for the next request, which always include the first one. Topics whose

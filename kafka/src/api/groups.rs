@@ -8,37 +8,38 @@ use kafka_protocol::messages::offset_commit_request::{
 use kafka_protocol::messages::offset_fetch_request::{
     OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
 };
-use kafka_protocol::messages::{ApiKey, GroupId, ListGroupsRequest, OffsetCommitRequest, OffsetFetchRequest};
-use kafka_protocol::protocol::{Request, StrBytes};
+use kafka_protocol::messages::{GroupId, ListGroupsRequest, OffsetCommitRequest, OffsetFetchRequest};
+use kafka_protocol::protocol::StrBytes;
 
 use crate::api::fetch::TopicPartition;
+use crate::api::versions::api;
 use crate::client::topic_name;
 use crate::error::{Error, ErrorCode};
-use crate::net::bounds_check;
+use crate::net::bounds_check::Field::{self, Array, I16, I32, I64, Since, Str, Tags, Until};
 use crate::net::connection::{Api, Connection, Gate};
 
-static LIST_GROUPS: Api = Api {
-    key: ApiKey::ListGroups as i16,
-    name: "ListGroups",
-    versions: &[(4, true, bounds_check::LIST_GROUPS_V4), (3, true, bounds_check::LIST_GROUPS_V3)],
-};
-static OFFSET_FETCH: Api = Api {
-    key: ApiKey::OffsetFetch as i16,
-    name: "OffsetFetch",
-    versions: &[
-        (8, true, bounds_check::OFFSET_FETCH_V8),
-        (7, true, bounds_check::OFFSET_FETCH_V7),
-        // Brokers before Kafka 2.5 need version 6.
-        (6, true, bounds_check::OFFSET_FETCH_V7),
-    ],
-};
-static OFFSET_COMMIT: Api = Api {
-    key: ApiKey::OffsetCommit as i16,
-    name: "OffsetCommit",
-    // Version 4 is the last version that can set the retention time of the offsets.
-    versions: &[(4, false, bounds_check::OFFSET_COMMIT_V4)],
-};
+pub(crate) static LIST_GROUPS: Api = api!(
+    ListGroups,
+    versions: [4, 3, 2, 1],
+    flexible_from: 3,
+    response: &[I32, I16, Array(&[Str, Str, Since(4, &[Str]), Tags]), Tags]
+);
+pub(crate) static OFFSET_FETCH: Api = api!(
+    OffsetFetch,
+    versions: [8, 7, 6, 5, 4, 3],
+    flexible_from: 6,
+    response: &[I32, Until(7, &[Array(TOPIC), I16]), Since(8, &[Array(&[Str, Array(TOPIC), I16, Tags])]), Tags]
+);
+const TOPIC: &[Field] = &[Str, Array(&[I32, I64, Since(5, &[I32]), Str, I16, Tags]), Tags];
+pub(crate) static OFFSET_COMMIT: Api = api!(
+    OffsetCommit,
+    versions: [4, 3, 8, 7, 6, 5],
+    flexible_from: 8,
+    response: &[I32, Array(&[Str, Array(&[I32, I16, Tags]), Tags]), Tags]
+);
 
+/// The last OffsetCommit version that can set the retention time of the offsets. It is preferred for that reason.
+const RETENTION_VERSION_MAX: i16 = 4;
 /// The first OffsetFetch version in which one request can have several groups.
 const BATCHED_FETCH_VERSION: i16 = 8;
 /// The first OffsetFetch version that supports `require_stable`.
@@ -47,8 +48,6 @@ const REQUIRE_STABLE_VERSION: i16 = 7;
 const COMMIT_PARTITIONS_MAX: usize = 1_000;
 /// The limit for the metadata in one commit. It is well below a broker's default `message.max.bytes`.
 const COMMIT_METADATA_BYTES_MAX: usize = 256 * 1024;
-/// The size limit of a response. A few hundred thousand committed offsets fit.
-const FRAME_BYTES_MAX: usize = 8 * 1024 * 1024;
 /// The generation id of a commit from a client that is not a member of the group.
 const NO_GENERATION: i32 = -1;
 /// The retention time of the offsets that Lockstep commits.
@@ -75,7 +74,7 @@ pub struct ListedGroup {
 /// # Errors
 /// Returns [`Error::Broker`]. `COORDINATOR_LOAD_IN_PROGRESS` and `COORDINATOR_NOT_AVAILABLE` are retriable.
 pub async fn list(connection: &Connection) -> Result<Vec<ListedGroup>, Error> {
-    let response = call_with_large_response(connection, &LIST_GROUPS, &ListGroupsRequest::default()).await?;
+    let response = connection.call_for_list(&LIST_GROUPS, &ListGroupsRequest::default()).await?;
     ErrorCode::check(response.error_code, "ListGroups")?;
     let group = |group: kafka_protocol::messages::list_groups_response::ListedGroup| ListedGroup {
         id: group.group_id.0.to_string(),
@@ -155,7 +154,7 @@ pub async fn offsets(
             OffsetFetchRequestGroup::default().with_group_id(query.id()).with_topics(topics)
         };
         let request = request.with_groups(queries.iter().map(group).collect());
-        let response = call_with_large_response(connection, &OFFSET_FETCH, &request).await?;
+        let response = connection.call_for_list(&OFFSET_FETCH, &request).await?;
         let results = response.groups.into_iter().map(|group| {
             let partitions = group.topics.iter().flat_map(|topic| {
                 topic.partitions.iter().map(|p| {
@@ -184,7 +183,7 @@ pub async fn offsets(
             topics.into_iter().map(topic).collect()
         });
         let request = request.clone().with_group_id(question.id()).with_topics(topics);
-        let response = call_with_large_response(connection, &OFFSET_FETCH, &request).await?;
+        let response = connection.call_for_list(&OFFSET_FETCH, &request).await?;
         let partitions = response.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|p| {
                 let row = (
@@ -226,12 +225,10 @@ fn collect_offsets<'a>(
     Ok(offsets)
 }
 
-async fn call_with_large_response<R: Request>(
-    connection: &Connection,
-    api: &'static Api,
-    request: &R,
-) -> Result<R::Response, Error> {
-    connection.call_bounded(api, request, connection.request_timeout(), FRAME_BYTES_MAX).await
+/// Returns true if commits on this connection set their own retention time. Otherwise the broker's
+/// `offsets.retention.minutes` applies to them.
+pub fn commits_set_retention(connection: &Connection) -> bool {
+    connection.version(&OFFSET_COMMIT).is_ok_and(|(version, ..)| version <= RETENTION_VERSION_MAX)
 }
 
 /// Commits offsets for a group that has no members. The connection must lead to the group's coordinator.
@@ -305,7 +302,7 @@ pub async fn commit_batch(
     let request = OffsetCommitRequest::default()
         .with_group_id(GroupId(StrBytes::from_string(group.to_owned())))
         .with_generation_id_or_member_epoch(NO_GENERATION)
-        .with_retention_time_ms(RETENTION_MS)
+        .with_retention_time_ms(if commits_set_retention(connection) { RETENTION_MS } else { -1 })
         .with_topics(topics.collect());
     let response = connection.call_gated(&OFFSET_COMMIT, &request, gate).await?;
     let mut rejected = BTreeMap::new();

@@ -10,6 +10,7 @@ use kafka_protocol::messages::MetadataRequest;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout_at};
 
+use super::dedicated::Purpose;
 use super::poll_set::{PollSet, PolledBroker};
 use super::{Client, metadata_request};
 use crate::api::metadata::{Metadata, newest};
@@ -30,11 +31,18 @@ type Response = (Option<i32>, Result<Metadata, Error>);
 impl Client {
     /// Returns the newest metadata of these topics, or of all topics.
     pub(super) async fn poll_metadata(&self, topics: Option<&[&str]>) -> Result<Metadata, Error> {
-        let request = metadata_request(topics);
         // The list of all topics can take megabytes. The poll therefore names no topics, and only the broker
         // with the newest response is asked for the list.
-        let poll_request =
-            || Arc::new(if topics.is_some() { request.clone() } else { metadata_request(Some(&[])) });
+        let polled = self.poll_named(topics.unwrap_or_default()).await?;
+        if topics.is_some() {
+            return Ok(polled);
+        }
+        let connection = self.dedicated_to_any_broker(Purpose::TopicList).await?;
+        self.request_metadata(&connection, &metadata_request(None)).await
+    }
+
+    async fn poll_named(&self, topics: &[&str]) -> Result<Metadata, Error> {
+        let request = metadata_request(Some(topics));
         let mut first = None;
         if self.inner.poll_set.lock().is_empty() {
             let response = self.request_from_any_broker(&request).await?;
@@ -44,12 +52,9 @@ impl Client {
             }
             first = Some(response);
         }
-        let (broker, response) = self.poll(poll_request(), first).await?;
+        let (broker, response) = self.poll(Arc::new(request), first).await?;
         self.adopt(broker, &response);
-        match topics {
-            Some(_) => Ok(response),
-            None => self.request_from_any_broker(&request).await,
-        }
+        Ok(response)
     }
 
     /// Polls the members concurrently. Returns the newest response and its broker, or else the fallback's

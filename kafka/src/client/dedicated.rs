@@ -1,0 +1,122 @@
+//! Connections for requests that must not share a control connection.
+//!
+//! A long list delays every response behind it, and closes its connection if it exceeds the limit. A controller
+//! mutation quota (KIP-599) can mute a connection for minutes.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::{Client, ConnectionSlot};
+use crate::api::topics::CREATE_DEADLINE;
+use crate::error::{Error, ErrorCode};
+use crate::net::connection::Connection;
+
+/// The longest time that a mutation waits for its quota. Its caller reports a longer wait and retries.
+const QUOTA_WAIT_MAX: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Purpose {
+    TopicList,
+    Acls {
+        broker: i32,
+    },
+    Mutations,
+    /// Mutations that a broker of a ZooKeeper cluster has refused because it is not the controller.
+    Controller,
+}
+
+#[derive(Default)]
+pub(super) struct Dedicated {
+    slots: Mutex<BTreeMap<Purpose, ConnectionSlot>>,
+    /// The end of the latest throttle time. The lock is held while a mutation is in flight.
+    throttled_until: tokio::sync::Mutex<Option<Instant>>,
+}
+
+impl Client {
+    /// Returns the connection to a broker that only ACL requests use.
+    ///
+    /// # Errors
+    /// Returns [`Error::UnknownBroker`] if the last metadata does not list the broker, or the error of the dial.
+    pub async fn acl_connection(&self, broker: i32) -> Result<Connection, Error> {
+        let address = self.inner.brokers.lock().get(&broker).cloned().ok_or(Error::UnknownBroker(broker))?;
+        self.dedicated(Purpose::Acls { broker }, address).await
+    }
+
+    pub(crate) async fn mutation_connection(&self) -> Result<Connection, Error> {
+        self.dedicated_to_any_broker(Purpose::Mutations).await
+    }
+
+    /// Returns a connection to the broker that [`Client::any_broker`] selects.
+    pub(super) async fn dedicated_to_any_broker(&self, purpose: Purpose) -> Result<Connection, Error> {
+        let address: Arc<str> = self.any_broker().await?.address().into();
+        let dialled = self.dedicated(purpose, address.clone()).await;
+        if dialled.is_err() {
+            // An idle control connection does not notice that its broker is gone, and would be selected again.
+            for slot in self.inner.slots.lock().values() {
+                if let Ok(mut slot) = slot.try_lock() {
+                    slot.take_if(|connection| connection.address() == &*address);
+                }
+            }
+        }
+        dialled
+    }
+
+    async fn dedicated(&self, purpose: Purpose, address: Arc<str>) -> Result<Connection, Error> {
+        let slot = self.inner.dedicated.slots.lock().entry(purpose).or_default().clone();
+        let mut slot = slot.lock().await;
+        match slot.as_ref().filter(|open| open.closed().is_none() && open.address() == &*address) {
+            Some(connection) => Ok(connection.clone()),
+            None => Ok(slot.insert(self.open_verified(address).await?).clone()),
+        }
+    }
+
+    /// Sends a request that creates or deletes partitions. `code` extracts the error code from a response.
+    ///
+    /// With KRaft, any broker forwards the request. With ZooKeeper, a broker that is not the controller returns
+    /// `NOT_CONTROLLER`, and the request is then sent to the controller. Nothing is sent during a throttle time,
+    /// and a request that the quota has rejected is sent again after it.
+    ///
+    /// # Errors
+    /// Returns [`Error::MutationQuota`] instead of a long wait, the error of `send`, or the error of the dial.
+    pub(crate) async fn send_to_controller<T, F>(
+        &self,
+        send: impl Fn(Connection) -> F,
+        code: impl Fn(&T) -> i16,
+    ) -> Result<T, Error>
+    where
+        F: Future<Output = Result<T, Error>>,
+    {
+        let wait_until = Instant::now() + QUOTA_WAIT_MAX;
+        let turn = tokio::time::timeout(CREATE_DEADLINE, self.inner.dedicated.throttled_until.lock()).await;
+        let mut throttled_until = turn.map_err(|_| Error::NotSent { address: self.bootstrap() })?;
+        loop {
+            if let Some(until) = throttled_until.filter(|until| *until > Instant::now()) {
+                if until > wait_until {
+                    return Err(Error::MutationQuota { seconds: (until - Instant::now()).as_secs() + 1 });
+                }
+                tokio::time::sleep_until(until).await;
+            }
+            let mut connection = self.mutation_connection().await?;
+            let mut response = send(connection.clone()).await?;
+            if code(&response) == ErrorCode::NOT_CONTROLLER.0
+                && let Some(address) = self.controller_address().await?
+            {
+                connection = self.dedicated(Purpose::Controller, address).await?;
+                response = send(connection.clone()).await?;
+            }
+            *throttled_until = connection.muted_until();
+            if code(&response) != ErrorCode::THROTTLING_QUOTA_EXCEEDED.0 || throttled_until.is_none() {
+                return Ok(response);
+            }
+        }
+    }
+
+    async fn controller_address(&self) -> Result<Option<Arc<str>>, Error> {
+        let mut metadata = self.metadata(Some(&[])).await?;
+        Ok(metadata.controller.and_then(|controller| metadata.brokers.remove(&controller)))
+    }
+}
