@@ -114,6 +114,21 @@ impl Filters {
         matching(FilterType::Include) && !matching(FilterType::Exclude)
     }
 
+    /// Returns true if the filters include nothing but their [`literal_names`](Self::literal_names).
+    pub fn has_only_literal_names(&self) -> bool {
+        let mut including = self.0.iter().filter(|filter| filter.filter_type == FilterType::Include);
+        including.all(|filter| filter.pattern_type == PatternType::Literal && filter.name != "*")
+    }
+
+    /// Returns the prefixes that filters include. The filter for all names has the empty prefix.
+    pub fn included_prefixes(&self) -> impl Iterator<Item = &str> {
+        let included = self.0.iter().filter(|filter| filter.filter_type == FilterType::Include);
+        included.filter_map(|filter| match filter.pattern_type {
+            PatternType::Prefixed => Some(filter.name.as_str()),
+            PatternType::Literal => (filter.name == "*").then_some(""),
+        })
+    }
+
     /// Returns the names that LITERAL filters include explicitly, whether or not they exist.
     pub fn literal_names(&self) -> impl Iterator<Item = &str> {
         let by_name = |filter: &&Filter| {

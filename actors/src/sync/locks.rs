@@ -6,6 +6,7 @@ use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, RwLock, Semaphore, watch};
 
 use crate::sync::group_offsets::ledger::Ledger;
+use crate::sync::group_offsets::survey::Survey;
 
 /// The maximum number of stopping mirrors of a link that run their final group offset sync concurrently.
 const CONCURRENT_FINAL_SYNCS: usize = 8;
@@ -21,6 +22,10 @@ pub struct SyncLocks {
     adoption_checks: Semaphore,
     group_sync_error: watch::Sender<Option<String>>,
     commit_ledger: Mutex<Ledger>,
+    pub(crate) source_groups: Survey,
+    pub(crate) destination_groups: Survey,
+    /// The remark about the share groups that the source last listed. A failover cannot ask the source.
+    pub(crate) share_group_remark: Mutex<Option<String>>,
 }
 
 impl SyncLocks {
@@ -32,6 +37,9 @@ impl SyncLocks {
             adoption_checks: Semaphore::new(CONCURRENT_ADOPTION_CHECKS),
             group_sync_error: watch::Sender::default(),
             commit_ledger: Mutex::default(),
+            source_groups: Survey::default(),
+            destination_groups: Survey::default(),
+            share_group_remark: Mutex::default(),
         })
     }
 

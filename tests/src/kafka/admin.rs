@@ -119,14 +119,19 @@ fn set_config(bootstrap: &str, (resource, name): (i8, &str), key: &str, value: &
 
 /// Sets the produce quota of a client id, in bytes per second on each broker.
 pub fn set_producer_quota(bootstrap: &str, client_id: &str, bytes_per_second: f64) -> Result<()> {
+    set_quota(bootstrap, client_id, "producer_byte_rate", bytes_per_second)
+}
+
+/// Sets one quota of a client id.
+pub fn set_quota(bootstrap: &str, client_id: &str, key: &str, value: f64) -> Result<()> {
     let mut body = Vec::new();
     body.extend(1i32.to_be_bytes());
     body.extend(1i32.to_be_bytes());
     put_string(&mut body, Some("client-id"));
     put_string(&mut body, Some(client_id));
     body.extend(1i32.to_be_bytes());
-    put_string(&mut body, Some("producer_byte_rate"));
-    body.extend(bytes_per_second.to_be_bytes());
+    put_string(&mut body, Some(key));
+    body.extend(value.to_be_bytes());
     body.push(0); // remove
     body.push(0); // validate_only
 

@@ -10,6 +10,7 @@
 //! `plan` selects the topics without I/O.
 
 pub(crate) mod plan;
+mod topic_list;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,6 +23,8 @@ use peers::backoff::ExponentialBackoff;
 use tokio::time::Instant;
 
 use self::plan::{AutoCreatePlan, select_topics};
+use self::topic_list::TopicList;
+use crate::clusters::capabilities::prepare_destination;
 use crate::clusters::link_clusters::LinkClusters;
 use crate::config::link_keys::AUTO_CREATE_FILTERS;
 use crate::lifecycle::preflight::{self, MirrorRequest, PreflightError};
@@ -88,7 +91,7 @@ impl FailedTopic {
 impl AutoCreate {
     /// Runs until the task is aborted.
     pub async fn run(self) {
-        let mut interval = self.clusters.metadata_max_age() / 2;
+        let (mut interval, mut list) = (self.clusters.metadata_max_age() / 2, TopicList::default());
         let clients = Arc::new(AutoCreateClients {
             source: self.clusters.source().with_own_connections(REQUEST_MAX),
             destination: self.clusters.destination().with_own_connections(REQUEST_MAX),
@@ -109,7 +112,7 @@ impl AutoCreate {
                 _ => failures.clear(),
             }
             last = Some((Instant::now(), filters.clone()));
-            let task = self.round(&clients, &link, &filters, &mut failures, &mut interval).await;
+            let task = self.round(&clients, &link, &filters, &mut failures, &mut list, &mut interval).await;
             self.node_status.set_task(&self.link, task);
             count_round(&self.catalog.applied().catalog, &self.link, TASK, RoundResult::Completed);
         }
@@ -133,6 +136,7 @@ impl AutoCreate {
         link: &Arc<Link>,
         filters: &Filters,
         failures: &mut FailedTopics,
+        list: &mut TopicList,
         interval: &mut Duration,
     ) -> TaskView {
         let mut task = TaskView { name: TASK, errors: BTreeMap::new(), remarks: BTreeMap::new() };
@@ -143,16 +147,17 @@ impl AutoCreate {
             );
             return task;
         }
-        let source = match clients.source.metadata(None).await {
+        let source = match list.read(&clients.source, filters).await {
             Ok(source) => source,
             Err(error) => {
                 let message = format!("the source's topics cannot be listed: {error}");
-                task.errors.insert("".into(), TaskError::internal(message));
+                let kind =
+                    if error.is_beyond_limits() { TaskError::misconfiguration } else { TaskError::internal };
+                task.errors.insert("".into(), kind(message));
                 return task;
             }
         };
-        let partitions = source.topics.values().flatten().map(|topic| topic.partitions.len()).sum();
-        *interval = period(self.clusters.metadata_max_age(), partitions);
+        *interval = period(self.clusters.metadata_max_age(), list.partitions);
         let applied = self.catalog.watch().borrow().clone();
         let AutoCreatePlan { topics, remarks } = select_topics(&applied.catalog, link, filters, &source);
         task.remarks = remarks;
@@ -163,10 +168,20 @@ impl AutoCreate {
             let remark = format!("{later} more topics will be checked in the next rounds");
             task.remarks.insert("".into(), remark);
         }
+        let prepared = match due.is_empty() {
+            true => Ok(()),
+            false => {
+                prepare_destination(&clients.destination, &*self.catalog, link, self.clusters.now_ms()).await
+            }
+        };
+        let unprepared = &prepared.err().as_ref().map(on_preflight);
         let attempts = due.into_iter().map(|topic| {
             let (ends, link, catalog) = (clients.clone(), link.clone(), self.catalog.clone());
             async move {
-                let outcome = ends.create_mirror(&link, &topic, &*catalog).await;
+                let outcome = match unprepared {
+                    Some(error) => Err(error.clone()),
+                    None => ends.create_mirror(&link, &topic, &*catalog).await,
+                };
                 (topic, outcome)
             }
         });
@@ -278,6 +293,9 @@ impl AutoCreateClients {
             return Ok(());
         }
         let partitions = plan.partitions;
+        for warning in &plan.warnings {
+            tracing::warn!(link = %link.name, topic, "{TASK}: {warning}");
+        }
         match catalog.submit(Action::AutoCreateMirror(plan.into_new_mirror(link))).await {
             Ok(_) => {
                 tracing::info!(link = %link.name, topic, partitions, "{TASK}: created a mirror for a new topic");
@@ -297,7 +315,9 @@ fn on_preflight(error: &PreflightError) -> TaskError {
     let message = error.to_string();
     match error {
         PreflightError::TopicExists { .. } => TaskError::topic_exists(message),
-        PreflightError::Invalid { .. } => TaskError::misconfiguration(message),
+        PreflightError::Invalid { .. } | PreflightError::MissingCapability(_) => {
+            TaskError::misconfiguration(message)
+        }
         PreflightError::Unauthorized { .. } => TaskError::authorization(message),
         PreflightError::TopicNotFound { .. }
         | PreflightError::TopicNotDeleted { .. }

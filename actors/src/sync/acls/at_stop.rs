@@ -19,6 +19,7 @@ use tokio::time::Instant;
 use super::mirrors::narrowed;
 use super::plan::RecordedAcls;
 use super::read::{acls_from_destination, own_principals, read};
+use super::scope::Scope;
 use super::settings::AclSettings;
 use super::stop_plan::StopPlanInput;
 use super::{ACLS_PER_REQUEST, AclWrite, log_outcomes, record};
@@ -55,7 +56,7 @@ fn link_and_settings(catalog: &Catalog, key: &MirrorKey) -> Option<(Arc<Link>, A
     Some((link.clone(), AclSettings::of(&link.configs)?))
 }
 
-/// Reads all of the source's ACLs for a promotion and translates them to destination names. Returns no ACLs
+/// Reads the topic's source ACLs for a promotion and translates them to destination names. Returns no ACLs
 /// if the link does not sync them or if the read fails. A failed read also returns a remark for the operator.
 pub async fn final_source_read(
     clusters: &LinkClusters,
@@ -64,9 +65,10 @@ pub async fn final_source_read(
 ) -> (Option<BTreeSet<Acl>>, Option<String>) {
     let Some((_, settings)) = link_and_settings(&catalog.applied().catalog, key) else { return (None, None) };
     let (mut why, mut first) = (timeout_message(), None::<BTreeSet<Acl>>);
+    let scope = settings.prefix.topic_at_source(&key.topic).map_or(Scope::All, Scope::of_topic);
     let attempts = async {
         for broker in 0.. {
-            match tokio::time::timeout(BROKER_LIMIT, read(clusters.source(), broker)).await {
+            match tokio::time::timeout(BROKER_LIMIT, read(clusters.source(), &scope, broker)).await {
                 Ok(Ok(response)) => {
                     let acls = settings.prefix.at_destination(&response.described.acls);
                     // This broker's view may be stale, so read from a second broker and merge the results.
@@ -76,7 +78,7 @@ pub async fn final_source_read(
                     }
                     return Some(&first.take().unwrap_or_default() | &acls);
                 }
-                Ok(Err(error)) if is_non_retriable(error.code()) => {
+                Ok(Err(error)) if is_non_retriable(error.code()) || error.is_beyond_limits() => {
                     why = error.to_string();
                     return None;
                 }
@@ -97,11 +99,12 @@ pub async fn final_source_read(
     (found, remark)
 }
 
-/// Returns true if `list` lacks any ACL that is recorded as withheld.
+/// Returns true if `list` lacks a withheld ACL that can affect the topic.
 fn lacks_withheld(catalog: &dyn CatalogPort, key: &MirrorKey, list: &BTreeSet<Acl>) -> bool {
     let recorded = record::recorded(&catalog.applied().catalog, &key.link);
     let mut waiting = recorded.iter().filter(|(_, state)| **state == AclState::Withheld);
-    waiting.any(|(acl, _)| !list.contains(acl))
+    let scope = Scope::of_topic(&key.topic);
+    waiting.any(|(acl, _)| scope.includes(acl) && !list.contains(acl))
 }
 
 /// Returns a clause that describes the age of the recorded ACLs.
@@ -231,7 +234,8 @@ impl StopAclWriter<'_> {
         if facts.wanted(&BTreeSet::new()).is_empty() && self.at_source.is_none() {
             return Ok(Vec::new());
         }
-        let response = read(destination, broker).await.map_err(|error| attempt_error(&error))?;
+        let scope = Scope::of_topic(&self.key.topic);
+        let response = read(destination, &scope, broker).await.map_err(|error| attempt_error(&error))?;
         let mut at_destination = response.described.acls;
         let wanted = facts.wanted(&at_destination);
         let mut writes =
@@ -361,7 +365,7 @@ impl StopWrites<'_> {
 fn attempt_error(error: &Error) -> AttemptError {
     match error {
         Error::NotSent { .. } => AttemptError::NotSent,
-        error if is_non_retriable(error.code()) => {
+        error if is_non_retriable(error.code()) || error.is_beyond_limits() => {
             AttemptError::Permanent(format!("the destination: {error}"))
         }
         error => AttemptError::Retriable(format!("the destination: {error}")),

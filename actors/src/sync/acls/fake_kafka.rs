@@ -6,7 +6,7 @@ use std::io::ErrorKind;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::{Bytes, BytesMut};
-use kafka::api::acls::{Acl, Operation, PatternType, Permission, ResourceType};
+use kafka::api::acls::{Acl, AclQuery, Operation, PatternType, Permission, ResourceType};
 use kafka::client::{Client, Dial, DialFuture};
 use kafka::net::connection::BoxedStream;
 use kafka_protocol::messages::{self as m, ApiKey, RequestHeader, ResponseHeader};
@@ -26,6 +26,8 @@ pub enum Fault {
     Close,
     /// Applies the request and closes the connection without a response.
     ApplyAndClose,
+    /// Responds to a `DescribeAcls` request, and then replaces all ACLs.
+    ThenSet(&'static [&'static str]),
 }
 
 struct FaultRule {
@@ -117,7 +119,7 @@ impl FakeKafka {
         let code = match fault {
             Some(Fault::Close) => return None,
             Some(Fault::Reject(code)) => code,
-            Some(Fault::ApplyAndClose | Fault::ErrorCodes(_)) | None => 0,
+            Some(Fault::ApplyAndClose | Fault::ErrorCodes(_) | Fault::ThenSet(_)) | None => 0,
         };
         let mut out = BytesMut::new();
         let response = ResponseHeader::default().with_correlation_id(header.correlation_id);
@@ -128,7 +130,18 @@ impl FakeKafka {
             ApiKey::Metadata => put(&|out| self.metadata().encode(out, version).expect("encoded")),
             ApiKey::DescribeAcls => {
                 let hidden = state.hidden.get(&broker).cloned().unwrap_or_default();
-                let visible: Vec<Acl> = state.acls.difference(&hidden).cloned().collect();
+                let request = m::DescribeAclsRequest::decode(&mut request, version).expect("a request");
+                let query = AclQuery {
+                    resource_type: ResourceType::of_code(request.resource_type_filter),
+                    covering: request.resource_name_filter.as_deref().map(Into::into),
+                    principal: request.principal_filter.as_deref().map(Into::into),
+                    permission: Permission::of_code(request.permission_type),
+                };
+                let visible = state.acls.difference(&hidden).filter(|acl| query.matches(acl));
+                let visible: Vec<Acl> = visible.cloned().collect();
+                if let Some(Fault::ThenSet(acls)) = fault {
+                    state.acls = super::fixture::acls(acls);
+                }
                 put(&|out| described(&visible, code).encode(out, version).expect("encoded"));
             }
             ApiKey::CreateAcls => {

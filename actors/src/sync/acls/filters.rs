@@ -1,7 +1,7 @@
 //! Selects the ACLs to sync, using Confluent's JSON format for ACL filters. An ACL is selected if at least
 //! one filter matches it. A field that is omitted, `any` or `*` matches every value.
 
-use kafka::api::acls::{Acl, Operation, PatternType, Permission, ResourceType};
+use kafka::api::acls::{Acl, AclQuery, Operation, PatternType, Permission, ResourceType};
 use serde::Deserialize;
 
 /// The maximum number of filters in the config value.
@@ -94,6 +94,16 @@ impl AclFilters {
         self.0.iter().zip(1..).flat_map(numbered).collect()
     }
 
+    /// Returns broker queries that together match at least the ALLOW ACLs that the filters select.
+    pub(super) fn allow_queries(&self) -> impl Iterator<Item = AclQuery> {
+        self.0.iter().filter(|filter| filter.permission != Some(Permission::Deny)).map(|filter| AclQuery {
+            resource_type: filter.resource_type,
+            covering: filter.name.as_deref().map(Into::into),
+            principal: filter.principal.as_deref().map(Into::into),
+            permission: None,
+        })
+    }
+
     pub fn includes(&self, acl: &Acl) -> bool {
         self.0.iter().any(|filter| filter.matches(acl))
     }
@@ -173,7 +183,7 @@ impl Filter {
         }
         let named = |wanted: &Option<String>, found: &str| wanted.as_ref().is_none_or(|name| name == found);
         let is_named = match (self.pattern, &self.name) {
-            (Pattern::Match, Some(name)) => covers(acl, name),
+            (Pattern::Match, Some(name)) => acl.covers(name),
             (Pattern::Exact(pattern), name) => pattern == acl.pattern_type && named(name, &acl.resource_name),
             (_, name) => named(name, &acl.resource_name),
         };
@@ -183,14 +193,6 @@ impl Filter {
             && fits(&self.permission, &acl.permission)
             && named(&self.principal, &acl.principal)
             && named(&self.host, &acl.host)
-    }
-}
-
-/// Returns true if the ACL applies to a resource with this name.
-fn covers(acl: &Acl, name: &str) -> bool {
-    match acl.pattern_type {
-        PatternType::Literal => &*acl.resource_name == "*" || &*acl.resource_name == name,
-        PatternType::Prefixed => name.starts_with(&*acl.resource_name),
     }
 }
 

@@ -18,6 +18,7 @@
 //! - [`filters`], [`settings`]: the link's configuration.
 //! - `prefix`: translates resource names between the clusters.
 //! - `round`: runs one sync round.
+//! - `scope`: decides which ACLs to request from the brokers.
 //! - `read`: reads the ACLs of both clusters, and finds Lockstep's own principals.
 //! - `record`: reads and updates the ACL record in the catalog.
 //! - `at_stop`, `stop_plan`: write the withheld ACLs when a mirror stops.
@@ -37,6 +38,7 @@ pub mod preview;
 mod read;
 mod record;
 mod round;
+mod scope;
 pub mod settings;
 mod stop_plan;
 #[cfg(test)]

@@ -18,8 +18,8 @@ pub type RecordedAcls = BTreeMap<Acl, AclState>;
 /// Up to this many ACLs may be removed in one round, whatever share of the link's ACLs they are.
 const UNGUARDED_DELETES_MAX: usize = 9;
 
-/// The inputs of one round, with all ACLs in their destination form. Both ACL lists are complete, because a
-/// failed read produces no plan.
+/// The inputs of one round, with all ACLs in their destination form. Both ACL lists are complete within their
+/// scope, because a failed read produces no plan.
 #[derive(Clone, Copy)]
 pub struct AclPlanInput<'a> {
     pub at_source: &'a BTreeSet<Acl>,

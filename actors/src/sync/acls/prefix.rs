@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use catalog::Link;
-use kafka::api::acls::{Acl, PatternType, ResourceType};
+use kafka::api::acls::{Acl, AclQuery, PatternType, ResourceType};
 
 use super::mirrors::EVERY_NAME;
 
@@ -31,7 +31,7 @@ impl ResourcePrefixes {
     /// Returns the source's form of a destination ACL, or `None` if the ACL applies to topics or groups
     /// outside the link's prefix.
     pub fn at_source<'a>(&self, acl: &'a Acl) -> Option<Cow<'a, Acl>> {
-        let prefix = self.prefix_for(acl);
+        let prefix = self.prefix_for(acl.resource_type);
         if prefix.is_empty() {
             return Some(Cow::Borrowed(acl));
         }
@@ -44,8 +44,25 @@ impl ResourcePrefixes {
         Some(Cow::Owned(renamed(acl, name)))
     }
 
-    fn prefix_for(&self, acl: &Acl) -> &str {
-        match acl.resource_type {
+    /// Returns the queries that match the destination's form of the ACLs that `query` matches at the source.
+    pub fn queries_at_destination(&self, query: &AclQuery) -> BTreeSet<AclQuery> {
+        let kinds =
+            ResourceType::EVERY.iter().filter(|kind| query.resource_type.is_none_or(|only| only == **kind));
+        let renamed = |kind: &ResourceType| {
+            let covering =
+                query.covering.as_ref().map(|name| format!("{}{name}", self.prefix_for(*kind)).into());
+            AclQuery { covering, ..query.clone() }
+        };
+        kinds.map(renamed).collect()
+    }
+
+    /// Returns the source's name of a destination topic, or `None` if the topic is outside the link's prefix.
+    pub fn topic_at_source<'a>(&self, topic: &'a str) -> Option<&'a str> {
+        topic.strip_prefix(&self.topics)
+    }
+
+    fn prefix_for(&self, resource_type: ResourceType) -> &str {
+        match resource_type {
             ResourceType::Topic => &self.topics,
             ResourceType::Group => &self.groups,
             _ => "",
@@ -53,7 +70,7 @@ impl ResourcePrefixes {
     }
 
     fn name_at_destination(&self, acl: &Acl) -> (PatternType, Arc<str>) {
-        let prefix = self.prefix_for(acl);
+        let prefix = self.prefix_for(acl.resource_type);
         match (acl.pattern_type, &*acl.resource_name) {
             _ if prefix.is_empty() => (acl.pattern_type, acl.resource_name.clone()),
             (PatternType::Literal, EVERY_NAME) => (PatternType::Prefixed, prefix.into()),

@@ -8,14 +8,16 @@ use kafka::Client;
 use kafka::api::acls::Permission;
 use kafka::client::Dial;
 
-use super::deny_overlap;
 use super::plan::AclPlan;
 use super::read::{AclSnapshot, own_principals, plan_link, principals_of_others, read_both};
+use super::scope::Scopes;
 use super::settings::{AclSettings, AclSyncMode};
+use super::{deny_overlap, record};
 use crate::config::client;
 
 /// The maximum number of lines of each kind.
 const LINES_MAX: usize = 100;
+const NO_DELETION: &str = "AclSync would delete nothing now";
 
 /// Returns one line for each change or remark. Returns no lines if the link does not sync ACLs.
 ///
@@ -29,12 +31,19 @@ pub async fn preview(dial: Arc<dyn Dial>, catalog: &Catalog, link: &Link) -> Res
     let snapshot = async {
         let mut own = own_principals(&source, &destination, &settings).await?;
         own.extend(principals_of_others(&dial, catalog, link, settings.mode).await?);
-        read_both(&source, &destination, &own, 0).await
+        let scopes = Scopes::of(&settings, &record::recorded(catalog, &link.id));
+        read_both(&source, &destination, &scopes, &own, 0).await
     };
     let AclSnapshot { lists, .. } = snapshot.await.map_err(|error| error.message)?;
     let mut plan = plan_link(catalog, link, &settings, &lists);
     let guard_message = plan.guard_mass_deletion(settings.delete_max_percent);
     Ok(guard_message.into_iter().chain(describe(&plan, settings.mode)).collect())
+}
+
+/// Returns true if a line of the preview announces the creation or deletion of an ACL.
+pub fn is_change(line: &str) -> bool {
+    let starts = ["AclSync would create ", "AclSync would delete "];
+    line != NO_DELETION && starts.iter().any(|start| line.starts_with(start))
 }
 
 fn describe(plan: &AclPlan, mode: AclSyncMode) -> Vec<String> {
@@ -58,7 +67,7 @@ fn describe(plan: &AclPlan, mode: AclSyncMode) -> Vec<String> {
     add(plan.errors.iter().map(|(acl, why)| format!("AclSync would leave {acl}: {why}")).collect());
     add(plan.remarks.iter().map(|(acl, why)| format!("AclSync would leave {acl}: {why}")).collect());
     if mode == AclSyncMode::Mirror && plan.delete.is_empty() {
-        lines.push("AclSync would delete nothing now".to_owned());
+        lines.push(NO_DELETION.to_owned());
     }
     lines
 }

@@ -1,23 +1,27 @@
-//! Reads the complete ACL list of each cluster from a single broker, and determines Lockstep's own
-//! principals.
+//! Reads the ACLs of each cluster from a single broker, and determines Lockstep's own principals.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use catalog::{Catalog, Link};
-use kafka::api::acls::{AclError, DescribedAcls};
+use kafka::api::acls::{self, AclError, AclQuery, DescribedAcls, Permission};
 use kafka::client::Dial;
 use kafka::{Client, Connection, Error, ErrorCode};
 
 use super::plan::{self, AclPlan, AclPlanInput};
 use super::prefix::ResourcePrefixes;
+use super::scope::{Scope, Scopes};
 use super::settings::{self, AclSettings, AclSyncMode};
 use super::{DestinationMirrors, record};
 use crate::config::client;
 use crate::config::link_keys;
 use crate::status::registry::TaskError;
+use crate::support::concurrency::try_join_ordered;
 
-/// The complete ACL list from one broker of a cluster whose id has been verified.
+/// The maximum number of queries in flight.
+const REQUESTS_MAX: usize = 8;
+
+/// The ACLs in a scope, from one broker of a cluster whose id has been verified.
 pub struct BrokerAcls {
     pub described: DescribedAcls,
     pub connection: Connection,
@@ -25,17 +29,37 @@ pub struct BrokerAcls {
     pub brokers: usize,
 }
 
-/// Reads all ACLs from the broker at index `broker`, modulo the number of brokers. The same index selects the
+/// Reads the ACLs from the broker at index `broker`, modulo the number of brokers. The same index selects the
 /// same broker, so successive reads are comparable even if another broker's view is stale.
-pub async fn read(client: &Client, broker: usize) -> Result<BrokerAcls, Error> {
+pub async fn read(client: &Client, scope: &Scope, broker: usize) -> Result<BrokerAcls, Error> {
     let brokers = client.metadata(Some(&[])).await?.brokers;
     let one = brokers.keys().nth(broker % brokers.len().max(1)).copied().ok_or(Error::UnknownBroker(-1))?;
-    let connection = client.control(one).await?;
-    let described = kafka::api::acls::describe(&connection).await?;
+    let connection = client.acl_connection(one).await?;
+    let described = describe(&connection, scope).await?;
     Ok(BrokerAcls { described, connection, brokers: brokers.len() })
 }
 
-/// The complete ACL lists of both clusters, and Lockstep's principals in them.
+/// Several responses are not one snapshot, and an ALLOW must never be seen without a DENY that restricted it. The
+/// DENY ACLs are therefore read before and after the others. If they have changed, one request reads everything.
+async fn describe(connection: &Connection, scope: &Scope) -> Result<DescribedAcls, Error> {
+    let Scope::DeniesAnd(queries) = scope else { return acls::describe(connection).await };
+    let matching = |permission, query: AclQuery| async move {
+        acls::describe_matching(connection, &AclQuery { permission: Some(permission), ..query }).await
+    };
+    let mut found = matching(Permission::Deny, AclQuery::default()).await?;
+    let requests = queries.iter().map(|query| matching(Permission::Allow, query.clone())).collect();
+    let allows = try_join_ordered(REQUESTS_MAX, requests).await?;
+    if matching(Permission::Deny, AclQuery::default()).await? != found {
+        return acls::describe(connection).await;
+    }
+    for described in allows {
+        found.acls.extend(described.acls);
+        found.unknown += described.unknown;
+    }
+    Ok(found)
+}
+
+/// The ACL lists of both clusters, and Lockstep's principals in them.
 pub struct AclLists {
     pub source: DescribedAcls,
     pub destination: DescribedAcls,
@@ -53,12 +77,14 @@ pub struct AclSnapshot {
 pub async fn read_both(
     source: &Client,
     destination: &Client,
+    scopes: &Scopes,
     own: &BTreeSet<String>,
     broker: usize,
 ) -> Result<AclSnapshot, TaskError> {
-    let (at_source, at_destination) = tokio::join!(read(source, broker), read(destination, broker));
-    let at_source = at_source.map_err(|error| read_error("source", &error))?;
-    let at_destination = at_destination.map_err(|error| read_error("destination", &error))?;
+    let (at_source, at_destination) =
+        tokio::join!(read(source, &scopes.source, broker), read(destination, &scopes.destination, broker));
+    let at_source = at_source.map_err(|error| request_error("source", &error))?;
+    let at_destination = at_destination.map_err(|error| request_error("destination", &error))?;
     let has_second_broker = at_source.brokers > 1 && at_destination.brokers > 1;
     let (source, destination) = (at_source.described, at_destination.described);
     let lists = AclLists { source, destination, own_principals: own.clone() };
@@ -165,7 +191,7 @@ fn unknown_principal_error(side: &str, context: &str) -> TaskError {
     ))
 }
 
-fn read_error(side: &str, error: &Error) -> TaskError {
+pub fn request_error(side: &str, error: &Error) -> TaskError {
     let message = format!("the {side}: {error}");
     match error.code() {
         Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
@@ -174,6 +200,14 @@ fn read_error(side: &str, error: &Error) -> TaskError {
         Some(ErrorCode::SECURITY_DISABLED) => TaskError::misconfiguration(format!(
             "{message}: its brokers have no authorizer (authorizer.class.name), so there are no ACLs"
         )),
+        _ if matches!(error, Error::Unsupported { .. }) => TaskError::misconfiguration(format!(
+            "{message}. ACLs cannot be synced with this cluster: set {} to false, and manage access with the \
+             cluster's own tools",
+            link_keys::ACL_SYNC_ENABLE
+        )),
+        _ if error.is_beyond_limits() => {
+            TaskError::misconfiguration(format!("{message}, or narrow {}", link_keys::ACL_FILTERS))
+        }
         _ => TaskError::internal(message),
     }
 }

@@ -16,9 +16,10 @@ use tokio::time::Instant;
 use super::mirrors::{self, DestinationMirrors};
 use super::plan::{AclPlan, RecordedAcls};
 use super::read::{
-    AclLists, AclSnapshot, own_principals, plan_link, principals_of_others, read_both, write_error,
-    written_by_others,
+    AclLists, AclSnapshot, own_principals, plan_link, principals_of_others, read_both, request_error,
+    write_error, written_by_others,
 };
+use super::scope::Scopes;
 use super::settings::{AclSettings, WriteOnMirrors};
 use super::{ACLS_PER_REQUEST, AclSync, AclWrite, deny_overlap, filters, log_outcomes, record};
 use crate::config::link_keys;
@@ -71,7 +72,8 @@ impl AclSync {
         let lease_generation = self.clusters.lease().current_generation();
         let as_of_ms = self.clusters.now_ms();
         let (source, destination) = (self.clusters.source(), self.clusters.destination());
-        let snapshot = read_both(source, destination, &self.all_own_principals(settings).await?, 0).await?;
+        let own = self.all_own_principals(settings).await?;
+        let snapshot = read_both(source, destination, &self.scopes(settings), &own, 0).await?;
         for (side, described) in
             [("source", &snapshot.lists.source), ("destination", &snapshot.lists.destination)]
         {
@@ -128,6 +130,10 @@ impl AclSync {
         }
     }
 
+    fn scopes(&self, settings: &AclSettings) -> Scopes {
+        Scopes::of(settings, &record::recorded(&self.catalog.applied().catalog, &self.link))
+    }
+
     async fn all_own_principals(&self, settings: &AclSettings) -> Result<BTreeSet<String>, TaskError> {
         let (source, destination) = (self.clusters.source(), self.clusters.destination());
         let mut own = own_principals(source, destination, settings).await?;
@@ -167,6 +173,7 @@ impl AclSync {
             true => match read_both(
                 self.clusters.source(),
                 self.clusters.destination(),
+                &self.scopes(settings),
                 &snapshot.lists.own_principals,
                 1,
             )
@@ -333,7 +340,7 @@ impl RoundWrites<'_> {
                 self.record(before).await?;
                 return Ok(Vec::new());
             }
-            Err(error) => return Err(TaskError::internal(format!("the destination: {error}"))),
+            Err(error) => return Err(request_error("destination", &error)),
         };
         let refused = log_outcomes(&outcomes, AclWrite::Create);
         let state = |(acl, outcome): (&Acl, &Result<_, _>)| match outcome {
@@ -359,7 +366,7 @@ impl RoundWrites<'_> {
             let outcomes = match kafka::api::acls::delete(&self.connection, chunk, gate).await {
                 Ok(outcomes) => outcomes,
                 Err(Error::NotSent { .. }) => return Ok(()),
-                Err(error) => return Err(TaskError::internal(format!("the destination: {error}"))),
+                Err(error) => return Err(request_error("destination", &error)),
             };
             for (acl, refused) in log_outcomes(&outcomes, AclWrite::Delete) {
                 if refused.code == ErrorCode::CLUSTER_AUTHORIZATION_FAILED {

@@ -49,6 +49,7 @@ impl<'a> EvidenceReader<'a> {
                 Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
                     BTreeMap::new()
                 }
+                Err(error) if error.is_beyond_limits() => BTreeMap::new(),
                 sizes => sizes?,
             };
             self.sizes.insert(leader, sizes);

@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::plan::{KeptOffset, Targets};
+use super::scan::GroupScan;
 
 /// A group that is in sync is not read from the destination again for this long, unless its source offsets
 /// change.
@@ -15,6 +16,8 @@ const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// days, and renewing them makes that period start at the source's last response instead of the group's last
 /// change.
 pub const RENEW_INTERVAL: Duration = Duration::from_secs(24 * 3_600);
+/// The interval for a destination that applies its own retention time to commits, which may be only a day.
+const SHORT_RENEW_INTERVAL: Duration = Duration::from_secs(3_600);
 
 /// The delay before retrying a group that has members at the destination.
 const IN_USE_WAIT: Duration = Duration::from_secs(5);
@@ -23,6 +26,7 @@ const IN_USE_WAIT: Duration = Duration::from_secs(5);
 pub struct GroupCache {
     pub groups: BTreeMap<String, CachedGroup>,
     pub coordinators: BTreeMap<String, i32>,
+    pub scan: GroupScan,
 }
 
 #[derive(Default)]
@@ -31,6 +35,8 @@ pub struct CachedGroup {
     pub in_sync: Option<(Targets, Instant)>,
     /// The time at which all of Lockstep's offsets for the group were last committed.
     pub committed_at: Option<Instant>,
+    /// True if the group's coordinator does not let a commit set its retention time.
+    pub expires_early: bool,
     /// The time at which the group was found to have members at the destination.
     pub in_use_at: Option<Instant>,
     /// The destination positions that differ from the source's and are not overwritten.
@@ -68,7 +74,8 @@ impl CachedGroup {
     /// Returns true if the offsets must be committed again, which is the case on the first round and then at
     /// each renewal interval.
     pub fn needs_renewal(&self, now: Instant) -> bool {
-        self.committed_at.is_none_or(|at| now - at >= RENEW_INTERVAL)
+        let interval = if self.expires_early { SHORT_RENEW_INTERVAL } else { RENEW_INTERVAL };
+        self.committed_at.is_none_or(|at| now - at >= interval)
     }
 
     pub fn mark_in_sync(&mut self, targets: Targets, now: Instant) {
@@ -112,6 +119,8 @@ mod tests {
         assert!(group.needs_renewal(day) && group.needs_check(&targets(5), day), "a check is not a renewal");
         group.mark_in_sync(targets(5), day);
         assert!(!group.needs_renewal(day + RENEW_INTERVAL / 2));
+        group.expires_early = true;
+        assert!(group.needs_renewal(day + SHORT_RENEW_INTERVAL));
     }
 
     #[tokio::test(start_paused = true)]

@@ -62,6 +62,8 @@ pub enum GroupWork {
 pub struct GroupResult {
     pub group: String,
     pub kept: Vec<KeptOffset>,
+    /// True if the coordinator does not let a commit set its retention time.
+    pub expires_early: bool,
     pub outcome: Result<(), GroupCommitError>,
 }
 
@@ -134,7 +136,8 @@ impl GroupBatch {
                 Err(GroupCommitError::InUse) if plan.unclaimed.len() == plan.commits.len() => Ok(()),
                 outcome => outcome,
             };
-            results.push(GroupResult { kept: plan.kept, ..wanted.result(outcome) });
+            let expires_early = !groups::commits_set_retention(&connection);
+            results.push(GroupResult { kept: plan.kept, expires_early, ..wanted.result(outcome) });
         }
         results
     }
@@ -232,7 +235,7 @@ impl GroupJob {
     }
 
     fn result(&self, outcome: Result<(), GroupCommitError>) -> GroupResult {
-        GroupResult { group: self.group.clone(), kept: Vec::new(), outcome }
+        GroupResult { group: self.group.clone(), kept: Vec::new(), expires_early: false, outcome }
     }
 }
 
@@ -262,6 +265,7 @@ fn task_error(error: &Error) -> TaskError {
         Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED) => {
             TaskError::authorization(format!("{error}; grant READ on the mirror topic at the destination"))
         }
+        _ if error.is_beyond_limits() => cluster_error(Side::Destination, error),
         _ => TaskError::internal(error.to_string()),
     }
 }

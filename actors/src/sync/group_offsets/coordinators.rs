@@ -25,6 +25,10 @@ pub struct Listing {
     pub unconfirmed: BTreeMap<String, String>,
     /// The brokers that did not list their groups.
     pub failures: BTreeMap<i32, Error>,
+    /// The wanted groups that are share groups. They are in no other field.
+    pub share_groups: BTreeSet<String>,
+    /// The number of groups that the brokers have listed, wanted or not.
+    pub total: usize,
 }
 
 /// Lists the wanted groups on every broker of `metadata`, and confirms their coordinators.
@@ -36,10 +40,13 @@ pub async fn list(client: &Client, metadata: &Metadata, is_wanted: impl Fn(&str)
     for (broker, groups) in join_unordered(REQUESTS_MAX, requests).await {
         match groups {
             Ok(groups) => {
-                let has_offsets =
-                    |group: &ListedGroup| group.protocol_type != SHARE_GROUP && is_wanted(&group.id);
-                for group in groups.into_iter().filter(has_offsets) {
-                    claims.entry(group.id).or_default().insert(broker);
+                listing.total += groups.len();
+                for group in groups.into_iter().filter(|group| is_wanted(&group.id)) {
+                    if group.protocol_type == SHARE_GROUP {
+                        listing.share_groups.insert(group.id);
+                    } else {
+                        claims.entry(group.id).or_default().insert(broker);
+                    }
                 }
             }
             Err(error) => drop(listing.failures.insert(broker, error)),

@@ -16,6 +16,7 @@ use super::OffsetSyncContext;
 use super::commit::{self, GroupCommitError, GroupJob, GroupWork, MakeGate};
 use super::plan::{LEGACY_MARK, is_marked};
 use super::read::{self, Side};
+use super::scan::GroupScan;
 use crate::config::link_keys::{OFFSET_GROUP_FILTERS, OFFSET_SYNC_ENABLE};
 use crate::sync::round_report::RoundReport;
 use crate::sync::{ExpectedProducers, SyncWriter};
@@ -76,9 +77,13 @@ impl Schedule {
 }
 
 /// Replaces every mark in these mirrors by empty metadata.
-pub async fn sweep(context: &OffsetSyncContext, mirrors: &[Arc<MirrorTopic>]) -> SweepResult {
+pub async fn sweep(
+    context: &OffsetSyncContext,
+    mirrors: &[Arc<MirrorTopic>],
+    scan: &mut GroupScan,
+) -> SweepResult {
     context.locks.commit_ledger().open(mirrors);
-    let (marked, found) = find(context, mirrors).await;
+    let (marked, found) = find(context, mirrors, scan).await;
     let (results, errors) = commit::run_all(context, gate(context), marked, &mut BTreeMap::new()).await;
     let unchecked = found.errors.into_iter().chain(errors).map(|(group, error)| {
         let message = error.message;
@@ -108,7 +113,11 @@ pub async fn sweep(context: &OffsetSyncContext, mirrors: &[Arc<MirrorTopic>]) ->
 }
 
 /// Returns the groups that have marks in these mirrors.
-async fn find(context: &OffsetSyncContext, mirrors: &[Arc<MirrorTopic>]) -> (Vec<GroupJob>, RoundReport) {
+async fn find(
+    context: &OffsetSyncContext,
+    mirrors: &[Arc<MirrorTopic>],
+    scan: &mut GroupScan,
+) -> (Vec<GroupJob>, RoundReport) {
     let destination = context.clusters.group_destination();
     let names: Vec<&str> = mirrors.iter().map(|mirror| &*mirror.name).collect();
     let mut found = RoundReport::default();
@@ -119,7 +128,9 @@ async fn find(context: &OffsetSyncContext, mirrors: &[Arc<MirrorTopic>]) -> (Vec
             return (Vec::new(), found);
         }
     };
-    let groups = read::groups(Side::Destination, destination, &metadata, |_| true).await;
+    let topics = mirrors.iter().map(|mirror| mirror.name.clone()).collect();
+    let groups = scan.read(Side::Destination, (destination, &metadata), |_| true, topics).await;
+    context.locks.destination_groups.note_size(scan);
     found.add(groups.errors);
     let by_name: BTreeMap<&str, &Arc<MirrorTopic>> = names.iter().copied().zip(mirrors).collect();
     let mut marked = Vec::new();

@@ -7,6 +7,7 @@ use catalog::{Action, Link};
 use tokio::time::Instant;
 
 use super::legacy_marks::{self, Remaining, Schedule};
+use super::scan::GroupScan;
 use super::{OffsetSync, OffsetSyncContext, TASK};
 
 const CHECK_EVERY: Duration = Duration::from_secs(1);
@@ -52,7 +53,7 @@ impl Maintenance {
         if !self.sweeps.is_due(&mirrors, Instant::now()) {
             return false;
         }
-        let remaining = legacy_marks::sweep(context, &mirrors).await.remaining;
+        let remaining = legacy_marks::sweep(context, &mirrors, &mut GroupScan::default()).await.remaining;
         self.sweeps.swept(&mirrors, remaining.is_empty(), Instant::now());
         let new = remaining.iter().filter(|(group, _)| !self.remaining_marks.contains_key(*group));
         for (group, cause) in new.take(super::REPORTED_MAX) {

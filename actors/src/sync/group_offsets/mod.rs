@@ -15,6 +15,8 @@
 //! - `commit`: reads and commits a batch of groups at one coordinator.
 //! - `read`: reads groups and log end offsets in bulk.
 //! - `coordinators`: finds the broker to read each group from.
+//! - `scan`, `survey`: limit what rounds and final syncs read from a cluster with many groups.
+//! - `share_groups`: the remark about groups that cannot be synced.
 //! - `cache`: the state of groups between rounds.
 //! - `ledger`: tracks who committed a position.
 //! - [`kept`]: the remark about positions that are not overwritten.
@@ -35,7 +37,10 @@ pub(in crate::sync) mod read;
 pub mod report;
 pub mod reset;
 mod round;
+mod scan;
 pub mod settings;
+pub mod share_groups;
+pub(crate) mod survey;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -49,7 +54,9 @@ use tokio::time::Instant;
 
 use self::cache::{GroupCache, RENEW_INTERVAL};
 use self::maintenance::Maintenance;
+use self::read::Side;
 use self::round::{RoundOutcome, round};
+use self::scan::{GroupScan, Topics};
 use self::settings::OffsetSettings;
 use crate::clusters::link_clusters::LinkClusters;
 use crate::status::registry::{StatusRegistry, TaskError, TaskView};
@@ -98,6 +105,15 @@ struct OffsetSyncContext {
     applied: Arc<Applied>,
 }
 
+impl OffsetSyncContext {
+    /// Returns one topic name for each of the link's mirrors.
+    fn topics(&self, name: fn(&MirrorTopic) -> &Arc<str>) -> Topics {
+        let mirrors =
+            self.applied.catalog.links.get(&self.link).into_iter().flat_map(|link| link.mirrors.values());
+        mirrors.map(|mirror| name(mirror).clone()).collect()
+    }
+}
+
 impl OffsetSync {
     fn context(&self) -> OffsetSyncContext {
         let (catalog, link, node) = (self.catalog.clone(), self.link.clone(), self.node);
@@ -140,12 +156,14 @@ impl OffsetSync {
             let Some((link, settings)) = enabled else {
                 (cache, last) = (GroupCache::default(), None);
                 self.locks.group_sync_error().send_replace(None);
+                self.locks.share_group_remark.lock().take();
                 self.registry.clear_task(&self.link, TASK);
                 count_round(&self.catalog.applied().catalog, &self.link, TASK, RoundResult::Skipped);
                 continue;
             };
             let is_changed = is_new_rule || last.as_ref().is_none_or(|(_, known)| *known != settings);
             if is_changed {
+                cache.scan = GroupScan::default();
                 cache.invalidate();
             } else if last.as_ref().is_some_and(|(at, _)| {
                 at.elapsed() < round_period(effective_interval(settings.interval, &link), took)
@@ -200,6 +218,7 @@ pub async fn final_sync(
     settings: &OffsetSettings,
     gate: &Gate,
 ) -> Vec<String> {
+    let since = Instant::now();
     let _permit = tokio::time::timeout(FINAL_SYNC_PERMIT_TIMEOUT, locks.final_syncs().acquire()).await;
     let writer = SyncWriter::Stop(gate.clone());
     let context = OffsetSyncContext {
@@ -210,8 +229,13 @@ pub async fn final_sync(
         applied: catalog.applied(),
     };
     let mirrors = std::slice::from_ref(mirror);
-    let mut left = final_rounds(&context, mirrors, settings).await;
-    left.extend(final_sweeps(&context, mirrors).await);
+    let was_surveyed = locks.source_groups.is_needed();
+    let mut left = final_rounds(&context, mirrors, settings, since).await;
+    // A node that has just taken over learns the size of the cluster only from this attempt.
+    if !left.is_empty() && !was_surveyed && locks.source_groups.is_needed() {
+        left = final_rounds(&context, mirrors, settings, since).await;
+    }
+    left.extend(final_sweeps(&context, mirrors, since).await);
     left
 }
 
@@ -219,8 +243,12 @@ async fn final_rounds(
     context: &OffsetSyncContext,
     mirrors: &[Arc<MirrorTopic>],
     settings: &OffsetSettings,
+    since: Instant,
 ) -> Vec<String> {
-    let (mut cache, mut left) = (GroupCache::default(), None);
+    let (survey, source) = (&context.locks.source_groups, (Side::Source, context.clusters.group_source()));
+    let topics = || context.topics(|mirror| &mirror.source_topic);
+    let scan = survey.scan(source, |group| settings.filters.includes(group), topics, since).await;
+    let (mut cache, mut left) = (GroupCache { scan, ..GroupCache::default() }, None);
     let attempts = async {
         loop {
             let RoundOutcome { found, .. } = round(context, mirrors, settings, &mut cache, false).await;
@@ -233,6 +261,7 @@ async fn final_rounds(
         }
     };
     let in_time = tokio::time::timeout(FINAL_SYNC_TIMEOUT, attempts).await.is_ok();
+    survey.note_size(&cache.scan);
     let mut left: Vec<String> = match left {
         Some(left) if in_time || !left.is_empty() => left.into_iter().map(format_error).collect(),
         _ => vec![format!("the sync did not finish within {} s", FINAL_SYNC_TIMEOUT.as_secs())],
@@ -245,7 +274,14 @@ async fn final_rounds(
 
 /// Replaces the remaining marks, even if some nodes are not upgraded yet. After the stop, no node needs the
 /// marks and no node may replace them.
-async fn final_sweeps(context: &OffsetSyncContext, mirrors: &[Arc<MirrorTopic>]) -> Vec<String> {
+async fn final_sweeps(
+    context: &OffsetSyncContext,
+    mirrors: &[Arc<MirrorTopic>],
+    since: Instant,
+) -> Vec<String> {
+    let destination = (Side::Destination, context.clusters.group_destination());
+    let topics = || context.topics(|mirror| &mirror.name);
+    let mut scan = context.locks.destination_groups.scan(destination, |_| true, topics, since).await;
     let unchecked = format!(
         "the check for the commit metadata '{}' of an earlier version did not end within {} s",
         plan::LEGACY_MARK,
@@ -255,7 +291,7 @@ async fn final_sweeps(context: &OffsetSyncContext, mirrors: &[Arc<MirrorTopic>])
     let attempts = async {
         loop {
             let legacy_marks::SweepResult { remaining, is_retriable } =
-                legacy_marks::sweep(context, mirrors).await;
+                legacy_marks::sweep(context, mirrors, &mut scan).await;
             left = listed(remaining.into_iter().map(|(group, cause)| with_group(&group, cause)));
             if !is_retriable {
                 return;

@@ -19,6 +19,10 @@ use crate::sync::round_report::{Errors, add_general_error};
 
 /// The maximum number of groups in one request.
 pub const GROUPS_PER_REQUEST: usize = 20;
+/// The number of groups in one request to a broker from which more than [`MANY_GROUPS`] are read.
+const GROUPS_PER_BULK_REQUEST: usize = 100;
+/// Up to this many groups are cheap enough to read in every round.
+pub const MANY_GROUPS: usize = 1_000;
 pub const COORDINATORS_PER_REQUEST: usize = 200;
 
 /// The maximum number of requests in flight.
@@ -60,7 +64,7 @@ pub async fn verify_topics<'a>(
     let mut unchanged = Vec::with_capacity(mirrors.len());
     for mirror in mirrors {
         let at_source = topic_mismatch(&source, &mirror.source_topic, mirror.source_topic_id, Side::Source);
-        let mismatch = at_source.or_else(|| {
+        let mismatch = at_source.or_else(|| suspected_recreation(mirror)).or_else(|| {
             topic_mismatch(&destination, &mirror.name, mirror.destination_topic_id, Side::Destination)
         });
         match mismatch {
@@ -69,6 +73,16 @@ pub async fn verify_topics<'a>(
         }
     }
     Ok((source, destination, unchanged, errors))
+}
+
+fn suspected_recreation(mirror: &MirrorTopic) -> Option<TaskError> {
+    mirror.may_have_recreated_source().then(|| {
+        TaskError::internal(format!(
+            "topic '{}' at the source has no topic id and may have been recreated, so its offsets are not synced \
+             while the mirror has failed",
+            mirror.source_topic
+        ))
+    })
 }
 
 /// Returns an error if the topic is missing or has a different id. The id is not compared if none was
@@ -94,6 +108,7 @@ pub fn topic_mismatch(metadata: &Metadata, topic: &str, id: TopicId, side: Side)
 pub struct ClusterGroups {
     pub positions: BTreeMap<String, GroupOffsets>,
     pub listed: BTreeSet<String>,
+    pub share_groups: BTreeSet<String>,
     /// True if every broker has listed its groups.
     pub is_complete: bool,
     pub errors: Errors,
@@ -106,8 +121,25 @@ pub async fn groups(
     brokers: &Metadata,
     is_selected: impl Fn(&str) -> bool,
 ) -> ClusterGroups {
-    let Listing { confirmed, unconfirmed, failures } = coordinators::list(client, brokers, is_selected).await;
-    let mut found = ClusterGroups { is_complete: failures.is_empty(), ..ClusterGroups::default() };
+    let listing = coordinators::list(client, brokers, is_selected).await;
+    listed_groups(side, client, &listing, |_| true, None).await
+}
+
+/// Reads the committed offsets of the listed groups that are due. With `topics`, all other offsets are dropped as
+/// they arrive.
+pub async fn listed_groups(
+    side: Side,
+    client: &Client,
+    listing: &Listing,
+    is_due: impl Fn(&str) -> bool,
+    topics: Option<&BTreeSet<Arc<str>>>,
+) -> ClusterGroups {
+    let Listing { confirmed, unconfirmed, failures, share_groups, .. } = listing;
+    let mut found = ClusterGroups {
+        is_complete: failures.is_empty(),
+        share_groups: share_groups.clone(),
+        ..ClusterGroups::default()
+    };
     for error in failures.values() {
         add_general_error(&mut found.errors, cluster_error(side, error));
     }
@@ -115,13 +147,15 @@ pub async fn groups(
         found
             .errors
             .insert(group.as_str().into(), TaskError::internal(format!("the {}: {why}", side.name())));
-        found.listed.insert(group);
+        found.listed.insert(group.clone());
     }
     let mut requests = Vec::new();
     for (broker, groups) in confirmed {
-        let chunk = groups.chunks(GROUPS_PER_REQUEST);
-        requests.extend(chunk.map(|some| positions(client.clone(), broker, some.to_vec())));
-        found.listed.extend(groups);
+        let due: Vec<String> = groups.iter().filter(|group| is_due(group)).cloned().collect();
+        let size = if due.len() > MANY_GROUPS { GROUPS_PER_BULK_REQUEST } else { GROUPS_PER_REQUEST };
+        requests
+            .extend(due.chunks(size).map(|some| positions(client.clone(), *broker, some.to_vec(), topics)));
+        found.listed.extend(groups.iter().cloned());
     }
     for response in join_unordered(REQUESTS_MAX, requests).await {
         match response {
@@ -223,10 +257,23 @@ pub async fn log_ends(
     (by_source, errors)
 }
 
-async fn positions(client: Client, broker: i32, groups: Vec<String>) -> Result<Positions, Error> {
+async fn positions(
+    client: Client,
+    broker: i32,
+    groups: Vec<String>,
+    topics: Option<&BTreeSet<Arc<str>>>,
+) -> Result<Positions, Error> {
     let query = |group| OffsetQuery { group, partitions: None };
     let queries: Vec<OffsetQuery<'_>> = groups.iter().map(|group| query(group)).collect();
-    groups::offsets(&client.control(broker).await?, &queries, false).await
+    let mut found = groups::offsets(&client.control(broker).await?, &queries, false).await?;
+    if let Some(topics) = topics {
+        for offsets in found.values_mut().flatten() {
+            // An emptied map would keep its allocation.
+            *offsets =
+                std::mem::take(offsets).into_iter().filter(|(at, _)| topics.contains(&at.topic)).collect();
+        }
+    }
+    Ok(found)
 }
 
 async fn high_watermarks(
@@ -238,7 +285,14 @@ async fn high_watermarks(
 }
 
 pub fn cluster_error(side: Side, error: &Error) -> TaskError {
-    TaskError::internal(format!("the {}: {error}", side.name()))
+    let message = format!("the {}: {error}", side.name());
+    match error {
+        Error::Unsupported { .. } => TaskError::misconfiguration(format!(
+            "{message}. This sync cannot work with that cluster: turn it off in the link's configs"
+        )),
+        Error::ListTooLarge { .. } => TaskError::misconfiguration(message),
+        _ => TaskError::internal(message),
+    }
 }
 
 pub fn group_error(side: Side, code: ErrorCode) -> TaskError {

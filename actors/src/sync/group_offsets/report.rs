@@ -16,8 +16,9 @@ use super::plan::{self, Author, CommitPlan, Rules, Targets};
 use super::read::{
     self, GROUP_ID_NOT_FOUND, GROUPS_PER_REQUEST, REQUESTS_MAX, Side, cluster_error, group_error,
 };
+use super::scan::GroupScan;
 use super::settings::OffsetSettings;
-use super::{REPORTED_MAX, format_error};
+use super::{REPORTED_MAX, format_error, share_groups};
 use crate::clusters::preflight_error::PreflightError;
 use crate::config::client::client_configs;
 use crate::config::link_keys::OFFSET_SYNC_ENABLE;
@@ -37,6 +38,8 @@ pub struct OffsetReport {
     pub more: usize,
     /// The errors that kept groups or topics from being compared.
     pub errors: Vec<String>,
+    /// What the sync leaves out although it matches the filters.
+    pub remarks: Vec<String>,
 }
 
 /// A group whose position in one mirror partition differs from the source's.
@@ -75,10 +78,10 @@ pub async fn compare(
     })?;
     let mut found = RoundReport { errors, ..RoundReport::default() };
     let is_selected = |group: &str| settings.filters.includes(group);
-    let groups = read::groups(Side::Source, &source, &at_source, is_selected).await;
+    let topics = mirrors.iter().map(|mirror| mirror.source_topic.clone()).collect();
+    let groups = GroupScan::default().read(Side::Source, (&source, &at_source), is_selected, topics).await;
     found.add(groups.errors);
-    let mut positions = groups.positions;
-    read::keep_mirrored(&mut positions, &mirrors);
+    let positions = groups.positions;
     let by_source = by_source(&mirrors);
     let wanted = positions
         .iter()
@@ -86,6 +89,7 @@ pub async fn compare(
     let (current, errors) = read_destination(&destination, wanted.collect()).await;
     found.add(errors);
     let mut report = OffsetReport { groups: positions.len(), ..OffsetReport::default() };
+    report.remarks.extend(share_groups::remark(&groups.share_groups));
     let rules =
         Rules { policy: settings.policy, renews: false, keeps_marks: catalog.level() < SAVED_FROM_LEVEL };
     let is_synced = |topic: &str| link.mirrors.get(topic).is_some_and(|mirror| link.is_mirroring(mirror));

@@ -12,7 +12,7 @@ use super::commit::{self, GroupCommitError, GroupJob, GroupWork, MakeGate};
 use super::plan::{self, Rules, Targets};
 use super::read::{self, Side};
 use super::settings::OffsetSettings;
-use super::{OffsetSyncContext, kept};
+use super::{OffsetSyncContext, kept, share_groups};
 use crate::config::link_keys;
 use crate::status::registry::TaskError;
 use crate::sync::round_report::RoundReport;
@@ -36,16 +36,16 @@ pub async fn round(
     let mut topic_errors = RoundReport::default();
     context.locks.commit_ledger().open(mirrors);
     let mut found = all_groups(context, mirrors, settings, cache, keeps_marks, &mut topic_errors).await;
-    let blocker = promotion_blocker(&found);
+    // Without filters, no group is meant to be synced.
+    let blocker = promotion_blocker(&found).filter(|_| !settings.filters.is_empty());
     found.add(topic_errors.errors);
     RoundOutcome { found, blocker }
 }
 
-/// Returns the first error that must delay a promotion. Misconfigurations do not count, and neither does a
-/// group with members at the destination, which has already migrated.
+/// Returns the first error that must delay a promotion. A group with members at the destination does not
+/// count, because it has already migrated.
 fn promotion_blocker(found: &RoundReport) -> Option<String> {
-    let (group, error) =
-        found.errors.iter().find(|(_, error)| !error.is_group_in_use() && !error.is_misconfiguration())?;
+    let (group, error) = found.errors.iter().find(|(_, error)| !error.is_group_in_use())?;
     Some(super::format_error((group.clone(), error.clone())))
 }
 
@@ -76,8 +76,9 @@ async fn all_groups(
         let source = clusters.group_source();
         let brokers =
             source.metadata(Some(&[])).await.map_err(|error| read::cluster_error(Side::Source, &error))?;
-        let groups =
-            read::groups(Side::Source, source, &brokers, |group| settings.filters.includes(group)).await;
+        let topics = mirrors.iter().map(|mirror| mirror.source_topic.clone()).collect();
+        let is_selected = |group: &str| settings.filters.includes(group);
+        let groups = cache.scan.read(Side::Source, (source, &brokers), is_selected, topics).await;
         // Check the topic ids after reading the offsets. If a topic was recreated in between, the offsets may
         // belong to the new topic.
         Ok((groups, read::verify_topics(source, clusters.group_destination(), mirrors).await?))
@@ -105,8 +106,14 @@ async fn all_groups(
     };
     cache.retain(is_known);
     if at_source.is_complete {
+        context.locks.source_groups.note_size(&cache.scan);
+        let remark = share_groups::remark(&at_source.share_groups);
+        context.locks.share_group_remark.lock().clone_from(&remark);
+        found.remarks.extend(remark.map(|remark| ("".into(), remark)));
+        let is_listed =
+            |group: &str| at_source.listed.contains(group) || at_source.share_groups.contains(group);
         // Brokers silently omit the groups that Lockstep may not describe.
-        for group in settings.filters.literal_names().filter(|group| !at_source.listed.contains(*group)) {
+        for group in settings.filters.literal_names().filter(|group| !is_listed(group)) {
             let remark = "is not listed by the source: either it does not exist yet, or Lockstep needs DESCRIBE on \
                  it there";
             found.remarks.insert(group.into(), remark.into());
@@ -166,7 +173,10 @@ impl Round<'_> {
             let cached = cache.groups.entry(result.group.clone()).or_default();
             cached.kept = result.kept;
             match result.outcome {
-                Ok(()) => cached.mark_in_sync(targets, self.now),
+                Ok(()) => {
+                    cached.mark_in_sync(targets, self.now);
+                    cached.expires_early = result.expires_early;
+                }
                 Err(GroupCommitError::InUse) => cached.in_use_at = Some(self.now),
                 Err(GroupCommitError::NotSent) => {
                     if let SyncWriter::Stop(_) = self.context.writer {
@@ -203,11 +213,12 @@ mod tests {
     #[test]
     fn only_an_unsynced_group_blocks_a_promotion() {
         let mut found = RoundReport::default();
-        found.errors.insert("".into(), TaskError::misconfiguration("no group is named".into()));
         found.errors.insert("moved".into(), TaskError::group_in_use("has members".into()));
         assert_eq!(promotion_blocker(&found), None);
         found.errors.insert("readers".into(), TaskError::authorization("grant READ".into()));
         assert_eq!(promotion_blocker(&found).as_deref(), Some("'readers': grant READ"));
+        found.errors.insert("".into(), TaskError::misconfiguration("no ListGroups".into()));
+        assert_eq!(promotion_blocker(&found).as_deref(), Some("no ListGroups"));
     }
 
     #[test]

@@ -13,6 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::log_growth::{LogGrowth, ObservedWrites, PartitionSizes, SizeUnit};
+use super::watch_list::{WatchList, Watched};
 use super::{GovernorShared, capacity};
 use crate::status::flow::{Budget, ClientActivity};
 
@@ -33,10 +34,14 @@ const TOPIC_REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 /// the meantime.
 const SIZES_RETRY_WAIT: Duration = Duration::from_secs(60);
 
+/// The maximum number of high watermarks in one request, which keeps the response within its size limit.
+const OFFSETS_PER_REQUEST: usize = 2_000;
+
 /// The state that is kept between polls.
 #[derive(Default)]
 struct TrafficPoller {
     growth: LogGrowth,
+    watch_list: WatchList,
     /// The time until which the poller reads high watermarks instead of log sizes.
     offsets_until: Option<Instant>,
     topics: Option<(Instant, Metadata)>,
@@ -45,20 +50,31 @@ struct TrafficPoller {
 /// Polls the cluster forever, and updates the governor's client activity, share and spare capacity.
 pub(super) async fn poll_forever(shared: &GovernorShared) {
     let mut poller = TrafficPoller::default();
+    // The size of the next poll. A failed poll leaves it unchanged, because it may have cost the brokers as much.
+    let mut partitions = 0;
     for count in 0u64.. {
-        let mut partitions = 0;
+        let mut pause_min = Duration::ZERO;
         let applied = shared.catalog.watch().borrow().clone();
         let links = || links_to(&applied.catalog, &shared.cluster_id);
         let mut mirrored = None;
         if let Some(client) = shared.client() {
-            let (unit, result) = poller.poll(&client).await;
+            let watched = poller.watch_list.due(shared.now());
+            let (unit, result) = poller.poll(&client, &watched).await;
             let writes = match result {
                 Ok(sizes) => {
-                    partitions = sizes.len();
-                    poller.growth.record(shared.now(), unit, sizes, &mirrors(links()))
+                    let (now, mirrors) = (shared.now(), mirrors(links()));
+                    if watched.is_none() {
+                        poller.watch_list.record_full_poll(now, unit, &sizes, &mirrors);
+                    }
+                    partitions = poller.watch_list.due(now).map_or(sizes.len(), |next| next.len());
+                    poller.growth.record(now, unit, sizes, &mirrors)
                 }
                 Err(error) => {
                     tracing::debug!(cluster = %shared.cluster_id, %error, "cannot measure the client traffic of the cluster");
+                    if matches!(error, Error::ListTooLarge { .. }) {
+                        tracing::warn!(cluster = %shared.cluster_id, %error, "catch-up throttling assumes that clients write");
+                        pause_min = SIZES_RETRY_WAIT;
+                    }
                     poller.growth.reset();
                     Some(ObservedWrites { clients: ClientActivity::Unknown, mirrored: None })
                 }
@@ -85,15 +101,20 @@ pub(super) async fn poll_forever(shared: &GovernorShared) {
         let is_unlimited = shared.state.lock().controller.budget() == Budget::Unlimited;
         let every = if is_unlimited { POLL_INTERVAL } else { POLL_INTERVAL_LIMITED };
         let every = every * ((partitions / PARTITIONS_PER_INTERVAL) as u32 + 1);
-        tokio::time::sleep(if count == 0 { FIRST_POLL_INTERVAL } else { every.min(POLL_INTERVAL_MAX) }).await;
+        let pause = if count == 0 { FIRST_POLL_INTERVAL } else { every.min(POLL_INTERVAL_MAX) };
+        tokio::time::sleep(pause.max(pause_min)).await;
     }
 }
 
 impl TrafficPoller {
     /// Returns the size of each partition, and the unit of the sizes.
-    async fn poll(&mut self, client: &Client) -> (SizeUnit, Result<PartitionSizes, Error>) {
+    async fn poll(
+        &mut self,
+        client: &Client,
+        watched: &Watched,
+    ) -> (SizeUnit, Result<PartitionSizes, Error>) {
         if self.offsets_until.is_none_or(|until| Instant::now() >= until) {
-            match sizes(client).await {
+            match sizes(client, watched).await {
                 Err(error) if is_denied_or_unsupported(&error) => {
                     tracing::info!(%error, "cannot read log sizes; using high watermarks to detect client writes");
                     self.offsets_until = Some(Instant::now() + SIZES_RETRY_WAIT);
@@ -101,11 +122,15 @@ impl TrafficPoller {
                 result => return (SizeUnit::Bytes, result),
             }
         }
-        (SizeUnit::Offsets, self.high_watermarks(client).await)
+        (SizeUnit::Offsets, self.high_watermarks(client, watched).await)
     }
 
-    async fn high_watermarks(&mut self, client: &Client) -> Result<PartitionSizes, Error> {
-        let metadata = match self.topics.take().filter(|(at, _)| at.elapsed() < TOPIC_REFRESH_INTERVAL) {
+    async fn high_watermarks(&mut self, client: &Client, watched: &Watched) -> Result<PartitionSizes, Error> {
+        let metadata = match self
+            .topics
+            .take()
+            .filter(|(at, _)| watched.is_some() || at.elapsed() < TOPIC_REFRESH_INTERVAL)
+        {
             Some(known) => known,
             None => (Instant::now(), client.metadata(None).await?),
         };
@@ -115,8 +140,10 @@ impl TrafficPoller {
             let Ok(topic) = topic else { continue };
             let name: Arc<str> = name.as_str().into();
             for (&partition, partition_metadata) in &topic.partitions {
-                if let Some(leader) = partition_metadata.leader {
-                    let key = TopicPartition { topic: name.clone(), partition };
+                let key = TopicPartition { topic: name.clone(), partition };
+                if let Some(leader) = partition_metadata.leader
+                    && watched.as_ref().is_none_or(|watched| watched.contains(&key))
+                {
                     by_leader.entry(leader).or_default().push((key, partition_metadata.leader_epoch));
                 }
             }
@@ -126,7 +153,11 @@ impl TrafficPoller {
             let client = client.clone();
             requests.spawn(async move {
                 let connection = client.control(leader).await?;
-                offsets::high_watermarks(&connection, &partitions).await
+                let mut found = Vec::new();
+                for chunk in partitions.chunks(OFFSETS_PER_REQUEST) {
+                    found.extend(offsets::high_watermarks(&connection, chunk).await?);
+                }
+                Ok(found)
             });
         }
         Ok(collect_responses(requests).await?.into_iter().collect())
@@ -135,12 +166,12 @@ impl TrafficPoller {
 
 /// Returns the size of each partition's largest replica. A follower's log is never larger than the leader's
 /// for long.
-async fn sizes(client: &Client) -> Result<PartitionSizes, Error> {
+async fn sizes(client: &Client, watched: &Watched) -> Result<PartitionSizes, Error> {
     let mut requests = JoinSet::new();
     for broker in client.metadata(Some(&[])).await?.brokers.into_keys() {
-        let client = client.clone();
+        let (client, watched) = (client.clone(), watched.clone());
         requests.spawn(async move {
-            let sizes = log_dirs::sizes(&client.control(broker).await?).await?;
+            let sizes = log_dirs::sizes_of(&client.control(broker).await?, watched.as_deref()).await?;
             Ok(sizes.into_iter().collect())
         });
     }

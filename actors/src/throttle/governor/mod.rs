@@ -11,6 +11,7 @@ mod client_traffic;
 mod control;
 mod log_growth;
 mod queue_estimate;
+mod watch_list;
 mod window;
 
 use std::collections::BTreeMap;

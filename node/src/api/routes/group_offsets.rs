@@ -35,7 +35,7 @@ pub async fn show(
 ) -> ApiResult<Json<GroupOffsets>> {
     let applied = api.catalog();
     let link = find_link(&applied.catalog, &cluster, &link)?;
-    let OffsetReport { groups, out_of_sync: mut out_of_step, more, errors } =
+    let OffsetReport { groups, out_of_sync: mut out_of_step, more, errors, remarks } =
         api.preflight.compare_group_offsets(&applied.catalog, link).await?;
     if out_of_step.iter().any(|row| row.needs_owner) {
         let snapshot = api.fleet.links(&applied.catalog, std::iter::once(link)).await;
@@ -49,6 +49,7 @@ pub async fn show(
         out_of_step: out_of_step.into_iter().map(row).collect(),
         more_out_of_step: more,
         errors,
+        remarks,
     }))
 }
 

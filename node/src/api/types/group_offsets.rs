@@ -13,6 +13,9 @@ pub struct GroupOffsets {
     pub more_out_of_step: usize,
     /// The errors that prevented parts of the comparison.
     pub errors: Vec<String>,
+    /// What the sync leaves out although it matches the filters, such as share groups. Omitted if empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub remarks: Vec<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]

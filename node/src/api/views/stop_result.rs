@@ -1,6 +1,7 @@
 //! Describes what a stopped topic holds and how it ends. The functions are pure.
 
 use actors::lifecycle::start_offset::StartOffsetSpec;
+use actors::sync::group_offsets::share_groups;
 use catalog::model::{MirrorPartition, SourceObservation};
 use catalog::stop::{Stop, StopKind, StoppedPartition, total_lost};
 use catalog::writers::{FenceDecision, FenceReason};
@@ -20,7 +21,9 @@ pub fn of(mirror: &MirrorTopic) -> Option<StopResult> {
     let (inside, maybe_inside) = (partitions_where(Some(true)), partitions_where(None));
     let mut missing = missing_inside(mirror);
     missing.extend(unverified(mirror, stop));
-    let complete = total_lost(&stop.ends) == Some(0) && missing.is_empty() && stop.remarks.is_empty();
+    let (notices, problems): (Vec<_>, Vec<_>) =
+        stop.remarks.iter().partition(|remark| share_groups::is_remark(remark));
+    let complete = total_lost(&stop.ends) == Some(0) && missing.is_empty() && problems.is_empty();
     let mut sentences = vec![match total_lost(&stop.ends) {
         Some(0) if complete => "the topic has all records that the source had".to_owned(),
         Some(0) if stop.ends.iter().any(is_ahead) => "the topic ends after the source".to_owned(),
@@ -51,6 +54,7 @@ pub fn of(mirror: &MirrorTopic) -> Option<StopResult> {
         FenceDecision::Undecided | FenceDecision::NotNeeded => None,
     };
     sentences.extend(mirror.writers.fence.notice(&stop.ends));
+    sentences.extend(notices.iter().map(ToString::to_string));
     Some(StopResult {
         complete,
         summary: sentences.join("; "),

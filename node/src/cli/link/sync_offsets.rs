@@ -114,7 +114,10 @@ fn table(rows: &[GroupOffsetRow]) -> String {
 }
 
 fn outcome(link: &str, status: &GroupOffsets) -> Result<(), Failure> {
-    let GroupOffsets { consumer_groups, out_of_step, more_out_of_step, errors } = status;
+    let GroupOffsets { consumer_groups, out_of_step, more_out_of_step, errors, remarks } = status;
+    for remark in remarks {
+        print_message(&format!("warning: {remark}"));
+    }
     let (ahead, pending): (Vec<_>, Vec<_>) = out_of_step.iter().partition(|row| is_ahead(row));
     if !errors.is_empty() || !pending.is_empty() || *more_out_of_step > 0 {
         let count = pending.len() + more_out_of_step;
@@ -189,8 +192,13 @@ mod tests {
     fn out_of_sync_offsets_fail_with_a_hint() {
         let failure_of = |rows: &[GroupOffsetRow], errors: &[&str]| {
             let errors = errors.iter().map(|error| (*error).to_owned()).collect();
-            let status =
-                GroupOffsets { consumer_groups: 2, out_of_step: rows.to_vec(), more_out_of_step: 0, errors };
+            let status = GroupOffsets {
+                consumer_groups: 2,
+                out_of_step: rows.to_vec(),
+                more_out_of_step: 0,
+                errors,
+                remarks: Vec::new(),
+            };
             outcome("l", &status).err().map(|failure| (failure.message, failure.hint.unwrap_or_default()))
         };
         assert_eq!(failure_of(&[], &[]), None);

@@ -28,6 +28,7 @@ use crate::support::fixture::{FakeCatalog, HERE};
 use AclState::{Intended, Withheld, Written};
 
 mod rounds;
+mod scopes;
 mod stops;
 
 const NOW_MS: i64 = 1_800_000_000_000;
