@@ -260,7 +260,7 @@ async fn a_stalled_socket_is_a_missed_deadline() {
     assert!(matches!(error, Error::Deadline { .. }), "{error}");
 }
 
-/// The deadline applies to the whole response, not to each byte.
+/// A trickle counts as silence, so it does not extend the deadline.
 #[tokio::test]
 async fn a_trickling_response_is_a_missed_deadline() {
     let error = error_of("dripping", |id| Misbehavior::Drip(list_offsets(id).repeat(3))).await;

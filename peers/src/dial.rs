@@ -40,7 +40,7 @@ pub trait Listen: Send {
     fn accept(&mut self) -> AcceptFuture<'_>;
 }
 
-/// Opens TCP connections.
+/// Opens TCP connections. It tries the addresses of a name one after another.
 pub struct TcpDial;
 
 impl Dial for TcpDial {

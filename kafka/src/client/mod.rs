@@ -5,6 +5,7 @@
 //! request.
 
 pub mod confirm;
+mod dedicated;
 mod metadata_poll;
 mod poll_set;
 mod session;
@@ -14,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kafka_protocol::messages::{ApiKey, MetadataRequest, TopicName};
+use kafka_protocol::messages::{MetadataRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -22,11 +23,12 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::api::create_topics::CreateTopicsQueue;
-use crate::api::metadata::{HighestEpochs, Metadata};
+use crate::api::metadata::{HighestEpochs, METADATA, Metadata};
+use crate::api::offsets::OFFSET_FOR_LEADER_EPOCH;
 use crate::config::ClientConfig;
-use crate::error::{Error, ErrorCode};
-use crate::net::bounds_check;
-use crate::net::connection::{Api, Connection, ConnectionOptions, METADATA_FRAME_BYTES_MAX};
+use crate::config::limits::ClusterLimits;
+use crate::error::Error;
+use crate::net::connection::{Connection, ConnectionOptions};
 use crate::net::dial::Dialer;
 use crate::net::frame::FramePool;
 use poll_set::PollSet;
@@ -47,12 +49,6 @@ const PERMITS_PER_BROKER: usize = 32;
 /// The limit for the frame buffers of one cluster's connections, both used and idle. It equals the amount of
 /// data that a link may have in flight.
 const FRAME_BYTES_MAX: usize = 80 * 1024 * 1024;
-
-static METADATA: Api = Api {
-    key: ApiKey::Metadata as i16,
-    name: "Metadata",
-    versions: &[(12, true, bounds_check::METADATA_V12), (9, true, bounds_check::METADATA_V9)],
-};
 
 /// A client for one Kafka cluster. It is cheap to clone, and all clones share their connections.
 #[derive(Clone)]
@@ -76,7 +72,9 @@ struct Inner {
     cluster_id: Option<Arc<str>>,
     failed_dials: Mutex<BTreeMap<Arc<str>, (Instant, Error)>>,
     permits: Mutex<BTreeMap<i32, Arc<Semaphore>>>,
+    dedicated: dedicated::Dedicated,
     create_topics_queue: CreateTopicsQueue,
+    config_replacements: tokio::sync::Mutex<()>,
 }
 
 impl Client {
@@ -128,7 +126,9 @@ impl Client {
             cluster_id,
             failed_dials: Mutex::default(),
             permits: Mutex::default(),
+            dedicated: dedicated::Dedicated::default(),
             create_topics_queue: CreateTopicsQueue::default(),
+            config_replacements: tokio::sync::Mutex::default(),
         };
         Self { inner: Arc::new(inner) }
     }
@@ -151,9 +151,28 @@ impl Client {
         &self.inner.create_topics_queue
     }
 
+    /// Returns the lock that keeps two AlterConfigs requests of this client from undoing each other.
+    pub(crate) fn config_replacements(&self) -> &tokio::sync::Mutex<()> {
+        &self.inner.config_replacements
+    }
+
     /// Returns the bootstrap addresses in the format of `bootstrap.servers`.
     pub fn bootstrap(&self) -> String {
         self.inner.config.bootstrap.join(",")
+    }
+
+    pub fn limits(&self) -> ClusterLimits {
+        self.inner.config.limits
+    }
+
+    /// Returns the value of `client.rack`.
+    pub fn rack(&self) -> Option<Arc<str>> {
+        self.inner.config.rack.clone()
+    }
+
+    /// Returns the pool that holds the responses of this client's connections.
+    pub fn frames(&self) -> &FramePool {
+        self.inner.dialer.frames()
     }
 
     pub fn request_timeout(&self) -> Duration {
@@ -201,9 +220,10 @@ impl Client {
         connection: &Connection,
         request: &MetadataRequest,
     ) -> Result<Metadata, Error> {
-        let timeout = self.request_timeout();
-        let response = connection.call_bounded(&METADATA, request, timeout, METADATA_FRAME_BYTES_MAX).await?;
-        let metadata = Metadata::from(response);
+        let response = connection.call_for_list(&METADATA, request).await?;
+        let lacks_elections =
+            connection.offered().is_some_and(|offered| !offered.contains_key(&OFFSET_FOR_LEADER_EPOCH.key));
+        let metadata = Metadata { lacks_elections, ..Metadata::from(response) };
         match (&self.inner.cluster_id, &metadata.cluster_id) {
             (Some(expected), Some(found)) if **expected != **found => {
                 Err(Error::WrongCluster { expected: expected.to_string(), found: found.clone() })
@@ -290,30 +310,6 @@ impl Client {
         Ok(connection)
     }
 
-    /// Sends a request that only the controller can execute. With KRaft, any broker forwards the request.
-    /// With ZooKeeper, a broker that is not the controller returns `NOT_CONTROLLER`, and the request is then
-    /// sent to the controller. `code` extracts the error code from a response.
-    ///
-    /// # Errors
-    /// Returns the error of `send`, or the error of the dial if no broker is reachable.
-    pub(crate) async fn send_to_controller<T, F>(
-        &self,
-        send: impl Fn(Connection) -> F,
-        code: impl Fn(&T) -> i16,
-    ) -> Result<T, Error>
-    where
-        F: Future<Output = Result<T, Error>>,
-    {
-        let response = send(self.any_broker().await?).await?;
-        if ErrorCode::of(code(&response)) != Some(ErrorCode::NOT_CONTROLLER) {
-            return Ok(response);
-        }
-        match self.metadata(Some(&[])).await?.controller {
-            Some(controller) => send(self.control(controller).await?).await,
-            None => Ok(response),
-        }
-    }
-
     async fn dial_first_reachable(
         &self,
         addresses: impl Iterator<Item = Arc<str>>,
@@ -342,7 +338,10 @@ impl Client {
 
     /// Opens a connection and verifies the cluster id before any other request is sent. A bootstrap address
     /// or a broker's former address can lead to another cluster.
-    async fn open_verified(&self, address: Arc<str>) -> Result<Connection, Error> {
+    ///
+    /// # Errors
+    /// Returns [`Error::WrongCluster`], or the error of the dial.
+    pub async fn open_verified(&self, address: Arc<str>) -> Result<Connection, Error> {
         let connection = self.open(address).await?;
         if self.inner.cluster_id.is_some() {
             self.request_metadata(&connection, &metadata_request(Some(&[]))).await?;
@@ -371,7 +370,8 @@ impl Client {
                 failed_dials.remove(&address);
             }
         }
-        opened.map(|opened| session::keep_alive(opened, &self.inner.dialer, self.inner.cluster_id.clone()))
+        let connection = session::keep_alive(opened?, &self.inner.dialer, self.inner.cluster_id.clone());
+        Ok(connection.with_list_limit(self.limits().list_bytes_max))
     }
 }
 

@@ -15,6 +15,7 @@ pub mod access;
 pub(crate) mod aws;
 pub(crate) mod google;
 pub(crate) mod jaas;
+pub mod limits;
 pub mod properties;
 pub mod secret;
 mod security;
@@ -31,6 +32,13 @@ pub const REQUEST_TIMEOUT_DEFAULT_MS: u64 = 30_000;
 /// A shorter timeout would fail requests to healthy brokers under load.
 pub const REQUEST_TIMEOUT_MIN_MS: u64 = 1_000;
 pub const REQUEST_TIMEOUT_MAX_MS: u64 = 600_000;
+/// The default of `connections.max.idle.ms`. Azure's load balancers forget a connection after four minutes.
+pub const IDLE_MAX_DEFAULT_MS: i64 = 180_000;
+/// A shorter idle time counts as this one, and a longer one as a day.
+const IDLE_MAX_MIN_MS: u64 = 1_000;
+const IDLE_MAX_MAX_MS: u64 = 86_400_000;
+/// The limit for `client.rack`, which is sent with every fetch.
+const RACK_BYTES_MAX: usize = 255;
 /// The client id that is sent to brokers if `client.id` is not set.
 pub const CLIENT_ID_DEFAULT: &str = "lockstep";
 
@@ -43,7 +51,11 @@ pub struct ClientConfig {
     pub bootstrap: Vec<Arc<str>>,
     pub client_id: Arc<str>,
     pub request_timeout: Duration,
+    /// The longest time for which a connection stays idle. `None` sets no limit.
+    pub idle_max: Option<Duration>,
+    pub rack: Option<Arc<str>>,
     pub security: Security,
+    pub limits: limits::ClusterLimits,
 }
 
 /// An error for a config key whose value cannot be used.
@@ -77,7 +89,7 @@ impl ClientConfig {
     /// Returns [`ConfigError`] if `bootstrap.servers` is missing, or for the first invalid key.
     pub fn from_configs(configs: &BTreeMap<String, String>) -> Result<Self, ConfigError> {
         let get = |key: &str| configs.get(key).map(|v| v.trim()).filter(|v| !v.is_empty());
-        for key in ["bootstrap.servers", "client.id", "request.timeout.ms"] {
+        for key in ["bootstrap.servers", "client.id", "client.rack", "request.timeout.ms"] {
             if get(key).is_some_and(is_reference) {
                 return Err(ConfigError::new(key, NO_REFERENCE));
             }
@@ -104,13 +116,28 @@ impl ClientConfig {
                     )
                 })?,
         };
+        let rack = get("client.rack");
+        if rack.is_some_and(|rack| rack.len() > RACK_BYTES_MAX) {
+            return Err(ConfigError::new("client.rack", format!("must have at most {RACK_BYTES_MAX} bytes")));
+        }
         Ok(Self {
             bootstrap,
             client_id: get("client.id").unwrap_or(CLIENT_ID_DEFAULT).into(),
             request_timeout: Duration::from_millis(request_timeout_ms),
+            idle_max: parse_idle_max(get("connections.max.idle.ms"))?,
+            rack: rack.map(Arc::from),
             security: Security::from_configs(configs)?,
+            limits: limits::ClusterLimits::from_configs(configs)?,
         })
     }
+}
+
+/// Parses `connections.max.idle.ms`. librdkafka turns the limit off with 0, and the Java client with -1.
+fn parse_idle_max(text: Option<&str>) -> Result<Option<Duration>, ConfigError> {
+    let ms: i64 = text.map_or(Ok(IDLE_MAX_DEFAULT_MS), str::parse).map_err(|_| {
+        ConfigError::new("connections.max.idle.ms", "must be a number of milliseconds, or -1 for no limit")
+    })?;
+    Ok((ms > 0).then(|| Duration::from_millis(ms.unsigned_abs().clamp(IDLE_MAX_MIN_MS, IDLE_MAX_MAX_MS))))
 }
 
 /// The error for a reference in a key that must be literal. Lockstep detects changes of these keys by
@@ -152,6 +179,14 @@ mod tests {
             read(&[("bootstrap.servers", "a:9092, [::1]:9093"), ("request.timeout.ms", "5000")]).expect("ok");
         assert_eq!(config.bootstrap, ["a:9092".into(), "[::1]:9093".into()]);
         assert_eq!(config.request_timeout, Duration::from_secs(5));
+    }
+
+    #[test]
+    fn the_idle_time_takes_the_values_of_other_clients() {
+        let seconds = |text| parse_idle_max(text).map(|time| time.map(|time| time.as_secs()));
+        assert_eq!([None, Some("5000"), Some("1")].map(seconds), [Ok(Some(180)), Ok(Some(5)), Ok(Some(1))]);
+        assert_eq!([Some("0"), Some("-1")].map(seconds), [Ok(None), Ok(None)]);
+        assert!(seconds(Some("5s")).is_err());
     }
 
     #[test]

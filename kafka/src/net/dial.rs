@@ -10,12 +10,14 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
+use rustix::net::sockopt;
 use tokio::net::TcpStream;
 
 use crate::config::{ClientConfig, ConfigError, SaslSettings};
 use crate::error::Error;
 use crate::net::blocking;
 use crate::net::connection::{BoxedStream, Connection, ConnectionOptions, ReplaceableStream};
+use crate::net::frame::FramePool;
 use crate::net::login_context::LoginContext;
 pub use crate::net::sasl::NONCE_BYTES;
 use crate::net::sasl::{self, Login, LoginScope, Session};
@@ -31,6 +33,11 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The value equals the total time that a Produce request may take. A node that takes over a partition waits
 /// longer than this.
 pub const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(15);
+
+/// The TCP keepalive times. With a user timeout, Linux drops a connection that has been silent for that long
+/// and has an unanswered probe. These times fit three probes in, so that one lost packet closes nothing.
+const KEEPALIVE_AFTER: Duration = Duration::from_secs(6);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(3);
 
 /// The principal of a client that uses neither SASL nor a client certificate.
 const ANONYMOUS: &str = "User:ANONYMOUS";
@@ -77,12 +84,11 @@ impl Dial for NodeDial {
 pub struct TcpDial;
 
 impl Dial for TcpDial {
-    #[expect(clippy::disallowed_methods, reason = "the production network")]
     fn dial(&self, address: Arc<str>) -> DialFuture {
         Box::pin(async move {
             let found =
                 tokio::net::lookup_host(&*address).await.map_err(|e| io::Error::other(Unresolved(e)))?;
-            let stream = TcpStream::connect(&found.collect::<Vec<_>>()[..]).await?;
+            let stream = super::race::connect(found.collect()).await?;
             set_socket_options(&stream)?;
             Ok(Box::new(stream) as BoxedStream)
         })
@@ -100,8 +106,11 @@ fn set_socket_options(stream: &TcpStream) -> std::io::Result<()> {
     // Unsent bytes are discarded when the socket is closed. Otherwise the kernel would keep trying to deliver
     // a request long after its sender has counted it as lost.
     stream.set_zero_linger()?;
+    sockopt::set_socket_keepalive(stream, true)?;
+    sockopt::set_tcp_keepidle(stream, KEEPALIVE_AFTER)?;
+    sockopt::set_tcp_keepintvl(stream, KEEPALIVE_INTERVAL)?;
     let ms = u32::try_from(UNACKNOWLEDGED_MAX.as_millis()).unwrap_or(u32::MAX);
-    Ok(rustix::net::sockopt::set_tcp_user_timeout(stream, ms)?)
+    Ok(sockopt::set_tcp_user_timeout(stream, ms)?)
 }
 
 /// Opens the connections to one cluster.
@@ -110,6 +119,7 @@ pub(crate) struct Dialer {
     tls: Option<Arc<Tls>>,
     sasl: Option<SaslSettings>,
     options: ConnectionOptions,
+    idle_max: Option<Duration>,
 }
 
 /// A connection that is ready for requests.
@@ -132,9 +142,19 @@ impl Dialer {
         self.scope.dial.clone()
     }
 
+    pub(crate) fn frames(&self) -> &FramePool {
+        &self.options.frames
+    }
+
     pub fn new(config: &ClientConfig, dial: Arc<dyn Dial>, options: ConnectionOptions) -> Self {
         let tls = config.security.tls.clone().map(|settings| Arc::new(Tls::new(settings)));
-        Self { scope: LoginScope::new(config, dial), tls, sasl: config.security.sasl.clone(), options }
+        Self {
+            scope: LoginScope::new(config, dial),
+            tls,
+            sasl: config.security.sasl.clone(),
+            options,
+            idle_max: config.idle_max,
+        }
     }
 
     /// Opens a connection that is ready for requests.
@@ -167,6 +187,9 @@ impl Dialer {
             Some(proof) => sasl::authenticate(&connection, proof, &self.scope).await?,
             None => None,
         };
+        if let Some(idle_max) = self.idle_max {
+            connection.limit_idle_time(idle_max);
+        }
         Ok(Opened { connection, stream: replaceable, session })
     }
 
@@ -234,7 +257,7 @@ mod tests {
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let stream = TcpStream::connect(listener.local_addr().expect("bound")).await.expect("connected");
         set_socket_options(&stream).expect("options");
-        let ms = rustix::net::sockopt::tcp_user_timeout(&stream).expect("an option");
+        let ms = sockopt::tcp_user_timeout(&stream).expect("an option");
         assert_eq!(Duration::from_millis(ms.into()), UNACKNOWLEDGED_MAX);
         assert_eq!(
             stream.linger().expect("an option"),
@@ -242,5 +265,7 @@ mod tests {
             "closing discards unsent bytes"
         );
         assert!(stream.nodelay().expect("an option"));
+        assert!(sockopt::socket_keepalive(&stream).expect("an option"));
+        assert_eq!(sockopt::tcp_keepidle(&stream).expect("an option"), KEEPALIVE_AFTER);
     }
 }

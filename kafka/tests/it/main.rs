@@ -1,6 +1,7 @@
 //! Integration tests of the client against mock brokers and one real broker. Tests that count allocations are
 //! in separate binaries.
 
+mod api_versions;
 mod error_codes;
 mod gates;
 mod mutes;
@@ -12,4 +13,5 @@ mod request_order;
 mod sasl_peers;
 mod security;
 mod sessions;
+mod slow_networks;
 mod support;

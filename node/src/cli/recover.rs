@@ -16,7 +16,6 @@ use catalog::{Catalog, NodeId};
 use clap::Args;
 use consensus::{Recovered, RecoveryPreview};
 use kafka::config::secret::KeyId;
-use peers::dial::TcpDial;
 use peers::{
     AddressBook, Call as _, CallError, HandshakeError, Security, Service, Tls, Transport, transport,
 };
@@ -25,6 +24,7 @@ use tokio::sync::watch;
 
 use super::failure::Failure;
 use super::output;
+use crate::peering::dial::RacingDial;
 use crate::peering::trust;
 use crate::secrets::{KEY_FILE, key_ids};
 
@@ -123,7 +123,7 @@ fn probe_other_nodes(data_dir: &Path, me: NodeId, catalog: &Catalog) -> Result<V
             level: catalog::fleet::LEVEL,
             version: env!("CARGO_PKG_VERSION").into(),
             security,
-            dial: Arc::new(TcpDial),
+            dial: Arc::new(RacingDial),
             book,
         });
         let others = catalog.nodes.iter().filter(|(id, _)| **id != me).map(|(id, node)| {

@@ -13,7 +13,6 @@ use catalog::fleet::{Authority, Fleet};
 use catalog::{Action, CommandError, FleetId, NodeId};
 use consensus::{Consensus, SubmitError};
 use peers::address_book::Addresses;
-use peers::dial::TcpDial;
 use peers::join::{Admitted, Channel, Joiner, join};
 use peers::pki::authority;
 use peers::pki::identity::{Identity, NodeKey};
@@ -107,10 +106,11 @@ impl Membership {
         loop {
             let mut refusals = Vec::new();
             for address in &setup.join {
-                let error = match join(&TcpDial, &address.as_str().into(), &token, &joiner).await {
-                    Ok(admitted) => return Self::admitted(setup, node, admitted),
-                    Err(error) => error,
-                };
+                let error =
+                    match join(&super::dial::RacingDial, &address.as_str().into(), &token, &joiner).await {
+                        Ok(admitted) => return Self::admitted(setup, node, admitted),
+                        Err(error) => error,
+                    };
                 let why = error.to_string();
                 // Log only when the error for an address changes, instead of on every attempt.
                 if last_errors.insert(address, why.clone()).as_ref() != Some(&why) {

@@ -1,10 +1,12 @@
 //! Connects this node to the other nodes of its fleet.
 //!
 //! - `membership` creates a fleet, joins one, or loads an existing membership.
+//! - `dial` opens connections to other nodes.
 //! - `join_handler` admits new nodes.
 //! - `services` dispatches requests from other members.
 //! - `trust` renews this node's certificate and tracks the trusted authorities.
 
+pub(crate) mod dial;
 pub mod join_handler;
 pub(crate) mod membership;
 pub mod services;

@@ -10,34 +10,37 @@
 //! A connection never retries, and never reconnects after a failure. The caller decides whether to do so.
 
 mod changeover;
+mod idle;
+mod lists;
 mod mute;
 mod panic_guard;
 mod pending_response;
 mod shared;
 mod stream;
+mod transfer;
+pub(crate) mod versions;
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
-use kafka_protocol::messages::ApiVersionsRequest;
 use kafka_protocol::protocol::{Decodable, Request};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
+use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::time::Instant;
 
-use crate::error::{Error, ErrorCode};
-use crate::net::bounds_check::{self, Field};
+use crate::error::Error;
+use crate::net::bounds_check::{self, Field, Version};
 use crate::net::frame::FramePool;
 
 pub(crate) use changeover::{Changeover, ReplaceableStream};
 use mute::{RequestKind, WriteTiming};
-use pending_response::Deadline;
 pub use pending_response::PendingResponse;
 use shared::{OutgoingRequest, SentRequest, Shared, WriterCommand};
 use stream::{Writer, run_reader, run_writer};
+pub use transfer::Transfer;
 
 /// The limit for requests in flight on one connection. Further callers wait for a permit.
 const IN_FLIGHT_MAX: usize = 64;
@@ -45,8 +48,7 @@ const IN_FLIGHT_MAX: usize = 64;
 /// The size limit of a control response. The log end offsets of 30,000 partitions fit. When it is decoded, a
 /// response of empty elements takes 14 times its wire size.
 pub const CONTROL_FRAME_BYTES_MAX: usize = 1024 * 1024;
-/// The size limit of a Metadata response and similar lists. The metadata of 100,000 partitions takes about 6
-/// MiB.
+/// The size limit of a list of brokers or of one partition's producers.
 pub(crate) const METADATA_FRAME_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Any byte stream that a connection can run over, such as TCP, TLS or a simulated network.
@@ -83,6 +85,7 @@ pub struct Api {
 #[derive(Clone)]
 pub struct Connection {
     shared: Arc<Shared>,
+    list_bytes_max: usize,
     _tasks: Arc<CloseOnDrop>,
 }
 
@@ -119,6 +122,7 @@ impl Connection {
             responded: Notify::new(),
             progressed: Notify::new(),
             state: Mutex::default(),
+            received: Mutex::default(),
             ended: tokio::sync::watch::Sender::new(false),
             versions: OnceLock::new(),
         });
@@ -126,11 +130,10 @@ impl Connection {
         let writer = panic_guard::spawn(&shared, run_writer(shared.clone(), writer, to_write));
         shared.abort_on_close(reader.abort_handle());
         shared.abort_on_close(writer.abort_handle());
-        let connection = Self { _tasks: Arc::new(CloseOnDrop(shared.clone())), shared };
-        let (response, _) = connection.call(&API_VERSIONS, &ApiVersionsRequest::default()).await?;
-        ErrorCode::check(response.error_code, "ApiVersions")?;
-        let versions = response.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version)));
-        let _ = connection.shared.versions.set(versions.collect());
+        let list_bytes_max = crate::config::limits::LIST_BYTES_DEFAULT;
+        let connection = Self { _tasks: Arc::new(CloseOnDrop(shared.clone())), shared, list_bytes_max };
+        let offered = connection.request_versions().await?;
+        let _ = connection.shared.versions.set(offered);
         Ok(connection)
     }
 
@@ -147,6 +150,11 @@ impl Connection {
     pub fn round_trip(&self) -> Option<Duration> {
         let us = self.shared.round_trip_us.load(Ordering::Relaxed);
         (us != u64::MAX).then(|| Duration::from_micros(us))
+    }
+
+    /// Returns the progress of the response that is arriving, or else that of the last response.
+    pub fn transfer(&self) -> Option<Transfer> {
+        self.shared.received.lock().latest
     }
 
     /// Returns the end of the mute while the broker does not read this connection because of a quota.
@@ -172,28 +180,6 @@ impl Connection {
         // An error is impossible while `self` holds the sender.
         let _ = ended.wait_for(|ended| *ended).await;
         self.shared.close_reason()
-    }
-
-    /// Returns the most preferred version that the broker supports, whether its header is flexible, and its
-    /// response schema.
-    ///
-    /// # Errors
-    /// Returns [`Error::Unsupported`] if the broker supports none of Lockstep's versions.
-    pub fn version(&self, api: &'static Api) -> Result<(i16, bool, &'static [Field]), Error> {
-        let Some(versions) = self.shared.versions.get() else {
-            return Ok(api.versions[0]);
-        };
-        let offered = versions.get(&api.key).map(|(min, max)| *min..=*max);
-        let is_offered = |version: &i16| offered.as_ref().is_some_and(|offered| offered.contains(version));
-        let usable = api.versions.iter().find(|(version, ..)| is_offered(version));
-        usable.copied().ok_or_else(|| Error::Unsupported {
-            address: self.shared.address.to_string(),
-            api: api.name,
-            offered: offered.map_or("in no version".to_owned(), |offered| {
-                format!("only in versions {} to {}", offered.start(), offered.end())
-            }),
-            needed: api.versions.iter().map(|v| v.0.to_string()).collect::<Vec<_>>().join(" or "),
-        })
     }
 
     /// Sends a request and returns the decoded response with the version that was used.
@@ -297,26 +283,7 @@ impl Connection {
         gate: Option<Gate>,
     ) -> Result<PendingResponse, Error> {
         let (version, flexible, _) = self.version(api)?;
-        let mut deadline = Deadline::new(api, timeout);
-        let submit = async {
-            let permit =
-                self.shared.permits.clone().acquire_owned().await.map_err(|_| self.shared.close_reason())?;
-            let (reply, receiver) = oneshot::channel();
-            let request = OutgoingRequest {
-                key: api.key,
-                version,
-                flexible,
-                body,
-                frame_bytes_max,
-                gate,
-                reply,
-                permit,
-            };
-            self.shared.submit(request).await?;
-            Ok::<_, Error>(receiver)
-        };
-        let receiver = self.shared.within(&mut deadline, submit).await??;
-        Ok(PendingResponse { receiver, deadline, shared: self.shared.clone() })
+        self.shared.start(api, (version, flexible), body, frame_bytes_max, timeout, gate).await
     }
 
     /// Checks a response body against its schema and decodes it. Byte fields in the result share the frame.
@@ -327,9 +294,10 @@ impl Connection {
         let (version, flexible, shape) = self.version(api)?;
         let decoded = (|| {
             // Response header v1 is v0 plus tagged fields. The correlation id has already been read.
-            let header_bytes = if flexible { bounds_check::tags_bytes(&body)? } else { 0 };
+            let has_tags = flexible && api.has_flexible_response_header();
+            let header_bytes = if has_tags { bounds_check::tags_bytes(&body)? } else { 0 };
             body.advance(header_bytes);
-            bounds_check::check(&body, shape)
+            bounds_check::check(&body, shape, Version { number: version, is_flexible: flexible })
         })();
         let decoded = decoded
             .map_err(|e| e.to_string())
@@ -345,9 +313,3 @@ impl Connection {
         Error::Protocol { address: self.shared.address.to_string(), reason }
     }
 }
-
-static API_VERSIONS: Api = Api {
-    key: ApiVersionsRequest::KEY,
-    name: "ApiVersions",
-    versions: &[(0, false, bounds_check::API_VERSIONS_V0)],
-};

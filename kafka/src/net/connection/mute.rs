@@ -33,8 +33,11 @@ enum Quota {
 pub(super) struct RequestKind {
     quota: Quota,
     /// The request changes the cluster, so the time at which the broker executes it matters.
-    is_write: bool,
+    pub is_write: bool,
     is_produce: bool,
+    is_heartbeat: bool,
+    /// What the response lists, if its size grows with the cluster.
+    pub(super) lists: Option<&'static str>,
 }
 
 impl RequestKind {
@@ -48,6 +51,7 @@ impl RequestKind {
             Ok(K::WriteTxnMarkers) => (Quota::None, true),
             Ok(
                 K::OffsetCommit
+                | K::AlterConfigs
                 | K::IncrementalAlterConfigs
                 | K::DeleteRecords
                 | K::CreateAcls
@@ -72,7 +76,13 @@ impl RequestKind {
             ) => (Quota::Request, false),
             _ => (Quota::None, false),
         };
-        Self { quota, is_write, is_produce: key == ApiKey::Produce as i16 }
+        Self {
+            quota,
+            is_write,
+            is_produce: key == ApiKey::Produce as i16,
+            is_heartbeat: key == K::ApiVersions as i16,
+            lists: super::lists::subject(key),
+        }
     }
 
     /// Returns the throttle time of a response, or `None` if it has none. `body` begins after the correlation id.
@@ -81,6 +91,7 @@ impl RequestKind {
     pub(super) fn throttle_time(self, body: &[u8], is_flexible: bool) -> Option<Duration> {
         let field = match self.quota {
             Quota::None => return None,
+            _ if self.is_produce && is_flexible => crate::api::produce::flexible_throttle_field(body)?,
             _ if self.is_produce => body.last_chunk()?,
             _ if is_flexible => body.get(bounds_check::tags_bytes(body).ok()?..)?.first_chunk()?,
             _ => body.first_chunk()?,
@@ -131,12 +142,16 @@ impl Mute {
         &self,
         now: Instant,
         kind: RequestKind,
-        in_flight: impl Iterator<Item = RequestKind>,
+        mut in_flight: impl Iterator<Item = RequestKind>,
     ) -> WriteTiming {
         if let Some(until) = self.until(now) {
             return WriteTiming::At(until);
         }
         // The caller of a Produce request decides about pipelining, because only it knows which batches are guarded.
+        // It does not know about heartbeats.
+        if kind.is_produce && in_flight.any(|ahead| ahead.is_heartbeat) {
+            return WriteTiming::AfterResponse;
+        }
         if !kind.is_write || kind.is_produce {
             return WriteTiming::Now;
         }
@@ -204,6 +219,7 @@ mod tests {
         let ms = |ms| Some(Duration::from_millis(ms));
         let body = [0, 0, 0, 1, 7, 0, 0, 0, 9];
         assert_eq!(kind(ApiKey::Produce).throttle_time(&body, false), ms(9));
+        assert_eq!(kind(ApiKey::Produce).throttle_time(&[0, 1, 0, 0, 0, 9, 1, 30, 1, 0], true), ms(9));
         assert_eq!(kind(ApiKey::OffsetCommit).throttle_time(&body, false), ms(1));
         assert_eq!(kind(ApiKey::Metadata).throttle_time(&body, true), ms(263));
         assert_eq!(kind(ApiKey::WriteTxnMarkers).throttle_time(&body, true), None);

@@ -17,6 +17,7 @@ use super::Gate;
 use super::changeover::SessionState;
 use super::mute::{Mute, RequestKind, WriteTiming};
 use super::stream::Writer;
+use super::transfer::Received;
 use crate::error::Error;
 use crate::net::tls;
 
@@ -38,6 +39,7 @@ pub(super) struct Shared {
     /// Wakes a [`Changeover`](super::Changeover) when a request has left the queue or is no longer in flight.
     pub progressed: Notify,
     pub state: Mutex<State>,
+    pub received: Mutex<Received>,
     pub ended: tokio::sync::watch::Sender<bool>,
     /// The lowest and the highest version that the broker supports, by API key.
     pub versions: OnceLock<BTreeMap<i16, (i16, i16)>>,
@@ -131,6 +133,10 @@ impl Shared {
             return WriteTiming::AfterResponse;
         }
         state.mute.write_timing(now, RequestKind::of(request.key), state.in_flight_kinds())
+    }
+
+    pub fn last_byte_at(&self) -> Option<Instant> {
+        self.received.lock().latest.map(|transfer| transfer.last_byte_at)
     }
 
     pub fn close_reason(&self) -> Error {

@@ -12,6 +12,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, BufReader, ReadHalf, WriteH
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use super::transfer::Measured;
 use super::{
     BoxedStream, Gate, OutgoingRequest, RequestKind, SentRequest, Shared, WriteTiming, WriterCommand,
 };
@@ -261,12 +262,14 @@ async fn read_response<S: AsyncRead + Unpin>(
     if let Some(reason) = tls::detect_other_protocol(length.to_be_bytes()) {
         return Err(protocol_error(reason.into()));
     }
+    shared.check_list_length(length)?;
     let limit = shared.state.lock().in_flight.front().map(|w| w.frame_bytes_max);
     let limit = limit.ok_or_else(|| protocol_error(format!("an unsolicited frame of {length} bytes")))?;
     let length = usize::try_from(length).ok().filter(|l| (4..=limit).contains(l)).ok_or_else(|| {
         protocol_error(format!("a frame of {length} bytes where 4 to {limit} were expected"))
     })?;
-    let mut frame = frames.read(stream, length).await.map_err(|e| shared.stream_error(e))?;
+    let mut stream = Measured::begin(stream, &shared.received, length);
+    let mut frame = frames.read(&mut stream, length).await.map_err(|e| shared.stream_error(e))?;
     let correlation_id = frame.get_i32();
     let waiting = {
         let mut state = shared.state.lock();
