@@ -35,6 +35,7 @@ use crate::api::{self, Api};
 use crate::config::{Settings, host_name};
 use crate::https::{self, Limits, Server, ServerTls};
 use crate::metrics::telemetry;
+use crate::peering::dial::RacingDial;
 use crate::peering::join_handler::JoinHandler;
 use crate::peering::membership::Membership;
 use crate::peering::{PeeringConfig, trust};
@@ -138,6 +139,7 @@ async fn node(
     };
     let mut wiring = Wiring::new(consensus, peers, fleet);
     wiring.secrets = secrets;
+    wiring.dial = Some(api.preflight.dial());
     let serve = |task: &'static str, listener: TcpListener, server: Server| {
         let _runtime = http.enter();
         wiring.critical.spawn(task, server.serve(listener))
@@ -154,7 +156,8 @@ async fn node(
     log_listening(settings);
 
     let upkeep = wiring.critical.spawn("MetricsUpkeep", upkeep(metrics));
-    let start = Startup { setup, wiring: wiring.clone(), data, clocks, dial };
+    let credit = CreditLimits { node_bytes_max: settings.memory_bytes_max, ..CreditLimits::default() };
+    let start = Startup { setup, wiring: wiring.clone(), data, clocks, dial, credit };
     let running = tokio::select! {
         started = tokio::spawn(start.run(peer_listener)) => started.context("cannot start the data plane")?,
         reason = wiring.task_failed() => {
@@ -221,6 +224,7 @@ struct Startup {
     data: Handle,
     clocks: Clocks,
     dial: Arc<dyn Dial>,
+    credit: CreditLimits,
 }
 
 struct RunningNode {
@@ -232,7 +236,7 @@ struct RunningNode {
 
 impl Startup {
     async fn run(self, listener: TcpListener) -> anyhow::Result<RunningNode> {
-        let Self { setup, wiring, data, clocks, dial } = &self;
+        let Self { setup, wiring, data, clocks, dial, credit } = &self;
         let consensus = &wiring.consensus;
         let description = setup.description(&consensus.status().node_name);
         let (membership, recorded) = match Membership::load(setup, consensus)? {
@@ -267,8 +271,7 @@ impl Startup {
         }
         let fleet_keys = wiring.critical.spawn("FleetKeys", wiring.fleet_keys().keep());
         let peers: Arc<dyn Call> = Arc::new(wiring.peers.clone());
-        let started =
-            Engine::start(consensus.clone(), clocks.clone(), dial.clone(), peers, CreditLimits::default());
+        let started = Engine::start(consensus.clone(), clocks.clone(), dial.clone(), peers, *credit);
         let engine = data
             .spawn(started)
             .await
@@ -297,7 +300,7 @@ impl Startup {
             level: description.level,
             version: description.version.clone(),
             security: Security::Tls(tls.clone()),
-            dial: Arc::new(peers::dial::TcpDial),
+            dial: Arc::new(RacingDial),
             book: trust::address_book(&consensus, membership.members, setup.data_dir.clone()),
         };
         let (address, shared) = (setup.address.clone(), setup.shared.clone());

@@ -3,7 +3,8 @@
 //! [`kafka::ClientConfig`] parses the client keys, and validates their values and their combinations.
 
 use catalog::Cluster;
-use kafka::config::{CLIENT_ID_DEFAULT, REQUEST_TIMEOUT_DEFAULT_MS};
+use kafka::config::limits;
+use kafka::config::{CLIENT_ID_DEFAULT, IDLE_MAX_DEFAULT_MS, REQUEST_TIMEOUT_DEFAULT_MS};
 
 use super::key::ValueType::{AnyText, Integer, SecretReference, Text};
 use super::key::{DefaultValue, Key, Section, declare_keys};
@@ -17,9 +18,20 @@ declare_keys! {
         BOOTSTRAP_SERVERS = Key::new("bootstrap.servers", Text);
         /// The client id that is sent to the brokers.
         CLIENT_ID = Key::new("client.id", Text).with_default_text(CLIENT_ID_DEFAULT);
+        /// The rack or zone of the nodes. A source with a `replica.selector.class` then lets Lockstep fetch from a
+        /// replica in that rack.
+        CLIENT_RACK = Key::new("client.rack", Text);
+        /// The longest time for which a connection stays idle, in milliseconds. Lockstep sends a small request after
+        /// half of it. Set it below the idle timeout of any load balancer on the way. `-1` and `0` set no limit.
+        CONNECTIONS_MAX_IDLE_MS =
+            Key::new("connections.max.idle.ms", Text).with_default(DefaultValue::Number(IDLE_MAX_DEFAULT_MS));
         /// The time to wait for a response, in milliseconds, from one second to ten minutes.
+        /// A read waits longer while the bytes of a response keep arriving.
         REQUEST_TIMEOUT_MS = Key::new("request.timeout.ms", Text)
             .with_default(DefaultValue::Number(REQUEST_TIMEOUT_DEFAULT_MS as i64));
+        /// The size limit of one response that lists topics, ACLs, groups, committed offsets or log sizes.
+        LIST_BYTES_MAX =
+            Key::integer(limits::LIST_BYTES_KEY, limits::LIST_BYTES_DEFAULT as i64, limits::LIST_BYTES_RANGE);
         /// `PLAINTEXT`, `SSL`, `SASL_PLAINTEXT` or `SASL_SSL`. Credentials and certificates that the protocol
         /// does not use are rejected.
         SECURITY_PROTOCOL = Key::new("security.protocol", Text).with_default_text("PLAINTEXT");
@@ -139,6 +151,18 @@ declare_keys! {
         /// The maximum number of links that have this cluster as their destination. Each link has its own
         /// connections to every broker.
         LINKS_MAX = Key::integer(Cluster::LINKS_MAX_KEY, Cluster::LINKS_MAX_DEFAULT as i64, (1, 1_000)).live();
+        /// The largest request that the brokers accept, for brokers that do not report `socket.request.max.bytes`.
+        /// A lower reported value takes precedence. Without either, 100 MiB is assumed.
+        REQUEST_BYTES_MAX = Key::new(
+            limits::REQUEST_BYTES_KEY,
+            Integer { min: limits::REQUEST_BYTES_RANGE.0, max: limits::REQUEST_BYTES_RANGE.1 },
+        );
+        /// The time for which the brokers remember a producer, for brokers that do not report
+        /// `producer.id.expiration.ms`. A lower reported value takes precedence. Without either, a day is assumed.
+        PRODUCER_EXPIRATION_MS = Key::new(
+            limits::PRODUCER_EXPIRATION_KEY,
+            Integer { min: limits::PRODUCER_EXPIRATION_RANGE.0, max: limits::PRODUCER_EXPIRATION_RANGE.1 },
+        );
         /// The rate at which clients and mirrors together may write to the cluster. Mirrors use what the clients
         /// leave. Each byte counts once, regardless of the number of replicas. By default there is no limit.
         CAPACITY = Key::new(

@@ -24,9 +24,9 @@ pub const PATH_ALIASES: [&str; 2] = ["ssl.certificate.location", "ssl.key.locati
 /// The other keys of Kafka's Java producer, consumer and admin client, separated by whitespace.
 const JAVA: &str = "
     acks allow.auto.create.topics auto.commit.interval.ms auto.include.jmx.reporter auto.offset.reset
-    batch.size bootstrap.controllers buffer.memory check.crcs client.dns.lookup client.rack
+    batch.size bootstrap.controllers buffer.memory check.crcs client.dns.lookup
     compression.gzip.level compression.lz4.level compression.type compression.zstd.level
-    connections.max.idle.ms default.api.timeout.ms default.list.key.serde.inner default.list.key.serde.type
+    default.api.timeout.ms default.list.key.serde.inner default.list.key.serde.type
     default.list.value.serde.inner default.list.value.serde.type delivery.timeout.ms enable.auto.commit
     enable.idempotence enable.metrics.push exclude.internal.topics fetch.max.bytes fetch.max.wait.ms
     fetch.min.bytes group.id group.instance.id group.protocol group.remote.assignor heartbeat.interval.ms

@@ -33,6 +33,7 @@ pub fn on_queue_end(end: &QueueEnd) -> Option<ErrorAction> {
         QueueStopReason::AmbiguityWaitEnded
         | QueueStopReason::LateMarkersFenced
         | QueueStopReason::NotSent
+        | QueueStopReason::MemoryReclaimed
         | QueueStopReason::GuardUnconfirmed
         | QueueStopReason::NeedsFillMethod
         | QueueStopReason::MayLackKeys { .. }
@@ -160,7 +161,7 @@ const UNSUPPORTED_COMPRESSION_TYPE: ErrorCode = ErrorCode(76);
 /// Returns the action for a stopped fetch.
 pub fn on_fetch_stop(stop: &FetchStopReason) -> ErrorAction {
     match stop {
-        FetchStopReason::Filled => ErrorAction::Proceed,
+        FetchStopReason::Filled | FetchStopReason::Rerouted => ErrorAction::Proceed,
         FetchStopReason::PolicyNotRestored => ErrorAction::Park {
             error: MirrorError::AuthorizationError,
             message: format!(
@@ -178,6 +179,14 @@ pub fn on_fetch_stop(stop: &FetchStopReason) -> ErrorAction {
         FetchStopReason::Rejected(_) | FetchStopReason::ConnectionLost { .. } => {
             ErrorAction::Retry { message: stop.to_string() }
         }
+        FetchStopReason::SourceReplaced { offset } => ErrorAction::Fail {
+            error: MirrorError::UnexpectedTruncation,
+            offset: *offset,
+            message: format!(
+                "{stop}, so the source topic was recreated or truncated; earlier offsets may differ too, and \
+                 later ones may be from the new log ('lockstep verify' finds the first difference)"
+            ),
+        },
         FetchStopReason::Unmirrorable(unmirrorable) => on_unmirrorable_batch(unmirrorable),
     }
 }

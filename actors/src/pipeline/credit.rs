@@ -10,17 +10,20 @@
 //! its data. A partition that fills gaps has a lower limit, because fills are slow and must not delay other
 //! partitions. Its data is copied out of the frame, so that it does not keep the other partitions' data in
 //! memory.
+//!
+//! All these limits shrink with the link's share of the node's [memory](super::memory).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use kafka::net::frame;
+use kafka::net::frame::{self, FramePool};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::pipeline::memory::{LinkMemory, MemoryPermit, NodeMemory, ShareClaim};
 use crate::status::flow::CreditStatus;
 
 /// One semaphore permit represents this many bytes.
-const UNIT_BYTES: usize = 1024;
+pub(super) const UNIT_BYTES: usize = 1024;
 
 const MIB: usize = 1024 * 1024;
 
@@ -29,10 +32,12 @@ const GAP_FILLING_BYTES_MAX: usize = MIB;
 
 /// The limits on the bytes held between fetch and acknowledgement on this node.
 ///
-/// They are part of the node's memory bound, so no link config changes them. Only the simulation uses values
-/// other than the [default](Self::default).
+/// They are part of the node's memory bound, so no link config changes them. Only the simulation changes
+/// the limits for a link and a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CreditLimits {
+    /// The limit for all links together.
+    pub node_bytes_max: usize,
     /// The limit for one link.
     pub link_bytes_max: usize,
     /// The limit for one partition. A partition that has reached it is left out of the next fetch.
@@ -42,9 +47,9 @@ pub struct CreditLimits {
 impl Default for CreditLimits {
     /// With 80 MiB per link, sixteen responses of 4 MiB
     /// can be in flight from a distant source (`xtask bench`). A partition may hold two full responses, so
-    /// that one is fetched while the other is appended.
+    /// that one is fetched while the other is appended. The node's limit leaves twelve links their full credit.
     fn default() -> Self {
-        Self { link_bytes_max: 80 * MIB, partition_bytes_max: 16 * MIB }
+        Self { node_bytes_max: 1024 * MIB, link_bytes_max: 80 * MIB, partition_bytes_max: 16 * MIB }
     }
 }
 
@@ -54,6 +59,7 @@ pub struct LinkCredit {
     pool: CreditPool,
     partition_bytes_max: usize,
     fetchers: Arc<AtomicUsize>,
+    memory: Arc<LinkMemory>,
     slow_bytes: Arc<AtomicUsize>,
 }
 
@@ -65,6 +71,7 @@ pub struct BrokerCredit {
     fetchers: Arc<AtomicUsize>,
     /// The number of fetchers across all brokers of the link.
     link_fetchers: Arc<AtomicUsize>,
+    memory: Arc<LinkMemory>,
     partition_bytes_max: usize,
     /// The bytes of all slow chunks of the link. A chunk is slow if its gaps take long to fill.
     slow_bytes: Arc<AtomicUsize>,
@@ -74,17 +81,26 @@ pub struct BrokerCredit {
 struct CreditPool {
     free: Arc<Semaphore>,
     bytes_max: usize,
+    /// The pool may use the link's share of the node's memory, divided by this number.
+    share_divisor: usize,
+    /// Orders the tasks that wait for room in that share.
+    queue: Arc<tokio::sync::Mutex<()>>,
 }
 
 /// Counts one fetcher among those that share a destination broker's credit, until it is dropped.
 #[derive(Debug)]
-pub struct FetcherRegistration([Arc<AtomicUsize>; 2]);
+pub struct FetcherRegistration {
+    counts: [Arc<AtomicUsize>; 2],
+    _share: ShareClaim,
+}
 
 /// The credit for one response frame. It is released when the frame's last chunk is dropped.
 #[derive(Debug)]
 pub struct FrameCredit {
     broker: OwnedSemaphorePermit,
     link: OwnedSemaphorePermit,
+    /// Dropped last, because it wakes the tasks that wait for the other two.
+    node: MemoryPermit,
 }
 
 /// The credit for one partition's part of a frame.
@@ -104,8 +120,25 @@ struct SlowChunkCounters {
 }
 
 impl CreditPool {
-    fn new(bytes_max: usize) -> Self {
-        Self { free: Arc::new(Semaphore::new(bytes_max / UNIT_BYTES)), bytes_max }
+    fn new(bytes_max: usize, share_divisor: usize) -> Self {
+        Self {
+            free: Arc::new(Semaphore::new(bytes_max / UNIT_BYTES)),
+            bytes_max,
+            share_divisor,
+            queue: Arc::default(),
+        }
+    }
+
+    fn limit_bytes(&self, memory: &LinkMemory) -> usize {
+        memory.scarce_share_bytes().map_or(self.bytes_max, |share| share / self.share_divisor)
+    }
+
+    /// Acquires `bytes` once they fit into the link's share. An empty pool admits any size.
+    async fn acquire_in_share(&self, bytes: usize, memory: &LinkMemory) -> OwnedSemaphorePermit {
+        let _turn = self.queue.lock().await;
+        let fits = |share: usize| self.in_use_bytes() <= (share / self.share_divisor).saturating_sub(bytes);
+        memory.wait_for_room(fits).await;
+        self.acquire(bytes).await
     }
 
     async fn acquire(&self, bytes: usize) -> OwnedSemaphorePermit {
@@ -116,7 +149,7 @@ impl CreditPool {
     }
 
     fn in_use_bytes(&self) -> usize {
-        self.bytes_max.saturating_sub(self.free.available_permits() * UNIT_BYTES)
+        (self.bytes_max / UNIT_BYTES).saturating_sub(self.free.available_permits()) * UNIT_BYTES
     }
 
     /// Resizes `permit` to `bytes`. Releases any surplus, or acquires as much of the shortfall as is free.
@@ -137,26 +170,41 @@ impl CreditPool {
 
 impl CreditStatus for LinkCredit {
     fn in_use_bytes(&self) -> usize {
-        self.pool.in_use_bytes()
+        // A fetch that waits for the node's memory has the link's credit already, but uses nothing yet.
+        self.pool.in_use_bytes().min(self.memory.in_use_bytes())
     }
 }
 
 impl LinkCredit {
+    /// Returns the credit of a link that is alone on its node.
+    #[cfg(test)]
     pub fn new(limits: CreditLimits) -> Self {
-        let CreditLimits { link_bytes_max, partition_bytes_max } = limits;
-        let pool = CreditPool::new(link_bytes_max);
-        Self { pool, partition_bytes_max, fetchers: Arc::default(), slow_bytes: Arc::default() }
+        Self::sharing(NodeMemory::new(limits), FramePool::new(0))
+    }
+
+    /// Returns the credit of one of a node's links. `frames` holds the link's fetch responses.
+    pub fn sharing(node: NodeMemory, frames: FramePool) -> Self {
+        let CreditLimits { link_bytes_max, partition_bytes_max, .. } = node.limits;
+        let pool = CreditPool::new(link_bytes_max, 1);
+        Self {
+            pool,
+            partition_bytes_max,
+            fetchers: Arc::default(),
+            memory: LinkMemory::new(node, frames),
+            slow_bytes: Arc::default(),
+        }
     }
 
     /// Returns the credit for one destination broker: all of the link's credit if it is the only broker,
     /// otherwise half.
     pub fn for_broker(&self, is_only_broker: bool) -> BrokerCredit {
-        let bytes_max = self.pool.bytes_max / if is_only_broker { 1 } else { 2 };
+        let divisor = if is_only_broker { 1 } else { 2 };
         BrokerCredit {
             link: self.pool.clone(),
-            broker: CreditPool::new(bytes_max),
+            broker: CreditPool::new(self.pool.bytes_max / divisor, divisor),
             fetchers: Arc::default(),
             link_fetchers: self.fetchers.clone(),
+            memory: self.memory.clone(),
             partition_bytes_max: self.partition_bytes_max,
             slow_bytes: self.slow_bytes.clone(),
         }
@@ -169,7 +217,22 @@ impl BrokerCredit {
         for count in &counts {
             count.fetch_add(1, Ordering::Relaxed);
         }
-        FetcherRegistration(counts)
+        FetcherRegistration { counts, _share: self.claim_share() }
+    }
+
+    /// Gives the link a share of the node's memory even while it has no fetcher.
+    pub fn claim_share(&self) -> ShareClaim {
+        self.memory.claim_share()
+    }
+
+    /// Frees the idle frame buffers for which the link's share of the node's memory has no room.
+    pub fn trim_frames(&self) {
+        self.memory.trim_frames();
+    }
+
+    /// Waits until the link must drop its queued batches, because they take another link's memory.
+    pub async fn wait_for_reclaim(&self) {
+        self.memory.wait_for_reclaim().await;
     }
 
     /// Returns how many bytes of records one registered fetcher may request, at most `wanted`.
@@ -184,11 +247,13 @@ impl BrokerCredit {
 
     /// Returns one registered fetcher's part of the credit.
     pub fn fetcher_bytes(&self) -> usize {
-        let part = |bytes_max: usize, fetchers: &AtomicUsize| {
-            bytes_max / 6 * 5 / fetchers.load(Ordering::Relaxed).max(1)
+        // A small share must still hold two responses, so that one is fetched while the other is appended.
+        let parts_min = if self.memory.scarce_share_bytes().is_some() { 2 } else { 1 };
+        let part = |pool: &CreditPool, fetchers: usize| {
+            pool.limit_bytes(&self.memory) / 6 * 5 / fetchers.max(parts_min)
         };
-        let broker = part(self.broker.bytes_max, &self.fetchers);
-        broker.min(part(self.link.bytes_max, &self.link_fetchers))
+        part(&self.broker, self.fetchers.load(Ordering::Relaxed))
+            .min(part(&self.link, self.link_fetchers.load(Ordering::Relaxed)))
     }
 
     /// Returns true if a partition that holds `outstanding_bytes` may be fetched.
@@ -196,18 +261,24 @@ impl BrokerCredit {
     /// All partitions that fill gaps share half of the link's credit. They release it slowly, and no
     /// partition can be fetched once all credit is in use.
     pub fn has_room(&self, outstanding_bytes: usize, fills_gaps: bool) -> bool {
+        let of_share = self.memory.scarce_share_bytes().map_or(usize::MAX, |share| share / 3);
+        let partition_bytes_max = self.partition_bytes_max.min(of_share);
         if !fills_gaps {
-            return outstanding_bytes < self.partition_bytes_max;
+            return outstanding_bytes < partition_bytes_max;
         }
-        outstanding_bytes < self.partition_bytes_max.min(GAP_FILLING_BYTES_MAX)
-            && self.slow_bytes.load(Ordering::Relaxed) < self.link.bytes_max / 2
+        outstanding_bytes < partition_bytes_max.min(GAP_FILLING_BYTES_MAX)
+            && self.slow_bytes.load(Ordering::Relaxed) < self.link.limit_bytes(&self.memory) / 2
     }
 
     /// Takes credit for data that is copied out of its frame. Returns `None` if not enough is free right now.
     pub fn try_reserve(&self, bytes: usize) -> Option<Arc<FrameCredit>> {
         let units = u32::try_from(bytes.div_ceil(UNIT_BYTES)).ok()?;
         let take = |pool: &CreditPool| pool.free.clone().try_acquire_many_owned(units).ok();
-        Some(Arc::new(FrameCredit { broker: take(&self.broker)?, link: take(&self.link)? }))
+        Some(Arc::new(FrameCredit {
+            broker: take(&self.broker)?,
+            link: take(&self.link)?,
+            node: self.memory.try_acquire_for_copy(bytes)?,
+        }))
     }
 
     /// Waits for the credit for a response with `bytes` of records, or for the whole pool if the pool is
@@ -216,15 +287,16 @@ impl BrokerCredit {
         // Acquire the broker's credit first, so that a fetcher that waits for it holds no link credit that
         // other brokers could use.
         let kept_bytes = frame::retained_bytes(bytes);
-        let broker = self.broker.acquire(kept_bytes).await;
-        let link = self.link.acquire(kept_bytes).await;
-        CreditReservation { credit: self.clone(), frame: FrameCredit { broker, link } }
+        let broker = self.broker.acquire_in_share(kept_bytes, &self.memory).await;
+        let link = self.link.acquire_in_share(kept_bytes, &self.memory).await;
+        let node = self.memory.acquire(kept_bytes).await;
+        CreditReservation { credit: self.clone(), frame: FrameCredit { broker, link, node } }
     }
 }
 
 impl Drop for FetcherRegistration {
     fn drop(&mut self) {
-        for count in &self.0 {
+        for count in &self.counts {
             count.fetch_sub(1, Ordering::Relaxed);
         }
     }
@@ -246,6 +318,7 @@ impl CreditReservation {
         let bytes = frame::retained_bytes(bytes);
         self.credit.broker.fit(&mut self.frame.broker, bytes);
         self.credit.link.fit(&mut self.frame.link, bytes);
+        self.frame.node.fit(bytes);
         Arc::new(self.frame)
     }
 }

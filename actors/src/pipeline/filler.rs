@@ -44,6 +44,7 @@ pub fn start(fill: PrefixFill) -> AbortHandle {
 }
 
 async fn run(mut fill: PrefixFill) {
+    let _share = fill.credit.claim_share();
     let mut next = fill.from;
     while next < fill.to {
         if !fill.credit.has_room(fill.stats.outstanding_bytes.load(Ordering::Relaxed), false) {

@@ -5,7 +5,8 @@
 //! - `fetcher` reads from one source broker for the partitions of one `fetch_group`.
 //! - `filler` generates the batches for the offsets below a mirror's first record.
 //! - `appender` writes to one destination broker, and has an `append_queue` for each partition.
-//! - `credit` limits the bytes between fetch and acknowledgement.
+//! - `credit` limits the bytes between fetch and acknowledgement, within the link's share of the node's `memory`.
+//! - `read_replicas` knows which partitions are fetched from a follower.
 
 pub(crate) mod append_queue;
 pub(crate) mod appender;
@@ -13,20 +14,25 @@ pub mod credit;
 pub(crate) mod fetch_group;
 pub(crate) mod fetcher;
 pub(crate) mod filler;
+pub mod memory;
+pub(crate) mod read_replicas;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use catalog::ProducerIdentity;
 use kafka::Error;
+use kafka::api::fetch::TopicPartition;
 use parking_lot::Mutex;
 use tokio::sync::{OnceCell, Semaphore};
 
 use self::append_queue::QueueEnd;
-use self::appender::{Appender, DestinationBroker};
-use self::credit::{BrokerCredit, CreditLimits, LinkCredit};
+use self::appender::{Appender, DestinationBroker, MeasuredWindow, SendWindow};
+use self::credit::{BrokerCredit, LinkCredit};
 use self::fetch_group::FetchGroup;
 use self::fetcher::{FetchStopReason, Fetcher};
+use self::memory::NodeMemory;
+use self::read_replicas::ReadReplicas;
 use crate::clusters::link_clusters::LinkClusters;
 use crate::throttle::pacer::{LinkPacer, Pacer};
 
@@ -56,22 +62,29 @@ pub struct Pipeline {
     /// time.
     broker_credits: Mutex<BTreeMap<(i32, bool), BrokerCredit>>,
     fetchers: Slots<FetchGroup, Fetcher>,
+    read_replicas: Arc<ReadReplicas>,
     appenders: Slots<i32, Appender>,
+    /// The send window of each destination broker, and the turns that the brokers take on a slow network.
+    windows: Mutex<BTreeMap<i32, Arc<MeasuredWindow>>>,
+    turns: Arc<tokio::sync::Mutex<()>>,
     /// The producer id for the first gap markers of each mirror's partitions, by the mirror's own producer.
     marker_producers: Mutex<BTreeMap<(i64, i16), MarkerProducer>>,
     filler_scans: Semaphore,
 }
 
 impl Pipeline {
-    /// Creates the pipeline of one link. `credit` limits its bytes in flight, and `pace` its bytes per second.
-    pub fn new(clusters: Arc<LinkClusters>, credit: CreditLimits, pace: Arc<LinkPacer>) -> Arc<Self> {
+    /// Creates the pipeline of one link. `memory` limits its bytes in flight, and `pace` its bytes per second.
+    pub fn new(clusters: Arc<LinkClusters>, memory: NodeMemory, pace: Arc<LinkPacer>) -> Arc<Self> {
         Arc::new(Self {
+            credit: LinkCredit::sharing(memory, clusters.source().frames().clone()),
             clusters,
-            credit: LinkCredit::new(credit),
             pace,
             broker_credits: Mutex::default(),
             fetchers: Slots::default(),
+            read_replicas: Arc::default(),
             appenders: Slots::default(),
+            windows: Mutex::default(),
+            turns: Arc::default(),
             marker_producers: Mutex::default(),
             filler_scans: Semaphore::new(FILLER_SCANS_MAX),
         })
@@ -109,25 +122,26 @@ impl Pipeline {
             .clone()
     }
 
-    /// Returns the fetcher of a fetch group, and starts one if none is running.
+    /// Returns the fetcher for a `source` partition in its leader's fetch group, and starts one if none is running.
     ///
     /// # Errors
     /// Returns an error if the source broker cannot be reached.
-    pub async fn fetcher(&self, group: FetchGroup) -> Result<Fetcher, Error> {
+    pub async fn fetcher(
+        &self,
+        group: FetchGroup,
+        source: &TopicPartition,
+        leader_epoch: i32,
+    ) -> Result<Fetcher, Error> {
+        let group = FetchGroup { route: self.read_replicas.route(source, leader_epoch), ..group };
         let slot = slot(&self.fetchers, group);
         let mut slot = slot.lock().await;
         if let Some(fetcher) = slot.as_ref().filter(|f| f.is_running()) {
             return Ok(fetcher.clone());
         }
-        let connection = self.clusters.source().dial_broker(group.source_broker).await?;
-        let credit = self.broker_credit(group.destination_broker);
-        let fetcher = Fetcher::start(
-            connection,
-            credit,
-            self.clusters.fetch_settings(),
-            self.clusters.metrics().clone(),
-            self.clusters.clock().clone(),
-        );
+        let dialled = self.clusters.source().dial_broker(group.read_broker()).await;
+        let connection =
+            dialled.inspect_err(|_| self.read_replicas.record_failure(group.route, source, leader_epoch))?;
+        let fetcher = Fetcher::start(self, group, connection, slot.as_ref());
         *slot = Some(fetcher.clone());
         Ok(fetcher)
     }
@@ -142,13 +156,13 @@ impl Pipeline {
         if let Some(appender) = slot.as_ref().filter(|a| a.is_running()) {
             return Ok(appender.clone());
         }
+        let window = self.windows.lock().entry(broker).or_default().clone();
         let appender = Appender::start(
             self.clusters.destination().dial_broker(broker).await?,
             DestinationBroker::new(self.clusters.destination().clone(), broker),
-            self.clusters.limits().request_bytes_max,
-            self.clusters.metrics().clone(),
-            self.clusters.clock().clone(),
-            self.clusters.lease().clone(),
+            &self.clusters,
+            self.broker_credit(broker),
+            SendWindow::new(window, self.turns.clone()),
             Pacer::new(self.pace.clone(), broker),
         );
         *slot = Some(appender.clone());

@@ -3,6 +3,7 @@
 //!
 //! The registry reads the credit, the pacer and the lease through the traits in `flow`.
 
+pub(crate) mod causes;
 pub mod fillers;
 pub mod flow;
 pub(crate) mod lag;

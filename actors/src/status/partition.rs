@@ -7,6 +7,7 @@ use catalog::model::SourceObservation;
 use catalog::{MirrorError, WatermarkSample};
 use parking_lot::Mutex;
 
+use crate::status::causes::Causes;
 use crate::status::lag::LagHistory;
 use crate::status::progress::{Progress, ProgressView};
 use crate::status::throttle::QuotaWait;
@@ -229,6 +230,15 @@ impl PartitionStats {
     /// Records a throttled fetch response. Such a response is empty whatever the source holds (KIP-219).
     pub fn source_throttled(&self, throttle_ms: i64, now_ms: i64) {
         self.progress.throttled(throttle_ms, now_ms);
+    }
+
+    /// Returns the offset up to which the source is known to have committed records.
+    pub(crate) fn readable_end(&self) -> i64 {
+        self.progress.last_stable_offset()
+    }
+
+    pub(crate) fn causes(&self) -> &Causes {
+        &self.progress.causes
     }
 
     fn set_source_ends(&self, high_watermark: i64, last_stable_offset: i64, now_ms: i64) {

@@ -2,12 +2,14 @@
 //!
 //! A partition makes progress when it appends, and when its source confirms that there is nothing to append.
 
+use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicI64};
 use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use crate::status::causes::Causes;
 use crate::status::flow::ThrottleReason;
 use crate::status::partition::PartitionState;
 
@@ -29,6 +31,7 @@ pub(crate) struct Progress {
     /// True from the moment the partition parks until it works again. A retry alone does not clear it.
     is_parked: AtomicBool,
     park_error: Mutex<Option<(&'static str, String)>>,
+    pub causes: Causes,
 }
 
 /// A snapshot of a partition's progress.
@@ -48,6 +51,10 @@ pub struct ProgressView {
     pub is_fetched: bool,
     /// The limit that has recently held back the link's writes on this node.
     pub write_throttle: Option<ThrottleReason>,
+    /// What has recently prevented progress, although the partition retries.
+    pub fault: Option<Arc<str>>,
+    /// What has recently made the partition slow.
+    pub slowness: Option<Arc<str>>,
 }
 
 impl Progress {
@@ -94,6 +101,10 @@ impl Progress {
         }
     }
 
+    pub fn last_stable_offset(&self) -> i64 {
+        self.last_stable_offset.load(Relaxed)
+    }
+
     /// Records a fetch response that covered the partition.
     pub fn fetched(&self, mirror_end: i64, now_ms: i64) {
         self.fetched_ms.store(now_ms, Relaxed);
@@ -129,6 +140,8 @@ impl Progress {
             is_source_throttled: is_recent(&self.throttled_until_ms),
             is_fetched,
             write_throttle: None,
+            fault: self.causes.fault(progressed_ms, now_ms),
+            slowness: self.causes.slowness(now_ms),
         }
     }
 }

@@ -20,11 +20,13 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::fleet::FleetMember;
 use crate::fleet::lease::NodeLease;
 use crate::pipeline::credit::CreditLimits;
+use crate::pipeline::memory::NodeMemory;
 use crate::status::registry::StatusRegistry;
 use crate::supervisor::link::NodeContext;
 use crate::supervisor::reconciler::{Reconciler, ReconcilerMessage};
 use crate::support::catalog_port::CatalogPort;
 use crate::support::clock::Clocks;
+use crate::support::metric_table::MEMORY_MAX;
 use crate::support::supervision::Guardian;
 
 /// The delay between two attempts to record a start.
@@ -74,7 +76,7 @@ impl Engine {
     ///
     /// Call this once per process, on the data plane's runtime, after the catalog is loaded and the start is
     /// recorded in it. `clocks`, `dial` and `peers` provide time and network access. `credit` limits the
-    /// memory that each link may use. The caller must run [`Engine::member`].
+    /// memory that the links may use. The caller must run [`Engine::member`].
     ///
     /// # Errors
     /// Returns an error if the root actor cannot be spawned.
@@ -103,6 +105,7 @@ impl Engine {
         let lease = NodeLease::new(uptime.clone());
         let status_registry = Arc::new(StatusRegistry::new(wall.clone(), lease.clone()));
         let member = FleetMember::new(port.clone(), uptime, peers, lease.clone(), status_registry.clone());
+        MEMORY_MAX.series([]).set(credit.node_bytes_max as f64);
         let node_context = NodeContext {
             node: port.node(),
             catalog: port.clone(),
@@ -111,7 +114,7 @@ impl Engine {
             dial,
             lease,
             releases: Arc::default(),
-            credit,
+            credit: NodeMemory::new(credit),
             governors: Arc::default(),
             reports: Default::default(),
             started_at: Instant::now(),

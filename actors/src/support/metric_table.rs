@@ -20,6 +20,8 @@ declare_metrics! {
         "Offsets that retention deleted at the source before they were mirrored.";
     FOREIGN_WRITES: Counter("lockstep_foreign_write_total", Count, [link, cluster, topic])
         "Mirror partitions that failed because another producer wrote to them.";
+    MEMORY_MAX: Gauge("lockstep_memory_max_bytes", Bytes, [])
+        "The limit for the credit of all links together on this node, which --memory-max sets.";
     MISSED_DELETIONS: Counter("lockstep_missed_deletions_total", Count, [])
         "Times that a partition of a compacted mirror topic lagged by more than the source topic's \
          delete.retention.ms, so that deleted keys may remain in the mirror.";

@@ -70,6 +70,9 @@ persistence:
   # An empty value selects the cluster's default storage class.
   storageClass: ""
 
+# The memory for records in flight, which all links of a node share. Keep it at or below half of the memory limit.
+memoryMax: 1Gi
+
 resources:
   requests:
     cpu: 500m

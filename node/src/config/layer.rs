@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-use super::values::{Invalid, Raw, Reader, entries, switch_flag};
+use super::values::{Invalid, Raw, Reader, entries, memory_flag, switch_flag};
 use super::{ConfigError, LogFormat, fleet, is_node_name, security};
 
 /// The settings from one source: flags, environment variables or the configuration file.
@@ -88,6 +88,10 @@ pub struct Layer {
     /// LOCKSTEP_INSECURE]
     #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "true|false", value_parser = switch_flag)]
     pub(super) insecure: Option<bool>,
+    /// Memory for records in flight, which all links of this node share, such as 256MiB or 2GiB (default: 1GiB)
+    /// [env: LOCKSTEP_MEMORY_MAX]
+    #[arg(long, value_name = "SIZE", value_parser = memory_flag)]
+    pub(super) memory_max: Option<usize>,
     /// Format of the log on stderr (default: text) [env: LOCKSTEP_LOG_FORMAT]
     #[arg(long, value_enum, ignore_case = true)]
     pub(super) log_format: Option<LogFormat>,
@@ -122,6 +126,7 @@ impl Layer {
             secrets_allow: reader.list("secrets_allow"),
             token_endpoints_allow: reader.list("token_endpoints_allow"),
             insecure: reader.switch("insecure"),
+            memory_max: reader.memory("memory_max"),
             log_format: reader.log_format("log_format"),
             log: reader.text("log"),
         }
@@ -141,7 +146,7 @@ impl Layer {
         let mut reader = Reader::new(&look_up);
         let layer = Self::read(&mut reader);
         let Some(&Invalid { key, expected }) = reader.invalid.first() else { return Ok(layer) };
-        // Only addresses and keywords can be invalid here, so the text is not a secret.
+        // Only addresses, sizes and keywords can be invalid here, so the text is not a secret.
         let text = variable(&name(key)).unwrap_or_default();
         let message = format!("'{}' must be {expected}", text.escape_debug());
         Err(ConfigError::Variable { variable: name(key), message })
@@ -172,6 +177,7 @@ impl Layer {
             secrets_allow: self.secrets_allow.or(below.secrets_allow),
             token_endpoints_allow: self.token_endpoints_allow.or(below.token_endpoints_allow),
             insecure: self.insecure.or(below.insecure),
+            memory_max: self.memory_max.or(below.memory_max),
             log_format: self.log_format.or(below.log_format),
             log: self.log.or(below.log),
         }

@@ -15,6 +15,7 @@ mod values;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use actors::pipeline::credit::CreditLimits;
 use clap::ValueEnum;
 
 pub use self::fleet::join_token;
@@ -77,6 +78,8 @@ pub struct Settings {
     /// The configuration file, if the node has one.
     pub config_file: Option<PathBuf>,
     pub insecure: bool,
+    /// The limit for the record bytes in flight over all links.
+    pub memory_bytes_max: usize,
     pub log_format: LogFormat,
     pub log: String,
     pub until_stdin_ends: bool,
@@ -185,6 +188,7 @@ impl Layer {
             token_endpoints_allow: self.token_endpoints_allow.map(security::allowed_entries),
             config_file: None,
             insecure: self.insecure.unwrap_or_default(),
+            memory_bytes_max: self.memory_max.unwrap_or(CreditLimits::default().node_bytes_max),
             log_format: self.log_format.unwrap_or_default(),
             log: self.log.unwrap_or_else(|| "info".to_owned()),
             until_stdin_ends: false,

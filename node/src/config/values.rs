@@ -9,12 +9,17 @@ use super::LogFormat;
 
 const SWITCH: &str = "true or false";
 
+/// Less memory than the lower bound would not hold one response of the default size.
+const MEMORY_BYTES: std::ops::RangeInclusive<u64> = (8 << 20)..=(1 << 40);
+const MEMORY: &str = "a size from 8MiB to 1024GiB, such as 256MiB";
+
 /// A value as its source provides it.
 pub(super) enum Raw {
     Text(String),
     Switch(bool),
     List(Vec<String>),
-    /// A value of a type that no setting has, such as a number.
+    Number(u64),
+    /// A value of a type that no setting has, such as a date.
     Other,
 }
 
@@ -66,6 +71,13 @@ impl<'a> Reader<'a> {
         })
     }
 
+    pub fn memory(&mut self, key: &'static str) -> Option<usize> {
+        self.value(key, MEMORY, |raw| match raw {
+            Raw::Number(bytes) => memory_flag(&bytes.to_string()).ok(),
+            other => memory_flag(&other.text()?).ok(),
+        })
+    }
+
     pub fn log_format(&mut self, key: &'static str) -> Option<LogFormat> {
         self.value(key, "text or json", |raw| LogFormat::from_str(raw.text()?.trim(), true).ok())
     }
@@ -103,7 +115,43 @@ pub(super) fn entries<'a>(list: impl Iterator<Item = &'a str>) -> Option<Vec<Str
     Some(list).filter(|list| !list.is_empty())
 }
 
+/// Parses a number of bytes with an optional unit. `MB` is decimal. `MiB`, `Mi` and `M` are binary.
+pub(super) fn memory_flag(text: &str) -> Result<usize, String> {
+    let text = text.trim().to_ascii_lowercase();
+    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
+    let unit_bytes: Option<u64> = match unit.trim_start() {
+        "" | "b" => Some(1),
+        "k" | "ki" | "kib" => Some(1 << 10),
+        "m" | "mi" | "mib" => Some(1 << 20),
+        "g" | "gi" | "gib" => Some(1 << 30),
+        "kb" => Some(1_000),
+        "mb" => Some(1_000_000),
+        "gb" => Some(1_000_000_000),
+        _ => None,
+    };
+    let bytes = unit_bytes.and_then(|unit_bytes| unit_bytes.checked_mul(number.parse().ok()?));
+    let bytes =
+        bytes.filter(|bytes| MEMORY_BYTES.contains(bytes)).and_then(|bytes| usize::try_from(bytes).ok());
+    bytes.ok_or_else(|| format!("must be {MEMORY}"))
+}
+
 /// Parses `true` or `false` in any letter case.
 pub(super) fn switch_flag(text: &str) -> Result<bool, String> {
     text.trim().to_ascii_lowercase().parse().map_err(|_| format!("must be {SWITCH}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_size_takes_the_units_of_systemd_and_kubernetes() {
+        for text in ["67108864", "64MiB", "64Mi", "64M", " 64 mib ", "65536k"] {
+            assert_eq!(memory_flag(text), Ok(64 << 20), "{text}");
+        }
+        assert_eq!(memory_flag("2GB"), Ok(2_000_000_000));
+        for text in ["", "0", "64", "-64M", "1.5G", "64X", "MiB", "99999999999999999G"] {
+            assert!(memory_flag(text).is_err(), "{text}");
+        }
+    }
 }

@@ -56,6 +56,7 @@ pub fn render(
 ) {
     let mut gauges = Gauges::default();
     raft(&mut gauges, status);
+    gauges.add(table::MEMORY_IN_USE, [], 0.0);
     for id in catalog.nodes.values() {
         gauges.add(table::ASSIGNMENTS, [&id.name], 0.0);
     }
@@ -73,6 +74,7 @@ pub fn render(
         }
         if let Some(bytes) = registry.and_then(|o| o.credit_in_use_bytes(&link.id)) {
             gauges.add(table::CREDIT_IN_USE, labels, bytes as f64);
+            gauges.add(table::MEMORY_IN_USE, [], bytes as f64);
         }
         if let Some(pace) = registry.and_then(|o| o.pacer(&link.id)) {
             throttle(&mut gauges, labels, &*pace);

@@ -18,6 +18,8 @@ declare_metrics! {
     CREDIT_IN_USE: Gauge("lockstep_credit_bytes_in_use", Bytes, [link, cluster])
         "The link's credit that is in use on this node. Credit limits the memory for data that is fetched \
          and not yet appended.";
+    MEMORY_IN_USE: Gauge("lockstep_memory_bytes_in_use", Bytes, [])
+        "The credit that all links together use on this node. It includes the room reserved for fetches in flight.";
 
     TOPIC_COUNT: Gauge("lockstep_mirror_topic_count", Count, [link, cluster, state])
         "Mirror topics of the link in each state.";

@@ -86,6 +86,7 @@ pub(crate) fn start(
         ResumeContext { in_flight_expiry, has_lease, checked_at, fill, ..arguments.context.clone() };
     context.keyless.counted_to =
         keyless::counted_to(&*arguments.catalog, &arguments.mirror, arguments.partition);
+    context.capabilities = arguments.catalog.destination_capabilities(&arguments.mirror);
     context.has_used_cleaner =
         cleaning::recorded(&*arguments.catalog, &arguments.mirror, arguments.partition).revision > 0;
     if context.is_compact_only {
@@ -161,6 +162,9 @@ pub(crate) fn start(
             }
             Err(error) => {
                 clusters.request_refresh();
+                if let ResumeError::Action(ErrorAction::Retry { message }) = &error {
+                    stats.causes().record_fault(&message.as_str().into(), clusters.now_ms());
+                }
                 PartitionMessage::Event(PartitionEvent::ResumeFailed { run, error, in_flight_expires_at })
             }
         };
@@ -192,7 +196,12 @@ async fn resume_and_connect(
             let group_count =
                 fetcher::fetch_group_count(round_trip, clusters.metadata().destination.brokers.len());
             let group = FetchGroup::new(source, destination, &context.mirror, group_count);
-            Feeder::Fetcher(pipeline.fetcher(group).await.map_err(retry)?)
+            Feeder::Fetcher(
+                pipeline
+                    .fetcher(group, &resume_point.source, resume_point.source_leader_epoch)
+                    .await
+                    .map_err(retry)?,
+            )
         }
         Feed::Filler { .. } | Feed::Nothing => Feeder::Filler(None),
     };

@@ -40,6 +40,8 @@ pub enum QueueStopReason {
     AnotherOwner,
     /// The lease or guard that allowed a request expired before the request was written to the socket.
     NotSent,
+    /// The queued batches were dropped, because they took another link's share of the node's memory.
+    MemoryReclaimed,
     /// The next item is a gap, and no fill method has been acquired for this partition yet.
     NeedsFillMethod,
     /// The gap cannot be filled. `code` is set if the destination rejected the markers.
@@ -124,6 +126,9 @@ impl std::fmt::Display for QueueEnd {
             }
             QueueStopReason::AnotherOwner => {
                 f.write_str("another node is writing to this mirror, and this node's lease has ended")?
+            }
+            QueueStopReason::MemoryReclaimed => {
+                f.write_str("another link needs the memory of the queued batches")?
             }
             QueueStopReason::NotSent => {
                 f.write_str("the lease, the guard or the SASL session expired before the request was sent")?

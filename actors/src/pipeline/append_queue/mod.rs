@@ -256,7 +256,7 @@ impl AppendQueue {
     }
 
     fn is_recent(&self, timestamp_ms: i64, now_ms: i64) -> bool {
-        let keep_ms = self.start.expiration_ms - EXPIRATION_MARGIN.as_millis() as i64;
+        let keep_ms = self.start.expiration_ms.saturating_sub(EXPIRATION_MARGIN.as_millis() as i64);
         now_ms.saturating_sub(timestamp_ms) < keep_ms
     }
 
@@ -350,6 +350,15 @@ impl AppendQueue {
     /// Stops sending. The queue ends once the responses in flight have arrived.
     pub fn close(&mut self) {
         self.stop(QueueStopReason::Closed, false);
+    }
+
+    /// Stops the queue if that frees memory. Returns true if it did.
+    pub fn reclaim_memory(&mut self) -> bool {
+        let holds_memory = !self.pending.is_empty();
+        if holds_memory {
+            self.stop(QueueStopReason::MemoryReclaimed, false);
+        }
+        holds_memory
     }
 
     /// Makes the queue end once all pending data has been appended.

@@ -10,7 +10,9 @@ mod commands;
 mod fill;
 mod marker_round;
 mod pipelining;
+mod pressure;
 mod quota;
+mod window;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -22,8 +24,10 @@ use kafka::{Connection, Error};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
+use crate::clusters::link_clusters::LinkClusters;
 use crate::fleet::lease::{LeaseGeneration, NodeLease};
 use crate::pipeline::append_queue::{AppendQueue, NextBatch, NextItem, SendPermit};
+use crate::pipeline::credit::BrokerCredit;
 use crate::status::link_metrics::LinkMetrics;
 use crate::status::metrics::AppendMetrics;
 use crate::status::registry::PartitionStats;
@@ -32,6 +36,7 @@ use crate::throttle::pacer::Pacer;
 
 pub use commands::{AppenderCommand, OpenQueue, QueueKey, QueueOwner};
 pub use marker_round::DestinationBroker;
+pub use window::{MeasuredWindow, SendWindow};
 
 use fill::{Fills, QueuedFill};
 use pipelining::PipeliningLimit;
@@ -63,25 +68,24 @@ pub struct Appender {
 }
 
 impl Appender {
-    /// Starts an appender. `connection` must be a dedicated connection to `broker`. `broker_bytes_max` is the
-    /// largest request that the destination's brokers accept.
+    /// Starts an appender. `connection` must be a dedicated connection to `broker`.
     pub fn start(
         connection: Connection,
         broker: DestinationBroker,
-        broker_bytes_max: usize,
-        metrics: LinkMetrics,
-        clock: WallClock,
-        lease: Arc<NodeLease>,
+        clusters: &LinkClusters,
+        credit: BrokerCredit,
+        window: SendWindow,
         pace: Pacer,
     ) -> Self {
         let (commands, inbox) = mpsc::channel(COMMANDS_MAX);
         let task = AppenderTask {
             connection,
             broker,
-            request_bytes_max: REQUEST_BYTES_MAX.min(broker_bytes_max / 2),
-            metrics,
-            clock,
-            lease,
+            request_bytes_max: REQUEST_BYTES_MAX.min(clusters.limits().request_bytes_max / 2),
+            metrics: clusters.metrics().clone(),
+            clock: clusters.clock().clone(),
+            lease: clusters.lease().clone(),
+            window,
             pace,
             paced_until: None,
             pipelining: PipeliningLimit::new(Instant::now()),
@@ -92,7 +96,7 @@ impl Appender {
             in_flight: VecDeque::new(),
             fills: Fills::default(),
         };
-        tokio::spawn(task.run(inbox));
+        tokio::spawn(task.run(inbox, credit));
         Self { commands }
     }
 
@@ -148,6 +152,8 @@ struct InFlightRequest {
     sent_at: Duration,
     /// The total size of the request's batches.
     bytes: usize,
+    /// The bytes that were in flight when the request was sent.
+    bytes_ahead: usize,
     reply: kafka::net::connection::PendingResponse,
     /// The queue and the run of each batch.
     parts: Vec<(QueueKey, u64)>,
@@ -164,6 +170,7 @@ struct AppenderTask {
     /// The pacer allows no request before this time.
     paced_until: Option<Instant>,
     pipelining: PipeliningLimit,
+    window: SendWindow,
     /// The end of the latest long mute, in milliseconds since the Unix epoch.
     long_mute_until_ms: i64,
     queues: BTreeMap<QueueKey, QueueEntry>,
@@ -176,11 +183,15 @@ struct AppenderTask {
 }
 
 impl AppenderTask {
-    async fn run(mut self, mut inbox: mpsc::Receiver<AppenderCommand>) {
+    async fn run(mut self, mut inbox: mpsc::Receiver<AppenderCommand>, credit: BrokerCredit) {
+        let mut reclaim = std::pin::pin!(credit.wait_for_reclaim());
         let mut commands = Vec::with_capacity(COMMANDS_MAX);
         let error = loop {
             if let Err(error) = self.send_ready_batches().await {
                 break error;
+            }
+            if self.in_flight.is_empty() {
+                self.window.end_turn();
             }
             self.start_marker_round();
             let wake = self.wake_at();
@@ -204,6 +215,11 @@ impl AppenderTask {
                     }
                 },
                 () = sleep_until(wake) => self.wake_waiting_queues(),
+                () = self.window.next_turn() => {}
+                () = &mut reclaim => {
+                    reclaim.set(credit.wait_for_reclaim());
+                    self.reclaim_memory();
+                }
                 error = self.connection.wait_closed(), if self.in_flight.is_empty() => break error,
             }
         };
@@ -284,7 +300,15 @@ impl AppenderTask {
             let bytes = parts.iter().map(|part| part.batch.size_bytes()).sum();
             self.pace.on_request_sent(bytes);
             let reply = produce::start(&self.connection, &parts, PRODUCE_TIMEOUT, Some(gate)).await?;
-            self.in_flight.push_back(InFlightRequest { started_at, sent_at, bytes, reply, parts: runs });
+            let bytes_ahead = self.in_flight_bytes();
+            self.in_flight.push_back(InFlightRequest {
+                started_at,
+                sent_at,
+                bytes,
+                bytes_ahead,
+                reply,
+                parts: runs,
+            });
         }
         Ok(())
     }
@@ -322,7 +346,9 @@ impl AppenderTask {
         let mut bytes = 0;
         let mut guarded_until = Duration::MAX;
         let mut first_has_lease = None;
-        let bytes_max = self.request_bytes_max.min(self.pace.request_bytes_max());
+        let bytes_max =
+            self.request_bytes_max.min(self.pace.request_bytes_max()).min(self.window.request_bytes_max());
+        let bytes_ahead = self.in_flight_bytes();
         let (markers_max, markers_share, mut markers) = (self.pace.markers_max(), self.markers_share(), 0);
         for _ in 0..self.ready.len() {
             if markers >= markers_max {
@@ -338,6 +364,10 @@ impl AppenderTask {
             // cannot starve it.
             let must_wait = !self.in_flight.is_empty() && entry.queue.offers_unguarded(now, now_ms);
             if must_wait || first_has_lease.is_some_and(|first| is_full || first != has_lease) {
+                self.ready.push_front(key);
+                break;
+            }
+            if !self.window.admits(bytes_ahead + bytes, entry.queue.front_bytes()) {
                 self.ready.push_front(key);
                 break;
             }
@@ -390,7 +420,7 @@ impl AppenderTask {
             }
             return Ok(());
         }
-        let returned = response?;
+        let returned = response.inspect_err(|error| self.record_failure(request.bytes, error))?;
         let latency = request.started_at.elapsed();
         self.metrics.produce_seconds.record(latency);
         self.metrics.destination_response_bytes.increment(returned.len() as u64);
@@ -401,6 +431,7 @@ impl AppenderTask {
             (Instant::now(), self.clock.now_ms(), self.lease.current_generation());
         self.pace.on_response(now, request.bytes, latency, throttle);
         self.record_throttle(now, request.bytes, throttle);
+        self.record_rate(request.bytes_ahead + request.bytes, latency);
         let mut slowest_ms = None;
         for (key, run) in request.parts {
             let returned = by_partition.remove(&(key.topic.to_string(), key.partition));
@@ -451,12 +482,12 @@ impl AppenderTask {
         }
     }
 
-    /// Returns the earliest time at which a queue's ambiguity wait ends or the pacer allows a request. A time
+    /// Returns the earliest time at which a queue's ambiguity wait ends or a request becomes due. A time
     /// in the past fires immediately.
     fn wake_at(&self) -> Option<Instant> {
         let waiting = self.waiting.iter().filter_map(|key| self.queues.get(key));
         let expiries = waiting.filter(|e| !e.is_ready).filter_map(|e| e.queue.in_flight_expires_at());
-        expiries.chain(self.paced_until).min()
+        expiries.chain(self.paced_until).chain(self.round_deferred_until()).min()
     }
 
     fn wake_waiting_queues(&mut self) {

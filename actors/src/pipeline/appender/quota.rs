@@ -12,7 +12,7 @@ const LONG_MUTE: Duration = Duration::from_secs(5);
 impl AppenderTask {
     /// Returns true if the quota rules allow another request behind those in flight.
     pub(super) fn may_pipeline(&self) -> bool {
-        self.pipelining.allows(Instant::now(), self.in_flight.iter().map(|request| request.bytes).sum())
+        self.pipelining.allows(Instant::now(), self.in_flight_bytes())
     }
 
     pub(super) fn record_throttle(&mut self, now: Instant, bytes: usize, throttle: Duration) {

@@ -7,34 +7,43 @@
 //! that to every partition. It never retries and never decides where a partition resumes. An error, or data
 //! that cannot be mirrored, stops the partition's run.
 
+mod assignment;
+mod continuity;
+mod empty_reads;
+mod exchange;
+mod follower;
 mod forward;
 mod held;
 mod read_ahead;
 mod share_bytes;
+mod slow_network;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use kafka::api::fetch::{
-    FetchLimits, FetchPosition, FetchSession, FetchedPartition, Isolation, TopicPartition,
-};
-use kafka::record::filler_timestamp::GapTimestamps;
-use kafka::record::split::{Gap, Piece, SplitOptions, UnmirrorableBatch};
-use kafka::{Connection, Error, ErrorCode};
+use kafka::api::fetch::{FetchPosition, FetchSession, FetchedPartition, TopicPartition};
+use kafka::record::split::{Gap, Piece};
+use kafka::{Connection, Error};
+use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use crate::config::link::FetchSettings;
-use crate::pipeline::RunObserver;
-use crate::pipeline::appender::{Appender, QueueKey};
+use crate::pipeline::Pipeline;
+use crate::pipeline::appender::QueueKey;
 use crate::pipeline::credit::{BrokerCredit, FetcherRegistration, FrameCredit};
+use crate::pipeline::fetch_group::FetchGroup;
 use crate::status::link_metrics::LinkMetrics;
-use crate::status::registry::PartitionStats;
 use crate::support::clock::WallClock;
+pub use assignment::{FetchAssignment, FetchOwner, FetchStopReason, FetcherCommand};
+pub use continuity::Continuity;
+use empty_reads::EmptyReads;
+use follower::Routing;
 use forward::{send_to_appender, split_and_forward};
 use read_ahead::ReadAhead;
+use slow_network::SlowNetwork;
 
 /// The capacity of the command channel. The fetcher handles commands promptly, except while it forwards a
 /// response.
@@ -73,137 +82,44 @@ const CREDIT_WAIT: Duration = Duration::from_millis(5);
 const ASSIGNMENT_BURST: Duration = Duration::from_secs(1);
 const BURST_WAIT_MAX_MS: i32 = 100;
 
-/// A partition to fetch, and the append queue that receives its data.
-pub struct FetchAssignment {
-    pub source: TopicPartition,
-    /// The fetch position.
-    pub position: FetchPosition,
-    /// The next offset to forward to the appender.
-    pub next_offset: i64,
-    /// The first offset whose record may be mirrored. Records below it in the first batch are deleted at the
-    /// source and become a gap in the mirror.
-    pub visible_from: i64,
-    /// The offset of a batch that was deferred because it ended beyond the high watermark of its response.
-    pub deferred_offset: Option<i64>,
-    /// The newest timestamp of the data last forwarded, in this run or an earlier one, in milliseconds since
-    /// the Unix epoch.
-    pub newest_ms: Option<i64>,
-    pub split_options: SplitOptions,
-    pub gap_dating: GapTimestamps,
-    pub queue_key: QueueKey,
-    pub appender: Appender,
-    pub stats: Arc<PartitionStats>,
-    pub owner: FetchOwner,
-    /// True if the fetch in flight was sent for this assignment.
-    ///
-    /// An assignment that is out of credit must not receive data fetched for another mirror of the same
-    /// source partition, because it would exceed its credit. A run that began after the fetch was sent does
-    /// not receive the data either.
-    pub is_requested: bool,
-    /// True if the last forwarded chunk was slow because of its gaps. The next chunk is then likely to be
-    /// slow too.
-    pub fills_gaps: bool,
-}
-
-impl FetchAssignment {
-    /// Returns true if the next offsets are the skipped ones below the first record, and the source's last
-    /// stable offset has reached their end.
-    fn has_leading_gap(&self) -> bool {
-        let stable_to = self.stats.source_last_stable_offset.load(Ordering::Relaxed);
-        self.next_offset < self.visible_from && stable_to >= self.visible_from
-    }
-}
-
-/// Reports to the partition that fetching has stopped. It reports exactly once, at the latest when it is
-/// dropped.
-pub struct FetchOwner {
-    partition: Arc<dyn RunObserver>,
-    run: u64,
-    has_reported: bool,
-}
-
-impl FetchOwner {
-    pub fn new(partition: Arc<dyn RunObserver>, run: u64) -> Self {
-        Self { partition, run, has_reported: false }
-    }
-
-    pub fn report(&mut self, stop: &FetchStopReason) {
-        if !std::mem::replace(&mut self.has_reported, true) {
-            self.partition.fetch_stopped(self.run, stop);
-        }
-    }
-}
-
-impl Drop for FetchOwner {
-    fn drop(&mut self) {
-        self.report(&FetchStopReason::ConnectionLost { reason: "the fetcher ended".into() });
-    }
-}
-
-pub enum FetcherCommand {
-    Assign(Box<FetchAssignment>),
-    Remove { source: TopicPartition, queue_key: QueueKey, run: u64 },
-}
-
-/// The reason why fetching stopped for a partition.
-#[derive(Clone, Debug)]
-pub enum FetchStopReason {
-    /// The source broker returned an error for this partition.
-    Rejected(ErrorCode),
-    /// The next batch cannot be mirrored.
-    Unmirrorable(UnmirrorableBatch),
-    /// The connection ended.
-    ConnectionLost { reason: String },
-    /// The filler task has queued all of its batches, or the wait for the cleanup policy has ended.
-    Filled,
-    /// The mirror topic's prefix was trimmed, but the topic still has the temporary cleanup policy.
-    PolicyNotRestored,
-}
-
-impl std::fmt::Display for FetchStopReason {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        match self {
-            Self::Rejected(code) => write!(f, "the source broker rejected the fetch: {code}"),
-            Self::Unmirrorable(obstacle) => write!(f, "{obstacle:?}"),
-            Self::ConnectionLost { reason } => f.write_str(reason),
-            Self::Filled => f.write_str("filled"),
-            Self::PolicyNotRestored => f.write_str(
-                "the mirror topic's cleanup.policy still includes delete, which was added to trim the \
-                 fillers below its first record",
-            ),
-        }
-    }
-}
-
 /// A handle to a fetcher task. The task ends when the last handle is dropped.
 #[derive(Clone)]
 pub struct Fetcher {
     commands: mpsc::Sender<FetcherCommand>,
+    network: Arc<Mutex<SlowNetwork>>,
 }
 
 impl Fetcher {
+    /// Starts the fetcher of `group`. It keeps what its `predecessor` has measured of the network.
     pub fn start(
+        pipeline: &Pipeline,
+        group: FetchGroup,
         connection: Connection,
-        credit: BrokerCredit,
-        settings: FetchSettings,
-        metrics: LinkMetrics,
-        clock: WallClock,
+        predecessor: Option<&Self>,
     ) -> Self {
         let (commands, inbox) = mpsc::channel(COMMANDS_MAX);
-        let task = FetcherTask {
+        let (clusters, settings) = (pipeline.clusters(), pipeline.clusters().fetch_settings());
+        let network = predecessor.map(|fetcher| fetcher.network.clone()).unwrap_or_default();
+        let mut task = FetcherTask {
             connection,
             registration: None,
-            credit,
+            credit: pipeline.broker_credit(group.destination_broker),
             settings,
             read_ahead: ReadAhead::new(settings.response_bytes_max),
-            metrics,
-            clock,
+            network: network.clone(),
+            empty_reads: EmptyReads::default(),
+            oversized_bytes: 0,
+            routing: Routing::new(group, pipeline.read_replicas.clone(), clusters.source().clone()),
+            metrics: clusters.metrics().clone(),
+            clock: clusters.clock().clone(),
             session: FetchSession::default(),
             entries: BTreeMap::new(),
             assigned_at: Instant::now(),
+            continuity_due_at: Instant::now(),
         };
+        task.session.set_rack(task.routing.rack());
         tokio::spawn(task.run(inbox));
-        Self { commands }
+        Self { commands, network }
     }
 
     pub fn is_running(&self) -> bool {
@@ -221,6 +137,8 @@ impl Fetcher {
 /// of the same source partition that are at different offsets are fetched in turn.
 type EntryKey = (TopicPartition, QueueKey);
 
+type Inbox = mpsc::Receiver<FetcherCommand>;
+
 struct FetcherTask {
     connection: Connection,
     credit: BrokerCredit,
@@ -231,13 +149,20 @@ struct FetcherTask {
     clock: WallClock,
     session: FetchSession,
     read_ahead: ReadAhead,
+    network: Arc<Mutex<SlowNetwork>>,
+    empty_reads: EmptyReads,
+    /// The size of the last response if a large batch made it exceed its limit, and otherwise 0.
+    oversized_bytes: usize,
+    routing: Routing,
     entries: BTreeMap<EntryKey, FetchAssignment>,
     /// The time of the latest assignment.
     assigned_at: Instant,
+    /// The earliest time of the next continuity check.
+    continuity_due_at: Instant,
 }
 
 impl FetcherTask {
-    async fn run(mut self, mut inbox: mpsc::Receiver<FetcherCommand>) {
+    async fn run(mut self, mut inbox: Inbox) {
         let error = loop {
             if self.entries.is_empty() {
                 self.registration = None;
@@ -258,10 +183,24 @@ impl FetcherTask {
             }
         };
         inbox.close();
-        let reason = error.to_string();
-        for entry in self.entries.values_mut() {
-            entry.owner.report(&FetchStopReason::ConnectionLost { reason: reason.clone() });
+        self.end_runs(|_| true, &FetchStopReason::ConnectionLost { reason: error.to_string() });
+    }
+
+    fn end_runs(&mut self, is_ended: impl Fn(&FetchAssignment) -> bool, stop: &FetchStopReason) {
+        let ended = self.entries.iter().filter(|(_, entry)| is_ended(entry));
+        for key in ended.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.end_run(&key, stop);
         }
+    }
+
+    fn end_run(&mut self, key: &EntryKey, stop: &FetchStopReason) {
+        let Some(mut entry) = self.entries.remove(key) else { return };
+        // If the appender has ended, the source is not at fault.
+        if !matches!(stop, FetchStopReason::Rerouted) && entry.appender.is_running() {
+            self.routing.record_failure(&entry);
+            entry.stats.causes().record_fault(&stop.to_string().into(), self.clock.now_ms());
+        }
+        entry.owner.report(stop);
     }
 
     fn handle_command(&mut self, command: FetcherCommand) {
@@ -292,8 +231,11 @@ impl FetcherTask {
     }
 
     /// Fetches once for all partitions that have credit, and forwards the data.
-    async fn fetch(&mut self, inbox: &mut mpsc::Receiver<FetcherCommand>) -> Result<(), Error> {
+    async fn fetch(&mut self, inbox: &mut Inbox) -> Result<(), Error> {
+        self.credit.trim_frames();
+        self.wait_out_mute(inbox).await;
         let (mut awaits_credit, mut queued_bytes) = (false, 0);
+        let mut behind = Vec::new();
         let mut wanted: Vec<(TopicPartition, FetchPosition)> = Vec::new();
         let gaps_max = held::gaps_max(self.entries.values().filter(|entry| entry.fills_gaps).count());
         for ((source, _), entry) in &mut self.entries {
@@ -317,43 +259,26 @@ impl FetcherTask {
                 Some(_) => {}
                 None => wanted.push((source.clone(), entry.position)),
             }
+            if entry.is_behind() {
+                behind.push(source.clone());
+            }
         }
         // The entries are sorted, so building the map in bulk is much faster than inserting them one by one.
-        let wanted = BTreeMap::from_iter(wanted);
+        let mut wanted = BTreeMap::from_iter(wanted);
         if wanted.is_empty() || self.read_ahead.should_delay(queued_bytes, Instant::now()) {
             tokio::time::sleep(CREDIT_WAIT).await;
             return Ok(());
         }
-        let response_bytes_max = self.credit.response_bytes_max(self.read_ahead.response_bytes());
-        let reserved = self.credit.reserve(response_bytes_max).await;
-        let limits = FetchLimits {
-            wait_max_ms: self.wait_max_ms(),
-            // While a partition waits for credit, the broker must not wait for new data. It must still wait
-            // for reads from remote storage (KIP-405), so only `min_bytes` is lowered.
-            min_bytes: if awaits_credit { 0 } else { self.settings.min_bytes },
-            isolation: Isolation::ReadCommitted,
-            response_bytes_max: response_bytes_max as i32,
-            partition_bytes_max: self.settings.partition_bytes_max(response_bytes_max, wanted.len()) as i32,
-        };
+        let limits = self.limits(&mut wanted, &behind, awaits_credit);
+        let reserved = self.reserve(&limits).await;
         let started_at = Instant::now();
-        let mut response = self.session.start(&self.connection, &wanted, limits).await?;
-        // Keep handling commands while the broker waits for data. Hundreds of partitions may be removed or
-        // assigned at once.
-        let body = loop {
-            tokio::select! {
-                body = response.wait() => break body?,
-                Some(command) = inbox.recv() => self.handle_command(command),
-            }
-        };
-        self.metrics.fetch_seconds.record(started_at.elapsed());
+        let response = self.session.start(&self.connection, &wanted, limits).await?;
+        let body = self.receive(inbox, response, &limits).await?;
+        let took = started_at.elapsed();
+        self.metrics.fetch_seconds.record(took);
         self.metrics.source_response_bytes.increment(body.len() as u64);
         if let Some(round_trip) = self.connection.round_trip().filter(|_| self.settings.may_grow) {
-            self.read_ahead.on_response(
-                body.len(),
-                started_at.elapsed(),
-                round_trip,
-                self.credit.fetcher_bytes(),
-            );
+            self.read_ahead.on_response(body.len(), took, round_trip, self.credit.fetcher_bytes());
         }
         let frame = reserved.fit(body.len());
         // Apply pending commands first, so that runs that ended during the fetch receive no data.
@@ -362,17 +287,20 @@ impl FetcherTask {
         }
         let now_ms = self.clock.now_ms();
         let partitions = self.session.finish(&self.connection, body)?;
+        self.adapt_response_size(&partitions, &limits);
         let is_idle = awaits_credit && partitions.iter().all(|fetched| fetched.records.is_empty());
         self.record_omitted(&partitions, now_ms);
-        for fetched_partition in partitions {
+        self.check_continuity(&partitions).await;
+        for fetched_partition in &partitions {
             self.forward(fetched_partition, &frame, now_ms).await;
         }
         self.forward_leading_gaps(&frame).await;
+        self.adapt_backlog_size(&partitions, &behind, &limits, took);
+        drop((partitions, frame));
         if is_idle {
-            drop(frame);
             tokio::time::sleep(CREDIT_WAIT).await;
         }
-        Ok(())
+        self.check_route(inbox, started_at).await
     }
 
     /// Records what the response means for the partitions that were requested and are not in it.
@@ -398,27 +326,26 @@ impl FetcherTask {
             let Some(entry) = self.entries.get_mut(&key) else { continue };
             let gap = Gap::removed(entry.next_offset, entry.visible_from, -1);
             if let Some(stop) = send_to_appender(entry, vec![Piece::Gap(gap)], (&self.credit, frame), 0).await
-                && let Some(mut entry) = self.entries.remove(&key)
             {
-                entry.owner.report(&stop);
+                self.end_run(&key, &stop);
             }
         }
     }
 
-    async fn forward(&mut self, fetched: FetchedPartition, frame: &Arc<FrameCredit>, now_ms: i64) {
+    async fn forward(&mut self, fetched: &FetchedPartition, frame: &Arc<FrameCredit>, now_ms: i64) {
+        self.routing.record_response(fetched);
         let first = (fetched.partition.clone(), QueueKey { topic: "".into(), partition: 0 });
         let mirrors = self.entries.range(first..).take_while(|((source, _), _)| *source == fetched.partition);
         let requested = mirrors.filter(|(_, entry)| entry.is_requested).map(|(key, _)| key.clone());
         for key in requested.collect::<Vec<_>>() {
             let Some(entry) = self.entries.get_mut(&key) else { continue };
-            let stop = match fetched.error {
-                Some(code) => Some(FetchStopReason::Rejected(code)),
-                None => split_and_forward(entry, &fetched, (&self.credit, frame), now_ms).await,
+            let redirect = || self.routing.redirect(entry, fetched.preferred_read_replica?);
+            let stop = match fetched.error.map(FetchStopReason::Rejected).or_else(redirect) {
+                Some(stop) => Some(stop),
+                None => split_and_forward(entry, fetched, (&self.credit, frame), now_ms).await,
             };
-            if let Some(stop) = stop
-                && let Some(mut entry) = self.entries.remove(&key)
-            {
-                entry.owner.report(&stop);
+            if let Some(stop) = stop {
+                self.end_run(&key, &stop);
             }
         }
     }

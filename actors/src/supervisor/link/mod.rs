@@ -33,7 +33,7 @@ use crate::lifecycle::add_partitions::{self, PartitionIncrease};
 use crate::lifecycle::stop::reports::StopReports;
 use crate::partition::PartitionMessage;
 use crate::pipeline::Pipeline;
-use crate::pipeline::credit::CreditLimits;
+use crate::pipeline::memory::NodeMemory;
 use crate::status::link_metrics::LinkMetrics;
 use crate::status::registry::{PartitionStats, StatusRegistry};
 use crate::supervisor::in_doubt::InDoubtPartitions;
@@ -73,7 +73,7 @@ pub struct NodeContext {
     pub dial: Arc<dyn Dial>,
     pub lease: Arc<NodeLease>,
     pub releases: Arc<ReleaseQueue>,
-    pub credit: CreditLimits,
+    pub credit: NodeMemory,
     pub governors: Arc<Governors>,
     pub reports: StopReports,
     /// The time at which this process started its engine.

@@ -40,7 +40,7 @@ async fn start_supervisor(link: Link, inherited: InDoubtPartitions) -> Supervise
         dial,
         lease,
         releases: Arc::default(),
-        credit: CreditLimits::default(),
+        credit: NodeMemory::new(Default::default()),
         governors: Arc::default(),
         reports: Default::default(),
         started_at: Instant::now(),

@@ -148,6 +148,8 @@ spec:
               value: /run/secrets/lockstep/join-token
             - name: LOCKSTEP_LOG
               value: {{ .Values.log | quote }}
+            - name: LOCKSTEP_MEMORY_MAX
+              value: {{ .Values.memoryMax | default "1Gi" | quote }}
             - name: LOCKSTEP_LOG_FORMAT
               value: {{ .Values.logFormat }}
           ports:

@@ -108,7 +108,7 @@ fn setting_a_key_to_its_shown_default_changes_nothing() {
         let candidates: &[&str] = match name {
             // It has one legal value.
             "connection.mode" => continue,
-            "request.timeout.ms" => &["70000"],
+            "request.timeout.ms" | "connections.max.idle.ms" => &["70000"],
             "security.protocol" => &["SSL"],
             "ssl.endpoint.identification.algorithm" => &["none"],
             "sasl.oauthbearer.assertion.algorithm" => &["ES256"],

@@ -145,7 +145,15 @@ impl Draft {
             if !was_given || key == SECURITY_PROTOCOL.name {
                 break;
             }
-            is_incomplete |= key != "request.timeout.ms" && key != "client.id";
+            is_incomplete |=
+                !["request.timeout.ms", "connections.max.idle.ms", "client.id", "client.rack"].contains(&key);
+        }
+    }
+
+    /// Leaves out a key with a warning, if it is set.
+    pub fn ignore(&mut self, key: &str, reason: &str) {
+        if self.configs.remove(key).is_some() {
+            self.warnings.push(line(key, format!("was ignored, because it {reason}")));
         }
     }
 

@@ -17,7 +17,7 @@ mod values;
 
 use std::collections::BTreeMap;
 
-use actors::config::cluster_keys::{BOOTSTRAP_SERVERS, CLIENT_KEYS};
+use actors::config::cluster_keys::{BOOTSTRAP_SERVERS, CLIENT_KEYS, CLIENT_RACK, CONNECTIONS_MAX_IDLE_MS};
 use actors::config::key::Key;
 use actors::config::link_keys;
 use catalog::Link;
@@ -80,6 +80,10 @@ pub fn finish_link(mut draft: Draft) -> ApiResult<(ValidatedConfigs, Option<Stri
         let message = format!(
             "belongs to the registered cluster '{source}'; set it on that cluster, or omit {SOURCE_CLUSTER}"
         );
+        // Earlier versions ignored these two keys, so existing link files may have them.
+        for key in [CLIENT_RACK, CONNECTIONS_MAX_IDLE_MS] {
+            draft.ignore(key.name, &message);
+        }
         for key in draft.configs.keys().filter(|key| is_client_key(key)) {
             draft.problems.add(key, &message);
         }

@@ -186,6 +186,8 @@ fn every_client_key_that_the_release_rejected_needs_an_upgraded_fleet() {
     let general = [
         "bootstrap.servers",
         "client.id",
+        "client.rack",
+        "connections.max.idle.ms",
         "request.timeout.ms",
         "security.protocol",
         "ssl.endpoint.identification.algorithm",

@@ -11,6 +11,9 @@ use crate::api::views::rfc3339;
 /// interruption is shorter: a produce timeout of 15 s, followed by 23 s for requests in doubt.
 const STALLED_AFTER_MS: i64 = 60_000;
 
+/// A slow network or a slow source is named after this time without progress.
+const SLOW_AFTER_MS: i64 = 10_000;
+
 const DESTINATION_QUOTA: &str = "a quota at the destination throttles its writes";
 
 /// Returns the health of a partition according to its owner's observations.
@@ -28,9 +31,13 @@ pub fn of_view(view: &PartitionView) -> Assessment {
     }
     let is_idle = progress.idle_ms >= STALLED_AFTER_MS;
     let is_late = view.lag_ms.is_some_and(|lag_ms| lag_ms >= STALLED_AFTER_MS);
-    match wait(view) {
-        Some(wait) if is_idle || is_late => Health::Waiting.because(wait),
-        None if is_idle => Health::Stalled.because(stall(view)),
+    let slowness = progress.slowness.as_ref().filter(|_| !is_idle || progress.fault.is_none());
+    match (wait(view), slowness) {
+        (Some(wait), _) if is_idle || is_late => Health::Waiting.because(wait),
+        (_, Some(slowness)) if is_late || progress.idle_ms >= SLOW_AFTER_MS => {
+            Health::Waiting.because(slowness.to_string())
+        }
+        (None, _) if is_idle => Health::Stalled.because(stall(view)),
         _ => OK,
     }
 }
@@ -85,7 +92,8 @@ fn stall(view: &PartitionView) -> String {
         "STOPPED" => "its node has stopped it and has not started it again",
         _ => "its attempts to start mirroring do not succeed",
     };
-    format!("no progress since {since}, with {lag}: {symptom}")
+    let fault = view.progress.fault.as_ref().map(|fault| format!(" ({fault})")).unwrap_or_default();
+    format!("no progress since {since}, with {lag}: {symptom}{fault}")
 }
 
 /// Returns the health in a row that `node` sent. An older node sends none, so state and lag decide.

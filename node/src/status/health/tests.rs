@@ -91,6 +91,17 @@ fn a_delay_is_ok_for_a_minute_and_then_a_wait_or_a_stall() {
 }
 
 #[test]
+fn slowness_is_named_early_and_a_lasting_fault_is_a_stall() {
+    let slow = |v: &mut PartitionView| v.progress.slowness = Some("slow".into());
+    let health = [9_999, 10_000, 90_000].map(|idle_ms| of_view(&behind(idle_ms, slow)).health);
+    assert_eq!(health, [Health::Ok, Health::Waiting, Health::Waiting]);
+    let mut failing = behind(60_000, slow);
+    failing.progress.fault = Some("timed out".into());
+    let found = of_view(&failing);
+    assert!(found.health == Health::Stalled && found.reason.is_some_and(|r| r.ends_with("(timed out)")));
+}
+
+#[test]
 fn a_partition_that_catches_up_is_ok_and_names_a_limit_that_slows_it() {
     assert_eq!(of_view(&behind(0, |v| v.lag_ms = Some(900_000))).health, Health::Ok);
     let capped = behind(0, |v| {

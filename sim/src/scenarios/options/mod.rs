@@ -13,7 +13,7 @@ use actors::pipeline::credit::CreditLimits;
 
 use catalog::Link;
 
-use crate::env::clusters::{Side, UnreachableMode};
+use crate::env::clusters::{Side, UnreachableMode, VENDOR_CLUSTER_ID};
 use crate::env::rng::SeededRng;
 use crate::env::time::ClockRate;
 use crate::faults::broker;
@@ -31,6 +31,7 @@ use crate::scenarios::controller_loss;
 use crate::scenarios::failback::{self, FailbackScenario};
 use crate::scenarios::isolated_owner;
 use crate::scenarios::many_gaps;
+use crate::scenarios::profiles::{self, Case};
 use crate::scenarios::scripted::{self, ScriptedScene};
 use crate::scenarios::time_limits;
 use crate::scenarios::topic_recreated;
@@ -167,10 +168,14 @@ pub struct SimOptions {
     pub time_limit: Option<time_limits::TimeLimitScenario>,
     pub script: Option<ScriptedScene>,
     pub transition: Option<TransitionScenario>,
+    pub profile: Option<Case>,
 }
 
 impl SimOptions {
     pub fn from_seed(seed: u64) -> Self {
+        if let Some(options) = profiles::options_of(seed) {
+            return options;
+        }
         let mut options = Self::without_scene(seed);
         many_gaps::apply_scenario(&mut options, &mut SeededRng::new(seed, "extra gap fills"));
         let options = busy_destination::apply_scenario(options, &mut SeededRng::new(seed, "a crowd"));
@@ -219,6 +224,7 @@ impl SimOptions {
             time_limit: None,
             script: None,
             transition: None,
+            profile: None,
         };
         options.generate_groups(&mut SeededRng::new(seed, "groups"));
         options.generate_start_offsets(&mut SeededRng::new(seed, "log starts"));
@@ -291,7 +297,17 @@ impl SimOptions {
             Side::Source => self.transactions.markers,
             Side::Destination => self.stops.markers,
         };
-        ClusterOptions { seed: self.seed, producer_check_ms: self.producer_check_ms, markers }
+        let case = self.profile.filter(|case| case.side == side);
+        let id = if case.is_none_or(Case::has_kafka_cluster_id) { side.spec().id } else { VENDOR_CLUSTER_ID };
+        let profile = case.map(Case::profile).unwrap_or_default();
+        ClusterOptions { seed: self.seed, id, profile, producer_check_ms: self.producer_check_ms, markers }
+    }
+
+    /// Returns the configs with which the operator registers each cluster.
+    pub fn client_configs(&self) -> BTreeMap<String, String> {
+        let idle = self.profile.and_then(Case::idle_limit_ms).map(|ms| ("connections.max.idle.ms", ms));
+        let configs = idle.into_iter().chain([("request.timeout.ms", self.request_timeout_ms)]);
+        configs.map(|(key, ms)| (key.to_owned(), ms.to_string())).collect()
     }
 
     /// Returns the options of the producers and consumers.
@@ -390,6 +406,7 @@ fn memory(rng: &mut SeededRng) -> MemoryLimits {
         CreditLimits {
             link_bytes_max: *rng.pick(&LINK_BYTES_MAX),
             partition_bytes_max: *rng.pick(&PARTITION_BYTES_MAX),
+            ..CreditLimits::default()
         }
     } else {
         CreditLimits::default()

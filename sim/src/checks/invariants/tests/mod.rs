@@ -277,7 +277,8 @@ fn detects_a_position_that_moves_back_within_an_epoch() {
 }
 
 /// Enough for what these tests have in flight.
-const CREDIT: CreditLimits = CreditLimits { link_bytes_max: 4_096, partition_bytes_max: 4_096 };
+const CREDIT: CreditLimits =
+    CreditLimits { node_bytes_max: 4_096, link_bytes_max: 4_096, partition_bytes_max: 4_096 };
 
 #[test]
 fn detects_in_flight_bytes_that_credit_does_not_count() {
