@@ -129,6 +129,8 @@ enum Benchmark {
     Groups(timing_tests::Arguments),
     /// Measure how catching up affects a client of the destination, with and without the governor
     Impact(impact::Arguments),
+    /// Measure how much of a network of 1 or 10 Mbit/s to either cluster is used for mirrored records
+    Networks(timing_tests::Arguments),
     /// Measure how long the planner takes to place 50,000 partitions on ten nodes
     Placement,
     /// Measure the resource use of thousands of mirror partitions, and how soon they recover after node
@@ -147,6 +149,7 @@ fn main() -> ExitCode {
 fn run(arguments: &Arguments) -> Result<()> {
     match &arguments.other {
         Some(Benchmark::Fleet(arguments)) => return timing_tests::run(&timing_tests::FLEET, arguments),
+        Some(Benchmark::Networks(arguments)) => return timing_tests::run(&timing_tests::NETWORKS, arguments),
         Some(Benchmark::Fills(arguments)) => return fills::run(arguments),
         Some(Benchmark::Groups(arguments)) => return timing_tests::run(&timing_tests::GROUPS, arguments),
         Some(Benchmark::Impact(arguments)) => return impact::run(arguments),

@@ -2,6 +2,7 @@
 //!
 //! - `cargo xtask bench fleet`: how long mirror partitions stall when their node is killed or stopped.
 //! - `cargo xtask bench groups`: how soon the committed offsets of a thousand groups are synced.
+//! - `cargo xtask bench networks`: how much of a slow network's rate is mirrored.
 //! - `cargo xtask bench topics`: how soon new topics and partitions are mirrored.
 
 use std::collections::BTreeMap;
@@ -99,6 +100,29 @@ pub const GROUPS: Measurement = Measurement {
             description: "all thousand groups move, median",
             statistic: Statistic::Median,
             limit_ms: 1_000,
+        },
+    ],
+};
+
+pub const NETWORKS: Measurement = Measurement {
+    test: "network_times",
+    name: "networks",
+    title: "Slow networks",
+    setting: "One node at default settings, and one broker a cluster. A proxy before one cluster limits the rate and \
+              adds a round trip of 80 ms. Each backlog takes 60 s at the full rate, so 75 s is 80 % of that rate. A \
+              figure is the time from `mirror create` until the mirror has caught up.",
+    goals: &[
+        TimingGoal {
+            kind: "source",
+            description: "a slow source, longest",
+            statistic: Statistic::Longest,
+            limit_ms: 75_000,
+        },
+        TimingGoal {
+            kind: "destination",
+            description: "a slow destination, longest",
+            statistic: Statistic::Longest,
+            limit_ms: 75_000,
         },
     ],
 };

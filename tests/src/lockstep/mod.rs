@@ -10,6 +10,8 @@ pub mod fleet;
 pub mod link_fixture;
 #[cfg(feature = "witness")]
 pub mod mirror;
+#[cfg(feature = "witness")]
+pub mod network_fixture;
 #[cfg(feature = "node")]
 pub mod node;
 #[cfg(feature = "node")]

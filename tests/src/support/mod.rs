@@ -2,6 +2,9 @@
 
 pub mod login_examples;
 pub mod machine;
+#[cfg(feature = "differential")]
+pub mod masking_proxy;
 pub mod ports;
 pub mod process;
 pub mod scenario;
+pub mod shaped_proxy;

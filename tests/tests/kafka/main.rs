@@ -8,5 +8,6 @@ mod data;
 mod docs;
 mod fleet;
 mod lifecycle;
+mod network;
 mod smoke;
 mod sync;

@@ -3,6 +3,7 @@
 
 mod fleet_times;
 mod group_times;
+mod network_times;
 mod topic_times;
 
 use std::time::Duration;
