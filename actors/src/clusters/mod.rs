@@ -2,6 +2,7 @@
 //! link. `lifecycle`, `partition`, `sync` and `pipeline` reach the brokers through it.
 //!
 //! - `link_clusters` holds the clients, the cached metadata and the `broker_limits`.
+//! - `capabilities` finds out what a cluster can do.
 //! - `partition_leaders` queries the leaders of a topic's partitions, and `topic_id` detects a recreated topic.
 //! - `log` reads and compares logs. `sequences` has the rules for producer sequence numbers.
 //! - `topic_configs` sets configs on a destination that may refuse some of them.
@@ -10,6 +11,7 @@
 //! - `preflight_error` is the error of the checks that the HTTP API runs against the clusters.
 
 pub(crate) mod broker_limits;
+pub mod capabilities;
 pub(crate) mod chained_source;
 pub(crate) mod link_clusters;
 pub(crate) mod log;

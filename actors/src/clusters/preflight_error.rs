@@ -25,6 +25,9 @@ pub enum PreflightError {
     Unreachable { cluster: String, message: String },
     #[error("{cluster} denied access: {message}")]
     Unauthorized { cluster: String, message: String },
+    /// A cluster cannot do what the command needs.
+    #[error("{0}")]
+    MissingCapability(String),
 }
 
 impl From<ConfigError> for PreflightError {

@@ -63,6 +63,9 @@ impl TransactionalIdRefresher {
     /// seven days by default.
     async fn refresh(&self, key: &MirrorKey, mirror: &MirrorTopic) {
         let Some(producer) = mirror.producer else { return };
+        if self.catalog.destination_capabilities(key).unguarded_because().is_some() {
+            return;
+        }
         let writer =
             SyncWriter::Sync { catalog: self.catalog.clone(), link: self.link.clone(), node: self.node };
         let gate = writer.gate(&self.clusters, [(key.topic.clone(), Some(producer))].into(), |_| true);

@@ -1,13 +1,16 @@
 //! Acquires the method by which a mirror partition fills gaps. The resume check does this only after the
 //! first gap has appeared.
 
-use catalog::{Action, Catalog, Fill, FillIdentity, MirrorKey};
+use catalog::writers::{FenceDecision, FenceReason};
+use catalog::{Action, Capability, Catalog, Fill, FillIdentity, MirrorError, MirrorKey, MirrorTopic};
 use kafka::api::fetch::TopicPartition;
+use kafka::api::versions::{self, ApiKey};
 use kafka::api::{producers, topics};
 
 use crate::clusters::link_clusters::LinkClusters;
 use crate::config::link::GapFill;
 use crate::partition::cleaning;
+use crate::partition::error_policy::ErrorAction;
 use crate::partition::machine::ResumeError;
 use crate::partition::resume::context::{MESSAGE_BYTES_MAX_DEFAULT, ResumeContext};
 use crate::partition::resume::point::{ResumePoint, on_error, retry};
@@ -61,6 +64,7 @@ pub async fn acquire_fill_method(
             }
             // No cleaner would remove fillers from a topic that is not compacted, so such a topic gets markers.
             if is_compacted {
+                require(context, resume_point, Capability::CleanerFill)?;
                 if !context.has_lease {
                     return Err(ResumeError::NoLease);
                 }
@@ -69,10 +73,30 @@ pub async fn acquire_fill_method(
             }
         }
     }
+    require(context, resume_point, context.capabilities.marker_obstacle().unwrap_or(Capability::Markers))?;
     Ok(GapFillMethod::Control(match context.identity {
         Some(identity) => identity,
-        None => take_identity(pipeline, catalog, context, resume_point.destination_leader, owned).await?,
+        None => take_identity(pipeline, catalog, context, resume_point, owned).await?,
     }))
+}
+
+/// Parks the partition at its gap if the destination lacks the capability.
+fn require(
+    context: &ResumeContext,
+    resume_point: &ResumePoint,
+    capability: Capability,
+) -> Result<(), ResumeError> {
+    let cause = context.capabilities.explain("the destination", capability);
+    cause.map_or(Ok(()), |cause| Err(refused(resume_point, &cause)))
+}
+
+fn refused(resume_point: &ResumePoint, cause: &str) -> ResumeError {
+    let message = format!(
+        "the source has no record at offset {}, and {cause}; set gap.fill=record, which fills gaps with empty records \
+         that consumers see",
+        resume_point.queue_start.position
+    );
+    ResumeError::Action(ErrorAction::Park { error: MirrorError::GapFillRefused, message })
 }
 
 /// Returns the ways in which the run may write markers while earlier requests can still arrive.
@@ -88,11 +112,20 @@ pub fn early_fill(
         || catalog.links.get(&mirror.link).is_none_or(|link| link.has_used_filler_records);
     match (resume_point.queue_start.fill_method, &context.fill) {
         _ if may_have_sent_fillers || catalog.level() < EARLY_FILLS_FROM_LEVEL => EarlyFill::Never,
+        _ if catalog.mirror(mirror).is_none_or(|mirror| may_have_had_older_owner(mirror)) => {
+            EarlyFill::WithoutFence
+        }
         (GapFillMethod::Control(own), Some(fill)) if can_fence(fill, own, resume_point.marker_epoch) => {
             EarlyFill::WithFence
         }
         _ => EarlyFill::WithoutFence,
     }
+}
+
+/// An older version sends a whole gap in one request, which leaves no room for a fence. That request can still arrive
+/// after the last node has been upgraded.
+fn may_have_had_older_owner(mirror: &MirrorTopic) -> bool {
+    mirror.writers.fence == FenceDecision::Needed(FenceReason::WritersUnknown)
 }
 
 /// Returns true if the broker accepts only one earlier epoch, and thus at most one late request. A gap has no room
@@ -109,15 +142,17 @@ async fn take_identity(
     pipeline: &Pipeline,
     catalog: &dyn CatalogPort,
     context: &ResumeContext,
-    leader: i32,
+    resume_point: &ResumePoint,
     OwnedPartition { mirror, partition, assignment_epoch }: OwnedPartition<'_>,
 ) -> Result<FillIdentity, ResumeError> {
-    let fresh_producer_id = async || {
-        let destination_error = |e| on_error(&e, "destination");
-        let connection =
-            pipeline.clusters().destination().control(leader).await.map_err(destination_error)?;
-        producers::fresh_producer_id(&connection, None).await.map_err(destination_error)
-    };
+    let destination_error = |e| on_error(&e, "destination");
+    let connection = pipeline.clusters().destination().control(resume_point.destination_leader).await;
+    let connection = connection.map_err(destination_error)?;
+    // The stored capabilities may be missing or out of date.
+    versions::check(&versions::offered(&connection), ApiKey::WriteTxnMarkers)
+        .map_err(|cause| refused(resume_point, &cause))?;
+    let fresh_producer_id =
+        async || producers::fresh_producer_id(&connection, None).await.map_err(destination_error);
     let first_epoch = |producer_id| FillIdentity { producer_id, producer_epoch: 0 };
     let identity = match context.fill.as_ref().map(Fill::next) {
         Some(Some(identity)) => identity,
@@ -172,6 +207,13 @@ pub(super) fn compacts(configs: &MirrorTopicConfigs) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_mirror_from_before_the_upgrade_may_have_had_an_older_owner() {
+        assert!(may_have_had_older_owner(&MirrorTopic::default()));
+        let writers = catalog::writers::Writers::tracked();
+        assert!(!may_have_had_older_owner(&MirrorTopic { writers, ..MirrorTopic::default() }));
+    }
 
     #[test]
     fn late_markers_are_fenced_only_if_no_earlier_fence_may_still_arrive() {

@@ -57,6 +57,13 @@ pub async fn raise_limit(
             );
             Err(ResumeError::Action(ErrorAction::Park { error: MirrorError::RecordTooLarge, message }))
         }
+        Err(TopicAdminError::Failed(kafka::Error::Unsupported { .. })) => {
+            let message = format!(
+                "the next batch has {bytes} bytes, and the destination lacks the capability alter_configs; raise \
+                 {LIMIT} of the mirror topic with the destination's own tools"
+            );
+            Err(ResumeError::Action(ErrorAction::Park { error: MirrorError::RecordTooLarge, message }))
+        }
         Err(error) => Err(retry(error.to_string())),
     }
 }

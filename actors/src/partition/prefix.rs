@@ -124,6 +124,12 @@ pub fn on_trim_error(error: &Error) -> ResumeError {
             error: MirrorError::AuthorizationError,
             message: format!("{message}; grant DELETE on the mirror topic at the destination"),
         },
+        _ if matches!(error, Error::Unsupported { .. }) => ErrorAction::Park {
+            error: MirrorError::MissingCapability,
+            message: format!(
+                "{message}; without the capability delete_records, a mirror must start at offset 0"
+            ),
+        },
         // This includes a partition leader that has not yet learned that the topic's policy includes
         // `delete`. The policy was checked earlier.
         _ => ErrorAction::Retry { message },

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::voters::{MembershipChange, RaftMembers};
-use catalog::{Action, CommandError, Fill, MirrorKey, NodeId, Outcome};
+use catalog::{Action, Capabilities, CommandError, Fill, MirrorKey, NodeId, Outcome};
 use consensus::{Applied, Consensus, MemberError, Status, SubmitError};
 use tokio::sync::watch;
 
@@ -93,6 +93,15 @@ impl dyn CatalogPort + '_ {
         let partition = applied.catalog.mirror(mirror).and_then(|m| m.partitions.get(partition as usize));
         let assignment = partition.and_then(|p| p.assignment.as_ref());
         assignment.is_some_and(|a| a.node == self.node() && a.epoch == assignment_epoch)
+    }
+
+    /// Returns the stored capabilities of a mirror's destination.
+    pub fn destination_capabilities(&self, mirror: &MirrorKey) -> Arc<Capabilities> {
+        let catalog = &self.applied().catalog;
+        let link = catalog.links.get(&mirror.link);
+        link.and_then(|link| catalog.capabilities.get(&link.destination_cluster_id))
+            .cloned()
+            .unwrap_or_default()
     }
 
     /// Returns the producer identities that were used to fill the partition's gaps, according to the applied

@@ -40,6 +40,8 @@ pub const TASK: &str = "LogStartSync";
 /// The interval between rounds. Brokers apply retention every five minutes
 /// (`log.retention.check.interval.ms`), but DeleteRecords can come at any time.
 const SYNC_INTERVAL: Duration = Duration::from_secs(5);
+/// A trim needs the offsets of all groups. The next round waits a second longer for every this many groups.
+const GROUPS_PER_SECOND: usize = 2_500;
 
 /// The maximum number of errors and of remarks that are reported. The rest are only counted.
 const REPORTED_MAX: usize = 50;
@@ -60,15 +62,16 @@ pub fn is_enabled(configs: &BTreeMap<String, String>) -> bool {
 impl LogStartSync {
     /// Runs until the task is aborted.
     pub async fn run(self) {
+        let mut pause = Duration::ZERO;
         loop {
-            tokio::time::sleep(SYNC_INTERVAL).await;
+            tokio::time::sleep(SYNC_INTERVAL + std::mem::take(&mut pause)).await;
             let link = self.catalog.watch().borrow().catalog.links.get(&self.link).cloned();
             let Some(link) = link.filter(|link| is_enabled(&link.configs)) else {
                 self.node_status.clear_task(&self.link, TASK);
                 count_round(&self.catalog.applied().catalog, &self.link, TASK, RoundResult::Skipped);
                 continue;
             };
-            let RoundReport { errors, remarks } = self.round(&link).await.bounded(REPORTED_MAX);
+            let RoundReport { errors, remarks } = self.round(&link, &mut pause).await.bounded(REPORTED_MAX);
             for (topic, error) in errors.iter().filter(|_| !self.clusters.has_outage()) {
                 tracing::warn!(%topic, "{TASK}: {}", error.message);
             }
@@ -77,11 +80,17 @@ impl LogStartSync {
         }
     }
 
-    async fn round(&self, link: &Link) -> RoundReport {
+    async fn round(&self, link: &Link, pause: &mut Duration) -> RoundReport {
         let mut found = RoundReport::default();
         let managed = link.mirrors.values().filter(|mirror| is_synced_by(link, mirror, self.node));
         let own_mirrors: Vec<Arc<MirrorTopic>> = managed.cloned().collect();
         if own_mirrors.is_empty() {
+            return found;
+        }
+        let applied = self.catalog.applied();
+        let capabilities = applied.catalog.capabilities_of(&link.destination_cluster_id);
+        if let Some(remark) = capabilities.explain("the destination", catalog::Capability::DeleteRecords) {
+            found.add_general_remark(remark);
             return found;
         }
         let (source, destination, mirrors, errors) = match read::verify_topics(
@@ -122,6 +131,7 @@ impl LogStartSync {
         };
         let groups =
             read::groups(Side::Destination, self.clusters.group_destination(), &destination, |_| true).await;
+        *pause = Duration::from_secs((groups.listed.len() / GROUPS_PER_SECOND) as u64);
         if !groups.is_complete || !groups.errors.is_empty() {
             found.add(groups.errors);
             found.add_general_remark(

@@ -7,8 +7,11 @@ mod fake_consensus;
 mod gap_fill;
 mod high_latency;
 mod ignored_configs;
+mod large_clusters;
 mod panics;
+mod slow_sources;
 mod supervision;
+mod trial;
 mod world;
 
 use std::time::Duration;

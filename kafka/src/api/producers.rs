@@ -3,28 +3,38 @@
 use std::time::Duration;
 
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
-use kafka_protocol::messages::{ApiKey, DescribeProducersRequest, InitProducerIdRequest, TransactionalId};
+use kafka_protocol::messages::{DescribeProducersRequest, InitProducerIdRequest, TransactionalId};
 use kafka_protocol::protocol::StrBytes;
 
 use crate::api::coordinator;
+use crate::api::versions::api;
 use crate::client::{Client, topic_name};
 use crate::error::{Error, ErrorCode};
-use crate::net::bounds_check;
+use crate::net::bounds_check::Field::{Array, I16, I32, I64, Str, Tags};
 use crate::net::connection::{Api, Connection, Gate, METADATA_FRAME_BYTES_MAX};
 
-static INIT_PRODUCER_ID: Api = Api {
-    key: ApiKey::InitProducerId as i16,
-    name: "InitProducerId",
-    versions: &[(1, false, bounds_check::INIT_PRODUCER_ID_V1)],
-};
-static DESCRIBE_PRODUCERS: Api = Api {
-    key: ApiKey::DescribeProducers as i16,
-    name: "DescribeProducers",
-    versions: &[(0, true, bounds_check::DESCRIBE_PRODUCERS_V0)],
-};
+pub(crate) static INIT_PRODUCER_ID: Api = api!(
+    InitProducerId,
+    versions: [1, 2, 3, 4, 0],
+    flexible_from: 2,
+    response: &[I32, I16, I64, I16, Tags]
+);
+pub(crate) static DESCRIBE_PRODUCERS: Api = api!(
+    DescribeProducers,
+    versions: [0],
+    flexible_from: 0,
+    response: &[
+        I32,
+        Array(&[Str, Array(&[I32, I16, Str, Array(&[I64, I32, I32, I64, I32, I64, Tags]), Tags]), Tags]),
+        Tags,
+    ]
+);
 
 /// Lockstep opens a transaction under these ids only to write a fence, and ends it at once.
 const TRANSACTION_TIMEOUT_MS: i32 = 60_000;
+/// The timeout is halved down to this value while it exceeds the brokers' `transaction.max.timeout.ms`.
+const TRANSACTION_TIMEOUT_MIN_MS: i32 = 1_000;
+const INVALID_TRANSACTION_TIMEOUT: i16 = 50;
 
 /// Returns the producer id and the new producer epoch of a transactional id. The request is sent only while
 /// the optional `gate` is open.
@@ -40,10 +50,17 @@ pub async fn init_producer_id(
 ) -> Result<(i64, i16), Error> {
     let connection = coordinator::connect_for_transactional_id(client, transactional_id).await?;
     let id = TransactionalId(StrBytes::from_string(transactional_id.to_owned()));
-    let request = InitProducerIdRequest::default()
+    let mut request = InitProducerIdRequest::default()
         .with_transactional_id(Some(id))
         .with_transaction_timeout_ms(TRANSACTION_TIMEOUT_MS);
-    let response = connection.call_gated(&INIT_PRODUCER_ID, &request, gate).await?;
+    let response = loop {
+        let response = connection.call_gated(&INIT_PRODUCER_ID, &request, gate.clone()).await?;
+        let timeout_ms = request.transaction_timeout_ms;
+        if response.error_code != INVALID_TRANSACTION_TIMEOUT || timeout_ms == TRANSACTION_TIMEOUT_MIN_MS {
+            break response;
+        }
+        request.transaction_timeout_ms = (timeout_ms / 2).max(TRANSACTION_TIMEOUT_MIN_MS);
+    };
     ErrorCode::check(response.error_code, format!("InitProducerId of {transactional_id}"))?;
     Ok((response.producer_id.0, response.producer_epoch))
 }

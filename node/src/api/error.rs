@@ -74,6 +74,11 @@ impl ApiError {
         Self { retry_after: Some(seconds.into()), ..Self::new(StatusCode::TOO_MANY_REQUESTS, message) }
     }
 
+    /// Returns a 503 error for a request that would have to wait for others that wait for brokers.
+    pub fn busy(message: &str) -> Self {
+        Self { retry_after: Some(RETRY_AFTER_BROKER), ..Self::new(StatusCode::SERVICE_UNAVAILABLE, message) }
+    }
+
     pub fn no_link(name: &str, cluster: &str) -> Self {
         let message = format!("link '{name}' was not found on cluster '{cluster}'");
         Self { code: NO_LINK, ..Self::new(StatusCode::NOT_FOUND, message) }
@@ -122,7 +127,9 @@ impl From<PreflightError> for ApiError {
     fn from(error: PreflightError) -> Self {
         let message = error.to_string();
         match error {
-            PreflightError::Invalid { .. } => Self::bad_request(message),
+            PreflightError::Invalid { .. } | PreflightError::MissingCapability(_) => {
+                Self::bad_request(message)
+            }
             PreflightError::TopicNotFound { .. } => {
                 Self { code: NO_TOPIC, ..Self::new(StatusCode::NOT_FOUND, message) }
             }

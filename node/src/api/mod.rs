@@ -9,6 +9,7 @@
 //! - `types` defines the request and response bodies, which the CLI shares. `error` defines error responses.
 //! - `extract`, `names`, `keys`, `alter` and `paging` parse and validate requests.
 //! - `views` builds response rows from the catalog and the observed state. `secrets` encrypts and hides secrets.
+//! - `doctor` checks links and clusters.
 //! - [`entropy`] provides random bytes.
 
 // The simulation runs this module, so randomness and time must come from injected dependencies.
@@ -17,6 +18,8 @@
 pub(crate) mod alter;
 pub mod audit;
 pub mod auth;
+mod capabilities;
+pub(crate) mod doctor;
 pub mod entropy;
 pub(crate) mod error;
 pub(crate) mod extract;
@@ -224,6 +227,9 @@ fn documented_routes() -> OpenApiRouter {
         .routes(routes!(routes::link_configs::list))
         .routes(routes!(routes::link_configs::show, routes::link_configs::set, routes::link_configs::delete))
         .routes(routes!(routes::link_configs::alter))
+        .routes(routes!(routes::doctor::link))
+        .routes(routes!(routes::doctor::cluster))
+        .routes(routes!(routes::doctor::trial))
         .routes(routes!(routes::group_offsets::show))
         .routes(routes!(routes::group_offsets::reset))
         .routes(routes!(routes::mirrors::list, routes::mirrors::create))

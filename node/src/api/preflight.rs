@@ -7,10 +7,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use actors::clusters::capabilities;
 use actors::lifecycle::preflight::after_delete;
 use actors::lifecycle::preflight::divergent::{self, ExportedRecordPage};
 use actors::lifecycle::preflight::fail_back::{self, FailbackOptions, FailbackPlan, FailbackRoute};
 use actors::lifecycle::preflight::{self, MirrorPlan, MirrorRequest, PreflightError, ProbedCluster};
+use actors::support::catalog_port::CatalogPort;
 use actors::sync::acls::preview::preview;
 use actors::sync::group_offsets::report::{self, OffsetReport};
 use actors::sync::group_offsets::reset;
@@ -24,6 +26,9 @@ use tokio::time::Instant;
 /// The timeout of one operation. It is shorter than the CLI's timeout, so that the CLI receives the cause of
 /// a failure.
 const TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The timeout for a trial and the storing of its result. With the plan that follows, it is below the CLI's timeout.
+const TRIAL_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// The maximum number of concurrent failback plans. At this limit, 1000 topics take a few seconds with 100 ms
 /// of latency to the clusters.
@@ -46,12 +51,23 @@ pub type PlansFuture<'a> =
 pub type AclPreviewFuture<'a> = Pin<Box<dyn Future<Output = Vec<String>> + Send + 'a>>;
 
 pub trait Preflight: Send + Sync {
+    /// Returns the dialer for checks that keep their own clients.
+    fn dial(&self) -> Arc<dyn Dial>;
+
     /// Connects to a cluster with these client configs and returns its identity.
     fn probe<'a>(
         &'a self,
         name: &'a str,
         configs: &'a BTreeMap<String, String>,
     ) -> PreflightFuture<'a, ProbedCluster>;
+
+    /// Reads, tries and stores the capabilities of the link's destination, as far as that has not been done.
+    fn prepare_destination<'a>(
+        &'a self,
+        catalog: &'a dyn CatalogPort,
+        link: &'a Link,
+        now_ms: i64,
+    ) -> PreflightFuture<'a, ()>;
 
     /// Returns the plan for creating a mirror topic.
     fn plan<'a>(
@@ -130,6 +146,10 @@ pub trait Preflight: Send + Sync {
 pub struct LivePreflight(pub Arc<dyn Dial>);
 
 impl Preflight for LivePreflight {
+    fn dial(&self) -> Arc<dyn Dial> {
+        self.0.clone()
+    }
+
     fn probe<'a>(
         &'a self,
         name: &'a str,
@@ -137,6 +157,19 @@ impl Preflight for LivePreflight {
     ) -> PreflightFuture<'a, ProbedCluster> {
         let cluster = format!("cluster '{name}'");
         Box::pin(with_default_timeout(cluster, preflight::probe_cluster(self.0.clone(), name, configs)))
+    }
+
+    fn prepare_destination<'a>(
+        &'a self,
+        catalog: &'a dyn CatalogPort,
+        link: &'a Link,
+        now_ms: i64,
+    ) -> PreflightFuture<'a, ()> {
+        Box::pin(with_timeout(TRIAL_TIMEOUT, format!("cluster '{}'", link.destination), async move {
+            let destination =
+                preflight::destination_client(self.0.clone(), &catalog.applied().catalog, link)?;
+            capabilities::prepare_destination(&destination, catalog, link, now_ms).await
+        }))
     }
 
     fn plan<'a>(

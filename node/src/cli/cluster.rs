@@ -36,7 +36,7 @@ enum Verb {
     /// List the registered clusters
     #[command(after_help = "Example:\n  lockstep cluster list -o json")]
     List,
-    /// Show a cluster and its client configuration
+    /// Show a cluster, its client configuration and its capabilities
     #[command(after_help = "Example:\n  lockstep cluster describe east")]
     Describe {
         /// Name of the cluster in Lockstep
@@ -93,6 +93,9 @@ struct Update {
     #[arg(long)]
     dry_run: bool,
 }
+
+/// This many names fit a terminal of 100 columns.
+const CAPABILITIES_PER_LINE: usize = 4;
 
 const PATH: &str = "/lockstep/v1/clusters";
 
@@ -186,5 +189,25 @@ fn describe(row: &ClusterRow) -> String {
     fields.extend(row.state_message.clone().map(|message| ("Reason", message)));
     let configs = row.configs.iter().map(|entry| ("Config", format!("{}={}", entry.name, entry.value)));
     fields.extend(configs);
+    fields.extend(capabilities(row));
     output::fields(&fields)
+}
+
+fn capabilities(row: &ClusterRow) -> Vec<(&'static str, String)> {
+    let trial = match (row.trial_time_ms, row.looks_like_apache_kafka) {
+        (_, None) => return vec![("Capabilities", "unknown".to_owned())],
+        (Some(time_ms), _) => output::time(time_ms),
+        (None, Some(true)) => "none; the cluster looks like Apache Kafka".to_owned(),
+        (None, Some(false)) => "none yet; the cluster does not look like Apache Kafka".to_owned(),
+    };
+    let mut fields = vec![("Last trial", trial)];
+    for (label, state) in [("Confirmed", "CONFIRMED"), ("Offered", "OFFERED")] {
+        let names: Vec<&str> =
+            row.capabilities.iter().filter(|one| one.state == state).map(|one| &*one.name).collect();
+        fields.extend(names.chunks(CAPABILITIES_PER_LINE).map(|names| (label, names.join(", "))));
+    }
+    let missing =
+        row.capabilities.iter().filter_map(|one| Some(format!("{}: {}", one.name, one.detail.as_ref()?)));
+    fields.extend(missing.map(|line| ("Missing", line)));
+    fields
 }

@@ -191,6 +191,8 @@ fn a_mirror() -> MirrorRow {
         deleted_early: Vec::new(),
         keyless_records_skipped: Vec::new(),
         source_without_topic_id: false,
+        weaker_guarantees: Vec::new(),
+        warnings: Vec::new(),
         configs_left_out: None,
         config_overrides: Vec::new(),
     }

@@ -111,10 +111,17 @@ async fn send(
     changes: Changes,
     gate: Option<&Gate>,
 ) -> Result<(), TopicAdminError> {
-    match gate {
+    let sent = match gate {
         _ if changes.is_empty() => Ok(()),
         Some(gate) => topics::alter_topic_configs(destination, topic, &changes, Some(gate.clone())).await,
         None => topics::validate_topic_configs(destination, topic, &changes).await,
+    };
+    match sent {
+        Err(TopicAdminError::Failed(Error::Unsupported { .. })) => Err(TopicAdminError::Refused {
+            code: left_out::UNSUPPORTED_VERSION,
+            message: "the destination lacks the capability alter_configs".into(),
+        }),
+        sent => sent,
     }
 }
 

@@ -8,5 +8,6 @@
 
 pub mod alter;
 pub mod search;
+pub mod source;
 #[cfg(test)]
 mod tests;

@@ -8,6 +8,7 @@ use kafka::ErrorCode;
 use super::{Changes, POLICY, Values, changed, is_held, retention, same};
 use crate::config::link_keys::TOPIC_CONFIG_SYNC_INCLUDE;
 
+pub(crate) const UNSUPPORTED_VERSION: ErrorCode = ErrorCode(35);
 pub(crate) const INVALID_CONFIG: ErrorCode = ErrorCode(40);
 pub(crate) const INVALID_REQUEST: ErrorCode = ErrorCode(42);
 
@@ -41,7 +42,8 @@ pub enum Reason {
 impl Reason {
     /// Returns true if the same request may succeed later without any change at the destination.
     pub fn is_retriable(&self) -> bool {
-        matches!(self, Self::Refused { code, .. } if !is_about_configs(*code)) && !self.is_unauthorized()
+        matches!(self, Self::Refused { code, .. } if !is_about_configs(*code) && *code != UNSUPPORTED_VERSION)
+            && !self.is_unauthorized()
     }
 
     pub fn is_unauthorized(&self) -> bool {

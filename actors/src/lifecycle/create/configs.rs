@@ -11,7 +11,7 @@ use kafka::{Client, ErrorCode};
 
 use super::SetupError;
 use crate::clusters::link_clusters::LinkClusters;
-use crate::clusters::topic_configs::{alter, search};
+use crate::clusters::topic_configs::{self, alter, search};
 use crate::clusters::topic_id;
 use crate::clusters::{chained_source, temporary_cleanup_policy};
 use crate::config::topic::left_out::{self, INVALID_CONFIG, LeftOut, Reasons};
@@ -150,7 +150,7 @@ impl ConfigureStep<'_> {
         let Self { clusters, catalog, key, mirror, .. } = *self;
         let (source, topic) = (clusters.source(), &*mirror.source_topic);
         let at_source = |error| SetupError::Retriable(format!("source: {error}"));
-        let mut configs = topics::topic_configs(source, topic).await.map_err(at_source)?;
+        let mut configs = topic_configs::source::read(source, topic).await.map_err(at_source)?;
         // The retention of another topic with the same name could delete the only copy of the records.
         if topic_id::has_changed(source, topic, mirror.source_topic_id).await.map_err(at_source)? {
             return Err(super::source_recreated(mirror));

@@ -235,8 +235,11 @@ async fn prepare(
         (None, None) => create_empty_topic(destination, mirror, &include, policy_mode).await?,
     };
     configure.run(synced, policy_mode, &gate).await?;
-    let (producer_id, producer_epoch) =
-        producers::init_producer_id(destination, &transactional_id(key, mirror), None).await?;
+    let (producer_id, producer_epoch) = match catalog.destination_capabilities(key).unguarded_because() {
+        // No stop will fence this producer, so it needs no transactional id.
+        Some(_) => (producers::fresh_producer_id(&destination.any_broker().await?, None).await?, 0),
+        None => producers::init_producer_id(destination, &transactional_id(key, mirror), None).await?,
+    };
     Ok((TopicId(*topic.topic_id.as_bytes()), ProducerIdentity { producer_id, producer_epoch }))
 }
 
@@ -275,7 +278,7 @@ async fn create_empty_topic(
     if mirror
         .former_source
         .as_ref()
-        .is_some_and(|former| topic.topic_id.as_bytes() == &former.topic.topic_id.0)
+        .is_some_and(|former| take_over::is_former_topic(mirror, &former.topic, &topic, &logs))
     {
         return Err(SetupError::Retriable(format!("topic '{}' to be deleted", mirror.name)));
     }

@@ -6,14 +6,13 @@ use std::time::Duration;
 use catalog::{Catalog, Link, MirrorTopic, TopicId};
 use kafka::ErrorCode;
 use kafka::api::topics::{self, TopicAdminError};
-use kafka::client::{Client, Dial};
+use kafka::client::Dial;
 use kafka::net::connection::Gate;
 use tokio::time::Instant;
 use uuid::Uuid;
 
 use super::PreflightError;
 use crate::clusters::topic_id;
-use crate::config::client::client_configs;
 use crate::config::topic::cleaning;
 use crate::lifecycle::stop::fence::{self, FenceRetryState};
 
@@ -31,14 +30,14 @@ pub async fn delete_topic(
     topic: &str,
     topic_id: TopicId,
 ) -> Result<(), PreflightError> {
-    let destination = destination(dial, catalog, link)?;
+    let destination = super::destination_client(dial, catalog, link)?;
     let not_deleted = |message: String| {
         let (topic, cluster) = (topic.to_owned(), format!("cluster '{}'", link.destination));
         PreflightError::TopicNotDeleted { topic, cluster, message }
     };
     // The metadata response verifies that these brokers belong to the expected cluster.
     destination.metadata(Some(&[])).await.map_err(|e| not_deleted(e.to_string()))?;
-    match topics::delete_topic(&destination, Uuid::from_bytes(topic_id.0), None).await {
+    match topics::delete_topic(&destination, topic, Uuid::from_bytes(topic_id.0), None).await {
         Ok(()) | Err(TopicAdminError::Refused { code: ErrorCode::UNKNOWN_TOPIC_ID, .. }) => Ok(()),
         Err(TopicAdminError::Refused { code: ErrorCode::TOPIC_AUTHORIZATION_FAILED, .. }) => {
             Err(not_deleted("grant DELETE on it, or delete it with Kafka's tools".into()))
@@ -63,10 +62,10 @@ pub async fn fence(
     mirror: &MirrorTopic,
     (gate, limit): (Gate, Duration),
 ) -> Result<(), PreflightError> {
-    let destination = destination(dial, catalog, link)?;
+    let destination = super::destination_client(dial, catalog, link)?;
     let key = link.key(&mirror.name);
     let until = Instant::now() + limit;
-    let mut attempts = FenceRetryState::default();
+    let mut attempts = FenceRetryState::new(catalog.capabilities_of(&link.destination_cluster_id));
     loop {
         let result = match fence::fence_producer(&destination, &key, mirror, &gate, &mut attempts).await {
             Ok(Some(target)) => target.wait_until_replicated().await,
@@ -93,7 +92,7 @@ pub async fn restore_configs(
     link: &Link,
     mirror: &MirrorTopic,
 ) -> Result<(), PreflightError> {
-    let (destination, topic) = (destination(dial, catalog, link)?, &*mirror.name);
+    let (destination, topic) = (super::destination_client(dial, catalog, link)?, &*mirror.name);
     let cluster = format!("cluster '{}'", link.destination);
     let read = async {
         let actual = topics::topic_configs(&destination, topic).await?;
@@ -110,9 +109,4 @@ pub async fn restore_configs(
         }
         Ok(None) | Err(_) => Ok(()),
     }
-}
-
-fn destination(dial: Arc<dyn Dial>, catalog: &Catalog, link: &Link) -> Result<Client, PreflightError> {
-    let (_, destination) = client_configs(catalog, link)?;
-    Ok(Client::for_cluster(destination, dial, link.destination_cluster_id.clone()))
 }

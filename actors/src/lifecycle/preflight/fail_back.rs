@@ -7,12 +7,13 @@ use std::time::Duration;
 
 use catalog::command::NewMirror;
 use catalog::fail_back::{FailBack, FailbackMode};
-use catalog::{Catalog, Link, MirrorStatus, MirrorTopic, TopicId};
+use catalog::{Capabilities, Catalog, Link, MirrorStatus, MirrorTopic, TopicId};
 use kafka::api::offsets::LogEnds;
 use kafka::api::topics::ConfigSource;
 use kafka::client::{Client, Dial};
 use kafka::{ConfigError, TopicMetadata};
 
+use super::capabilities::Destination;
 use super::divergence_point::{ComparedPartition, PartitionPair};
 use super::{
     MirrorPlan, MirrorRequest, PreflightError, describe_configs, source_topic, topic_configs, unreachable,
@@ -80,6 +81,7 @@ pub fn failback_hint(catalog: &Catalog, link: &Link, plan: &MirrorPlan) -> Optio
 pub struct FailbackClients {
     source: Client,
     destination: Client,
+    destination_capabilities: Capabilities,
 }
 
 impl FailbackClients {
@@ -91,7 +93,8 @@ impl FailbackClients {
         let (source, destination) = client_configs(catalog, back)?;
         let source = Client::for_cluster(source, dial.clone(), back.source_cluster_id.clone());
         let destination = Client::for_cluster(destination, dial, back.destination_cluster_id.clone());
-        Ok(Self { source, destination })
+        let destination_capabilities = catalog.capabilities_of(&back.destination_cluster_id).clone();
+        Ok(Self { source, destination, destination_capabilities })
     }
 }
 
@@ -130,11 +133,12 @@ pub async fn plan(
     route: FailbackRoute<'_>,
     FailbackOptions { mode, compare_logs }: FailbackOptions,
 ) -> Result<FailbackPlan, PreflightError> {
-    let FailbackClients { source, destination } = clusters;
+    let FailbackClients { source, destination, .. } = clusters;
     let FailbackRoute { link, stopped, back } = route;
     let source_name = format!("cluster '{}'", link.destination);
     let destination_name = format!("cluster '{}'", back.destination);
 
+    let at_destination = Destination::read(destination, &clusters.destination_capabilities, back).await?;
     let new = source_topic(source, &source_name, &stopped.name).await?;
     check_id(&new, stopped.destination_topic_id, &stopped.name, &source_name)?;
     let old = source_topic(destination, &destination_name, &stopped.source_topic).await?;
@@ -183,6 +187,7 @@ pub async fn plan(
         configs: topic_configs(&found, &request, &include)?,
     };
     if mode == FailbackMode::Reverse {
+        at_destination.check_reversal()?;
         super::configs::check_reversal(
             destination,
             &destination_name,
@@ -195,6 +200,8 @@ pub async fn plan(
         FailbackMode::Reverse => Vec::new(),
         FailbackMode::Restore => {
             let new_logs = self::logs(source, &source_name, &stopped.name, &new).await?;
+            let has_prefix = new_logs.iter().any(|log| log.start_offset > 0);
+            at_destination.check_restore(has_prefix, link::GapFill::from_configs(&back.configs))?;
             let found = [(&old, &logs[..]), (&new, &new_logs[..])];
             overlaps(clusters, route, found, topic::is_compacted(&mirror.configs), compare_logs).await?
         }
@@ -213,7 +220,7 @@ pub async fn plan(
 
 /// Returns the overlap of each partition of the former source with the new source.
 async fn overlaps(
-    FailbackClients { source, destination }: &FailbackClients,
+    FailbackClients { source, destination, .. }: &FailbackClients,
     FailbackRoute { stopped, back, .. }: FailbackRoute<'_>,
     [(old, old_logs), (new, new_logs)]: [(&TopicMetadata, &[LogEnds]); 2],
     is_compacted: bool,

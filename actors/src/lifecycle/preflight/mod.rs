@@ -5,6 +5,7 @@
 //! topic after its mirror was deleted.
 
 pub mod after_delete;
+mod capabilities;
 mod configs;
 mod divergence_point;
 pub mod divergent;
@@ -13,26 +14,29 @@ pub mod fail_back;
 mod gap_fill;
 mod gap_sample;
 mod plan;
+mod tiered;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use catalog::{Catalog, Link, TopicId};
+use catalog::{Capabilities, Catalog, Link, TopicId};
 use kafka::api::topics::{self, ConfigValue, TopicAdminError};
 use kafka::client::{Client, Dial};
 use kafka::{ClientConfig, Error, ErrorCode, TopicMetadata};
 
+use crate::clusters::capabilities::{read_identified, weaker_guarantees};
 use crate::clusters::partition_leaders;
 use crate::clusters::temporary_cleanup_policy;
 use crate::config::client::client_configs;
 use crate::config::link;
 use crate::config::link_keys::START_OFFSET;
 use crate::config::topic::left_out::LeftOut;
-use crate::config::topic::{ALWAYS, HELD, is_compacted, overrides, retention};
+use crate::config::topic::{ALWAYS, HELD, is_compacted, overrides, retention, values};
 use crate::lifecycle::create;
 use crate::lifecycle::start_offset::{self, StartOffsetSpec};
 
 pub use crate::clusters::preflight_error::PreflightError;
+pub use capabilities::check_link;
 pub use existing::{Adoption, ExistingTopic};
 pub use plan::MirrorPlan;
 use plan::draft;
@@ -53,9 +57,11 @@ pub struct MirrorRequest {
 pub struct ProbedCluster {
     pub cluster_id: String,
     pub brokers: usize,
+    /// The capabilities according to request versions alone.
+    pub capabilities: Capabilities,
 }
 
-/// Connects to a cluster with the given client configs and returns its cluster id and broker count.
+/// Connects to a cluster with the given client configs and returns its cluster id, broker count and capabilities.
 ///
 /// # Errors
 /// Returns [`PreflightError::Invalid`] with the name of an invalid config key, or
@@ -69,10 +75,25 @@ pub async fn probe_cluster(
     let cluster = format!("cluster '{name}'");
     let metadata = client.metadata(Some(&[])).await.map_err(|e| unreachable(&cluster, &e))?;
     let cluster_id = metadata.cluster_id.ok_or_else(|| PreflightError::Unreachable {
-        cluster,
+        cluster: cluster.clone(),
         message: "its brokers report no cluster id, which Lockstep needs to identify a cluster".into(),
     })?;
-    Ok(ProbedCluster { cluster_id, brokers: metadata.brokers.len() })
+    let capabilities = read_identified(&client, &cluster_id, &Capabilities::default()).await;
+    let capabilities = capabilities.map_err(|e| unreachable(&cluster, &e))?;
+    Ok(ProbedCluster { cluster_id, brokers: metadata.brokers.len(), capabilities })
+}
+
+/// Returns a new client for a link's destination.
+///
+/// # Errors
+/// Returns an error if the link's client configs are invalid.
+pub fn destination_client(
+    dial: Arc<dyn Dial>,
+    catalog: &Catalog,
+    link: &Link,
+) -> Result<Client, PreflightError> {
+    let (_, destination) = client_configs(catalog, link)?;
+    Ok(Client::for_cluster(destination, dial, link.destination_cluster_id.clone()))
 }
 
 /// Plans one mirror topic on a link. It checks the source and the destination and changes neither.
@@ -91,14 +112,14 @@ pub async fn plan_mirror(
     let source = client(source, &link.source_cluster_id);
     let destination = client(destination, &link.destination_cluster_id);
     let mut plan = plan_mirror_with_clients(&source, &destination, (catalog, link), request).await?;
-    if request.estimates_gaps || is_compacted(&plan.topic_configs) {
+    if plan.gaps.is_none() && (request.estimates_gaps || is_compacted(&plan.topic_configs)) {
         plan.gaps = gap_sample::estimate(&source, &destination, &plan).await;
     }
     Ok(plan)
 }
 
-/// Plans one mirror topic like [`plan_mirror`], using existing clients of the link's two clusters. It does not
-/// estimate gaps.
+/// Plans one mirror topic like [`plan_mirror`], using existing clients of the link's two clusters. It estimates
+/// gaps only if the destination cannot fill them with markers.
 ///
 /// # Errors
 /// Returns a [`PreflightError`] that says why the mirror cannot be created.
@@ -113,7 +134,9 @@ pub async fn plan_mirror_with_clients(
 
     let partitions = source_topic(source, &source_name, &request.source_topic).await?.partitions.len();
     let synced = link::synced_topic_configs(&link.configs);
-    let mut found = describe_configs(source, &source_name, &request.source_topic).await?;
+    let at_source = capabilities::read_source(source, catalog, link).await?;
+    let found = crate::clusters::topic_configs::source::read(source, &request.source_topic).await;
+    let mut found = found.map_err(|e| unreachable(&source_name, &e))?;
     crate::clusters::chained_source::undo_temporary_configs(catalog, link, &request.source_topic, &mut found);
     let mut topic_configs = topic_configs(&found, request, &synced)?;
     configs::check_level(&topic_configs, catalog.level())?;
@@ -135,7 +158,11 @@ pub async fn plan_mirror_with_clients(
         false => read_source.await,
     };
     let (topic, logs) = read.map_err(|e| unreachable(&source_name, &e))?;
+    let known = catalog.capabilities_of(&link.destination_cluster_id);
+    let at_destination = capabilities::Destination::read(destination, known, link).await?;
     let mut plan = MirrorPlan {
+        weaker_guarantees: weaker_guarantees(&at_source, &at_destination.capabilities),
+        warnings: tiered::warning(&values(&found), &topic_configs).into_iter().collect(),
         source_topic: request.source_topic.clone(),
         source_topic_id: TopicId(*topic.topic_id.as_bytes()),
         mirror_topic: request.mirror_topic.clone(),
@@ -169,6 +196,10 @@ pub async fn plan_mirror_with_clients(
         )
         .await?
     };
+    if at_destination.capabilities.marker_obstacle().is_some() {
+        plan.gaps = gap_sample::estimate(source, destination, &plan).await;
+    }
+    at_destination.check_plan(&plan, link::GapFill::from_configs(&link.configs).for_mirror(&draft(&plan)))?;
     configs::accept(&mut plan, request, &destination_name, left_out)?;
     Ok(plan)
 }
@@ -184,7 +215,12 @@ async fn while_connecting<T>(client: &Client, work: impl Future<Output = T>) -> 
 }
 
 fn unreachable(cluster: &str, error: &Error) -> PreflightError {
-    cluster_error(cluster, error.code(), error.to_string())
+    match error {
+        Error::Unsupported { .. } => {
+            PreflightError::MissingCapability(format!("{cluster} cannot be used: {error}"))
+        }
+        _ => cluster_error(cluster, error.code(), error.to_string()),
+    }
 }
 
 fn cluster_error(cluster: &str, code: Option<ErrorCode>, message: String) -> PreflightError {

@@ -16,7 +16,7 @@ use crate::partition::TRIM_SETTLES_AFTER;
 
 /// A description of what creating a mirror would do. A dry run shows the plan, and a real run records it in
 /// the catalog.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct MirrorPlan {
     pub source_topic: String,
     pub source_topic_id: TopicId,
@@ -35,6 +35,9 @@ pub struct MirrorPlan {
     pub left_out: Vec<LeftOut>,
     /// The gaps from the first mirrored offset on, according to a sample. `None` if no sample was read.
     pub gaps: Option<GapEstimate>,
+    /// The guarantees that are weaker between these clusters than on Apache Kafka.
+    pub weaker_guarantees: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
 impl MirrorPlan {
@@ -151,9 +154,7 @@ mod tests {
             topic_configs: [("cleanup.policy".to_owned(), policy.to_owned())].into(),
             source_logs: vec![SourceLog { start_offset: 0, end_offset: 3_000_000, first_offset }; 4],
             markers_max: 1_000_000,
-            existing: None,
-            left_out: Vec::new(),
-            gaps: None,
+            ..MirrorPlan::default()
         };
         assert_eq!(plan("delete", 0).gap_fill_time_max(), Duration::ZERO);
         let alternating = GapEstimate::new([GapCounts::of_gap(1).times(1_500_000.0); 4], 1);

@@ -233,7 +233,7 @@ impl StopJob {
         self.reports.wait_until_idle().await;
         self.await_fence_decision().await;
         let mut back_off = RETRY.first;
-        let mut retry_state = fence::FenceRetryState::default();
+        let mut retry_state = fence::FenceRetryState::new(&self.catalog.destination_capabilities(&self.key));
         // A completed fence is not repeated, because each fence uses an offset in every partition.
         let mut fenced = None;
         loop {
@@ -255,6 +255,9 @@ impl StopJob {
                     };
                     let (topic, fence) = (&self.key.topic, &mirror.writers.fence);
                     match fence {
+                        FenceDecision::Needed(reason) if retry_state.waits() => {
+                            tracing::info!(%topic, %reason, "mirror topic {kind} after a wait for former owners");
+                        }
                         FenceDecision::Needed(reason) => {
                             tracing::info!(%topic, %reason, "mirror topic {kind} with a fence");
                         }
@@ -293,6 +296,9 @@ impl StopJob {
         let (result, acls) = match fenced {
             Some(fenced) => fenced,
             None => {
+                if retry_state.waits() && mirror.writers.fence != FenceDecision::NotNeeded {
+                    self.set_waiting("the leases and requests of its former owners to expire".into());
+                }
                 let mut ended =
                     fence::end_mirror(self.clusters.destination(), &self.key, mirror, gate, retry_state)
                         .await?;
@@ -313,6 +319,7 @@ impl StopJob {
                     ended.remarks.extend(left);
                     acls = found;
                 }
+                ended.remarks.extend(self.locks.share_group_remark.lock().clone());
                 fenced.insert((ended, acls))
             }
         };

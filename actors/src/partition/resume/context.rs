@@ -1,12 +1,15 @@
 //! The input of a partition's resume check, including what the partition has learned from earlier runs.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Divergence, Fill, FillIdentity, Prefix, ProducerIdentity, TopicId};
+use catalog::{Capabilities, Divergence, Fill, FillIdentity, Prefix, ProducerIdentity, TopicId};
 use kafka::ErrorCode;
 use kafka::api::fetch::TopicPartition;
+use kafka::record::batch::RawBatch;
 use tokio::time::Instant;
 
+use crate::clusters::log::invisible_tail;
 use crate::clusters::log::tail_check::WriterIdentity;
 use crate::config::link::GapFill;
 use crate::partition::keyless::KeylessState;
@@ -42,6 +45,8 @@ pub struct ResumeContext {
     pub gap_fill: GapFill,
     /// True if cleaner fillers were ever written to the partition.
     pub has_used_cleaner: bool,
+    /// The destination's capabilities when the resume check began.
+    pub capabilities: Arc<Capabilities>,
     /// True if this node held a lease when the resume check began.
     pub has_lease: bool,
     /// The time at which the resume check began, on the uptime clock.
@@ -92,6 +97,15 @@ impl ResumeContext {
             self.late_writes = resume_point.queue_start.late_writes;
             self.late_writes_leader_epoch = resume_point.destination_leader_epoch;
         }
+    }
+
+    /// Returns the offset after `last` if that batch proves that the gap of the late markers is over. Under another
+    /// leader epoch, the previous read may have come from a deposed leader with an outdated log end.
+    pub(crate) fn proven_records_end(&self, last: Option<&RawBatch>, leader_epoch: i32) -> Option<i64> {
+        let is_proof = |last: &&RawBatch| {
+            leader_epoch == self.late_writes_leader_epoch && invisible_tail::has_records(last)
+        };
+        last.filter(is_proof).map(|last| last.header.next_offset())
     }
 
     /// Returns the size of the batch that exceeded the topic's limit, if it still has to be mirrored. The
@@ -146,6 +160,7 @@ pub(crate) mod tests {
             late_writes_leader_epoch: -1,
             gap_fill: GapFill::Control,
             has_used_cleaner: false,
+            capabilities: Arc::default(),
             has_lease: true,
             checked_at: Duration::ZERO,
             prefix: None,
@@ -162,6 +177,20 @@ pub(crate) mod tests {
             keyless: KeylessState::default(),
             displaced_at: None,
         }
+    }
+
+    #[test]
+    fn records_beyond_the_log_end_of_a_deposed_leader_do_not_rule_out_late_markers() {
+        use crate::pipeline::append_queue::LateMarkers;
+        let context = ResumeContext { late_writes_leader_epoch: 3, ..test_context() };
+        let records = kafka::record::filler::prefix_filler_batch(10, 5, 1_000, false);
+        let markers_under = |leader_epoch| {
+            let records_end = context.proven_records_end(Some(&records), leader_epoch);
+            LateWrites { markers: LateMarkers::At(8), batches: false }
+                .after_read(Instant::now(), 15, records_end)
+                .markers
+        };
+        assert_eq!([3, 4].map(markers_under), [LateMarkers::None, LateMarkers::At(15)]);
     }
 
     /// A partition must not stay parked for a batch that retention has deleted.

@@ -29,6 +29,7 @@ use crate::partition::resume::mirror_batches::{begins_with_records, own_tail, re
 use crate::partition::resume::producer_state;
 use crate::partition::{gaps, keyless, late_write, prefix};
 use crate::pipeline::append_queue::{AppendQueue, GapFillMethod, LateWrites, QueueStart};
+use crate::pipeline::fetcher::Continuity;
 use crate::sync::locks::SyncLocks;
 
 /// The bytes of the source's first batches that decide the timestamp of prefix fillers.
@@ -69,6 +70,7 @@ pub struct ResumePoint {
     pub marker_epoch: Option<i32>,
     pub source: TopicPartition,
     pub source_topic_id: Uuid,
+    pub continuity: Option<Continuity>,
     pub source_leader: i32,
     pub source_leader_epoch: i32,
     pub destination_leader: i32,
@@ -133,12 +135,18 @@ pub(crate) fn retry(message: impl Into<String>) -> ResumeError {
 }
 
 /// Maps a Kafka error to the next action. An authorization error parks the partition and names the missing
-/// ACLs. Any other error is retried.
+/// ACLs. A request that the broker lacks parks it too. Any other error is retried.
 pub(crate) fn on_error(error: &Error, side: &str) -> ResumeError {
     match error.code() {
         Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
             let message = format!("{side}: {error}; grant READ and DESCRIBE on the topic there");
             ResumeError::Action(ErrorAction::Park { error: MirrorError::AuthorizationError, message })
+        }
+        _ if matches!(error, Error::Unsupported { .. }) => {
+            let message = format!(
+                "{side}: {error}; run 'lockstep doctor --cluster NAME --trial' to update its capabilities"
+            );
+            ResumeError::Action(ErrorAction::Park { error: MirrorError::MissingCapability, message })
         }
         _ => retry(format!("{side}: {error}")),
     }
@@ -273,13 +281,7 @@ pub async fn find_resume_point(
         }
         _ => NO_TIMESTAMP,
     };
-    // Under another leader epoch, the last read may have come from a deposed leader with an outdated log end.
-    let records_end = last_records
-        .as_ref()
-        .filter(|last| {
-            destination.epoch == context.late_writes_leader_epoch && invisible_tail::has_records(last)
-        })
-        .map(|last| last.header.next_offset());
+    let records_end = context.proven_records_end(last_records.as_ref(), destination.epoch);
     let late_writes = match queue_start.is_end_read_after_expiry {
         true => LateWrites::NONE,
         false => queue_start.late_writes.after_read(started_at, position, records_end),
@@ -298,6 +300,7 @@ pub async fn find_resume_point(
         marker_epoch: producer_state::marker_epoch(context, &producers),
         source: context.source.clone(),
         source_topic_id: source.topic_id,
+        continuity: Continuity::if_needed(&source.connection, source.topic_id, last_records.as_ref()),
         source_leader: source.broker,
         source_leader_epoch: source.epoch,
         destination_leader: destination.broker,

@@ -1,6 +1,6 @@
 //! Reads the destination's producer state, and derives the sequence with which a run continues.
 
-use catalog::MirrorError;
+use catalog::{Capability, MirrorError};
 use kafka::api::fetch::TopicPartition;
 use kafka::api::offsets::{self, LogEnds};
 use kafka::api::producers::{self, ProducerState};
@@ -16,6 +16,9 @@ use crate::pipeline::append_queue::{
     self, BatchSizeLimits, EarlyFill, GapFillMethod, LateMarkers, LateWrites, QueueStart,
 };
 
+/// A producer expiration time under which no timestamp is recent, not even one in the future.
+const NEVER_GUARDED_MS: i64 = i64::MIN;
+
 /// Returns the mirror's log offsets and the destination's producer states.
 pub(in crate::partition) async fn read(
     destination: &ConnectedLeader,
@@ -24,6 +27,10 @@ pub(in crate::partition) async fn read(
     let (connection, TopicPartition { topic, partition }) = (&destination.connection, &context.mirror);
     let destination_error = |e| on_error(&e, "destination");
     let ends = offsets::log_ends(connection, topic, *partition, destination.epoch);
+    // Sequences follow from offsets until the first marker.
+    if context.capabilities.lacks(Capability::ProducerState) && context.fill.is_none() {
+        return Ok((ends.await.map_err(destination_error)?, Vec::new()));
+    }
     let states = producers::describe_producers(connection, topic, *partition);
     let (ends, memory) = tokio::join!(ends, states);
     let (ends, memory) = (ends.map_err(destination_error)?, memory.map_err(destination_error)?);
@@ -112,7 +119,10 @@ pub(in crate::partition) fn build_queue_start(
         fill_method: GapFillMethod::NotAcquired,
         batch_bytes: cap_batch_sizes(context.batch_bytes, limits),
         producer_timestamp_ms: current_state.map(|p| p.last_timestamp_ms),
-        expiration_ms: limits.producer_expiration_ms,
+        expiration_ms: match context.capabilities.unguarded_because() {
+            Some(_) => NEVER_GUARDED_MS,
+            None => limits.producer_expiration_ms,
+        },
         request_bytes_max: limits.request_bytes_max,
         in_flight_expires_at,
         is_end_read_after_expiry: false,

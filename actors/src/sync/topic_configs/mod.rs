@@ -24,6 +24,7 @@ use tokio::time::Instant;
 use self::outcome::ConfigSyncOutcome;
 use crate::clusters::link_clusters::LinkClusters;
 use crate::clusters::topic_configs::alter::{self, Altered};
+use crate::clusters::topic_configs::source;
 use crate::clusters::{chained_source, temporary_cleanup_policy};
 use crate::config::link::{self, LinkSettings};
 use crate::config::link_keys;
@@ -382,7 +383,13 @@ struct DescribedTopics {
 
 /// Reads the configs first and the topic ids last, so that a topic that is recreated in between is detected.
 async fn describe_topics(client: &Client, topics: &[&str], keys: &[&str]) -> Result<DescribedTopics, Error> {
-    let configs = topics::topics_configs(client, topics, keys).await?;
+    let configs = match topics::topics_configs(client, topics, keys).await {
+        // Only a source can lack the request.
+        Err(Error::Unsupported { .. }) => {
+            topics.iter().map(|topic| ((*topic).to_owned(), Ok(source::assumed()))).collect()
+        }
+        configs => configs?,
+    };
     Ok(DescribedTopics { configs, metadata: client.metadata(Some(topics)).await? })
 }
 
@@ -417,14 +424,16 @@ fn configs_of_topic(
 }
 
 /// Returns an error that names the included keys that one of the clusters does not know. Such keys are not
-/// synced.
+/// synced. A default key is no mistake of the user's, and other brokers than Apache Kafka's lack some.
 fn unknown_keys_error(
     include: &BTreeSet<String>,
     source_configs: &Configs,
     destination_configs: &Configs,
 ) -> Option<TaskError> {
     let unknown = |(side, configs): (&str, &Configs)| {
-        let keys = include.iter().filter(|key| !configs.contains_key(*key));
+        let keys = include
+            .iter()
+            .filter(|key| !configs.contains_key(*key) && !topic::SYNCED.contains(&key.as_str()));
         let keys: Vec<&str> = keys.map(String::as_str).collect();
         (!keys.is_empty()).then(|| format!("the {side}'s brokers know no topic config {}", keys.join(", ")))
     };

@@ -54,21 +54,23 @@ pub async fn create(
     let mut checked = keys::check_cluster(&body.configs)?;
     api.check_secrets(&checked.configs, &BTreeMap::new()).await?;
     let should_probe = query.validate_cluster.unwrap_or(true);
-    let cluster_id = if should_probe {
+    let (cluster_id, probed) = if should_probe {
         let info = api.preflight.probe(&body.name, &checked.configs).await.map_err(ApiError::from_probe)?;
         check_cluster_id("cluster_id", body.cluster_id.as_deref(), &info.cluster_id)?;
-        info.cluster_id
+        (info.cluster_id, Some(info.capabilities))
     } else {
         let missing = || ApiError::invalid("cluster_id", "is required when validate_cluster is false");
         let given = body.cluster_id.ok_or_else(missing)?;
         check_name("cluster_id", &given)?;
-        given
+        (given, None)
     };
     api.encrypt_secrets(&mut checked.configs, &BTreeMap::new(), query.validate_only).await?;
     let cluster = Cluster { name: body.name.into(), cluster_id: cluster_id.into(), configs: checked.configs };
     let Cluster { name, cluster_id, configs } = cluster.clone();
     api.submit(Action::CreateCluster { name, cluster_id, configs }, query.validate_only).await?;
-    let mut row = views::cluster(&cluster, state_after_change(should_probe), None);
+    let capabilities = api.current_capabilities(&cluster.cluster_id, probed);
+    let mut row = views::cluster(&cluster, &capabilities, state_after_change(should_probe), None);
+    api.keep_capabilities(&cluster.cluster_id, capabilities, query.validate_only).await;
     row.body.warnings = checked.warnings;
     let status = if query.validate_only { StatusCode::OK } else { StatusCode::CREATED };
     Ok((status, Json(row)).into_response())
@@ -112,7 +114,9 @@ pub async fn list(
     let page = paging::select(clusters, query.page_size, query.page_token.as_deref())?;
     let mut rows = probe_all(&api, page.items.iter().map(|cluster| (*cluster).clone())).await;
     Ok(Json(page.into_page("LockstepCluster", &uri, |cluster| {
-        rows.remove(&cluster.name).unwrap_or_else(|| views::cluster(cluster, "UNKNOWN", None))
+        rows.remove(&cluster.name).unwrap_or_else(|| {
+            views::cluster(cluster, applied.catalog.capabilities_of(&cluster.cluster_id), "UNKNOWN", None)
+        })
     })))
 }
 
@@ -160,8 +164,12 @@ async fn probe_one(api: &Api, cluster: &Cluster, permits: &Semaphore) -> Resourc
         let _permit = permits.acquire().await;
         api.preflight.probe(&cluster.name, &cluster.configs).await
     };
+    let mut probed = None;
     let (state, message) = match tokio::time::timeout(PROBE_TIMEOUT, probe).await {
-        Ok(Ok(info)) if info.cluster_id == *cluster.cluster_id => ("ACTIVE", None),
+        Ok(Ok(info)) if info.cluster_id == *cluster.cluster_id => {
+            probed = Some(info.capabilities);
+            ("ACTIVE", None)
+        }
         Ok(Ok(facts)) => (
             "FAILED",
             Some(format!(
@@ -172,7 +180,7 @@ async fn probe_one(api: &Api, cluster: &Cluster, permits: &Semaphore) -> Resourc
         Ok(Err(error)) => ("UNAVAILABLE", Some(error.to_string())),
         Err(_) => ("UNAVAILABLE", Some(format!("no response within {} s", PROBE_TIMEOUT.as_secs()))),
     };
-    views::cluster(cluster, state, message)
+    views::cluster(cluster, &api.current_capabilities(&cluster.cluster_id, probed), state, message)
 }
 
 /// Changes a cluster's configuration. Links that use the cluster apply the change immediately.
@@ -197,10 +205,12 @@ pub async fn update(
     let mut checked = alter::cluster(cluster, &body.configs)?;
     api.check_secrets(&checked.configs, &cluster.configs).await?;
     let should_probe = query.validate_cluster.unwrap_or(true);
+    let mut probed = None;
     if should_probe {
         let info =
             api.preflight.probe(&cluster.name, &checked.configs).await.map_err(ApiError::from_probe)?;
         check_cluster_id("bootstrap.servers", Some(&cluster.cluster_id), &info.cluster_id)?;
+        probed = Some(info.capabilities);
     }
     api.encrypt_secrets(&mut checked.configs, &cluster.configs, query.validate_only).await?;
     let action = Action::UpdateCluster {
@@ -210,7 +220,9 @@ pub async fn update(
     };
     api.submit(action, query.validate_only).await?;
     let updated = Cluster { configs: checked.configs, ..Cluster::clone(cluster) };
-    let mut row = views::cluster(&updated, state_after_change(should_probe), None);
+    let capabilities = api.current_capabilities(&cluster.cluster_id, probed);
+    let mut row = views::cluster(&updated, &capabilities, state_after_change(should_probe), None);
+    api.keep_capabilities(&cluster.cluster_id, capabilities, query.validate_only).await;
     row.body.warnings = checked.warnings;
     Ok(Json(row))
 }
@@ -240,5 +252,5 @@ pub async fn delete(
     let applied = api.catalog();
     let cluster = find_cluster(&applied.catalog, &name)?;
     api.submit(Action::DeleteCluster { name: cluster.name.clone() }, query.validate_only).await?;
-    Ok(Json(views::cluster(cluster, "UNKNOWN", None)))
+    Ok(Json(views::cluster(cluster, applied.catalog.capabilities_of(&cluster.cluster_id), "UNKNOWN", None)))
 }

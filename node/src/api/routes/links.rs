@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use actors::lifecycle::preflight;
 use axum::Json;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use catalog::command::NewLink;
-use catalog::{Action, Catalog, Link, LinkId};
+use catalog::{Action, Capabilities, Catalog, Link, LinkId};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -64,14 +65,20 @@ pub async fn create(
         api.caller.require_cluster(&applied.catalog, source)?;
     }
     api.check_secrets(&checked.configs, &BTreeMap::new()).await?;
-    let (source_cluster_id, source) = {
+    let LinkSource { cluster_id: source_cluster_id, name: source, probed } = {
         let should_probe = query.validate_link.unwrap_or(true);
         let given = body.source_cluster_id.as_deref();
         match source {
             Some(name) => registered_source(&api, &applied.catalog, &name, given, should_probe).await?,
-            None => (inline_source_id(&api, &checked.configs, given, should_probe).await?, None),
+            None => inline_source(&api, &checked.configs, given, should_probe).await?,
         }
     };
+    let at_source = api.current_capabilities(&source_cluster_id, probed);
+    preflight::check_link(
+        &at_source,
+        applied.catalog.capabilities_of(&destination.cluster_id),
+        &destination.name,
+    )?;
     api.encrypt_secrets(&mut checked.configs, &BTreeMap::new(), query.validate_only).await?;
     let new = NewLink {
         id: new_link_id(&api),
@@ -114,19 +121,27 @@ pub async fn create(
         None => Action::CreateLink(new),
     };
     api.submit(action, query.validate_only).await?;
+    api.keep_capabilities(&link.source_cluster_id, at_source, query.validate_only).await;
     let status = if query.validate_only { StatusCode::OK } else { StatusCode::CREATED };
     Ok((status, Json(row)).into_response())
 }
 
-/// Validates the registered cluster that `source.cluster` names. Returns its Kafka cluster id and registered
-/// name.
+/// The source of a new link.
+struct LinkSource {
+    cluster_id: String,
+    /// The registered name, unless the link's own client keys define the source.
+    name: Option<Arc<str>>,
+    probed: Option<Capabilities>,
+}
+
+/// Validates the registered cluster that `source.cluster` names.
 async fn registered_source(
     api: &Api,
     catalog: &Catalog,
     name: &str,
     given: Option<&str>,
     should_probe: bool,
-) -> ApiResult<(String, Option<Arc<str>>)> {
+) -> ApiResult<LinkSource> {
     let unknown = || {
         ApiError::invalid(
             keys::SOURCE_CLUSTER,
@@ -135,30 +150,32 @@ async fn registered_source(
     };
     let source = catalog.cluster(name).ok_or_else(unknown)?;
     check_cluster_id("source_cluster_id", given, &source.cluster_id)?;
+    let mut probed = None;
     if should_probe {
         let info = api.preflight.probe(&source.name, &source.configs).await;
         let facts = info.map_err(|e| ApiError::invalid(keys::SOURCE_CLUSTER, e))?;
         check_cluster_id(keys::SOURCE_CLUSTER, Some(&source.cluster_id), &facts.cluster_id)?;
+        probed = Some(facts.capabilities);
     }
-    Ok((source.cluster_id.to_string(), Some(source.name.clone())))
+    Ok(LinkSource { cluster_id: source.cluster_id.to_string(), name: Some(source.name.clone()), probed })
 }
 
-/// Returns the Kafka cluster id of a source that is defined by the link's own client keys.
-async fn inline_source_id(
+/// Validates a source that is defined by the link's own client keys.
+async fn inline_source(
     api: &Api,
     configs: &BTreeMap<String, String>,
     given: Option<&str>,
     should_probe: bool,
-) -> ApiResult<String> {
+) -> ApiResult<LinkSource> {
     if should_probe {
         let info = api.preflight.probe("source", configs).await.map_err(ApiError::from_probe)?;
         check_cluster_id("source_cluster_id", given, &info.cluster_id)?;
-        return Ok(info.cluster_id);
+        return Ok(LinkSource { cluster_id: info.cluster_id, name: None, probed: Some(info.capabilities) });
     }
     let missing = || ApiError::invalid("source_cluster_id", "is required when validate_link is false");
     let given = given.ok_or_else(missing)?;
     check_name("source_cluster_id", given)?;
-    Ok(given.to_owned())
+    Ok(LinkSource { cluster_id: given.to_owned(), name: None, probed: None })
 }
 
 /// Returns a new link id: 16 random bytes in URL-safe base64, which is Kafka's format for ids.

@@ -41,7 +41,7 @@ pub const STATUSES: [&str; 12] = [
 #[serde(deny_unknown_fields, default)]
 #[into_params(parameter_in = Query)]
 pub struct CreateQuery {
-    /// Validates the request and returns the plan, without changing anything.
+    /// Validates the request and returns the plan, without creating the mirror. A destination that needs a trial gets it.
     validate_only: bool,
 }
 
@@ -67,19 +67,22 @@ pub async fn create(
     // Check the catalog first. Its errors are more specific than the preflight error that the topic already
     // exists.
     api.dry_run(&applied.catalog, Action::CreateMirror(draft(link, &request)))?;
-    let plan = api.preflight.plan(&applied.catalog, link, &request).await?;
+    api.preflight.prepare_destination(&api.consensus, link, api.clock.now_ms()).await?;
+    let plan = api.preflight.plan(&api.catalog().catalog, link, &request).await?;
     if query.validate_only {
         api.dry_run(&applied.catalog, plan.clone().into_action(link))?;
         return Ok(Json(plan_body(link, plan)).into_response());
     }
     let key = link.key(&plan.mirror_topic.as_str().into());
     let estimated_gaps = plan.gaps.map(|gaps| views::gaps::estimated(link, &plan.topic_configs, gaps));
+    let warnings = plan.warnings.clone();
     api.submit(plan.into_action(link), false).await?;
     let applied = api.catalog();
     match applied.catalog.links.get(&key.link).zip(applied.catalog.mirror(&key)) {
         Some((link, mirror)) => {
             let mut created = row(&api, &applied.catalog, link, mirror).await;
             created.body.estimated_gaps = estimated_gaps;
+            created.body.warnings = warnings;
             Ok((StatusCode::CREATED, Json(created)).into_response())
         }
         // Another request deleted the mirror right after it was created.
@@ -151,6 +154,8 @@ fn plan_body(link: &Link, mut plan: MirrorPlan) -> MirrorPlanBody {
         replication_factor: plan.replication_factor,
         configs: views::redacted_configs(&plan.topic_configs),
         configs_left_out: plan.left_out.iter().map(Into::into).collect(),
+        weaker_guarantees: plan.weaker_guarantees,
+        warnings: plan.warnings,
         partitions: partitions.collect(),
         offsets_to_fill,
         fill_seconds: fill_takes.as_secs(),

@@ -52,7 +52,20 @@ struct FakeClusters {
     fenced: Mutex<Vec<String>>,
 }
 
+/// A network that refuses every connection.
+struct NoNetwork;
+
+impl kafka::client::Dial for NoNetwork {
+    fn dial(&self, _: Arc<str>) -> kafka::client::DialFuture {
+        Box::pin(async { Err(std::io::ErrorKind::ConnectionRefused.into()) })
+    }
+}
+
 impl Preflight for FakeClusters {
+    fn dial(&self) -> Arc<dyn kafka::client::Dial> {
+        Arc::new(NoNetwork)
+    }
+
     fn probe<'a>(
         &'a self,
         name: &'a str,
@@ -65,8 +78,21 @@ impl Preflight for FakeClusters {
                 return Err(PreflightError::Unreachable { cluster, message });
             }
             let cluster = host.trim_end_matches("-2");
-            Ok(ProbedCluster { cluster_id: format!("id-{cluster}"), brokers: 1 })
+            Ok(ProbedCluster {
+                cluster_id: format!("id-{cluster}"),
+                brokers: 1,
+                capabilities: Default::default(),
+            })
         })
+    }
+
+    fn prepare_destination<'a>(
+        &'a self,
+        _: &'a dyn actors::support::catalog_port::CatalogPort,
+        _: &'a Link,
+        _: i64,
+    ) -> PreflightFuture<'a, ()> {
+        Box::pin(async { Ok(()) })
     }
 
     fn plan<'a>(
@@ -98,9 +124,7 @@ impl Preflight for FakeClusters {
                     topic_configs: BTreeMap::from([("compression.type".into(), "producer".into())]),
                     source_logs: [(0, 10, 0), (5, 25, 5)].map(log).into(),
                     markers_max: 1_000_000,
-                    existing: None,
-                    left_out: Vec::new(),
-                    gaps: None,
+                    ..MirrorPlan::default()
                 }),
             }
         })
@@ -189,7 +213,8 @@ impl Preflight for FakeClusters {
         };
         let errors = vec![format!("link {}", link.name)];
         let out_of_step = vec![row(0, Some(9), true), row(1, None, false)];
-        Box::pin(async move { Ok(OffsetReport { groups: 3, out_of_sync: out_of_step, more: 0, errors }) })
+        let report = OffsetReport { groups: 3, out_of_sync: out_of_step, errors, ..OffsetReport::default() };
+        Box::pin(async move { Ok(report) })
     }
 
     fn reset_group<'a>(

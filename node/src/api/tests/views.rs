@@ -190,7 +190,7 @@ fn a_clusters_secrets_are_never_shown() {
         cluster_id: "e".into(),
         configs: secret.into_iter().map(|(k, v)| (k.into(), v.into())).collect(),
     };
-    let row = views::cluster(&Arc::new(cluster), "ACTIVE", None).body;
+    let row = views::cluster(&Arc::new(cluster), &Default::default(), "ACTIVE", None).body;
     let values: Vec<&str> = row.configs.iter().map(|c| c.value.as_str()).collect();
     assert_eq!(values, ["file:/run/jaas", HIDDEN]);
 }

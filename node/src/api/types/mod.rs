@@ -3,11 +3,13 @@
 //! Under `/kafka/v3`, names and structure follow Confluent's REST API v3. An unknown value is `null`, never a
 //! placeholder number.
 
+mod doctor;
 mod events;
 mod fail_back;
 mod fleet;
 mod gaps;
 mod group_offsets;
+mod mirrors;
 mod omissions;
 mod secret_keys;
 mod stop;
@@ -16,11 +18,16 @@ mod topic_configs;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+pub use doctor::{DoctorReport, FailoverForecast, Finding, Readiness, Severity};
 pub use events::{EventRow, TransitionErrorRow};
 pub use fail_back::{DivergentPartition, DivergentRecords, RecordHeader, RecordRow, RestoreMirrors};
 pub use fleet::{AssignmentRow, AuthorityRow, CreateJoinToken, FleetBody, JoinTokenBody, NodeRow};
 pub use gaps::{EstimatedGaps, FillersRow};
 pub use group_offsets::{GroupOffsetRow, GroupOffsets, ResetGroup};
+pub use mirrors::{
+    AlterMirrorRow, AlterMirrors, CreateMirror, DeletedMirror, FilledOffsets, LagRow, MirrorPlanBody,
+    MirrorRow, PlannedAdoption, PlannedPartition,
+};
 pub use omissions::{DeletedEarlyRow, KeylessRecordsRow};
 pub use secret_keys::SecretKeyRow;
 pub use stop::StopResult;
@@ -95,9 +102,28 @@ pub struct ClusterRow {
     pub state_message: Option<String>,
     /// The cluster's configs. Secrets are hidden, but references to secrets are shown.
     pub configs: Vec<ConfigEntry>,
+    /// What the cluster can do. Empty if its brokers have never been asked.
+    #[serde(default)]
+    pub capabilities: Vec<CapabilityRow>,
+    /// False if the cluster gets a trial before its first mirror. Null if its brokers have never been asked.
+    #[serde(default)]
+    pub looks_like_apache_kafka: Option<bool>,
+    /// The time of the last trial, in milliseconds since the Unix epoch.
+    #[serde(default)]
+    pub trial_time_ms: Option<i64>,
     /// One warning for each config in the request that was ignored.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
+}
+
+/// One capability of a Kafka cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct CapabilityRow {
+    pub name: String,
+    /// `OFFERED` if the brokers have the requests, `CONFIRMED` if a trial has shown the behaviour, or `MISSING`.
+    pub state: String,
+    /// For a missing capability, the evidence and the consequence.
+    pub detail: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -242,272 +268,4 @@ pub struct AlteredConfigs {
 #[serde(deny_unknown_fields)]
 pub struct UpdateCluster {
     pub configs: Vec<ConfigChange>,
-}
-
-#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct CreateMirror {
-    pub source_topic_name: String,
-    /// The name of the mirror topic. The default is the source topic's name, preceded by the link's prefix if
-    /// it has one.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub mirror_topic_name: Option<String>,
-    /// The replication factor. The default is that of the destination cluster.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub replication_factor: Option<i16>,
-    /// Topic configs to set in addition to the synced ones. `mirror.start.offset.spec` and `gap.fill` override
-    /// the link's values. `retention.ms`, `retention.bytes`, `delete.retention.ms` and `min.compaction.lag.ms` replace
-    /// the source's values for this mirror.
-    #[serde(default)]
-    pub configs: Vec<ConfigEntry>,
-    /// Adopts an existing destination topic that has records, after verifying that they all match the source.
-    /// The mirror is PENDING_MIRROR during the comparison. If the records differ, the mirror becomes FAILED
-    /// and the topic is left unchanged.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub adopt: bool,
-}
-
-/// The plan for creating a mirror topic.
-#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-pub struct MirrorPlanBody {
-    pub link_name: String,
-    pub destination_cluster: String,
-    pub source_topic_name: String,
-    pub mirror_topic_name: String,
-    pub num_partitions: u32,
-    pub replication_factor: Option<i16>,
-    pub configs: Vec<ConfigEntry>,
-    /// The synced and held configs that the destination refuses or ignores.
-    #[serde(default)]
-    pub configs_left_out: Vec<LeftOutConfig>,
-    pub partitions: Vec<PlannedPartition>,
-    /// The number of offsets before the first mirrored offset, summed over all partitions. They are filled so
-    /// that offsets match, and contain no records afterwards.
-    pub offsets_to_fill: i64,
-    /// The estimated time to fill those offsets.
-    pub fill_seconds: u64,
-    /// For a compacted topic, the longest time needed to fill the offsets whose records compaction has
-    /// removed.
-    #[serde(default)]
-    pub holes_seconds_max: u64,
-    /// The gaps among the offsets to mirror. Null if there are no such offsets, or if no sample could be read.
-    #[serde(default)]
-    pub estimated_gaps: Option<EstimatedGaps>,
-    /// The number of offsets from the first mirrored offset to the source's log end, summed over all
-    /// partitions.
-    pub offsets_to_mirror: i64,
-    /// True if the destination topic already exists and would be used.
-    pub adopts_existing: bool,
-    /// The adoption plan. It is present only if the existing topic has records.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub adoption: Option<PlannedAdoption>,
-}
-
-/// The offset counts for adopting an existing topic, summed over all partitions.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, ToSchema)]
-pub struct PlannedAdoption {
-    /// The number of offsets that both the source and the existing topic have.
-    pub offsets_to_compare: i64,
-    /// The number of offsets that the existing topic has and the source has deleted. They cannot be verified.
-    /// The topic gets the source's retention settings, which will delete them too.
-    pub offsets_unproven: i64,
-    /// The number of offsets that the source has below the existing topic's log start. They are never
-    /// mirrored.
-    pub offsets_missing: i64,
-}
-
-#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-pub struct PlannedPartition {
-    pub partition: u32,
-    pub source_start_offset: i64,
-    pub source_end_offset: i64,
-    /// The first offset to mirror.
-    pub first_offset: i64,
-}
-
-#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-pub struct MirrorRow {
-    pub link_name: String,
-    /// The destination's registered name.
-    pub destination_cluster: String,
-    pub mirror_topic_name: String,
-    pub source_topic_name: String,
-    pub num_partitions: u32,
-    pub mirror_lags: Vec<LagRow>,
-    pub mirror_status: String,
-    /// `OK`, `OFF` or `WAITING` when nothing is wrong. Otherwise `DEGRADED`, `UNKNOWN`, `STALLED`, `PARKED`,
-    /// `SOURCE_UNAVAILABLE`, `DESTINATION_UNAVAILABLE` or `FAILED`.
-    #[serde(default)]
-    pub health: Option<String>,
-    /// The cause of `health`. Null when it is `OK` or `OFF`.
-    #[serde(default)]
-    pub health_reason: Option<String>,
-    pub mirror_topic_error: String,
-    pub mirror_topic_error_message: Option<String>,
-    /// True if the error occurred during setup. Nothing was mirrored, so there is nothing to fail over.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub set_up_failed: bool,
-    /// The time at which the mirror entered this status, in milliseconds since the Unix epoch. For an ACTIVE
-    /// mirror, it is no earlier than the end of the link's last pause or outage.
-    pub state_time_ms: i64,
-    /// The problems that Lockstep could not fix when it stopped the mirror. With
-    /// `include_state_transition_errors`, the failures from the mirror's history follow, newest first.
-    pub mirror_state_transition_errors: Vec<TransitionErrorRow>,
-    /// The result of the promotion or failover, once the mirror is STOPPED.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub stop_result: Option<StopResult>,
-    /// The condition that a mirror waits for while it is being set up or stopped. For a paused mirror, a
-    /// notice that its source has grown.
-    pub waiting_for: Option<String>,
-    /// The path of the mirror topic that the source will become. It is present if the mirror is promoted in
-    /// order to be reversed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub reversed_mirror: Option<String>,
-    /// The synced and held configs that the mirror topic did not get, as of the last topic config sync. Null when that is
-    /// not known, and once the mirror has stopped.
-    #[serde(default)]
-    pub configs_left_out: Option<Vec<LeftOutConfig>>,
-    /// Retention limits that were set for this mirror and do not follow the source.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub config_overrides: Vec<ConfigEntry>,
-    /// The method that fills offsets without a record: `control`, `record`, `cleaner` or `fail`. Offsets before the
-    /// mirror's first record are filled and then deleted, regardless of this value.
-    #[serde(default)]
-    pub gap_fill: String,
-    /// The partitions whose leader may hold fillers of `gap.fill=cleaner`, which consumers read as tombstones. For
-    /// a STOPPED mirror, this is the state at the stop.
-    #[serde(default)]
-    pub uncleaned_fillers: Vec<FillersRow>,
-    /// The partitions in which only followers may hold such fillers.
-    #[serde(default)]
-    pub follower_fillers: Vec<FillersRow>,
-    /// True once `gap.fill=cleaner` has asked the destination to compact the topic. The topic may then lack replaced
-    /// records that its source still has.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub compacted_early: bool,
-    /// The gaps of a compacted topic. It is present only in the response that creates the mirror.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub estimated_gaps: Option<EstimatedGaps>,
-    /// The filled offsets, summed over all partitions. Null if the count of any partition is unknown.
-    #[serde(default)]
-    pub gap_offsets_filled: Option<FilledOffsets>,
-    /// A warning that names the partitions in which offset lookups by timestamp can differ from the source,
-    /// with the reason. Null if there are none.
-    #[serde(default)]
-    pub timestamp_lookups: Option<String>,
-    /// A warning that names the partitions that may contain keys that were deleted at the source, with the
-    /// reason. Null if there are none.
-    #[serde(default)]
-    pub missed_deletions: Option<String>,
-    /// A warning with the number of offsets that the source deleted before they were mirrored, and their
-    /// partitions. Null if there are none.
-    #[serde(default)]
-    pub lost_to_retention: Option<String>,
-    /// Offsets that the mirror has deleted early while the source still has them.
-    #[serde(default)]
-    pub deleted_early: Vec<DeletedEarlyRow>,
-    /// Records without a key that are left out because the topic is compacted.
-    #[serde(default)]
-    pub keyless_records_skipped: Vec<KeylessRecordsRow>,
-    /// True if the source's brokers do not support topic ids (KIP-516). A recreated source topic can then be
-    /// detected only from its log.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub source_without_topic_id: bool,
-}
-
-/// The number of offsets without a record that were filled since the partitions' owners started, by fill
-/// method.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct FilledOffsets {
-    /// Offsets filled with filler records before the mirror's first record. These records are deleted
-    /// afterwards.
-    pub prefix: u64,
-    /// Offsets filled with control batches, which consumers do not see.
-    pub control: u64,
-    /// Offsets filled with empty records or with the tombstones of `gap.fill=cleaner`, which consumers see.
-    pub record: u64,
-}
-
-/// A deleted mirror and the outcome for its topic.
-#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-pub struct DeletedMirror {
-    #[serde(flatten)]
-    pub mirror: MirrorRow,
-    pub topic_deleted: bool,
-    /// Set if the topic could not be deleted as requested, if a node may still write to it, or if its configs
-    /// could not be restored.
-    pub error_code: Option<u32>,
-    pub error_message: Option<String>,
-}
-
-/// The lag and state of one mirror partition.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
-pub struct LagRow {
-    pub partition: u32,
-    /// The lag in offsets. An unknown lag is null, never 0.
-    pub lag: Option<i64>,
-    pub last_source_fetch_offset: Option<i64>,
-    pub lag_ms: Option<i64>,
-    /// The lag relative to the log end in the source's last response.
-    #[serde(default)]
-    pub last_known_lag: Option<i64>,
-    /// The time of the source's last response, in RFC 3339 format.
-    #[serde(default)]
-    pub last_known_at: Option<String>,
-    pub source_end_offset: Option<i64>,
-    pub source_last_stable_offset: Option<i64>,
-    pub mirror_end_offset: Option<i64>,
-    /// The name of the node that owns the partition.
-    pub node: Option<String>,
-    pub state: String,
-    /// The partition's health. The values are those of a mirror topic.
-    #[serde(default)]
-    pub health: Option<String>,
-    /// The cause of `health`. Null when it is `OK` or `OFF`.
-    #[serde(default)]
-    pub health_reason: Option<String>,
-    pub guarded: Option<bool>,
-    /// True if the owner took over the partition without confirmation that the previous owner had stopped.
-    #[serde(default)]
-    pub unclean: bool,
-    /// The offset up to which a missing prefix is being filled. Null if no prefix is being filled.
-    #[serde(default)]
-    pub fills_to: Option<i64>,
-    #[serde(default)]
-    pub gap_offsets_filled: Option<FilledOffsets>,
-    pub error: Option<String>,
-    pub error_message: Option<String>,
-    /// The time at which the partition entered this state, in RFC 3339 format.
-    pub since: Option<String>,
-    /// The time of the next retry, in RFC 3339 format.
-    pub retry_at: Option<String>,
-}
-
-/// Selects mirror topics, either by name or by a regular expression that must match the whole name.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct AlterMirrors {
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub mirror_topic_names: Option<Vec<String>>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub mirror_topic_name_pattern: Option<String>,
-}
-
-#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-pub struct AlterMirrorRow {
-    pub mirror_topic_name: String,
-    pub error_code: Option<u32>,
-    pub error_message: Option<String>,
-    /// The partitions whose leader may hold fillers. A promotion waits for them, and a failover leaves them.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub uncleaned_fillers: Vec<FillersRow>,
-    /// The partitions in which only followers may hold fillers.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub follower_fillers: Vec<FillersRow>,
-    /// For a restore, the offset range of each source partition and the part of it that was mirrored.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub source_partitions: Option<Vec<DivergentPartition>>,
-    /// For a reversal or a restore, the path of the mirror topic that the source becomes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub reversed_mirror: Option<String>,
 }

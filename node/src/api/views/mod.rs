@@ -2,6 +2,7 @@
 //!
 //! The functions are pure. A value that was not observed is reported as unknown.
 
+pub(crate) mod capabilities;
 pub(crate) mod gaps;
 pub(crate) mod omissions;
 pub(crate) mod stop_result;
@@ -15,7 +16,9 @@ use actors::sync::acls::settings::AclSettings;
 use actors::sync::group_offsets::settings::OffsetSettings;
 use actors::sync::log_starts;
 use catalog::model::MirrorPartition;
-use catalog::{Catalog, Cluster, Link, LostOffsets, MirrorStatus, MirrorTopic, MissedDeletions};
+use catalog::{
+    Capabilities, Catalog, Cluster, Link, LostOffsets, MirrorStatus, MirrorTopic, MissedDeletions,
+};
 
 use super::routes::events;
 use super::secrets;
@@ -113,13 +116,21 @@ pub fn redacted_configs(configs: &BTreeMap<String, String>) -> Vec<ConfigEntry> 
     configs.iter().map(entry).collect()
 }
 
-pub fn cluster(cluster: &Cluster, state: &str, state_message: Option<String>) -> Resource<ClusterRow> {
+pub fn cluster(
+    cluster: &Cluster,
+    known: &Capabilities,
+    state: &str,
+    state_message: Option<String>,
+) -> Resource<ClusterRow> {
     let row = ClusterRow {
         name: cluster.name.to_string(),
         cluster_id: cluster.cluster_id.to_string(),
         state: state.to_owned(),
         state_message,
         configs: redacted_configs(&cluster.configs),
+        capabilities: capabilities::rows(known),
+        looks_like_apache_kafka: known.is_read().then_some(known.looks_like_apache_kafka),
+        trial_time_ms: known.tried_at_ms,
         warnings: Vec::new(),
     };
     resource("LockstepCluster", cluster_path(&cluster.name), row)
@@ -265,6 +276,8 @@ pub fn mirror(
         follower_fillers,
         compacted_early: mirror.has_had_fillers(),
         estimated_gaps: None,
+        weaker_guarantees: capabilities::weaker_guarantees(catalog, link, mirror),
+        warnings: Vec::new(),
         gap_offsets_filled: filled(&lags),
         timestamp_lookups: timestamp_lookups(mirror),
         missed_deletions: missed_deletions(mirror),
@@ -381,6 +394,7 @@ pub(super) fn format_partitions(partitions: &[u32]) -> Option<String> {
 /// Returns the problems that Lockstep could not fix when it stopped the mirror.
 fn transition_errors(mirror: &MirrorTopic) -> Vec<TransitionErrorRow> {
     let remarks = mirror.stop.iter().flat_map(|stop| &stop.remarks);
+    let remarks = remarks.filter(|remark| !actors::sync::group_offsets::share_groups::is_remark(remark));
     // A reversed mirror shows the problems of the preceding promotion until it is stopped itself.
     let former = mirror.former_source.iter().filter(|_| mirror.stop.is_none());
     let remarks = remarks.chain(former.flat_map(|former| &former.remarks));

@@ -87,6 +87,9 @@ impl Create {
         let created = post(false)?;
         let name = created["mirror_topic_name"].as_str().unwrap_or(&self.topic);
         print_message(&format!("Created mirror topic '{name}' on link '{}'.", self.of.link));
+        for list in ["weaker_guarantees", "warnings"].iter().filter_map(|field| created.get(field)) {
+            output::warn(&typed::<Vec<String>>(list)?);
+        }
         if let Some(advice) = created["estimated_gaps"]["advice"].as_str() {
             print_message(advice);
         }
@@ -129,6 +132,8 @@ fn show_plan(plan: &MirrorPlanBody) -> String {
         .extend(plan.estimated_gaps.as_ref().and_then(|gaps| Some(("Faster method", gaps.advice.clone()?))));
     fields.extend(plan.configs.iter().map(|c| ("Config", format!("{}={}", c.name, c.value))));
     fields.extend(plan.configs_left_out.iter().map(|config| config.line()));
+    fields.extend(plan.weaker_guarantees.iter().map(|weaker| ("Weaker guarantee", weaker.clone())));
+    fields.extend(plan.warnings.iter().map(|warning| ("Warning", warning.clone())));
     output::fields(&fields)
 }
 

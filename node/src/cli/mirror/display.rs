@@ -93,6 +93,7 @@ pub fn describe(row: &MirrorRow) -> String {
     fields.extend(row.configs_left_out.iter().flatten().map(|config| config.line()));
     let overrides = row.config_overrides.iter();
     fields.extend(overrides.map(|config| ("Config override", format!("{}={}", config.name, config.value))));
+    fields.extend(row.weaker_guarantees.iter().map(|weaker| ("Weaker guarantee", weaker.clone())));
     fields.push(("Gaps", gaps(row)));
     fields.extend(super::fillers::lines("Uncleaned fillers", &row.uncleaned_fillers));
     fields.extend(super::fillers::lines("Follower fillers", &row.follower_fillers));

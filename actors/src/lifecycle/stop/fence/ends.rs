@@ -112,6 +112,7 @@ impl FenceAttempt<'_> {
             Some(ErrorCode::POLICY_VIOLATION) => {
                 "its cleanup.policy must contain delete for them to be deleted"
             }
+            _ if matches!(error, kafka::Error::Unsupported { .. }) => "start consumers at that offset",
             _ => return Err(format!("{error}; the fillers below offset {trim_to} must be deleted first")),
         };
         Ok(Some(format!(

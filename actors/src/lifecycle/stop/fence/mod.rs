@@ -8,15 +8,18 @@
 //! If gaps were filled with markers, one more marker follows, with a higher epoch than any owner used for
 //! filling. Brokers then reject late gap markers too. That marker comes after the fence, so all offsets
 //! before the fence correspond to the source.
+//!
+//! Where a destination cannot be fenced, `wait` lets the leases and requests of former owners run out instead.
 
 mod ends;
+mod wait;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use catalog::stop::StoppedPartition;
 use catalog::writers::FenceDecision;
-use catalog::{FillIdentity, MirrorKey, MirrorTopic, ProducerIdentity};
+use catalog::{Capabilities, Capability, FillIdentity, MirrorKey, MirrorTopic, ProducerIdentity};
 use kafka::api::producers::{self, ProducerState};
 use kafka::api::transactions::{self, TransactionalIdentity};
 use kafka::net::connection::Gate;
@@ -25,9 +28,9 @@ use tokio::time::Instant;
 
 use crate::clusters::log::topic_partition;
 use crate::clusters::partition_leaders::CONCURRENT_REQUESTS_MAX;
-use crate::config::timeouts::TAKEOVER_WAIT;
 use crate::lifecycle::create;
 use crate::support::concurrency;
+use wait::wait_out;
 
 /// The time limit for a coordinator to complete a step or for replicas to catch up. After it, the fence is
 /// retried.
@@ -59,6 +62,21 @@ pub struct FenceRetryState {
     /// response was lost may still arrive. The next attempt uses a higher epoch, so that such a marker cannot
     /// be appended after its own.
     last_marker_epoch: i32,
+    /// The capability without which the destination cannot be fenced.
+    lacking: Option<Capability>,
+    /// The start of the wait that replaces the fence.
+    waiting_since: Option<Instant>,
+}
+
+impl FenceRetryState {
+    pub fn new(destination: &Capabilities) -> Self {
+        Self { lacking: destination.unguarded_because(), ..Self::default() }
+    }
+
+    /// Returns true if a wait replaces the fence.
+    pub fn waits(&self) -> bool {
+        self.lacking.is_some()
+    }
 }
 
 /// The time for which a topic must be missing before it counts as deleted. A broker that was offline may not
@@ -135,10 +153,13 @@ pub async fn fence_producer<'a>(
     retry_state: &mut FenceRetryState,
 ) -> Result<Option<EstablishedFence<'a>>, String> {
     let Some(mut fenced) = find(destination, key, mirror, gate, retry_state).await? else { return Ok(None) };
+    if fenced.wait_if_unfenceable(retry_state).await? {
+        return Ok(Some(fenced));
+    }
     let EstablishedFence { attempt, remarks, .. } = &mut fenced;
     let raised = attempt.bump_epoch(mirror, retry_state, remarks).await?;
     if let Some(epoch) = raised {
-        attempt.wait_for_epoch(epoch).await?;
+        attempt.wait_for_epoch(epoch, retry_state).await?;
     }
     attempt.fence_fills(mirror, raised, remarks).await?;
     Ok(Some(fenced))
@@ -300,6 +321,7 @@ impl FenceAttempt<'_> {
         match transactions::write_markers(&connection, identity, &key.topic, partitions, 1, gate).await {
             Ok(()) => Ok(true),
             Err(error) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => Ok(false),
+            Err(Error::Unsupported { .. }) => Ok(false),
             Err(error) => Err(error.to_string()),
         }
     }
@@ -313,13 +335,16 @@ impl FenceAttempt<'_> {
     }
 
     /// Waits until every partition leader reports the epoch and no open transaction for the producer.
-    async fn wait_for_epoch(&self, epoch: i32) -> Result<(), String> {
+    async fn wait_for_epoch(&self, epoch: i32, retry_state: &mut FenceRetryState) -> Result<(), String> {
         let started = Instant::now();
         let wait_for_partition = |target| async move {
             loop {
                 let found = self.producer_state(target).await.map_err(|e| e.to_string())?;
                 if found.is_some_and(|s| s.producer_epoch >= epoch && !s.is_in_transaction) {
-                    return Ok(());
+                    return Ok(true);
+                }
+                if started.elapsed() >= STEP_LIMIT && found.is_none() {
+                    return Ok(false);
                 }
                 if started.elapsed() >= STEP_LIMIT {
                     return Err(format!("partition {} to show the fence", target.partition));
@@ -327,25 +352,17 @@ impl FenceAttempt<'_> {
                 tokio::time::sleep(POLL).await;
             }
         };
-        concurrency::try_join_ordered(
-            CONCURRENT_REQUESTS_MAX,
-            self.targets.iter().map(wait_for_partition).collect(),
-        )
-        .await
-        .map(drop)
+        let waits = self.targets.iter().map(wait_for_partition).collect();
+        let shown = concurrency::try_join_ordered(CONCURRENT_REQUESTS_MAX, waits).await?;
+        // An untried destination that hides the producer in every partition would otherwise block the stop for good.
+        if !shown.contains(&true) {
+            retry_state.lacking = Some(Capability::ProducerState);
+        }
+        match shown.iter().position(|is_shown| !is_shown) {
+            Some(partition) => Err(format!("partition {partition} to show the fence")),
+            None => Ok(()),
+        }
     }
-}
-
-/// Waits out the owners that did not confirm their stop, and adds a remark. Without markers, only this wait
-/// keeps their writes out.
-async fn wait_out(why: &str, remarks: &mut Vec<String>) {
-    remarks.push(format!(
-        "{why}, and Lockstep is not permitted to write markers there (grant CLUSTER_ACTION on the cluster, \
-         or ALTER from Kafka 3.8 on). Owners that did not confirm their stop are not fenced; Lockstep \
-         waited {} s for them instead",
-        TAKEOVER_WAIT.as_secs()
-    ));
-    tokio::time::sleep(TAKEOVER_WAIT).await;
 }
 
 /// Repeats a request while the coordinator returns CONCURRENT_TRANSACTIONS, for at most `STEP_LIMIT`.
