@@ -47,11 +47,13 @@ impl Fillers {
             cleaned_at_ms: None,
             obstacle: None,
         };
-        match known.map(|known| known.led_by(leader)) {
+        let begun = match known.map(|known| known.led_by(leader)) {
             None => new,
             Some(known) if known.is_on_leader() => Self { to: None, ..known },
             Some(known) => Self { from: known.from, ..new },
-        }
+        };
+        // A truncation at the destination can put the position below the known fillers.
+        Self { from: begun.from.min(position), leader_from: begun.leader_from.min(position), ..begun }
     }
 
     /// Returns the state with `leader` as the partition leader. A new leader may hold any follower's fillers.

@@ -32,12 +32,14 @@ pub fn wait_reason(catalog: &Catalog, key: &MirrorKey, mirror: &MirrorTopic, now
 
 /// Returns true if a mirror that was created at `created_ms` waits for the fillers of `upstream`.
 ///
-/// A partition that writes fillers all the time is never clean, so one cleaning is enough for it. The fillers of a
-/// stopped mirror are no longer tracked. Not waiting is safe, because a mirror never copies these fillers.
+/// A partition that writes fillers all the time is never clean, so one cleaning is enough for it. Later fillers do not
+/// count, because many partitions are never all clean at once. The fillers of a stopped mirror are no longer tracked.
+/// Not waiting is safe, because a mirror never copies these fillers.
 fn awaits_cleaning(upstream: &MirrorTopic, created_ms: i64) -> bool {
     upstream.status != MirrorStatus::Stopped
         && upstream.leader_fillers().any(|(_, fillers)| {
-            fillers.to.is_some() || fillers.cleaned_at_ms.is_none_or(|at_ms| at_ms <= created_ms)
+            fillers.since_ms <= created_ms
+                && (fillers.to.is_some() || fillers.cleaned_at_ms.is_none_or(|at_ms| at_ms <= created_ms))
         })
 }
 
@@ -160,6 +162,9 @@ mod tests {
         assert!(!waits(MirrorStatus::Active, None, Some(101)), "it writes fillers all the time");
         assert!(!waits(MirrorStatus::Active, Some(5), None), "only followers hold fillers");
         assert!(!waits(MirrorStatus::Stopped, None, None));
+        let fillers = Some(catalog::Fillers::begin(None, 5, 1, 101));
+        let partitions = vec![catalog::model::MirrorPartition { fillers, ..Default::default() }];
+        assert!(!awaits_cleaning(&MirrorTopic { partitions, ..Default::default() }, 100), "they are newer");
     }
 
     /// A chained mirror must not record the held values of its source as the values to restore.

@@ -174,9 +174,15 @@ async fn previous_data_batch(
         return Some(previous);
     }
     let (connection, topic_id) = (&destination.connection, destination.topic_id);
-    invisible_tail::read_records_below(connection, &context.mirror, topic_id, log_start, &previous)
-        .await
-        .ok()?
+    invisible_tail::read_records_below(
+        connection,
+        &context.mirror,
+        topic_id,
+        log_start,
+        previous.header.base_offset,
+    )
+    .await
+    .ok()?
 }
 
 async fn read(destination: &ConnectedLeader, context: &ResumeContext, offset: i64) -> Option<RawBatch> {

@@ -23,8 +23,8 @@ pub fn progress(fillers: &Fillers, now_ms: i64) -> String {
     match now_ms.saturating_sub(last_progress_ms) {
         ..CLEANER_OVERDUE_MS => state.into(),
         idle_ms => format!(
-            "{state}; broker {} has removed none for {} minutes: check its log cleaner (log.cleaner.enable, \
-             log.cleaner.threads, log-cleaner.log) and the errors of the link's task TopicConfigsSync",
+            "{state}; broker {} has removed none for {} minutes: if the partition is running, check its log cleaner \
+             (log.cleaner.enable, log.cleaner.threads, log-cleaner.log) and the errors of the link's task TopicConfigsSync",
             fillers.leader,
             idle_ms / 60_000
         ),

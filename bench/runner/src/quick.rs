@@ -3,7 +3,7 @@
 
 use anyhow::{Result, ensure};
 
-use super::goals::{Goal, GoalStatus, RateRatio};
+use super::goals::{Goal, GoalStatus, RateRatio, at_most, ratio};
 use super::outcome::{BenchRun, RunKey};
 use super::plan::{Row, System};
 use super::report::goals_table;
@@ -26,6 +26,9 @@ const THRESHOLDS: [RateRatio; 8] = [
     RateRatio { own: Row::Delay1.key(System::Lockstep), other: Row::UNDELAYED, min: 0.5 },
 ];
 
+/// The most CPU time for large batches, relative to the floor. Brokers bound that row's rate, which hides new work.
+const LARGE_CPU_RATIO_MAX: f64 = 1.4;
+
 /// Returns the thresholds of `rows`, or all thresholds if `rows` is empty.
 fn thresholds(rows: &[Row]) -> impl Iterator<Item = RateRatio> {
     THRESHOLDS
@@ -38,7 +41,12 @@ pub fn needs(rows: &[Row], key: RunKey) -> bool {
 }
 
 pub fn evaluate(rows: &[Row], runs: &[BenchRun]) -> Vec<Goal> {
-    thresholds(rows).map(|threshold| threshold.evaluate(runs)).collect()
+    let large = thresholds(rows).find(|threshold| threshold.own == Row::Large16.key(System::Lockstep));
+    let cpu = large.map(|RateRatio { own, other, .. }| {
+        let what = format!("{}: CPU time of Lockstep over floor", own.load_label());
+        at_most(what, LARGE_CPU_RATIO_MAX, ratio(runs, own, other, |copied| copied.mirror_cpu))
+    });
+    thresholds(rows).map(|threshold| threshold.evaluate(runs)).chain(cpu).collect()
 }
 
 pub fn section(checks: &[Goal]) -> String {
@@ -56,7 +64,11 @@ pub fn ensure_passed(checks: &[Goal], runs: &[BenchRun]) -> Result<()> {
         .filter(|check| check.verdict != GoalStatus::Met)
         .map(|check| check.what.as_str())
         .collect();
-    ensure!(failed.is_empty(), "these ratios are too low or were not measured:\n  {}", failed.join("\n  "));
+    ensure!(
+        failed.is_empty(),
+        "these ratios are beyond their limits or were not measured:\n  {}",
+        failed.join("\n  ")
+    );
     ensure!(
         checks.is_empty() || runs.iter().all(|run| run.copied().is_some()),
         "a run of the regression check failed. See 'Failed runs' in the report"
@@ -82,6 +94,13 @@ mod tests {
             }
         }
         ensure_passed(&evaluate(&[Row::Large16], &runs), &runs).is_ok()
+    }
+
+    #[test]
+    fn more_cpu_time_at_the_same_rate_fails_the_check() {
+        let runs = [(System::Lockstep, 1.6), (System::Floor, 1.0)];
+        let runs = runs.map(|(system, cpu)| copied(Row::Large16.key(system), 1, 1.0, cpu, 50));
+        assert!(ensure_passed(&evaluate(&[Row::Large16], &runs), &runs).is_err());
     }
 
     #[test]

@@ -60,13 +60,25 @@ pub(super) fn may_hold_fillers(header: &BatchHeader) -> bool {
 /// # Errors
 /// Returns the reason if the batch cannot be read.
 pub fn first_in(batch: &RawBatch) -> Result<Option<i64>, String> {
+    first_matching(batch, is_cleaner_filler)
+}
+
+/// Returns the offset of the batch's first real record from `offset` on. Returns `offset` if the batch has no fillers to
+/// skip or cannot be read.
+pub fn skip_fillers(batch: &RawBatch, offset: i64) -> i64 {
+    let found = first_matching(batch, |record| record.offset >= offset && !is_cleaner_filler(record));
+    found.ok().flatten().unwrap_or(offset)
+}
+
+/// Returns the offset of the first matching record, in a batch that may hold fillers.
+fn first_matching(batch: &RawBatch, is_match: impl Fn(&Record<'_>) -> bool) -> Result<Option<i64>, String> {
     if !batch.header.has_data() || !may_hold_fillers(&batch.header) {
         return Ok(None);
     }
     let uncompressed = decompress(batch)?;
     for record in Records::new(&batch.header, &uncompressed)? {
         let record = record?;
-        if is_cleaner_filler(&record) {
+        if is_match(&record) {
             return Ok(Some(record.offset));
         }
     }

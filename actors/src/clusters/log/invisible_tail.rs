@@ -16,8 +16,8 @@ use crate::clusters::log::tail_check::{READ_BYTES, check_fetch_error, read_from}
 /// markers.
 const SEARCH_OFFSETS_MAX: i64 = 1_000;
 
-/// Returns the last batch with records within `SEARCH_OFFSETS_MAX` offsets below `tail`, if `tail` has no
-/// records itself. All markers look alike, so they say little about whether the log matches the source.
+/// Returns the last batch with records within `SEARCH_OFFSETS_MAX` offsets below `end`.
+/// All markers look alike, so they say little about whether the log matches the source.
 ///
 /// # Errors
 /// Returns any [`Error`] of the fetch.
@@ -26,11 +26,10 @@ pub async fn read_records_below(
     partition: &TopicPartition,
     topic_id: Uuid,
     log_start: i64,
-    tail: &RawBatch,
+    end: i64,
 ) -> Result<Option<RawBatch>, Error> {
-    let end = tail.header.base_offset;
     let from = log_start.max(end - SEARCH_OFFSETS_MAX);
-    if has_records(tail) || from >= end {
+    if from >= end {
         return Ok(None);
     }
     let records = read_from(connection, partition, topic_id, from).await?;

@@ -51,10 +51,15 @@ pub(super) async fn records_below(
     ends: offsets::LogEnds,
     tail: Option<&RawBatch>,
 ) -> Result<Option<RawBatch>, ResumeError> {
-    let Some(tail) = tail else { return Ok(None) };
+    let end = match tail {
+        Some(tail) if invisible_tail::has_records(tail) => return Ok(None),
+        Some(tail) => tail.header.base_offset,
+        // The log is empty, or the cleaner has removed its last batch.
+        None => ends.end_offset,
+    };
     let start = context.prefix.map_or(0, |prefix| prefix.log_start).max(ends.start_offset);
     let (connection, topic_id) = (&destination.connection, destination.topic_id);
-    let found = invisible_tail::read_records_below(connection, &context.mirror, topic_id, start, tail).await;
+    let found = invisible_tail::read_records_below(connection, &context.mirror, topic_id, start, end).await;
     found.map_err(|e| on_error(&e, "destination"))
 }
 

@@ -27,7 +27,7 @@ pub(crate) fn update_crc(batch: &mut [u8]) {
 }
 
 proptest! {
-    /// DP-3: only the identity fields change, and both ways of computing the CRC give the right value.
+    /// DP-3: only the identity fields change, and the new CRC is right.
     #[test]
     fn rewriting_the_header_changes_only_the_identity_fields(
         size in prop_oneof![0usize..2_000, 2_000usize..50_000],

@@ -2,7 +2,7 @@ use bytes::Bytes;
 use proptest::prelude::*;
 
 use crate::record::batch::RawBatch;
-use crate::record::cleaner_filler::{first_in, hole_batch, hole_records_max};
+use crate::record::cleaner_filler::{first_in, hole_batch, hole_records_max, skip_fillers};
 use crate::record::filler::{GAP_KEY, gap_filler_batch, is_gap_filler};
 use crate::record::records::tests::{
     BatchSpec, CONTROL, TRANSACTIONAL, TestRecord, any_record, decode_independently, source_batch_of,
@@ -78,6 +78,7 @@ proptest! {
                 assert!(filler.key.is_some() && filler.value.is_none());
                 assert_eq!((&filler.key, filler.timestamp_ms), (&next.key, next.timestamp_ms));
             }
+            assert_eq!(skip_fillers(batch, batch.header.base_offset), real[0].offset);
             assert_eq!(first_in(batch), Ok(fillers.first().map(|filler| filler.offset)));
             assert!(batch.size_bytes() <= bytes_max && !is_gap_filler(batch));
             kept.extend(real);

@@ -43,7 +43,10 @@ pub fn fillers(mirror: &MirrorTopic, now_ms: i64) -> (Vec<FillersRow>, Vec<Fille
 }
 
 /// Returns the estimate for a new mirror with these `configs`.
-pub fn estimated(link: &Link, configs: &Values, estimate: GapEstimate) -> EstimatedGaps {
+pub fn estimated(link: &Link, configs: &Values, mut estimate: GapEstimate) -> EstimatedGaps {
+    // The cleaner skips a segment until its newest record is this old.
+    let lag_ms = configs.get("min.compaction.lag.ms").and_then(|value| value.parse::<u64>().ok());
+    estimate.cleaner_time += std::time::Duration::from_secs(lag_ms.unwrap_or(0) / 1_000);
     let uses_markers = GapFill::from_configs(&link.configs).overridden_by(configs) == GapFill::Control;
     let helps = uses_markers && is_compacted(configs) && estimate.is_cleaner_faster();
     EstimatedGaps {
@@ -100,6 +103,18 @@ mod tests {
     use catalog::model::MirrorPartition;
 
     use super::*;
+
+    #[test]
+    fn the_cleaner_is_not_advised_if_a_compaction_lag_would_keep_its_fillers_longer() {
+        let advice = |lag_ms: &str| {
+            let configs = [("cleanup.policy", "compact"), ("min.compaction.lag.ms", lag_ms)];
+            let configs = configs.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+            estimated(&Link::default(), &configs, GapEstimate::new([GapCounts::alternating(1_000_000)], 1))
+                .advice
+        };
+        assert!(advice("0").is_some());
+        assert_eq!(advice("604800000"), None);
+    }
 
     #[test]
     fn the_cleaner_is_advised_only_where_it_helps() {

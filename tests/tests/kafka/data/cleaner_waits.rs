@@ -147,7 +147,10 @@ fn check_waiting(fixture: &CleanerFixture, topic: &str) -> Result<()> {
         for status in [fixture.status(topic)?, chained_status(fixture, topic)?] {
             ensure!(mentions(&status["waiting_for"], "filler"), "{status}");
         }
-        Ok(true)
+        // The promotion's quiet time must be over, so that only the fillers hold it back.
+        Ok(fixture.status(topic)?["waiting_for"]
+            .as_str()
+            .is_some_and(|reason| reason.starts_with("the fillers")))
     })?;
     wait_rounds(fixture)?;
     let status = fixture.status(topic)?;
