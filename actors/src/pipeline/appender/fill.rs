@@ -1,19 +1,25 @@
 //! Collects the gaps of an appender's queues into marker rounds. One round is in flight at a time, and the gaps that
 //! become ready meanwhile share the next one.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
+use std::time::Duration;
 
 use catalog::FillIdentity;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::transactions::Markers;
 use kafka::record::split::Gap;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use super::marker_round::{self, PartitionFill, RoundResult};
 use super::{AppenderTask, QueueKey, make_ready};
 use crate::pipeline::append_queue::GapFillError;
 use crate::pipeline::append_queue::gap::MARKERS_MAX;
 use crate::status::registry::FillerKind;
+
+/// The longest time for which a round waits for the partitions of the previous round. A nearby broker answers their
+/// Produce request well within it.
+const REJOIN_WAIT_MAX: Duration = Duration::from_millis(10);
 
 /// The markers that one queue has asked for.
 pub(super) struct QueuedFill {
@@ -31,6 +37,8 @@ pub(super) struct Fills {
     in_flight: Vec<QueuedFill>,
     /// The number of fills that were in flight or waiting when the last round ended.
     competing: usize,
+    /// The queues of the last round, and the time until which the next round may wait for them.
+    rejoining: Option<(BTreeSet<QueueKey>, Instant)>,
     /// The task of the round in flight.
     pub round: JoinSet<RoundResult>,
 }
@@ -50,11 +58,24 @@ impl AppenderTask {
         self.fills.waiting.push_back(fill);
     }
 
+    /// Returns the time until which the next round waits for batches of the last round's partitions, which probably
+    /// precede their next gaps. Without the wait, the partitions form two groups that take turns, and the broker
+    /// handles twice as many requests.
+    pub(super) fn round_deferred_until(&self) -> Option<Instant> {
+        let (keys, until) = self.fills.rejoining.as_ref().filter(|_| !self.fills.waiting.is_empty())?;
+        let in_flight = self.in_flight.front()?;
+        in_flight.parts.iter().any(|(key, _)| keys.contains(key)).then_some(*until)
+    }
+
     /// Starts a round for the waiting fills, unless one is in flight.
     pub(super) fn start_marker_round(&mut self) {
         if self.fills.waiting.is_empty() || !self.fills.round.is_empty() {
             return;
         }
+        if self.round_deferred_until().is_some_and(|until| Instant::now() < until) {
+            return;
+        }
+        self.fills.rejoining = None;
         let (lease_generation, mut markers_left) =
             (self.lease.current_generation(), self.round_markers_max());
         let mut round = Vec::new();
@@ -77,7 +98,7 @@ impl AppenderTask {
             self.fills.in_flight.push(fill);
         }
         if !round.is_empty() {
-            let gate = self.lease.gate(lease_generation, std::time::Duration::ZERO);
+            let gate = self.lease.gate(lease_generation, Duration::ZERO);
             self.fills.round.spawn(marker_round::run(self.broker.clone(), round, gate));
         }
     }
@@ -91,6 +112,8 @@ impl AppenderTask {
         for (fill, outcome) in fills.iter().zip(outcomes) {
             self.finish_fill(fill, outcome);
         }
+        let keys = fills.into_iter().map(|fill| fill.key).collect();
+        self.fills.rejoining = Some((keys, Instant::now() + REJOIN_WAIT_MAX));
     }
 
     /// Withdraws the selected fills that have not been sent, so that their queues end without a request in doubt.
