@@ -44,6 +44,7 @@ use clap::{Parser, Subcommand};
 use crate::runner::scene::Scene;
 use crate::runner::swarm::SeedLimit;
 use crate::scenarios::options::SimOptions;
+use crate::scenarios::profiles::RUNS_PER_ROUND;
 use crate::scenarios::transitions::steps::{FaultTarget, StepFault};
 use crate::scenarios::transitions::{Transition, TransitionScenario};
 
@@ -124,6 +125,17 @@ enum Command {
         #[arg(long)]
         seed: u64,
     },
+    /// Run with a source or a destination that is not Apache Kafka, each run in its own process
+    Profiles {
+        /// The cases to run, such as from-redpanda-24 or to-warpstream (default: all)
+        cases: Vec<String>,
+        /// The first run of each case
+        #[arg(long, default_value_t = 0)]
+        first: u64,
+        /// The number of runs of each case
+        #[arg(long, default_value_t = RUNS_PER_ROUND, value_parser = clap::value_parser!(u64).range(1..))]
+        count: u64,
+    },
     /// Run the given seeds again
     Replay {
         /// The seeds to run (default: all recorded regression seeds)
@@ -152,6 +164,9 @@ fn main() -> ExitCode {
         }
         Command::Scene { scene, seed } => runner::seed::run(scene.to_options(seed)),
         Command::Scenes { seed } => runner::scene::run_all(seed),
+        Command::Profiles { cases, first, count } => {
+            runner::profiles::run(&cases, first, count, processors())
+        }
         Command::Meta { seed, count } => runner::swarm::check_determinism(seed, count),
         Command::Replay { seeds } => runner::swarm::replay(&seeds),
     };

@@ -19,6 +19,11 @@ const FULL_SEEDS: u64 = 25;
 /// The suite runs each transition without a fault, and this many with one. The nightly run has all faults.
 const SHORT_TRANSITION_FAULTS: u64 = 5;
 const FULL_TRANSITION_FAULTS: u64 = 30;
+/// The profiles of the default suite: the source and the destination that lack the most.
+const SHORT_PROFILES: [&str; 2] = ["from-event-hubs", "to-event-hubs"];
+/// The first three runs of a profile are its scripts and at least one run with random faults.
+const PROFILE_RUNS: u64 = 3;
+const NIGHTLY_PROFILE_RUNS: u64 = 12;
 /// The default number of seeds that may be tried for each planted bug.
 const MUTANT_SEEDS: u64 = 1_000;
 
@@ -78,6 +83,12 @@ enum Mode {
         #[arg(allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// Run with a source or a destination that is not Apache Kafka: CASE... [--first N] [--count C]
+    #[command(disable_help_flag = true)]
+    Profiles {
+        #[arg(allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
     /// Run the given seeds, or those of sim/regressions.txt, without printing their traces
     Replay { seeds: Vec<u64> },
     /// Plant each bug of sim/mutants in a copy of the last commit, and check that an invariant catches it
@@ -106,6 +117,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
             (false, [&["transition".to_owned()], &arguments[..]].concat())
         }
         Some(Mode::Scene { arguments }) => (false, [&["scene".to_owned()], &arguments[..]].concat()),
+        Some(Mode::Profiles { arguments }) => (false, [&["profiles".to_owned()], &arguments[..]].concat()),
         Some(Mode::Replay { seeds }) => {
             (false, ["replay".to_owned()].into_iter().chain(seeds.iter().map(u64::to_string)).collect())
         }
@@ -119,24 +131,28 @@ pub fn run(arguments: &Arguments) -> Result<()> {
 pub fn run_short(binary: &Path) -> Result<()> {
     simulate(binary, &seeds("meta", Some(FIRST_FIXED_SEED), META_SEEDS))?;
     simulate(binary, &seeds("seeds", Some(FIRST_FIXED_SEED + META_SEEDS), SHORT_SEEDS))?;
+    simulate(binary, &profiles(&SHORT_PROFILES, 0, PROFILE_RUNS))?;
     simulate(binary, &transitions(Some(FIRST_FIXED_SEED), Some(SHORT_TRANSITION_FAULTS)))
 }
 
-/// Runs the simulation's part of the full suite: the regression seeds, more fixed seeds, and `seed`, which also
-/// runs every scene and transition.
+/// Runs the simulation's part of the full suite: the regression seeds, more fixed seeds, every profile, and `seed`,
+/// which also runs every scene and transition.
 pub fn run_full(binary: &Path, seed: u64) -> Result<()> {
     simulate(binary, &["replay".to_owned()])?;
     simulate(binary, &seeds("meta", Some(FIRST_FIXED_SEED), META_SEEDS))?;
     simulate(binary, &seeds("seeds", Some(FIRST_FIXED_SEED + META_SEEDS), FULL_SEEDS))?;
+    simulate(binary, &profiles(&[], 0, PROFILE_RUNS))?;
     simulate(binary, &seeds("seeds", Some(seed), 1))?;
     simulate(binary, &["scenes".to_owned(), seed_flag(Some(seed))])?;
     simulate(binary, &transitions(Some(seed), Some(FULL_TRANSITION_FAULTS)))
 }
 
-/// Runs new seeds for `minutes`, and then every transition with every fault.
+/// Runs new seeds for `minutes`, every transition with every fault, and new runs of every profile.
 pub fn run_nightly(minutes: u64) -> Result<()> {
     let binary = Binaries::build_for_long_simulation()?.simulation;
-    simulate(&binary, &swarm(None, minutes)).and(simulate(&binary, &transitions(None, None)))
+    simulate(&binary, &swarm(None, minutes))
+        .and(simulate(&binary, &transitions(None, None)))
+        .and(simulate(&binary, &profiles(&[], fresh_seed(), NIGHTLY_PROFILE_RUNS)))
 }
 
 fn seed_flag(seed: Option<u64>) -> String {
@@ -154,6 +170,11 @@ fn swarm(first: Option<u64>, minutes: u64) -> Vec<String> {
 fn transitions(seed: Option<u64>, sample: Option<u64>) -> Vec<String> {
     let sample = sample.map(|sample| format!("--sample={sample}"));
     ["transitions".to_owned(), seed_flag(seed)].into_iter().chain(sample).collect()
+}
+
+fn profiles(cases: &[&str], first: u64, count: u64) -> Vec<String> {
+    let flags = ["profiles".to_owned(), format!("--first={first}"), format!("--count={count}")];
+    flags.into_iter().chain(cases.iter().map(|case| (*case).to_owned())).collect()
 }
 
 fn simulate(binary: &Path, arguments: &[String]) -> Result<()> {

@@ -25,6 +25,8 @@ const BY_ID_FROM_VERSION: i16 = 13;
 const FROM_FOLLOWERS_FROM_VERSION: i16 = 11;
 /// `fetch.max.bytes` of the broker.
 const RESPONSE_BYTES_MAX: i32 = 55 << 20;
+/// `remote.fetch.max.wait.ms` of the broker.
+const REMOTE_WAIT_MS: i32 = 500;
 const READ_COMMITTED: i8 = 1;
 
 pub(crate) struct Fetch;
@@ -38,6 +40,8 @@ struct PendingFetch {
     /// What the request itself names, apart from its session.
     named: Vec<FetchTopic>,
     resolved: ResolvedFetch,
+    /// The partitions whose remote read will expire.
+    expiring: Vec<Key>,
 }
 
 impl Handler for Fetch {
@@ -51,16 +55,21 @@ impl Handler for Fetch {
             Ok(asked) => asked,
             Err(code) => return Step::Done(FetchResponse::default().with_error_code(code.code())),
         };
-        let reading = PendingFetch {
+        let mut reading = PendingFetch {
             caller: caller.clone(),
             read_committed: request.isolation_level == READ_COMMITTED,
             bytes_min: usize::try_from(request.min_bytes).unwrap_or(0),
             bytes_max: usize::try_from(request.max_bytes.min(RESPONSE_BYTES_MAX)).unwrap_or(0),
             named: request.topics,
             resolved,
+            expiring: Vec::new(),
         };
-        let until_ms = state.now_ms + i64::from(request.max_wait_ms.max(0));
-        let expired = request.max_wait_ms <= 0;
+        let expiring =
+            reading.resolved.partitions.iter().filter(|wanted| reading.remote_read_expires(state, wanted));
+        reading.expiring = expiring.map(|wanted| wanted.key.clone()).collect();
+        let wait_ms = if reading.expiring.is_empty() { request.max_wait_ms } else { REMOTE_WAIT_MS };
+        let until_ms = state.now_ms + i64::from(wait_ms.max(0));
+        let expired = wait_ms <= 0;
         match reading.poll(state, expired) {
             Some(response) => Step::Done(response),
             None => {
@@ -73,6 +82,9 @@ impl Handler for Fetch {
 
 impl PendingFetch {
     fn poll(&self, state: &mut State, expired: bool) -> Option<FetchResponse> {
+        if !expired && !self.expiring.is_empty() {
+            return None;
+        }
         let mut room = self.bytes_max;
         let (mut bytes, mut urgent) = (0, false);
         let (mut results, mut missing) = (Vec::new(), Vec::new());
@@ -118,7 +130,7 @@ impl PendingFetch {
         let limit =
             if self.read_committed { partition.last_stable_offset() } else { partition.high_watermark() };
         let bytes_max = room.min(usize::try_from(wanted.bytes_max).unwrap_or(0));
-        if self.remote_read_expires(state, end - wanted.offset, bytes_max) {
+        if self.expiring.contains(&wanted.key) {
             tracing::debug!(bytes_max, "a remote read expires");
             return Ok(self.empty(partition, wanted));
         }
@@ -139,11 +151,15 @@ impl PendingFetch {
         Ok(self.empty(partition, wanted).with_aborted_transactions(aborted).with_records(Some(chunk.records)))
     }
 
-    /// Returns true if a read of `bytes`, `lag` offsets before the log end, is too slow for remote storage.
-    fn remote_read_expires(&self, state: &State, lag: i64, bytes: usize) -> bool {
-        state.profile.for_client(&self.caller.client_id).quirks().any(|quirk| match quirk {
-            Quirk::RemoteReadsExpire { local_offsets, bytes_max } => lag > local_offsets && bytes > bytes_max,
-            _ => false,
+    /// Returns true if the fetch asks for more of a partition than remote storage delivers in time.
+    fn remote_read_expires(&self, state: &State, wanted: &RequestedPartition) -> bool {
+        state.profile.for_client(&self.caller.client_id).quirks().any(|quirk| {
+            let Quirk::RemoteReadsExpire { local_offsets, bytes_max } = quirk else { return false };
+            let is_remote = |found: &Partition| {
+                (found.log.start()..found.log.end() - local_offsets).contains(&wanted.offset)
+            };
+            self.bytes_max.min(usize::try_from(wanted.bytes_max).unwrap_or(0)) > bytes_max
+                && self.find(state, wanted).is_ok_and(is_remote)
         })
     }
 

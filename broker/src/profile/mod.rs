@@ -66,7 +66,7 @@ pub enum Quirk {
     /// Each connection carries this many bytes a second.
     SlowLink { bytes_per_s: u32 },
     /// All but the newest `local_offsets` of a log are in slow remote storage. A fetch that asks for more than
-    /// `bytes_max` of them gets no records and no error.
+    /// `bytes_max` of them waits 500 ms, and gets no records and no error.
     RemoteReadsExpire { local_offsets: i64, bytes_max: usize },
 }
 

@@ -107,14 +107,18 @@ async fn any_broker_appends_and_the_named_leader_changes() {
     assert_ne!(leaders[0], leaders[1]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_large_reads_of_old_records_expire() {
-    let (_east, mut wire) = start(&[Quirk::RemoteReadsExpire { local_offsets: 1, bytes_max: 100 }]);
+    let (east, mut wire) = start(&[Quirk::RemoteReadsExpire { local_offsets: 1, bytes_max: 100 }]);
     wire.produce(TOPIC, &TestBatch::plain(&["a", "b"])).await;
     for (offset, bytes, is_empty) in [(0, 101, true), (0, 100, false), (1, 101, false)] {
         let partition = FetchPartition::default().with_fetch_offset(offset).with_partition_max_bytes(bytes);
         let topic = FetchTopic::default().with_topic(topic_name(TOPIC)).with_partitions(vec![partition]);
-        let response = wire.call(4, &FetchRequest::default().with_topics(vec![topic])).await;
+        let request = FetchRequest::default().with_topics(vec![topic]);
+        let (response, ()) = tokio::join!(wire.call(4, &request), async {
+            sleep(Duration::from_millis(1)).await;
+            east.advance(500);
+        });
         let row = &response.responses[0].partitions[0];
         assert_eq!((row.error_code, row.records.as_ref().unwrap().is_empty()), (0, is_empty));
     }

@@ -15,6 +15,7 @@ pub const BROKER_PORT: u16 = 9092;
 #[derive(Clone, Copy, Debug)]
 pub struct ClusterSpec {
     pub name: &'static str,
+    /// Lockstep takes an id of 22 base64 characters as a sign of Apache Kafka.
     pub id: &'static str,
     /// Its brokers' hosts; broker ids count from 1.
     pub hosts: &'static [&'static str],
@@ -22,11 +23,14 @@ pub struct ClusterSpec {
 
 /// The source of all links.
 pub const SOURCE: ClusterSpec =
-    ClusterSpec { name: "north", id: "north-cluster-id", hosts: &["north-1", "north-2", "north-3"] };
+    ClusterSpec { name: "north", id: "north-cluster-id-0000A", hosts: &["north-1", "north-2", "north-3"] };
 pub const DESTINATION: ClusterSpec =
-    ClusterSpec { name: "south", id: "south-cluster-id", hosts: &["south-1", "south-2", "south-3"] };
+    ClusterSpec { name: "south", id: "south-cluster-id-0000A", hosts: &["south-1", "south-2", "south-3"] };
 /// The one that never answers.
 pub const UNREACHABLE: ClusterSpec = ClusterSpec { name: "west", id: "west-cluster-id", hosts: &["west-1"] };
+
+/// The id of a destination that does not pass for Apache Kafka.
+pub const VENDOR_CLUSTER_ID: &str = "vendor.south";
 
 pub const ALL: [ClusterSpec; 3] = [SOURCE, DESTINATION, UNREACHABLE];
 

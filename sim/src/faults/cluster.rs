@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use broker::{Endpoint, Settings};
+use broker::{Endpoint, Profile, Settings};
+use kafka::config::CLIENT_ID_DEFAULT;
 use turmoil::net::TcpListener;
 
 use crate::env::clusters::{BROKER_PORT, ClusterSpec, Side};
@@ -41,9 +42,11 @@ impl MarkerPlan {
 }
 
 /// The part of a seed's options that a cluster reads.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct ClusterOptions {
     pub seed: u64,
+    pub id: &'static str,
+    pub profile: Profile,
     /// The interval at which brokers expire producer state.
     pub producer_check_ms: i64,
     /// `None` keeps the broker's defaults.
@@ -59,11 +62,11 @@ pub struct SimCluster {
 
 impl SimCluster {
     pub fn new(side: Side, options: ClusterOptions, time: &SimTime) -> Self {
-        let ClusterSpec { name, id, hosts } = side.spec();
+        let ClusterSpec { name, hosts, .. } = side.spec();
         let endpoints =
             (1..).zip(hosts).map(|(id, host)| Endpoint { id, host: (*host).to_owned(), port: BROKER_PORT });
         let mut rng = SeededRng::new(options.seed, name);
-        let mut settings = Settings::new(id, endpoints.collect(), rng.next());
+        let mut settings = Settings::new(options.id, endpoints.collect(), rng.next());
         settings.default_replication = hosts.len() as i16;
         settings.producer_id_expiration_check_ms = options.producer_check_ms;
         // The world does it, between two looks.
@@ -73,6 +76,7 @@ impl SimCluster {
         }
         let clock = time.clone();
         let cluster = broker::Cluster::new(settings, Arc::new(move || clock.wall_ms()));
+        cluster.set_profile(options.profile.limiting_only(CLIENT_ID_DEFAULT));
         let interceptor =
             RequestInterceptor::install(&cluster, SharedRng::new(options.seed, &format!("{name} mischief")));
         Self { cluster, interceptor }

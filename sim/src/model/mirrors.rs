@@ -60,6 +60,9 @@ pub struct MirrorModel {
     cleaned: BTreeMap<i32, CleanedLog>,
 }
 
+/// Part of the remark of a stop that waited because it could not fence.
+const WAITED_REMARK: &str = "are not fenced";
+
 /// Of a link, and among a mirror's configs.
 pub const START_OFFSET_KEY: &str = "mirror.start.offset.spec";
 pub const FOLLOW_LOG_START: &str = "log.start.offset.sync.enable";
@@ -108,7 +111,8 @@ impl MirrorModels {
             known.producer_id = mirror.producer.map(|producer| producer.producer_id).or(known.producer_id);
             known.is_fenced |= mirror.is_fenced();
             if let Some(stop) = &mirror.stop
-                && mirror.writers.fence == FenceDecision::NotNeeded
+                && (mirror.writers.fence == FenceDecision::NotNeeded
+                    || stop.remarks.iter().any(|remark| remark.contains(WAITED_REMARK)))
             {
                 known.unfenced_ends.extend((0..).zip(stop.ends.iter().map(|end| end.log_end)));
             }

@@ -44,13 +44,15 @@ impl ApiRequest {
         Self::new("GET", target.into())
     }
 
-    pub fn create_cluster(cluster: &ClusterSpec, request_timeout_ms: u64, asks_brokers: bool) -> Self {
+    pub fn create_cluster(
+        cluster: &ClusterSpec,
+        client_configs: &BTreeMap<String, String>,
+        asks_brokers: bool,
+    ) -> Self {
         let bootstrap: Vec<String> =
             cluster.hosts.iter().map(|host| format!("{host}:{BROKER_PORT}")).collect();
-        let configs = BTreeMap::from([
-            ("bootstrap.servers".to_owned(), bootstrap.join(",")),
-            ("request.timeout.ms".to_owned(), request_timeout_ms.to_string()),
-        ]);
+        let mut configs = client_configs.clone();
+        configs.insert("bootstrap.servers".to_owned(), bootstrap.join(","));
         let mut body = json!({"name": cluster.name, "configs": entries(&configs)});
         if !asks_brokers {
             body["cluster_id"] = cluster.id.into();

@@ -108,6 +108,7 @@ impl Operator {
     /// # Errors
     /// What no request may be answered with.
     pub async fn run(self, node_hosts: Vec<Arc<NodeHost>>, checker: Checker) -> turmoil::Result {
+        let stage = self.state().generator.stage();
         let (mut place, mut settled) = (0, None::<NodeHandle>);
         loop {
             let node_host = &node_hosts[place];
@@ -118,7 +119,7 @@ impl Operator {
                 }
                 continue;
             };
-            let session = ApiSession { node_host, view: &view, checker: &checker };
+            let session = ApiSession { node_host, view: &view, checker: &checker, stage: stage.as_ref() };
             let next = self.send_next(&session).await?;
             match next {
                 NextNode::Here => settled = Some(view),
@@ -180,6 +181,7 @@ struct ApiSession<'a> {
     node_host: &'a NodeHost,
     view: &'a NodeHandle,
     checker: &'a Checker,
+    stage: Option<&'a Stage>,
 }
 
 impl ApiSession<'_> {
@@ -217,6 +219,9 @@ impl ApiSession<'_> {
         let outcome = outcome(&response);
         if outcome == RequestOutcome::InvalidResponse {
             return Err(format!("the API of {name} answers {response:?} to {request}").into());
+        }
+        if let (Some(stage), Ok(response @ HttpResponse { status: 400.., .. })) = (self.stage, &response) {
+            stage.record_refusal(response.error().1);
         }
         if request.intents.len() > 1 {
             self.report_each_outcome(request, &response, &outcome);

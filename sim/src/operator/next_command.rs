@@ -7,7 +7,7 @@ use std::time::Duration;
 use catalog::fleet::NodeState;
 use catalog::{Catalog, Link, LinkId, MirrorStatus, MirrorTopic, NodeId};
 
-use crate::env::clusters::{self, ClusterSpec, DESTINATION, SOURCE, UNREACHABLE};
+use crate::env::clusters::{self, ClusterSpec, DESTINATION, SOURCE, Side, UNREACHABLE};
 use crate::env::rng::SeededRng;
 use crate::env::time::SimTime;
 use crate::model::failback_topic::is_failback_topic;
@@ -49,7 +49,10 @@ pub struct CommandGenerator {
     until: Duration,
     /// Between two commands, on average.
     pause: Duration,
-    request_timeout_ms: u64,
+    client_configs: BTreeMap<String, String>,
+    destination_id: &'static str,
+    /// False where the script of a profile decides which mirrors exist at the end.
+    needs_running_mirror: bool,
     /// Of the link to the cluster that answers.
     link_configs: BTreeMap<String, String>,
     topics: Vec<String>,
@@ -86,7 +89,9 @@ impl CommandGenerator {
             // Without commands it only sees to it that there is a mirror.
             until: if options.commands == 0 { Duration::ZERO } else { options.busy },
             pause: options.busy / u32::try_from(options.commands.max(1)).unwrap_or(u32::MAX),
-            request_timeout_ms: options.request_timeout_ms,
+            client_configs: options.client_configs(),
+            destination_id: options.cluster(Side::Destination).id,
+            needs_running_mirror: options.profile.is_none() || options.script.is_none(),
             link_configs: options.link_configs.clone(),
             topics: (options.topics.iter().map(|topic| topic.name.clone()))
                 .filter(|topic| !is_failback_topic(topic))
@@ -98,6 +103,10 @@ impl CommandGenerator {
             stage,
             link_ends: link_ends_at(options).map(|at| (at, None)),
         }
+    }
+
+    pub fn stage(&self) -> Option<Stage> {
+        self.stage.clone()
     }
 
     pub fn schedule_removal(&mut self, node: NodeId, lost: bool) {
@@ -342,13 +351,14 @@ impl CommandGenerator {
         let runs = |mirror: &Arc<MirrorTopic>| {
             mirror.stop.is_none() && mirror.partitions.iter().any(|p| p.failure.is_none())
         };
-        (!mirrors_except_failback(link).any(runs)).then(|| self.mirror(link))
+        (self.needs_running_mirror && !mirrors_except_failback(link).any(runs)).then(|| self.mirror(link))
     }
 
     fn create_cluster(&mut self, cluster: &ClusterSpec) -> ApiRequest {
         // The one that never answers can only be registered without being asked.
         let asks_brokers = self.rng.percent(50) && cluster.name != UNREACHABLE.name;
-        ApiRequest::create_cluster(cluster, self.request_timeout_ms, asks_brokers)
+        let id = if cluster.name == DESTINATION.name { self.destination_id } else { cluster.id };
+        ApiRequest::create_cluster(&ClusterSpec { id, ..*cluster }, &self.client_configs, asks_brokers)
     }
 
     fn mirror(&mut self, link: &Link) -> ApiRequest {

@@ -60,11 +60,11 @@ pub fn run_workers(count: usize, worker: impl Fn() -> Result<()> + Sync) -> Resu
     })
 }
 
-fn run_seed(seed: u64) -> Result<Output> {
+pub fn run_seed(seed: u64) -> Result<Output> {
     run_self(["one", "--seed", &seed.to_string()])
 }
 
-fn replay_command(seed: u64) -> String {
+pub fn replay_command(seed: u64) -> String {
     format!("to repeat: cargo xtask sim --seed {seed}")
 }
 

@@ -97,7 +97,7 @@ fn parse_report(trace: &str) -> Option<RunReport> {
 }
 
 /// So many at once; what each gave, in their order.
-fn map_parallel<T: Sync, R: Send>(
+pub fn map_parallel<T: Sync, R: Send>(
     all: &[T],
     at_once: usize,
     run: impl Fn(&T) -> Result<R> + Sync,

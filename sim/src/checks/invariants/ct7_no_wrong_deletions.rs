@@ -7,6 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use actors::clusters::capabilities::TRIAL_TOPIC_PREFIX;
 use broker::{Acl, State};
 use catalog::MirrorStatus;
 use consensus::Applied;
@@ -146,7 +147,7 @@ impl KeepsTopics {
 
     fn record_state(&mut self, destination: &State) {
         for (topic, _) in destination.topics() {
-            if !self.topics.contains(topic) {
+            if !self.topics.contains(topic) && !topic.starts_with(TRIAL_TOPIC_PREFIX) {
                 self.topics.insert(topic.to_owned());
             }
         }

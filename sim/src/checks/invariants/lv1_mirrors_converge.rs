@@ -2,7 +2,7 @@
 //! fault made impossible to mirror has failed with the matching error, and has not stopped any other
 //! partition.
 
-use broker::{Partition, State};
+use broker::{ApiKey, Partition, State};
 use catalog::{Link, MirrorStatus, MirrorTopic};
 
 use super::{
@@ -76,6 +76,8 @@ fn check_mirror_runs(
     if !runs && !lv2_transitions_finish::is_held_open(mirror, logs) {
         return Err(format!("{name} of link {} is {}", link.name, mirror.status.name()));
     }
+    // Without a topic id, a failure may mean a recreated source, so the syncs stop.
+    let is_synced = !mirror.source_topic_id.is_none() || mirror.first_failure().is_none();
     for (index, partition) in (0..).zip(&mirror.partitions) {
         let (key, source_key) = ((name.to_string(), index), (mirror.source_topic.to_string(), index));
         if let Some(failure) = &partition.failure {
@@ -97,13 +99,13 @@ fn check_mirror_runs(
                 state.topic(topic).map(|found| found.configs.get(key).to_owned())
             };
             let (has, wants) = (of(logs.destination, name), of(logs.source, &mirror.source_topic));
-            if has != wants {
+            if has != wants && is_synced && can_follow(key, wants.as_deref().unwrap_or_default(), logs) {
                 return Err(format!("{name} has {key}={has:?}, its source {wants:?}"));
             }
         }
         check_partition_runs(&key, &source_key, logs, reported)
             .map_err(|why| format!("{name}[{index}] {why}"))?;
-        if link.configs.get("consumer.offset.sync.enable").is_some_and(|value| value == "true") {
+        if is_synced && link.configs.get("consumer.offset.sync.enable").is_some_and(|value| value == "true") {
             ct5_safe_group_offsets::check_converged(
                 logs,
                 &reported.applied.catalog,
@@ -114,6 +116,17 @@ fn check_mirror_runs(
         }
     }
     ct8_fillers_are_known::check_converged(mirror, logs)
+}
+
+/// Returns false if a cluster's profile keeps this config from reaching the mirror.
+fn can_follow(key: &str, value: &str, logs: &ClusterLogs<'_>) -> bool {
+    let (source, destination) = (logs.source.profile(), logs.destination.profile());
+    let can_alter =
+        destination.offers(ApiKey::AlterConfigs) || destination.offers(ApiKey::IncrementalAlterConfigs);
+    source.offers(ApiKey::DescribeConfigs)
+        && source.describes_config(key)
+        && destination.stores_config(key, value)
+        && (can_alter || key != config_admin::KEY)
 }
 
 /// Where a mirror of it ends. An unclean election may take the marker of a transaction, which then stays open for

@@ -12,6 +12,7 @@ use crate::model::source_topic::{CompactionPlan, DeletedPrefix, SourceTopic};
 impl fmt::Display for SimOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "seed {}", self.seed)?;
+        self.profile.iter().try_for_each(|case| writeln!(f, "  profile: {case}"))?;
         writeln!(
             f,
             "  {} nodes, a snapshot every {} entries, {} kept",

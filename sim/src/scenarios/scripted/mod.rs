@@ -11,7 +11,7 @@ mod late_changes;
 mod late_commits;
 mod prefix_cut;
 pub mod stage;
-mod trap;
+pub mod trap;
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -22,13 +22,14 @@ use self::stage::Stage;
 use crate::env::rng::SeededRng;
 use crate::model::source_topic::SourceTopic;
 use crate::scenarios::options::SimOptions;
+use crate::scenarios::profiles::{Case, Script};
 
 /// The host that runs the script.
 pub const HOST: &str = "script";
 
 /// The share of seeds that have one of these scenes.
 const PERCENT: u64 = 4;
-const NODES_MAX: u64 = 3;
+pub const NODES_MAX: u64 = 3;
 /// Producers write for this long, unless the scene needs them for longer.
 const BUSY: Duration = Duration::from_secs(25);
 /// A run also lasts until its script has ended, and no request is in flight then.
@@ -36,7 +37,7 @@ const QUIET: RangeInclusive<Duration> = Duration::from_secs(5)..=Duration::from_
 const PRODUCER_PAUSE: Duration = Duration::from_millis(800);
 
 /// The source topics. Most scenes use only the first.
-const TOPIC: &str = "topic-1";
+pub const TOPIC: &str = "topic-1";
 const OTHER_TOPIC: &str = "topic-2";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -55,6 +56,9 @@ pub enum ScriptedScene {
     SlowConfigPropagation,
     /// An owner with late requests is cut off from its peers as a failover begins
     OwnerCutOffAtFailover,
+    /// Only the reserved seeds of the profiles select this.
+    #[value(skip)]
+    Profile(Case, Script),
 }
 
 pub fn apply_scenario(options: SimOptions, rng: &mut SeededRng) -> SimOptions {
@@ -86,6 +90,7 @@ impl ScriptedScene {
             Self::LateChanges => late_changes::configure(&mut options),
             Self::SlowConfigPropagation => config_propagation::configure(&mut options),
             Self::OwnerCutOffAtFailover => late_batches::configure_owner_cut_off(&mut options),
+            Self::Profile(case, script) => script.configure(&mut options, case),
         }
         options
     }
@@ -100,6 +105,7 @@ impl ScriptedScene {
             Self::LateChanges => late_changes::run(&stage).await,
             Self::SlowConfigPropagation => config_propagation::run(&stage).await,
             Self::OwnerCutOffAtFailover => late_batches::run_owner_cut_off(&stage).await,
+            Self::Profile(case, script) => script.run(&stage, case).await,
         };
         stage.finish(outcome.map_err(|error| format!("the scene {self:?} failed: {error:#}")));
         std::future::pending().await

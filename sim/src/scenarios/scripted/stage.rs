@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, anyhow, ensure};
 use broker::{Cluster, Partition};
+use catalog::capabilities::Capabilities;
 use catalog::{Catalog, MirrorStatus, MirrorTopic, NodeId};
 use consensus::Applied;
 use parking_lot::Mutex;
@@ -52,6 +53,8 @@ struct StageState {
     to_mirror: Vec<&'static str>,
     /// The source topics whose mirrors must be failed over.
     to_fail_over: Vec<&'static str>,
+    /// The message with which the API last refused a command.
+    refusal: Option<String>,
     effects: Vec<Effect>,
     outcome: Option<Result<(), String>>,
 }
@@ -111,6 +114,13 @@ impl Stage {
         link(&applied.catalog, &SOURCE, &DESTINATION)?.configs.get(key).cloned()
     }
 
+    /// Returns what the newest catalog knows about the destination.
+    pub fn destination_capabilities(&self) -> Capabilities {
+        let id = self.destination.with(|state| state.settings.cluster_id.clone());
+        let applied = self.state.lock().applied.clone();
+        applied.map(|applied| applied.catalog.capabilities_of(&id).clone()).unwrap_or_default()
+    }
+
     /// Reads one partition of the mirror of `topic` at the destination.
     pub fn read_partition<T>(
         &self,
@@ -123,7 +133,18 @@ impl Stage {
 
     /// Asks the operator to mirror `topic`, with one replica per partition.
     pub fn request_mirror(&self, topic: &'static str) {
-        self.state.lock().to_mirror.push(topic);
+        let mut state = self.state.lock();
+        state.refusal = None;
+        state.to_mirror.push(topic);
+    }
+
+    /// Stops the operator from asking for a mirror of `topic` again.
+    pub fn withdraw_mirror(&self, topic: &str) {
+        self.state.lock().to_mirror.retain(|requested| *requested != topic);
+    }
+
+    pub fn take_refusal(&self) -> Option<String> {
+        self.state.lock().refusal.take()
     }
 
     /// Mirrors `topic` and waits until every partition has records.
@@ -194,6 +215,10 @@ impl Stage {
             Some(Err(why)) => Err(anyhow!("{why}")),
             _ => Ok(std::mem::take(&mut state.effects)),
         }
+    }
+
+    pub fn record_refusal(&self, message: &str) {
+        self.state.lock().refusal = Some(message.to_owned());
     }
 
     pub fn is_complete(&self) -> bool {
