@@ -156,6 +156,20 @@ impl MirrorTopic {
         }
     }
 
+    /// Returns true if the source topic has no id, and a partition has failed in a way that a recreated topic causes.
+    pub fn may_have_recreated_source(&self) -> bool {
+        use crate::MirrorError::*;
+        let signs = [
+            SourceTopicMayBeDeleted,
+            SourcePartitionsDecreased,
+            UnexpectedTruncation,
+            DestinationLogDiverged,
+            RetentionGap,
+        ];
+        let mut failures = self.partitions.iter().filter_map(|partition| partition.failure.as_ref());
+        self.source_topic_id.is_none() && failures.any(|failure| signs.contains(&failure.error))
+    }
+
     /// Returns the failure of the lowest failed partition, which is shown as the failure of the topic.
     pub fn first_failure(&self) -> Option<(usize, &Failure)> {
         self.partitions.iter().enumerate().find_map(|(index, p)| p.failure.as_ref().map(|f| (index, f)))

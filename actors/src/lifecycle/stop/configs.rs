@@ -19,6 +19,9 @@ use crate::config::topic::{self, HELD, explicit_held_values, held_keys, held_val
 /// Reads the source's values of the held configs. Returns `None` if the source does not respond or the topic
 /// was deleted or recreated.
 pub async fn read_held_at_source(source: &Client, mirror: &MirrorTopic) -> Option<BTreeMap<String, String>> {
+    if mirror.may_have_recreated_source() {
+        return None;
+    }
     let found = topics::topic_configs(source, &mirror.source_topic).await.ok()?;
     topic_id::if_unchanged(source, &mirror.source_topic, mirror.source_topic_id, explicit_held_values(&found))
         .await
