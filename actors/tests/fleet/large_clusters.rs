@@ -225,13 +225,15 @@ async fn mutations_keep_to_their_quota_and_delay_no_other_request() {
     clusters
         .west
         .set_profile(Profile::default().with(Quirk::MutationQuota { partitions_per_s: 1, burst: 10 }));
-    let (client, configs) = (client(&clusters, ""), BTreeMap::new());
+    // Each dry run has its own client, which has not been told to wait.
+    let (client, dry_run, configs) = (client(&clusters, ""), client(&clusters, ""), BTreeMap::new());
     let create =
         |name, validate_only| create_topics::create_topic(&client, name, 130, None, &configs, validate_only);
     let started = Instant::now();
     create("wide", true).await.expect("valid");
     let id = create("wide", false).await.expect("the validation has not used up the quota");
-    create("next", true).await.expect("valid, although the quota is used up");
+    let validated = create_topics::create_topic(&dry_run, "next", 130, None, &configs, true).await;
+    validated.expect("valid, although the quota is used up");
     let mut wait = 0;
     for result in [
         create("next", false).await.map(drop),

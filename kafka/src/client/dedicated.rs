@@ -46,6 +46,15 @@ impl Client {
         self.dedicated(Purpose::Acls { broker }, address).await
     }
 
+    /// Opens the connections that the first CreateTopics request needs.
+    ///
+    /// # Errors
+    /// Returns the error of the first dial or request that fails.
+    pub async fn prepare_mutations(&self) -> Result<(), Error> {
+        self.metadata(Some(&[])).await?;
+        self.mutation_connection().await.map(drop)
+    }
+
     pub(crate) async fn mutation_connection(&self) -> Result<Connection, Error> {
         self.dedicated_to_any_broker(Purpose::Mutations).await
     }

@@ -210,7 +210,7 @@ async fn while_connecting<T>(client: &Client, work: impl Future<Output = T>) -> 
     tokio::select! {
         biased;
         done = &mut work => done,
-        _ = client.metadata(Some(&[])) => work.await,
+        _ = client.prepare_mutations() => work.await,
     }
 }
 
