@@ -130,8 +130,14 @@ async fn read_anchor(
 
 #[cfg(test)]
 mod tests {
+    use test_client::batch::{self, BatchIdentity, Record};
+
     use super::*;
-    use crate::clusters::log::batch_compare::tests::batch_bytes;
+
+    fn ten_records_at(offset: i64) -> Bytes {
+        let batch = batch::write(&vec![Record::new(1, "value"); 10], BatchIdentity::NONE);
+        [&offset.to_be_bytes(), &batch[8..]].concat().into()
+    }
 
     #[test]
     fn the_anchor_stays_until_it_is_read_and_an_idle_partition_is_not_read() {
@@ -139,7 +145,7 @@ mod tests {
         let due = |continuity: &Continuity, has_new| continuity.due(has_new).map(|anchor| anchor.offset);
         assert_eq!(due(&continuity, true), None);
         for offset in [0, 10, 20] {
-            continuity.on_forwarded(&batch_bytes(0, offset, 7).into(), offset + 10);
+            continuity.on_forwarded(&ten_records_at(offset), offset + 10);
         }
         continuity.on_forwarded(&Bytes::new(), 30);
         assert_eq!(due(&continuity, false), Some(9), "records were forwarded after the anchor");
