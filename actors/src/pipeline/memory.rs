@@ -126,9 +126,10 @@ impl LinkMemory {
     pub async fn acquire(self: &Arc<Self>, bytes: usize) -> MemoryPermit {
         loop {
             let units = units(bytes.min(self.share_bytes()));
-            if self.node.free.available_permits() < units as usize {
-                self.node.shortage.notify_waiters();
+            if let Ok(permit) = self.node.free.clone().try_acquire_many_owned(units) {
+                return self.account(permit, false);
             }
+            self.node.shortage.notify_waiters();
             let permits = self.node.free.clone().acquire_many_owned(units);
             if let Ok(permit) = timeout(RECLAIM_AFTER, permits).await {
                 return self.account(permit.expect("the semaphore is never closed"), false);

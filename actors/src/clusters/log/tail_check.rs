@@ -53,7 +53,7 @@ pub async fn read_at(
     topic_id: Uuid,
     offset: i64,
 ) -> Result<Option<RawBatch>, Error> {
-    let records = read_from(connection, partition, topic_id, offset).await?;
+    let records = read_first_batch(connection, partition, topic_id, offset).await?;
     Ok(batch::containing(&records, offset))
 }
 

@@ -119,7 +119,8 @@ impl FetcherTask {
                 bytes_per_second(&transfer) / 1_000
             ));
             self.starved().for_each(|entry| entry.stats.causes().record_slowness(&text, self.clock.now_ms()));
-            if self.network.lock().should_abandon(&transfer, limits.response_bytes_max as usize) {
+            let round_trip = self.connection.round_trip().unwrap_or_default();
+            if self.network.lock().should_abandon(&transfer, limits.response_bytes_max as usize, round_trip) {
                 tracing::info!("{text}; continuing with smaller fetches");
                 // The partitions must not be assigned to this fetcher again.
                 inbox.close();

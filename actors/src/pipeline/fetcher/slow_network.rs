@@ -9,9 +9,11 @@ use kafka::net::connection::Transfer;
 
 /// The time that a response should take. A round trip of 200 ms then leaves the network idle for 5 % of the time.
 const RESPONSE_TIME: Duration = Duration::from_secs(4);
-/// A response is abandoned if it has arrived for the first time, and its rest would take more than the second.
+/// The rate of an arriving response counts after this time and this many round trips, when TCP's slow start is over.
 const MEASURE_TIME: Duration = Duration::from_millis(1_500);
-const REMAINING_TIME_MAX: Duration = Duration::from_secs(30);
+const MEASURE_ROUND_TRIPS: u32 = 12;
+/// A response is abandoned if its rest would take longer than this, unless a fifth of it has arrived.
+const REMAINING_TIME_MAX: Duration = Duration::from_secs(15);
 /// The smallest size. The time of a smaller response says little about the rate.
 const BYTES_MIN: usize = 32 * 1024;
 /// One response raises the size to at most this many times its own, because traffic shapers let bursts pass.
@@ -52,8 +54,14 @@ impl SlowNetwork {
 
     /// Returns true if the arriving response should be abandoned for smaller ones. That does not help if the
     /// response exceeds `requested_bytes` because of one large batch.
-    pub fn should_abandon(&mut self, transfer: &Transfer, requested_bytes: usize) -> bool {
-        let is_too_slow = transfer.duration() >= MEASURE_TIME
+    pub fn should_abandon(
+        &mut self,
+        transfer: &Transfer,
+        requested_bytes: usize,
+        round_trip: Duration,
+    ) -> bool {
+        let is_too_slow = transfer.duration() >= MEASURE_TIME.max(round_trip * MEASURE_ROUND_TRIPS)
+            && transfer.received_bytes < transfer.frame_bytes / 5
             && transfer.missing_bytes() > bytes_within(transfer, REMAINING_TIME_MAX).max(4 * BYTES_MIN)
             && transfer.frame_bytes < 2 * requested_bytes;
         if is_too_slow {
@@ -97,6 +105,7 @@ mod tests {
 
     use super::*;
 
+    const NEAR: Duration = Duration::from_millis(80);
     const WANTED: usize = 8_000_000;
 
     fn transfer(frame_bytes: usize, received_bytes: usize, ms: u64) -> Transfer {
@@ -132,10 +141,18 @@ mod tests {
     #[test]
     fn a_response_is_abandoned_only_if_a_smaller_one_would_help() {
         let mut network = SlowNetwork::default();
-        assert!(!network.should_abandon(&transfer(WANTED, 10_000, 100), WANTED), "too early to tell");
-        assert!(!network.should_abandon(&transfer(WANTED, 2_000_000, 2_000), WANTED));
-        assert!(network.should_abandon(&transfer(WANTED, 250_000, 2_000), WANTED));
+        assert!(!network.should_abandon(&transfer(WANTED, 10_000, 100), WANTED, NEAR), "too early to tell");
+        assert!(!network.should_abandon(&transfer(WANTED, 2_000_000, 2_000), WANTED, NEAR));
+        assert!(
+            !network.should_abandon(&transfer(WANTED, 250_000, 2_000), WANTED, 4 * NEAR),
+            "TCP's slow start"
+        );
+        assert!(
+            !network.should_abandon(&transfer(WANTED, WANTED / 2, 90_000), WANTED, NEAR),
+            "too much would be lost"
+        );
+        assert!(network.should_abandon(&transfer(WANTED, 250_000, 2_000), WANTED, NEAR));
         assert_eq!(network.response_bytes(WANTED), Some(500_000));
-        assert!(!network.should_abandon(&transfer(WANTED, 250_000, 2_000), 500_000), "one large batch");
+        assert!(!network.should_abandon(&transfer(WANTED, 250_000, 2_000), 500_000, NEAR), "one large batch");
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use tests::kafka::client::{create_topic_on, write_values};
-use tests::kafka::cluster::{KafkaCluster, KafkaConfig};
+use tests::kafka::cluster::{JVM_LOW_OVERHEAD, KafkaCluster, KafkaConfig};
 use tests::load::now_ms;
 use tests::lockstep::fleet::proxy::CuttableProxy;
 use tests::lockstep::link_fixture::{LINK, sides};
@@ -29,8 +29,10 @@ fn a_follower_in_the_rack_serves_the_records_until_it_falls_behind() {
             .property("controller.quorum.voters", &format!("1@{controller}"))
             .property("replica.selector.class", "org.apache.kafka.common.replica.RackAwareReplicaSelector")
             .property("replica.lag.time.max.ms", "8000");
-        let mut east =
-            KafkaCluster::start(KafkaConfig { brokers: 2, first_port: Some(leader.port()), ..config })?;
+        // The proxy recognises a process only by its IPv4 sockets.
+        let jvm = ["-Xmx384m", "-Djava.net.preferIPv4Stack=true"].into_iter().chain(JVM_LOW_OVERHEAD);
+        let config = KafkaConfig { brokers: 2, first_port: Some(leader.port()), ..config };
+        let mut east = KafkaCluster::start_tuned(config, &[], jvm.map(String::from).collect())?;
         let (to_leader, to_follower) = (CuttableProxy::open()?, ShapedProxy::start(follower)?);
         to_leader.set_target(leader);
         move_broker(&mut east, 1, "far", to_leader.address())?;
