@@ -424,16 +424,16 @@ fn configs_of_topic(
 }
 
 /// Returns an error that names the included keys that one of the clusters does not know. Such keys are not
-/// synced. A default key is no mistake of the user's, and other brokers than Apache Kafka's lack some.
+/// synced.
 fn unknown_keys_error(
     include: &BTreeSet<String>,
     source_configs: &Configs,
     destination_configs: &Configs,
 ) -> Option<TaskError> {
+    // Many other brokers have no segment or compaction configs, and the user has not asked for the default keys.
+    let is_dispensable = |key: &str| topic::SYNCED.contains(&key) && !key.starts_with("retention.");
     let unknown = |(side, configs): (&str, &Configs)| {
-        let keys = include
-            .iter()
-            .filter(|key| !configs.contains_key(*key) && !topic::SYNCED.contains(&key.as_str()));
+        let keys = include.iter().filter(|key| !configs.contains_key(*key) && !is_dispensable(key));
         let keys: Vec<&str> = keys.map(String::as_str).collect();
         (!keys.is_empty()).then(|| format!("the {side}'s brokers know no topic config {}", keys.join(", ")))
     };
