@@ -12,7 +12,7 @@ use catalog::{Catalog, Link, LinkId, MirrorKey, MirrorStatus, MirrorTopic, NodeI
 use peers::{Call, Service, Tls};
 use tokio::task::JoinSet;
 
-use super::snapshot::{FleetSnapshot, StatusRequest, StatusResponse, owners};
+use super::snapshot::{FleetSnapshot, StatusRequest, StatusResponse, link_owners, owners};
 
 /// The timeout of a status request. It is short because a user is waiting, and a healthy node responds within
 /// milliseconds.
@@ -154,6 +154,8 @@ impl StatusCollector {
     ) -> FleetSnapshot {
         let mut snapshot =
             FleetSnapshot { taken_at_ms: WallClock::system().now_ms(), ..FleetSnapshot::default() };
+        let links = question.links.iter().filter_map(|id| catalog.links.get(id));
+        snapshot.link_owners = links.map(|link| (link.id.clone(), link_owners(link))).collect();
         let name =
             |node: NodeId| catalog.nodes.get(&node).filter(|_| catalog.nodes.len() > 1).map(|n| &*n.name);
         let Ok(payload) = serde_json::to_vec(question).map(Bytes::from) else { return snapshot };

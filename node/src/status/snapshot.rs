@@ -95,6 +95,8 @@ pub struct FleetSnapshot {
     pub links: BTreeMap<LinkId, ObservedLink>,
     /// Each link as each node sees it, without its tasks.
     pub link_views: BTreeMap<LinkId, BTreeMap<NodeId, ObservedLink>>,
+    /// The nodes that own partitions of each link. Without this cache, each mirror of a silent node would scan its link.
+    pub link_owners: BTreeMap<LinkId, BTreeSet<NodeId>>,
     pub mirrors: BTreeMap<MirrorKey, BTreeMap<NodeId, ObservedMirror>>,
     /// The trust state of each node that reported it.
     pub trust: BTreeMap<NodeId, ObservedTrust>,
@@ -240,7 +242,8 @@ impl FleetSnapshot {
     /// Returns the view that decides a link's state: the worst among the nodes that own its partitions or, if none of
     /// them has a view, among all nodes.
     pub fn link_view(&self, link: &Link) -> Option<(NodeId, &ObservedLink)> {
-        let owners: BTreeSet<NodeId> = link.mirrors.values().flat_map(|mirror| owners(mirror)).collect();
+        self.link_views.get(&link.id)?;
+        let owners = self.link_owners.get(&link.id).cloned().unwrap_or_else(|| link_owners(link));
         self.worst_view(&link.id, |node| owners.contains(&node))
             .or_else(|| self.worst_view(&link.id, |_| true))
     }
@@ -303,4 +306,9 @@ pub fn owners(mirror: &MirrorTopic) -> BTreeSet<NodeId> {
 
 pub fn node_name(catalog: &Catalog, node: NodeId) -> String {
     catalog.nodes.get(&node).map_or_else(|| node.to_string(), |node| node.name.to_string())
+}
+
+/// Returns the nodes that own a partition of the link.
+pub fn link_owners(link: &Link) -> BTreeSet<NodeId> {
+    link.mirrors.values().flat_map(|mirror| owners(mirror)).collect()
 }
