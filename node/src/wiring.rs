@@ -40,6 +40,8 @@ pub struct Wiring {
     pub fleet: StatusCollector,
     /// The store that the API and the data plane use too. Set it before [`Wiring::connect`].
     pub secrets: SecretStore,
+    /// The dialer for the connection checks that other nodes request. Set it before [`Wiring::connect`].
+    pub dial: Option<Arc<dyn kafka::client::Dial>>,
     /// The node's own critical tasks, such as the API's listener. [`Wiring::stopped`] returns when one of them panics.
     pub critical: CriticalTasks,
     transport_tasks: Arc<OnceLock<CriticalTasks>>,
@@ -53,6 +55,7 @@ impl Wiring {
             peers,
             fleet,
             secrets: SecretStore::default(),
+            dial: None,
             critical: CriticalTasks::default(),
             transport_tasks: Arc::default(),
             engine: Arc::default(),
@@ -70,8 +73,8 @@ impl Wiring {
         let transport = Transport::new(options);
         self.peers.set(transport.clone());
         let _ = self.transport_tasks.set(transport.critical_tasks());
-        let Self { consensus, engine, fleet, .. } = self.clone();
-        let services = Services { consensus, engine, fleet, keys: self.fleet_keys() };
+        let Self { consensus, engine, fleet, dial, .. } = self.clone();
+        let services = Services { consensus, engine, fleet, keys: self.fleet_keys(), dial };
         transport.listen(listener, Arc::new(services), Some(Arc::new(join_handler)));
         transport
     }

@@ -13,7 +13,7 @@
 //! - `client` builds the Kafka client configs of a link.
 //! - `timeouts` has the fixed durations that make a change of owner safe.
 
-pub(crate) mod client;
+pub mod client;
 pub mod cluster_keys;
 pub mod fill_rates;
 pub mod key;

@@ -90,6 +90,11 @@ impl Client {
         self.call(&Method::Get, path)
     }
 
+    /// Works like [`Self::get`] for a response that a healthy node may need `expected` to produce.
+    pub fn get_slow(&self, path: &str, expected: Duration) -> Result<Value, Failure> {
+        self.call_with_failover(&Method::Get, path, expected)
+    }
+
     pub fn post(&self, path: &str, body: &impl Serialize) -> Result<Value, Failure> {
         self.call(&Method::Post(json(body)?), path)
     }
@@ -128,6 +133,10 @@ impl Client {
     }
 
     fn call(&self, method: &Method, path: &str) -> Result<Value, Failure> {
+        self.call_with_failover(method, path, READ_FAILOVER_TIMEOUT)
+    }
+
+    fn call_with_failover(&self, method: &Method, path: &str, after: Duration) -> Result<Value, Failure> {
         if let Some(failure) = &self.unusable {
             return Err(failure.clone());
         }
@@ -135,8 +144,7 @@ impl Client {
         let (mut reasons, mut refused, mut slow) = (Vec::new(), None, None);
         let mut tls_hints = Vec::new();
         for (remaining, url) in (0..self.urls.len()).rev().zip(&self.urls) {
-            let limit =
-                if is_read && remaining > 0 { self.limit.min(READ_FAILOVER_TIMEOUT) } else { self.limit };
+            let limit = if is_read && remaining > 0 { self.limit.min(after) } else { self.limit };
             match self.send(url, method, path, limit)? {
                 RequestOutcome::Success(done) => return Ok(done),
                 // Another node may have what this node lacks, such as a connection to the Raft leader.

@@ -10,6 +10,7 @@ mod client;
 mod cluster;
 mod configs;
 mod connect;
+mod doctor;
 mod events;
 mod failure;
 mod hints;
@@ -80,6 +81,8 @@ enum Command {
     ApiKey(api_key::ApiKeyCommand),
     /// Show the status of the fleet, its nodes and its links
     Status(status::StatusCommand),
+    /// Find out what is wrong with a link or a cluster, and whether a failover would work
+    Doctor(doctor::DoctorCommand),
     /// List recent events with their time, cause and initiator
     Events(events::EventsCommand),
     /// Compare mirror topics with their sources record by record, using an independent Kafka client
@@ -148,6 +151,7 @@ pub fn run() -> ExitCode {
         Command::SecretKey(command) => command.run(),
         Command::ApiKey(command) => command.run(),
         Command::Status(command) => command.run(),
+        Command::Doctor(command) => command.run(),
         Command::Events(command) => command.run(),
         Command::Verify(command) => command.run(),
     };

@@ -6,8 +6,10 @@ use actors::supervisor::engine::Engine;
 use bytes::Bytes;
 use catalog::NodeId;
 use consensus::Consensus;
+use kafka::client::Dial;
 use peers::{Serve, ServeFuture, Service};
 
+use crate::api::doctor::reach;
 use crate::secrets::FleetKeys;
 use crate::status::StatusCollector;
 
@@ -17,6 +19,7 @@ pub struct Services {
     pub engine: Arc<OnceLock<Engine>>,
     pub fleet: StatusCollector,
     pub keys: FleetKeys,
+    pub dial: Option<Arc<dyn Dial>>,
 }
 
 impl Serve for Services {
@@ -31,7 +34,15 @@ impl Serve for Services {
                     self.engine.get().map(|engine| engine.serve(from, request)).unwrap_or_default();
                 Box::pin(std::future::ready(response))
             }
-            Service::Status => Box::pin(std::future::ready(self.fleet.serve(&request))),
+            Service::Status => {
+                match (serde_json::from_slice::<reach::Request>(&request), self.dial.clone()) {
+                    (Ok(request), Some(dial)) => {
+                        let applied = self.consensus.watch().borrow().clone();
+                        Box::pin(async move { reach::serve(dial, &applied.catalog, request).await })
+                    }
+                    _ => Box::pin(std::future::ready(self.fleet.serve(&request))),
+                }
+            }
             Service::Secrets => {
                 let keys = self.keys.clone();
                 Box::pin(async move { keys.serve(from, request).await })

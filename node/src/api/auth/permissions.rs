@@ -64,6 +64,10 @@ const ROUTES: &[(&str, &str, Permission)] = &[
     ("PATCH", "/lockstep/v1/clusters/{cluster}", Key(Admin, Cluster)),
     ("DELETE", "/lockstep/v1/clusters/{cluster}", Key(Admin, Cluster)),
 
+    ("GET", "/lockstep/v1/clusters/{cluster}/doctor", Key(Viewer, Cluster)),
+    ("POST", "/lockstep/v1/clusters/{cluster}/doctor:trial", Key(Operator, Cluster)),
+    ("GET", "/lockstep/v1/clusters/{cluster}/links/{link}/doctor", Key(Viewer, Cluster)),
+
     ("GET", "/kafka/v3/clusters/{cluster}/links", Key(Viewer, ClusterOrAll)),
     ("POST", "/kafka/v3/clusters/{cluster}/links", Key(Operator, Cluster)),
     ("GET", "/kafka/v3/clusters/{cluster}/links/{link}", Key(Viewer, Cluster)),

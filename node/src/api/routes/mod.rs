@@ -4,6 +4,7 @@
 pub(crate) mod assignments;
 pub(crate) mod authorities;
 pub(crate) mod clusters;
+pub(crate) mod doctor;
 pub(crate) mod events;
 pub(crate) mod fail_back;
 pub(crate) mod fleet;

@@ -10,7 +10,7 @@ use super::TestNode;
 
 /// The method and path of every route. This list is written separately, and must agree with the router and
 /// the description.
-const ROUTES: [&str; 46] = [
+const ROUTES: [&str; 49] = [
     "DELETE /kafka/v3/clusters/{cluster}/links/{link}",
     "DELETE /kafka/v3/clusters/{cluster}/links/{link}/configs/{name}",
     "DELETE /kafka/v3/clusters/{cluster}/links/{link}/mirrors/{topic}",
@@ -27,6 +27,9 @@ const ROUTES: [&str; 46] = [
     "GET /lockstep/v1/authorities",
     "GET /lockstep/v1/clusters",
     "GET /lockstep/v1/clusters/{cluster}",
+    "GET /lockstep/v1/clusters/{cluster}/doctor",
+    "POST /lockstep/v1/clusters/{cluster}/doctor:trial",
+    "GET /lockstep/v1/clusters/{cluster}/links/{link}/doctor",
     "GET /lockstep/v1/events",
     "GET /lockstep/v1/fleet",
     "GET /lockstep/v1/nodes",
@@ -60,7 +63,7 @@ const ROUTES: [&str; 46] = [
 ];
 
 /// The POST operations that take no request body.
-const WITHOUT_BODY: [&str; 3] = ["changeNode", "rotateAuthority", "rotateSecretKey"];
+const WITHOUT_BODY: [&str; 4] = ["changeNode", "rotateAuthority", "rotateSecretKey", "tryCluster"];
 
 const METHODS: [&str; 5] = ["get", "put", "post", "delete", "patch"];
 

@@ -35,6 +35,7 @@ impl SyncOffsets {
         let offsets = format!("{link}/consumer-offsets");
         if let Some(group) = reset {
             client.post(&format!("{offsets}:reset"), &ResetGroup { consumer_group_id: group.clone() })?;
+            let group = crate::api::doctor::shell::printable(&group);
             print_message(&format!("Reset group '{group}'. Its offsets are synced from the source again."));
         }
         let deadline = Instant::now() + LIMIT;

@@ -141,3 +141,16 @@ async fn a_limited_admin_cannot_make_an_aws_login_fall_back_to_the_identity_of_a
         assert_eq!(reply.status, status, "{reply:?}");
     }
 }
+
+#[tokio::test]
+async fn the_doctor_prints_a_variable_for_a_source_outside_the_limit() {
+    let node = two_destinations().await;
+    let route = "GET /lockstep/v1/clusters/north/links/hidden-link/doctor";
+    for (key, servers) in [("viewer", "east:9092"), ("north-viewer", "${BOOTSTRAP_EAST:?}")] {
+        let report = node.call(key, route, Value::Null).await.body;
+        assert!(report["acl_commands"][0].as_str().unwrap().contains(servers), "{report}");
+        assert_eq!(report["failover"]["readiness"], "BLOCKED");
+    }
+    assert_eq!(node.status("west-admin", route).await, 403);
+    assert_eq!(node.status("viewer", &format!("{route}?topic=a%20b")).await, 400);
+}

@@ -12,11 +12,11 @@ use super::{KeyedNode, entries, from_host, request, with_wrong_key};
 const PUBLIC: &str = "healthz readyz metrics showDescription";
 const VIEWER: &str = "showSession showFleet listAssignments listEvents listNodes showNode listAuthorities \
      listClusters showCluster listLinks showLink listLinkConfigs showLinkConfig listConsumerOffsets \
-     listMirrors showMirror";
+     listMirrors showMirror checkLink checkCluster";
 const OPERATOR: &str = "createLink deleteLink alterLinkConfigs setLinkConfig deleteLinkConfig \
      resetConsumerOffsets createMirror deleteMirror pauseMirrors resumeMirrors promoteMirrors \
      failOverMirrors reverseAndStartMirrors reverseAndPauseMirrors truncateAndRestoreMirrors \
-     listDivergentRecords";
+     listDivergentRecords tryCluster";
 const ADMIN: &str = "createCluster updateCluster deleteCluster changeNode removeNode createJoinToken \
      rotateAuthority removeAuthority listSecretKeys rotateSecretKey";
 

@@ -1,0 +1,208 @@
+//! Checks what Lockstep may do, and who else may write to its mirrors.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kafka::ErrorCode;
+use kafka::api::acls::{Acl, Operation, Permission, ResourceType};
+
+use super::{count, named, or_ok};
+use crate::api::doctor::facts::{ClusterFacts, Scope};
+use crate::api::doctor::needs::{Need, Resource};
+use crate::api::types::Finding;
+use crate::api::types::Severity::{NotChecked, Warning};
+
+const PERMISSIONS: &str = "permissions";
+const WRITERS: &str = "writers";
+const EVERYONE: &str = "User:*";
+/// The search for writers ends after this many, because each may be compared with every mirror.
+const WRITERS_MAX: usize = 100;
+
+pub fn permissions(cluster: &ClusterFacts) -> Vec<Finding> {
+    let mut alike: BTreeMap<_, Vec<&Resource>> = BTreeMap::new();
+    let (mut checked, mut unknown) = (0, Vec::new());
+    for (resource, needs) in &cluster.needs {
+        let mut missing = Vec::new();
+        for (operation, need) in needs.iter().filter(|(_, need)| need.is_checked()) {
+            checked += 1;
+            match cluster.is_allowed(resource, *operation) {
+                Some(false) => missing.push((*operation, *need)),
+                None if !cluster.has_no_authorizer() => unknown.push((resource, operation)),
+                _ => {}
+            }
+        }
+        if !missing.is_empty() {
+            alike
+                .entry((resource.kind, resource.pattern, resource.prefix().is_some(), missing))
+                .or_default()
+                .push(resource);
+        }
+    }
+    if checked == 0 {
+        return Vec::new();
+    }
+    let label = cluster.label();
+    if !cluster.is_reached {
+        return vec![NotChecked.of(PERMISSIONS, format!("{label} cannot be asked"))];
+    }
+    let mut findings: Vec<_> =
+        alike.iter().map(|((.., missing), resources)| lacks(cluster, resources, missing)).collect();
+    findings.extend(unknown.first().map(|(resource, operation)| {
+        let (number, example) = (count(unknown.len(), "permission"), describe(&[resource]));
+        NotChecked
+            .of(PERMISSIONS, format!("{label} did not report {number}, such as {operation} on {example}"))
+    }));
+    let who = cluster.shown_principal().unwrap_or("Lockstep");
+    or_ok(findings, PERMISSIONS, format!("{who} has what it needs at {label} ({checked} checked)"))
+}
+
+fn lacks(cluster: &ClusterFacts, resources: &[&Resource], missing: &[(Operation, Need)]) -> Finding {
+    let operations: Vec<Operation> = missing.iter().map(|(operation, _)| *operation).collect();
+    let names: Vec<&str> = operations.iter().map(|operation| operation.name()).collect();
+    let severity = missing.iter().map(|(_, need)| need.severity).max().unwrap_or(Warning);
+    let purposes: BTreeSet<&str> =
+        missing.iter().filter(|(_, need)| need.severity == severity).map(|(_, need)| need.purpose).collect();
+    let message = format!(
+        "{} lacks {} on {} at {}, so it cannot {}",
+        cluster.shown_principal().unwrap_or("Lockstep"),
+        names.join(", "),
+        describe(resources),
+        cluster.label(),
+        Vec::from_iter(purposes).join(" or "),
+    );
+    let is_cause = |acl: &&Acl| {
+        acl.permission == Permission::Deny
+            && (cluster.is_own(&acl.principal) || &*acl.principal == EVERYONE)
+            && (acl.operation == Operation::All || operations.contains(&acl.operation))
+            && {
+                let denied = Resource::of(acl);
+                resources.iter().any(|resource| denied.covers(resource))
+            }
+    };
+    // A caller without access to the cluster does not see its ACLs.
+    let acls = cluster.listed_acls().filter(|_| cluster.bootstrap.is_some());
+    let denies: Vec<&Acl> = acls.into_iter().flatten().filter(is_cause).collect();
+    let mut advice = match (denies.first(), acls) {
+        (Some(deny), _) => {
+            format!("The ACL \"{deny}\" overrides any grant. Check what else it protects, then remove it.")
+        }
+        (None, Some(_)) => "Grant it.".to_owned(),
+        (None, None) => "Grant it. If it is granted already, look for a DENY ACL.".to_owned(),
+    };
+    if operations.contains(&Operation::ClusterAction) {
+        advice
+            .push_str(" From Kafka 3.8 on, ALTER can replace CLUSTER_ACTION. gap.fill=record needs neither.");
+    }
+    if cluster.shown_principal().is_none() {
+        advice.push_str(" Set the PRINCIPAL variable to Lockstep's principal first, such as User:lockstep.");
+    }
+    let commands =
+        denies.iter().map(|deny| cluster.revoke(deny)).chain(cluster.grant(resources, &operations));
+    severity.of(PERMISSIONS, message).fix(advice, commands)
+}
+
+/// Describes resources of one type and pattern type.
+fn describe(resources: &[&Resource]) -> String {
+    let Some(first) = resources.first().filter(|first| first.kind != ResourceType::Cluster) else {
+        return "the cluster resource".to_owned();
+    };
+    let noun = first.kind.name().to_ascii_lowercase().replace('_', " ");
+    match first.prefix() {
+        Some("") => format!("all {noun}s"),
+        Some(_) => {
+            named(&format!("{noun} pattern"), resources.iter().map(|resource| format!("{}*", resource.name)))
+        }
+        None => named(&noun, resources.iter().map(|resource| &resource.name)),
+    }
+}
+
+/// Finds the other principals that an ACL allows to write to a mirror topic.
+pub fn writers(scope: &Scope<'_>, cluster: &ClusterFacts) -> Vec<Finding> {
+    let mirrors = scope.running().filter(|mirror| !mirror.is_fenced());
+    let topics: BTreeSet<Resource> =
+        mirrors.map(|mirror| Resource::literal(ResourceType::Topic, &mirror.name)).collect();
+    if topics.is_empty() {
+        return Vec::new();
+    }
+    let Some(acls) = cluster.listed_acls() else { return vec![writers_unknown(cluster)] };
+    if cluster.principal.is_none() && cluster.own_principals.is_empty() {
+        let finding = NotChecked.of(
+            WRITERS,
+            "Lockstep cannot tell its own ACLs from others, because the login does not show its principal",
+        );
+        return vec![finding.fix(
+            "Name the principal in place of NAME.",
+            [scope.set_command("acl.sync.own.principals", "User:NAME")],
+        )];
+    }
+    let on_writes = acls.iter().filter(|acl| {
+        acl.resource_type == ResourceType::Topic && matches!(acl.operation, Operation::Write | Operation::All)
+    });
+    let (allows, denies): (Vec<&Acl>, Vec<&Acl>) =
+        on_writes.partition(|acl| acl.permission == Permission::Allow);
+    let mut denied: BTreeMap<(&str, &str), BTreeSet<&Resource>> = BTreeMap::new();
+    for deny in denies {
+        denied.entry((&deny.principal, &deny.host)).or_default().extend(matching(&topics, deny));
+    }
+    let mut by_principal: BTreeMap<&str, (Vec<&Acl>, BTreeSet<&Resource>)> = BTreeMap::new();
+    for allow in allows.into_iter().filter(|acl| !cluster.is_own(&acl.principal)) {
+        let (who, host) = (&*allow.principal, &*allow.host);
+        let closed = [(who, host), (who, "*"), (EVERYONE, host), (EVERYONE, "*")].map(|key| denied.get(&key));
+        let open: Vec<_> = matching(&topics, allow)
+            .filter(|topic| !closed.iter().flatten().any(|closed| closed.contains(topic)))
+            .collect();
+        if !open.is_empty() {
+            let (acls, topics) = by_principal.entry(who).or_default();
+            acls.push(allow);
+            topics.extend(open);
+        }
+        if by_principal.len() == WRITERS_MAX {
+            break;
+        }
+    }
+    let findings = by_principal
+        .into_iter()
+        .map(|(who, (acls, topics))| writer(cluster, who, &acls, &Vec::from_iter(topics)));
+    or_ok(findings.collect(), WRITERS, "no ACL allows another principal to write to a mirror")
+}
+
+fn matching<'a>(topics: &'a BTreeSet<Resource>, acl: &Acl) -> impl Iterator<Item = &'a Resource> + use<'a> {
+    let pattern = Resource::of(acl);
+    let first = Resource::literal(ResourceType::Topic, pattern.prefix().unwrap_or(&pattern.name));
+    topics.range(first..).take_while(move |topic| pattern.covers(topic))
+}
+
+fn writer(cluster: &ClusterFacts, who: &str, acls: &[&Acl], topics: &[&Resource]) -> Finding {
+    let finding = Warning.of(
+        WRITERS,
+        format!("{who} may write to mirror {}, and one write would fail a partition", describe(topics)),
+    );
+    let revoke = acls.iter().map(|acl| cluster.revoke(acl));
+    if who == EVERYONE {
+        // A DENY for everyone would stop Lockstep too.
+        finding.fix("First give Lockstep (see --print-acls) and the other clients ACLs of their own. Then remove the shared one.", revoke)
+    } else if acls.iter().all(|acl| acl.operation == Operation::Write && Resource::of(acl).prefix().is_none())
+    {
+        finding.fix("Remove the ACL, and add it again after a promotion or failover.", revoke)
+    } else {
+        let advice = "Its ACL allows other things too, so deny only these writes. Remove the DENY after a promotion or failover.";
+        finding.fix(advice, cluster.deny_writes(who, topics))
+    }
+}
+
+fn writers_unknown(cluster: &ClusterFacts) -> Finding {
+    let label = cluster.label();
+    if cluster.has_no_authorizer() {
+        let finding =
+            Warning.of(WRITERS, format!("{label} has no authorizer, so any client may write to a mirror"));
+        return finding
+            .fix("Keep producers away from the mirrors, or set authorizer.class.name on the brokers.", []);
+    }
+    let why = match &cluster.acls {
+        Some(Err(error)) if error.code() == Some(ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
+            " without DESCRIBE on the cluster".to_owned()
+        }
+        Some(Err(error)) => format!(": {error}"),
+        _ => String::new(),
+    };
+    NotChecked.of(WRITERS, format!("the ACLs of {label} could not be read{why}"))
+}

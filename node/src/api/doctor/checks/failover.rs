@@ -1,0 +1,158 @@
+//! Predicts whether a failover would work now, and what it would lose.
+
+use std::collections::BTreeSet;
+
+use actors::sync::acls::settings::AclSettings;
+use actors::sync::group_offsets::settings::OffsetSettings;
+use kafka::api::acls::{Operation, ResourceType};
+
+use super::{count, mirrors, named, syncs};
+use crate::api::doctor::facts::{LinkFacts, Scope};
+use crate::api::doctor::needs::Resource;
+use crate::api::types::{FailoverForecast, Finding, Readiness, Severity};
+
+const NO_MAJORITY: &str = "no majority of the fleet's voters responds, so the fleet accepts no command";
+
+pub fn majority(facts: &LinkFacts) -> Vec<Finding> {
+    let advice = "Find the silent nodes and start them. Do not restart the running ones. If they are lost for good, see 'lockstep node recover --help'.";
+    let finding =
+        || Severity::Error.of("failover", NO_MAJORITY).fix(advice, ["lockstep node list".to_owned()]);
+    Vec::from_iter((!facts.has_majority).then(finding))
+}
+
+pub fn forecast(scope: &Scope<'_>, facts: &LinkFacts) -> Option<FailoverForecast> {
+    if facts.mirrors.is_empty() {
+        return None;
+    }
+    let (readiness, obstacles) = match (blockers(scope, facts), doubts(scope, facts)) {
+        (blockers, _) if !blockers.is_empty() => (Readiness::Blocked, blockers),
+        (_, doubts) if !doubts.is_empty() => (Readiness::Uncertain, doubts),
+        _ => (Readiness::Ready, Vec::new()),
+    };
+    let mut unknown: usize = scope.running().map(|mirror| mirrors::missing_partitions(facts, mirror)).sum();
+    let mut lost: i64 = 0;
+    for row in &facts.mirrors {
+        // An owner needs some seconds to notice an outage, and reports its last lag until then.
+        let source = Resource::literal(ResourceType::Topic, &row.source_topic_name);
+        let is_current = facts.source.topic(&source.name).is_some()
+            && facts.source.is_allowed(&source, Operation::Read) != Some(false);
+        for partition in &row.mirror_lags {
+            unknown += usize::from(!is_current || partition.lag.is_none() || partition.state == "FAILED");
+            lost = lost.saturating_add(partition.lag.or(partition.last_known_lag).unwrap_or(0));
+        }
+    }
+    Some(FailoverForecast {
+        readiness,
+        obstacles,
+        mirror_topics: facts.mirrors.len(),
+        lost_offsets: (unknown == 0).then_some(lost),
+        lost_offsets_min: lost,
+        partitions_with_unknown_loss: unknown,
+        remarks: remarks(scope, facts),
+    })
+}
+
+fn blockers(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<String> {
+    let destination = &facts.destination;
+    let mut found = Vec::from_iter((!facts.has_majority).then(|| NO_MAJORITY.to_owned()));
+    if destination.reach.values().flatten().all(|reach| reach.brokers.is_empty()) {
+        found.push(format!("no checked node can use {}", destination.label()));
+    }
+    let pending: Vec<_> =
+        scope.running().filter(|mirror| mirror.producer.is_none()).map(|mirror| &mirror.name).collect();
+    if !pending.is_empty() {
+        found.push(format!(
+            "the setup of {} is not complete; other mirrors do not wait for that",
+            named("mirror", pending)
+        ));
+    }
+    let unavailable = mirrors::unavailable(destination, scope.running().map(|mirror| &*mirror.name));
+    if !unavailable.is_empty() {
+        found.push(format!("the destination cannot take writes to {}", named("topic", unavailable)));
+    }
+    found
+}
+
+/// Returns what may delay a failover, depending on which node runs it and on whether it needs a fence.
+fn doubts(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<String> {
+    let (destination, mut found) = (&facts.destination, Vec::new());
+    let cut_off = destination
+        .reach
+        .iter()
+        .filter(|(_, reach)| reach.as_ref().is_ok_and(|reach| !reach.problems.is_empty()));
+    let cut_off: Vec<_> = cut_off.map(|(node, _)| node).collect();
+    if !cut_off.is_empty() {
+        found.push(format!("{} cannot use every broker of the destination", named("node", cut_off)));
+    }
+    let owners: BTreeSet<_> =
+        facts.mirrors.iter().flat_map(|row| &row.mirror_lags).filter_map(|lag| lag.node.as_ref()).collect();
+    let unchecked: Vec<_> =
+        owners.into_iter().filter(|node| matches!(destination.reach.get(*node), Some(Err(_)))).collect();
+    if !unchecked.is_empty() {
+        found.push(format!("partitions are on {}, which could not be checked", named("node", unchecked)));
+    }
+    let required = destination.needs.iter().flat_map(|(resource, needs)| {
+        let required = needs.iter().filter(|(_, need)| need.severity == Severity::Error);
+        required.map(move |(operation, _)| destination.is_allowed(resource, *operation))
+    });
+    let results: BTreeSet<Option<bool>> = required.collect();
+    if results.contains(&Some(false)) {
+        found.push("permissions are missing at the destination".to_owned());
+    } else if results.contains(&None) && !destination.has_no_authorizer() {
+        found.push("not all permissions at the destination could be checked".to_owned());
+    } else if let Some(mirror) = scope.running().find(|mirror| destination.topic(&mirror.name).is_none()) {
+        found.push(format!("the destination did not describe topic '{}'", mirror.name));
+    }
+    found
+}
+
+fn remarks(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<String> {
+    let mut found = Vec::new();
+    match &facts.offsets {
+        _ if OffsetSettings::of(&scope.link.configs).is_none() => {
+            found.push(
+                "consumer offsets are not synced, so consumers would start at their auto.offset.reset"
+                    .to_owned(),
+            );
+        }
+        Some(Ok(report)) if report.errors.is_empty() && report.groups == 0 => {
+            found.push("no synced group has offsets in these topics".to_owned());
+        }
+        Some(Ok(report)) if report.errors.is_empty() && report.more == 0 => {
+            let groups: BTreeSet<_> =
+                syncs::differing(scope, report).into_iter().map(|row| &row.group).collect();
+            if !groups.is_empty() {
+                found.push(format!(
+                    "{} would continue from other offsets than at the source",
+                    count(groups.len(), "group")
+                ));
+            }
+        }
+        _ => found.push(
+            "groups would continue from their last synced offsets; how old those are is unknown".to_owned(),
+        ),
+    }
+    if AclSettings::of(&scope.link.configs).is_none() && !facts.destination.has_no_authorizer() {
+        found.push("ACLs are not synced, so clients need their own at the destination".to_owned());
+    }
+    let failed: Vec<_> = scope
+        .running()
+        .filter(|mirror| mirror.first_failure().is_some())
+        .map(|mirror| &mirror.name)
+        .collect();
+    if !failed.is_empty() {
+        found.push(format!("{} failed, and may differ from the source", named("mirror", failed)));
+    }
+    let with_fillers: Vec<_> = scope
+        .running()
+        .filter(|mirror| mirror.leader_fillers().next().is_some())
+        .map(|mirror| &mirror.name)
+        .collect();
+    if !with_fillers.is_empty() {
+        found.push(format!("consumers would see filler tombstones in {}", named("topic", with_fillers)));
+    }
+    if facts.destination.capabilities.unguarded_because().is_some() {
+        found.push("the destination cannot fence, so the failover may wait for former owners".to_owned());
+    }
+    found
+}

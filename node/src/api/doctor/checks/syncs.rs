@@ -1,0 +1,199 @@
+//! Checks a link's filters and background tasks, and whether groups and ACLs are in step.
+
+use std::collections::BTreeSet;
+
+use actors::config::link_keys::{ACL_FILTERS, AUTO_CREATE_FILTERS, OFFSET_GROUP_FILTERS};
+use actors::sync::acls::settings::AclSettings;
+use actors::sync::filters::{EVERY_GROUP, EVERY_TOPIC, Filters};
+use actors::sync::group_offsets::report::{OffsetReport, OutOfSyncOffset};
+use actors::sync::group_offsets::settings::OffsetSettings;
+use actors::sync::group_offsets::{self, kept};
+use kafka::api::acls::{Operation, ResourceType};
+
+use super::{count, named, or_ok};
+use crate::api::doctor::facts::{LinkFacts, Scope};
+use crate::api::doctor::needs::{self, Resource};
+use crate::api::doctor::shell::flag;
+use crate::api::types::Finding;
+use crate::api::types::Severity::{self, Error, NotChecked, Warning};
+
+const FILTERS: &str = "filters";
+const GROUPS: &str = "groups";
+const ACLS: &str = "acls";
+const NEEDS_BOTH: &str = "a comparison needs both clusters";
+const EVERY_ACL: &str = r#"{"aclFilters":[{"resourceFilter":{"resourceType":"any","patternType":"any"},"accessFilter":{"operation":"any","permissionType":"any"}}]}"#;
+
+pub fn filters(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    if let Some(filters) = scope.topic_filters().filter(|_| scope.topic.is_none()) {
+        findings.push(by_name(scope, ResourceType::Topic, &filters, facts));
+    }
+    if let Some(settings) = OffsetSettings::of(&scope.link.configs) {
+        findings.push(by_name(scope, ResourceType::Group, &settings.filters, facts));
+    }
+    if let Some(settings) = AclSettings::of(&scope.link.configs) {
+        let selected = facts
+            .source
+            .listed_acls()
+            .map(|acls| acls.iter().filter(|acl| settings.filters.includes(acl)).count());
+        findings.push(selection(scope, (ACL_FILTERS.name, "ACL", EVERY_ACL), selected));
+    }
+    findings
+}
+
+fn by_name(scope: &Scope<'_>, kind: ResourceType, filters: &Filters, facts: &LinkFacts) -> Finding {
+    let (key, noun, every, names) = match kind {
+        ResourceType::Topic => {
+            (AUTO_CREATE_FILTERS.name, "topic", EVERY_TOPIC, facts.source_topics.as_deref())
+        }
+        _ => (OFFSET_GROUP_FILTERS.name, "group", EVERY_GROUP, facts.source_groups.as_deref()),
+    };
+    let selected: BTreeSet<&str> =
+        names.into_iter().flatten().map(String::as_str).filter(|name| filters.includes(name)).collect();
+    let matches = |filter: &Resource| match filter.prefix() {
+        Some(prefix) => selected.range(prefix..).next().is_some_and(|name| name.starts_with(prefix)),
+        None => selected.contains(filter.name.as_str()),
+    };
+    let idle: Vec<_> = needs::included(filters, kind, "")
+        .filter(|filter| !matches(filter))
+        .map(|filter| filter.name)
+        .collect();
+    let mut finding = match selected.is_empty() || idle.is_empty() {
+        true => selection(scope, (key, noun, every), names.map(|_| selected.len())),
+        false => Warning
+            .of(
+                FILTERS,
+                format!("no {noun} that Lockstep can see matches {} of {key}", named("filter", idle)),
+            )
+            .fix("Check the names and their patternType.", [scope.link_command("configuration list", "")]),
+    };
+    if let Some(warning) = filters.warnings().first().filter(|_| finding.severity == Warning) {
+        finding.message = format!("{}; {warning}", finding.message);
+    }
+    // Brokers list only what the client may describe, so the filter may be right.
+    let is_hidden = |filter: Resource| facts.source.is_allowed(&filter, Operation::Describe) == Some(false);
+    if finding.severity == Warning && needs::included(filters, kind, "").any(is_hidden) {
+        return finding.fix(
+            format!("First grant the missing DESCRIBE at the source, without which {noun}s are hidden."),
+            [],
+        );
+    }
+    finding
+}
+
+fn selection(scope: &Scope<'_>, (key, noun, every): (&str, &str, &str), selected: Option<usize>) -> Finding {
+    match selected {
+        None => NotChecked.of(FILTERS, format!("the source's {noun}s were not listed")),
+        Some(0) => {
+            Warning.of(FILTERS, format!("{key} selects no {noun} that Lockstep can see at the source")).fix(
+                format!("Correct the filters. This command selects every {noun}, so narrow it as needed."),
+                [scope.set_command(key, every)],
+            )
+        }
+        Some(number) => Severity::Ok.of(FILTERS, format!("{key} selects {}", count(number, noun))),
+    }
+}
+
+pub fn tasks(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
+    // During an outage every task fails, and the connection check has the cause.
+    let is_running = facts.source.is_reached && facts.destination.is_reached && !scope.link.is_paused();
+    let is_other_topic = |subject: &str| {
+        scope.topic.is_some()
+            && scope.link.mirrors.contains_key(subject)
+            && scope.mirrors.iter().all(|mirror| *mirror.name != *subject)
+    };
+    let mut findings = Vec::new();
+    for (task, errors) in facts.observed.iter().filter(|_| is_running).flat_map(|link| &link.tasks) {
+        let errors: Vec<_> = errors.iter().filter(|(subject, _)| !is_other_topic(subject)).collect();
+        let Some((subject, error)) = errors.first() else { continue };
+        let subject = if subject.is_empty() { String::new() } else { format!("'{subject}': ") };
+        let message = format!(
+            "{task} had {} in its last round: {subject}{}",
+            count(errors.len(), "error"),
+            error.error_message
+        );
+        findings.push(Error.of("tasks", message).fix(
+            "The task retries by itself once the cause is fixed. See all its errors.",
+            [scope.link_command("task list", "")],
+        ));
+    }
+    findings
+}
+
+/// Returns the differing offsets in the scope's topics.
+pub fn differing<'a>(scope: &Scope<'_>, report: &'a OffsetReport) -> Vec<&'a OutOfSyncOffset> {
+    let is_in_scope = |row: &&OutOfSyncOffset| {
+        scope.topic.is_none() || scope.mirrors.iter().any(|mirror| *mirror.name == *row.mirror.topic)
+    };
+    report.out_of_sync.iter().filter(is_in_scope).collect()
+}
+
+pub fn groups(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
+    let report = match &facts.offsets {
+        _ if OffsetSettings::of(&scope.link.configs).is_none() => return Vec::new(),
+        None => return vec![NotChecked.of(GROUPS, NEEDS_BOTH)],
+        Some(Err(why)) => return vec![NotChecked.of(GROUPS, why)],
+        Some(Ok(report)) => report,
+    };
+    let remarks = facts.observed.as_ref().and_then(|link| link.remarks.get(group_offsets::TASK));
+    let (mut ahead, mut behind) = (BTreeSet::new(), BTreeSet::new());
+    for row in differing(scope, report) {
+        let is_ahead = match row.needs_owner {
+            true => remarks
+                .and_then(|remarks| remarks.get(&row.group))
+                .is_some_and(|remark| remark.starts_with(kept::AHEAD)),
+            false => row.is_ahead,
+        };
+        let groups = if is_ahead { &mut ahead } else { &mut behind };
+        groups.insert(&row.group);
+    }
+    let mut findings = Vec::new();
+    if !ahead.is_empty() {
+        findings.push(Warning.of(GROUPS, format!("the destination is ahead for {}, so the sync leaves these offsets alone", named("group", &ahead))).fix(
+            "That is right for consumers that have moved. Reset only a group that should follow the source again.",
+            ahead.iter().map(|group| scope.link_command("sync-offsets", &flag("reset", group))),
+        ));
+    }
+    if !behind.is_empty() {
+        findings.push(
+            Warning
+                .of(
+                    GROUPS,
+                    format!("the destination does not have the latest offsets of {}", named("group", behind)),
+                )
+                .fix(
+                    "An active group is usually one round behind. Wait for the sync, and see what remains.",
+                    [scope.link_command("sync-offsets", "")],
+                ),
+        );
+    }
+    findings.extend(
+        report
+            .errors
+            .first()
+            .map(|error| NotChecked.of(GROUPS, format!("not all offsets were compared: {error}"))),
+    );
+    if report.more > 0 {
+        findings.push(NotChecked.of(GROUPS, format!("{} more offsets of the link differ", report.more)));
+    }
+    if report.groups == 0 {
+        return findings;
+    }
+    or_ok(findings, GROUPS, format!("the offsets of {} are in step", count(report.groups, "group")))
+}
+
+pub fn acls(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
+    let lines = match &facts.acl_preview {
+        _ if AclSettings::of(&scope.link.configs).is_none() => return Vec::new(),
+        None => return vec![NotChecked.of(ACLS, NEEDS_BOTH)],
+        Some(Err(why)) => return vec![NotChecked.of(ACLS, why)],
+        Some(Ok(lines)) => lines,
+    };
+    let pending = lines.iter().find(|line| actors::sync::acls::preview::is_change(line)).map(|line| {
+        Warning.of(ACLS, format!("the destination's ACLs are not in step; for example, {line}")).fix(
+            "If this stays after the next round, see what holds the sync back.",
+            [scope.link_command("task list", "")],
+        )
+    });
+    or_ok(Vec::from_iter(pending), ACLS, "the ACL sync has nothing to create or delete")
+}

@@ -1,0 +1,166 @@
+//! Checks a link or a cluster for `lockstep doctor`.
+//!
+//! `reach` and `gather` ask nodes and brokers, within fixed time limits. The other modules are pure: `facts` holds the
+//! responses, `needs` lists the required permissions, `checks` derives the findings, and `shell` writes their commands.
+
+mod checks;
+mod facts;
+mod gather;
+mod needs;
+pub(crate) mod reach;
+pub(crate) mod shell;
+#[cfg(test)]
+mod tests;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use actors::clusters::capabilities;
+use actors::config::client::client_configs;
+use actors::lifecycle::preflight::{MirrorRequest, PreflightError};
+use actors::sync::acls::preview::preview;
+use actors::sync::acls::settings::{AclSettings, own_principals_of};
+use actors::sync::group_offsets::settings::OffsetSettings;
+use catalog::{Catalog, Cluster, Link, MirrorStatus};
+use kafka::{Client, ClientConfig};
+use tokio::time::{Instant, timeout, timeout_at};
+
+use self::facts::{ClusterFacts, LinkFacts, Scope};
+use self::gather::within;
+use self::reach::Target;
+use super::error::ApiResult;
+use super::types::DoctorReport;
+use super::{Api, views};
+
+/// The limit for all questions to brokers after the connection check. All limits add up to less than the CLI's 60 s.
+const QUESTIONS_TIMEOUT: Duration = Duration::from_secs(15);
+/// A trial takes at most 20 s, and storing its result takes a Raft commit.
+const TRIAL_TIMEOUT: Duration = Duration::from_secs(24);
+/// Longer than a Raft election, so that an election does not count as a lost majority.
+const MAJORITY_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Checks a link, or only what concerns `topic`, which names a mirror topic or a source topic.
+pub(super) async fn link(
+    api: &Api,
+    catalog: &Catalog,
+    link: &Link,
+    topic: Option<&str>,
+) -> ApiResult<DoctorReport> {
+    let scope = Scope::new(catalog, link, topic);
+    let (source, destination) = client_configs(catalog, link).map_err(PreflightError::from)?;
+    let source = Client::for_cluster(source, api.preflight.dial(), link.source_cluster_id.clone());
+    let destination =
+        Client::for_cluster(destination, api.preflight.dial(), link.destination_cluster_id.clone());
+    let (at_source, at_destination, majority) = tokio::join!(
+        gather::connect(api, catalog, Target::SourceOf(link.id.clone()), &source),
+        gather::connect(api, catalog, Target::Cluster(link.destination.to_string()), &destination),
+        timeout(MAJORITY_TIMEOUT, api.consensus.read()),
+    );
+    let mut facts = LinkFacts {
+        source: at_source,
+        destination: at_destination,
+        has_majority: matches!(majority, Ok(Ok(_))),
+        ..LinkFacts::default()
+    };
+    facts.source.own_principals = own_principals_of(&link.configs);
+    facts.destination.own_principals = own_principals_of(&link.configs);
+    ask_clusters(api, &scope, (&source, &destination), &mut facts).await;
+
+    let running = scope.mirrors.iter().filter(|mirror| mirror.status != MirrorStatus::Stopped);
+    let mirrors: Vec<_> = running.map(|mirror| (link, *mirror)).collect();
+    let snapshot = match mirrors.is_empty() {
+        true => api.fleet.links(catalog, catalog.links.get(&link.id).into_iter()).await,
+        false => api.fleet.mirrors(catalog, &mirrors).await,
+    };
+    facts.mirrors =
+        mirrors.iter().map(|(_, mirror)| views::mirror(catalog, link, mirror, &snapshot).body).collect();
+    facts.observed = snapshot.link(link);
+    Ok(checks::link(&scope, &facts))
+}
+
+/// Adds what the brokers know to `facts`. A cluster that this node cannot reach is not asked.
+async fn ask_clusters(
+    api: &Api,
+    scope: &Scope<'_>,
+    (source, destination): (&Client, &Client),
+    facts: &mut LinkFacts,
+) {
+    let Scope { catalog, link, .. } = *scope;
+    let deadline = Instant::now() + QUESTIONS_TIMEOUT;
+    let reaches_both = facts.source.is_reached && facts.destination.is_reached;
+    let (syncs_groups, syncs_acls) =
+        (OffsetSettings::of(&link.configs).is_some(), AclSettings::of(&link.configs).is_some());
+    let inspect = async {
+        if syncs_groups && facts.source.is_reached {
+            // A slow list must leave time for the permissions.
+            facts.source_groups = within(deadline - QUESTIONS_TIMEOUT / 2, gather::groups(source)).await.ok();
+        }
+        let groups = facts.source_groups.as_deref().unwrap_or_default();
+        facts.source.needs = needs::at_source(scope, groups);
+        facts.destination.needs = needs::at_destination(scope, groups, &facts.destination.capabilities);
+        tokio::join!(
+            gather::inspect(source, &mut facts.source, syncs_acls, deadline),
+            gather::inspect(destination, &mut facts.destination, true, deadline),
+        );
+    };
+    let topics = async {
+        if reaches_both && link.auto_creates_mirrors() && scope.topic.is_none() {
+            facts.source_topics = within(deadline, gather::topics(source)).await.ok();
+        }
+    };
+    let dry_run = async {
+        let Some(topic) = scope.unmirrored().filter(|_| reaches_both) else { return };
+        let request = MirrorRequest {
+            source_topic: topic.to_owned(),
+            mirror_topic: link.mirror_name(topic),
+            replication_factor: None,
+            configs: Default::default(),
+            adopt: false,
+            estimates_gaps: false,
+        };
+        facts.dry_run = timeout_at(deadline, api.preflight.plan(catalog, link, &request)).await.ok();
+    };
+    let offsets = async {
+        if reaches_both && syncs_groups {
+            facts.offsets = Some(within(deadline, api.preflight.compare_group_offsets(catalog, link)).await);
+        }
+    };
+    let acls = async {
+        if reaches_both && syncs_acls {
+            facts.acl_preview = Some(within(deadline, preview(api.preflight.dial(), catalog, link)).await);
+        }
+    };
+    tokio::join!(Box::pin(inspect), Box::pin(topics), dry_run, offsets, Box::pin(acls));
+}
+
+/// Checks a cluster. With `runs_trial`, it also tries the cluster and stores the result.
+pub(super) async fn cluster(
+    api: &Api,
+    catalog: &Catalog,
+    cluster: &Cluster,
+    runs_trial: bool,
+) -> ApiResult<DoctorReport> {
+    let config = ClientConfig::from_configs(&cluster.configs).map_err(PreflightError::from)?;
+    let client = Client::for_cluster(config, api.preflight.dial(), cluster.cluster_id.clone());
+    let mut facts = gather::connect(api, catalog, Target::Cluster(cluster.name.to_string()), &client).await;
+    let mut trial = None;
+    if runs_trial && facts.is_reached {
+        let work = Box::pin(try_and_store(api, &client, &cluster.cluster_id, &mut facts));
+        trial = Some(within(Instant::now() + TRIAL_TIMEOUT, work).await);
+    }
+    facts.needs = needs::of_cluster(&facts.capabilities, runs_trial);
+    gather::inspect(&client, &mut facts, false, Instant::now() + QUESTIONS_TIMEOUT).await;
+    Ok(checks::cluster(catalog, cluster, &facts, trial))
+}
+
+async fn try_and_store(
+    api: &Api,
+    client: &Client,
+    cluster_id: &Arc<str>,
+    facts: &mut ClusterFacts,
+) -> Result<(), String> {
+    let read = capabilities::read(client, &facts.capabilities).await.map_err(|error| error.to_string())?;
+    tracing::info!(cluster = facts.name, key = api.caller.name.as_deref(), "starting a requested trial");
+    facts.capabilities = capabilities::trial(client, &read, api.clock.now_ms()).await?;
+    capabilities::record(&api.consensus, cluster_id, facts.capabilities.clone()).await
+}

@@ -1,0 +1,250 @@
+//! Lists the permissions that a link's settings need. `docs/operations/permissions.md` has the same list for users.
+
+use std::collections::BTreeMap;
+
+use actors::clusters::capabilities::TRIAL_TOPIC_PREFIX;
+use actors::config::link::GapFill;
+use actors::config::topic::is_compacted;
+use actors::sync::acls::settings::AclSettings;
+use actors::sync::filters::Filters;
+use actors::sync::group_offsets::settings::OffsetSettings;
+use actors::sync::log_starts;
+use catalog::capabilities::Support;
+use catalog::{Capabilities, Capability, Link};
+use kafka::api::acls::Operation::{
+    self, Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs, Read, Write,
+};
+use kafka::api::acls::{Acl, PatternType, ResourceType};
+
+use super::facts::Scope;
+use crate::api::types::Severity::{self, Error, Warning};
+
+/// Each group takes a request, so only this many are probed. The offset sync reports a refusal for any group.
+pub const GROUPS_MAX: usize = 500;
+/// The severity of a permission that is not needed now. It is printed with all others, and not checked.
+const UNCHECKED: Severity = Severity::Ok;
+
+const MIRROR: &str = "mirror records";
+const SYNC_OFFSETS: &str = "sync consumer offsets";
+const SYNC_ACLS: &str = "sync ACLs";
+const TRIAL: &str = "run a trial";
+
+/// A resource pattern, as in an ACL.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Resource {
+    pub kind: ResourceType,
+    pub pattern: PatternType,
+    pub name: String,
+}
+
+impl Resource {
+    pub fn literal(kind: ResourceType, name: &str) -> Self {
+        Self { kind, pattern: PatternType::Literal, name: name.to_owned() }
+    }
+
+    pub fn prefixed(kind: ResourceType, prefix: &str) -> Self {
+        match prefix {
+            "" => Self::literal(kind, "*"),
+            _ => Self { kind, pattern: PatternType::Prefixed, name: prefix.to_owned() },
+        }
+    }
+
+    pub fn cluster() -> Self {
+        Self::literal(ResourceType::Cluster, "kafka-cluster")
+    }
+
+    pub fn of(acl: &Acl) -> Self {
+        Self { kind: acl.resource_type, pattern: acl.pattern_type, name: acl.resource_name.to_string() }
+    }
+
+    /// Returns the prefix of the matching names, or `None` if the pattern matches only one name.
+    pub fn prefix(&self) -> Option<&str> {
+        match self.pattern {
+            PatternType::Prefixed => Some(&self.name),
+            PatternType::Literal => (self.name == "*").then_some(""),
+        }
+    }
+
+    /// Returns a name that matches the pattern, because brokers only respond to questions about names.
+    pub fn example(&self) -> String {
+        self.prefix().map_or_else(|| self.name.clone(), |prefix| format!("{prefix}lockstep-doctor"))
+    }
+
+    /// Returns true if this pattern matches every name that `other` matches.
+    pub fn covers(&self, other: &Self) -> bool {
+        let start = other.prefix().unwrap_or(&other.name);
+        self == other
+            || (self.kind == other.kind && self.prefix().is_some_and(|prefix| start.starts_with(prefix)))
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Need {
+    /// The severity of the finding if the permission is missing.
+    pub severity: Severity,
+    /// Completes the phrase "Lockstep needs this to".
+    pub purpose: &'static str,
+}
+
+impl Need {
+    pub fn is_checked(self) -> bool {
+        self.severity != UNCHECKED
+    }
+}
+
+pub type Needs = BTreeMap<Resource, BTreeMap<Operation, Need>>;
+
+/// Adds needs. Of two needs for the same permission, the more severe one stays.
+fn add(
+    needs: &mut Needs,
+    resource: &Resource,
+    operations: &[Operation],
+    severity: Severity,
+    purpose: &'static str,
+) {
+    let (known, need) = (needs.entry(resource.clone()).or_default(), Need { severity, purpose });
+    for operation in operations {
+        known.entry(*operation).and_modify(|known| *known = need.max(*known)).or_insert(need);
+    }
+}
+
+/// `groups` are the groups that the source lists.
+pub fn at_source(scope: &Scope<'_>, groups: &[String]) -> Needs {
+    let mut needs = Needs::new();
+    let mirrored =
+        scope.running().map(|mirror| (Resource::literal(ResourceType::Topic, &mirror.source_topic), Error));
+    for (topic, severity) in mirrored.chain(future_topics(scope, "")) {
+        add(&mut needs, &topic, &[Read, Describe, DescribeConfigs], severity, MIRROR);
+    }
+    for (group, severity) in synced_groups(scope.link, groups, "") {
+        add(&mut needs, &group, &[Describe], severity, SYNC_OFFSETS);
+    }
+    if AclSettings::of(&scope.link.configs).is_some() {
+        add(&mut needs, &Resource::cluster(), &[Describe], Error, SYNC_ACLS);
+    }
+    needs
+}
+
+pub fn at_destination(scope: &Scope<'_>, groups: &[String], capabilities: &Capabilities) -> Needs {
+    let (configs, cluster) = (&scope.link.configs, Resource::cluster());
+    let mut needs = of_trial(capabilities, if capabilities.needs_trial() { Warning } else { UNCHECKED });
+    let deletes = if log_starts::is_enabled(configs) { Error } else { Warning };
+    let mut add_topic = |topic: &Resource, severity: Severity, exists: bool| {
+        add(&mut needs, topic, &[Read, Write, Describe, DescribeConfigs, AlterConfigs], severity, MIRROR);
+        add(&mut needs, topic, &[Create], if exists { UNCHECKED } else { severity }, MIRROR);
+        add(&mut needs, topic, &[Alter], Warning, "add partitions");
+        add(&mut needs, topic, &[Delete], deletes.min(severity), "move log start offsets");
+    };
+    for mirror in scope.running() {
+        add_topic(&Resource::literal(ResourceType::Topic, &mirror.name), Error, mirror.producer.is_some());
+    }
+    for (topic, severity) in future_topics(scope, scope.link.prefix()) {
+        add_topic(&topic, severity, false);
+    }
+    if !capabilities.lacks(Capability::Transactions) {
+        add_transactional_ids(&mut needs, "lockstep.", Error, "set up and fence mirrors");
+    }
+    if uses_markers(scope) && offers_markers(capabilities) {
+        add(
+            &mut needs,
+            &cluster,
+            &[ClusterAction],
+            Warning,
+            "fill the gaps of transactional and compacted topics",
+        );
+    }
+    add(&mut needs, &cluster, &[DescribeConfigs], Warning, "read the brokers' limits");
+    add(&mut needs, &cluster, &[Describe], Warning, "see other clients' writes and ACLs");
+    for (group, severity) in synced_groups(scope.link, groups, Link::group_prefix(configs)) {
+        add(&mut needs, &group, &[Read, Describe], severity, SYNC_OFFSETS);
+    }
+    if AclSettings::of(configs).is_some() {
+        add(&mut needs, &cluster, &[Describe, Alter], Error, SYNC_ACLS);
+    }
+    needs
+}
+
+/// Returns what a cluster needs apart from its links, which is only the trial.
+pub fn of_cluster(capabilities: &Capabilities, runs_trial: bool) -> Needs {
+    let mut needs = of_trial(capabilities, if runs_trial { Error } else { UNCHECKED });
+    // Only a cluster that is not Apache Kafka loses its markers if the trial may not write them.
+    if offers_markers(capabilities) && !capabilities.looks_like_apache_kafka {
+        let severity = if runs_trial { Warning } else { UNCHECKED };
+        add(&mut needs, &Resource::cluster(), &[ClusterAction], severity, "try markers");
+    }
+    needs
+}
+
+fn of_trial(capabilities: &Capabilities, severity: Severity) -> Needs {
+    let (mut needs, topics) = (Needs::new(), Resource::prefixed(ResourceType::Topic, TRIAL_TOPIC_PREFIX));
+    add(
+        &mut needs,
+        &topics,
+        &[Create, Delete, Read, Write, Describe, DescribeConfigs, AlterConfigs],
+        severity,
+        TRIAL,
+    );
+    if is_offered(capabilities, Capability::Transactions) {
+        add_transactional_ids(&mut needs, "lockstep.trial.", severity.min(Warning), TRIAL);
+    }
+    needs
+}
+
+fn add_transactional_ids(needs: &mut Needs, prefix: &str, severity: Severity, purpose: &'static str) {
+    let ids = Resource::prefixed(ResourceType::TransactionalId, prefix);
+    add(needs, &ids, &[Write], severity, purpose);
+    // WRITE implies DESCRIBE, and a probe for it would make the brokers create their transaction log.
+    add(needs, &ids, &[Describe], UNCHECKED, purpose);
+}
+
+fn is_offered(capabilities: &Capabilities, capability: Capability) -> bool {
+    !matches!(capabilities.support.get(&capability), Some(Support::NotOffered(_)))
+}
+
+fn offers_markers(capabilities: &Capabilities) -> bool {
+    is_offered(capabilities, Capability::Markers) && capabilities.unguarded_because().is_none()
+}
+
+fn uses_markers(scope: &Scope<'_>) -> bool {
+    let method = GapFill::from_configs(&scope.link.configs);
+    let is_for_new_mirrors = scope.topic.is_none() || scope.mirrors.is_empty();
+    (is_for_new_mirrors && method == GapFill::Control)
+        || scope.running().any(|mirror| match method.for_mirror(mirror) {
+            GapFill::Control => true,
+            GapFill::Cleaner => !is_compacted(&mirror.configs),
+            GapFill::Record | GapFill::Fail => false,
+        })
+}
+
+/// Returns the requested topic if it has no mirror, or what the link's topic filters include.
+fn future_topics(scope: &Scope<'_>, prefix: &str) -> Vec<(Resource, Severity)> {
+    if let Some(topic) = scope.unmirrored() {
+        return vec![(Resource::literal(ResourceType::Topic, &format!("{prefix}{topic}")), Error)];
+    }
+    let filters = scope.topic_filters().filter(|_| scope.topic.is_none()).unwrap_or_default();
+    included(&filters, ResourceType::Topic, prefix).map(|topic| (topic, Warning)).collect()
+}
+
+/// A pattern gives only a warning, because its owner may grant the matching names one by one.
+fn synced_groups(link: &Link, listed: &[String], prefix: &str) -> Vec<(Resource, Severity)> {
+    let Some(OffsetSettings { filters, .. }) = OffsetSettings::of(&link.configs) else { return Vec::new() };
+    // An ACL for a group with the name `*` would apply to all groups, and `kafka-acls` trims names.
+    let listed =
+        listed.iter().filter(|group| filters.includes(group) && group.trim_matches(|c| c <= ' ') != "*");
+    let listed = listed
+        .take(GROUPS_MAX)
+        .map(|group| Resource::literal(ResourceType::Group, &format!("{prefix}{group}")));
+    let with_severity = |group: Resource| {
+        let severity = if group.prefix().is_some() { Warning } else { Error };
+        (group, severity)
+    };
+    included(&filters, ResourceType::Group, prefix).chain(listed).map(with_severity).collect()
+}
+
+/// Returns the patterns of the INCLUDE filters, with `prefix` before each.
+pub fn included(filters: &Filters, kind: ResourceType, prefix: &str) -> impl Iterator<Item = Resource> {
+    let names = filters.literal_names().map(move |name| Resource::literal(kind, &format!("{prefix}{name}")));
+    names.chain(
+        filters.included_prefixes().map(move |start| Resource::prefixed(kind, &format!("{prefix}{start}"))),
+    )
+}

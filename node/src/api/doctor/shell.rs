@@ -1,0 +1,151 @@
+//! Writes the commands of findings. Every name is quoted, because any client of a cluster can choose a group's name.
+
+use std::collections::BTreeMap;
+
+use kafka::api::acls::{Acl, Operation, PatternType, Permission, ResourceType};
+
+use super::facts::{ClusterFacts, Scope};
+use super::needs::Resource;
+
+/// With names of 249 bytes, a command stays below the 128 KiB that Linux allows for the argument of `sh -c`.
+const NAMES_PER_COMMAND: usize = 200;
+
+/// Returns true for a character that a terminal acts on, or that hides or reorders text.
+fn is_unprintable(c: char) -> bool {
+    c.is_control()
+        || matches!(c, '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}')
+}
+
+/// Replaces unprintable characters with escape sequences.
+pub fn printable(text: &str) -> String {
+    text.chars()
+        .map(|c| if is_unprintable(c) { c.escape_default().to_string() } else { c.to_string() })
+        .collect()
+}
+
+/// Returns `text` as one printable shell word.
+pub fn quote(text: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_-.,:/@=".contains(&byte);
+    if !text.is_empty() && !text.starts_with('=') && text.bytes().all(is_plain) {
+        text.to_owned()
+    } else if text.contains(is_unprintable) {
+        // Quotes are escaped in octal too, so a shell without `$'…'` still reads one harmless word.
+        let escape =
+            |byte: u8| if is_plain(byte) { char::from(byte).to_string() } else { format!("\\{byte:03o}") };
+        format!("$'{}'", text.bytes().map(escape).collect::<String>())
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
+    }
+}
+
+/// Returns a `lockstep` command. `flags` is empty or starts with a space.
+pub fn lockstep(verb: &str, name: &str, flags: &str) -> String {
+    match name.starts_with('-') {
+        true => format!("lockstep {verb}{flags} -- {}", quote(name)),
+        false => format!("lockstep {verb} {}{flags}", quote(name)),
+    }
+}
+
+/// Returns a flag with its value, after a space.
+pub fn flag(name: &str, value: &str) -> String {
+    format!(" --{name}{}{}", if value.starts_with('-') { '=' } else { ' ' }, quote(value))
+}
+
+impl Scope<'_> {
+    pub fn link_command(&self, verb: &str, flags: &str) -> String {
+        lockstep(&format!("link {verb}"), &self.link.name, &format!("{}{flags}", self.cluster_flag()))
+    }
+
+    pub fn set_command(&self, key: &str, value: &str) -> String {
+        self.link_command("update", &flag("config", &format!("{key}={value}")))
+    }
+
+    pub fn topic_command(&self, verb: &str, topic: &str, flags: &str) -> String {
+        lockstep(verb, topic, &format!("{}{flags}", self.link_flags()))
+    }
+
+    pub fn link_flags(&self) -> String {
+        flag("link", &self.link.name) + &self.cluster_flag()
+    }
+
+    /// The destination is always named, because `LOCKSTEP_CLUSTER` could select another link with the same name.
+    fn cluster_flag(&self) -> String {
+        flag("cluster", &self.link.destination)
+    }
+}
+
+impl ClusterFacts {
+    /// Returns a command for one of Kafka's tools.
+    pub fn tool(&self, tool: &str, flags: &str) -> String {
+        let servers = self.bootstrap.as_deref().map_or_else(|| self.variable("BOOTSTRAP"), quote);
+        let file = format!("{}-admin.properties", self.name.as_deref().unwrap_or("source"));
+        format!("{tool} --bootstrap-server {servers}{}{flags}", flag("command-config", &file))
+    }
+
+    /// Returns a reference to a shell variable. The command fails if the variable is not set.
+    fn variable(&self, what: &str) -> String {
+        let cluster =
+            self.name.as_deref().unwrap_or("source").replace(|c: char| !c.is_ascii_alphanumeric(), "_");
+        format!("\"${{{what}_{}:?}}\"", cluster.to_ascii_uppercase())
+    }
+
+    /// Returns the commands that allow Lockstep the operations on resources of one type and pattern type.
+    pub fn grant(&self, resources: &[&Resource], operations: &[Operation]) -> Vec<String> {
+        let principal = self.shown_principal().map_or_else(|| self.variable("PRINCIPAL"), quote);
+        let command = |chunk| {
+            self.tool(
+                "kafka-acls",
+                &format!(" --add --allow-principal {principal}{}", acl_flags(chunk, operations)),
+            )
+        };
+        resources.chunks(NAMES_PER_COMMAND).map(command).collect()
+    }
+
+    /// Returns the commands that grant every need. A name that a needed pattern covers is left out.
+    pub fn grant_all(&self) -> Vec<String> {
+        let patterns: Vec<_> =
+            self.needs.iter().filter(|(resource, _)| resource.prefix().is_some()).collect();
+        let mut alike: BTreeMap<_, Vec<&Resource>> = BTreeMap::new();
+        for (resource, needs) in &self.needs {
+            let mut wider =
+                patterns.iter().filter(|(pattern, _)| *pattern != resource && pattern.covers(resource));
+            if !wider.any(|(_, granted)| needs.keys().all(|operation| granted.contains_key(operation))) {
+                let operations: Vec<Operation> = needs.keys().copied().collect();
+                alike.entry((resource.kind, resource.pattern, operations)).or_default().push(resource);
+            }
+        }
+        alike.iter().flat_map(|((.., operations), resources)| self.grant(resources, operations)).collect()
+    }
+
+    /// Returns the command that removes one ACL. The tool asks before it does so.
+    pub fn revoke(&self, acl: &Acl) -> String {
+        let kind = if acl.permission == Permission::Allow { "allow" } else { "deny" };
+        let who =
+            flag(&format!("{kind}-principal"), &acl.principal) + &flag(&format!("{kind}-host"), &acl.host);
+        self.tool(
+            "kafka-acls",
+            &format!(" --remove{who}{}", acl_flags(&[&Resource::of(acl)], &[acl.operation])),
+        )
+    }
+
+    pub fn deny_writes(&self, principal: &str, topics: &[&Resource]) -> Vec<String> {
+        let who = flag("deny-principal", principal);
+        let command =
+            |chunk| self.tool("kafka-acls", &format!(" --add{who}{}", acl_flags(chunk, &[Operation::Write])));
+        topics.chunks(NAMES_PER_COMMAND).map(command).collect()
+    }
+}
+
+fn acl_flags(resources: &[&Resource], operations: &[Operation]) -> String {
+    // The tool spells operations like the variants, such as `DescribeConfigs`.
+    let mut flags: String =
+        operations.iter().map(|operation| flag("operation", &format!("{operation:?}"))).collect();
+    flags.extend(resources.iter().map(|resource| match resource.kind {
+        ResourceType::Cluster => " --cluster".to_owned(),
+        kind => flag(&kind.name().to_ascii_lowercase().replace('_', "-"), &resource.name),
+    }));
+    if resources.iter().any(|resource| resource.pattern == PatternType::Prefixed) {
+        flags.push_str(" --resource-pattern-type prefixed");
+    }
+    flags
+}

@@ -1,0 +1,67 @@
+//! The report of `lockstep doctor`.
+
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::CapabilityRow;
+
+/// The results of checking a link or a cluster.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct DoctorReport {
+    /// What was checked, as a phrase.
+    pub subject: String,
+    /// The findings, the most severe first.
+    pub findings: Vec<Finding>,
+    /// Null for a cluster, and if there is no mirror to fail over.
+    pub failover: Option<FailoverForecast>,
+    /// The cluster's capabilities. Empty for a link.
+    pub capabilities: Vec<CapabilityRow>,
+    /// The `kafka-acls` commands that grant everything that the link needs, or that a cluster's trial needs.
+    pub acl_commands: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub enum Severity {
+    Ok,
+    NotChecked,
+    Warning,
+    Error,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct Finding {
+    pub severity: Severity,
+    /// `connection`, `permissions`, `capabilities`, `limits`, `network`, `filters`, `writers`, `partitions`,
+    /// `mirrors`, `tasks`, `groups`, `acls` or `failover`.
+    pub check: String,
+    pub message: String,
+    /// What to do, or what to know before running the commands.
+    pub advice: Option<String>,
+    /// The shell commands that fix the problem. If no command can, they are the next step in finding its cause.
+    pub commands: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
+pub enum Readiness {
+    Ready,
+    Uncertain,
+    Blocked,
+}
+
+/// Whether a failover would work now, and what it would lose.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct FailoverForecast {
+    pub readiness: Readiness,
+    /// The reasons why `readiness` is not `READY`.
+    pub obstacles: Vec<String>,
+    pub mirror_topics: usize,
+    /// The number of source offsets that the mirrors lack. Null if that is unknown for any partition.
+    pub lost_offsets: Option<i64>,
+    /// The sum of the current or last known lags. It is a lower bound of the loss.
+    pub lost_offsets_min: i64,
+    pub partitions_with_unknown_loss: usize,
+    /// What a failover would mean besides lost records, such as for consumer groups.
+    pub remarks: Vec<String>,
+}

@@ -1,0 +1,246 @@
+//! `lockstep doctor`: prints a node's report about a link or a cluster.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use clap::Args;
+use serde_json::{Value, json};
+
+use super::client::{escaped, typed};
+use super::failure::Failure;
+use super::{Remote, Scope, link, output};
+use crate::api::doctor::shell::printable;
+use crate::api::types::{DoctorReport, FailoverForecast, Finding, Readiness, Severity};
+
+const EXAMPLES: &str = "\
+Examples:
+  lockstep doctor --link east-west                       what is wrong, and would a failover work?
+  lockstep doctor --link east-west orders                why is this topic not mirrored?
+  lockstep doctor --link east-west orders --print-acls   the ACLs that mirroring it needs
+  lockstep doctor --cluster west --trial                 what can this cluster do?
+
+The exit code is 1 if a finding is an error, and 0 if there are only warnings.";
+
+/// A node's own limits for a check add up to less than this. After it, the next node is asked.
+const CHECK_TIME_MAX: Duration = Duration::from_secs(40);
+/// Sentences wrap at this column. Commands never wrap, so that they can be copied.
+const WIDTH: usize = 100;
+/// The number of commands that are shown for one finding.
+const COMMANDS_MAX: usize = 10;
+const INDENT: &str = "    ";
+const ADMIN_FILES: &str =
+    "Each *-admin.properties stands for the client configs of an administrator of that cluster.";
+
+#[derive(Debug, Args)]
+#[command(after_help = EXAMPLES)]
+pub struct DoctorCommand {
+    /// Check only this mirror topic or source topic
+    #[arg(requires = "link")]
+    topic: Option<String>,
+    /// Link to check
+    #[arg(long, value_name = "LINK")]
+    link: Option<String>,
+    /// Cluster to check. With --link, the link's destination (needed only if the link name is ambiguous)
+    #[arg(long, env = "LOCKSTEP_CLUSTER", value_name = "CLUSTER")]
+    cluster: Option<String>,
+    /// Try the cluster's behaviour on a scratch topic, and store the result
+    #[arg(long, conflicts_with_all = ["link", "topic", "print_acls"])]
+    trial: bool,
+    /// Print only the kafka-acls commands that grant what the link or the cluster's trial needs
+    #[arg(long)]
+    print_acls: bool,
+    #[command(flatten)]
+    remote: Remote,
+}
+
+impl DoctorCommand {
+    pub fn run(self) -> Result<(), Failure> {
+        let found = self.request()?;
+        let report: DoctorReport = typed(&found)?;
+        if self.print_acls {
+            if self.link.is_some() && self.topic.is_none() {
+                output::print_message(
+                    "These ACLs cover the link's mirrors and filters. For any other topic, add its name to this command.",
+                );
+            }
+            return output::show(self.remote.output, &found["acl_commands"], || script(&report));
+        }
+        output::show(self.remote.output, &found, || show(&report))?;
+        match number_of(&report, Severity::Error) {
+            0 => Ok(()),
+            errors => Err(Failure::new(format!("the check found {}", count(errors as i64, "error")))),
+        }
+    }
+
+    fn request(&self) -> Result<Value, Failure> {
+        let (client, scope) = (self.remote.client(), Scope { cluster: self.cluster.clone() });
+        match (&self.link, scope.cluster().map(escaped)) {
+            (Some(name), _) => {
+                let path = link::find(&client, name, &scope)?.replacen("/kafka/v3/", "/lockstep/v1/", 1);
+                let query = self.topic.as_ref().map(|topic| format!("?topic={}", escaped(topic)));
+                client.get_slow(&format!("{path}/doctor{}", query.unwrap_or_default()), CHECK_TIME_MAX)
+            }
+            (None, Some(cluster)) if self.trial => {
+                client.post(&format!("/lockstep/v1/clusters/{cluster}/doctor:trial"), &json!({}))
+            }
+            (None, Some(cluster)) => {
+                client.get_slow(&format!("/lockstep/v1/clusters/{cluster}/doctor"), CHECK_TIME_MAX)
+            }
+            (None, None) => Err(Failure::usage("name what to check with --link LINK or --cluster CLUSTER")
+                .hint("run 'lockstep status' to see the links")),
+        }
+    }
+}
+
+fn script(report: &DoctorReport) -> String {
+    let header = [format!("# ACLs for {}", report.subject), format!("# {ADMIN_FILES}")];
+    header.iter().chain(&report.acl_commands).map(|line| printable(line) + "\n").collect()
+}
+
+/// The passed checks come first, so that the problems and the verdict stay on the screen.
+fn show(report: &DoctorReport) -> String {
+    let (brief, detailed): (Vec<_>, Vec<_>) = report
+        .findings
+        .iter()
+        .partition(|finding| finding.severity < Severity::Warning && finding.advice.is_none());
+    let row = |finding: &&Finding| {
+        let start = format!("{:13}{:14}", label(finding.severity), printable(&finding.check));
+        wrap(&start, &" ".repeat(start.len()), &finding.message)
+    };
+    let (passed, unchecked): (Vec<_>, Vec<_>) =
+        brief.into_iter().partition(|finding| finding.severity == Severity::Ok);
+    let mut blocks = vec![
+        wrap("Checked ", INDENT, &report.subject),
+        passed.iter().chain(&unchecked).map(row).collect(),
+        capabilities(report),
+    ];
+    blocks.extend(detailed.iter().map(|finding| problem(finding)));
+    if detailed.iter().flat_map(|finding| &finding.commands).any(|command| command.starts_with("kafka-")) {
+        blocks.push(wrap("", "", ADMIN_FILES));
+    }
+    blocks.extend(report.failover.as_ref().map(failover));
+    let [errors, warnings, unchecked] = [Severity::Error, Severity::Warning, Severity::NotChecked]
+        .map(|severity| number_of(report, severity) as i64);
+    blocks.push(format!(
+        "{}, {}, {unchecked} not checked",
+        count(errors, "error"),
+        count(warnings, "warning")
+    ));
+    blocks.retain(|block| !block.is_empty());
+    blocks.join("\n")
+}
+
+fn capabilities(report: &DoctorReport) -> String {
+    let mut by_state: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for row in &report.capabilities {
+        by_state.entry(&row.state).or_default().push(&row.name);
+    }
+    by_state
+        .iter()
+        .map(|(state, names)| {
+            wrap("Capabilities ", INDENT, &format!("{}: {}", state.to_lowercase(), names.join(", ")))
+        })
+        .collect()
+}
+
+fn problem(finding: &Finding) -> String {
+    let mut text =
+        wrap("", INDENT, &format!("{} {}: {}", label(finding.severity), finding.check, finding.message));
+    text.extend(finding.advice.iter().map(|advice| wrap("  > ", INDENT, advice)));
+    text.extend(
+        finding
+            .commands
+            .iter()
+            .take(COMMANDS_MAX)
+            .map(|command| format!("{INDENT}  {}\n", printable(command))),
+    );
+    if finding.commands.len() > COMMANDS_MAX {
+        text.push_str(&format!(
+            "{INDENT}  # and {} more; -o json has all commands\n",
+            finding.commands.len() - COMMANDS_MAX
+        ));
+    }
+    text
+}
+
+fn failover(forecast: &FailoverForecast) -> String {
+    let verdict = match forecast.readiness {
+        Readiness::Ready => "READY",
+        Readiness::Uncertain => "UNCERTAIN",
+        Readiness::Blocked => "BLOCKED",
+    };
+    let unknown = format!(
+        "the loss is unknown in {}",
+        count(forecast.partitions_with_unknown_loss as i64, "partition")
+    );
+    let loss = match (forecast.lost_offsets, forecast.lost_offsets_min) {
+        (Some(0), _) => "it would lose no records, as of the source's last response".to_owned(),
+        (Some(lost), _) => format!("it would lose the records of {}", count(lost, "offset")),
+        (None, 0) => unknown,
+        (None, known) => {
+            format!("it would lose the records of at least {}; {unknown}", count(known, "offset"))
+        }
+    };
+    let mut text = format!("Failover of {} now: {verdict}\n", count(forecast.mirror_topics as i64, "mirror"));
+    text.extend(
+        forecast
+            .obstacles
+            .iter()
+            .chain([&loss])
+            .chain(&forecast.remarks)
+            .map(|line| wrap("  - ", INDENT, line)),
+    );
+    text
+}
+
+fn label(severity: Severity) -> &'static str {
+    match severity {
+        Severity::Ok => "ok",
+        Severity::NotChecked => "not checked",
+        Severity::Warning => "WARNING",
+        Severity::Error => "ERROR",
+    }
+}
+
+fn number_of(report: &DoctorReport, severity: Severity) -> usize {
+    report.findings.iter().filter(|finding| finding.severity == severity).count()
+}
+
+fn count(number: i64, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+/// Returns `text` as printable lines. The first line begins with `start`, and the others with `indent`.
+fn wrap(start: &str, indent: &str, text: &str) -> String {
+    let (mut lines, mut line) = (String::new(), start.to_owned());
+    for (index, word) in printable(text).split(' ').enumerate() {
+        if index > 0 && line.chars().count() + word.chars().count() >= WIDTH {
+            lines.push_str(&std::mem::replace(&mut line, indent.to_owned()));
+            lines.push('\n');
+        } else if index > 0 {
+            line.push(' ');
+        }
+        line.push_str(word);
+    }
+    lines + &line + "\n"
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_stay_text_and_an_unknown_loss_is_not_zero() {
+        let name = "a\u{1b}[2J\nb\u{202e}";
+        let report: DoctorReport = typed(&json!({
+            "subject": name, "capabilities": [], "acl_commands": [name],
+            "findings": [{"severity": "ERROR", "check": "groups", "message": name, "advice": name, "commands": [name]}],
+            "failover": {"readiness": "READY", "obstacles": [], "mirror_topics": 1, "lost_offsets": null,
+                "lost_offsets_min": 0, "partitions_with_unknown_loss": 2, "remarks": [name]},
+        }))
+        .unwrap();
+        let text = show(&report) + &script(&report);
+        assert_eq!(text.matches(r"a\u{1b}[2J\nb\u{202e}").count(), 7, "{text}");
+        assert!(text.contains("the loss is unknown in 2 partitions") && !text.contains("lose"), "{text}");
+    }
+}
