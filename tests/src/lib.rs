@@ -3,7 +3,7 @@
 //!
 //! The harness never links Lockstep's code. It has its own implementation of the protocol and of record
 //! batches, so a bug in Lockstep cannot hide itself. The one exception is [`differential`], which links the
-//! embedded cluster to compare it with real Kafka.
+//! embedded cluster to compare it with real Kafka. The masking proxy reads that cluster's profiles.
 //!
 //! Without the `witness` feature, only the parts that start processes are built. `xtask` uses those.
 

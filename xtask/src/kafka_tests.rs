@@ -18,11 +18,12 @@ use crate::{exec, released};
 const BINARY_VARIABLE: &str = "LOCKSTEP_BIN";
 
 /// These modules start first, so that none of them is still running alone at the end.
-const LONGEST: [&str; 8] = [
+const LONGEST: [&str; 9] = [
     "every_topic",
     "walkthroughs",
     "broker_faults",
     "matrix",
+    "masked_destinations",
     "fleet_changes",
     "prefix_fill",
     "health",

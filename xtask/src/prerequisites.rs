@@ -6,6 +6,7 @@ use std::process::Command;
 use anyhow::{Context, Result, bail, ensure};
 use harness::kafka::archive::archive_classes;
 use harness::kafka::artifacts::{Artifacts, KAFKA_VERSIONS};
+use harness::kafka::kfake;
 
 use crate::exec;
 
@@ -15,15 +16,18 @@ const DEBIAN_PACKAGES: [&str; 7] =
     ["cmake", "g++", "libcurl4-openssl-dev", "libssl-dev", "make", "pkg-config", "zlib1g-dev"];
 /// The oldest Java that runs every Kafka version of the tests.
 const JAVA_VERSION_MIN: u32 = 17;
+/// The version that `tests/kfake/go.mod` requires.
+const GO_VERSION_MIN: &str = "1.26";
 
 pub fn ensure_all() -> Result<()> {
     ensure_programs()?;
     ensure_kafka()
 }
 
-/// Checks for Java, Maven and the build tools.
+/// Checks for Java, Maven, Go and the build tools.
 pub fn ensure_programs() -> Result<()> {
     ensure_java()?;
+    ensure_go()?;
     ensure_debian_packages()
 }
 
@@ -52,6 +56,18 @@ fn java_major(text: &str) -> Option<u32> {
     let (_, quoted) = text.split_once("version \"")?;
     let digits = quoted.split(|letter: char| !letter.is_ascii_digit()).next()?;
     digits.parse().ok()
+}
+
+/// Installs Go from conda-forge if the system's Go cannot build kfake.
+fn ensure_go() -> Result<()> {
+    // This command fails if `go.mod` needs a newer toolchain and Go cannot download it.
+    if matches!(exec::capture(kfake::go().args(["list", "-m"])), Ok((true, _))) {
+        return Ok(());
+    }
+    let mut install = Command::new("micromamba");
+    install.args(["create", "-y", "-q", "-c", "conda-forge", "-p"]).arg(kfake::go_home());
+    exec::run(install.arg(format!("go-nocgo>={GO_VERSION_MIN}")))
+        .with_context(|| format!("Go {GO_VERSION_MIN} or later is needed, or micromamba to install it"))
 }
 
 pub fn ensure_debian_packages() -> Result<()> {

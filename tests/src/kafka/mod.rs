@@ -12,6 +12,7 @@ pub mod cluster;
 #[cfg(feature = "witness")]
 pub mod groups;
 pub mod hosted_logins;
+pub mod kfake;
 #[cfg(feature = "node")]
 pub mod oauth;
 pub mod policy;
