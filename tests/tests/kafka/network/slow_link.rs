@@ -16,7 +16,7 @@ fn four_fifths_of_the_bytes_on_a_slow_network_are_mirrored_records() {
     Scenario::share("slow-link", |scenario| {
         let fixture = NetworkFixture::start(scenario.directory())?;
         let cases =
-            [("slow-source", &fixture.east, 5_000_000), ("slow-destination", &fixture.west, 2_400_000)];
+            [("slow-source", &fixture.east, 5_000_000), ("slow-destination", &fixture.west, 4_800_000)];
         let results = cases.map(|(topic, slow, bytes)| {
             let backlog = Backlog { bytes, partitions: 4, batch_bytes: 16_384 };
             let copy = fixture.copy(topic, backlog, slow, ONE_MEGABIT).context(topic)?;
