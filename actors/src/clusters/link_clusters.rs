@@ -82,6 +82,7 @@ impl LinkClusters {
         lease: Arc<NodeLease>,
     ) -> Arc<Self> {
         Arc::new(Self {
+            limits: Mutex::new(BrokerLimits::assumed(&destination)),
             group_source: source.with_own_connections(GROUP_REQUEST_TIMEOUT),
             group_destination: destination.with_own_connections(GROUP_REQUEST_TIMEOUT),
             metrics,
@@ -93,7 +94,6 @@ impl LinkClusters {
             metadata: watch::Sender::default(),
             topics: watch::Sender::default(),
             refresh: Notify::new(),
-            limits: Mutex::default(),
         })
     }
 

@@ -423,6 +423,7 @@ impl PartitionActorState {
             deferred_offset: None,
             newest_ms: resume_point.newest_ms,
             visible_from: resume_point.visible_from(),
+            continuity: resume_point.continuity,
             split_options: resume_point.split_options(),
             gap_dating: GapTimestamps::after(resume_point.newest_ms),
             queue_key: key,

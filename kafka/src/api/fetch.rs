@@ -12,25 +12,48 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
 use kafka_protocol::messages::fetch_response::AbortedTransaction;
-use kafka_protocol::messages::{ApiKey, BrokerId, FetchRequest, FetchResponse};
-use kafka_protocol::protocol::Encodable;
+use kafka_protocol::messages::{BrokerId, FetchRequest, FetchResponse};
+use kafka_protocol::protocol::{Encodable, StrBytes};
 use uuid::Uuid;
 
+use crate::api::versions::api;
 use crate::client::topic_name;
 use crate::error::{Error, ErrorCode};
-use crate::net::bounds_check;
+use crate::net::bounds_check::Field::{self, Array, I16, I32, I64, KnownTags, Since, Str, Tags, Until};
 use crate::net::connection::{Api, Connection, PendingResponse};
 use crate::record::split::AbortedTxn;
 
 /// Version 13 (Kafka 3.1 and later) identifies topics by id. A recreated topic then causes an error and is
 /// never confused with its predecessor.
-static FETCH: Api = Api {
-    key: ApiKey::Fetch as i16,
-    name: "Fetch",
-    versions: &[(13, true, bounds_check::FETCH_V13), (11, false, bounds_check::FETCH_V11)],
-};
+pub(crate) static FETCH: Api = api!(
+    Fetch,
+    versions: [13, 11, 12, 10, 9, 8, 7, 6, 5, 4],
+    flexible_from: 12,
+    response: RESPONSE
+);
 static FETCH_BY_NAME: Api =
-    Api { key: ApiKey::Fetch as i16, name: "Fetch", versions: &[(11, false, bounds_check::FETCH_V11)] };
+    api!(Fetch, versions: [11, 12, 10, 9, 8, 7, 6, 5, 4], flexible_from: 12, response: RESPONSE);
+const RESPONSE: &[Field] = &[
+    I32,
+    Since(SESSIONS_FROM, &[I16, I32]),
+    Array(&[Until(12, &[Str]), Since(13, &[Field::Uuid]), Array(PARTITION), Tags]),
+    Tags,
+];
+const PARTITION: &[Field] = &[
+    I32,
+    I16,
+    I64,
+    I64,
+    Since(5, &[I64]),
+    Array(&[I64, I64, Tags]),
+    Since(11, &[I32]),
+    Field::Bytes,
+    // The known tags are the diverging epoch, the current leader and the snapshot id.
+    KnownTags(&[(0, &[I32, I64, Tags]), (1, &[I32, I32, Tags]), (2, &[I64, I32, Tags])]),
+];
+
+/// The first version with fetch sessions. In earlier versions, every request lists all its partitions.
+const SESSIONS_FROM: i16 = 7;
 
 /// The isolation level of a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,7 +106,10 @@ pub struct FetchedPartition {
     pub error: Option<ErrorCode>,
     pub high_watermark: i64,
     pub last_stable_offset: i64,
+    /// The log start offset, or -1 in Fetch version 4.
     pub log_start_offset: i64,
+    /// The broker from which the leader asks the client to fetch instead (KIP-392). `records` is then empty.
+    pub preferred_read_replica: Option<i32>,
     /// The aborted transactions that overlap `records`. The list is empty for a `read_uncommitted` fetch.
     pub aborted: Vec<AbortedTxn>,
     /// Complete batches, possibly followed by a truncated one. The bytes share the response frame.
@@ -163,9 +189,15 @@ pub struct FetchSession {
     requests: usize,
     /// The throttle time of the last response, in milliseconds. `None` if that response was a session error.
     throttle_ms: Option<i32>,
+    rack: StrBytes,
 }
 
 impl FetchSession {
+    /// Sets the rack from which the leader picks a preferred read replica (KIP-392, version 11 and later).
+    pub fn set_rack(&mut self, rack: Option<Arc<str>>) {
+        self.rack = rack.map(|rack| StrBytes::from_string(rack.to_string())).unwrap_or_default();
+    }
+
     /// Returns true if the partitions that the last response omitted are unchanged. A session error and a
     /// throttled response (KIP-219) omit every partition, even one that has new data.
     pub fn omitted_are_unchanged(&self) -> bool {
@@ -190,6 +222,9 @@ impl FetchSession {
     ) -> Result<PendingResponse, Error> {
         let api = self.choose_api(connection, wanted);
         let (version, ..) = connection.version(api)?;
+        if version < SESSIONS_FROM {
+            self.known.clear();
+        }
         let request = self.request(wanted, limits);
         self.api = Some(api);
         let mut body = BytesMut::new();
@@ -229,6 +264,7 @@ impl FetchSession {
             .with_min_bytes(limits.min_bytes)
             .with_max_bytes(limits.response_bytes_max)
             .with_isolation_level(limits.isolation as i8)
+            .with_rack_id(self.rack.clone())
             .with_session_id(self.id)
             .with_session_epoch(self.epoch);
         // This is the fast path for an idle session, in which thousands of partitions must cost little.
@@ -291,7 +327,7 @@ impl FetchSession {
         let api = self.api.unwrap_or(&FETCH);
         let response: FetchResponse = connection.decode(api, body)?;
         if let Some(code) = ErrorCode::of(response.error_code) {
-            *self = Self::default();
+            *self = Self { rack: self.rack.clone(), ..Self::default() };
             return match code {
                 ErrorCode::FETCH_SESSION_ID_NOT_FOUND
                 | ErrorCode::INVALID_FETCH_SESSION_EPOCH
@@ -321,6 +357,7 @@ impl FetchSession {
                 high_watermark: p.high_watermark,
                 last_stable_offset: p.last_stable_offset,
                 log_start_offset: p.log_start_offset,
+                preferred_read_replica: Some(p.preferred_read_replica.0).filter(|broker| *broker >= 0),
                 aborted: p.aborted_transactions.into_iter().flatten().map(aborted).collect(),
                 records: p.records.unwrap_or_default(),
             }));

@@ -2,17 +2,27 @@
 //! fetched, and is sent with a vectored write.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use kafka_protocol::messages::{ApiKey, ProduceResponse};
+use kafka_protocol::messages::ProduceResponse;
 
+use crate::api::versions::api;
 use crate::error::{Error, ErrorCode};
-use crate::net::bounds_check;
+use crate::net::bounds_check::Field::{self, Array, I16, I32, I64, Since, Str, Tags};
+use crate::net::bounds_check::{self, Version};
 use crate::net::connection::{Api, CONTROL_FRAME_BYTES_MAX, Connection, Gate, PendingResponse};
 use crate::record::batch::OutgoingBatch;
 use std::time::Duration;
 
-/// Version 8 (Kafka 2.4 and later) reports which record a broker rejected, and why.
-static PRODUCE: Api =
-    Api { key: ApiKey::Produce as i16, name: "Produce", versions: &[(8, false, bounds_check::PRODUCE_V8)] };
+/// Version 8 (Kafka 2.4 and later) reports which record a broker rejected, and why. Brokers accept zstd
+/// batches from version 7 on.
+pub(crate) static PRODUCE: Api = api!(
+    Produce,
+    versions: [8, 9, 7, 6, 5, 4, 3],
+    flexible_from: 9,
+    response: &[Array(TOPIC), I32, Tags]
+);
+const TOPIC: &[Field] = &[Str, Array(PARTITION), Tags];
+const PARTITION: &[Field] =
+    &[I32, I16, I64, I64, Since(5, &[I64]), Since(8, &[Array(&[I32, Str, Tags]), Str]), Tags];
 
 const ACKS_ALL: i16 = -1;
 
@@ -56,7 +66,8 @@ pub async fn start(
     timeout: Duration,
     gate: Option<Gate>,
 ) -> Result<PendingResponse, Error> {
-    let (body, deadline) = (encode(parts, timeout), timeout + RESPONSE_MARGIN);
+    let (_, is_flexible, _) = connection.version(&PRODUCE)?;
+    let (body, deadline) = (encode(parts, timeout, is_flexible), timeout + RESPONSE_MARGIN);
     connection.start_gated(&PRODUCE, body, CONTROL_FRAME_BYTES_MAX, deadline, gate).await
 }
 
@@ -87,28 +98,54 @@ pub fn decode_response(
     Ok((responses, throttle))
 }
 
+/// Returns the throttle time field of a version 9 response. `body` begins with the tagged fields of the header.
+pub(crate) fn flexible_throttle_field(body: &[u8]) -> Option<&[u8; 4]> {
+    let version = Version { number: 9, is_flexible: true };
+    body.get(bounds_check::prefix_bytes(body, &[Tags, Array(TOPIC)], version).ok()?..)?.first_chunk()
+}
+
 /// Encodes the request body as a list of segments. The request's fields and the batch headers are copied, and
 /// the payloads are shared.
-fn encode(parts: &[PartitionBatch], timeout: Duration) -> Vec<Bytes> {
+fn encode(parts: &[PartitionBatch], timeout: Duration, is_flexible: bool) -> Vec<Bytes> {
+    const NULL: i64 = -1;
+    let put_length = |buffer: &mut BytesMut, length: i64, fixed_bytes: usize| match is_flexible {
+        true => put_unsigned_varint(buffer, (length + 1) as u64),
+        false => buffer.put_int(length, fixed_bytes),
+    };
+    let no_tags: &[u8] = if is_flexible { &[0] } else { &[] };
     let topics = parts.chunk_by(|a, b| a.topic == b.topic);
     let mut segments = Vec::with_capacity(parts.len() * 2 + 1);
     let mut buffer = BytesMut::with_capacity(64 + parts.len() * 80);
-    buffer.put_i16(-1); // no transactional id
+    put_length(&mut buffer, NULL, 2); // no transactional id
     buffer.put_i16(ACKS_ALL);
     buffer.put_i32(i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX));
-    buffer.put_i32(topics.clone().count() as i32);
+    put_length(&mut buffer, topics.clone().count() as i64, 4);
     for topic in topics {
         let name = topic[0].topic.as_bytes();
-        buffer.put_i16(name.len() as i16);
+        put_length(&mut buffer, name.len() as i64, 2);
         buffer.put_slice(name);
-        buffer.put_i32(topic.len() as i32);
+        put_length(&mut buffer, topic.len() as i64, 4);
         for part in topic {
             buffer.put_i32(part.partition);
-            buffer.put_i32(part.batch.size_bytes() as i32);
+            put_length(&mut buffer, part.batch.size_bytes() as i64, 4);
             buffer.put_slice(&part.batch.head);
             segments.push(buffer.split().freeze());
             segments.push(part.batch.payload.clone());
+            buffer.put_slice(no_tags);
         }
+        buffer.put_slice(no_tags);
+    }
+    buffer.put_slice(no_tags);
+    if !buffer.is_empty() {
+        segments.push(buffer.freeze());
     }
     segments
+}
+
+fn put_unsigned_varint(buffer: &mut BytesMut, mut value: u64) {
+    while value >= 0x80 {
+        buffer.put_u8(value as u8 | 0x80);
+        value >>= 7;
+    }
+    buffer.put_u8(value as u8);
 }

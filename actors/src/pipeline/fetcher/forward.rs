@@ -56,6 +56,9 @@ pub(super) async fn split_and_forward(
     });
     let bytes = split_result.bytes_at_gap_limit.unwrap_or(fetched.records.len());
     let lost = send_to_appender(assignment, split_result.pieces, credit, bytes).await;
+    if let Some(continuity) = &mut assignment.continuity {
+        continuity.on_forwarded(&fetched.records, assignment.next_offset);
+    }
     lost.or(split_result.unmirrorable.map(FetchStopReason::Unmirrorable))
 }
 
