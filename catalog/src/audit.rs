@@ -84,6 +84,12 @@ pub enum Change {
     },
     /// The fleet has a new key for stored secrets.
     SecretKeyRotated,
+    RelayCreated {
+        relay: Arc<str>,
+    },
+    RelayDeleted {
+        relay: Arc<str>,
+    },
 }
 
 impl Change {

@@ -34,7 +34,7 @@ use crate::model::{Catalog, MirrorKey, NodeId};
 /// - 17: abandoning a stop, and auto-creation of a link's first mirrors by the Raft leader
 /// - 18: stop acknowledgements, the last known end of a source, the count of skipped records without a key,
 ///   the group offsets that Lockstep committed, the audit trail, stored secrets, and the client configs of
-///   OAUTHBEARER, hosted services and key stores
+///   OAUTHBEARER, hosted services and key stores, cleaner fillers, capabilities, and relays
 pub const LEVEL: u32 = 18;
 
 /// A fleet's id: 22 characters of URL-safe base64, generated at random by its first node.

@@ -14,6 +14,7 @@
 //! - [`replaced_configs`]: the topic configs to restore once those fillers are gone.
 //! - [`positions`]: the committed group offsets that count as Lockstep's own commits.
 //! - [`capabilities`]: what each Kafka cluster can do.
+//! - [`relays`]: the relays through which nodes reach a source behind a firewall.
 //! - [`secret_keys`]: the id of the key that encrypts stored secrets.
 //! - [`voters`]: plans the Raft membership, one change at a time.
 //! - [`codec`]: the versioned binary encoding, and the only user of bincode.
@@ -39,6 +40,7 @@ pub mod fleet;
 pub mod model;
 pub mod placement;
 pub mod positions;
+pub mod relays;
 pub mod replaced_configs;
 pub mod secret_keys;
 pub mod stop;

@@ -2,7 +2,8 @@
 //!
 //! The binary calls [`run`]. The other public modules are public so that the simulation can run them
 //! unchanged: [`api`] serves the REST API, [`status`] collects status from other nodes, [`peering`] handles
-//! requests from other nodes, and [`wiring`] connects the components. [`metrics`] lists the metrics.
+//! requests from other nodes, [`relays`] keeps the relay hub current, and [`wiring`] connects the components.
+//! [`metrics`] lists the metrics.
 
 #![forbid(unsafe_code)]
 // The documentation of a public module may link to its private parts.
@@ -17,6 +18,7 @@ pub mod metrics;
 pub mod peering;
 #[cfg(test)]
 mod reference;
+pub mod relays;
 pub mod secrets;
 mod server;
 pub mod status;

@@ -39,6 +39,7 @@ use crate::peering::dial::RacingDial;
 use crate::peering::join_handler::JoinHandler;
 use crate::peering::membership::Membership;
 use crate::peering::{PeeringConfig, trust};
+use crate::relays;
 use crate::secrets::SecretStore;
 use crate::status::StatusCollector;
 use crate::wiring::Wiring;
@@ -98,12 +99,14 @@ async fn node(
     let secrets = SecretStore::open(settings)?;
     // Bind the ports and install the signal handlers before anything is written. A busy port or a signal then
     // cannot leave a partly initialized data directory.
-    let listener = bind_http("--listen", settings.listen, &http)?;
+    let listener = bind_on("--listen", settings.listen, &http)?;
     let peer_listener = bind("--peer-listen", settings.peer_listen).await?;
     let probes = match settings.metrics_listen {
-        Some(address) => Some(bind_http("--metrics-listen", address, &http)?),
+        Some(address) => Some(bind_on("--metrics-listen", address, &http)?),
         None => None,
     };
+    let relay_listener =
+        settings.relay_listen.map(|address| bind_on("--relay-listen", address, &data)).transpose()?;
     let mut signals =
         Signals::listen(settings.until_stdin_ends).context("cannot install the signal handlers")?;
     let setup = settings.peering(peer_listener.local_addr()?)?;
@@ -122,9 +125,10 @@ async fn node(
         peers: Arc::new(peers.clone()),
         registry: Arc::default(),
         tls: Arc::default(),
+        relays: relay::Hub::default(),
     };
     // The preflight checks and the data plane share one token cache.
-    let dial: Arc<dyn Dial> = Arc::new(NodeDial(LoginContext::new(secrets.access())));
+    let dial = fleet.relays.dial(Arc::new(NodeDial(LoginContext::new(secrets.access()))));
     let api = Api {
         consensus: consensus.clone(),
         preflight: Arc::new(LivePreflight(dial.clone())),
@@ -140,6 +144,7 @@ async fn node(
     let mut wiring = Wiring::new(consensus, peers, fleet);
     wiring.secrets = secrets;
     wiring.dial = Some(api.preflight.dial());
+    relays::start(settings, &wiring, relay_listener, &data)?;
     let serve = |task: &'static str, listener: TcpListener, server: Server| {
         let _runtime = http.enter();
         wiring.critical.spawn(task, server.serve(listener))
@@ -316,9 +321,9 @@ async fn bind(flag: &str, address: SocketAddr) -> anyhow::Result<TcpListener> {
     TcpListener::bind(address).await.with_context(|| format!("cannot listen on {address} ({flag})"))
 }
 
-/// Opens a listening socket that belongs to the API's runtime.
-fn bind_http(flag: &str, address: SocketAddr, http: &Handle) -> anyhow::Result<TcpListener> {
-    let _runtime = http.enter();
+/// Opens a listening socket that belongs to another runtime.
+fn bind_on(flag: &str, address: SocketAddr, runtime: &Handle) -> anyhow::Result<TcpListener> {
+    let _runtime = runtime.enter();
     https::bind(address).with_context(|| format!("cannot listen on {address} ({flag})"))
 }
 

@@ -16,6 +16,10 @@ declare_keys! {
     CLIENT_KEYS: "Client keys" {
         /// The brokers to connect to first, as `host:port`, separated by commas. Required.
         BOOTSTRAP_SERVERS = Key::new("bootstrap.servers", Text);
+        /// The relay through which the nodes reach the brokers. A cluster with a relay can only be a source.
+        RELAY = Key::new(kafka::config::RELAY_KEY, Text);
+        /// `true` also sends the requests to the OAuth token endpoint through the relay.
+        RELAY_TOKEN_ENDPOINT = Key::boolean(kafka::config::RELAY_TOKEN_ENDPOINT_KEY, false);
         /// The client id that is sent to the brokers.
         CLIENT_ID = Key::new("client.id", Text).with_default_text(CLIENT_ID_DEFAULT);
         /// The rack or zone of the nodes. A source with a `replica.selector.class` then lets Lockstep fetch from a

@@ -43,8 +43,6 @@ pub enum ValueType {
         max: i64,
     },
     OneOf(&'static [&'static str]),
-    /// The only value that this version supports.
-    Only(&'static str),
     /// A comma-separated list of topic config names. An empty list selects none.
     TopicConfigs,
     /// Consumer group filters, as JSON.

@@ -23,9 +23,8 @@ declare_keys! {
         /// `BIDIRECTIONAL` also creates the link in the opposite direction, so that topics can swap roles. It
         /// requires `source.cluster`, and excludes `cluster.link.prefix` and `acl.sync.mode=mirror`.
         LINK_MODE = Key::one_of(Link::MODE_KEY, &Link::MODES).immutable();
-        /// The direction of connections. Lockstep always connects to the brokers of both clusters.
-        CONNECTION_MODE =
-            Key::new("connection.mode", ValueType::Only("OUTBOUND")).with_default_text("OUTBOUND").immutable();
+        /// `INBOUND` is accepted if the source has a relay. Only the source's `connection.relay` decides the route.
+        CONNECTION_MODE = Key::one_of("connection.mode", &["OUTBOUND", "INBOUND"]).immutable();
         /// The prefix that is added to a source topic's name to form the name of its mirror topic.
         TOPIC_PREFIX = Key::new(Link::PREFIX_KEY, ValueType::TopicPrefix).immutable();
         /// Pauses the link. A paused link mirrors and syncs nothing.

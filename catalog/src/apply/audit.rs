@@ -1,5 +1,5 @@
-//! Records the events that only the audit trail's command level has: changes of clusters, link configs and join
-//! tokens, the changes that a request notes itself, and refusals.
+//! Records the events that only the audit trail's command level has: changes of clusters, link configs, relays
+//! and join tokens, the changes that a request notes itself, and refusals.
 
 use std::sync::Arc;
 
@@ -36,6 +36,8 @@ impl Catalog {
             Action::IssueToken { id, token } => {
                 Change::JoinTokenCreated { id: id.clone(), expires_ms: token.expires_ms }
             }
+            Action::CreateRelay { name, .. } => Change::RelayCreated { relay: name.clone() },
+            Action::DeleteRelay { name } => Change::RelayDeleted { relay: name.clone() },
             Action::RecordChange(change) => change.clone().bounded(),
             _ => return None,
         })

@@ -155,6 +155,7 @@ impl Catalog {
         }
         self.nodes.remove(&id);
         self.remove_writer(id, &name, lost);
+        Arc::make_mut(&mut self.relays).set_address(id, None);
         self.cancel_hand_overs(|_, to| to == id);
         self.fleet.removed.insert(id, at_ms);
         if self.fleet.removed.len() > REMOVED_MAX

@@ -24,6 +24,7 @@ use crate::model::{
     Catalog, Cluster, Divergence, KeylessRecords, Link, LinkId, LostOffsets, MirrorKey, MirrorPartition,
     MirrorStatus, MirrorTopic, Prefix, TopicId,
 };
+use crate::relays::Relay;
 
 pub use auto_create::DELETED_MIRRORS_MAX;
 pub use fleet::{JOIN_TOKENS_MAX, REMOVED_MAX};
@@ -67,6 +68,7 @@ impl Catalog {
                 self.create_cluster(Cluster { name, cluster_id, configs })
             }
             Action::UpdateCluster { name, expected, configs } => {
+                self.check_relay_of(&name, &configs)?;
                 let cluster =
                     self.clusters.get_mut(&name).ok_or_else(|| CommandError::not_found("cluster", &name))?;
                 if cluster.configs != expected {
@@ -210,6 +212,14 @@ impl Catalog {
             Action::RecordCapabilities { cluster_id, capabilities } => {
                 self.record_capabilities(cluster_id, capabilities)
             }
+            Action::CreateRelay { name, keys } => {
+                Arc::make_mut(&mut self.relays).create(name, Relay { keys, created_ms: at_ms })
+            }
+            Action::DeleteRelay { name } => Arc::make_mut(&mut self.relays).delete(&name),
+            Action::SetRelayAddress { node, address } => match self.nodes.contains_key(&node) {
+                true => Ok(Arc::make_mut(&mut self.relays).set_address(node, address)),
+                false => Err(CommandError::not_found("node", &node.to_string())),
+            },
             Action::RecordChange(_) => Ok(Outcome::Done),
             Action::RecordRefusals { node, refusals } => self.record_refusals(node, refusals, at_ms),
             // `apply` has already unwrapped the outer request, so this one is nested.
@@ -258,6 +268,7 @@ impl Catalog {
             .clusters
             .get(&new.destination)
             .ok_or_else(|| CommandError::not_found("cluster", &new.destination))?;
+        destination.check_is_direct("a destination")?;
         let destination_cluster_id = destination.cluster_id.clone();
         let links = self.links.values().filter(|link| link.destination == new.destination).count();
         // Members that run older builds do not enforce the limit.

@@ -389,6 +389,18 @@ pub enum Action {
         cluster_id: Arc<str>,
         capabilities: crate::Capabilities,
     },
+    CreateRelay {
+        name: Arc<str>,
+        keys: crate::relays::RelayKeys,
+    },
+    DeleteRelay {
+        name: Arc<str>,
+    },
+    /// Publishes or withdraws the address at which a member accepts relays.
+    SetRelayAddress {
+        node: NodeId,
+        address: Option<Arc<str>>,
+    },
 }
 
 impl Action {

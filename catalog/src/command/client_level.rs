@@ -47,7 +47,7 @@ pub(super) fn newer_client_config(configs: &BTreeMap<String, String>) -> Option<
 }
 
 fn newer_part(configs: &BTreeMap<String, String>, key: &str, value: &str) -> Option<&'static str> {
-    if LIMIT_KEYS.contains(&key) {
+    if LIMIT_KEYS.contains(&key) || key.starts_with(crate::relays::RELAY_KEY) {
         return Some("this key");
     }
     let (is_sasl, is_tls) = (SASL_KEYS.contains(&key), TLS_KEYS.contains(&key));

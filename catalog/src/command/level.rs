@@ -9,6 +9,7 @@ use crate::capabilities::CAPABILITIES_FROM_LEVEL;
 use crate::events::EVENTS_FROM_LEVEL;
 use crate::fillers::FILLERS_FROM_LEVEL;
 use crate::model::{Link, is_enabled};
+use crate::relays::RELAYS_FROM_LEVEL;
 use crate::secret_keys::SECRETS_FROM_LEVEL;
 
 impl Action {
@@ -90,6 +91,9 @@ impl Action {
             | Self::SkipKeylessRecords { .. } => 18,
             Self::SetFillers { .. } | Self::RecordReplacedConfigs { .. } => FILLERS_FROM_LEVEL,
             Self::RecordCapabilities { .. } => CAPABILITIES_FROM_LEVEL,
+            Self::CreateRelay { .. } | Self::DeleteRelay { .. } | Self::SetRelayAddress { .. } => {
+                RELAYS_FROM_LEVEL
+            }
             Self::OperatorRequest { action, .. } => action.level().max(EVENTS_FROM_LEVEL),
             Self::AuditedRequest { action, .. } => action.level().max(AUDIT_FROM_LEVEL),
             Self::RecordChange(_) | Self::RecordRefusals { .. } => AUDIT_FROM_LEVEL,

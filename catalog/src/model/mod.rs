@@ -49,6 +49,7 @@ pub struct Catalog {
     pub secret_key: Option<crate::secret_keys::SecretKey>,
     /// The capabilities of registered clusters and of links' sources, by Kafka cluster id.
     pub capabilities: BTreeMap<Arc<str>, Arc<crate::Capabilities>>,
+    pub relays: Arc<crate::relays::Relays>,
 }
 
 impl Catalog {

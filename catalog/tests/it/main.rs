@@ -15,6 +15,7 @@ mod links;
 mod placement;
 mod positions;
 mod recorded;
+mod relays;
 mod secret_keys;
 mod support;
 mod voters;

@@ -17,9 +17,11 @@ pub(crate) mod google;
 pub(crate) mod jaas;
 pub mod limits;
 pub mod properties;
+mod relay;
 pub mod secret;
 mod security;
 
+pub use relay::{RELAY_KEY, RELAY_TOKEN_ENDPOINT_KEY, RelayRoute};
 pub use security::CloudSettings;
 pub use security::oauth;
 pub use security::{
@@ -54,6 +56,8 @@ pub struct ClientConfig {
     /// The longest time for which a connection stays idle. `None` sets no limit.
     pub idle_max: Option<Duration>,
     pub rack: Option<Arc<str>>,
+    /// The relay that carries the connections. Nothing is written to a cluster that has one.
+    pub relay: Option<RelayRoute>,
     pub security: Security,
     pub limits: limits::ClusterLimits,
 }
@@ -126,6 +130,7 @@ impl ClientConfig {
             request_timeout: Duration::from_millis(request_timeout_ms),
             idle_max: parse_idle_max(get("connections.max.idle.ms"))?,
             rack: rack.map(Arc::from),
+            relay: RelayRoute::from_configs(configs)?,
             security: Security::from_configs(configs)?,
             limits: limits::ClusterLimits::from_configs(configs)?,
         })

@@ -24,7 +24,7 @@ use crate::net::sasl::{self, Login, LoginScope, Session};
 use crate::net::tls::{self, Tls};
 
 /// A broker that does not accept a connection within this time is considered down.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The TCP user timeout. The kernel drops a connection if sent data stays unacknowledged for this long.
 ///
@@ -49,6 +49,11 @@ pub type DialFuture = Pin<Box<dyn Future<Output = std::io::Result<BoxedStream>> 
 pub trait Dial: Send + Sync {
     fn dial(&self, address: Arc<str>) -> DialFuture;
 
+    /// Opens a stream through the named relay. Only a node has relays.
+    fn dial_through(&self, relay: Arc<str>, _address: Arc<str>) -> DialFuture {
+        Box::pin(async move { Err(io::Error::other(format!("only a node can use relay '{relay}'"))) })
+    }
+
     /// Returns unpredictable bytes for nonces and jitter. The simulation derives them from its seed.
     #[expect(clippy::disallowed_methods, reason = "the production source of randomness")]
     fn random(&self) -> [u8; NONCE_BYTES] {
@@ -64,6 +69,30 @@ pub trait Dial: Send + Sync {
     #[expect(clippy::disallowed_methods, reason = "the production clock")]
     fn now(&self) -> SystemTime {
         SystemTime::now()
+    }
+}
+
+/// Sends every dial through one relay.
+pub(crate) struct ThroughRelay {
+    pub dial: Arc<dyn Dial>,
+    pub relay: Arc<str>,
+}
+
+impl Dial for ThroughRelay {
+    fn dial(&self, address: Arc<str>) -> DialFuture {
+        self.dial.dial_through(self.relay.clone(), address)
+    }
+
+    fn random(&self) -> [u8; NONCE_BYTES] {
+        self.dial.random()
+    }
+
+    fn login_context(&self) -> LoginContext {
+        self.dial.login_context()
+    }
+
+    fn now(&self) -> SystemTime {
+        self.dial.now()
     }
 }
 
@@ -101,7 +130,10 @@ impl Dial for TcpDial {
 struct Unresolved(io::Error);
 
 /// Sets the socket options of a broker connection.
-fn set_socket_options(stream: &TcpStream) -> std::io::Result<()> {
+///
+/// # Errors
+/// Fails if the system rejects an option.
+pub fn set_socket_options(stream: &TcpStream) -> std::io::Result<()> {
     stream.set_nodelay(true)?;
     // Unsent bytes are discarded when the socket is closed. Otherwise the kernel would keep trying to deliver
     // a request long after its sender has counted it as lost.
@@ -120,6 +152,7 @@ pub(crate) struct Dialer {
     sasl: Option<SaslSettings>,
     options: ConnectionOptions,
     idle_max: Option<Duration>,
+    relay: Option<Arc<str>>,
 }
 
 /// A connection that is ready for requests.
@@ -154,6 +187,7 @@ impl Dialer {
             sasl: config.security.sasl.clone(),
             options,
             idle_max: config.idle_max,
+            relay: config.relay.as_ref().map(|route| route.name.clone()),
         }
     }
 
@@ -183,6 +217,9 @@ impl Dialer {
         };
         let opened = Connection::open(stream, address, &self.options).await;
         let connection = opened.map_err(|error| if over_tls { error } else { add_tls_hint(error) })?;
+        if let Some(relay) = &self.relay {
+            connection.limit_to_reads(relay.clone());
+        }
         let session = match &proof {
             Some(proof) => sasl::authenticate(&connection, proof, &self.scope).await?,
             None => None,
@@ -209,7 +246,11 @@ impl Dialer {
 
     async fn connect(&self, address: &Arc<str>) -> Result<BoxedStream, Error> {
         let failed = |reason: String| Error::Connect { address: address.to_string(), reason };
-        match tokio::time::timeout(CONNECT_TIMEOUT, self.scope.dial.dial(address.clone())).await {
+        let dial = match &self.relay {
+            Some(relay) => self.scope.dial.dial_through(relay.clone(), address.clone()),
+            None => self.scope.dial.dial(address.clone()),
+        };
+        match tokio::time::timeout(CONNECT_TIMEOUT, dial).await {
             Ok(Ok(stream)) => Ok(stream),
             Ok(Err(error)) if error.get_ref().is_some_and(|inner| inner.is::<Unresolved>()) => {
                 Err(Error::Resolve { address: address.to_string(), reason: error.to_string() })

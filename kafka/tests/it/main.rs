@@ -9,6 +9,7 @@ mod oauth;
 mod panics;
 mod parsers;
 mod real_kafka_security;
+mod relays;
 mod request_order;
 mod sasl_peers;
 mod security;

@@ -220,6 +220,8 @@ fn documented_routes() -> OpenApiRouter {
         .routes(routes!(routes::authorities::list, routes::authorities::rotate))
         .routes(routes!(routes::authorities::remove))
         .routes(routes!(routes::secret_keys::list, routes::secret_keys::rotate))
+        .routes(routes!(routes::relays::list, routes::relays::create))
+        .routes(routes!(routes::relays::delete))
         .routes(routes!(routes::clusters::list, routes::clusters::create))
         .routes(routes!(routes::clusters::show, routes::clusters::update, routes::clusters::delete))
         .routes(routes!(routes::links::list, routes::links::create))

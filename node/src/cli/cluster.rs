@@ -1,5 +1,6 @@
 //! `lockstep cluster`: registers and manages the Kafka clusters that links connect.
 
+use catalog::relays::RELAY_KEY;
 use clap::{Args, Subcommand};
 
 use super::Remote;
@@ -63,6 +64,9 @@ struct Create {
     /// Bootstrap servers of the cluster
     #[arg(long, value_name = "HOST:PORT,…")]
     bootstrap_server: Option<String>,
+    /// Relay through which the nodes reach the brokers. The cluster can then only be a source
+    #[arg(long, value_name = "RELAY")]
+    relay: Option<String>,
     /// Kafka client configuration: key=value pairs, a properties file, or - for stdin (repeatable)
     #[arg(long, visible_alias = "config-file", value_name = "K=V,…|FILE")]
     config: Vec<String>,
@@ -84,6 +88,9 @@ struct Update {
     /// New bootstrap servers of the cluster
     #[arg(long, value_name = "HOST:PORT,…")]
     bootstrap_server: Option<String>,
+    /// New relay of the cluster. --delete-config connection.relay returns to direct connections
+    #[arg(long, value_name = "RELAY")]
+    relay: Option<String>,
     #[command(flatten)]
     changes: Changes,
     /// Do not connect to the brokers to validate the configuration
@@ -130,6 +137,9 @@ impl Create {
         if let Some(servers) = self.bootstrap_server {
             input.set("bootstrap.servers", servers);
         }
+        if let Some(relay) = self.relay {
+            input.set(RELAY_KEY, relay);
+        }
         let body = CreateCluster { name: self.name, configs: input.entries()?, cluster_id: self.cluster_id };
         let path = format!("{PATH}?validate_only={}&validate_cluster={}", self.dry_run, !self.no_validate);
         let created = remote.client().post(&path, &body).map_err(|failure| input.explain(failure))?;
@@ -146,6 +156,9 @@ impl Update {
         let mut input = self.changes.read(Owner::Cluster)?;
         if let Some(servers) = self.bootstrap_server {
             input.set("bootstrap.servers", servers);
+        }
+        if let Some(relay) = self.relay {
+            input.set(RELAY_KEY, relay);
         }
         let body = UpdateCluster { configs: self.changes.to_request(&input)? };
         let path = format!(

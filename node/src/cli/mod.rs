@@ -19,6 +19,7 @@ mod mirror;
 mod node;
 pub mod output;
 mod recover;
+mod relay;
 mod secret_key;
 mod status;
 #[cfg(test)]
@@ -75,6 +76,8 @@ enum Command {
     Mirror(mirror::MirrorCommand),
     /// Manage the nodes of the fleet
     Node(node::NodeCommand),
+    /// Manage and run relays, which reach a source behind a firewall
+    Relay(relay::RelayCommand),
     /// List and rotate the keys that encrypt stored secrets
     SecretKey(secret_key::SecretKeyCommand),
     /// Create, list and delete API keys in a node's API keys file
@@ -148,6 +151,7 @@ pub fn run() -> ExitCode {
         Command::Link(command) => command.run(),
         Command::Mirror(command) => command.run(),
         Command::Node(command) => command.run(),
+        Command::Relay(command) => command.run(),
         Command::SecretKey(command) => command.run(),
         Command::ApiKey(command) => command.run(),
         Command::Status(command) => command.run(),

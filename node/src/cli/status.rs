@@ -58,5 +58,7 @@ fn show(fleet: &FleetBody, links: &[LinkRow]) -> String {
     });
     let links =
         output::table(&["LINK", "CLUSTER", "STATE", "MIRROR TOPICS", "TOPIC HEALTH", "HEALTH"], links);
-    format!("{}\n\n{nodes}\n\n{links}", output::fields(&fields))
+    let relays =
+        if fleet.relays.is_empty() { String::new() } else { super::relay::table(&fleet.relays) + "\n\n" };
+    format!("{}\n\n{nodes}\n\n{relays}{links}", output::fields(&fields))
 }

@@ -36,6 +36,15 @@ impl Settings {
         })
     }
 
+    /// Returns the address that the node announces to relays. `listens` is the address that their listener is
+    /// bound to. A wildcard without any advertised host gives `None`.
+    pub fn relay_address(&self, listens: SocketAddr) -> Option<String> {
+        self.relay_advertise.clone().or_else(|| match listens.ip().is_unspecified() {
+            true => Some(format!("{}:{}", self.advertise.as_deref()?.rsplit_once(':')?.0, listens.port())),
+            false => Some(listens.to_string()),
+        })
+    }
+
     /// Returns an error message if `--join` names a remote node, but this node listens only on loopback and
     /// advertises no address.
     fn unreachable_error(&self, listens: SocketAddr) -> Option<String> {
@@ -56,6 +65,9 @@ impl Settings {
         }
         if !self.advertise.as_deref().is_none_or(is_host_port) {
             return Err(ConfigError::Address("--advertise"));
+        }
+        if self.relay_advertise.is_some() && self.relay_listen.is_none() {
+            return Err(ConfigError::NoRelayListener);
         }
         if self.advertise.is_none() && self.peer_listen.ip().is_unspecified() {
             return Err(ConfigError::NoAdvertise(self.peer_listen));
@@ -141,6 +153,23 @@ mod tests {
         assert_eq!(found(&["--peer-listen", "0.0.0.0:7781", "--advertise", "node-2:7781"]), None);
         assert_eq!(found(&["--peer-listen", "192.0.2.2:7781"]), None);
         assert_eq!(found(&["--advertise", "127.0.0.1:7781"]), None, "an explicit --advertise is trusted");
+    }
+
+    #[test]
+    fn the_relay_address_is_never_a_wildcard() {
+        let address = |flags: &[&str]| {
+            let found = settings(&[&["--data-dir", "d"], flags].concat(), &[], None)?;
+            Ok::<_, String>(
+                found.relay_listen.and_then(|listens| found.relay_address(listens)).unwrap_or_default(),
+            )
+        };
+        let wildcard = |more: &[&str]| address(&[&["--relay-listen", "0.0.0.0:7783"], more].concat());
+        assert_eq!(address(&["--relay-listen", "192.0.2.1:7783"]).unwrap(), "192.0.2.1:7783");
+        assert_eq!(wildcard(&[]).unwrap(), "");
+        assert_eq!(wildcard(&["--advertise", "node-1:7781"]).unwrap(), "node-1:7783");
+        assert_eq!(wildcard(&["--advertise", "node-1:7781", "--relay-advertise", "a:443"]).unwrap(), "a:443");
+        assert!(wildcard(&["--relay-advertise", "a"]).unwrap_err().starts_with("--relay-advertise: must be"));
+        assert!(address(&["--relay-advertise", "a:443"]).unwrap_err().contains("needs --relay-listen"));
     }
 
     #[test]

@@ -26,6 +26,14 @@ pub struct Layer {
     /// LOCKSTEP_METRICS_LISTEN]
     #[arg(long, value_name = "IP:PORT")]
     pub(super) metrics_listen: Option<SocketAddr>,
+    /// Listen address for relays, such as 0.0.0.0:7783. It always uses TLS and requires a relay's token [env:
+    /// LOCKSTEP_RELAY_LISTEN]
+    #[arg(long, value_name = "IP:PORT")]
+    pub(super) relay_listen: Option<SocketAddr>,
+    /// Address that relays use to reach this node (default: the --relay-listen address, with the host of
+    /// --advertise in place of a wildcard) [env: LOCKSTEP_RELAY_ADVERTISE]
+    #[arg(long, value_name = "HOST:PORT")]
+    pub(super) relay_advertise: Option<String>,
     /// Peer addresses of the fleet to join if the data directory is empty [env: LOCKSTEP_JOIN]
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',')]
     pub(super) join: Option<Vec<String>>,
@@ -109,6 +117,8 @@ impl Layer {
             peer_listen: reader.address("peer_listen"),
             advertise: reader.text("advertise"),
             metrics_listen: reader.address("metrics_listen"),
+            relay_listen: reader.address("relay_listen"),
+            relay_advertise: reader.text("relay_advertise"),
             join: reader.list("join"),
             join_token: reader.text("join_token"),
             join_token_file: reader.path("join_token_file"),
@@ -160,6 +170,8 @@ impl Layer {
             peer_listen: self.peer_listen.or(below.peer_listen),
             advertise: self.advertise.or(below.advertise),
             metrics_listen: self.metrics_listen.or(below.metrics_listen),
+            relay_listen: self.relay_listen.or(below.relay_listen),
+            relay_advertise: self.relay_advertise.or(below.relay_advertise),
             join: self.join.or(below.join),
             join_token: self.join_token.or(below.join_token),
             join_token_file: self.join_token_file.or(below.join_token_file),
@@ -200,6 +212,13 @@ impl Layer {
         const HOST_PORT: &str = "HOST:PORT, such as node-1.example:7781";
         let checks = [
             ("advertise", HOST_PORT, self.advertise.as_deref().is_none_or(fleet::is_host_port)),
+            (
+                "relay_advertise",
+                "HOST:PORT, such as node-1.example:7783",
+                self.relay_advertise
+                    .as_deref()
+                    .is_none_or(|address| relay::agent::split_address(address).is_some()),
+            ),
             ("join", HOST_PORT, self.join.iter().flatten().all(|address| fleet::is_host_port(address))),
             (
                 "node_name",

@@ -55,6 +55,9 @@ pub struct Settings {
     /// The `host:port` at which other nodes reach this node. `None` means the peer listen address.
     pub advertise: Option<String>,
     pub metrics_listen: Option<SocketAddr>,
+    /// `None` means that the node accepts no relays.
+    pub relay_listen: Option<SocketAddr>,
+    pub relay_advertise: Option<String>,
     pub bootstrap: bool,
     /// The peer addresses of the fleet to join. Empty if the node does not join a fleet.
     pub join: Vec<String>,
@@ -110,6 +113,8 @@ pub enum ConfigError {
          --peer-listen 0.0.0.0:{port} and --advertise HOST:{port}", port = .listens.port()
     )]
     Unreachable { join: String, listens: SocketAddr },
+    #[error("--relay-advertise: needs --relay-listen; set both or neither")]
+    NoRelayListener,
     #[error("--join: needs --join-token TOKEN (from 'lockstep node token') or --join-token-file FILE")]
     NoToken,
     #[error("{flag}: {message}")]
@@ -164,6 +169,8 @@ impl Layer {
             peer_listen: self.peer_listen.unwrap_or(PEER_LISTEN),
             advertise: self.advertise,
             metrics_listen: self.metrics_listen,
+            relay_listen: self.relay_listen,
+            relay_advertise: self.relay_advertise,
             bootstrap: self.bootstrap.unwrap_or_default(),
             join: self.join.unwrap_or_default(),
             join_token: self.join_token,

@@ -14,6 +14,7 @@ use actors::status::registry::StatusRegistry;
 use catalog::{Catalog, Link, MirrorStatus};
 use consensus::Status;
 use peers::declared_metric::{Declared, Gauge, Metric};
+use relay::hub::HubStatus;
 
 use crate::api::types::{LagRow, MirrorRow};
 use crate::api::views;
@@ -53,8 +54,10 @@ pub fn render(
     status: &Status,
     snapshot: &FleetSnapshot,
     registry: Option<&StatusRegistry>,
+    hub: &HubStatus,
 ) {
     let mut gauges = Gauges::default();
+    relays(&mut gauges, hub);
     raft(&mut gauges, status);
     gauges.add(table::MEMORY_IN_USE, [], 0.0);
     for id in catalog.nodes.values() {
@@ -110,6 +113,20 @@ fn link_health(
         let node = node_name(catalog, *node);
         let labels = [labels[0], labels[1], node.as_str()];
         gauges.set(table::LINK_NODE_AVAILABLE, labels, f64::from(u8::from(view.state == "ACTIVE")));
+    }
+}
+
+fn relays(gauges: &mut Gauges, hub: &HubStatus) {
+    if hub.is_listening {
+        gauges.add(table::RELAY_REFUSED, [], hub.refused_connections as f64);
+    }
+    for (name, relay) in &hub.relays {
+        let connections: u64 = relay.processes.values().map(|process| process.connections).sum();
+        gauges.set(table::RELAY_PROCESSES, [name], relay.processes.len() as f64);
+        gauges.set(table::RELAY_CONNECTIONS, [name], connections as f64);
+        gauges.add(table::RELAY_BYTES, [name, "in"], relay.bytes_in as f64);
+        gauges.add(table::RELAY_BYTES, [name, "out"], relay.bytes_out as f64);
+        gauges.add(table::RELAY_FAILED_DIALS, [name], relay.failed_dials as f64);
     }
 }
 

@@ -67,6 +67,17 @@ declare_metrics! {
     RAFT_COMMIT_INDEX: Gauge("lockstep_raft_commit_index", Count, [node])
         "Index of the last Raft log entry that this node has applied.";
 
+    RELAY_PROCESSES: Gauge("lockstep_relay_processes", Count, [relay])
+        "Processes of the relay that are connected to this node. With 0, the node cannot reach the relay's clusters.";
+    RELAY_CONNECTIONS: Gauge("lockstep_relay_connections", Count, [relay])
+        "This node's connections to brokers through the relay.";
+    RELAY_BYTES: Counter("lockstep_relay_bytes_total", Bytes, [relay, direction])
+        "Bytes that this node received from (in) or sent to (out) brokers through the relay.";
+    RELAY_FAILED_DIALS: Counter("lockstep_relay_failed_dials_total", Count, [relay])
+        "Connections to brokers that this node could not open through the relay.";
+    RELAY_REFUSED: Counter("lockstep_relay_refused_connections_total", Count, [])
+        "Connections to this node's relay port whose token was invalid. A node without that port has no series.";
+
     API_REFUSED: Counter("lockstep_api_refused_requests_total", Count, [reason])
         "Requests that this node's API refused. The reason is unauthenticated (status 401), forbidden (403) \
          or rate_limited (429).";

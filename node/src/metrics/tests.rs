@@ -80,7 +80,7 @@ fn declarations_follow_the_prometheus_conventions() {
 /// Returns the path and text of each source file of the product's crates, except this file.
 fn product_sources() -> Vec<(PathBuf, String)> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-    let crates = ["actors", "broker", "catalog", "consensus", "kafka", "node", "peers"];
+    let crates = ["actors", "broker", "catalog", "consensus", "kafka", "node", "peers", "relay"];
     let (mut pending, mut sources) = (crates.map(|name| root.join(name).join("src")).to_vec(), Vec::new());
     while let Some(path) = pending.pop() {
         if path.is_dir() {

@@ -141,7 +141,6 @@ fn values(key: &Key) -> String {
         ValueType::Integer { min, max: i64::MAX } => format!("{min} or more"),
         ValueType::Integer { min, max } => format!("{min} to {max}"),
         ValueType::IntegerOrAuto { min, max } => format!("{min} to {max}, or `{AUTO}`"),
-        ValueType::Only(value) => code(value),
         ValueType::TopicConfigs => "names, separated by commas".to_owned(),
         ValueType::GroupFilters => format("group filters"),
         ValueType::AclFilters => format("ACL filters"),

@@ -31,6 +31,7 @@ pub struct StatusCollector {
     pub registry: Arc<OnceLock<Arc<StatusRegistry>>>,
     /// This node's peer TLS state. It is set when peer networking has started.
     pub tls: Arc<OnceLock<Tls>>,
+    pub relays: relay::Hub,
 }
 
 impl StatusCollector {
@@ -40,7 +41,7 @@ impl StatusCollector {
         let seen =
             response.unwrap_or_else(|| StatusResponse { is_starting: true, ..StatusResponse::default() });
         let trust = self.tls.get().filter(|_| request.trust).map(|tls| tls.trust().into());
-        StatusResponse { trust, ..seen }
+        StatusResponse { trust, relays: request.relays.then(|| self.relays.status()), ..seen }
     }
 
     /// Handles a JSON-encoded status request. An invalid request gets an empty response, which the caller
@@ -143,6 +144,12 @@ impl StatusCollector {
     /// Returns, for each node, the authority that signed its certificate and the authorities that it trusts.
     pub async fn trust(&self, catalog: &Catalog) -> FleetSnapshot {
         let request = StatusRequest { trust: true, ..StatusRequest::default() };
+        self.query_nodes(catalog, catalog.nodes.keys().copied().collect(), &request).await
+    }
+
+    /// Returns the relays that are connected to each node.
+    pub async fn relay_hubs(&self, catalog: &Catalog) -> FleetSnapshot {
+        let request = StatusRequest { relays: true, ..StatusRequest::default() };
         self.query_nodes(catalog, catalog.nodes.keys().copied().collect(), &request).await
     }
 

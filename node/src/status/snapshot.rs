@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use actors::status::registry::{LinkView, StatusRegistry, TaskError, TaskView};
 use catalog::{Catalog, Link, LinkId, MirrorKey, MirrorTopic, NodeId};
 use peers::tls::Trust;
+use relay::hub::HubStatus;
 use serde::{Deserialize, Serialize};
 
 use super::health::{self, Health};
@@ -23,6 +24,9 @@ pub struct StatusRequest {
     /// Requests only the indexes of healthy partitions instead of their rows. An older node ignores this and
     /// sends every row.
     pub brief: bool,
+    /// Requests the relays that are connected to the node.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub relays: bool,
 }
 
 /// A node's status. Links and mirror topics that the node knows nothing about are omitted.
@@ -36,6 +40,9 @@ pub struct StatusResponse {
     pub trust: Option<ObservedTrust>,
     /// True if the node's data plane has not started yet.
     pub is_starting: bool,
+    /// `None` if relays were not requested.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub relays: Option<HubStatus>,
 }
 
 /// The serializable form of [`peers::tls::Trust`].
@@ -100,6 +107,8 @@ pub struct FleetSnapshot {
     pub mirrors: BTreeMap<MirrorKey, BTreeMap<NodeId, ObservedMirror>>,
     /// The trust state of each node that reported it.
     pub trust: BTreeMap<NodeId, ObservedTrust>,
+    /// The relays of each node that reported them.
+    pub relays: BTreeMap<NodeId, HubStatus>,
     /// The nodes that did not respond, each with its error.
     pub unresponsive: BTreeMap<NodeId, String>,
     /// The nodes that responded but whose data plane has not started yet.
@@ -224,6 +233,7 @@ impl FleetSnapshot {
             self.mirrors.entry(key).or_default().insert(node, mirror);
         }
         self.trust.extend(response.trust.map(|trust| (node, trust)));
+        self.relays.extend(response.relays.map(|relays| (node, relays)));
         self.starting.extend(response.is_starting.then_some(node));
     }
 

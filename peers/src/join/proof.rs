@@ -4,7 +4,7 @@ use ring::hmac;
 
 /// Keying material that only the two ends of a TLS session know. A man in the middle cannot make it equal for
 /// two sessions.
-pub(crate) type ChannelBinding = [u8; 32];
+pub type ChannelBinding = [u8; 32];
 
 /// The TLS exporter label. It uses the `EXPORTER` prefix from RFC 5705.
 pub(crate) const EXPORTER_LABEL: &[u8] = b"EXPORTER-lockstep-join-1";

@@ -24,7 +24,7 @@ fn any_name() -> ServerName<'static> {
 }
 
 /// The channel binding of a connection without TLS, which only the simulation uses.
-const UNPROTECTED: ChannelBinding = [0; 32];
+pub(super) const UNPROTECTED: ChannelBinding = [0; 32];
 
 pub(crate) struct SecuredStream {
     pub stream: BoxedStream,

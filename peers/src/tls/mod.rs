@@ -2,6 +2,7 @@
 //!
 //! Session resumption is disabled, so every connection is fully authenticated.
 
+pub mod anonymous;
 pub(crate) mod errors;
 pub(crate) mod handshake;
 mod material;

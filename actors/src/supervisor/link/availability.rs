@@ -7,6 +7,7 @@
 
 use catalog::events::{LinkReport, LinkState};
 use kafka::Error;
+use kafka::config::RelayRoute;
 
 use crate::status::outages::Outage;
 use crate::status::registry::LinkView;
@@ -14,6 +15,8 @@ use crate::status::registry::LinkView;
 #[derive(Debug)]
 pub struct LinkAvailability {
     failures_max: u32,
+    /// The source's name in messages.
+    source_label: String,
     source: ClusterHealth,
     destination: ClusterHealth,
 }
@@ -46,7 +49,16 @@ impl LinkAvailability {
     /// Creates the initial state. A cluster that has responded before becomes unavailable after
     /// `failures_max` consecutive failed checks.
     pub fn new(failures_max: u32) -> Self {
-        Self { failures_max, source: ClusterHealth::default(), destination: ClusterHealth::default() }
+        let (source, destination) = Default::default();
+        Self { failures_max, source_label: "source".to_owned(), source, destination }
+    }
+
+    /// Names the source's relay in every message about the source. A timeout would not name it otherwise.
+    pub fn through(self, relay: Option<&RelayRoute>) -> Self {
+        match relay {
+            Some(relay) => Self { source_label: format!("source behind relay '{}'", relay.name), ..self },
+            None => self,
+        }
     }
 
     /// Records the result of one periodic check of both clusters.
@@ -90,8 +102,8 @@ impl LinkAvailability {
         LinkReport { state: self.state_and_cause().0, error: error.into(), message }
     }
 
-    fn state_and_cause(&self) -> (LinkState, Option<(&'static str, &Error)>) {
-        let source = self.source.outage_error().map(|error| ("source", error));
+    fn state_and_cause(&self) -> (LinkState, Option<(&str, &Error)>) {
+        let source = self.source.outage_error().map(|error| (&*self.source_label, error));
         let destination = self.destination.outage_error().map(|error| ("destination", error));
         let wrong_cluster =
             source.into_iter().chain(destination).find(|(_, error)| is_another_cluster(error));

@@ -166,6 +166,8 @@ impl Actor for LinkSupervisor {
         let settings = LinkSettings::from_configs(&link.configs);
         let (source_id, destination_id) = (&link.source_cluster_id, &link.destination_cluster_id);
         let every = settings.availability_check;
+        let availability =
+            LinkAvailability::new(settings.availability_failures_max).through(source.relay.as_ref());
         let checked_source = client(availability_check::config(&source, every), source_id);
         let checked_destination = client(availability_check::config(&destination, every), destination_id);
         let (source, destination) = (client(source, source_id), client(destination, destination_id));
@@ -224,7 +226,7 @@ impl Actor for LinkSupervisor {
             jobs: Tasks::new(myself.get_cell()),
             add_partition_tasks: Tasks::new(myself.get_cell()),
             in_doubt,
-            availability: LinkAvailability::new(settings.availability_failures_max),
+            availability,
             state_reporter: LinkStateReporter::default(),
             acknowledgements: Acknowledgements::default(),
             instances: 0,

@@ -245,6 +245,9 @@ fn one_of_each_kind() -> Vec<Action> {
                 support: [(Capability::Acls, capabilities::Support::FailedTrial("f".into()))].into(),
             },
         },
+        Action::CreateRelay { name: "r".into(), keys: relays::RelayKeys { relay_public_key: [1].into(), node_key: [2].into() } },
+        Action::DeleteRelay { name: "r".into() },
+        Action::SetRelayAddress { node: NodeId(1), address: Some("a".into()) },
     ]
 }
 

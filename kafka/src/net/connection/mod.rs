@@ -15,6 +15,7 @@ mod lists;
 mod mute;
 mod panic_guard;
 mod pending_response;
+mod read_only;
 mod shared;
 mod stream;
 mod transfer;
@@ -125,6 +126,7 @@ impl Connection {
             received: Mutex::default(),
             ended: tokio::sync::watch::Sender::new(false),
             versions: OnceLock::new(),
+            relay: OnceLock::new(),
         });
         let reader = panic_guard::spawn(&shared, run_reader(shared.clone(), read, options.frames.clone()));
         let writer = panic_guard::spawn(&shared, run_writer(shared.clone(), writer, to_write));
@@ -282,6 +284,7 @@ impl Connection {
         timeout: Duration,
         gate: Option<Gate>,
     ) -> Result<PendingResponse, Error> {
+        self.check_may_send(api)?;
         let (version, flexible, _) = self.version(api)?;
         self.shared.start(api, (version, flexible), body, frame_bytes_max, timeout, gate).await
     }

@@ -43,6 +43,8 @@ pub(super) struct Shared {
     pub ended: tokio::sync::watch::Sender<bool>,
     /// The lowest and the highest version that the broker supports, by API key.
     pub versions: OnceLock<BTreeMap<i16, (i16, i16)>>,
+    /// The relay through which the connection leads.
+    pub relay: OnceLock<Arc<str>>,
 }
 
 #[derive(Default)]

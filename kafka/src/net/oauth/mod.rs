@@ -26,7 +26,7 @@ pub(crate) enum TokenError {
 
 /// Returns a valid token. Only the tokens of an endpoint are cached, so a new token in a file is used at once.
 pub(crate) async fn token(source: &TokenSource, scope: &LoginScope) -> Result<Token, TokenError> {
-    let dial = &scope.dial;
+    let dial = &scope.token_dial;
     match source {
         TokenSource::Given(field) => {
             let text = evaluate(field, dial).await.map_err(TokenError::Config)?;

@@ -12,7 +12,7 @@ use crate::config::secret::{Secret, SecretValue};
 use crate::config::{ClientConfig, ConfigError, Credentials, Mechanism, SaslSettings, TlsSettings};
 use crate::error::Error;
 use crate::net::blocking;
-use crate::net::dial::Dial;
+use crate::net::dial::{Dial, ThroughRelay};
 use crate::net::login_context::LoginContext;
 use crate::net::oauth::{self, Token, TokenError};
 
@@ -22,6 +22,8 @@ const UNNAMED_PRINCIPAL: &str = "lockstep";
 /// The dialer, caches and trusted CAs that the logins to one cluster use.
 pub(crate) struct LoginScope {
     pub dial: Arc<dyn Dial>,
+    /// The route to the OAuth token endpoint. A cloud's credential services always use `dial`.
+    pub token_dial: Arc<dyn Dial>,
     pub context: LoginContext,
     /// The bootstrap addresses, which identify the cluster in the caches.
     pub cluster: Arc<str>,
@@ -32,7 +34,12 @@ pub(crate) struct LoginScope {
 impl LoginScope {
     pub fn new(config: &ClientConfig, dial: Arc<dyn Dial>) -> Self {
         let (context, cluster) = (dial.login_context(), config.bootstrap.join(",").into());
-        Self { dial, context, cluster, trust: config.security.tls.clone() }
+        let token_dial: Arc<dyn Dial> =
+            match config.relay.as_ref().filter(|route| route.carries_token_requests) {
+                Some(route) => Arc::new(ThroughRelay { dial: dial.clone(), relay: route.name.clone() }),
+                None => dial.clone(),
+            };
+        Self { dial, token_dial, context, cluster, trust: config.security.tls.clone() }
     }
 }
 

@@ -19,6 +19,8 @@ pub(crate) fn change_kind(change: &Change) -> &'static str {
         Change::AuthorityAdded { .. } => "AUTHORITY_ADDED",
         Change::AuthorityRemoved { .. } => "AUTHORITY_REMOVED",
         Change::SecretKeyRotated => "SECRET_KEY_ROTATED",
+        Change::RelayCreated { .. } => "RELAY_CREATED",
+        Change::RelayDeleted { .. } => "RELAY_DELETED",
     }
 }
 
@@ -45,6 +47,9 @@ pub(crate) fn with_change(row: EventRow, change: &Change) -> EventRow {
             with_message(row, format!("authority {fingerprint}"))
         }
         Change::SecretKeyRotated => row,
+        Change::RelayCreated { relay } | Change::RelayDeleted { relay } => {
+            with_message(row, format!("relay {relay}"))
+        }
     }
 }
 

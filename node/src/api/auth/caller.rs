@@ -140,8 +140,8 @@ impl Caller {
         found.into_iter().try_for_each(|key| key.map(drop))
     }
 
-    /// Checks that a caller who is limited to clusters does not make a node use its files, variables or
-    /// cloud identity. These may be the credentials of other clusters.
+    /// Checks that a caller who is limited to clusters does not make a node use its files, variables,
+    /// relays or cloud identity. These may give access to other clusters.
     pub(crate) fn require_inline_values<'a>(
         &self,
         mut configs: impl Iterator<Item = (&'a str, &'a str)>,
@@ -150,7 +150,7 @@ impl Caller {
             Some((name, _)) => {
                 let name = if has_key_form(name) { name } else { "a config" };
                 self.require_unlimited(&format!(
-                    "make {name} use a file, variable or cloud identity of a node"
+                    "make {name} use a file, variable, relay or cloud identity of a node"
                 ))
             }
             None => Ok(()),
@@ -174,9 +174,12 @@ fn registered_name<'a>(catalog: &'a Catalog, name_or_id: &'a str) -> &'a str {
     catalog.cluster(name_or_id).map_or(name_or_id, |cluster| &*cluster.name)
 }
 
-/// Returns true if setting a config can make a node use its own files, variables or cloud identity. An empty
+/// Returns true if setting a config can make a node use its own files, variables, relays or cloud identity. An empty
 /// value deletes the config. Any text with `${` counts, because a config provider can have any alias.
 fn reads_from_node(name: &str, value: &str) -> bool {
+    if canonical_name(name).starts_with(catalog::relays::RELAY_KEY) {
+        return !value.trim().is_empty();
+    }
     if canonical_name(name) == "sasl.jaas.config" && jaas_reads_from_node(value.trim()) {
         return true;
     }

@@ -57,6 +57,9 @@ const ROUTES: &[(&str, &str, Permission)] = &[
     ("DELETE", "/lockstep/v1/authorities/{authority}", Key(Admin, Fleet)),
     ("GET", "/lockstep/v1/secret-keys", Key(Admin, Fleet)),
     ("POST", "/lockstep/v1/secret-keys", Key(Admin, Fleet)),
+    ("GET", "/lockstep/v1/relays", Key(Viewer, AnyKey)),
+    ("POST", "/lockstep/v1/relays", Key(Admin, Fleet)),
+    ("DELETE", "/lockstep/v1/relays/{relay}", Key(Admin, Fleet)),
 
     ("GET", "/lockstep/v1/clusters", Key(Viewer, AnyKey)),
     ("POST", "/lockstep/v1/clusters", Key(Admin, Fleet)),

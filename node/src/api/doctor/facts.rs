@@ -12,7 +12,7 @@ use kafka::{ErrorCode, TopicMetadata};
 
 use super::needs::{Needs, Resource};
 use super::reach::Reach;
-use crate::api::types::MirrorRow;
+use crate::api::types::{MirrorRow, RelayRow};
 use crate::status::snapshot::ObservedLink;
 
 pub const SEND_BUFFER: &str = "socket.send.buffer.bytes";
@@ -69,6 +69,9 @@ pub struct ClusterFacts {
     pub own_principals: BTreeSet<String>,
     /// Each node's result, or the reason why it has none, by node name.
     pub reach: BTreeMap<String, Result<Reach, String>>,
+    pub relay: Option<RelayRow>,
+    /// The addresses at which the nodes accept relays.
+    pub relay_addresses: Vec<String>,
     /// True if this node reaches a broker. Otherwise the brokers were asked nothing more.
     pub is_reached: bool,
     pub capabilities: Capabilities,

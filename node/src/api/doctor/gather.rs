@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use actors::clusters::capabilities;
 use catalog::Catalog;
+use catalog::relays::relay_of;
 use futures_util::future::{join_all, try_join_all};
 use kafka::api::acls::{self, Operation, ResourceType};
 use kafka::api::topics::{self, TopicAdminError};
@@ -16,6 +17,7 @@ use tokio::time::{Instant, timeout_at};
 use super::facts::{ClusterFacts, REQUEST_BYTES, SEND_BUFFER};
 use super::needs::Resource;
 use super::reach::{self, Target};
+use crate::api::routes::relays;
 use crate::api::{Api, views};
 use crate::status::snapshot::node_name;
 
@@ -38,8 +40,12 @@ pub async fn within<T, E: Display>(
 /// Checks the connections of all nodes, and reads Lockstep's principal and the cluster's capabilities.
 pub async fn connect(api: &Api, catalog: &Catalog, target: Target, client: &Client) -> ClusterFacts {
     let Some(found) = target.find(catalog) else { return ClusterFacts::default() };
-    let (own, mut results) =
-        tokio::join!(reach::check(client), reach::ask_others(&api.fleet, catalog, target));
+    let relay = async {
+        let name = relay_of(found.configs)?;
+        relays::collect_rows(api, catalog).await.into_iter().find(|row| row.name == name)
+    };
+    let (own, mut results, relay) =
+        tokio::join!(reach::check(client), reach::ask_others(&api.fleet, catalog, target), relay);
     let is_reached = !own.brokers.is_empty();
     results.push((api.fleet.node_id, Ok(own)));
     let deadline = Instant::now() + IDENTITY_TIMEOUT;
@@ -61,6 +67,8 @@ pub async fn connect(api: &Api, catalog: &Catalog, target: Target, client: &Clie
             && principal.as_ref().and_then(|name| name.strip_prefix("User:")).is_some_and(is_public),
         principal,
         reach: results.into_iter().map(|(node, result)| (node_name(catalog, node), result)).collect(),
+        relay,
+        relay_addresses: catalog.relays.node_addresses.values().map(ToString::to_string).collect(),
         is_reached,
         capabilities: known,
         ..ClusterFacts::default()

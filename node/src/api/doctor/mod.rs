@@ -148,7 +148,10 @@ pub(super) async fn cluster(
         let work = Box::pin(try_and_store(api, &client, &cluster.cluster_id, &mut facts));
         trial = Some(within(Instant::now() + TRIAL_TIMEOUT, work).await);
     }
-    facts.needs = needs::of_cluster(&facts.capabilities, runs_trial);
+    // These are the permissions of a trial, and a cluster with a relay has none.
+    if facts.relay.is_none() {
+        facts.needs = needs::of_cluster(&facts.capabilities, runs_trial);
+    }
     gather::inspect(&client, &mut facts, false, Instant::now() + QUESTIONS_TIMEOUT).await;
     Ok(checks::cluster(catalog, cluster, &facts, trial))
 }

@@ -72,6 +72,9 @@ impl Target {
 pub struct Reach {
     /// The ids of the brokers that accepted the login.
     pub brokers: Vec<i32>,
+    /// The advertised addresses of all brokers.
+    #[serde(default)]
+    pub addresses: Vec<String>,
     pub problems: Vec<Problem>,
     /// The round trip to the nearest broker.
     pub round_trip_ms: Option<u64>,
@@ -139,6 +142,7 @@ pub async fn check(client: &Client) -> Reach {
         steps.push(step(Some((*id, address.to_string())), round_trip_ms(client, address.clone())));
     }
     let (results, mut reach) = (join_all(steps).await, Reach::default());
+    reach.addresses = brokers.values().map(ToString::to_string).collect();
     reach.round_trip_ms = results.iter().flatten().copied().min();
     for (id, result) in brokers.keys().zip(results) {
         match result {

@@ -3,6 +3,7 @@
 use std::process::Command;
 use std::sync::Arc;
 
+use actors::sync::group_offsets::{TASK, share_groups};
 use catalog::model::{MirrorPartition, ProducerIdentity};
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
 use kafka::api::acls::{Acl, Operation, PatternType, Permission, ResourceType};
@@ -12,10 +13,12 @@ use super::facts::{ClusterFacts, LinkFacts, SEND_BUFFER, Scope};
 use super::needs::{self, Needs, Resource};
 use super::reach::{self, Reach};
 use super::{checks, shell};
-use crate::api::types::{DoctorReport, Finding, Readiness, Severity};
+use crate::api::types::{
+    DoctorReport, ErrorRow, Finding, Readiness, RelayProcess, RelayRow, RelayState, Severity,
+};
 use crate::api::views;
 use crate::status::FleetSnapshot;
-use crate::status::snapshot::{StatusRequest, StatusResponse};
+use crate::status::snapshot::{ObservedLink, StatusRequest, StatusResponse};
 
 const SYNCS_APP_GROUPS: [(&str, &str); 2] = [
     ("consumer.offset.sync.enable", "true"),
@@ -56,7 +59,7 @@ fn topic(partitions: i32, leader: Option<i32>) -> TopicMetadata {
 }
 
 fn reach(round_trip_ms: u64) -> Reach {
-    Reach { brokers: vec![1], problems: Vec::new(), round_trip_ms: Some(round_trip_ms) }
+    Reach { brokers: vec![1], round_trip_ms: Some(round_trip_ms), ..Reach::default() }
 }
 
 fn healthy(name: &str, link: &Link, needs: Needs) -> ClusterFacts {
@@ -253,4 +256,43 @@ fn a_quoted_name_reaches_a_command_unchanged() {
         assert_eq!(String::from_utf8(output.stdout).unwrap(), format!("<{name}>"));
     }
     assert_eq!(shell::lockstep("mirror resume", "-t", " --link l"), "lockstep mirror resume --link l -- -t");
+}
+
+#[test]
+fn a_relay_must_reach_every_node_with_more_than_one_process() {
+    let link = link(1, &[]);
+    let process = RelayProcess { nodes: vec!["n1".into()], ..RelayProcess::default() };
+    let with = |processes| RelayRow {
+        name: "dc".into(),
+        processes: vec![process.clone(); processes],
+        ..RelayRow::default()
+    };
+    let check = |relay: RelayRow| {
+        let found = problems(&link, |facts| {
+            (facts.source.relay, facts.source.relay_addresses) = (Some(relay), vec!["n1:7783".into()]);
+        });
+        let mut found = found.into_iter().filter(|finding| finding.check == "relay");
+        found.next().map(|finding| (finding.severity, finding.commands[0].clone()))
+    };
+    let run = "lockstep relay run --connect n1:7783 --token file:relay.token --allow east:9092".to_owned();
+    assert_eq!(check(with(2)), None);
+    assert_eq!(check(with(1)), Some((Severity::Warning, run.clone())));
+    assert_eq!(check(RelayRow { missing_on: vec!["n2".into()], ..with(2) }), Some((Severity::Error, run)));
+    let deleted = check(RelayRow { state: RelayState::Deleted, ..with(0) });
+    assert_eq!(deleted, Some((Severity::Error, "lockstep relay create dc > relay.token".to_owned())));
+}
+
+#[test]
+fn share_groups_are_in_the_forecast_and_a_group_that_has_moved_is_no_error() {
+    let remark = share_groups::remark(&["queue".to_owned()].into()).unwrap();
+    let moved = ErrorRow { error_code: "CONSUMER_GROUP_IN_USE_ERROR".into(), error_message: "in use".into() };
+    let observed = ObservedLink {
+        remarks: [(TASK.into(), [(String::new(), remark.clone())].into())].into(),
+        tasks: [(TASK.into(), [("app-1".into(), moved)].into())].into(),
+        ..ObservedLink::default()
+    };
+    let report = report(&link(1, &SYNCS_APP_GROUPS), |facts| facts.observed = Some(observed));
+    assert!(report.failover.unwrap().remarks.contains(&remark));
+    let tasks = report.findings.iter().find(|finding| finding.check == "tasks");
+    assert_eq!(tasks.map(|finding| finding.severity), Some(Severity::Warning));
 }

@@ -61,6 +61,7 @@ fn configs(key: &str, value: Option<&str>) -> Configs {
         ("bootstrap.servers", "east:9092"),
         ("security.protocol", "SSL"),
         (Link::PREFIX_KEY, "east."),
+        ("connection.relay", "dc"),
         (link_keys::OFFSET_SYNC_ENABLE.name, "true"),
         (link_keys::ACL_SYNC_ENABLE.name, "true"),
     ];
@@ -106,7 +107,7 @@ fn setting_a_key_to_its_shown_default_changes_nothing() {
         let (name, unset) = (key.name, effect(&configs(key.name, None)));
         assert_eq!(effect(&configs(name, Some(&default))), unset, "{name}={default}");
         let candidates: &[&str] = match name {
-            // It has one legal value.
+            // The key is only compared with the source's relay when a link is created.
             "connection.mode" => continue,
             "request.timeout.ms" | "connections.max.idle.ms" => &["70000"],
             "security.protocol" => &["SSL"],

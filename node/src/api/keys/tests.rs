@@ -54,10 +54,7 @@ fn an_invalid_config_is_rejected_with_its_key_and_a_next_step() {
             "consumer.group.prefix.enable: requires a prefix for the group names; set \
              cluster.link.prefix",
         ),
-        (
-            vec![source, ("connection.mode", "INBOUND")],
-            "connection.mode: this version supports only 'OUTBOUND'; omit the key",
-        ),
+        (vec![source, ("connection.mode", "BOTH")], "connection.mode: must be one of: OUTBOUND, INBOUND"),
         (
             vec![source, ("cluster.link.prefix", "east/")],
             "cluster.link.prefix: must be 1 to 200 of the characters a-z A-Z 0-9 . _ -",

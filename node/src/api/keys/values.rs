@@ -8,6 +8,7 @@ use actors::lifecycle::start_offset::StartOffsetSpec;
 use actors::sync::acls::filters::AclFilters;
 use actors::sync::acls::settings::principals;
 use actors::sync::filters::{self, Filters};
+use catalog::Link;
 use kafka::config::{REQUEST_TIMEOUT_MAX_MS, REQUEST_TIMEOUT_MIN_MS};
 
 use super::providers::{Providers, takes_references};
@@ -16,6 +17,12 @@ use crate::api::names::check_prefix;
 /// A node does not resolve such a reference, because any reader of the config would then see the result.
 const NO_REFERENCE: &str = "a node resolves config providers only in credentials and certificates; write the \
      value out, or pass the file to the lockstep command, which resolves the reference once";
+
+/// The response to the source's half of a source-initiated link. It is one line, like every problem.
+const USE_A_RELAY: &str = "a source needs no link of its own, because a relay dials out for it; run 'lockstep \
+     relay create NAME > relay.token', then beside the source 'lockstep relay run --connect NODE:PORT --token \
+     file:relay.token --allow BROKER:PORT', then 'lockstep cluster create SOURCE --bootstrap-server BROKER:PORT \
+     --relay NAME', and create the link without link.mode";
 
 /// Returns the value to store for `key`, or `None` if the value means "not set". Also returns the warnings
 /// about the value. `name` is the name under which the value was given, and may be an alias.
@@ -71,6 +78,9 @@ fn request_timeout(value: String) -> (String, Vec<String>) {
 pub fn check_value(key: &Key, value: &str) -> Result<Vec<String>, String> {
     let problem = match key.value_type {
         ValueType::Text | ValueType::AnyText | ValueType::SecretReference => None,
+        ValueType::OneOf(_) if key.name == Link::MODE_KEY && value.eq_ignore_ascii_case("SOURCE") => {
+            Some(USE_A_RELAY.to_owned())
+        }
         ValueType::Boolean | ValueType::OneOf(_) => key
             .parse_keyword(value)
             .is_none()
@@ -81,8 +91,6 @@ pub fn check_value(key: &Key, value: &str) -> Result<Vec<String>, String> {
         ValueType::IntegerOrAuto { min, max } => (key.parse_integer(value).is_none()
             && !key.is_unset_by(value))
         .then(|| format!("must be an integer from {min} to {max}, or {AUTO}")),
-        ValueType::Only(only) => (!value.eq_ignore_ascii_case(only))
-            .then(|| format!("this version supports only '{only}'; omit the key")),
         ValueType::TopicConfigs => {
             value.split(',').map(str::trim).find(|name| topic::is_never_synced(name)).map(|name| {
                 format!(

@@ -7,6 +7,7 @@ use std::time::Duration;
 use axum::Json;
 use axum::http::{StatusCode, Uri};
 use axum::response::{IntoResponse, Response};
+use catalog::relays::relay_of;
 use catalog::{Action, Cluster};
 use serde::Deserialize;
 use tokio::sync::Semaphore;
@@ -178,7 +179,12 @@ async fn probe_one(api: &Api, cluster: &Cluster, permits: &Semaphore) -> Resourc
             )),
         ),
         Ok(Err(error)) => ("UNAVAILABLE", Some(error.to_string())),
-        Err(_) => ("UNAVAILABLE", Some(format!("no response within {} s", PROBE_TIMEOUT.as_secs()))),
+        Err(_) => {
+            let route = relay_of(&cluster.configs)
+                .map(|relay| format!(" through relay '{relay}'"))
+                .unwrap_or_default();
+            ("UNAVAILABLE", Some(format!("no response{route} within {} s", PROBE_TIMEOUT.as_secs())))
+        }
     };
     views::cluster(cluster, &api.current_capabilities(&cluster.cluster_id, probed), state, message)
 }
@@ -203,6 +209,7 @@ pub async fn update(
     let applied = api.catalog();
     let cluster = find_cluster(&applied.catalog, &name)?;
     let mut checked = alter::cluster(cluster, &body.configs)?;
+    applied.catalog.check_relay_of(&cluster.name, &checked.configs)?;
     api.check_secrets(&checked.configs, &cluster.configs).await?;
     let should_probe = query.validate_cluster.unwrap_or(true);
     let mut probed = None;

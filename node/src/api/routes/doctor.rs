@@ -84,6 +84,9 @@ pub async fn trial(api: Api, ApiPath(path): ApiPath<ClusterPath>) -> ApiResult<J
 async fn check_cluster(api: &Api, name: &str, runs_trial: bool) -> ApiResult<Json<DoctorReport>> {
     let applied = api.catalog();
     let cluster = find_cluster(&applied.catalog, name)?;
+    if runs_trial {
+        cluster.check_is_direct("tried on a scratch topic")?;
+    }
     let _permit = permit().await?;
     Box::pin(doctor::cluster(api, &applied.catalog, cluster, runs_trial)).await.map(Json)
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use actors::lifecycle::preflight::fail_back::{FailbackOptions, FailbackPlan, FailbackRoute, reverse_links};
 use axum::http::{StatusCode, Uri};
 use catalog::fail_back::{FailBack, FailbackMode};
+use catalog::relays::write_refused;
 use catalog::{Action, Catalog, Link, MirrorTopic};
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -144,6 +145,10 @@ pub(crate) fn find_sides<'a>(
     mode: FailbackMode,
 ) -> ApiResult<FailbackRoute<'a>> {
     let stopped = link.mirrors.get(topic).ok_or_else(|| ApiError::no_mirror(topic, &link.name))?;
+    if let Some(relay) = catalog.source_relay(link) {
+        let source = format!("the source of link '{}'", link.name);
+        return Err(write_refused(&source, relay, "the target of a failback").into());
+    }
     if mode == FailbackMode::Restore {
         stopped.stopped()?;
     }

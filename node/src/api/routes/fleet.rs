@@ -1,9 +1,10 @@
 //! Returns a summary of the fleet: `/lockstep/v1/fleet`.
 
 use axum::Json;
+use futures_util::future::join;
 
 use crate::api::extract::{ApiQuery, NoParameters};
-use crate::api::routes::nodes;
+use crate::api::routes::{nodes, relays};
 use crate::api::types::FleetBody;
 use crate::api::{Api, visible_links};
 
@@ -23,6 +24,7 @@ pub async fn show(api: Api, ApiQuery(NoParameters {}): ApiQuery<NoParameters>) -
     let clusters = catalog.clusters.keys().filter(|name| api.caller.has_cluster(catalog, name)).count();
     let mirrors = || links.iter().flat_map(|link| link.mirrors.values());
     let name_of = |id| catalog.nodes.get(&id).map_or_else(|| id.to_string(), |node| node.name.to_string());
+    let (nodes, relays) = join(nodes::collect_node_rows(&api), relays::collect_rows(&api, catalog)).await;
     Json(FleetBody {
         node_id: status.node_id.to_string(),
         node_name: status.node_name.clone(),
@@ -33,7 +35,8 @@ pub async fn show(api: Api, ApiQuery(NoParameters {}): ApiQuery<NoParameters>) -
         applied_index: applied.index,
         quorum_ack_age_ms: status.millis_since_quorum_ack,
         stopped: status.stopped.clone(),
-        nodes: nodes::collect_node_rows(&api).await,
+        nodes,
+        relays,
         clusters: clusters as u64,
         links: links.len() as u64,
         mirror_topics: mirrors().count() as u64,

@@ -78,6 +78,7 @@ pub async fn metrics(api: Api) -> impl IntoResponse {
     let mut text = api.metrics.render();
     let applied = api.catalog();
     let snapshot = api.fleet.overview(&applied.catalog, applied.catalog.links.values()).await;
-    gauges::render(&mut text, &applied.catalog, &api.consensus.status(), &snapshot, api.status_registry());
+    let (raft, hub) = (api.consensus.status(), api.fleet.relays.status());
+    gauges::render(&mut text, &applied.catalog, &raft, &snapshot, api.status_registry(), &hub);
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text)
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use actors::config::link_keys::CONNECTION_MODE;
 use actors::lifecycle::preflight;
 use axum::Json;
 use axum::http::{StatusCode, Uri};
@@ -10,7 +11,8 @@ use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use catalog::command::NewLink;
-use catalog::{Action, Capabilities, Catalog, Link, LinkId};
+use catalog::relays::relay_of;
+use catalog::{Action, Capabilities, Catalog, Cluster, Link, LinkId};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -64,6 +66,7 @@ pub async fn create(
         // The source is the destination of the second link.
         api.caller.require_cluster(&applied.catalog, source)?;
     }
+    check_route(&applied.catalog, destination, source.as_deref(), &checked.configs)?;
     api.check_secrets(&checked.configs, &BTreeMap::new()).await?;
     let LinkSource { cluster_id: source_cluster_id, name: source, probed } = {
         let should_probe = query.validate_link.unwrap_or(true);
@@ -124,6 +127,33 @@ pub async fn create(
     api.keep_capabilities(&link.source_cluster_id, at_source, query.validate_only).await;
     let status = if query.validate_only { StatusCode::OK } else { StatusCode::CREATED };
     Ok((status, Json(row)).into_response())
+}
+
+/// Checks that the link would write through no relay, and that `connection.mode` fits its source. This needs no
+/// broker, so it also works while the relay is down.
+fn check_route(
+    catalog: &Catalog,
+    destination: &Cluster,
+    source: Option<&str>,
+    configs: &BTreeMap<String, String>,
+) -> ApiResult<()> {
+    destination.check_is_direct("a destination")?;
+    let source_configs = match source.map(|name| catalog.cluster(name)) {
+        // The caller reports the unknown name.
+        Some(None) => return Ok(()),
+        Some(Some(source)) if keys::is_bidirectional(configs) => {
+            source.check_is_direct("part of a BIDIRECTIONAL link")?;
+            &source.configs
+        }
+        Some(Some(source)) => &source.configs,
+        None => configs,
+    };
+    if CONNECTION_MODE.keyword(configs) == "INBOUND" && relay_of(source_configs).is_none() {
+        let message = "INBOUND needs a source that is reached through a relay; create one with 'lockstep relay \
+             create NAME' and register the source with --relay NAME, or omit the key";
+        return Err(ApiError::invalid(CONNECTION_MODE.name, message));
+    }
+    Ok(())
 }
 
 /// The source of a new link.

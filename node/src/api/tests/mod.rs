@@ -10,6 +10,7 @@ mod fail_back;
 mod group_offsets;
 mod link_deletion;
 mod openapi;
+mod relays;
 mod resources;
 mod secrets;
 mod tasks;
@@ -320,6 +321,7 @@ impl TestNode {
             peers: Arc::new(peers::NoPeers),
             registry: Arc::default(),
             tls: Arc::default(),
+            relays: Default::default(),
         };
         let clusters = Arc::new(FakeClusters::default());
         let api = Api {

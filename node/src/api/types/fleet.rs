@@ -19,6 +19,8 @@ pub struct FleetBody {
     /// The reason why consensus has stopped on this node. Null while it runs.
     pub stopped: Option<String>,
     pub nodes: Vec<NodeRow>,
+    #[serde(default)]
+    pub relays: Vec<super::RelayRow>,
     pub clusters: u64,
     pub links: u64,
     pub mirror_topics: u64,

@@ -11,6 +11,7 @@ mod gaps;
 mod group_offsets;
 mod mirrors;
 mod omissions;
+mod relays;
 mod secret_keys;
 mod stop;
 mod topic_configs;
@@ -29,6 +30,7 @@ pub use mirrors::{
     MirrorRow, PlannedAdoption, PlannedPartition,
 };
 pub use omissions::{DeletedEarlyRow, KeylessRecordsRow};
+pub use relays::{CreateRelay, CreatedRelay, RelayProcess, RelayRow, RelayState};
 pub use secret_keys::SecretKeyRow;
 pub use stop::StopResult;
 pub use topic_configs::LeftOutConfig;

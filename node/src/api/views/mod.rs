@@ -5,6 +5,7 @@
 pub(crate) mod capabilities;
 pub(crate) mod gaps;
 pub(crate) mod omissions;
+pub(crate) mod relays;
 pub(crate) mod stop_result;
 
 use std::collections::BTreeMap;

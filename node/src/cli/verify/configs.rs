@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use kafka::ClientConfig;
+use kafka::config::{RELAY_KEY, RELAY_TOKEN_ENDPOINT_KEY};
 
 use crate::api::secrets::HIDDEN;
 use crate::api::types::ConfigEntry;
@@ -54,6 +55,12 @@ pub fn combine(
         return Err(Failure::new(message).hint(format!("pass the cluster's properties file: {flag} FILE")));
     }
     configs.extend(given);
+    configs.remove(RELAY_TOKEN_ENDPOINT_KEY);
+    if let Some(relay) = configs.remove(RELAY_KEY).filter(|relay| !relay.is_empty()) {
+        output::warn(&[format!(
+            "{cluster}: verify does not use relay '{relay}'; run it on a host that reaches the brokers of both clusters"
+        )]);
+    }
     loop {
         let error = match ClientConfig::from_configs(&configs) {
             Ok(config) => return Ok(config),

@@ -6,7 +6,7 @@ use actors::clusters::capabilities::weaker_guarantees;
 use actors::config::link_keys::{ACL_SYNC_ENABLE, LOG_START_SYNC_ENABLE, OFFSET_SYNC_ENABLE};
 use catalog::{Capabilities, Capability, Cluster};
 
-use super::{count, named, or_ok};
+use super::{count, named, or_ok, relays};
 use crate::api::doctor::facts::{ClusterFacts, LinkFacts, SEND_BUFFER, Scope};
 use crate::api::doctor::reach::{Cause, Problem};
 use crate::api::doctor::shell::{self, flag, quote};
@@ -58,6 +58,10 @@ pub fn connection(cluster: &ClusterFacts, update: impl Fn(&str) -> String) -> Ve
                 "The address leads to another cluster. Put the right one in place of HOST:PORT.",
                 [update(" --config bootstrap.servers=HOST:PORT")],
             ),
+            (Cause::Network, _) if cluster.relay.is_some() => finding.fix(
+                "Check that the relay runs, that its --allow lists every broker, and that it can reach them.",
+                [relays::run_command(cluster)],
+            ),
             (_, Some((_, address))) => finding.fix(
                 "Check the broker, its advertised.listeners, DNS and firewalls. Test the route on these nodes.",
                 test_route(address),
@@ -83,6 +87,10 @@ fn test_route(address: &str) -> Option<String> {
 
 /// A connection carries about one send buffer in each round trip.
 pub fn socket_buffers(source: &ClusterFacts) -> Vec<Finding> {
+    // A broker's connection ends at the nearby relay, whose buffers grow with the distance.
+    if source.relay.is_some() {
+        return Vec::new();
+    }
     let farthest = source.reach.values().flatten().filter_map(|reach| reach.round_trip_ms).max();
     let Some(round_trip_ms) = farthest.filter(|ms| *ms >= DISTANT_FROM_MS) else { return Vec::new() };
     let distance = format!("a round trip to {} takes {round_trip_ms} ms", source.label());
@@ -195,7 +203,7 @@ fn unread(cluster: &ClusterFacts) -> Option<Finding> {
 }
 
 fn untried(cluster: &ClusterFacts) -> Option<Finding> {
-    cluster.capabilities.needs_trial().then(|| {
+    (cluster.capabilities.needs_trial() && cluster.relay.is_none()).then(|| {
         let message = format!(
             "{} does not look like Apache Kafka, and has not been tried as a destination",
             cluster.label()
@@ -205,5 +213,6 @@ fn untried(cluster: &ClusterFacts) -> Option<Finding> {
 }
 
 fn trial_command(cluster: &ClusterFacts) -> Option<String> {
-    Some(format!("lockstep doctor{} --trial", flag("cluster", cluster.name.as_ref()?)))
+    let trial = if cluster.relay.is_none() { " --trial" } else { "" };
+    Some(format!("lockstep doctor{}{trial}", flag("cluster", cluster.name.as_ref()?)))
 }

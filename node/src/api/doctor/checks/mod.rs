@@ -4,6 +4,7 @@ mod access;
 mod clusters;
 mod failover;
 mod mirrors;
+mod relays;
 mod syncs;
 
 use std::cmp::Reverse;
@@ -29,6 +30,7 @@ pub fn link(scope: &Scope<'_>, facts: &LinkFacts) -> DoctorReport {
     };
     let failover = failover::forecast(scope, facts);
     let findings = [
+        relays::relay(source),
         clusters::connection(source, |flags| update(source, flags)),
         clusters::connection(destination, |flags| update(destination, flags)),
         access::permissions(source),
@@ -70,6 +72,7 @@ pub fn cluster(
     let links_to = catalog.links.values().filter(|link| link.destination == cluster.name).count();
     let is_source = catalog.links.values().any(|link| link.source_cluster_id == cluster.cluster_id);
     let findings = [
+        relays::relay(facts),
         clusters::connection(facts, |flags| shell::lockstep("cluster update", &cluster.name, flags)),
         access::permissions(facts),
         clusters::capabilities(facts, links_to > 0, trial),

@@ -154,3 +154,19 @@ async fn the_doctor_prints_a_variable_for_a_source_outside_the_limit() {
     assert_eq!(node.status("west-admin", route).await, 403);
     assert_eq!(node.status("viewer", &format!("{route}?topic=a%20b")).await, 400);
 }
+
+/// A relay leads into another site, whose other brokers may belong to other teams.
+#[tokio::test]
+async fn a_limited_key_neither_sees_nor_uses_other_relays() {
+    let node = two_destinations().await;
+    assert_eq!(node.call("admin", "POST /lockstep/v1/relays", json!({"name": "dc"})).await.status, 201);
+    for (key, count) in [("viewer", 1), ("west-admin", 0)] {
+        let listed = node.call(key, "GET /lockstep/v1/relays", Value::Null).await;
+        assert_eq!(listed.body["data"].as_array().unwrap().len(), count, "{key}");
+    }
+    let relayed =
+        json!({"configs": entries(&[("bootstrap.servers", "south:9092"), ("connection.relay", "dc")])});
+    let create = format!("POST {LINKS}?link_name=relayed");
+    assert_eq!(node.call("west-admin", &create, relayed.clone()).await.status, 403);
+    assert_eq!(node.call("admin", &create, relayed).await.status, 201);
+}

@@ -12,13 +12,13 @@ use super::{KeyedNode, entries, from_host, request, with_wrong_key};
 const PUBLIC: &str = "healthz readyz metrics showDescription";
 const VIEWER: &str = "showSession showFleet listAssignments listEvents listNodes showNode listAuthorities \
      listClusters showCluster listLinks showLink listLinkConfigs showLinkConfig listConsumerOffsets \
-     listMirrors showMirror checkLink checkCluster";
+     listMirrors showMirror checkLink checkCluster listRelays";
 const OPERATOR: &str = "createLink deleteLink alterLinkConfigs setLinkConfig deleteLinkConfig \
      resetConsumerOffsets createMirror deleteMirror pauseMirrors resumeMirrors promoteMirrors \
      failOverMirrors reverseAndStartMirrors reverseAndPauseMirrors truncateAndRestoreMirrors \
      listDivergentRecords tryCluster";
 const ADMIN: &str = "createCluster updateCluster deleteCluster changeNode removeNode createJoinToken \
-     rotateAuthority removeAuthority listSecretKeys rotateSecretKey";
+     rotateAuthority removeAuthority listSecretKeys rotateSecretKey createRelay deleteRelay";
 
 /// Returns the method, path and description of each operation in `/openapi.json`.
 async fn operations(node: &KeyedNode) -> Vec<(String, String, Value)> {

@@ -1,0 +1,47 @@
+//! Keeps a connection through a relay from sending any request that changes the cluster.
+//!
+//! A relay can deliver a request at any later time, so no wait can rule out a late write (ADR 22).
+
+use std::sync::Arc;
+
+use kafka_protocol::messages::ApiKey;
+
+use super::{Api, Connection};
+use crate::config::{ConfigError, RELAY_KEY};
+use crate::error::Error;
+
+/// The list names reads, so that a request that is added later is refused until someone has considered it.
+const READS: [ApiKey; 14] = [
+    ApiKey::ApiVersions,
+    ApiKey::DescribeAcls,
+    ApiKey::DescribeConfigs,
+    ApiKey::DescribeLogDirs,
+    ApiKey::DescribeProducers,
+    ApiKey::Fetch,
+    ApiKey::FindCoordinator,
+    ApiKey::ListGroups,
+    ApiKey::ListOffsets,
+    ApiKey::Metadata,
+    ApiKey::OffsetFetch,
+    ApiKey::OffsetForLeaderEpoch,
+    ApiKey::SaslAuthenticate,
+    ApiKey::SaslHandshake,
+];
+
+impl Connection {
+    /// Limits the connection to reads, because it leads through `relay`.
+    pub(crate) fn limit_to_reads(&self, relay: Arc<str>) {
+        let _ = self.shared.relay.set(relay);
+    }
+
+    pub(super) fn check_may_send(&self, api: &Api) -> Result<(), Error> {
+        match self.shared.relay.get() {
+            Some(relay) if !READS.iter().any(|key| *key as i16 == api.key) => {
+                let message =
+                    format!("Lockstep never writes through relay '{relay}', so it did not send {}", api.name);
+                Err(ConfigError::new(RELAY_KEY, message).into())
+            }
+            _ => Ok(()),
+        }
+    }
+}
