@@ -156,6 +156,9 @@ pub struct Capabilities {
     /// The time of the last complete trial. It never goes back.
     pub tried_at_ms: Option<i64>,
     pub support: BTreeMap<Capability, Support>,
+    /// The error of an automatic trial that could not delete its topic. While it is set, only an operator starts
+    /// another trial, because each would leave a topic behind.
+    pub abandoned_trial: Option<String>,
 }
 
 impl Capabilities {

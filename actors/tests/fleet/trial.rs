@@ -9,7 +9,9 @@ use catalog::Capabilities;
 use catalog::Capability::{self, *};
 use kafka::{Client, ClientConfig};
 
-use crate::clusters::Clusters;
+use crate::clusters::{Clusters, mirror};
+use crate::fake_consensus::FakeCatalogPort;
+use crate::world::{TestFleet, node};
 
 /// Returns the capabilities that a trial finds missing, after checking that it has left no topic behind.
 async fn lacking(profile: Profile) -> Result<Vec<Capability>, String> {
@@ -18,7 +20,9 @@ async fn lacking(profile: Profile) -> Result<Vec<Capability>, String> {
     let configs = BTreeMap::from([("bootstrap.servers".to_owned(), "west:9091".to_owned())]);
     let client = Client::new(ClientConfig::from_configs(&configs).expect("valid"), clusters.dial());
     let read = capabilities::read(&client, &Capabilities::default()).await.expect("reachable");
-    let tried = capabilities::trial(&client, &read, clusters.clocks().wall.now_ms()).await;
+    let tried = capabilities::trial(&client, &read, clusters.clocks().wall.now_ms())
+        .await
+        .map_err(|error| error.message);
     let topics = client.metadata(None).await.expect("reachable").topics;
     assert!(!topics.keys().any(|name| name.starts_with(capabilities::TRIAL_TOPIC_PREFIX)), "{topics:?}");
     println!("{:?}", tried.as_ref().map(|tried| &tried.support));
@@ -51,4 +55,38 @@ async fn a_trial_finds_exactly_what_a_distant_cluster_lacks() {
 async fn a_denied_request_gives_no_result_and_names_the_grant() {
     let why = lacking(Profile::default().with(Quirk::NoIdempotence)).await.expect_err("no result");
     assert!(why.contains("idempotent_writes") && why.contains("grant IDEMPOTENT_WRITE"), "{why}");
+}
+
+/// Prepares the destination of a new fleet's link, once for each profile.
+async fn prepare(profiles: impl IntoIterator<Item = Profile>) -> (TestFleet, Client) {
+    let world = TestFleet::start(1, 1).await;
+    let port = FakeCatalogPort { group: world.consensus.clone(), node: node(1) };
+    let link = world.consensus.catalog().links[&mirror().link].clone();
+    let configs = BTreeMap::from([("bootstrap.servers".to_owned(), "west:9091".to_owned())]);
+    let client = || Client::new(ClientConfig::from_configs(&configs).expect("valid"), world.dial());
+    for profile in profiles {
+        world.west.set_profile(profile);
+        let now_ms = world.clocks().wall.now_ms();
+        capabilities::prepare_destination(&client(), &port, &link, now_ms).await.expect("prepared");
+    }
+    let client = client();
+    (world, client)
+}
+
+#[tokio::test(start_paused = true)]
+async fn trials_that_cannot_delete_their_topic_leave_only_one_behind() {
+    let profile = Profile::default().with(Quirk::NoIdempotence).without(&[ApiKey::DeleteTopics]);
+    let (_world, client) = prepare(vec![profile; 3]).await;
+    let topics = client.metadata(None).await.expect("reachable").topics;
+    assert_eq!(topics.keys().filter(|name| name.starts_with(capabilities::TRIAL_TOPIC_PREFIX)).count(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_request_that_upgraded_brokers_offer_is_stored_with_the_next_mirror() {
+    let (world, _) =
+        prepare([Profile::default().without(&[ApiKey::CreatePartitions]), Profile::default()]).await;
+    let catalog = world.consensus.catalog();
+    assert!(
+        catalog.capabilities_of("west").is_read() && !catalog.capabilities_of("west").lacks(CreatePartitions)
+    );
 }

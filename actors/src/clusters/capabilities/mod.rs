@@ -9,7 +9,7 @@ mod trial;
 
 use std::sync::Arc;
 
-use catalog::capabilities::CAPABILITIES_FROM_LEVEL;
+use catalog::capabilities::{CAPABILITIES_FROM_LEVEL, Support};
 use catalog::{Action, Capabilities, Capability, CommandError, Link};
 use consensus::SubmitError;
 use kafka::api::versions;
@@ -20,7 +20,7 @@ use crate::support::catalog_port::CatalogPort;
 
 pub use offered::with_trial_results;
 pub use scratch_topic::TRIAL_TOPIC_PREFIX;
-pub use trial::trial;
+pub use trial::{TrialError, trial};
 
 /// Reads the request versions of one broker. The result keeps what `known` has from a trial.
 ///
@@ -75,24 +75,38 @@ pub async fn prepare_destination(
 ) -> Result<(), PreflightError> {
     let (applied, id) = (catalog.applied(), &link.destination_cluster_id);
     let known = applied.catalog.capabilities_of(id);
-    if applied.catalog.level() < CAPABILITIES_FROM_LEVEL || (known.is_read() && !known.needs_trial()) {
+    // Partitions go by the stored capabilities, and upgraded brokers may offer a request that was missing.
+    let may_have_gained = known.support.values().any(|support| matches!(support, Support::NotOffered(_)));
+    if applied.catalog.level() < CAPABILITIES_FROM_LEVEL
+        || (known.is_read() && !known.needs_trial() && !may_have_gained)
+    {
         return Ok(());
     }
     let unusable =
         |message| PreflightError::Unreachable { cluster: format!("cluster '{}'", link.destination), message };
     let mut found =
         read_identified(destination, id, known).await.map_err(|error| unusable(error.to_string()))?;
-    if found.needs_trial() {
+    let mut failure = found.abandoned_trial.clone().filter(|_| found.needs_trial());
+    if found.needs_trial() && failure.is_none() {
         match trial(destination, &found, now_ms).await {
             Ok(tried) => found = tried,
-            // Such a cluster worked before there were trials. Its mirrors say that it has not been tried.
-            Err(why) if found.offers_apache_kafka_requests() => {
-                tracing::warn!(cluster = %link.destination, "the trial of the cluster has no result: {why}");
+            Err(TrialError { message, has_left_topic }) => {
+                tracing::warn!(cluster = %link.destination, "the trial of the cluster has no result: {message}");
+                found.abandoned_trial = has_left_topic.then(|| message.clone());
+                failure = Some(message);
             }
-            Err(why) => return Err(unusable(format!("it must be tried before its first mirror, and {why}"))),
         }
     }
-    record(catalog, id, found).await.map_err(unusable)
+    // A cluster with Apache Kafka's requests worked before there were trials. Its mirrors say that it is untried.
+    let refusal = failure.filter(|_| !found.offers_apache_kafka_requests());
+    record(catalog, id, found).await.map_err(unusable)?;
+    refusal.map_or(Ok(()), |why| {
+        Err(unusable(format!(
+            "it must be tried before its first mirror, and {why}; after the fix, run 'lockstep doctor --cluster {} \
+             --trial'",
+            link.destination
+        )))
+    })
 }
 
 /// Returns one sentence for each guarantee that is weaker between these clusters than on Apache Kafka.

@@ -77,7 +77,7 @@ fn at_least(offered: &Offered, key: ApiKey, needed: i16) -> Result<(), String> {
 /// offer a request on which exactness depends, the request is not used until the next trial.
 pub fn with_trial_results(mut read: Capabilities, known: &Capabilities) -> Capabilities {
     if known.tried_at_ms.is_none() {
-        return read;
+        return Capabilities { abandoned_trial: known.abandoned_trial.clone(), ..read };
     }
     for (capability, support) in read.support.iter_mut().filter(|(_, support)| **support == Support::Offered)
     {

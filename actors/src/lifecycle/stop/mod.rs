@@ -233,7 +233,7 @@ impl StopJob {
         self.reports.wait_until_idle().await;
         self.await_fence_decision().await;
         let mut back_off = RETRY.first;
-        let mut retry_state = fence::FenceRetryState::new(&self.catalog.destination_capabilities(&self.key));
+        let mut retry_state = fence::FenceRetryState::default();
         // A completed fence is not repeated, because each fence uses an offset in every partition.
         let mut fenced = None;
         loop {
@@ -246,6 +246,7 @@ impl StopJob {
             let Some(assignment_epoch) = mirror.first_assignment().map(|assignment| assignment.epoch) else {
                 break;
             };
+            retry_state.follow(&self.catalog.destination_capabilities(&self.key));
             let gate = self.gate(producer);
             match self.try_to_stop(&mirror, &gate, &mut retry_state, &mut fenced).await {
                 Ok((ends, remarks)) => {

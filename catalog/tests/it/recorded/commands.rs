@@ -243,6 +243,7 @@ fn one_of_each_kind() -> Vec<Action> {
                 looks_like_apache_kafka: true,
                 tried_at_ms: Some(4),
                 support: [(Capability::Acls, capabilities::Support::FailedTrial("f".into()))].into(),
+                abandoned_trial: None,
             },
         },
         Action::CreateRelay { name: "r".into(), keys: relays::RelayKeys { relay_public_key: [1].into(), node_key: [2].into() } },

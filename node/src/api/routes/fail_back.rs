@@ -118,8 +118,16 @@ pub(crate) async fn plan_fail_back(
     options: FailbackOptions,
 ) -> BTreeMap<String, ApiResult<FailbackPlan>> {
     let (mut results, mut valid_topics, mut requests) = (BTreeMap::new(), Vec::new(), Vec::new());
+    // The former source becomes a destination, and has usually not been tried as one. All routes lead to it.
+    let mut prepared: Option<ApiResult<()>> = None;
     for topic in topics {
-        match find_sides(catalog, link, &topic, back_link, options.mode) {
+        let found = find_sides(catalog, link, &topic, back_link, options.mode);
+        if let (Ok(route), None) = (&found, &prepared) {
+            let result =
+                api.preflight.prepare_destination(&api.consensus, route.back, api.clock.now_ms()).await;
+            prepared = Some(result.map_err(ApiError::from));
+        }
+        match found.and_then(|route| prepared.clone().unwrap_or(Ok(())).map(|()| route)) {
             Ok(route) => {
                 valid_topics.push(topic);
                 requests.push(route);
@@ -129,7 +137,8 @@ pub(crate) async fn plan_fail_back(
             }
         }
     }
-    let planned = api.preflight.fail_back(catalog, requests, options).await;
+    let with_trial = Catalog { capabilities: api.catalog().catalog.capabilities.clone(), ..catalog.clone() };
+    let planned = api.preflight.fail_back(&with_trial, requests, options).await;
     results.extend(
         valid_topics.into_iter().zip(planned.into_iter().map(|planned| planned.map_err(ApiError::from))),
     );

@@ -41,6 +41,16 @@ impl TestNode {
 }
 
 #[tokio::test]
+async fn a_former_source_is_tried_before_it_becomes_a_destination() {
+    let node = TestNode::failed_over(&["orders"]).await;
+    node.create_reverse_link("untried").await;
+    for action in ["reverse-and-start-mirror", "truncate-and-restore"] {
+        let row = node.request_fail_back(action, json!({}), "orders").await;
+        assert!(row["error_message"].to_string().contains("must be tried"), "{row}");
+    }
+}
+
+#[tokio::test]
 async fn an_idle_source_becomes_a_mirror_on_the_reverse_link() {
     let node = TestNode::failed_over(&["orders"]).await;
     let refused = node.request_fail_back("reverse-and-start-mirror", json!({}), "orders").await;

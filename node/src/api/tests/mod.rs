@@ -90,10 +90,11 @@ impl Preflight for FakeClusters {
     fn prepare_destination<'a>(
         &'a self,
         _: &'a dyn actors::support::catalog_port::CatalogPort,
-        _: &'a Link,
+        link: &'a Link,
         _: i64,
     ) -> PreflightFuture<'a, ()> {
-        Box::pin(async { Ok(()) })
+        let untried = PreflightError::Unreachable { cluster: "it".into(), message: "must be tried".into() };
+        Box::pin(async { if &*link.name == "untried" { Err(untried) } else { Ok(()) } })
     }
 
     fn plan<'a>(

@@ -34,17 +34,32 @@ pub(super) const TRIED: [Capability; 9] = [
     Capability::LogEndOffsets,
 ];
 
+/// The reason why a trial has no result.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub struct TrialError {
+    pub message: String,
+    /// True if the scratch topic could not be deleted.
+    pub has_left_topic: bool,
+}
+
+impl From<String> for TrialError {
+    fn from(message: String) -> Self {
+        Self { message, has_left_topic: false }
+    }
+}
+
 /// Tries the behaviour behind the requests that `read` offers, and returns `read` with the results.
 ///
 /// # Errors
 /// Returns the reason if a fault or a missing permission prevents a result.
-pub async fn trial(client: &Client, read: &Capabilities, now_ms: i64) -> Result<Capabilities, String> {
-    let mut found = read.clone();
+pub async fn trial(client: &Client, read: &Capabilities, now_ms: i64) -> Result<Capabilities, TrialError> {
+    let mut found = Capabilities { abandoned_trial: None, ..read.clone() };
     for support in found.support.values_mut().filter(|support| !matches!(support, Support::NotOffered(_))) {
         *support = Support::Offered;
     }
     if let Some(lacking) = found.first_lacking(&Capability::REQUIRED_OF_DESTINATION) {
-        return Err(found.explain("the cluster", lacking).unwrap_or_default());
+        return Err(found.explain("the cluster", lacking).unwrap_or_default().into());
     }
     found.tried_at_ms = Some(now_ms.max(read.tried_at_ms.map_or(0, |last_ms| last_ms + 1)));
     // The task deletes its topic even if the caller gives up.
@@ -52,7 +67,7 @@ pub async fn trial(client: &Client, read: &Capabilities, now_ms: i64) -> Result<
     task.await.map_err(|error| format!("the trial ended with an internal error: {error}"))?
 }
 
-async fn run(client: Client, mut found: Capabilities, now_ms: i64) -> Result<Capabilities, String> {
+async fn run(client: Client, mut found: Capabilities, now_ms: i64) -> Result<Capabilities, TrialError> {
     let deadline = Instant::now() + STEPS_LIMIT;
     let created = timeout_at(deadline, scratch_topic::create(&client, now_ms)).await.map_err(|_| {
         format!("the scratch topic '{TRIAL_TOPIC_PREFIX}{now_ms}' was not created in time; delete it if it appears")
@@ -60,7 +75,10 @@ async fn run(client: Client, mut found: Capabilities, now_ms: i64) -> Result<Cap
     let name = created.map_err(|error| format!("no scratch topic could be created: {}", explain(&error)))?;
     found.support.insert(Capability::CreateTopics, Support::Confirmed);
     let tried = run_steps(&client, &name, &mut found, now_ms, deadline).await;
-    let not_deleted = match timeout(DELETION_LIMIT, scratch_topic::delete(&client, &name)).await {
+    let deleted = timeout(DELETION_LIMIT, scratch_topic::delete(&client, &name)).await;
+    let is_refused =
+        matches!(&deleted, Ok(Err(TopicAdminError::Refused { code, .. })) if !code.is_retriable());
+    let not_deleted = match deleted {
         Ok(deleted) => deleted.err().map(|error| explain(&error)),
         Err(_) => Some("the cluster did not respond in time".to_owned()),
     };
@@ -68,8 +86,16 @@ async fn run(client: Client, mut found: Capabilities, now_ms: i64) -> Result<Cap
     if let Some(remains) = &remains {
         tracing::warn!("{remains}");
     }
-    tried.map_err(|why| [why].into_iter().chain(remains.clone()).collect::<Vec<_>>().join("; "))?;
-    found.support.insert(Capability::DeleteTopics, remains.map_or(Support::Confirmed, Support::FailedTrial));
+    tried.map_err(|why| TrialError {
+        message: [why].into_iter().chain(remains.clone()).collect::<Vec<_>>().join("; "),
+        has_left_topic: remains.is_some(),
+    })?;
+    // A slow or failed deletion says nothing about the capability.
+    if remains.is_none() || is_refused {
+        found
+            .support
+            .insert(Capability::DeleteTopics, remains.map_or(Support::Confirmed, Support::FailedTrial));
+    }
     Ok(found)
 }
 

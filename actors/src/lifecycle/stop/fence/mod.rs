@@ -73,6 +73,11 @@ impl FenceRetryState {
         Self { lacking: destination.unguarded_because(), ..Self::default() }
     }
 
+    /// Call this before each attempt, so that a trial can release a stop whose fence never appears.
+    pub fn follow(&mut self, destination: &Capabilities) {
+        self.lacking = self.lacking.or(destination.unguarded_because());
+    }
+
     /// Returns true if a wait replaces the fence.
     pub fn waits(&self) -> bool {
         self.lacking.is_some()

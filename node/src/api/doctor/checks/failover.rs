@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use actors::sync::acls::settings::AclSettings;
 use actors::sync::group_offsets::settings::OffsetSettings;
+use actors::sync::group_offsets::{TASK, share_groups};
 use kafka::api::acls::{Operation, ResourceType};
 
 use super::{count, mirrors, named, syncs};
@@ -108,6 +109,10 @@ fn doubts(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<String> {
 
 fn remarks(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<String> {
     let mut found = Vec::new();
+    // The sync's last round knows the share groups even while the source is down.
+    let compared = facts.offsets.iter().flatten().flat_map(|report| &report.remarks);
+    let observed = facts.observed.iter().filter_map(|link| link.remarks.get(TASK)?.get(""));
+    found.extend(compared.chain(observed).find(|remark| share_groups::is_remark(remark)).cloned());
     match &facts.offsets {
         _ if OffsetSettings::of(&scope.link.configs).is_none() => {
             found.push(

@@ -112,8 +112,10 @@ pub fn tasks(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
             count(errors.len(), "error"),
             error.error_message
         );
-        findings.push(Error.of("tasks", message).fix(
-            "The task retries by itself once the cause is fixed. See all its errors.",
+        // A group that has moved to the destination is a normal step of a migration.
+        let have_moved = errors.iter().all(|(_, error)| error.error_code == "CONSUMER_GROUP_IN_USE_ERROR");
+        findings.push(if have_moved { Warning } else { Error }.of("tasks", message).fix(
+            "The task retries automatically once the cause is fixed. See all its errors.",
             [scope.link_command("task list", "")],
         ));
     }
