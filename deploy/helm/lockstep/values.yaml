@@ -20,7 +20,7 @@ fleet:
     existingSecret: ""
     key: join-token
 
-# The listen address for other nodes and for metrics. Use "[::]" if pods have only IPv6 addresses.
+# The listen address for other nodes, metrics and relays. Use "[::]" if pods have only IPv6 addresses.
 listenAddress: 0.0.0.0
 clusterDomain: cluster.local
 
@@ -42,6 +42,21 @@ api:
 
 metrics:
   # The clients that may read /metrics, as the `from` list of a NetworkPolicy. An empty list allows everyone.
+  allowFrom: []
+
+relay:
+  # Opens port 7783 for relays, which reach a source that accepts no inbound connection.
+  enabled: false
+  # The address at which relays reach a pod, such as "$(POD_NAME).relay.example.net:7783". Each node needs an
+  # address of its own, so a shared load balancer does not work. The chart creates one Service for each pod,
+  # with the port of this address. Point each name at its Service.
+  advertise: ""
+  # Use ClusterIP if your own TCP gateway forwards each address to its Service.
+  serviceType: LoadBalancer
+  # The annotations of those Services. $(POD_NAME) in a value is replaced by the pod's name.
+  serviceAnnotations: {}
+  # The clients that may reach the port, as the `from` list of a NetworkPolicy. An empty list allows everyone.
+  # The port always uses TLS and requires a relay's token.
   allowFrom: []
 
 networkPolicy:

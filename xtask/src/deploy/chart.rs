@@ -8,7 +8,7 @@ use std::process::Command;
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
 
-use super::chart_rules::{Rendering, rules};
+use super::chart_rules::{POD_NAME_LABEL, Rendering, rules};
 use super::findings::{DeployCheckOutcome, Findings};
 use super::known_settings::KnownSettings;
 use super::{folder, scratch, tools};
@@ -26,10 +26,11 @@ struct Case {
     exposes_api: bool,
     makes_secret: bool,
     is_protected: bool,
+    accepts_relays: bool,
 }
 
 /// `example` is the content of `example-values.yaml`.
-fn cases(example: Value) -> [Case; 8] {
+fn cases(example: Value) -> [Case; 10] {
     let default = || Case {
         name: "as it is",
         values: json!({}),
@@ -37,6 +38,7 @@ fn cases(example: Value) -> [Case; 8] {
         exposes_api: false,
         makes_secret: true,
         is_protected: false,
+        accepts_relays: false,
     };
     // `helm upgrade --reuse-values` passes none of the values that the installed chart lacked.
     let reused = json!({
@@ -47,7 +49,18 @@ fn cases(example: Value) -> [Case; 8] {
         "secretsAllow": null,
         "tokenEndpointsAllow": null,
         "secretKeySecret": null,
+        "relay": null,
     });
+    let relays = json!({"relay": {
+        "enabled": true,
+        "advertise": "$(POD_NAME).relay.example:443",
+        "serviceAnnotations": {"external-dns.alpha.kubernetes.io/hostname": "$(POD_NAME).relay.example"},
+        "allowFrom": [{"ipBlock": {"cidr": "192.0.2.0/24"}}],
+    }});
+    let relays_added = json!({"relay": {
+        "enabled": true, "advertise": "$(POD_NAME).relay.example:7783",
+        "serviceType": null, "serviceAnnotations": null, "allowFrom": null,
+    }});
     let only_secrets = json!({"api": {"tlsSecret": "tls", "keysSecret": "keys"}});
     let all_protection = json!({
         "api": {"tlsSecret": "tls", "keysSecret": "keys", "requireClientCertificate": true, "expose": true},
@@ -92,12 +105,30 @@ fn cases(example: Value) -> [Case; 8] {
         Case { name: "the example", values: example, ..exposed_with_keys() },
         Case { name: "with keys on loopback", values: only_secrets, is_protected: true, ..default() },
         Case { name: "with all protection", values: all_protection, ..exposed_with_keys() },
+        Case { name: "with relays", values: relays, accepts_relays: true, ..default() },
+        Case {
+            name: "with relays added to reused values",
+            values: relays_added,
+            accepts_relays: true,
+            ..default()
+        },
     ]
 }
 
 /// What a user may get wrong, and must be told of.
-fn invalid_values() -> [(&'static str, Value); 10] {
+fn invalid_values() -> [(&'static str, Value); 14] {
+    let relays_at = |address: &str| json!({"relay": {"enabled": true, "advertise": address}});
     [
+        ("relays without an address", relays_at("")),
+        ("one relay address for all nodes", relays_at("relay.example:7783")),
+        ("a relay address without a port", relays_at("$(POD_NAME).relay.example")),
+        (
+            "a list of relays without a policy",
+            json!({
+                "relay": {"enabled": true, "advertise": "$(POD_NAME):7783", "allowFrom": [{}]},
+                "networkPolicy": {"enabled": false},
+            }),
+        ),
         ("TLS without keys", json!({"api": {"tlsSecret": "tls"}})),
         ("keys without TLS", json!({"api": {"keysSecret": "keys"}})),
         ("client certificates without TLS", json!({"api": {"requireClientCertificate": true}})),
@@ -180,7 +211,7 @@ impl Helm {
     }
 }
 
-fn validate(validator: &Path, file: &Path) -> Result<Findings> {
+pub fn validate(validator: &Path, file: &Path) -> Result<Findings> {
     let mut findings = Findings::default();
     for version in KUBERNETES {
         let mut command = Command::new(validator);
@@ -194,8 +225,16 @@ fn validate(validator: &Path, file: &Path) -> Result<Findings> {
 fn read(rendered: &str, case: &Case) -> Result<Rendering> {
     let documents = serde_saphyr::from_multiple(rendered).context("read what helm rendered as YAML")?;
     let documents = documents.into_iter().filter(|document: &Value| !document.is_null()).collect();
-    let Case { bootstraps: founds, exposes_api: exposes, makes_secret, is_protected, .. } = *case;
-    Ok(Rendering { documents, bootstraps: founds, exposes_api: exposes, makes_secret, is_protected })
+    let Case { bootstraps: founds, exposes_api: exposes, makes_secret, is_protected, accepts_relays, .. } =
+        *case;
+    Ok(Rendering {
+        documents,
+        bootstraps: founds,
+        exposes_api: exposes,
+        makes_secret,
+        is_protected,
+        accepts_relays,
+    })
 }
 
 /// Each mistake must be seen in each rendering.
@@ -242,5 +281,18 @@ fn check_injected_mistakes(rendering: &Rendering, settings: &KnownSettings) -> F
     let opposite = Rendering { is_protected: !rendering.is_protected, ..rendering.clone() };
     let is_caught = !rules(&opposite, settings).problems.is_empty();
     findings.expect(is_caught, "planted and not caught: protection that differs from the values");
+    let opposite = Rendering { accepts_relays: !rendering.accepts_relays, ..rendering.clone() };
+    let is_caught = !rules(&opposite, settings).problems.is_empty();
+    findings.expect(is_caught, "planted and not caught: a relay port that differs from the values");
+    if rendering.accepts_relays {
+        let mut shared = rendering.clone();
+        let selectors =
+            shared.documents.iter_mut().filter_map(|document| document.pointer_mut("/spec/selector"));
+        for selector in selectors.filter_map(Value::as_object_mut) {
+            selector.remove(POD_NAME_LABEL);
+        }
+        let is_caught = !rules(&shared, settings).problems.is_empty();
+        findings.expect(is_caught, "planted and not caught: a relay Service that all pods share");
+    }
     findings
 }

@@ -13,6 +13,8 @@ const STOP_SECONDS_MIN: u64 = 15;
 /// The image's.
 const USER: u64 = 10_001;
 const API_PORT: u16 = 7780;
+/// The label that Kubernetes adds to each pod of a `StatefulSet`.
+pub const POD_NAME_LABEL: &str = "statefulset.kubernetes.io/pod-name";
 
 #[derive(Clone)]
 pub struct Rendering {
@@ -25,6 +27,8 @@ pub struct Rendering {
     pub makes_secret: bool,
     /// The values ask for TLS and API keys.
     pub is_protected: bool,
+    /// The values ask for the relay port.
+    pub accepts_relays: bool,
 }
 
 impl Rendering {
@@ -47,6 +51,40 @@ pub fn rules(rendering: &Rendering, settings: &KnownSettings) -> Findings {
     findings.merge("first start", first_start(set, rendering, settings));
     findings.merge("network", network(set, rendering));
     findings.merge("API", api(set, rendering));
+    findings.merge("relays", relays(set, rendering));
+    findings
+}
+
+/// Checks that the relay port is open only on request, and that each pod then has its own address and Service.
+fn relays(set: &Value, rendering: &Rendering) -> Findings {
+    let mut findings = Findings::default();
+    let container = set.pointer(CONTAINER).unwrap_or(&Value::Null);
+    let (listen, advertise) = (setting(container, "RELAY_LISTEN"), setting(container, "RELAY_ADVERTISE"));
+    let declared = list(container, "/ports").iter().find(|port| port["name"] == "relay");
+    let policy = rendering.first("NetworkPolicy");
+    let is_admitted = list(policy, "/spec/ingress").iter().any(|rule| text(rule, "/ports/0/port") == "relay");
+    let services: Vec<&Value> = rendering
+        .all("Service")
+        .filter(|service| text(service, "/spec/ports/0/targetPort") == "relay")
+        .collect();
+    if !rendering.accepts_relays {
+        let is_closed = listen.is_empty() && declared.is_none() && !is_admitted && services.is_empty();
+        findings.expect(is_closed, "the port is open although no value asks for it");
+        return findings;
+    }
+    let is_declared = declared.is_some_and(|declared| declared["containerPort"] == Value::from(port(listen)));
+    findings.expect(is_declared, "LOCKSTEP_RELAY_LISTEN is not the port relay");
+    findings.expect(is_admitted || policy.is_null(), "the NetworkPolicy blocks the port");
+    findings.expect(advertise.contains("$(POD_NAME)"), "all nodes advertise the same address");
+    for ordinal in 0..set["spec"]["replicas"].as_u64().unwrap_or_default() {
+        let pod = format!("{}-{ordinal}", text(set, "/metadata/name"));
+        let has_service = services.iter().map(|service| &service["spec"]).any(|spec| {
+            spec["selector"][POD_NAME_LABEL] == pod.as_str()
+                && spec["ports"][0]["port"] == Value::from(port(advertise))
+                && spec["publishNotReadyAddresses"] == true
+        });
+        findings.expect(has_service, format!("{pod} has no Service of its own on the advertised port"));
+    }
     findings
 }
 
@@ -232,7 +270,9 @@ fn network(set: &Value, rendering: &Rendering) -> Findings {
     findings
         .expect(setting(container, "ADVERTISE").contains(&domain), "nodes advertise names that nobody knows");
     for service in rendering.all("Service") {
-        findings.expect(contains(labels, &service["spec"]["selector"]), "a Service of no pods");
+        let mut selector = service["spec"]["selector"].as_object().cloned().unwrap_or_default();
+        selector.remove(POD_NAME_LABEL);
+        findings.expect(contains(labels, &selector.into()), "a Service of no pods");
     }
     let budget = &rendering.first("PodDisruptionBudget")["spec"];
     let limits_disruption =
@@ -277,6 +317,7 @@ mod tests {
             exposes_api: false,
             makes_secret: true,
             is_protected: true,
+            accepts_relays: false,
         };
         let wrong = rules(&empty, &settings).problems;
         for place in ["StatefulSet", "container", "pod", "network", "API"] {

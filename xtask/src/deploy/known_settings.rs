@@ -86,7 +86,7 @@ impl KnownSettings {
 }
 
 /// Returns the variables that a help text names. The name may be on the line after `[env:`.
-fn variables_in(help: &str) -> BTreeSet<String> {
+pub fn variables_in(help: &str) -> BTreeSet<String> {
     let named = help.split("[env:").skip(1).filter_map(|text| text.split([']', '=']).next());
     named.map(|name| name.trim().to_owned()).collect()
 }

@@ -13,6 +13,7 @@ mod findings;
 mod image;
 mod known_settings;
 mod protection;
+mod relay;
 mod systemd;
 mod tools;
 
@@ -37,8 +38,8 @@ pub const RELEASE: &str = "release";
 
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Check the systemd unit, the compose file, the Helm chart, the examples and, with --image, the
-    /// container image
+    /// Check the systemd units, the compose file, the Helm chart, the relay's files, the examples and, with
+    /// --image, the container image
     Check {
         /// Also build the image from a locally made base and run it. Uses the release profile unless another
         /// Cargo profile is given
@@ -72,6 +73,7 @@ pub fn check(binary: &Path) -> Result<()> {
         ("systemd", systemd::check()?),
         ("compose", compose::check(&settings)?),
         ("chart", chart::check(&settings)?),
+        ("relay", relay::check(binary)?),
     ])
 }
 

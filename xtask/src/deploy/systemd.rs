@@ -1,4 +1,4 @@
-//! Checks the systemd unit. `systemd-analyze` verifies it in a temporary root directory and rates its
+//! Checks the systemd units. `systemd-analyze` verifies each in a temporary root directory and rates its
 //! security exposure.
 
 use std::fs;
@@ -13,6 +13,7 @@ use super::{folder, scratch, tools};
 use crate::exec;
 
 const UNIT: &str = "lockstep.service";
+pub const RELAY_UNIT: &str = "lockstep-relay.service";
 /// In tenths, from 0 to 100. systemd 252 gives the unit 11, all of it for talking to brokers anywhere; other
 /// versions weigh a little differently.
 const EXPOSURE_MAX: u32 = 15;
@@ -45,6 +46,9 @@ pub fn check() -> Result<DeployCheckOutcome> {
             modified != unit && !check_unit(&analyze, &root, &modified, &data_dir)?.problems.is_empty();
         findings.expect(is_caught, format!("planted and not caught: {what}"));
     }
+    let relay =
+        fs::read_to_string(folder().join("systemd").join(RELAY_UNIT)).context("read the relay's unit")?;
+    findings.merge(RELAY_UNIT, analyze_unit(&analyze, &root, RELAY_UNIT, &relay)?);
     Ok(DeployCheckOutcome::Checked(findings))
 }
 
@@ -69,12 +73,12 @@ fn create_root() -> Result<PathBuf> {
     Ok(root)
 }
 
-fn check_unit(analyze: &Path, root: &Path, unit: &str, data_dir: &str) -> Result<Findings> {
+fn analyze_unit(analyze: &Path, root: &Path, name: &str, unit: &str) -> Result<Findings> {
     let mut findings = Findings::default();
-    fs::write(root.join("etc/systemd/system").join(UNIT), unit)?;
+    fs::write(root.join("etc/systemd/system").join(name), unit)?;
     let run = |arguments: &[&str]| {
         let mut command = Command::new(analyze);
-        exec::capture(command.args(arguments).arg("--root").arg(root).arg("--no-pager").arg(UNIT))
+        exec::capture(command.args(arguments).arg("--root").arg(root).arg("--no-pager").arg(name))
     };
     // Some versions only warn of keys that they don't know.
     let (succeeded, output) = run(&["verify", "--man=no", "--recursive-errors=no"])?;
@@ -86,7 +90,11 @@ fn check_unit(analyze: &Path, root: &Path, unit: &str, data_dir: &str) -> Result
     let verdict = said.lines().find(|line| line.contains("exposure level")).unwrap_or(&said).trim();
     findings.expect(is_fine, format!("systemd-analyze security, above {EXPOSURE_MAX} tenths: {verdict}"));
     findings.note(format!("systemd-analyze verify has nothing to say; security: {verdict}"));
+    Ok(findings)
+}
 
+fn check_unit(analyze: &Path, root: &Path, unit: &str, data_dir: &str) -> Result<Findings> {
+    let mut findings = analyze_unit(analyze, root, UNIT, unit)?;
     let stop_seconds = value(unit, "TimeoutStopSec").trim_end_matches('s').parse::<u32>().unwrap_or_default();
     findings.expect(stop_seconds >= STOP_SECONDS_MIN, "TimeoutStopSec is too short for a hand-over");
     let state_dir = format!("/var/lib/{}", value(unit, "StateDirectory"));
@@ -94,7 +102,8 @@ fn check_unit(analyze: &Path, root: &Path, unit: &str, data_dir: &str) -> Result
     Ok(findings)
 }
 
-fn value<'a>(unit: &'a str, key: &str) -> &'a str {
+/// Returns the first value of a unit's key, which is empty if the key is not set.
+pub fn value<'a>(unit: &'a str, key: &str) -> &'a str {
     let mut lines = unit.lines().filter_map(|line| line.split_once('='));
     lines.find(|(found, _)| *found == key).map(|(_, value)| value).unwrap_or_default()
 }

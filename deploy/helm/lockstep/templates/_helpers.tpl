@@ -48,3 +48,17 @@ never changes how existing clients connect. With --reuse-values, these values ca
 {{- end -}}
 {{- if $api.tlsSecret }}true{{ end -}}
 {{- end }}
+
+{{- /* Yields "true" if the nodes accept relays, and nothing otherwise. With --reuse-values, `relay` can be missing. */ -}}
+{{- define "lockstep.acceptsRelays" -}}
+{{- $relay := .Values.relay | default dict -}}
+{{- if $relay.enabled -}}
+{{- if not (contains "$(POD_NAME)" ($relay.advertise | default "")) -}}
+{{- fail "relay.advertise must contain $(POD_NAME), as in $(POD_NAME).relay.example.net:7783, because each node needs an address of its own" -}}
+{{- end -}}
+{{- if and $relay.allowFrom (not .Values.networkPolicy.enabled) -}}
+{{- fail "relay.allowFrom has no effect without networkPolicy.enabled" -}}
+{{- end -}}
+true
+{{- end -}}
+{{- end }}

@@ -32,6 +32,14 @@ spec:
       from:
         {{- toYaml . | nindent 8 }}
       {{- end }}
+    {{- if include "lockstep.acceptsRelays" . }}
+    - ports:
+        - port: relay
+      {{- with .Values.relay.allowFrom }}
+      from:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
+    {{- end }}
     {{- if .Values.api.expose }}
     - ports:
         - port: api

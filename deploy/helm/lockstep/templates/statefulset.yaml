@@ -1,4 +1,5 @@
 {{- $protected := include "lockstep.protected" . -}}
+{{- $acceptsRelays := include "lockstep.acceptsRelays" . -}}
 {{- $secretsAllow := .Values.secretsAllow -}}
 {{- if and $protected (not $secretsAllow) -}}
 {{- $secretsAllow = list "/etc/lockstep/secrets" "/etc/ssl/certs" -}}
@@ -144,6 +145,12 @@ spec:
             {{- end }}
             - name: LOCKSTEP_ADVERTISE
               value: $(POD_NAME).{{ include "lockstep.domain" . }}:7781
+            {{- if $acceptsRelays }}
+            - name: LOCKSTEP_RELAY_LISTEN
+              value: {{ printf "%s:7783" .Values.listenAddress | quote }}
+            - name: LOCKSTEP_RELAY_ADVERTISE
+              value: {{ .Values.relay.advertise | quote }}
+            {{- end }}
             - name: LOCKSTEP_JOIN_TOKEN_FILE
               value: /run/secrets/lockstep/join-token
             - name: LOCKSTEP_LOG
@@ -161,6 +168,10 @@ spec:
               containerPort: 7781
             - name: metrics
               containerPort: 7782
+            {{- if $acceptsRelays }}
+            - name: relay
+              containerPort: 7783
+            {{- end }}
           # Allow five minutes for opening the store on a slow volume.
           startupProbe:
             httpGet:
