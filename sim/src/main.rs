@@ -7,7 +7,7 @@
 //!
 //! - `runner` builds a seed's world and runs one or many seeds.
 //! - `operator` sends commands to the HTTP API.
-//! - `hosts` runs the Lockstep nodes.
+//! - `hosts` runs the Lockstep nodes and relays.
 //! - `trace` collects the output of a run and counts the code paths that it covered.
 //! - `checks` holds the invariants and the final verification.
 //! - `scenarios` generates a seed's options and scripts situations that random faults rarely produce.
@@ -136,6 +136,18 @@ enum Command {
         #[arg(long, default_value_t = RUNS_PER_ROUND, value_parser = clap::value_parser!(u64).range(1..))]
         count: u64,
     },
+    /// Run with a source that nodes reach only through a relay, each run in its own process
+    Relays {
+        /// The first run
+        #[arg(long, default_value_t = 0)]
+        first: u64,
+        /// The number of runs
+        #[arg(long, default_value_t = 8, value_parser = clap::value_parser!(u64).range(1..))]
+        count: u64,
+        /// Repeat each run and check that the output is identical
+        #[arg(long)]
+        twice: bool,
+    },
     /// Run the given seeds again
     Replay {
         /// The seeds to run (default: all recorded regression seeds)
@@ -167,6 +179,7 @@ fn main() -> ExitCode {
         Command::Profiles { cases, first, count } => {
             runner::profiles::run(&cases, first, count, processors())
         }
+        Command::Relays { first, count, twice } => runner::relays::run(first, count, twice, processors()),
         Command::Meta { seed, count } => runner::swarm::check_determinism(seed, count),
         Command::Replay { seeds } => runner::swarm::replay(&seeds),
     };

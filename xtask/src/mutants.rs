@@ -24,8 +24,8 @@ const FOLDER: &str = "mutants";
 /// The variable that names the active bug.
 const SWITCH: &str = "KNOWN_BUG";
 const NONE: &str = "";
-/// Seeds from here on run a broker profile. No lower seed reaches a bug that is listed with one of them.
-const FIRST_PROFILE_SEED: u64 = 9_000_000_000;
+/// Seeds from here on run a broker profile or a relay. No lower seed reaches a bug that is listed with one of them.
+const FIRST_RESERVED_SEED: u64 = 9_000_000_000;
 
 /// Tries up to `count` seeds from `first` on each bug. Without `first`, it starts with the seed that
 /// `sim/README.md` lists for the bug.
@@ -41,7 +41,7 @@ pub fn run(named: &[String], first: Option<u64>, count: u64) -> Result<()> {
     for name in chosen {
         let known = listed.get(&name).copied().flatten().filter(|_| first.is_none());
         let by_known = known.map(|seed| search(&binary, &name, seed, 1)).transpose()?.flatten();
-        let from = first.or(known.filter(|seed| *seed >= FIRST_PROFILE_SEED)).unwrap_or(1);
+        let from = first.or(known.filter(|seed| *seed >= FIRST_RESERVED_SEED)).unwrap_or(1);
         let found = match by_known.filter(FailedSeed::is_by_invariant) {
             Some(found) => Some(found),
             None => search(&binary, &name, from, count)?,

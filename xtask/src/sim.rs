@@ -24,6 +24,10 @@ const SHORT_PROFILES: [&str; 2] = ["from-event-hubs", "to-event-hubs"];
 /// The first three runs of a profile are its scripts and at least one run with random faults.
 const PROFILE_RUNS: u64 = 3;
 const NIGHTLY_PROFILE_RUNS: u64 = 12;
+/// The first run with a relay is its script, and the next seven have random faults.
+const SHORT_RELAY_RUNS: u64 = 2;
+const FULL_RELAY_RUNS: u64 = 12;
+const NIGHTLY_RELAY_RUNS: u64 = 100;
 /// The default number of seeds that may be tried for each planted bug.
 const MUTANT_SEEDS: u64 = 1_000;
 
@@ -89,6 +93,12 @@ enum Mode {
         #[arg(allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// Run with a source that nodes reach only through a relay: [--first N] [--count C] [--twice]
+    #[command(disable_help_flag = true)]
+    Relays {
+        #[arg(allow_hyphen_values = true)]
+        arguments: Vec<String>,
+    },
     /// Run the given seeds, or those of sim/regressions.txt, without printing their traces
     Replay { seeds: Vec<u64> },
     /// Plant each bug of sim/mutants in a copy of the last commit, and check that an invariant catches it
@@ -118,6 +128,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
         }
         Some(Mode::Scene { arguments }) => (false, [&["scene".to_owned()], &arguments[..]].concat()),
         Some(Mode::Profiles { arguments }) => (false, [&["profiles".to_owned()], &arguments[..]].concat()),
+        Some(Mode::Relays { arguments }) => (false, [&["relays".to_owned()], &arguments[..]].concat()),
         Some(Mode::Replay { seeds }) => {
             (false, ["replay".to_owned()].into_iter().chain(seeds.iter().map(u64::to_string)).collect())
         }
@@ -132,27 +143,36 @@ pub fn run_short(binary: &Path) -> Result<()> {
     simulate(binary, &seeds("meta", Some(FIRST_FIXED_SEED), META_SEEDS))?;
     simulate(binary, &seeds("seeds", Some(FIRST_FIXED_SEED + META_SEEDS), SHORT_SEEDS))?;
     simulate(binary, &profiles(&SHORT_PROFILES, 0, PROFILE_RUNS))?;
+    simulate_relays(binary, SHORT_RELAY_RUNS)?;
     simulate(binary, &transitions(Some(FIRST_FIXED_SEED), Some(SHORT_TRANSITION_FAULTS)))
 }
 
-/// Runs the simulation's part of the full suite: the regression seeds, more fixed seeds, every profile, and `seed`,
-/// which also runs every scene and transition.
+/// Runs the simulation's part of the full suite: the regression seeds, more fixed seeds, every profile, runs with a
+/// relay, and `seed`, which also runs every scene and transition.
 pub fn run_full(binary: &Path, seed: u64) -> Result<()> {
     simulate(binary, &["replay".to_owned()])?;
     simulate(binary, &seeds("meta", Some(FIRST_FIXED_SEED), META_SEEDS))?;
     simulate(binary, &seeds("seeds", Some(FIRST_FIXED_SEED + META_SEEDS), FULL_SEEDS))?;
     simulate(binary, &profiles(&[], 0, PROFILE_RUNS))?;
+    simulate_relays(binary, FULL_RELAY_RUNS)?;
     simulate(binary, &seeds("seeds", Some(seed), 1))?;
     simulate(binary, &["scenes".to_owned(), seed_flag(Some(seed))])?;
     simulate(binary, &transitions(Some(seed), Some(FULL_TRANSITION_FAULTS)))
 }
 
-/// Runs new seeds for `minutes`, every transition with every fault, and new runs of every profile.
+/// Runs new seeds for `minutes`, every transition with every fault, and new runs of every profile and with a relay.
 pub fn run_nightly(minutes: u64) -> Result<()> {
     let binary = Binaries::build_for_long_simulation()?.simulation;
     simulate(&binary, &swarm(None, minutes))
         .and(simulate(&binary, &transitions(None, None)))
         .and(simulate(&binary, &profiles(&[], fresh_seed(), NIGHTLY_PROFILE_RUNS)))
+        .and(simulate(&binary, &relays(fresh_seed(), NIGHTLY_RELAY_RUNS)))
+}
+
+/// Runs the first `count` runs with a relay, and then another run twice to check its determinism.
+fn simulate_relays(binary: &Path, count: u64) -> Result<()> {
+    simulate(binary, &relays(0, count))?;
+    simulate(binary, &[relays(count, 1), vec!["--twice".to_owned()]].concat())
 }
 
 fn seed_flag(seed: Option<u64>) -> String {
@@ -175,6 +195,10 @@ fn transitions(seed: Option<u64>, sample: Option<u64>) -> Vec<String> {
 fn profiles(cases: &[&str], first: u64, count: u64) -> Vec<String> {
     let flags = ["profiles".to_owned(), format!("--first={first}"), format!("--count={count}")];
     flags.into_iter().chain(cases.iter().map(|case| (*case).to_owned())).collect()
+}
+
+fn relays(first: u64, count: u64) -> Vec<String> {
+    vec!["relays".to_owned(), format!("--first={first}"), format!("--count={count}")]
 }
 
 fn simulate(binary: &Path, arguments: &[String]) -> Result<()> {

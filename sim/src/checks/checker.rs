@@ -20,6 +20,7 @@ use crate::model::group_offsets::OffsetRewind;
 use crate::model::intent::Intent;
 use crate::model::memory_limits::MemoryLimits;
 use crate::model::mirrors::{FillMethod, MirrorModels};
+use crate::model::relay::RelayEvent;
 use crate::model::source_history::{PartitionHistory, SourceHistory, TopicPartition};
 use crate::model::stopped_topics::StoppedTopics;
 
@@ -48,6 +49,8 @@ pub enum Observation<'a> {
     OffsetRewound(&'a OffsetRewind),
     /// A client of the destination's was answered after so long.
     ClientLatency(Duration),
+    /// An event of a run with a relay.
+    Relay(RelayEvent<'a>),
     /// Both clusters' logs as they are now.
     Logs(&'a ClusterLogs<'a>),
     /// What the node shows now.

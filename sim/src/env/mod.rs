@@ -5,5 +5,7 @@ pub(crate) mod clusters;
 pub(crate) mod disk;
 pub(crate) mod network;
 pub(crate) mod peer_network;
+pub(crate) mod relays;
 pub(crate) mod rng;
+pub(crate) mod tap;
 pub(crate) mod time;

@@ -13,6 +13,7 @@ use crate::faults::controller_loss::ControllerLoss;
 use crate::faults::fleet::{CutDirection, CutTarget};
 use crate::faults::plan::FaultKind;
 use crate::faults::recreated_topic::{self, RecreatedLogs};
+use crate::faults::relay::{RelayCutTarget, RelayFault};
 use crate::model::expected_failures::ExpectedFailures;
 use crate::model::failback_topic::is_failback_topic;
 use crate::model::group_offsets::OffsetMonitor;
@@ -39,6 +40,8 @@ pub struct FaultInjector {
     pub offset_monitor: OffsetMonitor,
     /// Of the fleet.
     pub nodes: &'static [&'static str],
+    /// The hosts of the relay processes. They lie between the nodes and the source, if there are any.
+    pub relays: &'static [&'static str],
     /// Of what lasts.
     endings: Vec<(Duration, FaultEnd)>,
 }
@@ -93,6 +96,7 @@ impl FaultInjector {
             stopped: StoppedTopics::default(),
             offset_monitor: positions,
             nodes,
+            relays: &[],
             endings: Vec::new(),
         }
     }
@@ -109,6 +113,12 @@ impl FaultInjector {
         let until = |lasts: Duration| (now + lasts).min(last);
         match *kind {
             FaultKind::Node { .. } | FaultKind::Fleet(_) | FaultKind::Machine(_) => {}
+            FaultKind::Relay(RelayFault::Kill { .. } | RelayFault::Replace) => {}
+            FaultKind::Relay(RelayFault::Cut { processes, from, direction, lasts }) => {
+                for relay in processes.select(self.relays) {
+                    self.cut_from(sim, relay, self.relay_peers(from), direction, until(lasts));
+                }
+            }
             FaultKind::Broker { side, broker, stop, down_for } => {
                 if self.side(side).cluster.with(|state| state.is_up(broker)) {
                     self.side(side).cluster.stop_broker(broker, stop);
@@ -133,7 +143,8 @@ impl FaultInjector {
                 self.endings.push((until(lasts), FaultEnd::Requests { side, number }));
             }
             FaultKind::Network { which, side, broker, arrives_later, lasts } => {
-                let (node, other) = (self.node(which), side.host(broker));
+                let clients = self.clients_of(side);
+                let (node, other) = (clients[which as usize % clients.len()], side.host(broker));
                 let direction = if arrives_later { CutDirection::Held } else { CutDirection::Both };
                 sever(sim, node, other, direction);
                 self.endings.push((until(lasts), FaultEnd::Cut { node, other, direction }));
@@ -163,6 +174,26 @@ impl FaultInjector {
         self.nodes[which as usize % self.nodes.len()]
     }
 
+    /// Returns the hosts that open Lockstep's connections to the brokers of a cluster.
+    fn clients_of(&self, side: Side) -> &'static [&'static str] {
+        if side == Side::Source && !self.relays.is_empty() { self.relays } else { self.nodes }
+    }
+
+    /// Returns the hosts over which a node's connections to a cluster leave the node.
+    fn next_hops(&self, side: Side) -> &'static [&'static str] {
+        if side == Side::Source && !self.relays.is_empty() { self.relays } else { side.spec().hosts }
+    }
+
+    fn relay_peers(&self, target: RelayCutTarget) -> Vec<&'static str> {
+        let brokers = Side::Source.spec().hosts;
+        match target {
+            RelayCutTarget::Node(which) => vec![self.node(which)],
+            RelayCutTarget::Nodes => self.nodes.to_vec(),
+            RelayCutTarget::Source => brokers.to_vec(),
+            RelayCutTarget::Everyone => [self.nodes, brokers].concat(),
+        }
+    }
+
     /// Nothing passes between the node and these hosts, that way, until then.
     pub fn cut(
         &mut self,
@@ -172,7 +203,7 @@ impl FaultInjector {
         direction: CutDirection,
         until: Duration,
     ) {
-        let brokers = |side: Side| side.spec().hosts.iter().copied();
+        let brokers = |side: Side| self.next_hops(side).iter().copied();
         let peers = self.nodes.iter().copied().filter(|peer| *peer != node);
         let others: Vec<&'static str> = match from {
             CutTarget::Node(which) => {
@@ -185,6 +216,17 @@ impl FaultInjector {
                 peers.chain(Side::BOTH.into_iter().flat_map(brokers)).chain([OPERATOR_HOST]).collect()
             }
         };
+        self.cut_from(sim, node, others, direction, until);
+    }
+
+    fn cut_from(
+        &mut self,
+        sim: &Sim<'_>,
+        node: &'static str,
+        others: Vec<&'static str>,
+        direction: CutDirection,
+        until: Duration,
+    ) {
         tracing::info!("cut: {node} from {others:?}");
         for other in others {
             sever(sim, node, other, direction);
@@ -202,7 +244,7 @@ impl FaultInjector {
         self.endings.push((until, FaultEnd::BrokerBack { side, broker }));
         let others = side.spec().hosts.iter().filter(|host| cut.with_nodes && **host != side.host(broker));
         for &other in others {
-            for &node in self.nodes {
+            for &node in self.clients_of(side) {
                 sever(sim, node, other, CutDirection::Both);
                 self.endings.push((until, FaultEnd::Cut { node, other, direction: CutDirection::Both }));
             }

@@ -13,3 +13,4 @@ pub(crate) mod machine;
 mod partial_markers;
 pub(crate) mod plan;
 pub(crate) mod recreated_topic;
+pub(crate) mod relay;

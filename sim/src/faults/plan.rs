@@ -18,6 +18,7 @@ pub use crate::faults::fleet::FleetFault;
 use crate::faults::interceptor::{APIS, ERRORS_AFTER_APPEND, ERRORS_BEFORE_APPEND, RequestFault};
 pub use crate::faults::machine::MachineFault;
 use crate::faults::recreated_topic::RecreatedLogs;
+use crate::faults::relay::RelayFault;
 
 const FAULTS_MAX: u64 = 16;
 /// From immediately up to longer than any timeout of consensus.
@@ -47,6 +48,8 @@ pub enum FaultKind {
     Fleet(FleetFault),
     /// Of what a node runs on.
     Machine(MachineFault),
+    /// A fault of the relay, in a run that has one.
+    Relay(RelayFault),
     /// A broker ends and comes back.
     Broker { side: Side, broker: i32, stop: Stop, down_for: Duration },
     /// A broker loses its controller and goes on answering.
@@ -240,6 +243,7 @@ impl FaultKind {
             Self::Node { .. } => "node ends",
             Self::Fleet(fault) => fault.name(),
             Self::Machine(fault) => fault.name(),
+            Self::Relay(fault) => fault.name(),
             Self::Broker { .. } => "broker ends",
             Self::CutOff(_) => "broker loses its controller",
             Self::MoveLeader { .. } => "partition leader moves",
@@ -293,6 +297,7 @@ impl fmt::Display for FaultKind {
         match self {
             Self::Fleet(fault) => fault.fmt(f),
             Self::Machine(fault) => fault.fmt(f),
+            Self::Relay(fault) => fault.fmt(f),
             Self::CutOff(fault) => fault.fmt(f),
             Self::Node { crash, changes, down_for, .. } => {
                 let crash = match crash {

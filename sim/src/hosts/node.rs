@@ -11,11 +11,13 @@ use actors::support::clock::{Clocks, Uptime, WallClock};
 use catalog::command::NodeDescription;
 use catalog::{Action, CommandError, NodeId, fleet};
 use consensus::{Consensus, DiskDelay, SubmitError};
+use kafka::client::Dial;
 use lockstep::status;
 use lockstep::wiring::Wiring;
 use parking_lot::Mutex;
 use peers::address_book::Addresses;
 use peers::{Call, DeferredTransport, Security, Transport};
+use relay::Hub;
 use tokio::sync::watch;
 
 use crate::checks::checker::{Checker, ProcessObserver};
@@ -27,6 +29,8 @@ use crate::env::time::MachineClock;
 use crate::faults::epoch_exhaustion;
 use crate::hosts::node_api::{self, SimApiListener};
 use crate::hosts::node_handle::{self, NodeHandle, RaftStatus};
+use crate::hosts::node_relays::NodeRelays;
+use crate::model::relay::RelayModel;
 
 /// The first one founds the fleet, the others join it. A fleet has some of them.
 pub const HOSTS: [&str; 5] = ["node-1", "node-2", "node-3", "node-4", "node-5"];
@@ -45,6 +49,7 @@ pub struct NodeHost {
     pub credit: CreditLimits,
     snapshot_policy: (u64, u64),
     uses_up_fill_ids: bool,
+    relay: Option<RelayModel>,
     /// Its store was founded: from then on it must open whatever happens.
     founded: AtomicBool,
     /// It is to join a fleet that there is, also the one that once founded it.
@@ -76,6 +81,8 @@ pub struct SharedNodeConfig {
     /// Entries between snapshots, and kept behind one.
     pub snapshot_policy: (u64, u64),
     pub uses_up_fill_ids: bool,
+    /// Set if the source is behind a relay.
+    pub relay: Option<RelayModel>,
 }
 
 impl NodeHost {
@@ -86,7 +93,7 @@ impl NodeHost {
         rng: SharedRng,
         common: SharedNodeConfig,
     ) -> Arc<Self> {
-        let SharedNodeConfig { hosts, checker, operator, credit, snapshot_policy: log, uses_up_fill_ids } =
+        let SharedNodeConfig { hosts, checker, operator, credit, snapshot_policy, uses_up_fill_ids, relay } =
             common;
         Arc::new(Self {
             slot: place,
@@ -98,8 +105,9 @@ impl NodeHost {
             checker,
             operator,
             credit,
-            snapshot_policy: log,
+            snapshot_policy,
             uses_up_fill_ids,
+            relay,
             founded: AtomicBool::new(false),
             joins: AtomicBool::new(place > 0),
             membership: Arc::default(),
@@ -145,13 +153,14 @@ impl NodeHost {
             registry: None,
         };
         self.set_view(Some(view.clone()));
-        let dial = Arc::new(SimDial::new(self.rng.clone()));
         let fleet = status::StatusCollector {
             node_id: node,
             peers: Arc::new(peers.clone()),
             registry: Arc::default(),
             tls: Arc::default(),
+            relays: Hub::default(),
         };
+        let dial = self.dial(&fleet.relays, &consensus).await?;
         let (stop, stops) = watch::channel(false);
         let api = node_api::api_state(&consensus, &fleet, dial.clone(), &self.clock, &self.rng);
         let wiring = Wiring::new(consensus, peers, fleet);
@@ -199,6 +208,15 @@ impl NodeHost {
         Ok(())
     }
 
+    /// Returns the node's dialer. Only a run with a relay starts the hub's tasks.
+    async fn dial(&self, hub: &Hub, consensus: &Consensus) -> std::io::Result<Arc<dyn Dial>> {
+        let direct = Arc::new(SimDial::new(self.rng.clone()));
+        let Some(model) = self.relay.clone() else { return Ok(direct) };
+        NodeRelays { node: self.name, model, checker: self.checker.clone() }
+            .start(hub, consensus, direct)
+            .await
+    }
+
     async fn open(
         &self,
         disk_handle: &DiskHandle,
@@ -216,7 +234,7 @@ impl NodeHost {
     async fn start(
         &self,
         wiring: &Wiring,
-        dial: Arc<SimDial>,
+        dial: Arc<dyn Dial>,
         listener: SimPeerListener,
     ) -> anyhow::Result<(Transport, Engine)> {
         let consensus = &wiring.consensus;

@@ -8,6 +8,7 @@ use std::time::Duration;
 use actors::support::clock::WallClock;
 use axum::serve::Listener;
 use consensus::Consensus;
+use kafka::client::Dial;
 use lockstep::api::Api;
 use lockstep::api::auth::{AccessControl, Caller};
 use lockstep::api::entropy::Entropy;
@@ -16,7 +17,6 @@ use lockstep::status::StatusCollector;
 use metrics_exporter_prometheus::PrometheusBuilder;
 use turmoil::net::{TcpListener, TcpStream};
 
-use crate::env::network::SimDial;
 use crate::env::rng::SharedRng;
 use crate::env::time::MachineClock;
 
@@ -58,7 +58,7 @@ impl Listener for SimApiListener {
 pub fn api_state(
     consensus: &Consensus,
     fleet: &StatusCollector,
-    dial: Arc<SimDial>,
+    dial: Arc<dyn Dial>,
     clock: &MachineClock,
     rng: &SharedRng,
 ) -> Api {

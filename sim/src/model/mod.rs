@@ -13,6 +13,7 @@ pub(crate) mod lifecycle;
 pub(crate) mod memory_limits;
 pub(crate) mod mirrors;
 pub(crate) mod oracle;
+pub(crate) mod relay;
 pub(crate) mod requests;
 pub(crate) mod source_history;
 pub(crate) mod source_topic;

@@ -32,6 +32,7 @@ impl fmt::Display for ApiRequest {
 /// With which the fleet's members are spoken of.
 const NODES: &str = "/lockstep/v1/nodes";
 const CLUSTERS: &str = "/lockstep/v1/clusters";
+pub const RELAYS: &str = "/lockstep/v1/relays";
 /// Every mirror in one page.
 pub const MIRRORS: &str = "/kafka/v3/clusters/-/links/-/mirrors?page_size=1000";
 
@@ -42,6 +43,19 @@ impl ApiRequest {
 
     pub fn get(target: impl Into<String>) -> Self {
         Self::new("GET", target.into())
+    }
+
+    /// Builds a request whose effect the model catalog does not follow.
+    pub fn post(target: impl Into<String>, body: Value) -> Self {
+        Self { body: Some(body), ..Self::new("POST", target.into()) }
+    }
+
+    pub fn create_relay(name: &str) -> Self {
+        Self::post(RELAYS, json!({"name": name}))
+    }
+
+    pub fn delete_relay(name: &str) -> Self {
+        Self::new("DELETE", format!("{RELAYS}/{name}"))
     }
 
     pub fn create_cluster(

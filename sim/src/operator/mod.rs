@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use catalog::NodeId;
 use parking_lot::{Mutex, MutexGuard};
+use relay::Token;
 use tokio::sync::oneshot;
 
 use crate::checks::checker::{Checker, Observation};
@@ -21,6 +22,7 @@ use crate::env::time::SimTime;
 use crate::hosts::node::{NodeHost, RemovalScheduler};
 use crate::hosts::node_handle::NodeHandle;
 use crate::model::intent::{self, Intent};
+use crate::model::relay::RelayModel;
 use crate::model::requests::{self, ApiRequest};
 use crate::operator::http::{HttpError, HttpResponse};
 use crate::operator::next_command::CommandGenerator;
@@ -90,8 +92,9 @@ impl Operator {
         time: SimTime,
         driver: Option<TransitionDriver>,
         stage: Option<Stage>,
+        relay: Option<RelayModel>,
     ) -> Self {
-        let wishes = CommandGenerator::new(options, time, driver, stage);
+        let wishes = CommandGenerator::new(options, time, driver, stage, relay);
         Self(Arc::new(Mutex::new(OperatorState { generator: wishes, is_done: false, is_stopped: false })))
     }
 
@@ -109,6 +112,7 @@ impl Operator {
     /// What no request may be answered with.
     pub async fn run(self, node_hosts: Vec<Arc<NodeHost>>, checker: Checker) -> turmoil::Result {
         let stage = self.state().generator.stage();
+        let relay = self.state().generator.relay.clone();
         let (mut place, mut settled) = (0, None::<NodeHandle>);
         loop {
             let node_host = &node_hosts[place];
@@ -119,7 +123,13 @@ impl Operator {
                 }
                 continue;
             };
-            let session = ApiSession { node_host, view: &view, checker: &checker, stage: stage.as_ref() };
+            let session = ApiSession {
+                node_host,
+                view: &view,
+                checker: &checker,
+                stage: stage.as_ref(),
+                relay: relay.as_ref(),
+            };
             let next = self.send_next(&session).await?;
             match next {
                 NextNode::Here => settled = Some(view),
@@ -182,6 +192,7 @@ struct ApiSession<'a> {
     view: &'a NodeHandle,
     checker: &'a Checker,
     stage: Option<&'a Stage>,
+    relay: Option<&'a RelayModel>,
 }
 
 impl ApiSession<'_> {
@@ -220,8 +231,8 @@ impl ApiSession<'_> {
         if outcome == RequestOutcome::InvalidResponse {
             return Err(format!("the API of {name} answers {response:?} to {request}").into());
         }
-        if let (Some(stage), Ok(response @ HttpResponse { status: 400.., .. })) = (self.stage, &response) {
-            stage.record_refusal(response.error().1);
+        if let Ok(response) = &response {
+            self.share_response(request, response)?;
         }
         if request.intents.len() > 1 {
             self.report_each_outcome(request, &response, &outcome);
@@ -241,6 +252,22 @@ impl ApiSession<'_> {
                 NextNode::Elsewhere
             }
         })
+    }
+
+    /// Passes a response to the script, and a new token to the relay processes.
+    fn share_response(&self, request: &ApiRequest, response: &HttpResponse) -> turmoil::Result {
+        if let Some(stage) = self.stage {
+            if response.status >= 400 {
+                stage.record_refusal(response.error().1);
+            }
+            stage.record_response(request, response.status, &response.body);
+        }
+        if let Some(relay) =
+            self.relay.filter(|_| request.target == requests::RELAYS && response.status == 201)
+        {
+            relay.record_token(Token::parse(response.body["token"].as_str().unwrap_or_default())?);
+        }
+        Ok(())
     }
 
     fn report_outcome(&self, request: &ApiRequest, outcome: &RequestOutcome) {

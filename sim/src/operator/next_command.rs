@@ -8,10 +8,12 @@ use catalog::fleet::NodeState;
 use catalog::{Catalog, Link, LinkId, MirrorStatus, MirrorTopic, NodeId};
 
 use crate::env::clusters::{self, ClusterSpec, DESTINATION, SOURCE, Side, UNREACHABLE};
+use crate::env::relays;
 use crate::env::rng::SeededRng;
 use crate::env::time::SimTime;
 use crate::model::failback_topic::is_failback_topic;
 use crate::model::intent::MANUAL_MIRROR_INFIX;
+use crate::model::relay::RelayModel;
 use crate::model::requests::{self, ApiRequest};
 use crate::scenarios::failback::FailbackDriver;
 use crate::scenarios::options::SimOptions;
@@ -65,6 +67,8 @@ pub struct CommandGenerator {
     driver: Option<TransitionDriver>,
     /// A script chooses all commands until it is complete.
     stage: Option<Stage>,
+    /// Set if the source is behind a relay.
+    pub relay: Option<RelayModel>,
     /// When the link with data is to go, and which it was then.
     link_ends: Option<(Duration, Option<LinkId>)>,
 }
@@ -75,6 +79,7 @@ impl CommandGenerator {
         time: SimTime,
         driver: Option<TransitionDriver>,
         stage: Option<Stage>,
+        relay: Option<RelayModel>,
     ) -> Self {
         Self {
             rng: SeededRng::new(options.seed, "operator"),
@@ -101,6 +106,7 @@ impl CommandGenerator {
             failback: options.failback.clone().map(FailbackDriver::new),
             driver,
             stage,
+            relay,
             link_ends: link_ends_at(options).map(|at| (at, None)),
         }
     }
@@ -138,6 +144,9 @@ impl CommandGenerator {
     }
 
     pub fn next(&mut self, catalog: &Catalog) -> Option<ApiRequest> {
+        if let Some(request) = self.relay.as_ref().and_then(|relay| relay.next_request(catalog)) {
+            return Some(request);
+        }
         if let Some(cluster) = clusters::ALL.iter().find(|c| !catalog.clusters.contains_key(c.name)) {
             return Some(self.create_cluster(cluster));
         }
@@ -358,7 +367,11 @@ impl CommandGenerator {
         // The one that never answers can only be registered without being asked.
         let asks_brokers = self.rng.percent(50) && cluster.name != UNREACHABLE.name;
         let id = if cluster.name == DESTINATION.name { self.destination_id } else { cluster.id };
-        ApiRequest::create_cluster(&ClusterSpec { id, ..*cluster }, &self.client_configs, asks_brokers)
+        let mut configs = self.client_configs.clone();
+        if self.relay.is_some() && cluster.name == SOURCE.name {
+            configs.insert(relays::CONFIG_KEY.to_owned(), relays::NAME.to_owned());
+        }
+        ApiRequest::create_cluster(&ClusterSpec { id, ..*cluster }, &configs, asks_brokers)
     }
 
     fn mirror(&mut self, link: &Link) -> ApiRequest {

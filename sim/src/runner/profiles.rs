@@ -23,12 +23,7 @@ pub fn run(names: &[String], first: u64, count: u64, at_once: usize) -> Result<(
         .collect();
     let outcomes = map_parallel(&runs, at_once, |(name, seed)| {
         let output = swarm::run_seed(*seed)?;
-        println!("{name}: {}", String::from_utf8_lossy(&output.stdout).lines().last().unwrap_or_default());
-        if output.status.success() {
-            return Ok(None);
-        }
-        eprintln!("{}{}", String::from_utf8_lossy(&output.stderr), swarm::replay_command(*seed));
-        Ok(Some(*seed))
+        Ok((!swarm::report(name, *seed, &output)).then_some(*seed))
     })?;
     let failed: Vec<u64> = outcomes.into_iter().flatten().collect();
     println!("{} runs with profiles, {} failed", runs.len(), failed.len());

@@ -68,6 +68,15 @@ pub fn replay_command(seed: u64) -> String {
     format!("to repeat: cargo xtask sim --seed {seed}")
 }
 
+/// Prints the last line of a seed's output and, if the seed failed, its error. Returns true if the seed passed.
+pub fn report(name: &str, seed: u64, output: &Output) -> bool {
+    println!("{name}: {}", String::from_utf8_lossy(&output.stdout).lines().last().unwrap_or_default());
+    if !output.status.success() {
+        eprintln!("{}{}", String::from_utf8_lossy(&output.stderr), replay_command(seed));
+    }
+    output.status.success()
+}
+
 /// The totals over all seeds.
 #[derive(Default)]
 struct SwarmTotals {
@@ -207,14 +216,9 @@ fn simulated_time(line: &str) -> Option<Duration> {
 pub fn check_determinism(first: u64, count: u64) -> Result<()> {
     let mut all = String::new();
     for seed in (0..count).map(|place| first.wrapping_add(place)) {
-        let (a, b) = (run_seed(seed)?, run_seed(seed)?);
-        let (text, again) = (String::from_utf8_lossy(&a.stdout), String::from_utf8_lossy(&b.stdout));
-        if let Some((number, left, right)) = first_difference(&text, &again) {
-            bail!(
-                "seed {seed} isn't repeatable: line {number} was\n  {left}\nand then\n  {right}\n{}",
-                replay_command(seed)
-            );
-        }
+        let a = run_seed(seed)?;
+        check_repeats(seed, &a)?;
+        let text = String::from_utf8_lossy(&a.stdout);
         ensure!(a.status.success(), "{}{}", String::from_utf8_lossy(&a.stderr), replay_command(seed));
         ensure!(!all.contains(&*text), "seed {seed} is like the one before");
         println!("twice the same: {}", text.lines().last().unwrap_or_default());
@@ -222,6 +226,22 @@ pub fn check_determinism(first: u64, count: u64) -> Result<()> {
     }
     let missing: Vec<&str> = REQUIRED_TRACE_TEXTS.into_iter().filter(|what| !all.contains(what)).collect();
     ensure!(missing.is_empty(), "in none of {count} seeds from {first} on was there {missing:?}");
+    Ok(())
+}
+
+/// Runs a seed again and compares its output with that of the `first` run.
+///
+/// # Errors
+/// Returns the first difference.
+pub fn check_repeats(seed: u64, first: &Output) -> Result<()> {
+    let second = run_seed(seed)?;
+    let (text, again) = (String::from_utf8_lossy(&first.stdout), String::from_utf8_lossy(&second.stdout));
+    if let Some((number, left, right)) = first_difference(&text, &again) {
+        bail!(
+            "seed {seed} isn't repeatable: line {number} was\n  {left}\nand then\n  {right}\n{}",
+            replay_command(seed)
+        );
+    }
     Ok(())
 }
 

@@ -231,6 +231,7 @@ impl Invariant for CommandsAreDurable {
             | Observation::Applied(_)
             | Observation::Owners(..)
             | Observation::ClientLatency(_)
+            | Observation::Relay(_)
             | Observation::Logs(_)
             | Observation::Status(_)
             | Observation::OffsetRewound(_)

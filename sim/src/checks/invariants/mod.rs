@@ -25,6 +25,10 @@ mod lv1_mirrors_converge;
 mod lv2_transitions_finish;
 mod lv3_no_starvation;
 mod ow1_healthy_owners_keep_partitions;
+mod rl1_reads_only;
+mod rl2_allowed_routes;
+mod rl3_deletion_cuts_off;
+mod rl4_outage_is_named;
 #[cfg(test)]
 mod tests;
 
@@ -79,5 +83,9 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<lv2_transitions_finish::TransitionsFinish>::default(),
         Box::<lv1_mirrors_converge::Converges>::default(),
         Box::<lv3_no_starvation::NoStarvation>::default(),
+        Box::<rl1_reads_only::ReadsOnly>::default(),
+        Box::<rl2_allowed_routes::AllowedRoutes>::default(),
+        Box::<rl3_deletion_cuts_off::DeletionCutsOff>::default(),
+        Box::<rl4_outage_is_named::OutageIsNamed>::default(),
     ]
 }

@@ -1,6 +1,7 @@
 //! The world of one seed. It creates the hosts on turmoil's network, injects each fault when it is due, and
 //! observes the nodes and logs between steps.
 
+mod relays;
 mod script;
 mod transition;
 mod triggers;
@@ -23,6 +24,7 @@ use crate::checks::progress::{self, ProgressTracker};
 use crate::checks::verifier::{self, StoppedMirrorPartition, Verifier};
 use crate::env::clusters::{self, DESTINATION, Side, UNREACHABLE};
 use crate::env::network::OPERATOR_HOST;
+use crate::env::relays::HOSTS as RELAY_HOSTS;
 use crate::env::rng::SeededRng;
 use crate::env::time::SimTime;
 use crate::faults::cluster::SimCluster;
@@ -31,8 +33,10 @@ use crate::faults::plan::{FaultKind, ScheduledFault};
 use crate::hosts::fleet::SimFleet;
 use crate::hosts::node::{self, SharedNodeConfig};
 use crate::hosts::node_snapshot::NodeSnapshot;
+use crate::hosts::relay::RelayHosts;
 use crate::model::mirrors::MirrorModel;
 use crate::model::oracle::Oracle;
+use crate::model::relay::RelayModel;
 use crate::model::source_history::TopicPartition;
 use crate::operator::Operator;
 use crate::scenarios::busy_destination;
@@ -62,6 +66,7 @@ pub struct World<'a> {
     time: SimTime,
     checker: Checker,
     fleet: SimFleet,
+    relays: Option<RelayHosts>,
     operator: Operator,
     injector: FaultInjector,
     failback: FailbackModel,
@@ -158,11 +163,13 @@ impl World<'_> {
         }
         options.time_limit.iter().for_each(|scenario| scenario.begin(&injector.destination, &time));
         let staged = options.transition.map(|scene| ActiveTransition::install(&injector, scene));
+        let relay = (options.relay_processes > 0).then(RelayModel::default);
         let operator = Operator::new(
             &options,
             time.clone(),
             staged.as_ref().map(|staged| staged.driver.clone()),
             stage.clone(),
+            relay.clone(),
         );
         let common = SharedNodeConfig {
             hosts,
@@ -171,6 +178,7 @@ impl World<'_> {
             credit: options.memory.credit,
             snapshot_policy: options.snapshot_policy,
             uses_up_fill_ids: options.transactions.uses_up_fill_ids,
+            relay: relay.clone(),
         };
         let fleet = SimFleet::new(options.seed, &common, &time, &options.clock_rates);
         for place in &fleet.slots {
@@ -180,6 +188,8 @@ impl World<'_> {
         let node_hosts: Vec<_> = fleet.slots.iter().map(|place| place.node_host.clone()).collect();
         let (person, hearing) = (operator.clone(), checker.clone());
         sim.host(OPERATOR_HOST, move || person.clone().run(node_hosts.clone(), hearing.clone()));
+        let relays = relay
+            .map(|model| RelayHosts::new(&mut sim, options.seed, (injector.relays, hosts), model, &checker));
         let faults = options.faults.iter().rev().cloned().collect();
         let triggers = PendingTriggers::from_options(&options);
         let sizes = ConfigAdmin::from_seed(options.seed, options.busy);
@@ -189,6 +199,7 @@ impl World<'_> {
             time,
             checker,
             fleet,
+            relays,
             operator,
             injector,
             failback: FailbackModel::default(),
@@ -222,6 +233,9 @@ impl World<'_> {
         }
         self.config_admin.alter_if_due(now, &self.injector.source);
         self.fleet.before_step(&mut self.sim, now, now < self.options.busy);
+        if let Some(relays) = &mut self.relays {
+            relays.before_step(&mut self.sim, now);
+        }
         self.time.step_begins();
         let stepped = self.sim.step();
         self.time.step_ends(self.sim.elapsed());
@@ -230,6 +244,7 @@ impl World<'_> {
         self.fleet.after_step(&mut self.sim, now);
         self.advance_script()?;
         self.observe();
+        self.observe_relays();
         self.advance_transition()?;
         match self.checker.violation() {
             Some(violation) => bail!(violation),
@@ -245,6 +260,7 @@ impl World<'_> {
         }
         self.track_progress(now);
         let is_at_rest = self.injector.stopped.clients_are_done(self.options.stops.has_clients)
+            && self.relays.iter().all(RelayHosts::is_settled)
             && self.injector.source.cluster.with(|source| transaction_plan::all_transactions_ended(source));
         let has_come_right = self.operator.is_done() && is_at_rest && self.has_converged();
         if has_come_right {
@@ -305,6 +321,7 @@ impl World<'_> {
             FaultKind::Machine(ref fault) => {
                 self.fleet.inject_machine_fault(&mut self.sim, fault, now, self.options.busy)
             }
+            FaultKind::Relay(fault) => self.inject_relay_fault(fault, now),
             _ => {
                 self.injector.inject(&mut self.sim, &fault.kind, now, self.options.busy);
                 self.observe_logs();
@@ -478,8 +495,9 @@ impl World<'_> {
 
 fn new_injector(options: &Arc<SimOptions>, time: &SimTime, nodes: &'static [&'static str]) -> FaultInjector {
     let embedded = |side| SimCluster::new(side, options.cluster(side), time);
-    let injector =
+    let mut injector =
         FaultInjector::new(embedded(Side::Source), embedded(Side::Destination), Oracle::default(), nodes);
+    injector.relays = &RELAY_HOSTS[..options.relay_processes];
     injector.source.create_topics(&options.topics);
     injector
 }

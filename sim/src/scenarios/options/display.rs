@@ -13,6 +13,9 @@ impl fmt::Display for SimOptions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "seed {}", self.seed)?;
         self.profile.iter().try_for_each(|case| writeln!(f, "  profile: {case}"))?;
+        if self.relay_processes > 0 {
+            writeln!(f, "  the source is behind a relay with {} processes", self.relay_processes)?;
+        }
         writeln!(
             f,
             "  {} nodes, a snapshot every {} entries, {} kept",

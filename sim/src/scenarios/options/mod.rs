@@ -32,6 +32,7 @@ use crate::scenarios::failback::{self, FailbackScenario};
 use crate::scenarios::isolated_owner;
 use crate::scenarios::many_gaps;
 use crate::scenarios::profiles::{self, Case};
+use crate::scenarios::relays;
 use crate::scenarios::scripted::{self, ScriptedScene};
 use crate::scenarios::time_limits;
 use crate::scenarios::topic_recreated;
@@ -169,11 +170,13 @@ pub struct SimOptions {
     pub script: Option<ScriptedScene>,
     pub transition: Option<TransitionScenario>,
     pub profile: Option<Case>,
+    /// The number of relay processes. With none, nodes connect to the source directly.
+    pub relay_processes: usize,
 }
 
 impl SimOptions {
     pub fn from_seed(seed: u64) -> Self {
-        if let Some(options) = profiles::options_of(seed) {
+        if let Some(options) = profiles::options_of(seed).or_else(|| relays::options_of(seed)) {
             return options;
         }
         let mut options = Self::without_scene(seed);
@@ -225,6 +228,7 @@ impl SimOptions {
             script: None,
             transition: None,
             profile: None,
+            relay_processes: 0,
         };
         options.generate_groups(&mut SeededRng::new(seed, "groups"));
         options.generate_start_offsets(&mut SeededRng::new(seed, "log starts"));

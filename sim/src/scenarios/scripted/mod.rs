@@ -23,6 +23,7 @@ use crate::env::rng::SeededRng;
 use crate::model::source_topic::SourceTopic;
 use crate::scenarios::options::SimOptions;
 use crate::scenarios::profiles::{Case, Script};
+use crate::scenarios::relays;
 
 /// The host that runs the script.
 pub const HOST: &str = "script";
@@ -59,6 +60,9 @@ pub enum ScriptedScene {
     /// Only the reserved seeds of the profiles select this.
     #[value(skip)]
     Profile(Case, Script),
+    /// Only the reserved seeds with a relay select this.
+    #[value(skip)]
+    Relay,
 }
 
 pub fn apply_scenario(options: SimOptions, rng: &mut SeededRng) -> SimOptions {
@@ -91,6 +95,7 @@ impl ScriptedScene {
             Self::SlowConfigPropagation => config_propagation::configure(&mut options),
             Self::OwnerCutOffAtFailover => late_batches::configure_owner_cut_off(&mut options),
             Self::Profile(case, script) => script.configure(&mut options, case),
+            Self::Relay => relays::script::configure(&mut options),
         }
         options
     }
@@ -106,6 +111,7 @@ impl ScriptedScene {
             Self::SlowConfigPropagation => config_propagation::run(&stage).await,
             Self::OwnerCutOffAtFailover => late_batches::run_owner_cut_off(&stage).await,
             Self::Profile(case, script) => script.run(&stage, case).await,
+            Self::Relay => relays::script::run(&stage).await,
         };
         stage.finish(outcome.map_err(|error| format!("the scene {self:?} failed: {error:#}")));
         std::future::pending().await

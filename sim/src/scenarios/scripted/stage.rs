@@ -10,6 +10,7 @@ use catalog::capabilities::Capabilities;
 use catalog::{Catalog, MirrorStatus, MirrorTopic, NodeId};
 use consensus::Applied;
 use parking_lot::Mutex;
+use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use crate::env::clusters::{DESTINATION, SOURCE};
@@ -55,6 +56,9 @@ struct StageState {
     to_fail_over: Vec<&'static str>,
     /// The message with which the API last refused a command.
     refusal: Option<String>,
+    /// A request of the script's own, which the operator repeats until it has a response.
+    request: Option<ApiRequest>,
+    response: Option<(u16, Value)>,
     effects: Vec<Effect>,
     outcome: Option<Result<(), String>>,
 }
@@ -147,6 +151,13 @@ impl Stage {
         self.state.lock().refusal.take()
     }
 
+    /// Has the operator send `request`, and returns the status and the body of the response.
+    pub async fn send(&self, request: ApiRequest) -> Result<(u16, Value)> {
+        let what = format!("a response to {} {}", request.method, request.target);
+        self.state.lock().request = Some(request);
+        wait_for(&what, STEP_TIMEOUT, || self.state.lock().response.take()).await
+    }
+
     /// Mirrors `topic` and waits until every partition has records.
     pub async fn start_mirror(&self, topic: &'static str) -> Result<()> {
         self.request_mirror(topic);
@@ -221,6 +232,14 @@ impl Stage {
         self.state.lock().refusal = Some(message.to_owned());
     }
 
+    /// Passes a response to the script, if the request was the script's own.
+    pub fn record_response(&self, request: &ApiRequest, status: u16, body: &Value) {
+        let mut state = self.state.lock();
+        if state.request.take_if(|own| own == request).is_some() {
+            state.response = Some((status, body.clone()));
+        }
+    }
+
     pub fn is_complete(&self) -> bool {
         self.state.lock().outcome == Some(Ok(()))
     }
@@ -231,6 +250,9 @@ impl Stage {
         let link = link(catalog, &SOURCE, &DESTINATION).filter(|_| is_fleet_complete)?;
         let mirror = |topic: &str| link.mirrors.get(&*mirror_name(topic));
         let state = self.state.lock();
+        if state.request.is_some() {
+            return state.request.clone();
+        }
         if let Some(topic) = state.to_mirror.iter().find(|topic| mirror(topic).is_none()) {
             return Some(ApiRequest::create_mirror(link, &mirror_name(topic), topic, Some(1)));
         }
