@@ -19,6 +19,11 @@ pub mod verify;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
+use anyhow::{Result, anyhow};
+
+/// The pause between two checks of [`wait_until`], each of which may send a few requests.
+const CHECK_PAUSE: Duration = Duration::from_millis(250);
+
 /// The checkout this crate was built from.
 pub fn workspace_root() -> PathBuf {
     let manifest = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
@@ -37,4 +42,11 @@ pub fn poll_until<T>(limit: Duration, pause: Duration, mut attempt: impl FnMut()
         }
         std::thread::sleep(pause);
     }
+}
+
+/// Repeats `check` until it succeeds. After `limit`, returns its last error.
+pub fn wait_until<T>(condition: &str, limit: Duration, mut check: impl FnMut() -> Result<T>) -> Result<T> {
+    let mut last = anyhow!("the check did not run");
+    let found = poll_until(limit, CHECK_PAUSE, || check().map_err(|error| last = error).ok());
+    found.ok_or_else(|| last.context(format!("waited {limit:?} until {condition}")))
 }

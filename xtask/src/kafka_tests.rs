@@ -9,6 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
+use harness::support::namespace::Namespace;
 use harness::support::scenario::SEED_VARIABLE;
 use harness::workspace_root;
 
@@ -16,6 +17,9 @@ use crate::{exec, released};
 
 /// The `tests` crate reads this variable. xtask builds that crate without the part that declares it.
 const BINARY_VARIABLE: &str = "LOCKSTEP_BIN";
+
+/// This module creates network namespaces, which needs root.
+const FIREWALL_MODULE: &str = "firewalled_source";
 
 /// These modules start first, so that none of them is still running alone at the end.
 const LONGEST: [&str; 9] = [
@@ -42,6 +46,8 @@ pub struct KafkaTests {
     modules: BTreeMap<String, Vec<String>>,
     /// The modules whose tests are all ignored.
     ignored: BTreeSet<String>,
+    /// The reason why [`FIREWALL_MODULE`] cannot run here. It then runs only if it is named, and fails.
+    no_firewall: Option<String>,
 }
 
 impl KafkaTests {
@@ -57,7 +63,16 @@ impl KafkaTests {
         ensure!(!modules.is_empty(), "{} has no tests", binary.display());
         let ignored = ignored.into_iter().filter(|(name, tests)| modules[name] == *tests);
         let ignored = ignored.map(|(name, _)| name).collect();
-        Ok(KafkaTests { binary, lockstep, released: None, seed, modules, ignored })
+        let no_firewall = Namespace::check_available().err().map(|error| format!("{error:#}"));
+        let tests = KafkaTests { binary, lockstep, released: None, seed, modules, ignored, no_firewall };
+        tests.print_skipped();
+        Ok(tests)
+    }
+
+    fn print_skipped(&self) {
+        if let Some(reason) = &self.no_firewall {
+            eprintln!("\n> {FIREWALL_MODULE} SKIPPED, NOT CHECKED: {reason}");
+        }
     }
 
     /// Enables the upgrade tests, which start from this binary.
@@ -68,7 +83,13 @@ impl KafkaTests {
 
     /// Returns the modules that have a test to run.
     pub fn names(&self) -> Vec<&str> {
-        self.modules.keys().filter(|name| !self.ignored.contains(*name)).map(String::as_str).collect()
+        let can_run = |name: &&str| *name != FIREWALL_MODULE || self.no_firewall.is_none();
+        self.modules
+            .keys()
+            .filter(|name| !self.ignored.contains(*name))
+            .map(String::as_str)
+            .filter(can_run)
+            .collect()
     }
 
     /// Returns the command that runs the tests of one module, one after another.
@@ -172,6 +193,8 @@ impl<'a> Queue<'a> {
     /// # Errors
     /// Lists the modules that failed, with their reasons.
     pub fn outcome(&self) -> Result<()> {
+        // The first notice may be an hour of output ago.
+        self.tests.print_skipped();
         let failed = lock(&self.failed);
         ensure!(failed.is_empty(), "{} test modules failed\n{}", failed.len(), failed.join("\n"));
         Ok(())
@@ -196,10 +219,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_longest_modules_exist() {
+    fn the_named_modules_exist() {
         let folders = fs::read_dir(workspace_root().join("tests/tests/kafka")).unwrap();
         let folders: Vec<PathBuf> = folders.map(|entry| entry.unwrap().path()).collect();
-        for name in LONGEST.into_iter().chain([released::UPGRADE_MODULE]) {
+        for name in LONGEST.into_iter().chain([released::UPGRADE_MODULE, FIREWALL_MODULE]) {
             let is_in =
                 |folder: &PathBuf| folder.join(format!("{name}.rs")).is_file() || folder.join(name).is_dir();
             assert!(folders.iter().any(is_in), "{name}");

@@ -14,6 +14,8 @@ use crate::exec;
 /// though curl is not used.
 const DEBIAN_PACKAGES: [&str; 7] =
     ["cmake", "g++", "libcurl4-openssl-dev", "libssl-dev", "make", "pkg-config", "zlib1g-dev"];
+/// The test with a firewall needs these packages. It also needs root, so other users are not asked to install them.
+const FIREWALL_PACKAGES: [&str; 2] = ["iproute2", "nftables"];
 /// The oldest Java that runs every Kafka version of the tests.
 const JAVA_VERSION_MIN: u32 = 17;
 /// The version that `tests/kfake/go.mod` requires.
@@ -24,10 +26,11 @@ pub fn ensure_all() -> Result<()> {
     ensure_kafka()
 }
 
-/// Checks for Java, Maven, Go and the build tools.
+/// Checks for Java, Maven, Go and the build tools, and installs the firewall's tools where possible.
 pub fn ensure_programs() -> Result<()> {
     ensure_java()?;
     ensure_go()?;
+    install_where_possible(&FIREWALL_PACKAGES)?;
     ensure_debian_packages()
 }
 

@@ -82,12 +82,13 @@ impl Authority {
     }
 }
 
-/// A single broker that advertises `localhost` on its secured listeners.
+/// A single broker that advertises `localhost`, or another given host, on its secured listeners.
 pub struct SecuredKafka {
     pub cluster: KafkaCluster,
     pub authority: Authority,
     /// A certificate that the listener MUTUAL takes.
     pub client: IssuedCertificate,
+    host: String,
     ports: BTreeMap<&'static str, PortLease>,
     _own: [PortLease; 2],
 }
@@ -99,9 +100,14 @@ impl SecuredKafka {
     }
 
     /// [`start`](Self::start) with another version, or with properties beside those of its listeners.
-    pub fn start_as(mut config: KafkaConfig) -> Result<SecuredKafka> {
+    pub fn start_as(config: KafkaConfig) -> Result<SecuredKafka> {
+        Self::start_on("localhost", config)
+    }
+
+    /// Like [`start_as`](Self::start_as), with the secured listeners on `host`.
+    pub fn start_on(host: &str, mut config: KafkaConfig) -> Result<SecuredKafka> {
         let authority = Authority::new(&format!("CA of {}", config.name))?;
-        let broker = authority.issue("broker", &["localhost"])?;
+        let broker = authority.issue("broker", &[host])?;
         fs::create_dir_all(&config.directory)
             .with_context(|| format!("create {}", config.directory.display()))?;
         let ca_path = config.directory.join("ca.pem").display().to_string();
@@ -116,7 +122,7 @@ impl SecuredKafka {
         config.first_port = Some(first_port);
         let ports = LISTENERS.iter().map(|(name, ..)| Ok((*name, PortLease::take()?)));
         let ports = ports.collect::<Result<BTreeMap<_, _>>>()?;
-        config.properties.extend(listener_properties(first_port, &ports));
+        config.properties.extend(listener_properties(host, first_port, &ports));
         for (name, protocol, client_auth) in LISTENERS {
             let prefix = format!("listener.name.{}", name.to_lowercase());
             let more = [
@@ -133,7 +139,7 @@ impl SecuredKafka {
         let users = users.map(|user| ["--add-scram".to_owned(), user]).concat();
         let cluster = KafkaCluster::start_formatted(config, &users)?;
         let client = authority.issue("client", &[])?;
-        Ok(SecuredKafka { cluster, authority, client, ports, _own: own })
+        Ok(SecuredKafka { cluster, authority, client, host: host.to_owned(), ports, _own: own })
     }
 
     /// The port of the listener TLS, MUTUAL, LOGIN, BRIEF or BOTH.
@@ -144,19 +150,24 @@ impl SecuredKafka {
         self.ports[listener].port()
     }
 
+    /// Returns the advertised `host:port` of a listener.
+    pub fn address(&self, listener: &str) -> String {
+        format!("{}:{}", self.host, self.port(listener))
+    }
+
     /// A properties file for SASL_SSL with SCRAM: CA and password in files.
     pub fn login_properties(&self, password: &Path, directory: &Path) -> Result<PathBuf> {
         let name = self.cluster.name();
         let ca = directory.join(format!("{name}-ca.pem"));
         fs::write(&ca, self.authority.pem()).context("write the CA")?;
         let keys = format!(
-            "bootstrap.servers=localhost:{}\n\
+            "bootstrap.servers={}\n\
              security.protocol=SASL_SSL\n\
              sasl.mechanism=SCRAM-SHA-512\n\
              sasl.username={}\n\
              sasl.password=file:{}\n\
              ssl.truststore.location={}\n",
-            self.port("BOTH"),
+            self.address("BOTH"),
             SCRAM_USER.0,
             password.display(),
             ca.display()
@@ -167,12 +178,12 @@ impl SecuredKafka {
     /// A properties file for SASL_PLAINTEXT with PLAIN: the password in a file.
     pub fn plain_properties(&self, password: &Path, directory: &Path) -> Result<PathBuf> {
         let keys = format!(
-            "bootstrap.servers=localhost:{}\n\
+            "bootstrap.servers={}\n\
              security.protocol=SASL_PLAINTEXT\n\
              sasl.mechanism=PLAIN\n\
              sasl.username={}\n\
              sasl.password=file:{}\n",
-            self.port("LOGIN"),
+            self.address("LOGIN"),
             PLAIN_USER.0,
             password.display()
         );
@@ -186,11 +197,11 @@ impl SecuredKafka {
         let client = directory.join(format!("{name}-client.pem"));
         fs::write(&client, format!("{}{}", self.client.key, self.client.chain)).context("write the key")?;
         let keys = format!(
-            "bootstrap.servers=localhost:{}\n\
+            "bootstrap.servers={}\n\
              security.protocol=SSL\n\
              ssl.keystore.location={}\n\
              ssl.truststore.certificates={}\n",
-            self.port("MUTUAL"),
+            self.address("MUTUAL"),
             client.display(),
             self.authority.pem().trim_end().replace('\n', "\\n\\\n")
         );
@@ -211,8 +222,12 @@ fn write(path: PathBuf, text: &str) -> Result<PathBuf> {
     Ok(path)
 }
 
-fn listener_properties(first_port: u16, ports: &BTreeMap<&str, PortLease>) -> BTreeMap<String, String> {
-    let secured = ports.iter().map(|(name, port)| format!(",{name}://localhost:{}", port.port()));
+fn listener_properties(
+    host: &str,
+    first_port: u16,
+    ports: &BTreeMap<&str, PortLease>,
+) -> BTreeMap<String, String> {
+    let secured = ports.iter().map(|(name, port)| format!(",{name}://{host}:{}", port.port()));
     let advertised = format!("PLAINTEXT://127.0.0.1:{first_port}{}", secured.collect::<String>());
     let protocols = LISTENERS.iter().map(|(name, protocol, _)| format!(",{name}:{protocol}"));
     let protocols = format!("CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT{}", protocols.collect::<String>());

@@ -15,4 +15,6 @@ pub mod network_fixture;
 #[cfg(feature = "node")]
 pub mod node;
 #[cfg(feature = "node")]
+pub mod relay;
+#[cfg(feature = "node")]
 pub mod rounds;

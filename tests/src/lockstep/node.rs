@@ -134,6 +134,10 @@ impl Node {
         &self.name
     }
 
+    pub fn binary(&self) -> &Path {
+        &self.binary
+    }
+
     /// Where it listens for its peers.
     pub fn peer_address(&self) -> SocketAddr {
         self.peer.address()

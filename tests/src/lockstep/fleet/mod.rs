@@ -13,6 +13,7 @@ pub mod stall_monitor;
 pub mod ticker;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -22,6 +23,7 @@ use serde_json::Value;
 use self::proxy::CuttableProxy;
 use crate::lockstep::node::{Node, find_binary};
 use crate::poll_until;
+use crate::support::ports::PortLease;
 
 /// An election, a join and a new voter each take below 2 s; the rest is a busy machine's.
 const SETTLE_LIMIT: Duration = Duration::from_secs(30);
@@ -36,6 +38,9 @@ pub struct Fleet {
     /// The proxies in front of the nodes' peer ports, if the test cuts connections.
     gates: Option<BTreeMap<String, CuttableProxy>>,
     paused: BTreeSet<String>,
+    /// The address on which all nodes listen for relays, if they do.
+    relay_host: Option<IpAddr>,
+    relay_ports: BTreeMap<String, PortLease>,
 }
 
 /// One row of the list of members.
@@ -58,10 +63,26 @@ impl Fleet {
 
     /// Like `bootstrap`, with the binary at this path.
     pub fn bootstrap_binary(binary: PathBuf, parent: &Path, count: usize, gated: bool) -> Result<Fleet> {
+        Fleet::start(binary, parent, count, gated, None)
+    }
+
+    /// Like `bootstrap`, with nodes that listen for relays on `host`.
+    pub fn bootstrap_for_relays(parent: &Path, count: usize, host: IpAddr) -> Result<Fleet> {
+        Fleet::start(find_binary()?, parent, count, false, Some(host))
+    }
+
+    fn start(
+        binary: PathBuf,
+        parent: &Path,
+        count: usize,
+        gated: bool,
+        relay_host: Option<IpAddr>,
+    ) -> Result<Fleet> {
         eprintln!("a fleet of {}", binary.display());
         let gates = gated.then(BTreeMap::new);
         let parent = parent.to_path_buf();
-        let mut fleet = Fleet { binary, parent, nodes: BTreeMap::new(), gates, paused: BTreeSet::new() };
+        let (nodes, paused, relay_ports) = Default::default();
+        let mut fleet = Fleet { binary, parent, nodes, gates, paused, relay_host, relay_ports };
         let mut first = fleet.prepare("node-1")?;
         first.start(&["--bootstrap"])?;
         fleet.nodes.insert("node-1".to_owned(), first);
@@ -92,8 +113,18 @@ impl Fleet {
             settings.extend(["--advertise".to_owned(), gate.address().to_string()]);
             gates.insert(name.to_owned(), gate);
         }
+        if self.relay_host.is_some() {
+            self.relay_ports.insert(name.to_owned(), PortLease::take()?);
+            settings.extend(["--relay-listen".to_owned(), self.relay_address(name)?.to_string()]);
+        }
         node.set_flags(settings);
         Ok(node)
+    }
+
+    /// Returns the address on which the node listens for relays.
+    pub fn relay_address(&self, name: &str) -> Result<SocketAddr> {
+        let address = self.relay_host.zip(self.relay_ports.get(name).map(PortLease::port));
+        address.map(SocketAddr::from).with_context(|| format!("{name} does not listen for relays"))
     }
 
     pub fn node(&mut self, name: &str) -> Result<&mut Node> {

@@ -12,6 +12,8 @@ use rand::seq::IndexedRandom;
 use tests::kafka::artifacts::{Artifacts, KAFKA_DEFAULT};
 use tests::kafka::cluster::{JVM_LOW_OVERHEAD, KafkaCluster, KafkaConfig};
 use tests::lockstep::node::{Node, find_binary};
+use tests::support::ports::PortLease;
+use tests::support::process::Process;
 use tests::support::scenario::{self, OLDEST_AND_NEWEST, Scenario};
 
 /// As Kafka's scripts are called, and the class behind each.
@@ -28,6 +30,8 @@ const TOOLS: [(&str, &str); 6] = [
 const SAMPLE_SIZE: usize = 2;
 /// That `SITES` names.
 const SITES: usize = 10;
+/// Names the only walkthrough to run.
+const NAME_VARIABLE: &str = "LOCKSTEP_TEST_WALKTHROUGH";
 
 #[test]
 fn walkthroughs_work_as_written() {
@@ -36,7 +40,11 @@ fn walkthroughs_work_as_written() {
         let all = documents()?;
         let count = if scenario::all_variants() { all.len() } else { SAMPLE_SIZE };
         let version = OLDEST_AND_NEWEST[rng.random_range(0..OLDEST_AND_NEWEST.len())];
-        for name in all.choose_multiple(&mut rng, count) {
+        let chosen = match std::env::var(NAME_VARIABLE) {
+            Ok(name) => vec![name],
+            Err(_) => all.choose_multiple(&mut rng, count).cloned().collect(),
+        };
+        for name in &chosen {
             run_walkthrough(scenario, name, version).with_context(|| name.clone())?;
             scenario.note(name);
         }
@@ -69,6 +77,10 @@ enum Step {
     ExpectOutput(Vec<String>),
     StopEast,
     RestartEast,
+    /// Starts one command that keeps running, as in another terminal.
+    Start(String),
+    /// Kills the command that was started last.
+    Kill,
 }
 
 fn run_walkthrough(scenario: &Scenario, name: &str, version: &str) -> Result<()> {
@@ -85,7 +97,13 @@ fn run_walkthrough(scenario: &Scenario, name: &str, version: &str) -> Result<()>
     let sites = if needs("SITES") { SITES } else { 0 };
     let sites: Vec<KafkaCluster> =
         (1..=sites).map(|site| start(&format!("site-{site}"))).collect::<Result<_>>()?;
-    let node = Node::bootstrap("node-1", &parent)?;
+    let relay_port = PortLease::take()?;
+    let relay_listen = relay_port.address().to_string();
+    let mut node = Node::prepare(find_binary()?, "node-1", &parent)?;
+    if needs("RELAY_LISTEN") {
+        node.set_flags(vec!["--relay-listen".to_owned(), relay_listen.clone()]);
+    }
+    node.start(&["--bootstrap"])?;
     let bootstrap =
         |cluster: &Option<KafkaCluster>| cluster.as_ref().map(KafkaCluster::bootstrap).unwrap_or_default();
     let environment: BTreeMap<&str, String> = BTreeMap::from([
@@ -93,12 +111,13 @@ fn run_walkthrough(scenario: &Scenario, name: &str, version: &str) -> Result<()>
         ("WEST", west.bootstrap()),
         ("SOUTH", bootstrap(&south)),
         ("SITES", sites.iter().map(KafkaCluster::bootstrap).collect::<Vec<_>>().join(" ")),
+        ("RELAY_LISTEN", relay_listen),
         ("LOCKSTEP_URL", node.url()),
         ("PATH", path(&tools(&parent)?)?),
     ]);
     let work = parent.join("work");
     fs::create_dir(&work).context("make a directory")?;
-    let mut printed = String::new();
+    let (mut printed, mut started) = (String::new(), Vec::new());
     let steps = steps(&text)?;
     ensure!(steps.iter().any(|step| matches!(step, Step::ExpectOutput(_))), "nothing is checked");
     for step in steps {
@@ -113,6 +132,15 @@ fn run_walkthrough(scenario: &Scenario, name: &str, version: &str) -> Result<()>
             }
             Step::StopEast => east.as_mut().context("there is no east")?.stop_broker(1)?,
             Step::RestartEast => east.as_mut().context("there is no east")?.restart(1)?,
+            Step::Start(line) => {
+                let command = shell(&format!("exec {line}"), &work, &environment);
+                started.push(Process::spawn(line.trim(), command, &parent.join("terminal.log"))?);
+            }
+            Step::Kill => {
+                let mut process = started.pop().context("no command runs in another terminal")?;
+                process.check_running()?;
+                process.kill()?;
+            }
         }
     }
     drop(node);
@@ -130,6 +158,8 @@ fn steps(text: &str) -> Result<Vec<Step>> {
         };
         match line.trim() {
             "```sh" => steps.push(Step::Run(block())),
+            "```sh terminal" => steps.push(Step::Start(block())),
+            "<!-- terminal ends -->" => steps.push(Step::Kill),
             "```text" => steps.push(Step::ExpectOutput(block().lines().map(str::to_owned).collect())),
             "<!-- east ends -->" => steps.push(Step::StopEast),
             "<!-- east returns -->" => steps.push(Step::RestartEast),
@@ -141,13 +171,14 @@ fn steps(text: &str) -> Result<Vec<Step>> {
     Ok(steps)
 }
 
+fn shell(lines: &str, work: &Path, environment: &BTreeMap<&str, String>) -> Command {
+    let mut command = Command::new("sh");
+    command.args(["-eu", "-c", lines]).current_dir(work).envs(environment);
+    command
+}
+
 fn run_commands(lines: &str, work: &Path, environment: &BTreeMap<&str, String>) -> Result<String> {
-    let output = Command::new("sh")
-        .args(["-eu", "-c", lines])
-        .current_dir(work)
-        .envs(environment)
-        .output()
-        .context("run a shell")?;
+    let output = shell(lines, work, environment).output().context("run a shell")?;
     let (stdout, stderr) = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     if !output.status.success() {
         bail!("{}\n{lines}\n{stdout}\n{stderr}", output.status);
