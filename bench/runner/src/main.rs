@@ -20,6 +20,7 @@ mod proc;
 mod profile;
 mod proxy;
 mod quick;
+mod relay;
 mod report;
 mod runner;
 mod scale;
@@ -133,6 +134,8 @@ enum Benchmark {
     Networks(timing_tests::Arguments),
     /// Measure how long the planner takes to place 50,000 partitions on ten nodes
     Placement,
+    /// Compare a link through a relay with a direct link, at a round trip of 80 ms
+    Relay(relay::Arguments),
     /// Measure the resource use of thousands of mirror partitions, and how soon they recover after node
     /// failures
     Scale(scale::Arguments),
@@ -154,6 +157,7 @@ fn run(arguments: &Arguments) -> Result<()> {
         Some(Benchmark::Groups(arguments)) => return timing_tests::run(&timing_tests::GROUPS, arguments),
         Some(Benchmark::Impact(arguments)) => return impact::run(arguments),
         Some(Benchmark::Placement) => return placement::run(),
+        Some(Benchmark::Relay(arguments)) => return relay::run(arguments),
         Some(Benchmark::Scale(arguments)) => return scale::run(arguments),
         Some(Benchmark::Topics(arguments)) => return timing_tests::run(&timing_tests::TOPICS, arguments),
         Some(Benchmark::ScaleOut(arguments)) => return scale_out::run(arguments),
