@@ -16,6 +16,7 @@
 pub mod agent;
 pub mod hub;
 pub mod token;
+mod warning_limit;
 mod wire;
 
 pub use hub::Hub;

@@ -12,6 +12,7 @@ mod tunnel;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use peers::join::Channel;
 use tokio::sync::{Semaphore, watch};
@@ -22,6 +23,7 @@ pub use network::{Network, ResolveFuture, TcpNetwork};
 pub use proxy::Proxy;
 
 use crate::Token;
+use crate::warning_limit::WarningLimit;
 use crate::wire::Process;
 
 /// The default of [`Settings::connections_max`]. Three nodes need about 60 connections for each link and broker.
@@ -57,6 +59,8 @@ struct Agent {
     process: Process,
     permits: Arc<Semaphore>,
     announcements: watch::Sender<Announcements>,
+    /// A node can send failing requests at any rate, and must not fill the log of the site.
+    warnings: WarningLimit,
 }
 
 /// Runs a relay until the future is dropped, which closes all of its connections.
@@ -68,7 +72,8 @@ pub async fn run(settings: Settings, network: Arc<dyn Network>) {
         Process { id: network.random(), host: settings.host.clone(), version: settings.version.clone() };
     let (announcements, mut announced) = watch::channel(Announcements::new());
     let permits = Arc::new(Semaphore::new(settings.connections_max));
-    let agent = Arc::new(Agent { settings, network, process, permits, announcements });
+    let warnings = WarningLimit::new(Duration::from_secs(1));
+    let agent = Arc::new(Agent { settings, network, process, permits, announcements, warnings });
     let (mut tasks, mut running) = (JoinSet::new(), BTreeMap::<Arc<str>, AbortHandle>::new());
     loop {
         let wanted =

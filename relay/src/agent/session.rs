@@ -139,7 +139,7 @@ impl Session {
                         let limit = self.agent.settings.connections_max;
                         let reason =
                             format!("has reached its limit of {limit} connections; raise --max-connections");
-                        tunnel::report_failure(&reports, request, &address, reason);
+                        tunnel::report_failure(&self.agent, &reports, request, &address, reason);
                         continue;
                     };
                     tunnels.spawn(async move {

@@ -8,6 +8,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
+use super::Agent;
 use super::session::Session;
 use crate::wire::{Purpose, Report, printable};
 
@@ -25,13 +26,21 @@ const LINGER: Duration = Duration::from_secs(5);
 pub(super) async fn run(session: &Session, request: u64, address: &str, reports: &mpsc::Sender<Report>) {
     match open(session, request, address).await {
         Ok((broker, node)) => copy_both_ways(broker, node).await,
-        Err(reason) => report_failure(reports, request, address, reason),
+        Err(reason) => report_failure(&session.agent, reports, request, address, reason),
     }
 }
 
 /// Logs a failed request and reports it to the node. `reason` completes the phrase "the relay".
-pub(super) fn report_failure(reports: &mpsc::Sender<Report>, request: u64, address: &str, reason: String) {
-    tracing::warn!(broker = printable(address), reason, "the relay did not open a requested connection");
+pub(super) fn report_failure(
+    agent: &Agent,
+    reports: &mpsc::Sender<Report>,
+    request: u64,
+    address: &str,
+    reason: String,
+) {
+    if agent.warnings.allows() {
+        tracing::warn!(broker = printable(address), reason, "the relay did not open a requested connection");
+    }
     // If the queue is full, the node is not reading, and its request times out.
     let _ = reports.try_send(Report::Failed { request, reason });
 }

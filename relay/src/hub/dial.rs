@@ -32,8 +32,16 @@ impl Hub {
             |state: &State| state.relays.get(relay).is_some_and(|found| !found.sessions.is_empty());
         let _ = timeout(CONNECT_WAIT, async { state.wait_for(is_connected).await.is_ok() }).await;
         let (sessions, mut error) = (ranked(&state.borrow(), relay), None);
-        for session in sessions {
-            match timeout_at(deadline, session.open(address.clone())).await {
+        for (position, session) in sessions.iter().enumerate() {
+            let has_alternative = sessions[position + 1..].iter().any(|other| !other.is_suspect());
+            let attempt = async {
+                tokio::select! {
+                    biased;
+                    opened = session.open(address.clone()) => opened,
+                    () = session.until_suspect(), if has_alternative => Err(session.describe("is silent")),
+                }
+            };
+            match timeout_at(deadline, attempt).await {
                 Ok(Ok(stream)) => return Ok(stream),
                 Ok(Err(reason)) => error = error.or(Some(reason)),
                 Err(_) => {

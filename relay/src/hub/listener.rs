@@ -9,16 +9,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use peers::dial::{Accepted, BoxedStream, Listen};
 use peers::tls::anonymous::{Acceptor, ChannelBinding};
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{sleep, timeout};
 
 use super::Hub;
 use super::session::Session;
 use crate::token;
+use crate::warning_limit::WarningLimit;
 use crate::wire::{self, Command, Greeting, Hello, Purpose, printable};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -39,7 +39,7 @@ const UNKNOWN_SESSION: &str = "this node did not request the connection; each no
 struct Listener {
     hub: Hub,
     acceptor: Acceptor,
-    last_warning: Mutex<Option<Instant>>,
+    warnings: WarningLimit,
 }
 
 /// The role of a connection that has proved its token.
@@ -52,7 +52,8 @@ impl Hub {
     /// Accepts relays until the future is dropped.
     pub async fn serve(self, mut listen: Box<dyn Listen>, acceptor: Acceptor) {
         self.0.is_listening.store(true, Ordering::Relaxed);
-        let listener = Arc::new(Listener { hub: self, acceptor, last_warning: Mutex::default() });
+        let listener =
+            Arc::new(Listener { hub: self, acceptor, warnings: WarningLimit::new(WARNING_INTERVAL) });
         let mut handshakes: VecDeque<AbortHandle> = VecDeque::new();
         loop {
             match listen.accept().await {
@@ -64,7 +65,7 @@ impl Hub {
                     handshakes.push_back(tokio::spawn(listener.clone().handle(accepted)).abort_handle());
                 }
                 Err(error) => {
-                    if listener.may_warn() {
+                    if listener.warnings.allows() {
                         tracing::warn!(%error, "cannot accept connections from relays");
                     }
                     sleep(ACCEPT_BACKOFF).await;
@@ -106,7 +107,7 @@ impl Listener {
         match self.admit(&hello, &binding, from) {
             Ok((welcome, admission)) => wire::send(&mut stream, &welcome).await.map(|()| (stream, admission)),
             Err(reason) => {
-                if self.may_warn() {
+                if self.warnings.allows() {
                     tracing::warn!(
                         relay = printable(&hello.relay),
                         from,
@@ -165,15 +166,6 @@ impl Listener {
         });
         let proof = token::node_proof(&relay.keys, binding);
         Ok((Greeting::Welcome { proof, node: directory.node_name.to_string() }, admission?))
-    }
-
-    fn may_warn(&self) -> bool {
-        let mut last = self.last_warning.lock();
-        let is_due = last.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL);
-        if is_due {
-            *last = Some(Instant::now());
-        }
-        is_due
     }
 }
 

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use peers::dial::BoxedStream;
 use tokio::io::AsyncRead;
 use tokio::sync::{mpsc, oneshot, watch};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 use super::stream::RelayedStream;
@@ -97,6 +97,13 @@ impl Session {
 
     pub fn is_suspect(&self) -> bool {
         self.last_received.lock().elapsed() >= SUSPECT_AFTER
+    }
+
+    pub async fn until_suspect(&self) {
+        while !self.is_suspect() {
+            let due = *self.last_received.lock() + SUSPECT_AFTER;
+            sleep_until(due).await;
+        }
     }
 
     /// Asks the process for a connection to a broker. The caller limits the time.

@@ -67,6 +67,20 @@ async fn processes_share_the_connections_and_replace_each_other() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_dial_leaves_a_process_that_has_just_frozen_for_another() {
+    let site = Site::default();
+    let (hub, first, _second) =
+        (site.node("a:1", &[]), site.relay(settings("a:1")), site.relay(settings("a:1")));
+    sleep(SECOND).await;
+    first.is_frozen.send_replace(true);
+    // The processes have equal loads, so each receives one of these requests.
+    let (one, other) = tokio::join!(open(&hub, BROKER), open(&hub, BROKER));
+    for stream in [one, other] {
+        echo(&mut stream.unwrap()).await.unwrap();
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_node_that_joins_is_found_unless_discovery_is_off() {
     let site = Site::default();
     let first = site.node("a:1", &["a:1"]);

@@ -25,7 +25,7 @@ pub(crate) struct LoginScope {
     /// The route to the OAuth token endpoint. A cloud's credential services always use `dial`.
     pub token_dial: Arc<dyn Dial>,
     pub context: LoginContext,
-    /// The bootstrap addresses, which identify the cluster in the caches.
+    /// Identifies the cluster in the caches. Two sites behind different relays can have the same addresses.
     pub cluster: Arc<str>,
     /// The cluster's TLS settings. Their CAs are also trusted for token endpoints.
     pub trust: Option<TlsSettings>,
@@ -33,7 +33,13 @@ pub(crate) struct LoginScope {
 
 impl LoginScope {
     pub fn new(config: &ClientConfig, dial: Arc<dyn Dial>) -> Self {
-        let (context, cluster) = (dial.login_context(), config.bootstrap.join(",").into());
+        let (context, addresses) = (dial.login_context(), config.bootstrap.join(","));
+        let cluster = match &config.relay {
+            Some(route) => {
+                format!("{addresses} through {} {}", route.name, route.carries_token_requests).into()
+            }
+            None => addresses.into(),
+        };
         let token_dial: Arc<dyn Dial> =
             match config.relay.as_ref().filter(|route| route.carries_token_requests) {
                 Some(route) => Arc::new(ThroughRelay { dial: dial.clone(), relay: route.name.clone() }),
