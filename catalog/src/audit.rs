@@ -90,6 +90,10 @@ pub enum Change {
     RelayDeleted {
         relay: Arc<str>,
     },
+    /// `doctor --trial` is about to create, write and delete a scratch topic at the cluster.
+    TrialRequested {
+        cluster: Arc<str>,
+    },
 }
 
 impl Change {

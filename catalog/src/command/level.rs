@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::client_level::newer_client_config;
 use super::{Action, NewLink};
-use crate::audit::AUDIT_FROM_LEVEL;
+use crate::audit::{AUDIT_FROM_LEVEL, Change};
 use crate::capabilities::CAPABILITIES_FROM_LEVEL;
 use crate::events::EVENTS_FROM_LEVEL;
 use crate::fillers::FILLERS_FROM_LEVEL;
@@ -96,6 +96,7 @@ impl Action {
             }
             Self::OperatorRequest { action, .. } => action.level().max(EVENTS_FROM_LEVEL),
             Self::AuditedRequest { action, .. } => action.level().max(AUDIT_FROM_LEVEL),
+            Self::RecordChange(Change::TrialRequested { .. }) => CAPABILITIES_FROM_LEVEL,
             Self::RecordChange(_) | Self::RecordRefusals { .. } => AUDIT_FROM_LEVEL,
         }
     }

@@ -47,8 +47,8 @@ impl Api {
         let key = self.caller.name.clone();
         log_change(key.as_deref(), &EventKind::Change(change.clone()), APPLIED);
         let applied = self.catalog();
-        if applied.catalog.keeps_audit_trail() {
-            let action = Action::RecordChange(change);
+        let action = Action::RecordChange(change);
+        if applied.catalog.keeps_audit_trail() && applied.catalog.level() >= action.level() {
             let request = applied.catalog.audited_request(self.consensus.node_id(), key, None, action);
             drop(applied);
             self.consensus.submit(request).await?;

@@ -21,6 +21,7 @@ pub(crate) fn change_kind(change: &Change) -> &'static str {
         Change::SecretKeyRotated => "SECRET_KEY_ROTATED",
         Change::RelayCreated { .. } => "RELAY_CREATED",
         Change::RelayDeleted { .. } => "RELAY_DELETED",
+        Change::TrialRequested { .. } => "TRIAL_REQUESTED",
     }
 }
 
@@ -30,7 +31,9 @@ pub(crate) fn with_change(row: EventRow, change: &Change) -> EventRow {
         Change::ClusterCreated { cluster, configs } | Change::ClusterUpdated { cluster, configs } => {
             with_configs(EventRow { cluster: Some(cluster.to_string()), ..row }, configs)
         }
-        Change::ClusterDeleted { cluster } => EventRow { cluster: Some(cluster.to_string()), ..row },
+        Change::ClusterDeleted { cluster } | Change::TrialRequested { cluster } => {
+            EventRow { cluster: Some(cluster.to_string()), ..row }
+        }
         Change::LinkConfigsChanged { link, configs } => with_configs(with_link(row, link), configs),
         Change::GroupReset { link, group } => {
             with_message(with_link(row, link), format!("consumer group '{}'", group.escape_debug()))

@@ -163,7 +163,6 @@ async fn try_and_store(
     facts: &mut ClusterFacts,
 ) -> Result<(), String> {
     let read = capabilities::read(client, &facts.capabilities).await.map_err(|error| error.to_string())?;
-    tracing::info!(cluster = facts.name, key = api.caller.name.as_deref(), "starting a requested trial");
     facts.capabilities =
         capabilities::trial(client, &read, api.clock.now_ms()).await.map_err(|error| error.message)?;
     capabilities::record(&api.consensus, cluster_id, facts.capabilities.clone()).await

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use axum::Json;
+use catalog::audit::Change;
 use serde::Deserialize;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use utoipa::IntoParams;
@@ -88,5 +89,8 @@ async fn check_cluster(api: &Api, name: &str, runs_trial: bool) -> ApiResult<Jso
         cluster.check_is_direct("tried on a scratch topic")?;
     }
     let _permit = permit().await?;
+    if runs_trial {
+        api.record_change(Change::TrialRequested { cluster: cluster.name.clone() }).await?;
+    }
     Box::pin(doctor::cluster(api, &applied.catalog, cluster, runs_trial)).await.map(Json)
 }

@@ -10,7 +10,7 @@ use super::TestNode;
 
 /// The method and path of every route. This list is written separately, and must agree with the router and
 /// the description.
-const ROUTES: [&str; 49] = [
+const ROUTES: [&str; 52] = [
     "DELETE /kafka/v3/clusters/{cluster}/links/{link}",
     "DELETE /kafka/v3/clusters/{cluster}/links/{link}/configs/{name}",
     "DELETE /kafka/v3/clusters/{cluster}/links/{link}/mirrors/{topic}",
@@ -55,6 +55,9 @@ const ROUTES: [&str; 49] = [
     "POST /lockstep/v1/authorities",
     "POST /lockstep/v1/clusters",
     "POST /lockstep/v1/join-tokens",
+    "GET /lockstep/v1/relays",
+    "POST /lockstep/v1/relays",
+    "DELETE /lockstep/v1/relays/{relay}",
     "POST /lockstep/v1/secret-keys",
     "POST /lockstep/v1/nodes/{node}",
     "DELETE /lockstep/v1/nodes/{node}",

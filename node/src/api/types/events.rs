@@ -15,7 +15,7 @@ pub struct EventRow {
     /// `NODE_UNDRAINED`, `NODE_STOPS`, `NODE_LOST`, `NODE_REMOVED`, `CLUSTER_CREATED`, `CLUSTER_UPDATED`,
     /// `CLUSTER_DELETED`, `LINK_CONFIGS_CHANGED`, `GROUP_OFFSETS_RESET`, `TOPIC_DELETION_ASKED`,
     /// `JOIN_TOKEN_CREATED`, `AUTHORITY_ADDED`, `AUTHORITY_REMOVED`, `SECRET_KEY_ROTATED`, `RELAY_CREATED`,
-    /// `RELAY_DELETED`, `REQUEST_REFUSED`.
+    /// `RELAY_DELETED`, `TRIAL_REQUESTED`, `REQUEST_REFUSED`.
     pub kind: String,
     /// The registered name of the link's destination, or of the cluster that the event concerns.
     pub cluster: Option<String>,

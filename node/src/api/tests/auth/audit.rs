@@ -120,6 +120,9 @@ impl AuditedNode {
             (&json!("north"), &json!(["sasl.password"]))
         );
         self.change("POST /lockstep/v1/secret-keys", Value::Null, &["SECRET_KEY_ROTATED"]).await;
+        self.change(&format!("POST {CLUSTERS}/north/doctor:trial"), Value::Null, &["TRIAL_REQUESTED"]).await;
+        self.change("POST /lockstep/v1/relays", json!({"name": "dc"}), &["RELAY_CREATED"]).await;
+        self.change("DELETE /lockstep/v1/relays/dc", Value::Null, &["RELAY_DELETED"]).await;
         self.change(&format!("DELETE {CLUSTERS}/north"), Value::Null, &["CLUSTER_DELETED"]).await;
     }
 
