@@ -1,8 +1,12 @@
 //! Name filters that select the groups or topics of a sync, in Confluent's JSON format. An EXCLUDE filter
 //! overrides an INCLUDE filter.
 
+use std::collections::BTreeSet;
+
 use serde::Deserialize;
 use serde_json::Value;
+
+use super::name_regex::{NameRegex, fixed_start};
 
 /// The filter JSON that matches every group.
 pub const EVERY_GROUP: &str =
@@ -13,6 +17,10 @@ pub const EVERY_TOPIC: &str =
 
 /// The maximum number of filters in one config value.
 pub const FILTERS_MAX: usize = 1_000;
+/// The maximum number of REGEX filters among them.
+pub const REGEX_FILTERS_MAX: usize = 100;
+/// The command level from which every node parses REGEX filters. An older node would select no name at all.
+pub const REGEX_FROM_LEVEL: u32 = 18;
 
 /// A list of filters. An empty list matches nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -36,6 +44,9 @@ struct Filter {
     name: String,
     pattern_type: PatternType,
     filter_type: FilterType,
+    /// The compiled `name` of a REGEX filter.
+    #[serde(skip)]
+    regex: Option<NameRegex>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -43,6 +54,7 @@ struct Filter {
 enum PatternType {
     Literal,
     Prefixed,
+    Regex,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -72,17 +84,29 @@ impl Filters {
     }
 
     fn check(found: serde_json::Result<Vec<Filter>>, form: &str, what: &str) -> Result<Self, String> {
-        let filters = found.map_err(|error| format!("{error}; give it as {form}"))?;
+        let mut filters = found.map_err(|error| format!("{error}; give it as {form}"))?;
         if filters.len() > FILTERS_MAX {
             return Err(format!(
                 "{} filters were given, but at most {FILTERS_MAX} are allowed",
                 filters.len()
             ));
         }
-        match filters.iter().any(|filter| filter.name.is_empty()) {
-            true => Err(format!("a filter has an empty name; use '*' to match every {what}")),
-            false => Ok(Self(filters)),
+        if filters.iter().any(|filter| filter.name.is_empty()) {
+            return Err(format!("a filter has an empty name; use '*' to match every {what}"));
         }
+        if filters.iter().filter(|filter| filter.is_regex()).count() > REGEX_FILTERS_MAX {
+            return Err(format!("at most {REGEX_FILTERS_MAX} filters may be REGEX; join some with '|'"));
+        }
+        for (filter, number) in filters.iter_mut().zip(1usize..).filter(|(filter, _)| filter.is_regex()) {
+            let regex = NameRegex::new(&filter.name).map_err(|cause| {
+                format!(
+                    "filter {number} is not a supported regular expression: {cause}; use '.*' for any text, and \
+                     an EXCLUDE filter instead of a look-ahead"
+                )
+            })?;
+            filter.regex = Some(regex);
+        }
+        Ok(Self(filters))
     }
 
     /// Returns a warning for each filter whose `*` is probably meant as a wildcard, but is an ordinary
@@ -90,6 +114,15 @@ impl Filters {
     pub fn warnings(&self) -> Vec<String> {
         let warning = |(filter, number): (&Filter, usize)| {
             let cause = match (filter.pattern_type, filter.name.as_str()) {
+                (PatternType::Regex, name) => {
+                    let is_in_name = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
+                    return name.strip_suffix('*').filter(|rest| rest.ends_with(is_in_name)).map(|_| {
+                        format!(
+                            "filter {number} ends with a '*' that only repeats the character before it; in a \
+                             REGEX, '.*' matches any text"
+                        )
+                    });
+                }
                 (PatternType::Literal, "*") => return None,
                 (_, name) if !name.contains('*') => return None,
                 (PatternType::Prefixed, "*") => "matches only names that begin with a star",
@@ -107,6 +140,10 @@ impl Filters {
         self.0.is_empty()
     }
 
+    pub fn has_regex(&self) -> bool {
+        self.0.iter().any(Filter::is_regex)
+    }
+
     pub fn includes(&self, name: &str) -> bool {
         let matching = |wanted| {
             self.0.iter().any(|filter: &Filter| filter.filter_type == wanted && filter.matches(name))
@@ -120,13 +157,33 @@ impl Filters {
         including.all(|filter| filter.pattern_type == PatternType::Literal && filter.name != "*")
     }
 
-    /// Returns the prefixes that filters include. The filter for all names has the empty prefix.
-    pub fn included_prefixes(&self) -> impl Iterator<Item = &str> {
+    /// Returns the prefixes that filters include. The filter for all names has the empty prefix. A REGEX filter has
+    /// the fixed start of its matches.
+    pub fn included_prefixes(&self) -> impl Iterator<Item = String> {
         let included = self.0.iter().filter(|filter| filter.filter_type == FilterType::Include);
         included.filter_map(|filter| match filter.pattern_type {
-            PatternType::Prefixed => Some(filter.name.as_str()),
-            PatternType::Literal => (filter.name == "*").then_some(""),
+            PatternType::Prefixed => Some(filter.name.clone()),
+            PatternType::Literal => (filter.name == "*").then(String::new),
+            PatternType::Regex => Some(fixed_start(&filter.name)),
         })
+    }
+
+    /// Returns the `name` of each INCLUDE filter that matches none of `names`.
+    pub fn unmatched(&self, names: &BTreeSet<&str>) -> Vec<String> {
+        let is_unmatched_pattern = |filter: &&Filter| match filter.pattern_type {
+            PatternType::Literal => filter.name == "*" && names.is_empty(),
+            PatternType::Prefixed => {
+                !names.range(filter.name.as_str()..).next().is_some_and(|name| filter.matches(name))
+            }
+            PatternType::Regex => !names.iter().any(|name| filter.matches(name)),
+        };
+        let included = self.0.iter().filter(|filter| filter.filter_type == FilterType::Include);
+        let patterns = included.filter(is_unmatched_pattern).map(|filter| filter.name.clone());
+        self.literal_names()
+            .filter(|name| !names.contains(*name))
+            .map(str::to_owned)
+            .chain(patterns)
+            .collect()
     }
 
     /// Returns the names that LITERAL filters include explicitly, whether or not they exist.
@@ -166,10 +223,15 @@ pub fn normalize(json: &str) -> (String, Vec<String>) {
 }
 
 impl Filter {
+    fn is_regex(&self) -> bool {
+        self.pattern_type == PatternType::Regex
+    }
+
     fn matches(&self, name: &str) -> bool {
         match self.pattern_type {
             PatternType::Literal => self.name == "*" || self.name == name,
             PatternType::Prefixed => name.starts_with(&self.name),
+            PatternType::Regex => self.regex.as_ref().is_some_and(|regex| regex.matches(name)),
         }
     }
 }
@@ -225,10 +287,30 @@ mod tests {
             ("*", "PREFIXED", 1),
             ("pay*", "LITERAL", 1),
             ("pay.*", "PREFIXED", 1),
+            ("pay.*", "REGEX", 0),
+            ("pay*", "REGEX", 1),
         ] {
             let json = EVERY_GROUP.replace('*', name).replace("LITERAL", pattern);
             assert_eq!(Filters::parse_groups(&json).expect("valid").warnings().len(), count, "{json}");
         }
+    }
+
+    #[test]
+    fn regex_filters_include_and_exclude_whole_names() {
+        let json = r#"{"topicFilters":[
+            {"name":"app-[0-9]+.*","patternType":"REGEX","filterType":"INCLUDE"},
+            {"name":"app-[a-z]","patternType":"REGEX","filterType":"INCLUDE"},
+            {"name":".*-tmp","patternType":"REGEX","filterType":"EXCLUDE"}]}"#;
+        let filters = Filters::parse_topics(json).expect("valid");
+        assert_eq!(
+            ["app-1", "app-1-tmp", "my-app-1"].map(|name| filters.includes(name)),
+            [true, false, false]
+        );
+        assert!(filters.has_regex() && !filters.has_only_literal_names());
+        assert_eq!(filters.included_prefixes().collect::<Vec<_>>(), ["app-", "app-"]);
+        assert_eq!(filters.unmatched(&BTreeSet::from(["app-1"])), ["app-[a-z]"]);
+        let message = Filters::parse_topics(&json.replace("[a-z]", "(?!x)")).expect_err("a look-ahead");
+        assert!(message.starts_with("filter 2 is not a supported regular expression"), "{message}");
     }
 
     #[test]

@@ -196,7 +196,8 @@ fn add_value_formats(page: &mut Page) {
          new connection, so a rotated secret needs no restart.",
     );
     page.paragraph(
-        "**Topic filters** and **group filters** are JSON. `patternType` is `LITERAL` or `PREFIXED`, and\n\
+        "**Topic filters** and **group filters** are JSON. `patternType` is `LITERAL`, `PREFIXED` or\n\
+         [`REGEX`](../guides/consumer-offsets.md#filters), and\n\
          `filterType` is `INCLUDE` or `EXCLUDE`. An `EXCLUDE` filter overrides an `INCLUDE` filter. These\n\
          filters select every topic and every group:",
     );

@@ -241,7 +241,8 @@ fn synced_groups(link: &Link, listed: &[String], prefix: &str) -> Vec<(Resource,
     included(&filters, ResourceType::Group, prefix).chain(listed).map(with_severity).collect()
 }
 
-/// Returns the patterns of the INCLUDE filters, with `prefix` before each.
+/// Returns the patterns of the INCLUDE filters, with `prefix` before each. An ACL has no regular expressions,
+/// so a REGEX filter gives the prefix that all its matches share.
 pub fn included(filters: &Filters, kind: ResourceType, prefix: &str) -> impl Iterator<Item = Resource> {
     let names = filters.literal_names().map(move |name| Resource::literal(kind, &format!("{prefix}{name}")));
     names.chain(

@@ -5,6 +5,7 @@ pub(crate) mod another_cluster;
 pub(crate) mod auto_create;
 pub(crate) mod fail_back;
 pub(crate) mod health;
+pub(crate) mod links_as_code;
 pub(crate) mod node_alone;
 pub(crate) mod operations;
 pub(crate) mod partitions_added;

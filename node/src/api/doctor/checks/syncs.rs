@@ -50,14 +50,7 @@ fn by_name(scope: &Scope<'_>, kind: ResourceType, filters: &Filters, facts: &Lin
     };
     let selected: BTreeSet<&str> =
         names.into_iter().flatten().map(String::as_str).filter(|name| filters.includes(name)).collect();
-    let matches = |filter: &Resource| match filter.prefix() {
-        Some(prefix) => selected.range(prefix..).next().is_some_and(|name| name.starts_with(prefix)),
-        None => selected.contains(filter.name.as_str()),
-    };
-    let idle: Vec<_> = needs::included(filters, kind, "")
-        .filter(|filter| !matches(filter))
-        .map(|filter| filter.name)
-        .collect();
+    let idle = filters.unmatched(&selected);
     let mut finding = match selected.is_empty() || idle.is_empty() {
         true => selection(scope, (key, noun, every), names.map(|_| selected.len())),
         false => Warning

@@ -1,0 +1,48 @@
+//! Refuses link configs that a member of the fleet could not parse.
+
+use std::collections::BTreeMap;
+
+use actors::config::link_keys::{AUTO_CREATE_FILTERS, OFFSET_GROUP_FILTERS};
+use actors::sync::filters::{Filters, REGEX_FROM_LEVEL};
+
+use crate::api::error::{ApiError, ApiResult};
+
+/// Checks a link's validated configs against the command level of the fleet.
+pub fn check_level(configs: &BTreeMap<String, String>, level: u32) -> ApiResult<()> {
+    if level >= REGEX_FROM_LEVEL {
+        return Ok(());
+    }
+    let (topics, groups) = (AUTO_CREATE_FILTERS.name, OFFSET_GROUP_FILTERS.name);
+    for (key, filters) in [
+        (topics, configs.get(topics).map(|json| Filters::parse_topics(json))),
+        (groups, configs.get(groups).map(|json| Filters::parse_groups(json))),
+    ] {
+        if filters.and_then(Result::ok).is_some_and(|filters| filters.has_regex()) {
+            let message = "a node runs a version of lockstep that does not know REGEX filters; finish the upgrade \
+                 of all nodes first, or use LITERAL and PREFIXED";
+            return Err(ApiError::invalid(key, message));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use actors::sync::filters::{EVERY_GROUP, EVERY_TOPIC};
+
+    use super::*;
+
+    #[test]
+    fn a_regex_filter_needs_an_upgraded_fleet() {
+        for (key, every) in
+            [(AUTO_CREATE_FILTERS.name, EVERY_TOPIC), (OFFSET_GROUP_FILTERS.name, EVERY_GROUP)]
+        {
+            let configs = |json: &str| BTreeMap::from([(key.to_owned(), json.to_owned())]);
+            let regex = configs(&every.replace('*', ".*").replace("LITERAL", "REGEX"));
+            let error = check_level(&regex, REGEX_FROM_LEVEL - 1).expect_err("an older node");
+            assert!(error.message.starts_with(key), "{}", error.message);
+            assert!(check_level(&regex, catalog::fleet::LEVEL).is_ok());
+            assert!(check_level(&configs(every), REGEX_FROM_LEVEL - 1).is_ok());
+        }
+    }
+}

@@ -1,0 +1,21 @@
+//! The configs with which a mirror could be created again.
+
+use actors::config::link::synced_topic_configs;
+use actors::config::topic::{self, overrides};
+use catalog::{Link, MirrorTopic};
+
+use crate::api::types::ConfigEntry;
+
+/// Returns the mirror's configs that neither follow the source nor are held by Lockstep.
+pub fn configs(link: &Link, mirror: &MirrorTopic) -> Vec<ConfigEntry> {
+    let synced = synced_topic_configs(&link.configs);
+    let mut configs = mirror.configs.clone();
+    configs.retain(|key, _| {
+        !(synced.contains(key)
+            || topic::ALWAYS.contains(&key.as_str())
+            || topic::is_held(key)
+            || key == overrides::KEY)
+    });
+    configs.extend(overrides::values(&mirror.configs));
+    super::redacted_configs(&configs)
+}

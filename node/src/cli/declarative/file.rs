@@ -1,0 +1,158 @@
+//! The YAML file that `apply` reads, and that `export` and `import` write.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+use kafka::config::properties;
+use serde::de::value::MapAccessDeserializer;
+use serde::de::{self, DeserializeOwned, MapAccess, Visitor};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use serde_json::{Value, json};
+
+use crate::cli::failure::Failure;
+
+const FILE_BYTES_MAX: u64 = 16 * 1024 * 1024;
+/// The field of a value that `apply` reads from its own environment.
+pub const FROM_ENV: &str = "from_env";
+
+pub type Values = BTreeMap<String, Value>;
+
+#[derive(Default, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct Document {
+    pub clusters: Vec<ClusterSpec>,
+    pub links: Vec<LinkSpec>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ClusterSpec {
+    pub name: String,
+    pub configs: Values,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct LinkSpec {
+    pub name: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub source: Option<String>,
+    pub destination: String,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub configs: Values,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub mirrors: Vec<MirrorSpec>,
+}
+
+/// A mirror. A file may give only its source topic, in place of the mapping.
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+#[serde(remote = "Self", deny_unknown_fields)]
+pub struct MirrorSpec {
+    /// The source topic.
+    pub topic: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mirror_topic: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replication_factor: Option<i16>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub configs: Values,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state: Option<MirrorState>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum MirrorState {
+    Active,
+    Paused,
+    Promoted,
+    FailedOver,
+    /// The mirror has ended. Nothing creates or stops it.
+    Stopped,
+}
+
+impl Serialize for MirrorSpec {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match *self == (Self { topic: self.topic.clone(), ..Self::default() }) {
+            true => serializer.serialize_str(&self.topic),
+            false => Self::serialize(self, serializer),
+        }
+    }
+}
+
+impl<'de> Deserialize<'de> for MirrorSpec {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_any(NameOrMapping)
+    }
+}
+
+struct NameOrMapping;
+
+impl<'de> Visitor<'de> for NameOrMapping {
+    type Value = MirrorSpec;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a topic name (put a number in quotes), or a mapping with the field 'topic'")
+    }
+
+    fn visit_str<E: de::Error>(self, topic: &str) -> Result<MirrorSpec, E> {
+        Ok(MirrorSpec { topic: topic.to_owned(), ..MirrorSpec::default() })
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<MirrorSpec, A::Error> {
+        MirrorSpec::deserialize(MapAccessDeserializer::new(map))
+    }
+}
+
+impl Document {
+    pub fn to_yaml(&self) -> Result<String, Failure> {
+        let options = serde_saphyr::ser_options! { prefer_block_scalars: false };
+        serde_saphyr::to_string_with_options(self, options)
+            .map_err(|error| Failure::new(format!("cannot serialize YAML: {error}")))
+    }
+}
+
+/// Returns the text of a file in any common encoding. `-` is standard input.
+pub fn read_text(path: &Path) -> Result<String, Failure> {
+    let mut bytes = Vec::new();
+    let read = match path == Path::new("-") {
+        true => io::stdin().lock().take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes),
+        false => File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)),
+    };
+    match read {
+        Ok(length) if length as u64 <= FILE_BYTES_MAX => Ok(properties::decode(&bytes)),
+        Ok(_) => Err(Failure::new(format!("{} is longer than {FILE_BYTES_MAX} bytes", path.display()))),
+        Err(error) => Err(Failure::new(format!("cannot read {}: {error}", path.display()))),
+    }
+}
+
+/// Parses all documents of a YAML file. An error does not quote the lines, which may hold a secret.
+pub fn parse_yaml<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, String> {
+    let options = serde_saphyr::options! {
+        with_snippet: false,
+        strict_booleans: true,
+        leading_zero_numbers_as_strings: true,
+        underscored_numbers_as_strings: true,
+    };
+    serde_saphyr::from_multiple_with_options(text, options).map_err(|error| error.to_string())
+}
+
+/// Returns the form in which a file holds a config value. Filters become mappings.
+pub fn written(name: &str, value: &str) -> Value {
+    let filters = name.ends_with(".filters").then(|| serde_json::from_str(value).ok()).flatten();
+    filters.unwrap_or_else(|| value.into())
+}
+
+/// Returns the name of the variable that stands for the secret `key` of the object `owner`.
+pub fn variable_for(owner: &str, key: &str) -> String {
+    let name = format!("{owner}_{key}").replace(|c: char| !c.is_ascii_alphanumeric(), "_");
+    let start = if name.starts_with(|c: char| c.is_ascii_digit()) { "_" } else { "" };
+    format!("{start}{}", name.to_ascii_uppercase())
+}
+
+pub fn from_env(variable: &str) -> Value {
+    json!({ FROM_ENV: variable })
+}

@@ -1,0 +1,83 @@
+//! Reads the clusters, links and mirrors of the fleet, and writes them as a document.
+
+use super::file::{self, ClusterSpec, Document, LinkSpec, MirrorSpec, MirrorState, Values};
+use super::model::{Configs, Link, LinkName, Mirror, State};
+use crate::api::keys::SOURCE_CLUSTER;
+use crate::api::secrets::HIDDEN;
+use crate::api::types::{ClusterRow, ConfigEntry, LinkConfigRow, LinkRow, MirrorRow};
+use crate::cli::client::{Client, typed_all};
+use crate::cli::failure::Failure;
+
+pub const CLUSTERS: &str = "/lockstep/v1/clusters";
+
+pub fn read(client: &Client) -> Result<State, Failure> {
+    let to_map =
+        |entries: Vec<ConfigEntry>| entries.into_iter().map(|e| (e.name, e.value)).collect::<Configs>();
+    let mut state = State::default();
+    for row in typed_all::<ClusterRow>(&client.list(CLUSTERS)?)? {
+        state.clusters.insert(row.name, to_map(row.configs));
+    }
+    for row in typed_all::<LinkRow>(&client.list("/kafka/v3/clusters/-/links")?)? {
+        let name = LinkName { name: row.link_name, destination: row.destination_cluster };
+        let configs = typed_all::<LinkConfigRow>(&client.list(&format!("{}/configs", name.path()))?)?;
+        let configs =
+            configs.into_iter().filter(|row| row.source != "DEFAULT_CONFIG" && row.name != SOURCE_CLUSTER);
+        let configs = configs.map(|row| (row.name, row.value)).collect();
+        let mut link = Link { source: row.source_cluster, configs, ..Link::default() };
+        for row in typed_all::<MirrorRow>(&client.list(&format!("{}/mirrors", name.path()))?)? {
+            let mirror = Mirror {
+                source_topic: row.source_topic_name,
+                replication_factor: row.replication_factor,
+                configs: to_map(row.creation_configs),
+                state: match row.mirror_status.as_str() {
+                    "FAILED" => None,
+                    "PAUSED" => Some(MirrorState::Paused),
+                    "PENDING_STOPPED" => Some(MirrorState::Promoted),
+                    "STOPPED" => Some(MirrorState::Stopped),
+                    _ => Some(MirrorState::Active),
+                },
+            };
+            link.mirrors.insert(row.mirror_topic_name, mirror);
+        }
+        state.links.insert(name, link);
+    }
+    Ok(state)
+}
+
+/// Returns the document that describes `state`. A stored secret becomes a reference to a variable.
+pub fn export(state: &State) -> Document {
+    let cluster =
+        |(name, configs): (&String, _)| ClusterSpec { name: name.clone(), configs: values(name, configs) };
+    let link = |(name, link): (&LinkName, &Link)| {
+        let owner = format!("{}_{}", name.destination, name.name);
+        let mirror = |(topic, mirror): (&String, &Mirror)| MirrorSpec {
+            topic: mirror.source_topic.clone(),
+            mirror_topic: (*topic != link.mirror_name(&mirror.source_topic)).then(|| topic.clone()),
+            replication_factor: mirror.replication_factor,
+            configs: values(&owner, &mirror.configs),
+            state: match mirror.has_ended() {
+                true => Some(MirrorState::Stopped),
+                false => mirror.state.filter(|state| *state == MirrorState::Paused),
+            },
+        };
+        LinkSpec {
+            name: name.name.clone(),
+            source: link.source.clone(),
+            destination: name.destination.clone(),
+            configs: values(&owner, &link.configs),
+            mirrors: link.mirrors.iter().map(mirror).collect(),
+        }
+    };
+    Document {
+        clusters: state.clusters.iter().map(cluster).collect(),
+        links: state.links.iter().map(link).collect(),
+    }
+}
+
+fn values(owner: &str, configs: &Configs) -> Values {
+    let value = |(name, value): (&String, &String)| match value == HIDDEN {
+        true => (name.clone(), file::from_env(&file::variable_for(owner, name))),
+        false => (name.clone(), file::written(name, value)),
+    };
+    configs.iter().map(value).collect()
+}

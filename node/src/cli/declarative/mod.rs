@@ -1,0 +1,138 @@
+//! `lockstep apply` and `lockstep export`: clusters, links and mirrors as a YAML file.
+//!
+//! `wanted` reads the files and `fleet` reads the API, both into the `model`. `plan` compares the two and returns
+//! `step`s, which `execute` sends.
+
+mod execute;
+pub mod file;
+mod fleet;
+mod model;
+mod plan;
+mod step;
+#[cfg(test)]
+mod tests;
+mod wanted;
+
+use std::path::PathBuf;
+
+use clap::Args;
+use serde_json::json;
+
+use self::execute::Outcome;
+use self::file::Document;
+use self::model::State;
+use self::plan::Plan;
+use self::step::Step;
+use super::Remote;
+use super::failure::Failure;
+use super::output::{self, Format, print_message};
+
+const APPLY_EXAMPLE: &str = "\
+Examples:
+  lockstep apply -f links.yaml --dry-run
+  lockstep apply -f clusters.yaml -f links.yaml";
+
+#[derive(Debug, Args)]
+#[command(after_help = APPLY_EXAMPLE)]
+pub struct ApplyCommand {
+    #[command(flatten)]
+    remote: Remote,
+    /// YAML file with clusters, links and mirrors, or - for stdin (repeatable)
+    #[arg(short, long, required = true, value_name = "FILE")]
+    file: Vec<PathBuf>,
+    /// Show and validate the changes without applying them
+    #[arg(long)]
+    dry_run: bool,
+    #[command(flatten)]
+    options: plan::Options,
+    /// Skip the confirmation of changes that cannot be undone (required for them without a terminal)
+    #[arg(long)]
+    yes: bool,
+}
+
+#[derive(Debug, Args)]
+#[command(after_help = "Example:\n  lockstep export > links.yaml")]
+pub struct ExportCommand {
+    #[command(flatten)]
+    remote: Remote,
+}
+
+impl ApplyCommand {
+    pub fn run(self) -> Result<(), Failure> {
+        let wanted = self.read_files()?;
+        let client = self.remote.client();
+        let Plan { steps, notes, problems, .. } = Plan::new(&wanted, &fleet::read(&client)?, self.options);
+        if !problems.is_empty() {
+            return Err(Failure::new(problems.join("\n")).hint("nothing was changed"));
+        }
+        let diff = || steps.iter().map(Step::diff).collect::<String>();
+        output::show(Format::Human, &json!({}), || {
+            if self.remote.output == Format::Human { diff() } else { String::new() }
+        })?;
+        notes.iter().for_each(|note| print_message(&format!("note: {note}")));
+        let risks: Vec<String> =
+            steps.iter().filter_map(|step| Some(format!("  {step}: {}\n", step.risk?))).collect();
+        if !risks.is_empty() && !self.dry_run {
+            output::confirm(
+                &format!("These changes cannot be undone:\n{}Apply them?", risks.concat()),
+                self.yes,
+            )?;
+        }
+        let (mut rows, mut errors, mut skipped) = (Vec::new(), Vec::new(), 0);
+        for (step, outcome) in steps.iter().zip(execute::run(&client, &steps, self.dry_run)) {
+            let mut row = step.to_json();
+            let (result, error) = match outcome {
+                Outcome::Done => (if self.dry_run { "valid" } else { "applied" }, None),
+                Outcome::Skipped => ("skipped", None),
+                Outcome::Failed(message) => ("failed", Some(message)),
+            };
+            skipped += usize::from(result == "skipped");
+            errors.extend(error.iter().map(|message| format!("cannot {step}: {message}")));
+            (row["result"], row["error"]) = (json!(result), json!(error));
+            rows.push(row);
+        }
+        let data = json!({ "dry_run": self.dry_run, "changes": rows, "notes": notes });
+        output::show(self.remote.output, &data, String::new)?;
+        let (count, done) = (steps.len(), steps.len() - skipped - errors.len());
+        print_message(&match self.dry_run {
+            _ if count == 0 => "No changes.".to_owned(),
+            true if skipped > 0 => format!(
+                "Dry run: validated {done} of {count} changes. A change that depends on another is not validated."
+            ),
+            true => format!("Dry run: validated {done} of {count} changes."),
+            false => format!("Applied {done} of {count} changes."),
+        });
+        if errors.is_empty() { Ok(()) } else { Err(Failure::new(errors.join("\n"))) }
+    }
+
+    fn read_files(&self) -> Result<State, Failure> {
+        let variable = |name: &str| std::env::var(name).ok();
+        let mut reader = wanted::Reader::new(&variable);
+        for path in &self.file {
+            let name = path.display().to_string();
+            let documents = file::parse_yaml::<Document>(&file::read_text(path)?)
+                .map_err(|error| Failure::usage(format!("{name}: {error}")))?;
+            // An empty file is usually the output of a failed command, and --prune would delete what it lacks.
+            if documents.is_empty() {
+                return Err(Failure::usage(format!(
+                    "{name}: the file is empty; it needs 'clusters' or 'links'"
+                )));
+            }
+            documents.into_iter().for_each(|document| reader.add(&name, document));
+        }
+        output::warn(&reader.warnings);
+        if reader.problems.is_empty() {
+            Ok(reader.state)
+        } else {
+            Err(Failure::usage(reader.problems.join("\n")))
+        }
+    }
+}
+
+impl ExportCommand {
+    pub fn run(self) -> Result<(), Failure> {
+        let document = fleet::export(&fleet::read(&self.remote.client())?);
+        let yaml = document.to_yaml()?;
+        output::show(self.remote.output, &json!(document), || yaml)
+    }
+}

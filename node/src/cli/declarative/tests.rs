@@ -1,0 +1,132 @@
+//! Tests of the planner, from the text of a file to the diff.
+
+use super::file::{Document, parse_yaml};
+use super::fleet::export;
+use super::model::State;
+use super::plan::{Options, Plan};
+use super::step::Step;
+use super::wanted::Reader;
+use crate::api::secrets::HIDDEN;
+
+const FILE: &str = "
+clusters:
+- {name: east, configs: {bootstrap.servers: [a:1, b:1]}}
+- name: west
+  configs: {bootstrap.servers: c:1, security.protocol: SASL_SSL, sasl.mechanism: PLAIN, sasl.username: u,
+            sasl.password: {from_env: SET}}
+links:
+- name: l
+  source: east
+  destination: west
+  configs:
+    batch.coalesce: off
+    auto.create.mirror.topics.enable: true
+    auto.create.mirror.topics.filters: {topicFilters: [{name: 'a\\..*', patternType: REGEX, filterType: INCLUDE}]}
+  mirrors:
+  - orders
+  - {topic: pay, mirror_topic: pay2, replication_factor: 3, configs: {retention.ms: 5}, state: paused}
+";
+const PRUNE: Options = Options { prune: true, stop_mirrors: false, update_secrets: false };
+
+fn state(text: &str) -> State {
+    let variable = |name: &str| (name == "SET").then(|| "hunter2".to_owned());
+    let mut reader = Reader::new(&variable);
+    parse_yaml::<Document>(text).expect("YAML").into_iter().for_each(|document| reader.add("f", document));
+    assert_eq!(reader.problems, [""; 0]);
+    reader.state
+}
+
+/// Returns the fleet that has applied `FILE`, with other entries in place of the mirror `orders`.
+fn fleet(mirrors: &str) -> State {
+    let mut fleet = state(&FILE.replace("- orders", mirrors));
+    fleet.clusters.get_mut("west").expect("west").insert("sasl.password".into(), HIDDEN.into());
+    fleet
+}
+
+fn running() -> State {
+    fleet("- {topic: orders, state: active}")
+}
+
+fn steps(text: &str, fleet: &State, options: Options) -> Result<Vec<String>, String> {
+    let plan = Plan::new(&state(text), fleet, options);
+    let steps = plan.steps.iter().map(|step| step.to_string().replace(" of link 'l' on 'west'", ""));
+    if plan.problems.is_empty() { Ok(steps.collect()) } else { Err(plan.problems.join("\n")) }
+}
+
+#[test]
+fn an_empty_fleet_gets_its_mirrors_before_auto_create_and_the_diff_has_no_secret() {
+    let expected = [
+        "create cluster 'east'",
+        "create cluster 'west'",
+        "create link 'l' on 'west'",
+        "create mirror 'orders'",
+        "create mirror 'pay2'",
+        "pause mirror 'pay2'",
+        "update link 'l' on 'west'",
+    ];
+    assert_eq!(steps(FILE, &State::default(), PRUNE).expect("a plan"), expected);
+    let diff: String =
+        Plan::new(&state(FILE), &State::default(), PRUNE).steps.iter().map(Step::diff).collect();
+    assert!(diff.contains("+ sasl.password: [hidden]") && !diff.contains("hunter2"), "{diff}");
+}
+
+#[test]
+fn the_file_and_the_export_change_nothing() {
+    let exported = export(&running()).to_yaml().expect("YAML");
+    assert!(exported.contains("from_env: WEST_SASL_PASSWORD"), "{exported}");
+    for text in [FILE, &exported] {
+        assert_eq!(steps(text, &running(), PRUNE), Ok(vec![]), "{text}");
+    }
+    assert!(steps(&exported, &State::default(), PRUNE).is_err_and(|e| e.contains("WEST_SASL_PASSWORD")));
+    let update = Options { update_secrets: true, ..PRUNE };
+    assert_eq!(steps(FILE, &running(), update).expect("a plan"), ["update cluster 'west'"]);
+}
+
+#[test]
+fn a_stopped_mirror_is_neither_revived_nor_pruned() {
+    let stopped = fleet("- {topic: orders, state: stopped}");
+    for entry in ["- orders", "- {topic: orders, state: active}", ""] {
+        assert_eq!(steps(&FILE.replace("- orders", entry), &stopped, PRUNE), Ok(vec![]), "{entry}");
+    }
+    let back = "- {name: back, source: west, destination: east, mirrors: [orders]}\n";
+    let reversed = state(&(FILE.replace("- orders", "") + back));
+    assert_eq!(steps(FILE, &reversed, Options::default()), Ok(vec![]));
+}
+
+#[test]
+fn deletions_and_failovers_need_their_flags() {
+    let (without, automatic) = (FILE.replace("- orders", ""), fleet("- orders\n  - a.auto"));
+    assert_eq!(steps(&without, &automatic, Options::default()), Ok(vec![]));
+    assert_eq!(steps(&without, &automatic, PRUNE).expect("a plan"), ["delete mirror 'orders'"]);
+    assert!(steps("links: []", &running(), PRUNE).is_err_and(|e| e.contains("cannot be pruned")));
+    let failed_over = FILE.replace("- orders", "- {topic: orders, state: failed-over}");
+    assert!(steps(&failed_over, &running(), PRUNE).is_err_and(|e| e.contains("--stop-mirrors")));
+    let stop = Options { stop_mirrors: true, ..PRUNE };
+    assert_eq!(steps(&failed_over, &running(), stop).expect("a plan"), ["failover mirror 'orders'"]);
+}
+
+#[test]
+fn an_omitted_key_is_reset_but_a_pause_stays_and_a_fixed_key_is_refused() {
+    let with = |line: &str| FILE.replace("batch.coalesce: off", line);
+    assert_eq!(steps(&with(""), &running(), PRUNE).expect("a plan"), ["update link 'l' on 'west'"]);
+    assert_eq!(
+        steps(&with("link.mode: destination"), &state(&with("cluster.link.paused: true")), PRUNE),
+        Ok(vec![])
+    );
+    assert!(
+        steps(&with("cluster.link.prefix: x."), &running(), PRUNE)
+            .is_err_and(|e| e.contains("cannot be changed"))
+    );
+}
+
+#[test]
+fn a_bidirectional_link_is_created_once() {
+    let link = |source, destination| {
+        format!(
+            "- {{name: b, source: {source}, destination: {destination}, configs: {{link.mode: BIDIRECTIONAL}}}}\n"
+        )
+    };
+    let both = format!("{FILE}{}{}", link("east", "west"), link("west", "east"));
+    assert_eq!(steps(&both, &running(), PRUNE).expect("a plan"), ["create link 'b' on 'east'"]);
+    assert_eq!(steps(&format!("{FILE}{}", link("east", "west")), &state(&both), PRUNE), Ok(vec![]));
+}

@@ -1,0 +1,82 @@
+//! The keys of a MirrorMaker 2 configuration, and the record of what became of each.
+
+use kafka::config::properties;
+
+use crate::api::keys::lookup::{Lookup, Owner, has_key_form, trim_name};
+
+/// The beginnings of the keys that configure MirrorMaker 2's own machinery.
+const MACHINERY: &str = "tasks.max emit. offset.lag. offset-syncs. checkpoints. heartbeats. exactly.once. offset.storage. \
+     config.storage. status.storage. offset.flush. refresh. sync. replication.policy. dedicated.mode. listeners rest. \
+     group.id config.providers use.incremental. poll.timeout. timeout. key.converter value.converter header.converter";
+
+/// One key in the spelling of `mm2.properties`. The type has no `Debug`, because the value may be a secret.
+pub struct Setting {
+    pub key: String,
+    pub value: String,
+    /// The place in the user's file.
+    pub label: String,
+    pub outcome: Option<String>,
+}
+
+#[derive(Default)]
+pub struct Settings {
+    pub all: Vec<Setting>,
+    pub warnings: Vec<String>,
+    pub refusals: Vec<String>,
+}
+
+impl Settings {
+    pub fn from_properties(text: &str) -> Self {
+        let (found, mut settings) = (properties::parse_text(text), Self::default());
+        settings.refusals.extend(found.errors.iter().map(ToString::to_string));
+        for entry in found.entries {
+            let key = trim_name(&entry.key);
+            // Other text in the place of a key may be part of a secret.
+            let is_shown =
+                has_key_form(&key.replace("->", ".")) || ["clusters", "topics", "groups"].contains(&key);
+            let label =
+                if is_shown { format!("line {}: {key}", entry.line) } else { format!("line {}", entry.line) };
+            settings.add(key.to_owned(), entry.value.trim(), label);
+        }
+        settings
+    }
+
+    pub fn add(&mut self, key: String, value: &str, label: String) {
+        self.all.push(Setting { key, value: value.to_owned(), label, outcome: None });
+    }
+
+    /// Returns the value of the first of `keys` that is set, and records its outcome. The last value of a key applies.
+    pub fn take(&mut self, keys: &[String], outcome: &str) -> Option<(String, String)> {
+        let index = keys.iter().find_map(|key| self.all.iter().rposition(|setting| setting.key == *key))?;
+        for setting in self.all.iter_mut().filter(|setting| keys.contains(&setting.key)) {
+            setting.outcome.get_or_insert_with(|| "not needed: another key overrides it".to_owned());
+        }
+        let setting = &mut self.all[index];
+        setting.outcome = Some(outcome.to_owned());
+        Some((setting.value.clone(), setting.label.clone()))
+    }
+
+    /// Returns one line for each key. `scopes` are the prefixes of the clusters and flows, and `off` are those of
+    /// the unused ones.
+    pub fn report(&self, scopes: &[String], off: &[String]) -> Vec<String> {
+        let roles = ["source.", "target.", "cluster.", "consumer.", "producer.", "admin.", "override."];
+        let line = |setting: &Setting| {
+            let scope =
+                scopes.iter().filter(|scope| setting.key.starts_with(*scope)).max_by_key(|scope| scope.len());
+            let key = &setting.key[scope.map_or(0, String::len)..];
+            let key = roles.iter().fold(key, |key, role| key.strip_prefix(role).unwrap_or(key));
+            let is_known = MACHINERY.split_whitespace().any(|start| key.starts_with(start))
+                || matches!(Owner::Cluster.lookup(key), Lookup::Declared(_) | Lookup::Ignored);
+            let outcome = match &setting.outcome {
+                Some(outcome) => outcome.as_str(),
+                None if scope.is_some_and(|scope| off.contains(scope)) => {
+                    "not needed: no enabled flow uses it"
+                }
+                None if is_known => "not needed",
+                None => "unknown, and left out",
+            };
+            format!("{}: {outcome}", setting.label)
+        };
+        self.all.iter().map(line).collect()
+    }
+}
