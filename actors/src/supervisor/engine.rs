@@ -26,7 +26,7 @@ use crate::supervisor::link::NodeContext;
 use crate::supervisor::reconciler::{Reconciler, ReconcilerMessage};
 use crate::support::catalog_port::CatalogPort;
 use crate::support::clock::Clocks;
-use crate::support::metric_table::MEMORY_MAX;
+use crate::support::metric_table::{MEMORY_MAX, MISSED_DELETIONS};
 use crate::support::supervision::Guardian;
 
 /// The delay between two attempts to record a start.
@@ -106,6 +106,8 @@ impl Engine {
         let status_registry = Arc::new(StatusRegistry::new(wall.clone(), lease.clone()));
         let member = FleetMember::new(port.clone(), uptime, peers, lease.clone(), status_registry.clone());
         MEMORY_MAX.series([]).set(credit.node_bytes_max as f64);
+        // Prometheus sees the first increase of a counter only if the counter was 0 before.
+        MISSED_DELETIONS.series([]).increment(0);
         let node_context = NodeContext {
             node: port.node(),
             catalog: port.clone(),

@@ -9,6 +9,7 @@ use serde_json::Value;
 use super::client::{Client, escaped, typed, typed_all};
 use super::failure::Failure;
 use super::output::{self, Format, or_unknown};
+use super::terminal::progress::{ProgressBar, Share};
 use crate::api::types::AuthorityRow;
 
 const AUTHORITIES: &str = "/lockstep/v1/authorities";
@@ -101,6 +102,7 @@ fn remove_prompt(id: &str) -> String {
 /// Waits until every node is known to have a certificate from the authority `id`.
 fn wait_for_renewal(client: &Client, id: &str, limit: Duration) -> Result<(), Failure> {
     let deadline = Instant::now() + limit;
+    let mut bar = ProgressBar::start();
     loop {
         let rows: Vec<AuthorityRow> = typed_all(&client.list(AUTHORITIES)?)?;
         let pending = nodes_not_renewed(&rows, id);
@@ -118,6 +120,9 @@ fn wait_for_renewal(client: &Client, id: &str, limit: Duration) -> Result<(), Fa
                  --lost'",
             ));
         }
+        let done = rows.iter().find(|row| row.authority_id == id).map_or(0, |row| row.held_by.len() as i64);
+        let share = Share { done, total: done + pending.len() as i64 };
+        bar.show(Some(share), &format!("waiting for a new certificate on {}", pending.join(", ")));
         std::thread::sleep(POLL_INTERVAL);
     }
 }

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::client::{escaped, typed};
 use super::failure::Failure;
-use super::{Remote, Scope, link, output};
+use super::{Remote, Scope, link, output, terminal};
 use crate::api::doctor::shell::printable;
 use crate::api::types::{DoctorReport, FailoverForecast, Finding, Readiness, Severity};
 
@@ -23,7 +23,7 @@ The exit code is 1 if a finding is an error, and 0 if there are only warnings.";
 
 /// A node's own limits for a check add up to less than this. After it, the next node is asked.
 const CHECK_TIME_MAX: Duration = Duration::from_secs(40);
-/// Sentences wrap at this column. Commands never wrap, so that they can be copied.
+/// Sentences wrap at this column, or at the edge of a narrower terminal. Commands never wrap, so that they can be copied.
 const WIDTH: usize = 100;
 /// The number of commands that are shown for one finding.
 const COMMANDS_MAX: usize = 10;
@@ -212,9 +212,10 @@ fn count(number: i64, noun: &str) -> String {
 
 /// Returns `text` as printable lines. The first line begins with `start`, and the others with `indent`.
 fn wrap(start: &str, indent: &str, text: &str) -> String {
+    let width = terminal::stdout_size().map_or(WIDTH, |size| size.columns.min(WIDTH));
     let (mut lines, mut line) = (String::new(), start.to_owned());
     for (index, word) in printable(text).split(' ').enumerate() {
-        if index > 0 && line.chars().count() + word.chars().count() >= WIDTH {
+        if index > 0 && line.chars().count() + word.chars().count() >= width {
             lines.push_str(&std::mem::replace(&mut line, indent.to_owned()));
             lines.push('\n');
         } else if index > 0 {

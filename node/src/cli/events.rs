@@ -75,9 +75,7 @@ impl EventsCommand {
 pub fn table(rows: &[EventRow]) -> String {
     let cells = rows.iter().rev().map(|row| {
         let cause = [row.cause.clone(), row.cause_message.clone()];
-        // A table row is one line, and a cause may quote a broker.
-        let words: Vec<String> =
-            cause.into_iter().flatten().map(|text| text.replace(char::is_control, " ")).collect();
+        let words: Vec<String> = cause.into_iter().flatten().collect();
         vec![
             output::time(row.time_ms),
             row.kind.clone(),

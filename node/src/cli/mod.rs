@@ -8,12 +8,15 @@ mod api_key;
 mod authority;
 mod client;
 mod cluster;
+mod completions;
 mod configs;
 mod connect;
+mod declarative;
 mod doctor;
 mod events;
 mod failure;
 mod hints;
+mod import;
 mod link;
 mod mirror;
 mod node;
@@ -21,14 +24,16 @@ pub mod output;
 mod recover;
 mod relay;
 mod secret_key;
+mod shared_flags;
 mod status;
+mod terminal;
 #[cfg(test)]
 mod tests;
 mod verify;
 
 use std::process::ExitCode;
 
-use clap::{Args, Parser, Subcommand};
+use clap::{Args, CommandFactory, Parser, Subcommand};
 
 use crate::config::{ConfigError, ServerArgs};
 use crate::demo::DemoCommand;
@@ -41,7 +46,8 @@ const EXAMPLE: &str = "Example: mirror topic 'orders' from cluster east to clust
      /var/lib/lockstep --bootstrap &\n  lockstep cluster create east --bootstrap-server east-1:9092\n  \
      lockstep cluster create west --bootstrap-server west-1:9092\n  lockstep link create east-west --source \
      east --destination west\n  lockstep mirror create orders --link east-west\n  lockstep mirror describe \
-     orders --link east-west";
+     orders --link east-west\n\nThe flags --url, -o, --cluster, --api-key, --ca-file, --client-cert and --client-key may also \
+     come\nbefore the command:\n  lockstep --url http://node-1:7780 -o json status";
 
 const SERVER_EXAMPLE: &str = "Examples:\n  lockstep server --data-dir /var/lib/lockstep --bootstrap   first start of a new fleet\n  \
      lockstep server --data-dir /var/lib/lockstep               later starts\n  lockstep server --config \
@@ -74,6 +80,12 @@ enum Command {
     Link(link::LinkCommand),
     /// Manage mirror topics
     Mirror(mirror::MirrorCommand),
+    /// Create and update clusters, links and mirrors from a YAML file
+    Apply(declarative::ApplyCommand),
+    /// Print the clusters, links and mirrors as a file for 'lockstep apply'
+    Export(declarative::ExportCommand),
+    /// Convert the configuration of another tool into a file for 'lockstep apply'
+    Import(import::ImportCommand),
     /// Manage the nodes of the fleet
     Node(node::NodeCommand),
     /// Manage and run relays, which reach a source behind a firewall
@@ -90,6 +102,8 @@ enum Command {
     Events(events::EventsCommand),
     /// Compare mirror topics with their sources record by record, using an independent Kafka client
     Verify(verify::VerifyCommand),
+    /// Print a script that completes commands and flags in a shell
+    Completions(completions::CompletionsCommand),
 }
 
 /// Flags that select the node, the credentials and the output format.
@@ -144,12 +158,16 @@ pub struct Scope {
 }
 
 pub fn run() -> ExitCode {
-    let result = match Cli::parse().command {
+    let arguments = shared_flags::place(Cli::command(), std::env::args_os());
+    let result = match Cli::parse_from(arguments).command {
         Command::Demo(command) => return command.run().unwrap_or_else(Failure::report),
         Command::Server(args) => serve(*args),
         Command::Cluster(command) => command.run(),
         Command::Link(command) => command.run(),
         Command::Mirror(command) => command.run(),
+        Command::Apply(command) => command.run(),
+        Command::Export(command) => command.run(),
+        Command::Import(command) => command.run(),
         Command::Node(command) => command.run(),
         Command::Relay(command) => command.run(),
         Command::SecretKey(command) => command.run(),
@@ -158,6 +176,7 @@ pub fn run() -> ExitCode {
         Command::Doctor(command) => command.run(),
         Command::Events(command) => command.run(),
         Command::Verify(command) => command.run(),
+        Command::Completions(command) => command.run(),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,

@@ -11,6 +11,7 @@ use super::client::{Client, escaped, typed, typed_all};
 use super::failure::Failure;
 use super::output::{self, or_dash};
 use super::recover::{self, RecoverArgs};
+use super::terminal::progress::{ProgressBar, Share};
 use crate::api::types::{CreateJoinToken, JoinTokenBody, NodeRow};
 
 const NODES: &str = "/lockstep/v1/nodes";
@@ -150,6 +151,7 @@ fn path(name: &str) -> String {
 /// Returns the node's resource once the node owns no partition.
 fn wait_until_empty(client: &Client, name: &str, mut node: Value, limit: Duration) -> Result<Value, Failure> {
     let deadline = Instant::now() + limit;
+    let (mut bar, mut total) = (ProgressBar::start(), 0);
     loop {
         let owned = typed::<NodeRow>(&node)?.assignments;
         if owned == 0 {
@@ -161,6 +163,9 @@ fn wait_until_empty(client: &Client, name: &str, mut node: Value, limit: Duratio
                 "the drain continues in the background. Run 'lockstep node list' to follow its progress",
             ));
         }
+        total = total.max(owned as i64);
+        let share = Share { done: total - owned as i64, total };
+        bar.show(Some(share), &format!("node {name} still owns {owned} mirror partitions"));
         std::thread::sleep(POLL_INTERVAL);
         node = client.get(&path(name))?;
     }

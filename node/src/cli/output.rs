@@ -1,4 +1,7 @@
 //! Prints data to stdout in the selected format, and messages to stderr.
+//!
+//! Group ids, principals and broker messages can contain any character. The functions of this module escape the
+//! characters that a terminal would act on.
 
 use std::io::{self, BufRead, IsTerminal, Write};
 use std::time::{Duration, UNIX_EPOCH};
@@ -8,6 +11,8 @@ use comfy_table::{ContentArrangement, Table, presets};
 use serde_json::Value;
 
 use super::failure::Failure;
+use super::terminal::{self, fit, progress};
+use crate::api::doctor::shell::{is_unprintable, printable};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Format {
@@ -19,34 +24,65 @@ pub enum Format {
 
 /// Prints `data` to stdout as JSON or YAML, or prints the text that `human` returns.
 pub fn show(format: Format, data: &Value, human: impl FnOnce() -> String) -> Result<(), Failure> {
+    let text = render(format, data, human)?;
+    if text.is_empty() { Ok(()) } else { write_stdout(&(text + "\n")).map(drop) }
+}
+
+/// Returns the text that [`show`] prints, without the final line break.
+pub fn render(format: Format, data: &Value, human: impl FnOnce() -> String) -> Result<String, Failure> {
     let text = match format {
         Format::Human => human(),
-        Format::Json => serde_json::to_string_pretty(data)
-            .map_err(|e| Failure::new(format!("cannot serialize JSON: {e}")))?,
+        Format::Json => printable_json(
+            &serde_json::to_string_pretty(data)
+                .map_err(|e| Failure::new(format!("cannot serialize JSON: {e}")))?,
+        ),
         Format::Yaml => {
             serde_saphyr::to_string(data).map_err(|e| Failure::new(format!("cannot serialize YAML: {e}")))?
         }
     };
-    let text = text.trim_end();
-    if text.is_empty() {
-        return Ok(());
-    }
-    match writeln!(io::stdout().lock(), "{text}") {
-        // The reader closed the pipe early, as `head` does.
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
-        other => other.map_err(|e| Failure::new(format!("cannot write to stdout: {e}"))),
+    // A document that goes to a file must keep its meaning, so only a terminal gets this last escaping.
+    Ok(if io::stdout().is_terminal() { printable_lines(text.trim_end()) } else { text.trim_end().to_owned() })
+}
+
+/// Writes `text` to stdout as it is. Returns false if the reader has closed the pipe, as `head` does.
+pub fn write_stdout(text: &str) -> Result<bool, Failure> {
+    progress::erase();
+    let mut stdout = io::stdout().lock();
+    match stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {
+        Ok(()) => Ok(true),
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(false),
+        Err(error) => Err(Failure::new(format!("cannot write to stdout: {error}"))),
     }
 }
 
-/// Prints a message to stderr.
+/// Escapes the unprintable characters that JSON allows in a string. The document keeps its meaning.
+pub fn printable_json(json: &str) -> String {
+    let mut text = String::with_capacity(json.len());
+    for character in json.chars() {
+        match character != '\n' && is_unprintable(character) {
+            true => text += &format!("\\u{:04x}", u32::from(character)),
+            false => text.push(character),
+        }
+    }
+    text
+}
+
+/// Escapes every unprintable character except the line breaks.
+fn printable_lines(text: &str) -> String {
+    text.split('\n').map(printable).collect::<Vec<_>>().join("\n")
+}
+
+/// Prints a message of one or more lines to stderr.
 pub fn print_message(message: &str) {
+    progress::erase();
     // A failure to write to stderr cannot be reported anywhere.
-    let _ = writeln!(io::stderr().lock(), "{message}");
+    let _ = writeln!(io::stderr().lock(), "{}", printable_lines(message));
 }
 
+/// Prints each warning on one line.
 pub fn warn(warnings: &[String]) {
     for warning in warnings {
-        print_message(&format!("warning: {warning}"));
+        print_message(&format!("warning: {}", printable(warning)));
     }
 }
 
@@ -60,7 +96,7 @@ pub fn confirm(prompt: &str, yes: bool) -> Result<(), Failure> {
             "{prompt} Cannot prompt without a terminal, so this command needs --yes."
         )));
     }
-    let _ = write!(io::stderr().lock(), "{prompt} [y/N] ");
+    let _ = write!(io::stderr().lock(), "{} [y/N] ", printable_lines(prompt));
     let mut answer = String::new();
     let read = io::stdin().lock().read_line(&mut answer);
     match read {
@@ -69,8 +105,18 @@ pub fn confirm(prompt: &str, yes: bool) -> Result<(), Failure> {
     }
 }
 
-/// Formats a table without borders. Rows are never wrapped, so the output works with `grep`.
+/// Formats a table without borders. On a terminal the table fits the width. Elsewhere each row is one line, so
+/// the output works with `grep`.
 pub fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> String {
+    let cells = |row: Vec<String>| -> Vec<String> {
+        (0..header.len())
+            .map(|index| row.get(index).map(|cell| printable(cell)).unwrap_or_default())
+            .collect()
+    };
+    let rows: Vec<Vec<String>> = rows.into_iter().map(cells).collect();
+    if let Some(size) = terminal::stdout_size() {
+        return fit::table(header, &rows, size.columns);
+    }
     let mut table = Table::new();
     table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
     table.set_header(header.to_vec());
@@ -82,6 +128,10 @@ pub fn table(header: &[&str], rows: impl IntoIterator<Item = Vec<String>>) -> St
 
 /// Formats one name and value per line, with the values aligned.
 pub fn fields(rows: &[(&str, String)]) -> String {
+    let rows: Vec<(&str, String)> = rows.iter().map(|(name, value)| (*name, printable(value))).collect();
+    if let Some(size) = terminal::stdout_size() {
+        return fit::fields(&rows, size.columns);
+    }
     let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or_default() + 2;
     let lines: Vec<String> = rows.iter().map(|(name, value)| format!("{name:width$}{value}")).collect();
     self::lines(&lines.join("\n"))
@@ -109,8 +159,7 @@ pub fn or_unknown(value: Option<impl ToString>) -> String {
 /// Returns a health value followed by its reason. An older node sends neither.
 pub fn health(health: Option<&String>, reason: Option<&String>) -> String {
     match reason {
-        // A table row is one line, and a reason may quote a broker.
-        Some(reason) => format!("{}: {}", or_unknown(health), reason.replace(char::is_control, " ")),
+        Some(reason) => format!("{}: {reason}", or_unknown(health)),
         None => or_unknown(health),
     }
 }
@@ -123,6 +172,24 @@ pub fn or_dash(value: Option<impl ToString>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const NAME: &str = "a\x1b[2J\r\n\u{9b}\u{7f}\u{202e}é";
+    const SHOWN: &str = r"a\u{1b}[2J\r\n\u{9b}\u{7f}\u{202e}é";
+
+    #[test]
+    fn a_name_with_control_characters_stays_text_in_its_cell() {
+        assert_eq!(table(&["GROUP"], [vec![NAME.to_owned()]]), format!("GROUP\n{SHOWN}"));
+        assert_eq!(fields(&[("Group", NAME.to_owned())]), format!("Group  {SHOWN}"));
+        assert_eq!(printable_lines("a\x07\nb"), "a\\u{7}\nb");
+    }
+
+    #[test]
+    fn escaped_json_has_the_same_value() {
+        let data = serde_json::json!({ NAME: [NAME] });
+        let text = render(Format::Json, &data, String::new).expect("JSON");
+        assert!(!text.replace('\n', "").contains(is_unprintable), "{text}");
+        assert_eq!(serde_json::from_str::<Value>(&text).expect("valid"), data);
+    }
 
     #[test]
     fn a_row_with_an_empty_first_cell_stays_in_its_columns() {

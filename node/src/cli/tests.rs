@@ -43,6 +43,10 @@ fn documented_command_lines_parse() {
         "lockstep mirror create t --link l --source-topic s --replication-factor 3 --config retention.ms=1 \
          --dry-run",
         "lockstep mirror list --link l --mirror-status failed",
+        "lockstep mirror list --watch --link l",
+        "lockstep mirror list --watch=10s -o json",
+        "lockstep mirror create t --link l --wait=2h",
+        "lockstep completions zsh",
         "lockstep mirror describe t --link l --cluster west -o json",
         "lockstep mirror pause a b c --link l",
         "lockstep mirror resume --pattern a.* --link l --dry-run",
@@ -91,6 +95,8 @@ fn missing_or_conflicting_arguments_are_rejected() {
         "lockstep node authority remove",
         "lockstep node authority rotate --wait=soon",
         "lockstep link update",
+        "lockstep mirror list --watch=1ms",
+        "lockstep completions tcsh",
         "lockstep link configuration l",
     ] {
         assert!(parse(line).is_err(), "{line}");
@@ -134,7 +140,7 @@ fn tables_are_plain_lines() {
     assert_eq!(output::fields(&[("Name", "a".into()), ("Status", "b".into())]), "Name    a\nStatus  b");
 }
 
-fn a_lag() -> LagRow {
+pub(super) fn a_lag() -> LagRow {
     LagRow {
         partition: 0,
         lag: None,
@@ -160,7 +166,7 @@ fn a_lag() -> LagRow {
     }
 }
 
-fn a_mirror() -> MirrorRow {
+pub(super) fn a_mirror() -> MirrorRow {
     MirrorRow {
         link_name: "east-west".into(),
         destination_cluster: "west".into(),
@@ -195,6 +201,8 @@ fn a_mirror() -> MirrorRow {
         warnings: Vec::new(),
         configs_left_out: None,
         config_overrides: Vec::new(),
+        replication_factor: None,
+        creation_configs: Vec::new(),
     }
 }
 
@@ -287,7 +295,7 @@ fn an_event_shows_its_key_and_stays_on_one_line() {
     };
     let table = events::table(&[row]);
     let words: Vec<&str> = table.lines().nth(1).expect("a row").split_whitespace().skip(1).collect();
-    assert_eq!(words.join(" "), "CLUSTER_UPDATED west - - key ada at n1 one two [2J");
+    assert_eq!(words.join(" "), r"CLUSTER_UPDATED west - - key ada at n1 one\ntwo\u{1b}[2J");
 }
 
 #[test]
@@ -309,8 +317,8 @@ fn deleting_a_link_with_its_mirrors_names_them_and_the_loss() {
     };
     for not_set_up in ["PENDING_MIRROR", "PENDING_RESTORE", "PENDING_SETUP_FOR_RESTORE"] {
         let rows = [row("a", "ACTIVE", Some(3)), row("b", "PAUSED", None), row("c", not_set_up, None)];
-        let prompt = link::delete::prompt("l", &rows.iter().collect::<Vec<_>>());
-        let expected = "Delete link 'l'? This will first fail over a (3 offsets will be lost), fail over b (unknown \
+        let prompt = link::delete::prompt("l", "west", &rows.iter().collect::<Vec<_>>());
+        let expected = "Delete link 'l' to cluster 'west'? This will first fail over a (3 offsets will be lost), fail over b (unknown \
              offsets will be lost), remove c (not set up yet). This cannot be undone, and stopped mirrors \
              can no longer be reversed or restored.";
         assert_eq!(prompt, expected);
@@ -319,10 +327,10 @@ fn deleting_a_link_with_its_mirrors_names_them_and_the_loss() {
     let unavailable =
         MirrorRow { mirror_lags: vec![known.clone(), known], ..row("d", "SOURCE_UNAVAILABLE", None) };
     let text = "fail over d (an unknown number of offsets will be lost; the last known lag was 14 at then)";
-    assert!(link::delete::prompt("l", &[&unavailable]).contains(text));
+    assert!(link::delete::prompt("l", "west", &[&unavailable]).contains(text));
     assert!(
-        link::delete::prompt("l", &[])
-            .starts_with("Delete link 'l'? Afterwards, its stopped mirrors can no longer")
+        link::delete::prompt("l", "west", &[])
+            .starts_with("Delete link 'l' to cluster 'west'? Afterwards, its stopped mirrors can no longer")
     );
     assert!(parse("lockstep link delete l --failover-mirrors --yes").is_ok());
 }

@@ -26,6 +26,10 @@ pub struct Layer {
     /// LOCKSTEP_METRICS_LISTEN]
     #[arg(long, value_name = "IP:PORT")]
     pub(super) metrics_listen: Option<SocketAddr>,
+    /// Export the lag of each partition in /metrics. With false, only the lag of each topic is exported
+    /// (default: true) [env: LOCKSTEP_PARTITION_METRICS]
+    #[arg(long, num_args = 0..=1, require_equals = true, default_missing_value = "true", value_name = "true|false", value_parser = switch_flag)]
+    pub(super) partition_metrics: Option<bool>,
     /// Listen address for relays, such as 0.0.0.0:7783. It always uses TLS and requires a relay's token [env:
     /// LOCKSTEP_RELAY_LISTEN]
     #[arg(long, value_name = "IP:PORT")]
@@ -117,6 +121,7 @@ impl Layer {
             peer_listen: reader.address("peer_listen"),
             advertise: reader.text("advertise"),
             metrics_listen: reader.address("metrics_listen"),
+            partition_metrics: reader.switch("partition_metrics"),
             relay_listen: reader.address("relay_listen"),
             relay_advertise: reader.text("relay_advertise"),
             join: reader.list("join"),
@@ -170,6 +175,7 @@ impl Layer {
             peer_listen: self.peer_listen.or(below.peer_listen),
             advertise: self.advertise.or(below.advertise),
             metrics_listen: self.metrics_listen.or(below.metrics_listen),
+            partition_metrics: self.partition_metrics.or(below.partition_metrics),
             relay_listen: self.relay_listen.or(below.relay_listen),
             relay_advertise: self.relay_advertise.or(below.relay_advertise),
             join: self.join.or(below.join),

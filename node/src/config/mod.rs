@@ -55,6 +55,8 @@ pub struct Settings {
     /// The `host:port` at which other nodes reach this node. `None` means the peer listen address.
     pub advertise: Option<String>,
     pub metrics_listen: Option<SocketAddr>,
+    /// False if `/metrics` leaves out the series that have a `partition` label.
+    pub partition_metrics: bool,
     /// `None` means that the node accepts no relays.
     pub relay_listen: Option<SocketAddr>,
     pub relay_advertise: Option<String>,
@@ -169,6 +171,7 @@ impl Layer {
             peer_listen: self.peer_listen.unwrap_or(PEER_LISTEN),
             advertise: self.advertise,
             metrics_listen: self.metrics_listen,
+            partition_metrics: self.partition_metrics.unwrap_or(true),
             relay_listen: self.relay_listen,
             relay_advertise: self.relay_advertise,
             bootstrap: self.bootstrap.unwrap_or_default(),

@@ -39,6 +39,21 @@ fn flags_override_variables_which_override_the_file() {
 }
 
 #[test]
+fn partition_metrics_are_on_unless_a_source_turns_them_off() {
+    let of = |flags: &[&str], variables: &[(&str, &str)], file| {
+        settings(&[&["--data-dir", "d"], flags].concat(), variables, file)
+            .map(|found| found.partition_metrics)
+    };
+    let off = Some("partition_metrics = false");
+    assert_eq!(of(&[], &[], None), Ok(true));
+    assert_eq!(of(&["--partition-metrics=false"], &[], None), Ok(false));
+    assert_eq!(of(&[], &[("LOCKSTEP_PARTITION_METRICS", "false")], None), Ok(false));
+    assert_eq!((of(&[], &[], off), of(&["--partition-metrics"], &[], off)), (Ok(false), Ok(true)));
+    let wrong = of(&[], &[], Some("partition_metrics = 0"));
+    assert_eq!(wrong, Err("node.toml:1: partition_metrics: must be true or false".to_owned()));
+}
+
+#[test]
 fn the_default_address_is_loopback() {
     let found = settings(&["--data-dir", "d"], &[], None).expect("settings");
     assert_eq!(found.listen.to_string(), "127.0.0.1:7780");

@@ -48,17 +48,25 @@ impl Gauges {
     }
 }
 
+/// The state and the settings of the scraped node.
+pub struct NodeFacts {
+    pub raft: Status,
+    /// True if the node has just reached a Raft leader that has a majority.
+    pub reaches_majority: bool,
+    pub hub: HubStatus,
+    pub partition_metrics: bool,
+}
+
 pub fn render(
     out: &mut String,
     catalog: &Catalog,
-    status: &Status,
     snapshot: &FleetSnapshot,
     registry: Option<&StatusRegistry>,
-    hub: &HubStatus,
+    node: &NodeFacts,
 ) {
     let mut gauges = Gauges::default();
-    relays(&mut gauges, hub);
-    raft(&mut gauges, status);
+    relays(&mut gauges, &node.hub);
+    raft(&mut gauges, node);
     gauges.add(table::MEMORY_IN_USE, [], 0.0);
     for id in catalog.nodes.values() {
         gauges.add(table::ASSIGNMENTS, [&id.name], 0.0);
@@ -88,7 +96,7 @@ pub fn render(
                 gauges.add(table::ASSIGNMENTS, [node], 1.0);
             }
             let row = views::mirror(catalog, link, mirror, snapshot).body;
-            mirror_topic(&mut gauges, labels, &row, &status.node_name);
+            mirror_topic(&mut gauges, labels, &row, node);
         }
     }
     if let Some(process) = process::read() {
@@ -130,8 +138,9 @@ fn relays(gauges: &mut Gauges, hub: &HubStatus) {
     }
 }
 
-fn raft(gauges: &mut Gauges, status: &Status) {
+fn raft(gauges: &mut Gauges, NodeFacts { raft: status, reaches_majority, .. }: &NodeFacts) {
     let node = [status.node_name.as_str()];
+    gauges.add(table::RAFT_MAJORITY_REACHABLE, node, f64::from(u8::from(*reaches_majority)));
     gauges.add(table::RAFT_LEADER, node, f64::from(u8::from(status.is_leader)));
     gauges.add(table::RAFT_TERM, node, status.term as f64);
     gauges.add(table::RAFT_COMMIT_INDEX, node, status.last_applied as f64);
@@ -161,7 +170,7 @@ fn throttle(gauges: &mut Gauges, labels: [&str; 2], pace: &dyn PacerStatus) {
 
 /// Adds the gauges for a mirror topic. Partition gauges cover the partitions that this node owns and those
 /// without an owner.
-fn mirror_topic(gauges: &mut Gauges, [link, cluster]: [&str; 2], row: &MirrorRow, node: &str) {
+fn mirror_topic(gauges: &mut Gauges, [link, cluster]: [&str; 2], row: &MirrorRow, node: &NodeFacts) {
     let state = row.mirror_status.as_str();
     gauges.add(table::TOPIC_COUNT, [link, cluster, state], 1.0);
     if row.mirror_status == MirrorStatus::Stopped.name() {
@@ -172,16 +181,28 @@ fn mirror_topic(gauges: &mut Gauges, [link, cluster]: [&str; 2], row: &MirrorRow
     let health = row.health.as_deref().map_or(Health::Unknown, Health::from_name);
     gauges.set(table::TOPIC_HEALTH, [link, cluster, topic[2], health.name()], 1.0);
     gauges.set(table::TOPIC_HEALTHY, topic, f64::from(u8::from(!health.needs_attention())));
-    let local: Vec<&LagRow> =
-        row.mirror_lags.iter().filter(|lag| lag.node.as_deref().is_none_or(|owner| owner == node)).collect();
+    let local: Vec<&LagRow> = row
+        .mirror_lags
+        .iter()
+        .filter(|lag| lag.node.as_deref().is_none_or(|owner| owner == node.raft.node_name))
+        .collect();
     for lag in &local {
         gauges.add(table::PARTITION_COUNT, [link, cluster, lag.state.as_str()], 1.0);
+        if !node.partition_metrics {
+            continue;
+        }
         let index = lag.partition.to_string();
         let labels = [topic[0], topic[1], topic[2], index.as_str()];
         gauges.add(table::LAG_KNOWN, labels, f64::from(u8::from(lag.lag.is_some())));
         if let Some(lag) = lag.lag {
             gauges.add(table::LAG_RECORDS, labels, lag as f64);
         }
+    }
+    let known: Vec<i64> = local.iter().filter_map(|lag| lag.lag).collect();
+    gauges.set(table::TOPIC_PARTITIONS, topic, f64::from(row.num_partitions));
+    gauges.set(table::TOPIC_LAG_KNOWN_PARTITIONS, topic, known.len() as f64);
+    if !known.is_empty() && known.len() == local.len() {
+        gauges.set(table::TOPIC_LAG_RECORDS, topic, known.iter().sum::<i64>() as f64);
     }
     let partitions: BTreeSet<u32> = local.iter().map(|lag| lag.partition).collect();
     omissions(gauges, topic, row, &partitions);

@@ -32,9 +32,18 @@ declare_metrics! {
         "Mirror partitions in each state, among those that this node owns and those without an owner.";
     LAG_KNOWN: Gauge("lockstep_mirror_lag_known", Boolean, [link, cluster, topic, partition])
         "1 if the partition's lag is known, and 0 otherwise. A node reports the partitions that it owns \
-         and those without an owner.";
+         and those without an owner. --partition-metrics=false turns this metric off.";
     LAG_RECORDS: Gauge("lockstep_mirror_lag_records", Offsets, [link, cluster, topic, partition])
-        "Offsets by which the mirror partition is behind its source. An unknown lag has no series.";
+        "Offsets by which the mirror partition is behind its source. An unknown lag has no series. \
+         --partition-metrics=false turns this metric off.";
+    TOPIC_PARTITIONS: Gauge("lockstep_mirror_topic_partitions", Count, [link, cluster, topic])
+        "Partitions of the mirror topic in the whole fleet. A stopped mirror has no series.";
+    TOPIC_LAG_KNOWN_PARTITIONS: Gauge("lockstep_mirror_topic_lag_known_partitions", Count, [link, cluster, topic])
+        "This node's partitions of the topic whose lag is known. If the sum over all nodes is below the \
+         topic's partitions, the topic's lag is unknown.";
+    TOPIC_LAG_RECORDS: Gauge("lockstep_mirror_topic_lag_records", Offsets, [link, cluster, topic])
+        "Offsets by which this node's partitions of the topic are behind their source, in total. The topic \
+         has no series if the lag of any of those partitions is unknown.";
     LAG_SECONDS: Gauge("lockstep_mirror_lag_seconds", Seconds, [link, cluster, topic])
         "Time by which the topic's slowest partition on this node is behind its source. The topic has no \
          series if the lag of any of those partitions is unknown.";
@@ -62,6 +71,8 @@ declare_metrics! {
         "Mirror partitions that are assigned to each node of the fleet.";
     RAFT_LEADER: Gauge("lockstep_raft_leader", Boolean, [node])
         "1 if this node is the Raft leader, and 0 otherwise.";
+    RAFT_MAJORITY_REACHABLE: Gauge("lockstep_raft_majority_reachable", Boolean, [node])
+        "1 if this node reached a Raft leader that has a majority during the scrape, and 0 otherwise.";
     RAFT_TERM: Gauge("lockstep_raft_term", Count, [node])
         "This node's current Raft term.";
     RAFT_COMMIT_INDEX: Gauge("lockstep_raft_commit_index", Count, [node])

@@ -37,6 +37,8 @@ pub struct MirrorTopic {
 pub struct Progress<'a> {
     pub topic: &'a str,
     pub partition: i32,
+    /// The offset at which the reading of this partition started.
+    pub from: i64,
     pub position: i64,
     pub to: i64,
 }
@@ -224,11 +226,12 @@ impl Audit<'_> {
         self.mirror.start(at_mirror.0, partition, comparison.position())?;
         // The mirror's next message, if it was read while the source's record was left out.
         let mut read_ahead = None;
+        let from = comparison.position();
         loop {
             let skipped = comparison.keyless_left_out + comparison.source_fillers + missing.count;
             if (comparison.records + skipped).is_multiple_of(PROGRESS_RECORDS) {
                 let (position, to) = (comparison.position(), comparison.to());
-                (self.on_progress)(&Progress { topic: at_mirror.0, partition, position, to });
+                (self.on_progress)(&Progress { topic: at_mirror.0, partition, from, position, to });
             }
             let (position, to) = (comparison.position(), comparison.to());
             let source = self.source.next(at_source, position, to)?;

@@ -67,6 +67,7 @@ pub fn api_state(
         consensus: consensus.clone(),
         preflight: Arc::new(LivePreflight(dial)),
         metrics: PrometheusBuilder::new().build_recorder().handle(),
+        partition_metrics: true,
         fleet: fleet.clone(),
         clock: WallClock::new(move || clock.wall_ms()),
         entropy: Entropy::new(move |bytes| chance.with(|chance| bytes.fill_with(|| chance.next() as u8))),

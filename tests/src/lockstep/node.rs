@@ -194,9 +194,14 @@ impl Node {
         self.api.address()
     }
 
+    /// Returns the address at which `/metrics` is served in plain HTTP.
+    pub fn metrics_address(&self) -> SocketAddr {
+        self.probes.as_ref().unwrap_or(&self.api).address()
+    }
+
     /// Returns the plain HTTP URL of `path`. For a node with TLS, only the probes and the metrics have one.
     fn plain_url(&self, path: &str) -> String {
-        format!("http://{}{path}", self.probes.as_ref().unwrap_or(&self.api).address())
+        format!("http://{}{path}", self.metrics_address())
     }
 
     /// The pid of the running process.

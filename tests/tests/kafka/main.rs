@@ -9,5 +9,6 @@ mod docs;
 mod fleet;
 mod lifecycle;
 mod network;
+mod operations;
 mod smoke;
 mod sync;

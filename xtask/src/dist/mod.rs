@@ -17,8 +17,10 @@ use crate::{exec, prerequisites};
 
 const BINARY: &str = "lockstep";
 /// The other files of the archive. They have the same paths in the repository.
-const FILES: [&str; 7] = [
+const FILES: [&str; 9] = [
     "LICENSE",
+    "deploy/monitoring/alerts.yaml",
+    "deploy/monitoring/dashboard.json",
     "deploy/systemd/lockstep-relay.env",
     "deploy/systemd/lockstep-relay.service",
     "deploy/systemd/lockstep.env",

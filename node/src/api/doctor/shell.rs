@@ -11,7 +11,7 @@ use super::needs::Resource;
 const NAMES_PER_COMMAND: usize = 200;
 
 /// Returns true for a character that a terminal acts on, or that hides or reorders text.
-fn is_unprintable(c: char) -> bool {
+pub fn is_unprintable(c: char) -> bool {
     c.is_control()
         || matches!(c, '\u{61c}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{2069}' | '\u{feff}')
 }

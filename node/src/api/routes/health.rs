@@ -58,12 +58,14 @@ pub async fn readyz(api: Api, ApiQuery(query): ApiQuery<ReadyQuery>) -> Result<&
     if query.member && api.status_registry().is_none() {
         return not_ready("this node has started but has not rejoined its fleet yet".to_owned());
     }
-    if query.member
-        && !matches!(tokio::time::timeout(LEADER_CHECK_TIMEOUT, api.consensus.read()).await, Ok(Ok(_)))
-    {
+    if query.member && !reaches_majority(&api).await {
         return not_ready("this node cannot reach a Raft leader that has a majority".to_owned());
     }
     Ok("ready\n")
+}
+
+async fn reaches_majority(api: &Api) -> bool {
+    matches!(tokio::time::timeout(LEADER_CHECK_TIMEOUT, api.consensus.read()).await, Ok(Ok(_)))
 }
 
 /// Returns the data plane's counters, followed by gauges of the current state.
@@ -77,8 +79,10 @@ pub async fn readyz(api: Api, ApiQuery(query): ApiQuery<ReadyQuery>) -> Result<&
 pub async fn metrics(api: Api) -> impl IntoResponse {
     let mut text = api.metrics.render();
     let applied = api.catalog();
-    let snapshot = api.fleet.overview(&applied.catalog, applied.catalog.links.values()).await;
+    let overview = api.fleet.overview(&applied.catalog, applied.catalog.links.values());
+    let (snapshot, reaches_majority) = tokio::join!(overview, reaches_majority(&api));
     let (raft, hub) = (api.consensus.status(), api.fleet.relays.status());
-    gauges::render(&mut text, &applied.catalog, &raft, &snapshot, api.status_registry(), &hub);
+    let node = gauges::NodeFacts { raft, reaches_majority, hub, partition_metrics: api.partition_metrics };
+    gauges::render(&mut text, &applied.catalog, &snapshot, api.status_registry(), &node);
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text)
 }

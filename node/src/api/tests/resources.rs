@@ -278,10 +278,13 @@ async fn the_fleet_and_its_gauges_are_shown() {
         "# TYPE process_cpu_seconds_total counter",
         "# TYPE process_resident_memory_bytes gauge",
         "lockstep_raft_leader{node=\"node-1\"} 1",
+        "lockstep_raft_majority_reachable{node=\"node-1\"} 1",
+        "lockstep_mirror_topic_partitions{link=\"east-west\",cluster=\"west\",topic=\"orders\"} 2",
+        "lockstep_mirror_topic_lag_known_partitions{link=\"east-west\",cluster=\"west\",topic=\"orders\"} 0",
         "lockstep_assignments{node=\"node-1\"} 0",
     ] {
         assert!(text.lines().any(|found| found == line), "{line} is not in\n{text}");
     }
-    assert!(!text.contains("lockstep_mirror_lag_records"), "an unknown lag has no series:\n{text}");
+    assert!(!text.contains("_lag_records"), "an unknown lag has no series:\n{text}");
     assert_eq!(crate::metrics::tests::check_declared(text), Ok(()));
 }

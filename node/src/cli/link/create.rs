@@ -6,7 +6,7 @@ use actors::config::cluster_keys::{
 use clap::Args;
 use kafka::config::secret::is_reference;
 
-use super::{DELETES_ACLS, deletes_foreign_acls, links_path, source};
+use super::{deletes_acls_prompt, deletes_foreign_acls, links_path, source};
 use crate::api::keys::lookup::Owner;
 use crate::api::keys::{self, SOURCE_CLUSTER};
 use crate::api::types::{CreateLink, LinkRow};
@@ -72,7 +72,7 @@ impl Create {
         let (input, body) = self.request()?;
         let configs = body.configs.iter().map(|entry| (entry.name.clone(), entry.value.clone()));
         if !self.dry_run && deletes_foreign_acls(configs) {
-            output::confirm(DELETES_ACLS, self.yes)?;
+            output::confirm(&deletes_acls_prompt(&self.destination), self.yes)?;
         }
         let path = format!(
             "{}?link_name={}&validate_only={}&validate_link={}",

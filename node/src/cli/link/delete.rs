@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::{Client, Failure, Remote, Scope, find, output, print_message, typed_all};
-use crate::api::types::MirrorRow;
+use super::{Client, Failure, Remote, Scope, find, output, print_message, typed, typed_all};
+use crate::api::types::{LinkRow, MirrorRow};
 use crate::cli::mirror::stop;
 
 /// The time to wait for the failovers. A failover takes seconds if the destination is reachable.
@@ -46,7 +46,10 @@ impl Delete {
             print_message(&format!("Would delete link '{name}'."));
             return output::show(remote.output, &found, String::new);
         }
-        output::confirm(&prompt(&name, &not_stopped), yes)?;
+        if !yes {
+            let link: LinkRow = typed(&client.get(&path)?)?;
+            output::confirm(&prompt(&name, &link.destination_cluster, &not_stopped), yes)?;
+        }
         if !not_stopped.is_empty() {
             let topics =
                 not_stopped.iter().filter(|row| is_set_up(row)).map(|row| row.mirror_topic_name.clone());
@@ -66,15 +69,15 @@ fn is_set_up(row: &MirrorRow) -> bool {
     !["PENDING_MIRROR", "PENDING_RESTORE", "PENDING_SETUP_FOR_RESTORE"].contains(&row.mirror_status.as_str())
 }
 
-pub fn prompt(link: &str, not_stopped: &[&MirrorRow]) -> String {
+pub fn prompt(link: &str, cluster: &str, not_stopped: &[&MirrorRow]) -> String {
     // Failback needs the link, because the link stores the offsets at which its mirror topics stopped.
     let failback_warning = "stopped mirrors can no longer be reversed or restored";
     if not_stopped.is_empty() {
-        return format!("Delete link '{link}'? Afterwards, its {failback_warning}.");
+        return format!("Delete link '{link}' to cluster '{cluster}'? Afterwards, its {failback_warning}.");
     }
     let actions: Vec<String> = not_stopped.iter().map(|row| planned_action(row)).collect();
     format!(
-        "Delete link '{link}'? This will first {}. This cannot be undone, and {failback_warning}.",
+        "Delete link '{link}' to cluster '{cluster}'? This will first {}. This cannot be undone, and {failback_warning}.",
         stop::abbreviated_list(&actions)
     )
 }

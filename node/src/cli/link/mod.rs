@@ -110,8 +110,13 @@ enum Verb {
 
 /// The two keys that together make a link delete ACLs that it did not create.
 const ACL_SYNC: [&str; 2] = ["acl.sync.enable", "acl.sync.mode"];
-const DELETES_ACLS: &str = "The link will delete every destination ACL that matches acl.filters and does not exist at the source, \
-     including ACLs that it did not create. Continue?";
+
+fn deletes_acls_prompt(cluster: &str) -> String {
+    format!(
+        "The link will delete every ACL on cluster '{cluster}' that matches acl.filters and does not exist at \
+         the source, including ACLs that it did not create. Continue?"
+    )
+}
 
 #[derive(Debug, Subcommand)]
 enum TaskVerb {
@@ -239,7 +244,8 @@ impl Update {
             if !deletes_foreign_acls(current()) && deletes_foreign_acls(current().chain(changes)) {
                 let preview: AlteredConfigs = typed(&put(true)?)?;
                 input.warn(&preview.warnings);
-                output::confirm(DELETES_ACLS, self.yes)?;
+                let row: LinkRow = typed(&client.get(&link)?)?;
+                output::confirm(&deletes_acls_prompt(&row.destination_cluster), self.yes)?;
             }
         }
         let found = put(self.dry_run)?;

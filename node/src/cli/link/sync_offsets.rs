@@ -9,7 +9,9 @@ use clap::Args;
 use serde_json::json;
 
 use super::{Client, Failure, Remote, Scope, find, output, print_message, typed};
+use crate::api::doctor::shell::{printable, quote};
 use crate::api::types::{GroupOffsetRow, GroupOffsets, ResetGroup};
+use crate::cli::terminal::progress::{ProgressBar, Share};
 
 /// The time to wait. It covers several sync rounds, because the link reads the destination's committed
 /// offsets every ten seconds.
@@ -35,12 +37,13 @@ impl SyncOffsets {
         let offsets = format!("{link}/consumer-offsets");
         if let Some(group) = reset {
             client.post(&format!("{offsets}:reset"), &ResetGroup { consumer_group_id: group.clone() })?;
-            let group = crate::api::doctor::shell::printable(&group);
+            let group = printable(&group);
             print_message(&format!("Reset group '{group}'. Its offsets are synced from the source again."));
         }
         let deadline = Instant::now() + LIMIT;
         let mut targets = TargetOffsets::default();
         let mut metadata = MetadataWaits::default();
+        let (mut bar, mut total) = (ProgressBar::start(), 0);
         let status = loop {
             let mut reported: GroupOffsets = typed(&client.get(&offsets)?)?;
             metadata.update(&reported.out_of_step);
@@ -49,8 +52,13 @@ impl SyncOffsets {
             if is_settled || Instant::now() >= deadline {
                 break reported;
             }
+            let pending = (reported.out_of_step.len() + reported.more_out_of_step) as i64;
+            total = pending.max(total);
+            let share = (pending > 0).then_some(Share { done: total - pending, total });
+            bar.show(share, &format!("committed offsets not in sync: {pending}"));
             thread::sleep(POLL);
         };
+        drop(bar);
         output::show(remote.output, &json!(status), || table(&status.out_of_step))?;
         outcome(&name, &status)
     }
@@ -116,13 +124,11 @@ fn table(rows: &[GroupOffsetRow]) -> String {
 
 fn outcome(link: &str, status: &GroupOffsets) -> Result<(), Failure> {
     let GroupOffsets { consumer_groups, out_of_step, more_out_of_step, errors, remarks } = status;
-    for remark in remarks {
-        print_message(&format!("warning: {remark}"));
-    }
+    output::warn(remarks);
     let (ahead, pending): (Vec<_>, Vec<_>) = out_of_step.iter().partition(|row| is_ahead(row));
     if !errors.is_empty() || !pending.is_empty() || *more_out_of_step > 0 {
         let count = pending.len() + more_out_of_step;
-        let errors: String = errors.iter().map(|error| format!("; {error}")).collect();
+        let errors: String = errors.iter().map(|error| format!("; {}", printable(error))).collect();
         let message = format!(
             "committed offsets not in sync with the source after {} s: {count}{errors}",
             LIMIT.as_secs()
@@ -134,7 +140,7 @@ fn outcome(link: &str, status: &GroupOffsets) -> Result<(), Failure> {
         return Err(Failure::new(message).hint(hint));
     }
     if let Some(first) = ahead.first() {
-        let group = &first.consumer_group_id;
+        let group = quote(&first.consumer_group_id);
         let message = format!("committed offsets ahead of the source, left unchanged: {}", ahead.len());
         let hint = format!(
             "to rewind a group to the source's offsets, run 'lockstep link sync-offsets {link} --reset \

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use clap::Args;
 
-use super::LinkArgs;
+use super::{LinkArgs, first_copy};
 use crate::api::types::{CreateMirror, MirrorPlanBody, PlannedAdoption};
 use crate::cli::Remote;
-use crate::cli::client::{Client, typed};
+use crate::cli::client::{Client, escaped, typed};
 use crate::cli::configs::{Input, Target};
 use crate::cli::failure::Failure;
 use crate::cli::output::{self, print_message};
@@ -38,6 +38,9 @@ pub struct Create {
     /// Show the plan without creating the mirror topic
     #[arg(long)]
     dry_run: bool,
+    /// Wait until the mirror has the records that the source has now (1h if no time is given)
+    #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "1h", value_parser = humantime::parse_duration)]
+    wait: Option<Duration>,
     /// Skip the confirmation prompts about a long offset fill and about offsets that cannot be compared
     #[arg(long, visible_alias = "force")]
     yes: bool,
@@ -45,8 +48,8 @@ pub struct Create {
 
 impl Create {
     pub fn run(self, remote: &Remote, client: &Client) -> Result<(), Failure> {
-        let path = self.of.path(client)?;
-        let path = |dry_run: bool| format!("{path}?validate_only={dry_run}");
+        let mirrors = self.of.path(client)?;
+        let path = |dry_run: bool| format!("{mirrors}?validate_only={dry_run}");
         let input = Input::read(&self.config, Target::MirrorTopic)?;
         let body = CreateMirror {
             mirror_topic_name: self.source_topic.is_some().then(|| self.topic.clone()),
@@ -57,8 +60,8 @@ impl Create {
         };
         let post =
             |dry_run: bool| client.post(&path(dry_run), &body).map_err(|failure| input.explain(failure));
-        let mut adoption = None;
-        if self.dry_run || self.adopt || !self.yes {
+        let (mut adoption, mut partitions) = (None, Vec::new());
+        if self.dry_run || self.adopt || !self.yes || self.wait.is_some() {
             let planned = post(true)?;
             let plan: MirrorPlanBody = typed(&planned)?;
             if self.dry_run {
@@ -76,7 +79,7 @@ impl Create {
             for config in &plan.configs_left_out {
                 print_message(&format!("Config left out: {}", config.message));
             }
-            adoption = plan.adoption;
+            (adoption, partitions) = (plan.adoption, plan.partitions);
         }
         if let Some(partial) = adoption.filter(|a| a.offsets_unproven > 0 || a.offsets_missing > 0) {
             output::confirm(
@@ -100,7 +103,9 @@ impl Create {
                 to_compare(adoption)
             ));
         }
-        output::show(remote.output, &created, String::new)
+        output::show(remote.output, &created, String::new)?;
+        let Some(limit) = self.wait else { return Ok(()) };
+        first_copy::wait(client, &format!("{mirrors}/{}", escaped(name)), name, &partitions, limit)
     }
 }
 

@@ -1,12 +1,15 @@
 //! Formats the output of `lockstep mirror list` and `lockstep mirror describe`.
 
-use super::{Scope, link};
+use std::time::Duration;
+
+use super::{Scope, link, watch};
 use crate::api::types::{FilledOffsets, LagRow, MirrorRow};
 use crate::cli::Remote;
 use crate::cli::client::{Client, escaped, typed_all};
 use crate::cli::failure::Failure;
 use crate::cli::hints::{SETUP_FAILED_HINT, recovery_hint};
 use crate::cli::output::{self, or_dash, or_unknown};
+use crate::cli::terminal;
 
 pub fn list(
     remote: &Remote,
@@ -14,6 +17,7 @@ pub fn list(
     link: Option<&str>,
     status: Option<&str>,
     scope: &Scope,
+    interval: Option<Duration>,
 ) -> Result<(), Failure> {
     let path = match link {
         Some(name) => link::find(client, name, scope)?,
@@ -22,36 +26,50 @@ pub fn list(
         }
     };
     let filter = status.map(|status| format!("?mirror_status={}", escaped(status)));
-    let found = client.list(&format!("{path}/mirrors{}", filter.unwrap_or_default()))?;
+    let path = format!("{path}/mirrors{}", filter.unwrap_or_default());
+    if let Some(interval) = interval {
+        return watch::run(client, &path, remote.output, interval);
+    }
+    let found = client.list(&path)?;
     let rows: Vec<MirrorRow> = typed_all(&found)?;
-    output::show(remote.output, &found.into(), || {
-        let cells = rows.iter().map(|row| {
-            let error = Some(&row.mirror_topic_error).filter(|error| *error != "NO_ERROR");
-            vec![
-                row.mirror_topic_name.clone(),
-                row.source_topic_name.clone(),
-                row.link_name.clone(),
-                row.destination_cluster.clone(),
-                row.mirror_status.clone(),
-                row.num_partitions.to_string(),
-                or_unknown(total_lag(&row.mirror_lags)),
-                or_dash(error),
-                output::health(row.health.as_ref(), row.health_reason.as_ref()),
-            ]
-        });
-        let header = [
-            "MIRROR TOPIC",
-            "SOURCE TOPIC",
-            "LINK",
-            "CLUSTER",
-            "STATUS",
-            "PARTITIONS",
-            "LAG",
-            "ERROR",
-            "HEALTH",
-        ];
-        output::table(&header, cells)
-    })
+    output::show(remote.output, &found.into(), || table(&rows))
+}
+
+pub fn table(rows: &[MirrorRow]) -> String {
+    let mut header = vec![
+        "MIRROR TOPIC",
+        "SOURCE TOPIC",
+        "LINK",
+        "CLUSTER",
+        "STATUS",
+        "PARTITIONS",
+        "LAG",
+        "ERROR",
+        "HEALTH",
+    ];
+    let cells = rows.iter().map(|row| {
+        let error = Some(&row.mirror_topic_error).filter(|error| *error != "NO_ERROR");
+        vec![
+            row.mirror_topic_name.clone(),
+            row.source_topic_name.clone(),
+            row.link_name.clone(),
+            row.destination_cluster.clone(),
+            row.mirror_status.clone(),
+            row.num_partitions.to_string(),
+            or_unknown(total_lag(&row.mirror_lags)),
+            or_dash(error),
+            output::health(row.health.as_ref(), row.health_reason.as_ref()),
+        ]
+    });
+    let mut cells: Vec<Vec<String>> = cells.collect();
+    // A terminal has no room for a column that only repeats the first one.
+    if terminal::stdout_size().is_some() && cells.iter().all(|row| row[0] == row[1]) {
+        header.remove(1);
+        for row in &mut cells {
+            row.remove(1);
+        }
+    }
+    output::table(&header, cells)
 }
 
 /// Returns the total lag of all partitions, or `None` if any partition's lag is unknown.

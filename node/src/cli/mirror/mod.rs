@@ -5,9 +5,14 @@ mod create;
 mod display;
 pub mod errors;
 mod fillers;
+mod first_copy;
 mod omissions;
 pub mod restore;
 pub mod stop;
+mod stop_wait;
+mod watch;
+
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde_json::Value;
@@ -16,7 +21,7 @@ use super::client::{Client, escaped, typed, typed_all};
 use super::failure::Failure;
 use super::output::{self, print_message};
 use super::{Remote, Scope, link};
-use crate::api::types::{AlterMirrorRow, AlterMirrors, DeletedMirror, MirrorRow};
+use crate::api::types::{AlterMirrorRow, AlterMirrors, DeletedMirror, LinkRow, MirrorRow};
 use create::Create;
 use display::list;
 use restore::Restore;
@@ -47,7 +52,8 @@ enum Verb {
                             lockstep mirror create orders-copy --link east-west --source-topic orders")]
     Create(Create),
     /// List mirror topics
-    #[command(after_help = "Example:\n  lockstep mirror list --link east-west --mirror-status failed")]
+    #[command(after_help = "Examples:\n  lockstep mirror list --link east-west --mirror-status failed\n  \
+                            lockstep mirror list --watch")]
     List {
         /// List only the mirror topics of this link
         #[arg(long, value_name = "LINK")]
@@ -55,6 +61,9 @@ enum Verb {
         /// List only the mirror topics with this status, such as active or failed
         #[arg(long, value_name = "STATUS")]
         mirror_status: Option<String>,
+        /// Repeat the list until you interrupt it (every 2s if no time is given)
+        #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "2s", value_parser = watch::parse_interval)]
+        watch: Option<Duration>,
         #[command(flatten)]
         scope: Scope,
     },
@@ -180,6 +189,11 @@ impl LinkArgs {
         Ok(format!("{}/mirrors", link::find(client, &self.link, &self.scope)?))
     }
 
+    /// Returns the link, whose clusters a prompt names.
+    fn link_row(&self, client: &Client) -> Result<LinkRow, Failure> {
+        typed(&client.get(&link::find(client, &self.link, &self.scope)?)?)
+    }
+
     fn topic_path(&self, client: &Client, topic: &str) -> Result<String, Failure> {
         Ok(format!("{}/{}", self.path(client)?, escaped(topic)))
     }
@@ -191,8 +205,8 @@ impl MirrorCommand {
         let client = remote.client();
         match verb {
             Verb::Create(create) => create.run(&remote, &client),
-            Verb::List { link, mirror_status, scope } => {
-                list(&remote, &client, link.as_deref(), mirror_status.as_deref(), &scope)
+            Verb::List { link, mirror_status, watch, scope } => {
+                list(&remote, &client, link.as_deref(), mirror_status.as_deref(), &scope, watch)
             }
             Verb::Describe { topic, of } => {
                 let found = client.get(&of.topic_path(&client, &topic)?)?;
@@ -220,16 +234,20 @@ impl MirrorCommand {
             Verb::StateTransitionError { verb } => verb.run(&remote, &client),
             Verb::Delete { topic, of, delete_topic, abandon, yes, dry_run } => {
                 let path = of.topic_path(&client, &topic)?;
-                if !dry_run {
+                if !dry_run && !yes {
+                    let cluster = of.link_row(&client)?.destination_cluster;
                     let prompt = format!("Remove the mirror of topic '{topic}' from link '{}'", of.link);
                     let more = match (delete_topic, abandon) {
-                        (true, _) => " and delete the topic with all its records",
-                        (_, true) => {
-                            " and leave the topic partly stopped, with the configs and ACLs of a mirror"
+                        (true, _) => {
+                            format!("and delete the topic on cluster '{cluster}' with all its records")
                         }
-                        _ => "",
+                        (_, true) => format!(
+                            "and leave the topic on cluster '{cluster}' partly stopped, with the configs and \
+                             ACLs of a mirror"
+                        ),
+                        _ => format!("and keep the topic on cluster '{cluster}'"),
                     };
-                    output::confirm(&format!("{prompt}{more}?"), yes)?;
+                    output::confirm(&format!("{prompt} {more}?"), yes)?;
                 }
                 let abandon = if abandon { "&abandon=true" } else { "" };
                 let query = format!("validate_only={dry_run}&delete_topic={delete_topic}{abandon}");

@@ -74,10 +74,15 @@ impl Restore {
             accepted.map(|row| (row.mirror_topic_name, row.source_partitions.unwrap_or_default())).collect();
         let descriptions: Vec<String> =
             topics.iter().map(|(topic, partitions)| describe_loss(topic, partitions)).collect();
+        let link = several.of.link_row(client)?;
+        let source = match link.source_cluster {
+            Some(name) => format!("cluster '{name}'"),
+            None => format!("the cluster with id '{}'", link.source_cluster_id),
+        };
         if !several.dry_run && !topics.is_empty() {
             let prompt = format!(
-                "Delete the source topic of {} and recreate it as a mirror? Records that only the source \
-                 has will be lost.",
+                "On {source}, delete the source topic of {} and recreate it as a mirror? Records that only \
+                 the source has will be lost.",
                 abbreviated_list(&descriptions)
             );
             output::confirm(&prompt, yes)?;
@@ -95,7 +100,7 @@ impl Restore {
         if several.dry_run {
             descriptions.iter().for_each(|topic| {
                 print_message(&format!(
-                    "Would delete the source topic of {topic} and recreate it as a mirror."
+                    "Would delete the source topic of {topic} on {source} and recreate it as a mirror."
                 ))
             });
             output::show(remote.output, &reply["data"], String::new)?;

@@ -3,20 +3,18 @@
 //! polls until they finish. `lockstep link delete --failover-mirrors` uses this module too.
 
 use std::collections::BTreeMap;
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::Args;
 use serde_json::{Value, json};
 
 use super::display::{last_known_lag, total_lag};
+pub use super::stop_wait::wait_for;
 use super::{Client, Failure, MirrorRow, Remote, TopicSelection, escaped, output, print_message, typed};
 use crate::api::error::IN_DOUBT;
-use crate::api::types::{AlterMirrorRow, AlterMirrors};
+use crate::api::types::{AlterMirrorRow, AlterMirrors, LinkRow};
 use crate::cli::client::typed_all;
 use crate::cli::output::or_unknown;
-
-const POLL: Duration = Duration::from_millis(500);
 
 /// The maximum number of topics that the API accepts in one request.
 const TOPICS_MAX: usize = 1_000;
@@ -118,7 +116,9 @@ impl Stop {
             descriptions.values().for_each(|topic| print_message(&format!("{} {topic}.", kind.dry_run_verb)));
             output::show(remote.output, &reply["data"], String::new)?;
         } else if !topics.is_empty() {
-            output::confirm(&prompt(kind, &several.of.link, &descriptions), yes)?;
+            if !yes {
+                output::confirm(&prompt(kind, &several.of.link_row(client)?, &descriptions), yes)?;
+            }
             // Send the names, because the pattern might now match topics that the user did not confirm.
             let reply = send_in_batches(&topics, |body| send(false, body).map(|(reply, _)| reply))?;
             let rows: Vec<AlterMirrorRow> = typed_all(&reply)?;
@@ -238,13 +238,19 @@ fn with_lags(
     topics.iter().cloned().zip(topics.iter().map(with_lag)).collect()
 }
 
-fn get_mirror(client: &Client, mirrors: &str, topic: &str) -> Result<MirrorRow, Failure> {
+pub(super) fn get_mirror(client: &Client, mirrors: &str, topic: &str) -> Result<MirrorRow, Failure> {
     typed(&client.get(&format!("{mirrors}/{}", escaped(topic)))?)
 }
 
-fn prompt(kind: &StopAction, link: &str, descriptions: &BTreeMap<String, String>) -> String {
+fn prompt(kind: &StopAction, link: &LinkRow, descriptions: &BTreeMap<String, String>) -> String {
     let shown: Vec<String> = descriptions.values().cloned().collect();
-    format!("{} {} of link '{link}'? {}", kind.prompt_verb, abbreviated_list(&shown), kind.warning)
+    let (link, cluster) = (&link.link_name, &link.destination_cluster);
+    format!(
+        "{} {} of link '{link}' on cluster '{cluster}'? {}",
+        kind.prompt_verb,
+        abbreviated_list(&shown),
+        kind.warning
+    )
 }
 
 /// Joins the first `NAMED_MAX` items and appends the number of the remaining ones.
@@ -255,146 +261,6 @@ pub fn abbreviated_list(descriptions: &[String]) -> String {
         Some(more) => format!(" and {more} more"),
     };
     format!("{}{more}", named.join(", "))
-}
-
-/// Polls until every topic is STOPPED or reversed. Prints what a topic is waiting for whenever that changes.
-pub fn wait_for(
-    client: &Client,
-    mirrors: &str,
-    started: &StartedStops,
-    limit: Duration,
-) -> Result<(), Failure> {
-    let deadline = Instant::now() + limit;
-    let mut waiting: BTreeMap<String, String> =
-        started.keys().map(|topic| (topic.clone(), "not checked yet".to_owned())).collect();
-    let mut last_outage = None;
-    let mut failures = Vec::new();
-    loop {
-        let mut remaining = BTreeMap::new();
-        let mut outage = None;
-        // One failed topic does not end the wait for the others.
-        let mut fail = |message: String| {
-            print_message(&format!("error: {message}"));
-            failures.push(message);
-        };
-        for (topic, previous) in waiting {
-            if outage.is_some() {
-                remaining.insert(topic, previous);
-                continue;
-            }
-            let progress = get_mirror(client, mirrors, &topic).map(StopProgress::from_row);
-            let stopping = match &started[&topic] {
-                Some(reversed) => {
-                    StopProgress::reversed(&topic, progress, client.get(reversed).and_then(|row| typed(&row)))
-                }
-                None => progress,
-            };
-            match stopping {
-                Ok(StopProgress::Done(summary)) => print_message(&format!("'{topic}' {summary}.")),
-                Ok(StopProgress::Waiting(now)) => {
-                    if now != previous {
-                        print_message(&format!("'{topic}' is waiting for {now}"));
-                    }
-                    remaining.insert(topic, now);
-                }
-                Ok(StopProgress::Failed(why)) => fail(why),
-                // Keep polling. A restarting node returns soon, and the stops continue without it.
-                Err(why) if why.is_transient => {
-                    outage = Some(why.message);
-                    remaining.insert(topic, previous);
-                }
-                Err(why) => fail(format!("'{topic}': {}", why.message)),
-            }
-        }
-        waiting = remaining;
-        if let Some(why) = outage.filter(|why| last_outage.as_ref() != Some(why)) {
-            print_message(&format!("cannot check the progress, retrying: {why}"));
-            last_outage = Some(why);
-        }
-        if waiting.is_empty() {
-            return match failures.is_empty() {
-                true => Ok(()),
-                false => Err(Failure::new(failures.join("; "))),
-            };
-        }
-        if Instant::now() >= deadline {
-            let goal = if started.values().any(Option::is_some) {
-                "mirrored in the reverse direction"
-            } else {
-                "STOPPED"
-            };
-            return Err(timeout_failure(goal, &waiting, limit));
-        }
-        thread::sleep(POLL);
-    }
-}
-
-/// The progress of a mirror topic's stop.
-enum StopProgress {
-    /// The stop has finished. The text describes what happened to the topic's last records.
-    Done(String),
-    Waiting(String),
-    /// The topic is in a state from which the stop cannot finish. The text gives the reason.
-    Failed(String),
-}
-
-impl StopProgress {
-    fn from_row(row: MirrorRow) -> Self {
-        match row.mirror_status.as_str() {
-            "STOPPED" => Self::Done(format!("is STOPPED; {}", stop_summary(&row))),
-            "PENDING_STOPPED" => {
-                let unknown = || "its owner node, which has not reported a reason".to_owned();
-                Self::Waiting(row.waiting_for.unwrap_or_else(unknown))
-            }
-            other => {
-                let why = row.mirror_topic_error_message.map(|why| format!(": {why}")).unwrap_or_default();
-                Self::Failed(format!(
-                    "mirror topic '{}' is {other} and will not stop{why}",
-                    row.mirror_topic_name
-                ))
-            }
-        }
-    }
-
-    /// Returns the progress of a reversal. `new` is the mirror that the source topic becomes. It must be
-    /// fetched after `own`, because it exists from the moment that the old mirror has stopped.
-    fn reversed(
-        topic: &str,
-        own: Result<Self, Failure>,
-        new: Result<MirrorRow, Failure>,
-    ) -> Result<Self, Failure> {
-        let new = match (new, own) {
-            (Ok(new), _) => new,
-            (Err(why), _) if why.is_transient => return Err(why),
-            (Err(_), Ok(Self::Done(summary))) => {
-                return Ok(Self::Failed(format!("'{topic}' was not reversed: it {summary}")));
-            }
-            (Err(_), own) => return own,
-        };
-        let name = format!("'{}' on {}", new.mirror_topic_name, new.destination_cluster);
-        Ok(match new.mirror_status.as_str() {
-            "ACTIVE" | "PAUSED" => Self::Done(with_transition_errors(
-                format!("is now the source, and its mirror {name} is {}", new.mirror_status),
-                &new,
-            )),
-            "FAILED" => {
-                let why = new.mirror_topic_error_message.unwrap_or_default();
-                Self::Failed(format!("'{topic}' is STOPPED, but its new mirror {name} is FAILED: {why}"))
-            }
-            _ => Self::Waiting(format!(
-                "{name} to become its mirror: {}",
-                new.waiting_for.unwrap_or(new.mirror_status)
-            )),
-        })
-    }
-}
-
-fn timeout_failure(goal: &str, waiting: &BTreeMap<String, String>, limit: Duration) -> Failure {
-    let named: Vec<String> = waiting.iter().map(|(topic, what)| format!("'{topic}' ({what})")).collect();
-    Failure::new(format!(
-        "not {goal} within {limit:?}: {}. The operation continues in the background",
-        named.join(", ")
-    ))
 }
 
 /// Describes which records a STOPPED topic has, and any problems that occurred during its stop.
@@ -411,7 +277,7 @@ pub(super) fn stop_summary(row: &MirrorRow) -> String {
     with_transition_errors(lost, row)
 }
 
-fn with_transition_errors(summary: String, row: &MirrorRow) -> String {
+pub(super) fn with_transition_errors(summary: String, row: &MirrorRow) -> String {
     row.mirror_state_transition_errors
         .iter()
         .fold(summary, |text, error| format!("{text}; {}", error.error_message))

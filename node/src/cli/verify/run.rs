@@ -2,7 +2,6 @@
 //! clusters and compares the topics.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{IsTerminal, Write};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -12,6 +11,7 @@ use super::show::{conclude, show};
 use crate::api::types::{ClusterRow, ConfigEntry, LinkConfigRow, LinkRow, MirrorRow};
 use crate::cli::client::{Client, escaped, typed, typed_all};
 use crate::cli::failure::Failure;
+use crate::cli::terminal::progress::{ProgressBar, Share};
 use crate::cli::{configs, link, output};
 use crate::verify::Side;
 use crate::verify::audit::{Audit, AuditAborted, MirrorTopic, Progress};
@@ -20,10 +20,6 @@ use crate::verify::rate_limiter::ReadRateLimiter;
 use crate::verify::reader::{Reader, VerifyReadError};
 use crate::verify::report::{Report, TopicReport, overall_outcome};
 use crate::verify::settings::{self, ReaderSettings};
-
-const PROGRESS_EVERY: Duration = Duration::from_millis(500);
-/// Moves the cursor to the start of the line and clears the line.
-const CLEAR_LINE: &str = "\r\x1b[2K";
 
 /// The source or destination cluster, as the API describes it.
 struct ClusterTarget {
@@ -73,13 +69,15 @@ impl VerifyCommand {
         source: &Reader,
         mirror: &Reader,
     ) -> (Vec<TopicReport>, Option<AuditAborted>) {
-        let terminal = std::io::stderr().is_terminal();
-        let mut shown_at = Instant::now();
+        let mut bar = ProgressBar::start();
         let mut watch = |progress: &Progress<'_>| {
-            if terminal && shown_at.elapsed() >= PROGRESS_EVERY {
-                shown_at = Instant::now();
-                show_progress(progress);
-            }
+            let Progress { topic, partition, from, position, to } = *progress;
+            let number = topics.iter().take_while(|other| other.mirror_name != topic).count() + 1;
+            let text = format!(
+                "topic {number} of {}: {topic}, partition {partition}: equal up to offset {position} of {to}",
+                topics.len()
+            );
+            bar.show(Some(Share { done: position - from, total: to - from }), &text);
         };
         let mut audit = Audit {
             source,
@@ -88,11 +86,7 @@ impl VerifyCommand {
             rate_limiter: ReadRateLimiter::new(self.max_bytes_per_second, Instant::now()),
             on_progress: &mut watch,
         };
-        let found = audit.run(topics);
-        if terminal {
-            let _ = write!(std::io::stderr().lock(), "{CLEAR_LINE}");
-        }
-        found
+        audit.run(topics)
     }
 }
 
@@ -192,15 +186,6 @@ fn choose(link: &str, mirrors: &[MirrorRow], names: &[String]) -> Result<Vec<Mir
         })
     };
     wanted.into_iter().map(find).collect()
-}
-
-fn show_progress(progress: &Progress<'_>) {
-    let Progress { topic, partition, position, to } = progress;
-    // A failure to write to stderr cannot be reported anywhere.
-    let _ = write!(
-        std::io::stderr().lock(),
-        "{CLEAR_LINE}{topic}, partition {partition}: equal up to offset {position} of {to}"
-    );
 }
 
 #[cfg(test)]

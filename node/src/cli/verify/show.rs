@@ -1,5 +1,6 @@
 //! Formats a verification report for the terminal, and turns its result into a message and an exit code.
 
+use crate::api::doctor::shell::printable;
 use crate::cli::failure::Failure;
 use crate::cli::output::{self, or_dash, print_message};
 use crate::verify::report::{PartitionReport, Report, TopicReport, VerifyOutcome};
@@ -12,7 +13,7 @@ pub fn show(report: &Report) -> String {
         rows.map(|(topic, partition)| row(topic, partition)),
     );
     let lines = report.topics.iter().flat_map(remarks);
-    let words: Vec<String> = lines.collect();
+    let words: Vec<String> = lines.map(|line| printable(&line)).collect();
     if words.is_empty() { table } else { format!("{table}\n\n{}", words.join("\n")) }
 }
 

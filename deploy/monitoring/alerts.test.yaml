@@ -1,0 +1,351 @@
+# Unit tests of alerts.yaml. Run them with `promtool test rules alerts.test.yaml`.
+#
+# The series have one sample a minute, and each fault starts in minute 10. Each alert must be silent in the minute
+# before its delay has passed, and must fire in the next.
+rule_files: [alerts.yaml]
+evaluation_interval: 1m
+tests:
+  - interval: 1m
+    input_series:
+      - series: lockstep_link_healthy{job="lockstep",instance="a",link="east-west",cluster="west"}
+        values: 1x9 0x90
+      - series: lockstep_link_healthy{job="lockstep",instance="b",link="east-west",cluster="west"}
+        values: 1x100
+    alert_rule_test:
+      - {alertname: LockstepLinkUnhealthy, eval_time: 11m}
+      - alertname: LockstepLinkUnhealthy
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: lockstep, link: east-west, cluster: west}
+            exp_annotations:
+              summary: Link east-west to west is unhealthy.
+              runbook_url: docs/operations/runbook.md#locksteplinkunhealthy
+
+  - interval: 1m
+    input_series:
+      - series: lockstep_mirror_lag_seconds{job="lockstep",instance="a",link="east-west",cluster="west",topic="orders"}
+        values: 60x9 90x90
+      - series: lockstep_mirror_lag_seconds{job="lockstep",instance="b",link="east-west",cluster="west",topic="orders"}
+        values: 1x100
+    alert_rule_test:
+      - {alertname: LockstepRecoveryPointExceeded, eval_time: 14m}
+      - alertname: LockstepRecoveryPointExceeded
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: lockstep, link: east-west, cluster: west, topic: orders}
+            exp_annotations:
+              summary: A failover of orders on link east-west would lose 1m 30s of records.
+              runbook_url: docs/operations/runbook.md#locksteprecoverypointexceeded
+
+  - interval: 1m
+    input_series:
+      - series: lockstep_mirror_topic_lag_records{job="lockstep",instance="a",link="east-west",cluster="west",topic="orders"}
+        values: 0x9 600000x90
+      - series: lockstep_mirror_topic_lag_records{job="lockstep",instance="b",link="east-west",cluster="west",topic="orders"}
+        values: 600000x100
+    alert_rule_test:
+      - {alertname: LockstepLagHigh, eval_time: 24m}
+      - alertname: LockstepLagHigh
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: lockstep, link: east-west, cluster: west, topic: orders}
+            exp_annotations:
+              summary: Mirror orders on link east-west is 1.2M offsets behind.
+              runbook_url: docs/operations/runbook.md#locksteplaghigh
+
+  - interval: 1m
+    input_series:
+      - series: lockstep_mirror_topic_partitions{job="lockstep",instance="a",link="east-west",cluster="west",topic="orders"}
+        values: 3x100
+      - series: lockstep_mirror_topic_partitions{job="lockstep",instance="b",link="east-west",cluster="west",topic="orders"}
+        values: 3x9 stale
+      - series: lockstep_mirror_topic_lag_known_partitions{job="lockstep",instance="a",link="east-west",cluster="west",topic="orders"}
+        values: 1x100
+      - series: lockstep_mirror_topic_lag_known_partitions{job="lockstep",instance="b",link="east-west",cluster="west",topic="orders"}
+        values: 2x9 stale
+    alert_rule_test:
+      - {alertname: LockstepLagUnknown, eval_time: 14m}
+      - alertname: LockstepLagUnknown
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: lockstep, link: east-west, cluster: west, topic: orders}
+            exp_annotations:
+              summary: The lag of orders on link east-west is unknown in 2 of its partitions.
+              runbook_url: docs/operations/runbook.md#locksteplagunknown
+
+  - interval: 1m
+    input_series:
+      - series: lockstep_mirror_topic_health{job="lockstep",instance="a",link="east-west",cluster="west",topic="orders",health="OK"}
+        values: 1x9 stale
+      - series: lockstep_mirror_topic_health{job="lockstep",instance="a",link="east-west",cluster="west",topic="orders",health="FAILED"}
+        values: _x10 1x90
+    alert_rule_test:
+      - {alertname: LockstepMirrorFailed, eval_time: 9m}
+      - alertname: LockstepMirrorFailed
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: lockstep, link: east-west, cluster: west, topic: orders}
+            exp_annotations:
+              summary: Mirror orders on link east-west has failed and needs a person.
+              runbook_url: docs/operations/runbook.md#lockstepmirrorfailed
+
+  - interval: 1m
+    input_series:
+      - series: lockstep_mirror_topic_health{job="lockstep",instance="a",link="east-west",cluster="west",topic="orders",health="WAITING"}
+        values: 1x9 stale
+      - series: lockstep_mirror_topic_health{job="lockstep",instance="a",link="east-west",cluster="west",topic="orders",health="STALLED"}
+        values: _x10 1x1 stale
+      - series: lockstep_mirror_topic_health{job="lockstep",instance="a",link="east-west",cluster="west",topic="orders",health="PARKED"}
+        values: _x12 1x90
+    alert_rule_test:
+      - {alertname: LockstepMirrorStalled, eval_time: 14m}
+      - alertname: LockstepMirrorStalled
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: lockstep, link: east-west, cluster: west, topic: orders}
+            exp_annotations:
+              summary: A partition of orders on link east-west makes no progress.
+              runbook_url: docs/operations/runbook.md#lockstepmirrorstalled
+
+  - interval: 1m
+    input_series:
+      - series: lockstep_retention_gap_records_total{job="lockstep",instance="a",link="east-west",cluster="west",topic="orders"}
+        values: _x10 7x90
+    alert_rule_test:
+      - {alertname: LockstepRecordsLostToRetention, eval_time: 9m}
+      - alertname: LockstepRecordsLostToRetention
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: lockstep, link: east-west, cluster: west, topic: orders}
+            exp_annotations:
+              summary: The source of orders on link east-west deleted records before they were mirrored.
+              runbook_url: docs/operations/runbook.md#locksteprecordslosttoretention
+      - {alertname: LockstepRecordsLostToRetention, eval_time: 26m}
+
+  - interval: 1m
+    input_series:
+      - series: lockstep_mirror_deleted_early_offsets{job="lockstep",instance="a",link="east-west",cluster="west",topic="orders"}
+        values: _x10 5x90
+    alert_rule_test:
+      - {alertname: LockstepRecordsDeletedEarly, eval_time: 9m}
+      - alertname: LockstepRecordsDeletedEarly
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: lockstep, link: east-west, cluster: west, topic: orders}
+            exp_annotations:
+              summary: Mirror orders on link east-west has deleted records that its source still has.
+              runbook_url: docs/operations/runbook.md#locksteprecordsdeletedearly
+
+  - interval: 1m
+    input_series:
+      - series: lockstep_mirror_uncleaned_filler_partitions{job="lockstep",instance="a",link="east-west",cluster="west",topic="orders"}
+        values: 0x9 2x90
+    alert_rule_test:
+      - {alertname: LockstepFillersNotCleaned, eval_time: 69m}
+      - alertname: LockstepFillersNotCleaned
+        eval_time: 70m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: lockstep, link: east-west, cluster: west, topic: orders}
+            exp_annotations:
+              summary: Consumers of orders on link east-west can still read fillers.
+              runbook_url: docs/operations/runbook.md#lockstepfillersnotcleaned
+
+  - interval: 1m
+    input_series:
+      - series: lockstep_missed_deletions_total{job="lockstep",instance="a"}
+        values: 0x9 1x90
+    alert_rule_test:
+      - {alertname: LockstepTombstonesMissed, eval_time: 9m}
+      - alertname: LockstepTombstonesMissed
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: lockstep, instance: a}
+            exp_annotations:
+              summary: A compacted mirror on a may keep keys that its source has deleted.
+              runbook_url: docs/operations/runbook.md#locksteptombstonesmissed
+
+  - interval: 1m
+    input_series:
+      - series: lockstep_link_task_count{job="lockstep",instance="a",link="east-west",cluster="west",task="AclSync",state="ACTIVE"}
+        values: 1x9 stale
+      - series: lockstep_link_task_count{job="lockstep",instance="a",link="east-west",cluster="west",task="AclSync",state="IN_ERROR"}
+        values: _x10 1x90
+    alert_rule_test:
+      - {alertname: LockstepSyncErrors, eval_time: 14m}
+      - alertname: LockstepSyncErrors
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: lockstep, link: east-west, cluster: west, task: AclSync}
+            exp_annotations:
+              summary: The task AclSync of link east-west has errors.
+              runbook_url: docs/operations/runbook.md#lockstepsyncerrors
+
+  - interval: 1m
+    input_series:
+      - series: lockstep_consumer_offset_commits_total{job="lockstep",instance="a",link="east-west",result="committed"}
+        values: 0+9x100
+      - series: lockstep_consumer_offset_commits_total{job="lockstep",instance="a",link="east-west",result="failed"}
+        values: 0x9 1+1x90
+    alert_rule_test:
+      - {alertname: LockstepOffsetCommitsFailing, eval_time: 19m}
+      - alertname: LockstepOffsetCommitsFailing
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: lockstep, link: east-west}
+            exp_annotations:
+              summary: Link east-west cannot commit consumer offsets at its destination.
+              runbook_url: docs/operations/runbook.md#lockstepoffsetcommitsfailing
+
+  - interval: 1m
+    input_series:
+      - series: lockstep_raft_leader{job="lockstep",instance="a",node="a"}
+        values: 1x100
+      - series: lockstep_raft_majority_reachable{job="lockstep",instance="a",node="a"}
+        values: 1x9 0x90
+      - series: lockstep_raft_majority_reachable{job="lockstep",instance="b",node="b"}
+        values: 0x100
+    alert_rule_test:
+      - {alertname: LockstepNoRaftLeader, eval_time: 10m}
+      - alertname: LockstepNoRaftLeader
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: lockstep}
+            exp_annotations:
+              summary: The fleet lockstep has no Raft leader with a majority.
+              runbook_url: docs/operations/runbook.md#lockstepnoraftleader
+
+  - interval: 1m
+    input_series:
+      - series: up{job="lockstep",instance="a"}
+        values: 1x9 0x90
+      - series: up{job="lockstep",instance="b"}
+        values: 0x100
+      - series: up{job="lockstep",instance="c"}
+        values: 1x100
+    alert_rule_test:
+      - {alertname: LockstepHalfOfNodesDown, eval_time: 10m}
+      - alertname: LockstepHalfOfNodesDown
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: lockstep}
+            exp_annotations:
+              summary: Half or more of the nodes of lockstep cannot be scraped.
+              runbook_url: docs/operations/runbook.md#lockstephalfofnodesdown
+
+  - interval: 1m
+    input_series:
+      - series: up{job="lockstep",instance="a"}
+        values: 1x9 0x90
+      - series: up{job="kafka",instance="k"}
+        values: 0x100
+    alert_rule_test:
+      - {alertname: LockstepNodeDown, eval_time: 14m}
+      - alertname: LockstepNodeDown
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: lockstep, instance: a}
+            exp_annotations:
+              summary: Node a cannot be scraped.
+              runbook_url: docs/operations/runbook.md#lockstepnodedown
+
+  - interval: 1m
+    input_series:
+      - series: up{job="lockstep",instance="a"}
+        values: 1x9 stale
+    alert_rule_test:
+      - {alertname: LockstepNotScraped, eval_time: 14m}
+      - alertname: LockstepNotScraped
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations:
+              summary: Prometheus has no Lockstep target, so no other Lockstep alert can fire.
+              runbook_url: docs/operations/runbook.md#lockstepnotscraped
+
+  - interval: 1m
+    input_series:
+      - series: lockstep_certificate_expiry_seconds{job="lockstep",instance="a"}
+        values: 1728540-60x100
+    alert_rule_test:
+      - {alertname: LockstepNodeCertificateExpiring, eval_time: 69m}
+      - alertname: LockstepNodeCertificateExpiring
+        eval_time: 70m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: lockstep, instance: a}
+            exp_annotations:
+              summary: The peer certificate of a expires within 20 days or has expired.
+              runbook_url: docs/operations/runbook.md#lockstepnodecertificateexpiring
+
+  - interval: 1m
+    input_series:
+      - series: lockstep_api_certificate_expiry_seconds{job="lockstep",instance="a"}
+        values: 1210140-60x100
+    alert_rule_test:
+      - {alertname: LockstepApiCertificateExpiring, eval_time: 69m}
+      - alertname: LockstepApiCertificateExpiring
+        eval_time: 70m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: lockstep, instance: a}
+            exp_annotations:
+              summary: The API certificate of a expires within 14 days or has expired.
+              runbook_url: docs/operations/runbook.md#lockstepapicertificateexpiring
+
+  - interval: 1m
+    input_series:
+      - series: lockstep_panics_total{job="lockstep",instance="a"}
+        values: 0x9 1x90
+    alert_rule_test:
+      - {alertname: LockstepTaskPanicked, eval_time: 9m}
+      - alertname: LockstepTaskPanicked
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: lockstep, instance: a}
+            exp_annotations:
+              summary: A task of node a has panicked.
+              runbook_url: docs/operations/runbook.md#locksteptaskpanicked
+
+  - interval: 1m
+    input_series:
+      - series: process_open_fds{job="lockstep",instance="a"}
+        values: 800x9 900x90
+      - series: process_max_fds{job="lockstep",instance="a"}
+        values: 1000x100
+    alert_rule_test:
+      - {alertname: LockstepFileDescriptorsLow, eval_time: 19m}
+      - alertname: LockstepFileDescriptorsLow
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: lockstep, instance: a}
+            exp_annotations:
+              summary: Node a uses 90% of its file descriptors.
+              runbook_url: docs/operations/runbook.md#lockstepfiledescriptorslow
+
+  - interval: 1m
+    input_series:
+      - series: lockstep_relay_processes{job="lockstep",instance="a",relay="dc1"}
+        values: 2x9 1x90
+      - series: lockstep_relay_processes{job="lockstep",instance="b",relay="dc1"}
+        values: 2x100
+    alert_rule_test:
+      - {alertname: LockstepRelayProcessesMissing, eval_time: 14m}
+      - alertname: LockstepRelayProcessesMissing
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: lockstep, relay: dc1}
+            exp_annotations:
+              summary: A node has fewer than two processes of relay dc1.
+              runbook_url: docs/operations/runbook.md#locksteprelayprocessesmissing
+
+  - interval: 1m
+    input_series:
+      - series: lockstep_relay_failed_dials_total{job="lockstep",instance="a",relay="dc1"}
+        values: 3x9 4+1x90
+    alert_rule_test:
+      - {alertname: LockstepRelayDialsFailing, eval_time: 19m}
+      - alertname: LockstepRelayDialsFailing
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: lockstep, relay: dc1}
+            exp_annotations:
+              summary: Connections to brokers through relay dc1 keep failing.
+              runbook_url: docs/operations/runbook.md#locksteprelaydialsfailing

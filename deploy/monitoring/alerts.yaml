@@ -1,0 +1,220 @@
+# Prometheus alert rules for Lockstep. Add this file to `rule_files`, and scrape every node in a job whose name
+# contains "lockstep". Use one job for each fleet.
+#
+# Each runbook_url is relative to the root of Lockstep's repository. docs/operations/monitoring.md shows how to
+# point the links to your copy. After a change, run `promtool test rules alerts.test.yaml`.
+groups:
+  - name: lockstep-mirrors
+    rules:
+      # A broker restart can park partitions for a few seconds, so keep a delay.
+      - alert: LockstepLinkUnhealthy
+        expr: min by (job, link, cluster) (lockstep_link_healthy) == 0
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: Link {{ $labels.link }} to {{ $labels.cluster }} is unhealthy.
+          runbook_url: docs/operations/runbook.md#locksteplinkunhealthy
+
+      # Set the threshold to your recovery point objective, in seconds.
+      - alert: LockstepRecoveryPointExceeded
+        expr: max by (job, link, cluster, topic) (lockstep_mirror_lag_seconds) > 60
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: A failover of {{ $labels.topic }} on link {{ $labels.link }} would lose {{ $value | humanizeDuration }} of records.
+          runbook_url: docs/operations/runbook.md#locksteprecoverypointexceeded
+
+      - alert: LockstepLagHigh
+        expr: sum by (job, link, cluster, topic) (lockstep_mirror_topic_lag_records) > 1000000
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Mirror {{ $labels.topic }} on link {{ $labels.link }} is {{ $value | humanize }} offsets behind.
+          runbook_url: docs/operations/runbook.md#locksteplaghigh
+
+      # An unknown lag has no series, so the two rules above cannot fire. This rule also covers the partitions
+      # of a node that is not scraped.
+      - alert: LockstepLagUnknown
+        expr: |
+          max by (job, link, cluster, topic) (lockstep_mirror_topic_partitions)
+          - sum by (job, link, cluster, topic) (lockstep_mirror_topic_lag_known_partitions) > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: The lag of {{ $labels.topic }} on link {{ $labels.link }} is unknown in {{ $value }} of its partitions.
+          runbook_url: docs/operations/runbook.md#locksteplagunknown
+
+      - alert: LockstepMirrorFailed
+        expr: max by (job, link, cluster, topic) (lockstep_mirror_topic_health{health="FAILED"}) == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: Mirror {{ $labels.topic }} on link {{ $labels.link }} has failed and needs a person.
+          runbook_url: docs/operations/runbook.md#lockstepmirrorfailed
+
+      - alert: LockstepMirrorStalled
+        expr: max by (job, link, cluster, topic) (lockstep_mirror_topic_health{health=~"STALLED|PARKED"}) == 1
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: A partition of {{ $labels.topic }} on link {{ $labels.link }} makes no progress.
+          runbook_url: docs/operations/runbook.md#lockstepmirrorstalled
+
+      # The second term covers a counter that is above 0 at its first scrape.
+      - alert: LockstepRecordsLostToRetention
+        expr: |
+          sum by (job, link, cluster, topic) (
+            increase(lockstep_retention_gap_records_total[15m]) > 0
+            or (lockstep_retention_gap_records_total > 0 unless lockstep_retention_gap_records_total offset 15m)
+          )
+        labels:
+          severity: critical
+        annotations:
+          summary: The source of {{ $labels.topic }} on link {{ $labels.link }} deleted records before they were mirrored.
+          runbook_url: docs/operations/runbook.md#locksteprecordslosttoretention
+
+      - alert: LockstepRecordsDeletedEarly
+        expr: sum by (job, link, cluster, topic) (lockstep_mirror_deleted_early_offsets) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: Mirror {{ $labels.topic }} on link {{ $labels.link }} has deleted records that its source still has.
+          runbook_url: docs/operations/runbook.md#locksteprecordsdeletedearly
+
+      # Leave out topics with gap.fill=cleaner that get transactions all the time.
+      - alert: LockstepFillersNotCleaned
+        expr: sum by (job, link, cluster, topic) (lockstep_mirror_uncleaned_filler_partitions) > 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: Consumers of {{ $labels.topic }} on link {{ $labels.link }} can still read fillers.
+          runbook_url: docs/operations/runbook.md#lockstepfillersnotcleaned
+
+      - alert: LockstepTombstonesMissed
+        expr: increase(lockstep_missed_deletions_total[1h]) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: A compacted mirror on {{ $labels.instance }} may keep keys that its source has deleted.
+          runbook_url: docs/operations/runbook.md#locksteptombstonesmissed
+
+  - name: lockstep-syncs
+    rules:
+      - alert: LockstepSyncErrors
+        expr: max by (job, link, cluster, task) (lockstep_link_task_count{state="IN_ERROR"}) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: The task {{ $labels.task }} of link {{ $labels.link }} has errors.
+          runbook_url: docs/operations/runbook.md#lockstepsyncerrors
+
+      - alert: LockstepOffsetCommitsFailing
+        expr: sum by (job, link) (rate(lockstep_consumer_offset_commits_total{result="failed"}[5m])) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Link {{ $labels.link }} cannot commit consumer offsets at its destination.
+          runbook_url: docs/operations/runbook.md#lockstepoffsetcommitsfailing
+
+  - name: lockstep-fleet
+    rules:
+      # A leader that has lost its majority still reports lockstep_raft_leader as 1.
+      - alert: LockstepNoRaftLeader
+        expr: |
+          max by (job) (lockstep_raft_majority_reachable) == 0
+          or sum by (job) (lockstep_raft_leader) == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: The fleet {{ $labels.job }} has no Raft leader with a majority.
+          runbook_url: docs/operations/runbook.md#lockstepnoraftleader
+
+      - alert: LockstepHalfOfNodesDown
+        expr: avg by (job) (up{job=~".*lockstep.*"}) <= 0.5
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Half or more of the nodes of {{ $labels.job }} cannot be scraped.
+          runbook_url: docs/operations/runbook.md#lockstephalfofnodesdown
+
+      - alert: LockstepNodeDown
+        expr: up{job=~".*lockstep.*"} == 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Node {{ $labels.instance }} cannot be scraped.
+          runbook_url: docs/operations/runbook.md#lockstepnodedown
+
+      - alert: LockstepNotScraped
+        expr: absent(up{job=~".*lockstep.*"})
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: Prometheus has no Lockstep target, so no other Lockstep alert can fire.
+          runbook_url: docs/operations/runbook.md#lockstepnotscraped
+
+      # A node renews its certificate 30 days before the end.
+      - alert: LockstepNodeCertificateExpiring
+        expr: lockstep_certificate_expiry_seconds < 20 * 86400
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: The peer certificate of {{ $labels.instance }} expires within 20 days or has expired.
+          runbook_url: docs/operations/runbook.md#lockstepnodecertificateexpiring
+
+      - alert: LockstepApiCertificateExpiring
+        expr: lockstep_api_certificate_expiry_seconds < 14 * 86400
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: The API certificate of {{ $labels.instance }} expires within 14 days or has expired.
+          runbook_url: docs/operations/runbook.md#lockstepapicertificateexpiring
+
+      - alert: LockstepTaskPanicked
+        expr: lockstep_panics_total > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: A task of node {{ $labels.instance }} has panicked.
+          runbook_url: docs/operations/runbook.md#locksteptaskpanicked
+
+      - alert: LockstepFileDescriptorsLow
+        expr: process_open_fds{job=~".*lockstep.*"} / process_max_fds > 0.8
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Node {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors.
+          runbook_url: docs/operations/runbook.md#lockstepfiledescriptorslow
+
+      - alert: LockstepRelayProcessesMissing
+        expr: min by (job, relay) (lockstep_relay_processes) < 2
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: A node has fewer than two processes of relay {{ $labels.relay }}.
+          runbook_url: docs/operations/runbook.md#locksteprelayprocessesmissing
+
+      - alert: LockstepRelayDialsFailing
+        expr: sum by (job, relay) (rate(lockstep_relay_failed_dials_total[5m])) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Connections to brokers through relay {{ $labels.relay }} keep failing.
+          runbook_url: docs/operations/runbook.md#locksteprelaydialsfailing

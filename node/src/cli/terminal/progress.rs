@@ -1,0 +1,116 @@
+//! The progress bar of a long wait. It is one line on stderr, and is drawn only on a terminal.
+
+use std::io::{self, Write};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use super::fit;
+use crate::api::doctor::shell::printable;
+
+/// The least time between two drawings. A wait that is shorter shows no bar.
+const REDRAW_AFTER: Duration = Duration::from_millis(400);
+const CELLS: usize = 20;
+/// The length of the mark that moves while the share of the finished work is unknown.
+const MARK_CELLS: usize = 3;
+/// Moves the cursor to the start of the line and clears the line.
+const CLEAR_LINE: &str = "\r\x1b[2K";
+
+/// True while the cursor is on the line of a bar.
+static IS_DRAWN: AtomicBool = AtomicBool::new(false);
+
+/// The finished part of some work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Share {
+    pub done: i64,
+    pub total: i64,
+}
+
+impl Share {
+    /// Returns the share of `scale`, rounded down, so that only finished work reaches `scale`.
+    fn of(self, scale: usize) -> usize {
+        match self.total > 0 {
+            true => {
+                (i128::from(self.done.clamp(0, self.total)) * scale as i128 / i128::from(self.total)) as usize
+            }
+            false => scale,
+        }
+    }
+
+    /// Formats a bar with its percentage.
+    pub fn bar(self) -> String {
+        format!("[{:-<CELLS$}] {:3}%", "#".repeat(self.of(CELLS)), self.of(100))
+    }
+}
+
+/// A progress bar. Dropping it erases its line.
+pub struct ProgressBar {
+    started: Instant,
+    drawn_at: Instant,
+}
+
+impl ProgressBar {
+    pub fn start() -> Self {
+        let now = Instant::now();
+        Self { started: now, drawn_at: now }
+    }
+
+    /// Shows what the command waits for. `share` is `None` if the amount of work is unknown.
+    pub fn show(&mut self, share: Option<Share>, text: &str) {
+        if self.drawn_at.elapsed() < REDRAW_AFTER {
+            return;
+        }
+        self.drawn_at = Instant::now();
+        let Some(size) = super::size(io::stderr()).filter(|_| super::can_redraw()) else { return };
+        let line = line(share, self.started.elapsed(), text, size.columns);
+        IS_DRAWN.store(true, Ordering::Relaxed);
+        // A failure to write to stderr cannot be reported anywhere.
+        let _ = io::stderr().write_all(format!("{CLEAR_LINE}{line}").as_bytes());
+    }
+}
+
+impl Drop for ProgressBar {
+    fn drop(&mut self) {
+        erase();
+    }
+}
+
+/// Erases the bar, if one is drawn, so that other output starts on an empty line.
+pub fn erase() {
+    if IS_DRAWN.swap(false, Ordering::Relaxed) {
+        let _ = io::stderr().write_all(CLEAR_LINE.as_bytes());
+    }
+}
+
+/// Formats the line. It leaves the last column free, because some terminals wrap when that column is written.
+fn line(share: Option<Share>, elapsed: Duration, text: &str, columns: usize) -> String {
+    let moving = || {
+        let step = (elapsed.as_millis() / REDRAW_AFTER.as_millis()) as usize % (CELLS - MARK_CELLS + 1);
+        format!("[{:-<CELLS$}]", "-".repeat(step) + &"#".repeat(MARK_CELLS))
+    };
+    let (bar, seconds) = (share.map_or_else(moving, Share::bar), elapsed.as_secs());
+    let line = format!("{bar} {}:{:02} {}", seconds / 60, seconds % 60, printable(text));
+    fit::shorten(&line, columns.saturating_sub(1))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_finished_work_shows_a_full_bar() {
+        let bar = |done, total| Share { done, total }.bar();
+        assert_eq!(bar(-1, 4), "[--------------------]   0%");
+        assert_eq!(bar(i64::MAX - 1, i64::MAX), "[###################-]  99%");
+        assert_eq!([bar(9, 4), bar(0, 0)], ["[####################] 100%"; 2]);
+    }
+
+    #[test]
+    fn the_line_stays_one_printable_line() {
+        let (half, elapsed) = (Some(Share { done: 1, total: 2 }), Duration::from_secs(62));
+        assert_eq!(line(half, elapsed, "a\nb", 80), r"[##########----------]  50% 1:02 a\nb");
+        assert_eq!(
+            line(None, REDRAW_AFTER, "waiting for a node", 37),
+            "[-###----------------] 0:00 waiting…"
+        );
+    }
+}

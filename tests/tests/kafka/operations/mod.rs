@@ -1,0 +1,5 @@
+//! Tests of what an operator looks at: alerts, the dashboard and the terminal. They use the embedded cluster.
+
+mod embedded;
+mod monitoring;
+mod terminal;
