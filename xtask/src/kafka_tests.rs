@@ -18,8 +18,8 @@ use crate::{exec, released};
 /// The `tests` crate reads this variable. xtask builds that crate without the part that declares it.
 const BINARY_VARIABLE: &str = "LOCKSTEP_BIN";
 
-/// This module creates network namespaces, which needs root.
-const FIREWALL_MODULE: &str = "firewalled_source";
+/// These modules create network namespaces, which needs root.
+const NAMESPACE_MODULES: [&str; 2] = ["firewalled_source", "openapi_conformance"];
 
 /// These modules start first, so that none of them is still running alone at the end.
 const LONGEST: [&str; 9] = [
@@ -46,7 +46,7 @@ pub struct KafkaTests {
     modules: BTreeMap<String, Vec<String>>,
     /// The modules whose tests are all ignored.
     ignored: BTreeSet<String>,
-    /// The reason why [`FIREWALL_MODULE`] cannot run here. It then runs only if it is named, and fails.
+    /// The reason why [`NAMESPACE_MODULES`] cannot run here. Each then runs only if it is named, and fails.
     no_firewall: Option<String>,
 }
 
@@ -71,7 +71,7 @@ impl KafkaTests {
 
     fn print_skipped(&self) {
         if let Some(reason) = &self.no_firewall {
-            eprintln!("\n> {FIREWALL_MODULE} SKIPPED, NOT CHECKED: {reason}");
+            eprintln!("\n> {} SKIPPED, NOT CHECKED: {reason}", NAMESPACE_MODULES.join(" and "));
         }
     }
 
@@ -83,7 +83,7 @@ impl KafkaTests {
 
     /// Returns the modules that have a test to run.
     pub fn names(&self) -> Vec<&str> {
-        let can_run = |name: &&str| *name != FIREWALL_MODULE || self.no_firewall.is_none();
+        let can_run = |name: &&str| !NAMESPACE_MODULES.contains(name) || self.no_firewall.is_none();
         self.modules
             .keys()
             .filter(|name| !self.ignored.contains(*name))
@@ -222,7 +222,7 @@ mod tests {
     fn the_named_modules_exist() {
         let folders = fs::read_dir(workspace_root().join("tests/tests/kafka")).unwrap();
         let folders: Vec<PathBuf> = folders.map(|entry| entry.unwrap().path()).collect();
-        for name in LONGEST.into_iter().chain([released::UPGRADE_MODULE, FIREWALL_MODULE]) {
+        for name in LONGEST.into_iter().chain([released::UPGRADE_MODULE]).chain(NAMESPACE_MODULES) {
             let is_in =
                 |folder: &PathBuf| folder.join(format!("{name}.rs")).is_file() || folder.join(name).is_dir();
             assert!(folders.iter().any(is_in), "{name}");

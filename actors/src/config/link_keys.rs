@@ -10,6 +10,9 @@ use super::key::{AUTO, DefaultValue, Key, Section, Update, ValueType, declare_ke
 /// The values of `gap.fill`. The first one is the default.
 pub const GAP_FILL_METHODS: [&str; 5] = ["auto", "control", "record", "cleaner", "fail"];
 
+/// The prefix of stored configs that hold a setting as a client spelled it. Only the API reads them.
+pub const SPELLING_PREFIX: &str = "confluent.spelling.";
+
 const KIB: i64 = 1024;
 const MIB: i64 = 1024 * KIB;
 const HOUR_MS: i64 = 3_600_000;
@@ -148,7 +151,7 @@ pub fn all() -> impl Iterator<Item = &'static Key> {
 
 /// Returns true if a change of the link config `name` applies without restarting the link.
 pub fn applies_without_restart(name: &str) -> bool {
-    all().any(|key| key.name == name && key.update == Update::Live)
+    name.starts_with(SPELLING_PREFIX) || all().any(|key| key.name == name && key.update == Update::Live)
 }
 
 /// Returns true if the link config `name` is fixed when a link is created.

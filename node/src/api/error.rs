@@ -85,7 +85,10 @@ impl ApiError {
     }
 
     pub fn no_mirror(topic: &str, link: &str) -> Self {
-        let message = format!("link '{link}' has no mirror topic '{topic}'");
+        Self::no_topic(format!("link '{link}' has no mirror topic '{topic}'"))
+    }
+
+    pub fn no_topic(message: String) -> Self {
         Self { code: NO_TOPIC, ..Self::new(StatusCode::NOT_FOUND, message) }
     }
 

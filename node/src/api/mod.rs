@@ -5,6 +5,7 @@
 //! [`preflight`].
 //!
 //! - `documented_routes` contains the handlers, and `openapi` generates their description.
+//! - `confluent` serves the same handlers to Confluent's own clients.
 //! - [`auth`] identifies the caller and checks its permissions.
 //! - `types` defines the request and response bodies, which the CLI shares. `error` defines error responses.
 //! - `extract`, `names`, `keys`, `alter` and `paging` parse and validate requests.
@@ -19,6 +20,7 @@ pub(crate) mod alter;
 pub mod audit;
 pub mod auth;
 mod capabilities;
+mod confluent;
 pub(crate) mod doctor;
 pub mod entropy;
 pub(crate) mod error;
@@ -76,6 +78,8 @@ pub struct Api {
     pub consensus: Consensus,
     pub preflight: Arc<dyn Preflight>,
     pub metrics: PrometheusHandle,
+    /// False if `/metrics` leaves out the series that have a `partition` label.
+    pub partition_metrics: bool,
     /// Collects the runtime status from the fleet's nodes.
     pub fleet: StatusCollector,
     pub clock: WallClock,
@@ -167,8 +171,8 @@ pub(crate) fn probes(api: Api) -> Router {
 }
 
 pub fn router(api: Api) -> Router {
-    let routes: Router = documented_routes().into();
-    finish(routes.route_layer(middleware::from_fn(read_barrier)), api)
+    let routes = Router::from(documented_routes()).merge(confluent::routes());
+    finish(routes.route_layer(middleware::from_fn(read_barrier)).merge(crate::console::routes()), api)
 }
 
 /// Waits until this node has applied all committed changes before it handles an API request.
@@ -176,7 +180,8 @@ pub fn router(api: Api) -> Router {
 /// A client therefore reads its own writes on any node, also through a load balancer. If no Raft leader
 /// responds in time, the node uses its local catalog.
 async fn read_barrier(api: Api, request: Request, next: Next) -> Response {
-    let is_probe = !["/kafka/", "/lockstep/"].iter().any(|root| request.uri().path().starts_with(root));
+    let is_probe =
+        !["/kafka/", "/lockstep/", "/confluent/"].iter().any(|root| request.uri().path().starts_with(root));
     if !is_probe {
         let _ = tokio::time::timeout(READ_BARRIER_TIMEOUT, api.consensus.read()).await;
     }
@@ -229,6 +234,10 @@ fn documented_routes() -> OpenApiRouter {
         .routes(routes!(routes::link_configs::list))
         .routes(routes!(routes::link_configs::show, routes::link_configs::set, routes::link_configs::delete))
         .routes(routes!(routes::link_configs::alter))
+        .routes(routes!(routes::activity::lags))
+        .routes(routes!(routes::activity::show_history))
+        .routes(routes!(routes::activity::topics))
+        .routes(routes!(routes::activity::unmirrored))
         .routes(routes!(routes::doctor::link))
         .routes(routes!(routes::doctor::cluster))
         .routes(routes!(routes::doctor::trial))
@@ -236,6 +245,8 @@ fn documented_routes() -> OpenApiRouter {
         .routes(routes!(routes::group_offsets::reset))
         .routes(routes!(routes::mirrors::list, routes::mirrors::create))
         .routes(routes!(routes::mirrors::show, routes::mirror_deletion::delete))
+        .routes(routes!(routes::topics::show_cluster))
+        .routes(routes!(routes::topics::delete))
         .routes(routes!(routes::mirror_actions::pause))
         .routes(routes!(routes::mirror_actions::resume))
         .routes(routes!(routes::mirror_actions::promote))

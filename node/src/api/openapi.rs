@@ -22,7 +22,9 @@ use super::types::ErrorBody;
     info(
         title = "Lockstep",
         description = "Manages cluster links and mirror topics. Paths under /kafka/v3 follow Confluent's REST API v3 \
-             for cluster links. The cluster in those paths is the destination."
+             for cluster links. The cluster in those paths is the destination. Confluent's own clients use \
+             the address /confluent/{cluster}, which Confluent's description covers. A list is whole unless the \
+             request has page_size. A later version may add fields to responses, and words to enumerations."
     ),
     components(schemas(ErrorBody))
 )]

@@ -1,4 +1,4 @@
-//! Splits lists into pages.
+//! Splits lists into pages. A list is whole unless the request has a page size.
 //!
 //! The page token encodes the last key of the previous page. If the list changes between requests, the
 //! remaining items are neither repeated nor skipped.
@@ -12,15 +12,15 @@ use utoipa::IntoParams;
 use super::error::{ApiError, ApiResult};
 use super::types::{Page, PageMetadata, Resource};
 
-const PAGE_SIZE_DEFAULT: usize = 200;
-/// Limits the response size. A mirror topic with 100 partitions takes about 30 KB of JSON.
+/// Limits the size of a page. A mirror topic with 100 partitions takes about 30 KB of JSON.
 const PAGE_SIZE_MAX: usize = 1_000;
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub struct PageQuery {
-    /// The number of rows per page, from 1 to 1000. The default is 200.
+    /// The number of rows per page, from 1 to 1000. Without it, the response has the whole list.
+    #[param(minimum = 1, maximum = 1000)]
     pub page_size: Option<usize>,
     /// The page token from `metadata.next` of the previous page.
     pub page_token: Option<String>,
@@ -38,8 +38,7 @@ pub fn select<T>(
     page_size: Option<usize>,
     page_token: Option<&str>,
 ) -> ApiResult<SelectedPage<T>> {
-    let size = page_size.unwrap_or(PAGE_SIZE_DEFAULT);
-    if !(1..=PAGE_SIZE_MAX).contains(&size) {
+    if page_size.is_some_and(|size| !(1..=PAGE_SIZE_MAX).contains(&size)) {
         return Err(ApiError::invalid("page_size", format!("must be from 1 to {PAGE_SIZE_MAX}")));
     }
     let after = page_token.map(read_token).transpose()?;
@@ -49,7 +48,7 @@ pub fn select<T>(
     let mut items = items.into_iter();
     let mut last_key = None;
     let mut page = Vec::new();
-    for (key, item) in items.by_ref().take(size) {
+    for (key, item) in items.by_ref().take(page_size.unwrap_or(usize::MAX)) {
         last_key = Some(key);
         page.push(item);
     }

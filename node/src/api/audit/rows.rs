@@ -1,7 +1,9 @@
 //! Formats the audit trail's own kinds of events, for the API and the log.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, UNIX_EPOCH};
 
+use actors::config::link_keys::SPELLING_PREFIX;
 use catalog::audit::{Change, ConfigNames, RefusedRequest};
 use catalog::events::LinkName;
 
@@ -77,9 +79,12 @@ fn with_link(row: EventRow, link: &LinkName) -> EventRow {
 }
 
 fn with_configs(row: EventRow, configs: &ConfigNames) -> EventRow {
-    let names: Vec<String> = configs.names.iter().map(|name| name.escape_debug().to_string()).collect();
+    // A changed spelling counts as a change of its setting.
+    let settings = configs.names.iter().map(|name| name.trim_start_matches(SPELLING_PREFIX));
+    let settings: BTreeSet<&str> = settings.collect();
+    let names: Vec<String> = settings.iter().map(|name| name.escape_debug().to_string()).collect();
     let more = if configs.more == 0 { String::new() } else { format!(" and {} more", configs.more) };
-    let changed_configs = configs.names.iter().map(ToString::to_string).collect();
+    let changed_configs = settings.iter().map(ToString::to_string).collect();
     with_message(EventRow { changed_configs, ..row }, format!("configs {}{more}", names.join(", ")))
 }
 

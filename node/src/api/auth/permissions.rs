@@ -46,6 +46,7 @@ const ROUTES: &[(&str, &str, Permission)] = &[
     ("GET", "/lockstep/v1/fleet", Key(Viewer, AnyKey)),
     ("GET", "/lockstep/v1/assignments", Key(Viewer, AnyKey)),
     ("GET", "/lockstep/v1/events", Key(Viewer, AnyKey)),
+    ("GET", "/lockstep/v1/lags", Key(Viewer, AnyKey)),
 
     ("GET", "/lockstep/v1/nodes", Key(Viewer, AnyKey)),
     ("GET", "/lockstep/v1/nodes/{node}", Key(Viewer, AnyKey)),
@@ -70,7 +71,12 @@ const ROUTES: &[(&str, &str, Permission)] = &[
     ("GET", "/lockstep/v1/clusters/{cluster}/doctor", Key(Viewer, Cluster)),
     ("POST", "/lockstep/v1/clusters/{cluster}/doctor:trial", Key(Operator, Cluster)),
     ("GET", "/lockstep/v1/clusters/{cluster}/links/{link}/doctor", Key(Viewer, Cluster)),
+    ("GET", "/lockstep/v1/clusters/{cluster}/links/{link}/history", Key(Viewer, Cluster)),
+    ("GET", "/lockstep/v1/clusters/{cluster}/links/{link}/topics", Key(Viewer, Cluster)),
+    ("GET", "/lockstep/v1/clusters/{cluster}/links/{link}/unmirrored-topics", Key(Viewer, Cluster)),
 
+    ("GET", "/kafka/v3/clusters/{cluster}", Key(Viewer, Cluster)),
+    ("DELETE", "/kafka/v3/clusters/{cluster}/topics/{topic}", Key(Operator, Cluster)),
     ("GET", "/kafka/v3/clusters/{cluster}/links", Key(Viewer, ClusterOrAll)),
     ("POST", "/kafka/v3/clusters/{cluster}/links", Key(Operator, Cluster)),
     ("GET", "/kafka/v3/clusters/{cluster}/links/{link}", Key(Viewer, Cluster)),
@@ -102,6 +108,10 @@ const ROUTES: &[(&str, &str, Permission)] = &[
 pub fn of(method: &Method, path: &str) -> Option<Permission> {
     // The router serves HEAD with the handler for GET.
     let method = if *method == Method::HEAD { "GET" } else { method.as_str() };
+    if method == "GET" && crate::console::PATHS.contains(&path) {
+        return Some(Public);
+    }
+    let path = crate::api::confluent::root_route(path);
     ROUTES.iter().find(|route| route.0 == method && route.1 == path).map(|route| route.2)
 }
 

@@ -8,9 +8,11 @@
 #[cfg(test)]
 mod default_tests;
 mod draft;
+mod level;
 pub mod lookup;
 mod problems;
 pub mod providers;
+pub mod spelling;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -23,6 +25,7 @@ use actors::config::link_keys;
 use catalog::Link;
 
 pub use self::draft::{Draft, ignored_warning};
+pub use self::level::check_level;
 use self::lookup::{Lookup, Owner, canonical_name};
 use super::error::{ApiError, ApiResult};
 use super::types::ConfigEntry;
@@ -32,6 +35,15 @@ pub const SOURCE_CLUSTER: &str = link_keys::SOURCE_CLUSTER.name;
 const ENTRIES_MAX: usize = 200;
 /// The maximum size of a value. A certificate chain needs a few KiB.
 const VALUE_BYTES_MAX: usize = 64 * 1024;
+
+/// The address through which a request for a link came.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Dialect {
+    /// One request creates both halves of a bidirectional link.
+    Lockstep,
+    /// Each half has its own request, and the [`spelling`] of settings is kept.
+    Confluent,
+}
 
 /// Validated configs that can be stored, and the warnings about ignored keys and doubtful values.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -70,7 +82,30 @@ pub fn link_key(name: &str) -> ApiResult<Option<&'static Key>> {
 /// Validates the configs of a link. Also returns the value of `source.cluster`, which is removed from the
 /// configs.
 pub fn check_link(entries: &[ConfigEntry]) -> ApiResult<(ValidatedConfigs, Option<String>)> {
+    let mut draft = Draft::new(Owner::Link, BTreeMap::new(), entries)?;
+    if is_bidirectional(&draft.configs) {
+        check_both_halves(&mut draft);
+    }
+    finish_link(draft)
+}
+
+/// Works like [`check_link`], for a request that creates only one half of a bidirectional link.
+pub fn check_half_link(entries: &[ConfigEntry]) -> ApiResult<(ValidatedConfigs, Option<String>)> {
     finish_link(Draft::new(Owner::Link, BTreeMap::new(), entries)?)
+}
+
+/// Checks that the same configs can serve both halves of a bidirectional link.
+fn check_both_halves(draft: &mut Draft) {
+    if !draft.configs.contains_key(SOURCE_CLUSTER) {
+        let message = "a BIDIRECTIONAL link writes to both clusters; register the source and set source.cluster \
+             to its name";
+        draft.problems.add(Link::MODE_KEY, message);
+    }
+    if draft.configs.contains_key(Link::PREFIX_KEY) {
+        let message = "is not allowed on a BIDIRECTIONAL link, because its topics swap roles and need the same \
+             name on both clusters; omit the key";
+        draft.problems.add(Link::PREFIX_KEY, message);
+    }
 }
 
 /// Validates the combination of a link's configs, and returns the same as [`check_link`].
@@ -103,22 +138,10 @@ pub fn finish_link(mut draft: Draft) -> ApiResult<(ValidatedConfigs, Option<Stri
         let message = format!("requires a prefix for the group names; set {}", Link::PREFIX_KEY);
         draft.problems.add(Link::GROUP_PREFIX_KEY, message);
     }
-    if is_bidirectional(&draft.configs) {
-        if source.is_none() {
-            let message = "a BIDIRECTIONAL link writes to both clusters; register the source and set source.cluster \
-                 to its name";
-            draft.problems.add(Link::MODE_KEY, message);
-        }
-        if has_prefix {
-            let message = "is not allowed on a BIDIRECTIONAL link, because its topics swap roles and need the same \
-                 name on both clusters; omit the key";
-            draft.problems.add(Link::PREFIX_KEY, message);
-        }
-        if link_keys::ACL_SYNC_MODE.keyword(&draft.configs) == "mirror" {
-            let message = "on a BIDIRECTIONAL link, each direction would delete the ACLs that the other has not \
-                 copied yet; use owned or additive";
-            draft.problems.add(link_keys::ACL_SYNC_MODE.name, message);
-        }
+    if is_bidirectional(&draft.configs) && link_keys::ACL_SYNC_MODE.keyword(&draft.configs) == "mirror" {
+        let message = "on a BIDIRECTIONAL link, each direction would delete the ACLs that the other has not \
+             copied yet; use owned or additive";
+        draft.problems.add(link_keys::ACL_SYNC_MODE.name, message);
     }
     Ok((draft.finish()?, source))
 }

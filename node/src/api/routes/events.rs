@@ -37,7 +37,8 @@ pub struct EventsQuery {
     node: Option<String>,
     /// Returns only the changes and the refused attempts of the API key with this name.
     key: Option<String>,
-    /// The number of rows per page, from 1 to 1000. The default is 200.
+    /// The number of rows per page, from 1 to 1000. Without it, the response has the whole list.
+    #[param(minimum = 1, maximum = 1000)]
     page_size: Option<usize>,
     /// The page token from `metadata.next` of the previous page.
     page_token: Option<String>,

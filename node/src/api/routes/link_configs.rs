@@ -12,11 +12,11 @@ use utoipa::IntoParams;
 
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::extract::{ApiJson, ApiPath, ApiQuery, LinkConfigPath, LinkPath, NoParameters};
-use crate::api::keys::{self, ValidatedConfigs};
+use crate::api::keys::{self, Dialect, ValidatedConfigs, spelling};
 use crate::api::routes::clusters::check_cluster_id;
 use crate::api::types::{
-    AlterConfigs, AlteredConfigs, ConfigChange, ConfigOperation, LinkConfigRow, Page, PageMetadata, Resource,
-    SetConfig,
+    AlterConfigsRequest, AlteredConfigs, ConfigChange, ConfigOperation, LinkConfigRow, Page, PageMetadata,
+    Resource, SetConfig,
 };
 use crate::api::{Api, alter, find_link, paging, secrets, views};
 
@@ -42,7 +42,6 @@ pub async fn list(
     let applied = api.catalog();
     let link = find_link(&applied.catalog, &cluster, &link)?;
     let rows = config_rows(link).into_iter().map(|row| (row.body.name.clone(), row));
-    // A link has at most a few dozen keys, so they fit on one page.
     Ok(Json(paging::select(rows, None, None)?.into_page(KIND, &uri, |row| row)))
 }
 
@@ -71,26 +70,33 @@ pub async fn show(
     Err(ApiError::new(StatusCode::NOT_FOUND, message))
 }
 
-fn config_rows(link: &Link) -> Vec<Resource<LinkConfigRow>> {
+/// Returns the keys that were set, and the defaults of the other link keys.
+pub fn config_rows(link: &Link) -> Vec<Resource<LinkConfigRow>> {
     let defaults: Vec<_> = link_keys::all().filter_map(|key| Some((key.name, key.default_text()?))).collect();
     let mut values: BTreeMap<&str, (&str, bool)> = BTreeMap::new();
     values.extend(defaults.iter().map(|(name, default)| (*name, (default.as_str(), false))));
     values.extend(link.source.as_deref().map(|source| (keys::SOURCE_CLUSTER, (source, true))));
-    values.extend(link.configs.iter().map(|(key, value)| (key.as_str(), (value.as_str(), true))));
-    let row = |(name, (value, was_set)): (&str, (&str, bool))| {
-        let row = LinkConfigRow {
-            cluster_id: link.destination_cluster_id.to_string(),
-            link_name: link.name.to_string(),
-            name: name.to_owned(),
-            value: secrets::redact(name, value),
-            read_only: link_keys::is_immutable(name),
-            sensitive: secrets::is_sensitive(name),
-            source: if was_set { "DYNAMIC_CLUSTER_LINK_CONFIG" } else { "DEFAULT_CONFIG" }.to_owned(),
-            synonyms: Vec::new(),
-        };
-        views::resource(KIND, format!("{}/configs/{name}", views::link_path(link)), row)
+    let set = link.configs.iter().filter(|(key, _)| !spelling::is_spelling(key));
+    values.extend(set.map(|(key, value)| (key.as_str(), (value.as_str(), true))));
+    values.into_iter().map(|(name, (value, was_set))| config_row(link, name, value, was_set)).collect()
+}
+
+pub fn config_row(link: &Link, name: &str, value: &str, was_set: bool) -> Resource<LinkConfigRow> {
+    let (read_only, sensitive) = (link_keys::is_immutable(name), secrets::is_sensitive(name));
+    let row = LinkConfigRow {
+        cluster_id: link.destination_cluster_id.to_string(),
+        link_name: link.name.to_string(),
+        name: name.to_owned(),
+        value: secrets::redact(name, value),
+        read_only,
+        sensitive,
+        is_default: !was_set,
+        is_read_only: read_only,
+        is_sensitive: sensitive,
+        source: if was_set { "DYNAMIC_CLUSTER_LINK_CONFIG" } else { "DEFAULT_CONFIG" }.to_owned(),
+        synonyms: Vec::new(),
     };
-    values.into_iter().map(row).collect()
+    views::resource(KIND, format!("{}/configs/{name}", views::link_path(link)), row)
 }
 
 #[derive(Debug, Default, Deserialize, IntoParams)]
@@ -103,6 +109,13 @@ pub struct ChangeQuery {
     validate_link: Option<bool>,
 }
 
+impl ChangeQuery {
+    /// Adds the body's `validate_only`.
+    pub fn with_body(self, body: &AlterConfigsRequest) -> Self {
+        Self { validate_only: self.validate_only || body.validate_only == Some(true), ..self }
+    }
+}
+
 /// Changes several configs of a link atomically.
 #[utoipa::path(
     put,
@@ -110,7 +123,7 @@ pub struct ChangeQuery {
     operation_id = "alterLinkConfigs",
     tag = "link configuration",
     params(LinkPath, ChangeQuery),
-    request_body = AlterConfigs,
+    request_body = AlterConfigsRequest,
     responses((status = 200, description = "The altered keys with their new values.", body = AlteredConfigs))
 )]
 pub async fn alter(
@@ -118,9 +131,10 @@ pub async fn alter(
     uri: Uri,
     ApiPath(LinkPath { cluster, link }): ApiPath<LinkPath>,
     ApiQuery(query): ApiQuery<ChangeQuery>,
-    ApiJson(body): ApiJson<AlterConfigs>,
+    ApiJson(body): ApiJson<AlterConfigsRequest>,
 ) -> ApiResult<Json<AlteredConfigs>> {
-    let (link, checked) = change(&api, (&cluster, &link), &query, &body.data).await?;
+    let query = query.with_body(&body);
+    let (link, checked) = change(&api, (&cluster, &link), &query, &body.data, Dialect::Lockstep).await?;
     let altered = Link { configs: checked.configs, ..link };
     let named = |row: &Resource<LinkConfigRow>| {
         body.data.iter().any(|change| keys::lookup::canonical_name(&change.name) == row.body.name)
@@ -180,28 +194,35 @@ async fn change_one(
     if keys::link_key(&change.name)?.is_none() {
         return Err(ApiError::invalid(&change.name, "has no effect in Lockstep"));
     }
-    let (_, checked) = self::change(api, target, query, &[change]).await?;
+    let (_, checked) = self::change(api, target, query, &[change], Dialect::Lockstep).await?;
+    Ok((StatusCode::NO_CONTENT, warning_headers(&checked.warnings)))
+}
+
+/// Returns the `Warning` headers for a response without a body.
+pub fn warning_headers(warnings: &[String]) -> HeaderMap {
     let mut headers = HeaderMap::new();
-    for warning in checked.warnings.iter().take(WARNING_HEADERS_MAX) {
+    for warning in warnings.iter().take(WARNING_HEADERS_MAX) {
         if let Ok(value) = HeaderValue::try_from(format!("299 - \"{}\"", warning.replace(['"', '\\'], "'"))) {
             headers.append(header::WARNING, value);
         }
     }
-    Ok((StatusCode::NO_CONTENT, headers))
+    headers
 }
 
 /// Validates and submits `changes`. Returns the link before the change, and its new configs.
-async fn change(
+pub async fn change(
     api: &Api,
     (cluster, link): (&str, &str),
     query: &ChangeQuery,
     changes: &[ConfigChange],
+    dialect: Dialect,
 ) -> ApiResult<(Link, ValidatedConfigs)> {
     api.caller.require_link_keys(changes.iter().map(|change| change.name.as_str()))?;
     api.caller.require_inline_values(changes.iter().map(ConfigChange::name_and_value))?;
     let applied = api.catalog();
     let link = find_link(&applied.catalog, cluster, link)?;
     let mut checked = alter::link(link, changes)?;
+    keys::check_level(&checked.configs, applied.catalog.level())?;
     api.check_secrets(&checked.configs, &link.configs).await?;
     let changes_client_keys = changes.iter().any(|change| keys::is_client_key(&change.name));
     if changes_client_keys && query.validate_link.unwrap_or(true) {
@@ -209,6 +230,10 @@ async fn change(
         check_cluster_id("bootstrap.servers", Some(&link.source_cluster_id), &info.cluster_id)?;
     }
     api.encrypt_secrets(&mut checked.configs, &link.configs, query.validate_only).await?;
+    if dialect == Dialect::Confluent {
+        let sent = changes.iter().map(|change| (change.name.as_str(), change.value.as_deref()));
+        spelling::remember(&mut checked.configs, sent);
+    }
     let action = Action::AlterLinkConfigs {
         link: link.id.clone(),
         expected: link.configs.clone(),

@@ -18,10 +18,11 @@ use utoipa::IntoParams;
 
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::extract::{ApiJson, ApiPath, ApiQuery, DestinationPath, LinkPath};
+use crate::api::keys::{Dialect, spelling};
 use crate::api::names::check_name;
 use crate::api::paging::{self, PageQuery};
 use crate::api::routes::clusters::check_cluster_id;
-use crate::api::types::{CreateLink, LinkRow, Page, Resource};
+use crate::api::types::{CreateLinkRequest, LinkRow, Page, Resource};
 use crate::api::{Api, find_cluster, find_link, keys, links_on, views};
 use crate::status::FleetSnapshot;
 
@@ -29,7 +30,8 @@ use crate::status::FleetSnapshot;
 #[serde(deny_unknown_fields, default)]
 #[into_params(parameter_in = Query)]
 pub struct CreateQuery {
-    /// The name of the new link. This parameter is required.
+    /// The name of the new link.
+    #[param(required = true, pattern = "^[a-zA-Z0-9._-]{1,200}$")]
     link_name: Option<String>,
     /// Validates the request without changing anything.
     validate_only: bool,
@@ -44,36 +46,62 @@ pub struct CreateQuery {
     operation_id = "createLink",
     tag = "links",
     params(DestinationPath, CreateQuery),
-    request_body = CreateLink,
+    request_body = CreateLinkRequest,
     responses((status = 201, description = "The link was created.", body = Resource<LinkRow>), (status = 200, description = "The request is valid (`validate_only`).", body = Resource<LinkRow>))
 )]
 pub async fn create(
     api: Api,
     ApiPath(DestinationPath { cluster }): ApiPath<DestinationPath>,
     ApiQuery(query): ApiQuery<CreateQuery>,
-    ApiJson(body): ApiJson<CreateLink>,
+    ApiJson(body): ApiJson<CreateLinkRequest>,
 ) -> ApiResult<Response> {
+    let row = create_link(&api, &cluster, &query, body, Dialect::Lockstep).await?;
+    let status = if query.validate_only { StatusCode::OK } else { StatusCode::CREATED };
+    Ok((status, Json(row)).into_response())
+}
+
+/// Validates and submits a new link, and returns its row.
+pub async fn create_link(
+    api: &Api,
+    cluster: &str,
+    query: &CreateQuery,
+    body: CreateLinkRequest,
+    dialect: Dialect,
+) -> ApiResult<Resource<LinkRow>> {
     api.caller.require_link_keys(body.configs.iter().map(|entry| entry.name.as_str()))?;
     api.caller.require_inline_values(body.configs.iter().map(|entry| (&*entry.name, &*entry.value)))?;
     let missing =
         || ApiError::invalid("link_name", "is required; pass the new link's name as a query parameter");
-    let name = query.link_name.ok_or_else(missing)?;
+    let name = query.link_name.clone().ok_or_else(missing)?;
     check_name("link_name", &name)?;
     let applied = api.catalog();
-    let destination = find_cluster(&applied.catalog, &cluster)?;
-    let (mut checked, source) = keys::check_link(&body.configs)?;
-    if let Some(source) = source.as_deref().filter(|_| keys::is_bidirectional(&checked.configs)) {
+    let destination = find_cluster(&applied.catalog, cluster)?;
+    let (mut checked, source) = match dialect {
+        Dialect::Lockstep => keys::check_link(&body.configs)?,
+        Dialect::Confluent => keys::check_half_link(&body.configs)?,
+    };
+    let creates_both_halves = dialect == Dialect::Lockstep && keys::is_bidirectional(&checked.configs);
+    check_cluster_id(
+        "destination_cluster_id",
+        body.destination_cluster_id.as_deref(),
+        &destination.cluster_id,
+    )?;
+    if body.cluster_link_id.is_some() {
+        checked.warnings.push("cluster_link_id: was ignored, because Lockstep chooses the id".to_owned());
+    }
+    keys::check_level(&checked.configs, applied.catalog.level())?;
+    if let Some(source) = source.as_deref().filter(|_| creates_both_halves) {
         // The source is the destination of the second link.
         api.caller.require_cluster(&applied.catalog, source)?;
     }
-    check_route(&applied.catalog, destination, source.as_deref(), &checked.configs)?;
+    check_route(&applied.catalog, destination, source.as_deref(), &checked.configs, dialect)?;
     api.check_secrets(&checked.configs, &BTreeMap::new()).await?;
     let LinkSource { cluster_id: source_cluster_id, name: source, probed } = {
         let should_probe = query.validate_link.unwrap_or(true);
-        let given = body.source_cluster_id.as_deref();
+        let given = expected_source(&body)?;
         match source {
-            Some(name) => registered_source(&api, &applied.catalog, &name, given, should_probe).await?,
-            None => inline_source(&api, &checked.configs, given, should_probe).await?,
+            Some(name) => registered_source(api, &applied.catalog, &name, given, should_probe).await?,
+            None => inline_source(api, &checked.configs, given, should_probe).await?,
         }
     };
     let at_source = api.current_capabilities(&source_cluster_id, probed);
@@ -83,8 +111,12 @@ pub async fn create(
         &destination.name,
     )?;
     api.encrypt_secrets(&mut checked.configs, &BTreeMap::new(), query.validate_only).await?;
+    if dialect == Dialect::Confluent {
+        let sent = body.configs.iter().map(|entry| (entry.name.as_str(), Some(entry.value.as_str())));
+        spelling::remember(&mut checked.configs, sent);
+    }
     let new = NewLink {
-        id: new_link_id(&api),
+        id: new_link_id(api),
         name: name.into(),
         destination: destination.name.clone(),
         source,
@@ -104,7 +136,7 @@ pub async fn create(
     };
     let mut row = views::link(&applied.catalog, &link, &FleetSnapshot::default(), false);
     row.body.warnings = checked.warnings;
-    let action = match new.source.clone().filter(|_| keys::is_bidirectional(&new.configs)) {
+    let action = match new.source.clone().filter(|_| creates_both_halves) {
         Some(source) => {
             row.body.warnings.push(format!(
                 "the link is bidirectional: an independent link '{}' with the same configuration also \
@@ -112,7 +144,7 @@ pub async fn create(
                 new.name
             ));
             let back = NewLink {
-                id: new_link_id(&api),
+                id: new_link_id(api),
                 name: new.name.clone(),
                 destination: source,
                 source: Some(new.destination.clone()),
@@ -125,8 +157,19 @@ pub async fn create(
     };
     api.submit(action, query.validate_only).await?;
     api.keep_capabilities(&link.source_cluster_id, at_source, query.validate_only).await;
-    let status = if query.validate_only { StatusCode::OK } else { StatusCode::CREATED };
-    Ok((status, Json(row)).into_response())
+    Ok(row)
+}
+
+/// Returns the field with which a request names the Kafka cluster id of the source, and that id.
+pub fn expected_source(body: &CreateLinkRequest) -> ApiResult<(&'static str, Option<&str>)> {
+    match (body.source_cluster_id.as_deref(), body.remote_cluster_id.as_deref()) {
+        (Some(source), Some(remote)) if source != remote => Err(ApiError::invalid(
+            "remote_cluster_id",
+            "differs from source_cluster_id; give only one of the two",
+        )),
+        (None, Some(remote)) => Ok(("remote_cluster_id", Some(remote))),
+        (source, _) => Ok(("source_cluster_id", source)),
+    }
 }
 
 /// Checks that the link would write through no relay, and that `connection.mode` fits its source. This needs no
@@ -136,6 +179,7 @@ fn check_route(
     destination: &Cluster,
     source: Option<&str>,
     configs: &BTreeMap<String, String>,
+    dialect: Dialect,
 ) -> ApiResult<()> {
     destination.check_is_direct("a destination")?;
     let source_configs = match source.map(|name| catalog.cluster(name)) {
@@ -146,9 +190,15 @@ fn check_route(
             &source.configs
         }
         Some(Some(source)) => &source.configs,
+        None if keys::is_bidirectional(configs) && relay_of(configs).is_some() => {
+            let message = "a source that is reached through a relay cannot be part of a BIDIRECTIONAL link";
+            return Err(ApiError::invalid(Link::MODE_KEY, message));
+        }
         None => configs,
     };
-    if CONNECTION_MODE.keyword(configs) == "INBOUND" && relay_of(source_configs).is_none() {
+    // Confluent's clients mark one half of a bidirectional link as INBOUND. Its source needs no relay.
+    let is_half = dialect == Dialect::Confluent && keys::is_bidirectional(configs);
+    if CONNECTION_MODE.keyword(configs) == "INBOUND" && relay_of(source_configs).is_none() && !is_half {
         let message = "INBOUND needs a source that is reached through a relay; create one with 'lockstep relay \
              create NAME' and register the source with --relay NAME, or omit the key";
         return Err(ApiError::invalid(CONNECTION_MODE.name, message));
@@ -169,7 +219,7 @@ async fn registered_source(
     api: &Api,
     catalog: &Catalog,
     name: &str,
-    given: Option<&str>,
+    (field, given): (&str, Option<&str>),
     should_probe: bool,
 ) -> ApiResult<LinkSource> {
     let unknown = || {
@@ -179,7 +229,7 @@ async fn registered_source(
         )
     };
     let source = catalog.cluster(name).ok_or_else(unknown)?;
-    check_cluster_id("source_cluster_id", given, &source.cluster_id)?;
+    check_cluster_id(field, given, &source.cluster_id)?;
     let mut probed = None;
     if should_probe {
         let info = api.preflight.probe(&source.name, &source.configs).await;
@@ -194,17 +244,17 @@ async fn registered_source(
 async fn inline_source(
     api: &Api,
     configs: &BTreeMap<String, String>,
-    given: Option<&str>,
+    (field, given): (&str, Option<&str>),
     should_probe: bool,
 ) -> ApiResult<LinkSource> {
     if should_probe {
         let info = api.preflight.probe("source", configs).await.map_err(ApiError::from_probe)?;
-        check_cluster_id("source_cluster_id", given, &info.cluster_id)?;
+        check_cluster_id(field, given, &info.cluster_id)?;
         return Ok(LinkSource { cluster_id: info.cluster_id, name: None, probed: Some(info.capabilities) });
     }
-    let missing = || ApiError::invalid("source_cluster_id", "is required when validate_link is false");
+    let missing = || ApiError::invalid(field, "is required when validate_link is false");
     let given = given.ok_or_else(missing)?;
-    check_name("source_cluster_id", given)?;
+    check_name(field, given)?;
     Ok(LinkSource { cluster_id: given.to_owned(), name: None, probed: None })
 }
 

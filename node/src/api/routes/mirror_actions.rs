@@ -236,8 +236,7 @@ impl<'a> TopicResults<'a> {
             mirror_topic_name: topic,
             error_code: refusal.as_ref().map(|e| e.code),
             error_message: refusal.map(|e| e.message),
-            source_partitions: None,
-            reversed_mirror: None,
+            ..AlterMirrorRow::default()
         };
         self.data.push(views::resource("KafkaAlterMirrorData", path, row));
         Ok(())
@@ -256,6 +255,15 @@ pub(crate) fn select_topics(
     body: &AlterMirrors,
     validate_only: bool,
 ) -> ApiResult<BTreeSet<String>> {
+    select_names(link.mirrors.keys().map(|name| &**name), body, validate_only)
+}
+
+/// Works like [`select_topics`]. A pattern selects among `candidates`.
+pub(crate) fn select_names<'a>(
+    candidates: impl Iterator<Item = &'a str>,
+    body: &AlterMirrors,
+    validate_only: bool,
+) -> ApiResult<BTreeSet<String>> {
     let topics: BTreeSet<String> = match (&body.mirror_topic_names, &body.mirror_topic_name_pattern) {
         (Some(names), None) if names.is_empty() => {
             return Err(ApiError::invalid("mirror_topic_names", "must contain at least one mirror topic"));
@@ -268,7 +276,7 @@ pub(crate) fn select_topics(
             let build = |text: &str| RegexBuilder::new(text).size_limit(PATTERN_BYTES_MAX).build();
             build(pattern).map_err(invalid)?;
             let anchored = build(&format!("^(?:{pattern})$")).map_err(invalid)?;
-            let names = link.mirrors.keys().filter(|name| anchored.is_match(name));
+            let names = candidates.filter(|name| anchored.is_match(name));
             names.map(ToString::to_string).collect()
         }
         _ => {

@@ -45,12 +45,12 @@ const STOP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 #[into_params(parameter_in = Query)]
 pub struct DeleteQuery {
     /// Also deletes the destination topic and all of its records.
-    delete_topic: bool,
+    pub delete_topic: bool,
     /// Deletes a stopping mirror without waiting for its fence. Use this only if the destination is
     /// permanently gone.
-    abandon: bool,
+    pub abandon: bool,
     /// Validates the request without changing anything.
-    validate_only: bool,
+    pub validate_only: bool,
 }
 
 /// Deletes a mirror. The destination topic remains, unless `delete_topic` is set.
@@ -70,7 +70,7 @@ pub async fn delete(
 ) -> ApiResult<Json<Resource<DeletedMirror>>> {
     let applied = api.catalog();
     let (link, mirror) = find_mirror(&applied.catalog, &cluster, &link, &topic)?;
-    if query.delete_topic && mirror.destination_topic_id.is_none() && mirror.producer.is_none() {
+    if query.delete_topic && !has_topic(mirror) {
         let message = "the mirror has no destination topic yet; delete the mirror without this option";
         return Err(ApiError::invalid("delete_topic", message));
     }
@@ -114,6 +114,11 @@ pub async fn delete(
             .reduce(|all, next| format!("{all}; {next}")),
     };
     Ok(Json(views::resource("KafkaMirrorData", views::mirror_path(link, &mirror.name), body)))
+}
+
+/// Returns true if the mirror has created or taken over its destination topic.
+pub fn has_topic(mirror: &MirrorTopic) -> bool {
+    !mirror.destination_topic_id.is_none() || mirror.producer.is_some()
 }
 
 async fn delete_topic(api: &Api, catalog: &Catalog, link: &Link, mirror: &MirrorTopic) -> ApiResult<()> {

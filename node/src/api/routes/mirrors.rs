@@ -176,9 +176,11 @@ pub async fn row(api: &Api, catalog: &Catalog, link: &Link, mirror: &MirrorTopic
 #[serde(deny_unknown_fields, default)]
 #[into_params(parameter_in = Query)]
 pub struct ListQuery {
-    /// Returns only the mirror topics with this status.
+    /// Returns only the mirror topics with this status. Letter case is ignored.
+    #[param(value_type = Option<crate::api::types::vocabulary::MirrorStatus>)]
     mirror_status: Option<String>,
-    /// The number of rows per page, from 1 to 1000. The default is 200.
+    /// The number of rows per page, from 1 to 1000. Without it, the response has the whole list.
+    #[param(minimum = 1, maximum = 1000)]
     page_size: Option<usize>,
     /// The page token from `metadata.next` of the previous page.
     page_token: Option<String>,
@@ -199,11 +201,7 @@ pub async fn list(
     ApiPath(LinkPath { cluster, link }): ApiPath<LinkPath>,
     ApiQuery(query): ApiQuery<ListQuery>,
 ) -> ApiResult<Json<Page<MirrorRow>>> {
-    let status = query.mirror_status.map(|status| status.to_ascii_uppercase());
-    if let Some(status) = status.as_deref().filter(|status| !STATUSES.contains(status)) {
-        let message = format!("'{status}' is not a mirror status; use one of {}", STATUSES.join(", "));
-        return Err(ApiError::invalid("mirror_status", message));
-    }
+    let status = query.mirror_status.as_deref().map(parse_status).transpose()?;
     let applied = api.catalog();
     let links = if link == ALL {
         links_on(&applied.catalog, &api.caller, &cluster)?
@@ -219,8 +217,7 @@ pub async fn list(
         let seen = &snapshot;
         link.mirrors.values().map(move |mirror| (link, mirror, views::status(link, seen, mirror)))
     });
-    let wanted = mirrors
-        .filter(|(_, _, mirror_status)| status.as_deref().is_none_or(|wanted| wanted == *mirror_status));
+    let wanted = mirrors.filter(|(_, _, mirror_status)| status.is_none_or(|wanted| wanted == *mirror_status));
     let keyed = wanted.map(|(link, mirror, _)| {
         (format!("{} {} {}", link.name, link.destination, mirror.name), (&**link, &**mirror))
     });
@@ -229,6 +226,15 @@ pub async fn list(
     Ok(Json(page.into_page("KafkaMirrorData", &uri, |(link, mirror)| {
         views::mirror(&applied.catalog, link, mirror, &seen)
     })))
+}
+
+/// Parses the `mirror_status` filter.
+pub fn parse_status(text: &str) -> ApiResult<&'static str> {
+    let status = text.to_ascii_uppercase();
+    STATUSES.into_iter().find(|known| *known == status).ok_or_else(|| {
+        let message = format!("'{status}' is not a mirror status; use one of {}", STATUSES.join(", "));
+        ApiError::invalid("mirror_status", message)
+    })
 }
 
 pub fn find_mirror<'a>(

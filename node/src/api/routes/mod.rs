@@ -1,6 +1,7 @@
 //! The HTTP handlers, with one module for each resource or group of operations. The router in the parent
 //! module registers them.
 
+pub(crate) mod activity;
 pub(crate) mod assignments;
 pub(crate) mod authorities;
 pub(crate) mod clusters;
@@ -21,3 +22,4 @@ pub(crate) mod relays;
 pub(crate) mod restore;
 pub(crate) mod secret_keys;
 pub(crate) mod session;
+pub(crate) mod topics;

@@ -16,14 +16,27 @@ use utoipa::IntoParams;
 
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::extract::{ApiJson, ApiPath, ApiQuery, LinkPath, MirrorPath};
-use crate::api::routes::fail_back::{FailBackQuery, find_sides, plan_fail_back};
+use crate::api::routes::fail_back::{find_sides, plan_fail_back};
 use crate::api::routes::mirror_actions::{AlterMirrorsResult, LinkTarget, TopicResults, select_topics};
 use crate::api::types::{
     AlterMirrorRow, AlterMirrors, DivergentPartition, DivergentRecords, Page, RecordHeader, RecordRow,
-    RestoreMirrors,
+    RestoreMirrors, TruncatedPartition,
 };
 use crate::api::views::mirror_path_by_key;
 use crate::api::{Api, find_link};
+
+#[derive(Debug, Default, Deserialize, IntoParams)]
+#[serde(deny_unknown_fields, default)]
+#[into_params(parameter_in = Query)]
+pub struct RestoreQuery {
+    /// Validates the request without changing anything.
+    pub validate_only: bool,
+    /// The name of the reverse link. It is required if there are several reverse links and none has the same
+    /// name as this link.
+    pub back_link: Option<String>,
+    /// Fills `partition_level_truncation_data` in the response.
+    pub include_partition_level_truncation_data: bool,
+}
 
 /// Deletes the source topics of stopped mirrors and recreates them as mirror topics in the reverse direction.
 ///
@@ -33,7 +46,7 @@ use crate::api::{Api, find_link};
     path = "/kafka/v3/clusters/{cluster}/links/{link}/mirrors:truncate-and-restore",
     operation_id = "truncateAndRestoreMirrors",
     tag = "mirrors",
-    params(LinkPath, FailBackQuery),
+    params(LinkPath, RestoreQuery),
     request_body = RestoreMirrors,
     responses((status = 200, description = "One row for each topic. Each row has its own error fields.", body = Page<AlterMirrorRow>))
 )]
@@ -41,7 +54,7 @@ pub async fn truncate_and_restore(
     api: Api,
     uri: Uri,
     ApiPath(LinkPath { cluster, link }): LinkTarget,
-    ApiQuery(query): ApiQuery<FailBackQuery>,
+    ApiQuery(query): ApiQuery<RestoreQuery>,
     ApiJson(body): ApiJson<RestoreMirrors>,
 ) -> AlterMirrorsResult {
     let RestoreMirrors { mirror_topic_names, mirror_topic_name_pattern, source_log_ends, skip_comparison } =
@@ -71,6 +84,13 @@ pub async fn truncate_and_restore(
         });
         rows.submit(topic, command.map(Action::FailBack)).await?;
         if let Some(row) = rows.data.last_mut() {
+            if let Some(cut) = source_partitions.as_ref().filter(|_| row.body.error_code.is_none()) {
+                row.body.messages_truncated = Some(cut.iter().map(DivergentPartition::offsets).sum());
+                if query.include_partition_level_truncation_data {
+                    row.body.partition_level_truncation_data =
+                        cut.iter().map(TruncatedPartition::from).collect();
+                }
+            }
             row.body.source_partitions = source_partitions;
             row.body.reversed_mirror = new_mirror.filter(|_| row.body.error_code.is_none());
         }

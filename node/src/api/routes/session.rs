@@ -12,9 +12,11 @@ use crate::api::extract::{ApiQuery, NoParameters};
 #[derive(Debug, Serialize, ToSchema)]
 pub struct SessionBody {
     /// The name of the API key. Null if the node has no API keys.
+    #[schema(required = true)]
     name: Option<String>,
     role: Role,
     /// The destination clusters to which the key is limited. Null if the key is valid for all clusters.
+    #[schema(required = true)]
     clusters: Option<Vec<String>>,
 }
 

@@ -4,6 +4,7 @@
 mod auth;
 mod authorities;
 mod configs;
+mod confluent;
 mod errors;
 mod events;
 mod fail_back;
@@ -323,12 +324,14 @@ impl TestNode {
             registry: Arc::default(),
             tls: Arc::default(),
             relays: Default::default(),
+            history: Default::default(),
         };
         let clusters = Arc::new(FakeClusters::default());
         let api = Api {
             consensus,
             preflight: clusters.clone(),
             metrics: PrometheusBuilder::new().build_recorder().handle(),
+            partition_metrics: true,
             fleet,
             clock: WallClock::system(),
             entropy: Entropy::system(),

@@ -10,7 +10,9 @@ use super::TestNode;
 
 /// The method and path of every route. This list is written separately, and must agree with the router and
 /// the description.
-const ROUTES: [&str; 52] = [
+const ROUTES: [&str; 58] = [
+    "GET /kafka/v3/clusters/{cluster}",
+    "DELETE /kafka/v3/clusters/{cluster}/topics/{topic}",
     "DELETE /kafka/v3/clusters/{cluster}/links/{link}",
     "DELETE /kafka/v3/clusters/{cluster}/links/{link}/configs/{name}",
     "DELETE /kafka/v3/clusters/{cluster}/links/{link}/mirrors/{topic}",
@@ -30,6 +32,10 @@ const ROUTES: [&str; 52] = [
     "GET /lockstep/v1/clusters/{cluster}/doctor",
     "POST /lockstep/v1/clusters/{cluster}/doctor:trial",
     "GET /lockstep/v1/clusters/{cluster}/links/{link}/doctor",
+    "GET /lockstep/v1/clusters/{cluster}/links/{link}/history",
+    "GET /lockstep/v1/clusters/{cluster}/links/{link}/topics",
+    "GET /lockstep/v1/clusters/{cluster}/links/{link}/unmirrored-topics",
+    "GET /lockstep/v1/lags",
     "GET /lockstep/v1/events",
     "GET /lockstep/v1/fleet",
     "GET /lockstep/v1/nodes",

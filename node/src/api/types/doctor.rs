@@ -13,6 +13,7 @@ pub struct DoctorReport {
     /// The findings, the most severe first.
     pub findings: Vec<Finding>,
     /// Null for a cluster, and if there is no mirror to fail over.
+    #[schema(required = true)]
     pub failover: Option<FailoverForecast>,
     /// The cluster's capabilities. Empty for a link.
     pub capabilities: Vec<CapabilityRow>,
@@ -37,6 +38,7 @@ pub struct Finding {
     pub check: String,
     pub message: String,
     /// What to do, or what to know before running the commands.
+    #[schema(required = true)]
     pub advice: Option<String>,
     /// The shell commands that fix the problem. If no command can, they are the next step in finding its cause.
     pub commands: Vec<String>,
@@ -58,6 +60,7 @@ pub struct FailoverForecast {
     pub obstacles: Vec<String>,
     pub mirror_topics: usize,
     /// The number of source offsets that the mirrors lack. Null if that is unknown for any partition.
+    #[schema(required = true)]
     pub lost_offsets: Option<i64>,
     /// The sum of the current or last known lags. It is a lower bound of the loss.
     pub lost_offsets_min: i64,

@@ -50,6 +50,27 @@ impl DivergentPartition {
     }
 }
 
+/// The part of a partition that a restore deletes for good, with the names of Confluent's API.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
+pub struct TruncatedPartition {
+    pub partition_id: u32,
+    /// The offset from which the former source's records are lost.
+    pub offset_truncated_to: i64,
+    /// The number of offsets that only the former source has, including those before the mirrored range.
+    pub messages_truncated: i64,
+}
+
+impl From<&DivergentPartition> for TruncatedPartition {
+    fn from(source: &DivergentPartition) -> Self {
+        let [_, tail] = source.ranges();
+        Self {
+            partition_id: source.partition,
+            offset_truncated_to: tail.start.min(source.log_end_offset),
+            messages_truncated: source.offsets(),
+        }
+    }
+}
+
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct DivergentRecords {
     pub records: Vec<RecordRow>,
@@ -63,7 +84,9 @@ pub struct RecordRow {
     pub partition: u32,
     pub offset: i64,
     pub timestamp_ms: i64,
+    #[schema(required = true)]
     pub key: Option<String>,
+    #[schema(required = true)]
     pub value: Option<String>,
     pub headers: Vec<RecordHeader>,
     /// True if the record was written in a transaction. The transaction may have been aborted.
@@ -73,6 +96,7 @@ pub struct RecordRow {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RecordHeader {
     pub key: String,
+    #[schema(required = true)]
     pub value: Option<String>,
 }
 

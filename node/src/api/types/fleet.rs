@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::vocabulary;
+
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct FleetBody {
     /// The id of the node that handled the request.
@@ -10,16 +12,20 @@ pub struct FleetBody {
     pub node_name: String,
     pub version: String,
     pub is_raft_leader: bool,
+    #[schema(required = true)]
     pub raft_leader: Option<String>,
     pub raft_term: u64,
     pub applied_index: u64,
     /// The time since a majority last confirmed this node as the Raft leader. Null if this node is not the
     /// leader.
+    #[schema(required = true)]
     pub quorum_ack_age_ms: Option<u64>,
     /// The reason why consensus has stopped on this node. Null while it runs.
+    #[schema(required = true)]
     pub stopped: Option<String>,
     pub nodes: Vec<NodeRow>,
     #[serde(default)]
+    #[schema(required = true)]
     pub relays: Vec<super::RelayRow>,
     pub clusters: u64,
     pub links: u64,
@@ -33,16 +39,21 @@ pub struct NodeRow {
     pub node_id: String,
     pub name: String,
     /// The `host:port` at which other nodes reach this node. Null in a single-node fleet.
+    #[schema(required = true)]
     pub address: Option<String>,
     pub version: String,
     /// `LIVE` if the node responds to the node that handled the request, `STARTING` if it responds but runs
     /// no mirrors yet, and `SILENT` if it does not respond.
+    #[schema(value_type = vocabulary::NodeState)]
     pub state: String,
     /// The error that caused the state `SILENT`.
+    #[schema(required = true)]
     pub state_message: Option<String>,
     /// `MIRRORS` (active), `DRAINS` (drained by an operator) or `STOPS` (shutting down).
+    #[schema(value_type = vocabulary::NodeDuty)]
     pub duty: String,
     /// `LEADER`, `VOTER` or `LEARNER`.
+    #[schema(value_type = vocabulary::RaftRole)]
     pub raft_role: String,
     /// The number of times that the node has started.
     pub starts: u64,
@@ -65,10 +76,13 @@ pub struct AssignmentRow {
     pub topic: String,
     pub partition: u32,
     /// The node that owns the partition. Null if the partition is not assigned yet.
+    #[schema(required = true)]
     pub node: Option<String>,
     /// A number that increases with each change of owner.
+    #[schema(required = true)]
     pub assignment_epoch: Option<u64>,
     /// The node that will take over the partition as soon as the current owner has stopped it.
+    #[schema(required = true)]
     pub next_node: Option<String>,
 }
 
@@ -78,8 +92,10 @@ pub struct AuthorityRow {
     /// The SHA-256 fingerprint of the authority's certificate, in hexadecimal.
     pub authority_id: String,
     /// The start of the validity period, in RFC 3339 format.
+    #[schema(required = true)]
     pub not_before: Option<String>,
     /// The end of the validity period, in RFC 3339 format.
+    #[schema(required = true)]
     pub not_after: Option<String>,
     /// True if this authority signs new certificates. Other authorities stay trusted until they are removed.
     pub signs: bool,
@@ -96,6 +112,7 @@ pub struct AuthorityRow {
 pub struct CreateJoinToken {
     /// The lifetime of the token in seconds. The default is 3600.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 1, maximum = 604800)]
     pub expires_in_seconds: Option<u64>,
 }
 

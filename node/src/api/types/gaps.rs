@@ -9,6 +9,7 @@ pub struct FillersRow {
     pub partition: u32,
     pub from_offset: i64,
     /// Exclusive. Null while more fillers may be written.
+    #[schema(required = true)]
     pub to_offset: Option<i64>,
     /// What their removal waits for, with the next step if there is one.
     pub message: String,
@@ -23,7 +24,9 @@ pub struct EstimatedGaps {
     /// The time to fill them with markers.
     pub marker_seconds: u64,
     /// The time to fill and clean them with `gap.fill=cleaner`. Null if the topic is not compacted.
+    #[schema(required = true)]
     pub cleaner_seconds: Option<u64>,
     /// Advice to use `gap.fill=cleaner`. Null unless the mirror uses markers and the cleaner would be faster.
+    #[schema(required = true)]
     pub advice: Option<String>,
 }

@@ -3,6 +3,8 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::vocabulary;
+
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct GroupOffsets {
     /// The number of synced groups that have committed offsets in the link's mirrored topics.
@@ -26,10 +28,12 @@ pub struct GroupOffsetRow {
     /// The group's committed offset at the source.
     pub source_offset: i64,
     /// The group's committed offset at the destination. Null if it has none yet.
+    #[schema(required = true)]
     pub destination_offset: Option<i64>,
     /// `PENDING` if the offset will be synced once the mirror has reached it. `AHEAD` if the group committed
     /// its own offset at the destination, which the sync keeps. If both offsets are equal, the commit
     /// metadata differs.
+    #[schema(value_type = vocabulary::GroupOffsetState)]
     pub state: String,
 }
 

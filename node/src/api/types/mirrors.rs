@@ -5,12 +5,13 @@ use utoipa::ToSchema;
 
 use super::{
     ConfigEntry, DeletedEarlyRow, DivergentPartition, EstimatedGaps, FillersRow, KeylessRecordsRow,
-    LeftOutConfig, StopResult, TransitionErrorRow,
+    LeftOutConfig, StopResult, TransitionErrorRow, TruncatedPartition, vocabulary,
 };
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CreateMirror {
+    #[schema(pattern = "^[a-zA-Z0-9._-]{1,249}$")]
     pub source_topic_name: String,
     /// The name of the mirror topic. The default is the source topic's name, preceded by the link's prefix if
     /// it has one.
@@ -18,6 +19,7 @@ pub struct CreateMirror {
     pub mirror_topic_name: Option<String>,
     /// The replication factor. The default is that of the destination cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(minimum = 1, maximum = 32767)]
     pub replication_factor: Option<i16>,
     /// Topic configs to set in addition to the synced ones. `mirror.start.offset.spec` and `gap.fill` override
     /// the link's values. `retention.ms`, `retention.bytes`, `delete.retention.ms` and `min.compaction.lag.ms` replace
@@ -39,16 +41,20 @@ pub struct MirrorPlanBody {
     pub source_topic_name: String,
     pub mirror_topic_name: String,
     pub num_partitions: u32,
+    #[schema(required = true)]
     pub replication_factor: Option<i16>,
     pub configs: Vec<ConfigEntry>,
     /// The synced and held configs that the destination refuses or ignores.
     #[serde(default)]
+    #[schema(required = true)]
     pub configs_left_out: Vec<LeftOutConfig>,
     /// The guarantees that are weaker than on Apache Kafka, each with the capability that is missing.
     #[serde(default)]
+    #[schema(required = true)]
     pub weaker_guarantees: Vec<String>,
     /// Other consequences of creating the mirror, such as a tiered topic that will lie on the destination's disks.
     #[serde(default)]
+    #[schema(required = true)]
     pub warnings: Vec<String>,
     pub partitions: Vec<PlannedPartition>,
     /// The number of offsets before the first mirrored offset, summed over all partitions. They are filled so
@@ -59,9 +65,11 @@ pub struct MirrorPlanBody {
     /// For a compacted topic, the longest time needed to fill the offsets whose records compaction has
     /// removed.
     #[serde(default)]
+    #[schema(required = true)]
     pub holes_seconds_max: u64,
     /// The gaps among the offsets to mirror. Null if there are no such offsets, or if no sample could be read.
     #[serde(default)]
+    #[schema(required = true)]
     pub estimated_gaps: Option<EstimatedGaps>,
     /// The number of offsets from the first mirrored offset to the source's log end, summed over all
     /// partitions.
@@ -70,6 +78,7 @@ pub struct MirrorPlanBody {
     pub adopts_existing: bool,
     /// The adoption plan. It is present only if the existing topic has records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub adoption: Option<PlannedAdoption>,
 }
 
@@ -104,15 +113,20 @@ pub struct MirrorRow {
     pub source_topic_name: String,
     pub num_partitions: u32,
     pub mirror_lags: Vec<LagRow>,
+    #[schema(value_type = vocabulary::MirrorStatus)]
     pub mirror_status: String,
     /// `OK`, `OFF` or `WAITING` when nothing is wrong. Otherwise `DEGRADED`, `UNKNOWN`, `STALLED`, `PARKED`,
     /// `SOURCE_UNAVAILABLE`, `DESTINATION_UNAVAILABLE` or `FAILED`.
     #[serde(default)]
+    #[schema(value_type = vocabulary::Health, required = true)]
     pub health: Option<String>,
     /// The cause of `health`. Null when it is `OK` or `OFF`.
     #[serde(default)]
+    #[schema(required = true)]
     pub health_reason: Option<String>,
+    #[schema(value_type = vocabulary::MirrorTopicError)]
     pub mirror_topic_error: String,
+    #[schema(required = true)]
     pub mirror_topic_error_message: Option<String>,
     /// True if the error occurred during setup. Nothing was mirrored, so there is nothing to fail over.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -125,31 +139,45 @@ pub struct MirrorRow {
     pub mirror_state_transition_errors: Vec<TransitionErrorRow>,
     /// The result of the promotion or failover, once the mirror is STOPPED.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub stop_result: Option<StopResult>,
     /// The condition that a mirror waits for while it is being set up or stopped. For a paused mirror, a
     /// notice that its source has grown.
+    #[schema(required = true)]
     pub waiting_for: Option<String>,
     /// The path of the mirror topic that the source will become. It is present if the mirror is promoted in
     /// order to be reversed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub reversed_mirror: Option<String>,
     /// The synced and held configs that the mirror topic did not get, as of the last topic config sync. Null when that is
     /// not known, and once the mirror has stopped.
     #[serde(default)]
+    #[schema(required = true)]
     pub configs_left_out: Option<Vec<LeftOutConfig>>,
     /// Retention limits that were set for this mirror and do not follow the source.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub config_overrides: Vec<ConfigEntry>,
+    /// The replication factor that was requested for the mirror topic, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub replication_factor: Option<i16>,
+    /// The configs that were chosen when the mirror was created, and that do not come from the source.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub creation_configs: Vec<ConfigEntry>,
     /// The method that fills offsets without a record: `control`, `record`, `cleaner` or `fail`. Offsets before the
     /// mirror's first record are filled and then deleted, regardless of this value.
     #[serde(default)]
+    #[schema(value_type = vocabulary::GapFillMethod, required = true)]
     pub gap_fill: String,
     /// The partitions whose leader may hold fillers of `gap.fill=cleaner`, which consumers read as tombstones. For
     /// a STOPPED mirror, this is the state at the stop.
     #[serde(default)]
+    #[schema(required = true)]
     pub uncleaned_fillers: Vec<FillersRow>,
     /// The partitions in which only followers may hold such fillers.
     #[serde(default)]
+    #[schema(required = true)]
     pub follower_fillers: Vec<FillersRow>,
     /// True once `gap.fill=cleaner` has asked the destination to compact the topic. The topic may then lack replaced
     /// records that its source still has.
@@ -157,27 +185,34 @@ pub struct MirrorRow {
     pub compacted_early: bool,
     /// The gaps of a compacted topic. It is present only in the response that creates the mirror.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub estimated_gaps: Option<EstimatedGaps>,
     /// The filled offsets, summed over all partitions. Null if the count of any partition is unknown.
     #[serde(default)]
+    #[schema(required = true)]
     pub gap_offsets_filled: Option<FilledOffsets>,
     /// A warning that names the partitions in which offset lookups by timestamp can differ from the source,
     /// with the reason. Null if there are none.
     #[serde(default)]
+    #[schema(required = true)]
     pub timestamp_lookups: Option<String>,
     /// A warning that names the partitions that may contain keys that were deleted at the source, with the
     /// reason. Null if there are none.
     #[serde(default)]
+    #[schema(required = true)]
     pub missed_deletions: Option<String>,
     /// A warning with the number of offsets that the source deleted before they were mirrored, and their
     /// partitions. Null if there are none.
     #[serde(default)]
+    #[schema(required = true)]
     pub lost_to_retention: Option<String>,
     /// Offsets that the mirror has deleted early while the source still has them.
     #[serde(default)]
+    #[schema(required = true)]
     pub deleted_early: Vec<DeletedEarlyRow>,
     /// Records without a key that are left out because the topic is compacted.
     #[serde(default)]
+    #[schema(required = true)]
     pub keyless_records_skipped: Vec<KeylessRecordsRow>,
     /// True if the source's brokers do not support topic ids (KIP-516). A recreated source topic can then be
     /// detected only from its log.
@@ -185,6 +220,7 @@ pub struct MirrorRow {
     pub source_without_topic_id: bool,
     /// The guarantees that are weaker than on Apache Kafka, each with the capability that is missing.
     #[serde(default)]
+    #[schema(required = true)]
     pub weaker_guarantees: Vec<String>,
     /// The warnings of the plan. They are present only in the response that creates the mirror.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -212,7 +248,9 @@ pub struct DeletedMirror {
     pub topic_deleted: bool,
     /// Set if the topic could not be deleted as requested, if a node may still write to it, or if its configs
     /// could not be restored.
+    #[schema(required = true)]
     pub error_code: Option<u32>,
+    #[schema(required = true)]
     pub error_message: Option<String>,
 }
 
@@ -221,41 +259,61 @@ pub struct DeletedMirror {
 pub struct LagRow {
     pub partition: u32,
     /// The lag in offsets. An unknown lag is null, never 0.
+    #[schema(required = true)]
     pub lag: Option<i64>,
+    #[schema(required = true)]
     pub last_source_fetch_offset: Option<i64>,
+    #[schema(required = true)]
     pub lag_ms: Option<i64>,
     /// The lag relative to the log end in the source's last response.
     #[serde(default)]
+    #[schema(required = true)]
     pub last_known_lag: Option<i64>,
     /// The time of the source's last response, in RFC 3339 format.
     #[serde(default)]
+    #[schema(required = true)]
     pub last_known_at: Option<String>,
+    #[schema(required = true)]
     pub source_end_offset: Option<i64>,
+    #[schema(required = true)]
     pub source_last_stable_offset: Option<i64>,
+    #[schema(required = true)]
     pub mirror_end_offset: Option<i64>,
     /// The name of the node that owns the partition.
+    #[schema(required = true)]
     pub node: Option<String>,
+    #[schema(value_type = vocabulary::PartitionState)]
     pub state: String,
     /// The partition's health. The values are those of a mirror topic.
     #[serde(default)]
+    #[schema(value_type = vocabulary::Health, required = true)]
     pub health: Option<String>,
     /// The cause of `health`. Null when it is `OK` or `OFF`.
     #[serde(default)]
+    #[schema(required = true)]
     pub health_reason: Option<String>,
+    #[schema(required = true)]
     pub guarded: Option<bool>,
     /// True if the owner took over the partition without confirmation that the previous owner had stopped.
     #[serde(default)]
+    #[schema(required = true)]
     pub unclean: bool,
     /// The offset up to which a missing prefix is being filled. Null if no prefix is being filled.
     #[serde(default)]
+    #[schema(required = true)]
     pub fills_to: Option<i64>,
     #[serde(default)]
+    #[schema(required = true)]
     pub gap_offsets_filled: Option<FilledOffsets>,
+    #[schema(required = true)]
     pub error: Option<String>,
+    #[schema(required = true)]
     pub error_message: Option<String>,
     /// The time at which the partition entered this state, in RFC 3339 format.
+    #[schema(required = true)]
     pub since: Option<String>,
     /// The time of the next retry, in RFC 3339 format.
+    #[schema(required = true)]
     pub retry_at: Option<String>,
 }
 
@@ -269,10 +327,12 @@ pub struct AlterMirrors {
     pub mirror_topic_name_pattern: Option<String>,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct AlterMirrorRow {
     pub mirror_topic_name: String,
+    #[schema(required = true)]
     pub error_code: Option<u32>,
+    #[schema(required = true)]
     pub error_message: Option<String>,
     /// The partitions whose leader may hold fillers. A promotion waits for them, and a failover leaves them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -282,8 +342,18 @@ pub struct AlterMirrorRow {
     pub follower_fillers: Vec<FillersRow>,
     /// For a restore, the offset range of each source partition and the part of it that was mirrored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub source_partitions: Option<Vec<DivergentPartition>>,
+    /// For an accepted restore, the number of offsets that only the former source has. Otherwise null.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub messages_truncated: Option<i64>,
+    /// The same number for each partition. Empty without `include_partition_level_truncation_data`.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub partition_level_truncation_data: Vec<TruncatedPartition>,
     /// For a reversal or a restore, the path of the mirror topic that the source becomes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
     pub reversed_mirror: Option<String>,
 }

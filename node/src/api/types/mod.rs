@@ -2,29 +2,42 @@
 //!
 //! Under `/kafka/v3`, names and structure follow Confluent's REST API v3. An unknown value is `null`, never a
 //! placeholder number.
+//!
+//! A field that every response has is `required` in its schema, also if it can be null, and if the CLI accepts the
+//! response of an older node without it.
 
+mod activity;
 mod doctor;
 mod events;
 mod fail_back;
 mod fleet;
 mod gaps;
 mod group_offsets;
+mod link_requests;
 mod mirrors;
 mod omissions;
 mod relays;
 mod secret_keys;
 mod stop;
 mod topic_configs;
+pub mod vocabulary;
 
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+pub use activity::{
+    LagSum, LinkHistory, LinkLag, LinkLags, LinkSample, LinkTopics, NodeThrottle, TopicSummary,
+    UnmirroredTopic, UnmirroredTopics,
+};
 pub use doctor::{DoctorReport, FailoverForecast, Finding, Readiness, Severity};
 pub use events::{EventRow, TransitionErrorRow};
-pub use fail_back::{DivergentPartition, DivergentRecords, RecordHeader, RecordRow, RestoreMirrors};
+pub use fail_back::{
+    DivergentPartition, DivergentRecords, RecordHeader, RecordRow, RestoreMirrors, TruncatedPartition,
+};
 pub use fleet::{AssignmentRow, AuthorityRow, CreateJoinToken, FleetBody, JoinTokenBody, NodeRow};
 pub use gaps::{EstimatedGaps, FillersRow};
 pub use group_offsets::{GroupOffsetRow, GroupOffsets, ResetGroup};
+pub use link_requests::{AlterConfigsRequest, CreateLinkRequest};
 pub use mirrors::{
     AlterMirrorRow, AlterMirrors, CreateMirror, DeletedMirror, FilledOffsets, LagRow, MirrorPlanBody,
     MirrorRow, PlannedAdoption, PlannedPartition,
@@ -56,6 +69,7 @@ pub struct PageMetadata {
     #[serde(rename = "self")]
     pub path: String,
     /// The path and query of the next page. Null on the last page.
+    #[schema(required = true)]
     pub next: Option<String>,
 }
 
@@ -84,6 +98,7 @@ pub struct ConfigEntry {
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CreateCluster {
+    #[schema(pattern = "^[a-zA-Z0-9._-]{1,200}$")]
     pub name: String,
     /// The Kafka client configs, including `bootstrap.servers`.
     #[serde(default)]
@@ -100,18 +115,23 @@ pub struct ClusterRow {
     pub cluster_id: String,
     /// `ACTIVE`, `UNAVAILABLE`, or `FAILED` if the bootstrap servers belong to another cluster. `UNKNOWN` if
     /// the brokers were not contacted.
+    #[schema(value_type = vocabulary::ClusterState)]
     pub state: String,
+    #[schema(required = true)]
     pub state_message: Option<String>,
     /// The cluster's configs. Secrets are hidden, but references to secrets are shown.
     pub configs: Vec<ConfigEntry>,
     /// What the cluster can do. Empty if its brokers have never been asked.
     #[serde(default)]
+    #[schema(required = true)]
     pub capabilities: Vec<CapabilityRow>,
     /// False if the cluster gets a trial before its first mirror. Null if its brokers have never been asked.
     #[serde(default)]
+    #[schema(required = true)]
     pub looks_like_apache_kafka: Option<bool>,
     /// The time of the last trial, in milliseconds since the Unix epoch.
     #[serde(default)]
+    #[schema(required = true)]
     pub trial_time_ms: Option<i64>,
     /// One warning for each config in the request that was ignored.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -123,12 +143,15 @@ pub struct ClusterRow {
 pub struct CapabilityRow {
     pub name: String,
     /// `OFFERED` if the brokers have the requests, `CONFIRMED` if a trial has shown the behaviour, or `MISSING`.
+    #[schema(value_type = vocabulary::CapabilityState)]
     pub state: String,
     /// For a missing capability, the evidence and the consequence.
+    #[schema(required = true)]
     pub detail: Option<String>,
 }
 
-#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+/// The part of [`CreateLinkRequest`] that the CLI sends.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct CreateLink {
     /// The expected Kafka cluster id of the source. The request is rejected if the source reports another id.
@@ -144,23 +167,34 @@ pub struct LinkRow {
     pub link_name: String,
     pub cluster_link_id: String,
     /// The source's registered name. Null if the link's own configs define the source.
+    #[schema(required = true)]
     pub source_cluster: Option<String>,
     pub source_cluster_id: String,
+    /// The same as `source_cluster_id`.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub remote_cluster_id: String,
     /// The destination's registered name.
     pub destination_cluster: String,
     pub destination_cluster_id: String,
     pub topic_names: Vec<String>,
+    #[schema(value_type = vocabulary::LinkState)]
     pub link_state: String,
+    #[schema(value_type = vocabulary::LinkError)]
     pub link_error: String,
+    #[schema(required = true)]
     pub link_error_message: Option<String>,
     /// The most urgent health of the link and its mirror topics. The values are those of a mirror topic.
     #[serde(default)]
+    #[schema(value_type = vocabulary::Health, required = true)]
     pub health: Option<String>,
     /// The cause of `health`. Null when it is `OK` or `OFF`.
     #[serde(default)]
+    #[schema(required = true)]
     pub health_reason: Option<String>,
     /// The number of mirror topics with each health value, the most urgent first.
     #[serde(default)]
+    #[schema(required = true)]
     pub health_counts: Vec<HealthCount>,
     pub tasks: Vec<TaskRow>,
     pub category_counts: Vec<CategoryCount>,
@@ -172,6 +206,7 @@ pub struct LinkRow {
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct TaskRow {
     pub task_name: String,
+    #[schema(value_type = vocabulary::TaskState)]
     pub state: String,
     pub errors: Vec<ErrorRow>,
     /// Notices that are not errors, such as consumer groups that are ahead of the source.
@@ -187,6 +222,7 @@ pub struct ErrorRow {
 
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct HealthCount {
+    #[schema(value_type = vocabulary::Health)]
     pub health: String,
     pub count: u64,
 }
@@ -194,6 +230,7 @@ pub struct HealthCount {
 /// The number of a link's mirror topics that have one status.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct CategoryCount {
+    #[schema(value_type = vocabulary::MirrorStatus)]
     pub state_category: String,
     pub count: u64,
 }
@@ -206,7 +243,20 @@ pub struct LinkConfigRow {
     pub value: String,
     pub read_only: bool,
     pub sensitive: bool,
+    /// True if the key was not set.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub is_default: bool,
+    /// The same as `read_only`.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub is_read_only: bool,
+    /// The same as `sensitive`.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub is_sensitive: bool,
     /// `DYNAMIC_CLUSTER_LINK_CONFIG` if the key was set, and `DEFAULT_CONFIG` otherwise.
+    #[schema(value_type = vocabulary::ConfigSource)]
     pub source: String,
     pub synonyms: Vec<String>,
 }
@@ -229,8 +279,13 @@ pub struct ConfigChange {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub value: Option<String>,
     /// The operation. The default is SET.
-    #[serde(default)]
+    #[serde(default, deserialize_with = "operation_or_default")]
+    #[schema(value_type = Option<ConfigOperation>)]
     pub operation: ConfigOperation,
+}
+
+fn operation_or_default<'de, D: serde::Deserializer<'de>>(input: D) -> Result<ConfigOperation, D::Error> {
+    Option::deserialize(input).map(Option::unwrap_or_default)
 }
 
 impl ConfigChange {
@@ -240,8 +295,8 @@ impl ConfigChange {
     }
 }
 
-/// Config changes that are applied atomically.
-#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
+/// The part of [`AlterConfigsRequest`] that the CLI sends.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct AlterConfigs {
     pub data: Vec<ConfigChange>,

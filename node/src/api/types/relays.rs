@@ -6,6 +6,7 @@ use utoipa::ToSchema;
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub struct CreateRelay {
+    #[schema(pattern = "^[a-zA-Z0-9._-]{1,200}$")]
     pub name: String,
 }
 
@@ -26,6 +27,7 @@ pub struct RelayRow {
     pub name: String,
     pub state: RelayState,
     /// The time of creation, in milliseconds since the Unix epoch. Null for a `DELETED` relay.
+    #[schema(required = true)]
     pub created_ms: Option<i64>,
     /// The registered clusters that use the relay.
     pub clusters: Vec<String>,

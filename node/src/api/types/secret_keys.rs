@@ -3,14 +3,18 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::vocabulary;
+
 /// A key that encrypts stored secrets. The key itself is never returned.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct SecretKeyRow {
     pub key_id: String,
     /// `CURRENT` for the key that encrypts new secrets, `RETIRING` for an older key that still encrypts a secret,
     /// and `UNUSED` for any other key that a node still holds.
+    #[schema(value_type = vocabulary::SecretKeyState)]
     pub state: String,
     /// The time at which the key became current, in milliseconds since 1970. Only the current key has it.
+    #[schema(required = true)]
     pub current_since_ms: Option<i64>,
     /// The config keys that this key encrypts, each with its cluster or link.
     pub secrets: Vec<String>,

@@ -12,6 +12,7 @@ pub struct StopResult {
     pub summary: String,
     /// The reason why the stop had to fence the topic. Null if no fence was needed, so the topic ends like
     /// its source.
+    #[schema(required = true)]
     pub fence_reason: Option<String>,
     /// The partitions that hold only a part of a committed source transaction.
     pub partitions_inside_transaction: Vec<u32>,

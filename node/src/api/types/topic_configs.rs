@@ -4,16 +4,21 @@ use actors::config::topic::left_out::{Effect, LeftOut};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::vocabulary;
+
 /// A synced or held config that the destination refuses or ignores.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct LeftOutConfig {
     pub name: String,
     /// The value that the mirror topic should have. Null means the brokers' default.
+    #[schema(required = true)]
     pub wanted_value: Option<String>,
     /// The value that the mirror topic has instead. Null if the destination does not report the key.
+    #[schema(required = true)]
     pub value: Option<String>,
     /// `SAME_VALUE`, `OTHER_VALUE`, `DELETES_RECORDS` (the mirror topic deletes records that its source keeps) or
     /// `NOT_EXACT` (an exact copy needs the wanted value).
+    #[schema(value_type = vocabulary::LeftOutEffect)]
     pub effect: String,
     /// The key, both values, the cause and the next step.
     pub message: String,

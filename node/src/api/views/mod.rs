@@ -3,6 +3,7 @@
 //! The functions are pure. A value that was not observed is reported as unknown.
 
 pub(crate) mod capabilities;
+mod creation;
 pub(crate) mod gaps;
 pub(crate) mod omissions;
 pub(crate) mod relays;
@@ -158,6 +159,7 @@ pub fn link(
         cluster_link_id: link.id.to_string(),
         source_cluster: link.source.as_ref().map(ToString::to_string),
         source_cluster_id: link.source_cluster_id.to_string(),
+        remote_cluster_id: link.source_cluster_id.to_string(),
         destination_cluster: link.destination.to_string(),
         destination_cluster_id: link.destination_cluster_id.to_string(),
         topic_names: link.mirrors.keys().map(ToString::to_string).collect(),
@@ -272,6 +274,8 @@ pub fn mirror(
         num_partitions: mirror.partitions.len() as u32,
         configs_left_out: snapshot.configs_left_out(link, mirror),
         config_overrides: redacted_configs(&actors::config::topic::overrides::values(&mirror.configs)),
+        replication_factor: mirror.replication_factor,
+        creation_configs: creation::configs(link, mirror),
         gap_fill: gaps::method(link, mirror).name().to_owned(),
         uncleaned_fillers,
         follower_fillers,

@@ -1,6 +1,7 @@
 //! Tests that Lockstep, the embedded broker and the harness work with different Kafka versions and clients.
 
 pub(crate) mod compactions;
+pub(crate) mod confluent_clients;
 pub(crate) mod differential;
 pub(crate) mod embedded_broker;
 pub(crate) mod harness;
@@ -10,4 +11,5 @@ pub(crate) mod masked_destinations;
 pub(crate) mod masked_sources;
 pub(crate) mod matrix;
 pub(crate) mod old_brokers;
+pub(crate) mod openapi_conformance;
 mod roles;

@@ -153,6 +153,15 @@ impl AuditedNode {
         self.keyed.node.mark_mirror_ready("brief").await;
         let delete = format!("DELETE {MIRRORS}/brief?delete_topic=true");
         self.change(&delete, Value::Null, &["TOPIC_DELETION_ASKED", "MIRROR_DELETED"]).await;
+        for (topic, cluster) in
+            [("root", "/kafka/v3/clusters/west"), ("other", "/confluent/west/kafka/v3/clusters/id-west")]
+        {
+            let create = format!("POST {cluster}/links/east-west/mirrors");
+            self.change(&create, json!({"source_topic_name": topic}), &["MIRROR_CREATED"]).await;
+            self.keyed.node.mark_mirror_ready(topic).await;
+            let delete = format!("DELETE {cluster}/topics/{topic}");
+            self.change(&delete, Value::Null, &["TOPIC_DELETION_ASKED", "MIRROR_DELETED"]).await;
+        }
         for (action, topic) in [
             ("pause", "orders"),
             ("resume", "orders"),

@@ -3,6 +3,8 @@
 mod audit;
 mod browser;
 mod cluster_limits;
+mod confluent;
+mod console;
 mod credentials;
 mod roles;
 

@@ -12,11 +12,12 @@ use super::{KeyedNode, entries, from_host, request, with_wrong_key};
 const PUBLIC: &str = "healthz readyz metrics showDescription";
 const VIEWER: &str = "showSession showFleet listAssignments listEvents listNodes showNode listAuthorities \
      listClusters showCluster listLinks showLink listLinkConfigs showLinkConfig listConsumerOffsets \
-     listMirrors showMirror checkLink checkCluster listRelays";
+     listMirrors showMirror checkLink checkCluster listRelays showKafkaCluster listLinkLags showLinkHistory listLinkTopics \
+     listUnmirroredTopics";
 const OPERATOR: &str = "createLink deleteLink alterLinkConfigs setLinkConfig deleteLinkConfig \
      resetConsumerOffsets createMirror deleteMirror pauseMirrors resumeMirrors promoteMirrors \
      failOverMirrors reverseAndStartMirrors reverseAndPauseMirrors truncateAndRestoreMirrors \
-     listDivergentRecords tryCluster";
+     listDivergentRecords tryCluster deleteMirrorTopic";
 const ADMIN: &str = "createCluster updateCluster deleteCluster changeNode removeNode createJoinToken \
      rotateAuthority removeAuthority listSecretKeys rotateSecretKey createRelay deleteRelay";
 

@@ -1,0 +1,82 @@
+//! The cluster to which a request is addressed, and the client that sent it.
+
+use std::sync::Arc;
+
+use axum::extract::{FromRequestParts, Request};
+use axum::http::header;
+use axum::http::request::Parts;
+use axum::middleware::Next;
+use axum::response::Response;
+use catalog::Cluster;
+use serde::Deserialize;
+
+use super::rows::Statuses;
+use crate::api::auth::Peer;
+use crate::api::error::{ApiError, ApiResult};
+use crate::api::extract::ApiPath;
+use crate::api::types::{Page, PageMetadata, Resource, ResourceMetadata};
+use crate::api::{Api, find_cluster};
+
+#[derive(Deserialize)]
+struct AddressPath {
+    cluster: String,
+    cluster_id: Option<String>,
+}
+
+/// An extractor that refuses a path whose Kafka cluster id is not that of the address.
+pub struct Address {
+    pub cluster: Arc<Cluster>,
+    pub statuses: Statuses,
+    /// The scheme and the host. It is empty if the request names no host.
+    origin: String,
+    path: String,
+}
+
+/// Applies the check of [`Address`] to every route, also to a handler that does not extract it.
+pub async fn check(_: Address, request: Request, next: Next) -> Response {
+    next.run(request).await
+}
+
+impl<S: Send + Sync> FromRequestParts<S> for Address {
+    type Rejection = ApiError;
+
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> ApiResult<Self> {
+        let applied = Api::from_request_parts(parts, state).await?.catalog();
+        let ApiPath(path) = ApiPath::<AddressPath>::from_request_parts(parts, state).await?;
+        let cluster = find_cluster(&applied.catalog, &path.cluster)?.clone();
+        if let Some(other) = path.cluster_id.filter(|id| *id != *cluster.cluster_id && *id != *cluster.name) {
+            // Terraform takes a 404 for a deleted resource, and would remove it from its state.
+            let message = format!(
+                "path: this address serves cluster '{}', whose Kafka cluster id is '{}', not '{other}'; correct \
+                 the id or the address",
+                cluster.name, cluster.cluster_id
+            );
+            return Err(ApiError::bad_request(message));
+        }
+        let text = |name: header::HeaderName| parts.headers.get(name).and_then(|value| value.to_str().ok());
+        let scheme =
+            if parts.extensions.get::<Peer>().is_some_and(|peer| peer.tls) { "https" } else { "http" };
+        Ok(Self {
+            cluster,
+            statuses: Statuses::of_client(text(header::USER_AGENT).unwrap_or_default()),
+            origin: text(header::HOST).map(|host| format!("{scheme}://{host}")).unwrap_or_default(),
+            path: parts.uri.path().to_owned(),
+        })
+    }
+}
+
+impl Address {
+    /// Translates the body of a resource on this cluster, and replaces its path with its URL under this address.
+    pub fn resource<T, U>(&self, root: Resource<T>, translate: impl FnOnce(T) -> U) -> Resource<U> {
+        let Cluster { name, cluster_id, .. } = &*self.cluster;
+        let rest = root.metadata.path.strip_prefix(&format!("/kafka/v3/clusters/{name}")).unwrap_or_default();
+        let path = format!("{}/confluent/{name}/kafka/v3/clusters/{cluster_id}{rest}", self.origin);
+        Resource { kind: root.kind, metadata: ResourceMetadata { path }, body: translate(root.body) }
+    }
+
+    /// Returns a whole list. None of Confluent's clients asks for a second page.
+    pub fn list<T>(&self, kind: &str, data: Vec<Resource<T>>) -> Page<T> {
+        let metadata = PageMetadata { path: format!("{}{}", self.origin, self.path), next: None };
+        Page { kind: kind.to_owned(), metadata, data }
+    }
+}

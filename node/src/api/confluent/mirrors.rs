@@ -1,0 +1,114 @@
+//! Mirror topics and the actions on them.
+
+use axum::Json;
+use axum::http::{StatusCode, Uri};
+use catalog::{Link, MirrorTopic};
+use serde::Deserialize;
+
+use super::address::Address;
+use super::rows::{ActionResult, Lag, Mirror};
+use crate::api::error::ApiResult;
+use crate::api::extract::{ApiJson, ApiPath, ApiQuery, LinkPath, MirrorPath};
+use crate::api::routes::fail_back::{self, FailBackQuery};
+use crate::api::routes::mirror_actions::{self, ActionQuery, PromoteQuery};
+use crate::api::routes::mirrors;
+use crate::api::types::{AlterMirrorRow, AlterMirrors, CreateMirror, Page, Resource};
+use crate::api::{Api, views};
+
+pub async fn create(
+    api: Api,
+    path: ApiPath<LinkPath>,
+    query: ApiQuery<mirrors::CreateQuery>,
+    body: ApiJson<CreateMirror>,
+) -> ApiResult<StatusCode> {
+    mirrors::create(api, path, query, body).await.map(|_| StatusCode::NO_CONTENT)
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct ListQuery {
+    mirror_status: Option<String>,
+}
+
+/// Lists mirror topics. The filter applies to the status that the client sees.
+pub async fn list(
+    api: Api,
+    address: Address,
+    uri: Uri,
+    path: ApiPath<LinkPath>,
+    ApiQuery(query): ApiQuery<ListQuery>,
+) -> ApiResult<Json<Page<Mirror>>> {
+    let wanted = query.mirror_status.as_deref().map(mirrors::parse_status).transpose()?;
+    let Json(page) = mirrors::list(api, uri, path, ApiQuery(mirrors::ListQuery::default())).await?;
+    let rows =
+        page.data.into_iter().map(|row| address.resource(row, |row| Mirror::of(row, address.statuses)));
+    let rows = rows.filter(|row| wanted.is_none_or(|wanted| row.body.mirror_status == wanted));
+    Ok(Json(address.list(&page.kind, rows.collect())))
+}
+
+pub async fn show(
+    api: Api,
+    address: Address,
+    path: ApiPath<MirrorPath>,
+    query: ApiQuery<mirrors::ShowQuery>,
+) -> ApiResult<Json<Resource<Mirror>>> {
+    let Json(row) = mirrors::show(api, path, query).await?;
+    Ok(Json(address.resource(row, |row| Mirror::of(row, address.statuses))))
+}
+
+/// Declares handlers that call the handler of the same name, and add the lags to its results.
+macro_rules! actions {
+    ($($module:ident::$name:ident($query:ty);)*) => {$(
+        pub async fn $name(
+            api: Api,
+            address: Address,
+            uri: Uri,
+            path: ApiPath<LinkPath>,
+            query: ApiQuery<$query>,
+            body: ApiJson<AlterMirrors>,
+        ) -> ApiResult<Json<Page<ActionResult>>> {
+            let link = path.0.link.clone();
+            let Json(page) = $module::$name(api.clone(), uri, path, query, body).await?;
+            Ok(Json(with_lags(&api, &address, &link, page.data).await))
+        }
+    )*};
+}
+
+actions! {
+    mirror_actions::pause(ActionQuery);
+    mirror_actions::resume(ActionQuery);
+    mirror_actions::promote(PromoteQuery);
+    mirror_actions::failover(ActionQuery);
+    fail_back::reverse_and_start(FailBackQuery);
+    fail_back::reverse_and_pause(FailBackQuery);
+}
+
+/// Translates the results of an action on the mirror topics of `link`, and adds their current lags.
+pub async fn with_lags(
+    api: &Api,
+    address: &Address,
+    link: &str,
+    results: Vec<Resource<AlterMirrorRow>>,
+) -> Page<ActionResult> {
+    let applied = api.catalog();
+    let catalog = &applied.catalog;
+    let link = catalog.link_on(&address.cluster.name, link).map(|link| &**link);
+    let find = |topic: &str| link.and_then(|link| Some((link, &**link.mirrors.get(topic)?)));
+    let found: Vec<(&Link, &MirrorTopic)> =
+        results.iter().filter_map(|row| find(&row.body.mirror_topic_name)).collect();
+    let snapshot = api.fleet.mirrors(catalog, &found).await;
+    let translate = |row: AlterMirrorRow| {
+        let lags: Vec<Lag> = match find(&row.mirror_topic_name) {
+            Some((link, mirror)) => {
+                views::mirror(catalog, link, mirror, &snapshot).body.mirror_lags.iter().map(Lag::of).collect()
+            }
+            // The preview of a restore has partitions, but no mirror yet.
+            None => {
+                row.source_partitions.iter().flatten().map(|source| Lag::unknown(source.partition)).collect()
+            }
+        };
+        ActionResult::of(row, lags)
+    };
+    let rows = results.into_iter().map(|row| address.resource(row, translate));
+    address.list("KafkaAlterMirrorDataList", rows.collect())
+}

@@ -1,0 +1,195 @@
+//! Tests the address for Confluent's clients, and what `/kafka/v3` accepts from them.
+
+use axum::body::Body;
+use axum::http::Request;
+use serde_json::{Value, json};
+
+use super::{LINKS, MIRRORS, Reply, TestNode};
+
+const WEST: &str = "/confluent/west/kafka/v3/clusters/id-west";
+const EAST: &str = "/confluent/east/kafka/v3/clusters/id-east";
+
+fn entries(pairs: &[(&str, &str)]) -> Value {
+    pairs.iter().map(|(name, value)| json!({"name": name, "value": value})).collect()
+}
+
+impl TestNode {
+    async fn get_as_terraform(&self, path: &str) -> Reply {
+        let request =
+            Request::get(path).header("user-agent", "Terraform/1.9 terraform-provider-confluent/2.0");
+        self.send(request.header("host", "node:7780").body(Body::empty())).await
+    }
+
+    /// Returns the value and the source of a config.
+    async fn config(&self, link: &str, name: &str) -> (Value, Value) {
+        let mut row = self.get(&format!("{link}/configs/{name}")).await.body;
+        (row["value"].take(), row["source"].take())
+    }
+}
+
+#[tokio::test]
+async fn an_address_serves_only_its_cluster() {
+    let node = TestNode::with_mirror().await;
+    let listed = node.get_as_terraform("/confluent/id-west/kafka/v3/clusters").await.body;
+    let url = format!("http://node:7780{WEST}");
+    assert_eq!(
+        listed["data"],
+        json!([{"kind": "KafkaCluster", "metadata": {"self": url}, "cluster_id": "id-west"}])
+    );
+    for other in ["id-east", "-"] {
+        let reply = node.delete(&format!("/confluent/west/kafka/v3/clusters/{other}/topics/orders")).await;
+        assert!(reply.status == 400 && reply.error().2.contains("serves cluster 'west'"), "{reply:?}");
+    }
+    assert_eq!(node.get("/confluent/-/kafka/v3/clusters/-/links").await.status, 404);
+    assert_eq!(node.link().mirrors.len(), 1);
+}
+
+#[tokio::test]
+async fn lists_are_whole_and_unknown_numbers_are_minus_one() {
+    let node = TestNode::with_mirror().await;
+    for number in 0..200 {
+        node.post(MIRRORS, json!({"source_topic_name": format!("topic-{number}")})).await;
+    }
+    let root = node.get(MIRRORS).await.body;
+    assert_eq!((root["data"].as_array().unwrap().len(), &root["metadata"]["next"]), (201, &Value::Null));
+    assert_eq!(root["data"][0]["mirror_lags"][0]["lag"], Value::Null);
+
+    let active = format!("{WEST}/links/-/mirrors?mirror_status=ACTIVE");
+    let rows = node.get_as_terraform(&active).await.body["data"].take();
+    assert_eq!(
+        (rows.as_array().unwrap().len(), &rows[0]["lockstep_mirror_status"]),
+        (201, &json!("PENDING_MIRROR"))
+    );
+    assert_eq!(rows[0]["mirror_lags"][1], json!({"partition": 1, "lag": -1, "last_source_fetch_offset": -1}));
+    assert_eq!(node.get(&active).await.body["data"], json!([]), "another client sees PENDING_MIRROR");
+    let link = node.get(&format!("{WEST}/links/east-west")).await.body;
+    assert_eq!(link["category_counts"], json!([{"state_category": "PENDING", "count": 201}]));
+}
+
+#[tokio::test]
+async fn settings_read_back_as_they_were_sent_until_they_change() {
+    let node = TestNode::with_mirror().await;
+    let (link, root) = (format!("{WEST}/links/east-west"), format!("{LINKS}/east-west"));
+    let groups = "consumer.offset.group.filters";
+    let filters = "{\"groupFilters\": [{\"name\": \"*\", \"patternType\": \"literal\", \"filterType\": \"include\"}]}\n";
+    let sent = [(groups, filters), ("acl.filters", ""), ("cluster.link.prefix", ""), ("acl.sync.ms", "5000")];
+    assert_eq!(node.put(&format!("{link}/configs:alter"), json!({"data": entries(&sent)})).await.status, 204);
+    for (name, value) in sent {
+        assert_eq!(node.config(&link, name).await, (json!(value), json!("DYNAMIC_CLUSTER_LINK_CONFIG")));
+    }
+    for path in [format!("{root}/configs"), format!("{link}/configs"), "/lockstep/v1/events".to_owned()] {
+        assert!(!node.get(&path).await.body.to_string().contains("spelling"), "{path}");
+    }
+    assert_eq!(node.delete(&format!("{root}/configs/{groups}")).await.status, 204);
+    assert_eq!(node.delete(&format!("{link}/configs/acl.filters")).await.status, 204);
+    for name in [groups, "acl.filters"] {
+        assert_eq!(node.config(&link, name).await, (json!(""), json!("DEFAULT_CONFIG")));
+    }
+}
+
+#[tokio::test]
+async fn each_half_of_a_bidirectional_link_has_its_own_request() {
+    let node = TestNode::with_mirror().await;
+    let half = |remote: &str, mode: &str| {
+        let (address, prefix) = (format!("SASL_SSL://{remote}:9092"), format!("{remote}."));
+        let configs = entries(&[
+            ("link.mode", "BIDIRECTIONAL"),
+            ("connection.mode", mode),
+            ("bootstrap.servers", address.as_str()),
+            ("cluster.link.prefix", prefix.as_str()),
+            ("local.sasl.mechanism", "PLAIN"),
+            ("remote.link.connection.mode", "INBOUND"),
+        ]);
+        json!({"remote_cluster_id": format!("id-{remote}"), "configs": configs})
+    };
+    assert_eq!(node.post(&format!("{WEST}/links?link_name=dr"), half("east", "OUTBOUND")).await.status, 204);
+    let id = node.get(&format!("{WEST}/links/dr")).await.body["cluster_link_id"].take();
+    assert_eq!(node.get(&format!("{EAST}/links/dr")).await.status, 404);
+    let unknown = node.post(&format!("{EAST}/links?link_name=dr"), half("north", "INBOUND")).await;
+    assert!(unknown.error().2.starts_with("remote_cluster_id: Kafka cluster 'id-north' is not registered"));
+    assert_eq!(node.post(&format!("{EAST}/links?link_name=dr"), half("west", "INBOUND")).await.status, 204);
+
+    for (address, name) in [(WEST, "acl.sync.ms"), (EAST, "acl.sync.ms"), (EAST, "sasl.jaas.config")] {
+        let changed = node.put(&format!("{address}/links/dr/configs/{name}"), json!({"value": "2000"})).await;
+        assert_eq!((changed.status, changed.headers.contains_key("warning")), (204, name != "acl.sync.ms"));
+    }
+    assert_eq!(node.delete(&format!("{WEST}/links/dr")).await.status, 204);
+    let other = node.get(&format!("{EAST}/links/dr")).await.body;
+    assert_eq!((&other["cluster_link_id"], &other["source_cluster"]), (&id, &json!("west")));
+}
+
+#[tokio::test]
+async fn a_restore_is_requested_at_the_cluster_that_is_cut() {
+    let node = TestNode::with_mirror().await;
+    node.post(MIRRORS, json!({"source_topic_name": "more", "mirror_topic_name": "copy"})).await;
+    node.add_running("copy").await;
+    node.post(&format!("{MIRRORS}:failover"), json!({"mirror_topic_names": ["copy"]})).await;
+    node.complete_stop("copy").await;
+    let created =
+        node.post(&format!("{EAST}/links?link_name=back"), json!({"source_cluster_id": "id-west"})).await;
+    assert_eq!(created.status, 204);
+
+    let wrong_side = format!("{WEST}/links/east-west/mirrors:truncate-and-restore");
+    let refused = node.post(&wrong_side, json!({"mirror_topic_names": ["copy"]})).await.body;
+    assert_eq!(refused["data"][0]["error_code"], 40_403);
+    for validate_only in [true, false] {
+        let query = format!("validate_only={validate_only}&include_partition_level_truncation_data=true");
+        let path = format!("{EAST}/links/back/mirrors:truncate-and-restore?{query}");
+        let rows = node.post(&path, json!({"mirror_topic_name_pattern": ".*"})).await.body["data"].take();
+        let row = &rows[0];
+        assert_eq!(
+            (&row["mirror_topic_name"], &row["messages_truncated"]),
+            (&json!("more"), &json!(16)),
+            "{rows}"
+        );
+        let cut = json!({"partition_id": 1, "offset_truncated_to": 7, "messages_truncated": 8});
+        assert_eq!(
+            (&row["partition_level_truncation_data"][1], &row["mirror_lags"][1]["lag"]),
+            (&cut, &json!(-1))
+        );
+        assert_eq!(node.get(&format!("{EAST}/links/back/mirrors/more")).await.status == 404, validate_only);
+    }
+}
+
+#[tokio::test]
+async fn only_a_mirror_topic_is_deleted_and_in_any_status() {
+    let node = TestNode::with_mirror().await;
+    let refused = node.delete(&format!("{EAST}/topics/orders")).await;
+    assert!(refused.status == 404 && refused.error().2.contains("is not a mirror topic"), "{refused:?}");
+    for topic in ["promoted", "failed-over", "kept"] {
+        node.add_running(topic).await;
+    }
+    node.post(&format!("{MIRRORS}:promote"), json!({"mirror_topic_names": ["promoted"]})).await;
+    node.post(&format!("{MIRRORS}:failover"), json!({"mirror_topic_names": ["failed-over"]})).await;
+    for topic in ["orders", "promoted"] {
+        assert_eq!(node.delete(&format!("{WEST}/topics/{topic}")).await.status, 204, "{topic}");
+    }
+    let path = format!("{WEST}/topics/failed-over");
+    assert_eq!(tokio::join!(node.delete(&path), node.complete_stop("failed-over")).0.status, 204);
+    let kept = node.delete(&format!("{WEST}/topics/kept")).await;
+    assert!(kept.status == 409 && kept.error().2.contains("grant DELETE"), "{kept:?}");
+    assert!(node.link().mirrors.is_empty());
+}
+
+#[tokio::test]
+async fn the_root_accepts_the_fields_of_their_requests() {
+    let node = TestNode::with_mirror().await;
+    let create = format!("{LINKS}?link_name=second&validate_only=true");
+    for (mut body, status) in [
+        (
+            json!({"remote_cluster_id": "id-east", "destination_cluster_id": "id-west", "cluster_link_id": "x"}),
+            200,
+        ),
+        (json!({"remote_cluster_id": "id-north"}), 400),
+        (json!({"remote_cluster_id": "id-north", "source_cluster_id": "id-east"}), 400),
+        (json!({"destination_cluster_id": "id-north"}), 400),
+    ] {
+        body["configs"] = entries(&[("source.cluster", "east")]);
+        assert_eq!(node.post(&create, body.clone()).await.status, status, "{body}");
+    }
+    let change =
+        json!({"data": [{"name": "acl.sync.ms", "value": "2000", "operation": null}], "validate_only": true});
+    let row = node.put(&format!("{LINKS}/east-west/configs:alter"), change).await.body["data"][0].take();
+    assert_eq!((&row["value"], &row["is_default"]), (&json!("2000"), &json!(false)));
+    assert!(node.link().configs.is_empty());
+}

@@ -1,0 +1,35 @@
+//! The bodies of link requests as a node accepts them. They add the fields that only Confluent's clients send to
+//! [`CreateLink`](super::CreateLink) and [`AlterConfigs`](super::AlterConfigs), which the CLI sends.
+
+use serde::Deserialize;
+use utoipa::ToSchema;
+
+use super::{ConfigChange, ConfigEntry};
+
+#[derive(Clone, Debug, Default, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = CreateLink)]
+pub struct CreateLinkRequest {
+    /// The expected Kafka cluster id of the source. The request is rejected if the source reports another id.
+    /// If omitted, the reported id is stored.
+    pub source_cluster_id: Option<String>,
+    /// Another name for `source_cluster_id`.
+    pub remote_cluster_id: Option<String>,
+    /// The expected Kafka cluster id of the cluster in the path.
+    pub destination_cluster_id: Option<String>,
+    /// This field has no effect, because Lockstep chooses the id of a link.
+    pub cluster_link_id: Option<String>,
+    #[serde(default)]
+    pub configs: Vec<ConfigEntry>,
+}
+
+/// Config changes that are applied atomically.
+#[derive(Clone, Debug, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+#[schema(as = AlterConfigs)]
+pub struct AlterConfigsRequest {
+    #[schema(min_items = 1)]
+    pub data: Vec<ConfigChange>,
+    /// Validates the request without changing anything, like the query parameter.
+    pub validate_only: Option<bool>,
+}

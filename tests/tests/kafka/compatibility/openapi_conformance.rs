@@ -1,0 +1,80 @@
+//! Checks `/openapi.json` against a running node with schemathesis. The requests are in `tests/schemathesis/`.
+//!
+//! A generated request can tell the node to connect to any address. The node, its clusters and schemathesis
+//! therefore run in a network namespace that has only a loopback interface.
+
+use std::fs;
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use broker::{Settings, TcpCluster, TopicConfigs, system_clock};
+use tests::kafka::artifacts::kafka_home;
+use tests::kafka::client::write_keyed;
+use tests::lockstep::node::{Node, find_binary};
+use tests::support::namespace::Namespace;
+use tests::support::process::Process;
+use tests::support::scenario::Scenario;
+use tests::workspace_root;
+
+const RUN_LIMIT: Duration = Duration::from_secs(1_200);
+
+#[test]
+fn responses_and_refusals_match_the_description() {
+    Scenario::share("openapi-conformance", |scenario| {
+        let sources = workspace_root().join("tests/schemathesis");
+        let python = install(&sources.join("requirements.txt"))?;
+        let directory = scenario.directory();
+        Namespace::create()?.run(|| check(&python, &sources, directory))
+    });
+}
+
+/// Installs the pinned packages into a virtual environment, unless it has them. Returns its Python.
+fn install(requirements: &Path) -> Result<PathBuf> {
+    let home = kafka_home().join("schemathesis");
+    let (python, installed) = (home.join("bin/python"), home.join("requirements.txt"));
+    if fs::read(&installed).ok() == Some(fs::read(requirements)?) {
+        return Ok(python);
+    }
+    let run = |command: &mut Command| -> Result<()> {
+        let output = command.output().with_context(|| format!("start {command:?}"))?;
+        ensure!(output.status.success(), "{command:?} failed: {}", String::from_utf8_lossy(&output.stderr));
+        Ok(())
+    };
+    run(Command::new("python3").args(["-m", "venv", "--clear"]).arg(&home))
+        .context("Python 3.11 or later is needed, with its venv module (Debian: python3-venv)")?;
+    run(Command::new(&python)
+        .args(["-m", "pip", "install", "--quiet", "--no-deps", "-r"])
+        .arg(requirements))?;
+    fs::copy(requirements, installed)?;
+    Ok(python)
+}
+
+fn check(python: &Path, sources: &Path, directory: &Path) -> Result<()> {
+    let runtime = tokio::runtime::Runtime::new()?;
+    let start = |id: &'static str| {
+        let settings = move |endpoints| Settings::new(id, endpoints, 1);
+        runtime.block_on(TcpCluster::listen(IpAddr::V4(Ipv4Addr::LOCALHOST), &[0], settings, system_clock()))
+    };
+    let (east, west) = (start("id-east")?, start("id-west")?);
+    for topic in ["orders", "payments"] {
+        east.cluster.with(|state| state.create_topic(topic, 2, 1, TopicConfigs::default()));
+        write_keyed(&east.bootstrap, topic, 0, 10)?;
+    }
+
+    let keys = directory.join("keys").display().to_string();
+    let mut node = Node::prepare(find_binary()?, "node-1", directory)?;
+    let key = node.cli(&["api-key", "create", "tester", "--role", "admin", "--file", &keys])?;
+    node.start(&["--bootstrap", "--api-keys-file", &keys])?;
+
+    let mut command = Command::new(python);
+    command.arg(sources.join("conformance.py")).args([&node.url(), &east.bootstrap, &west.bootstrap]);
+    command.env("API_KEY", key.trim()).env("no_proxy", "*").current_dir(directory);
+    let log = directory.join("schemathesis.log");
+    let status = Process::spawn("schemathesis", command, &log)?.wait(RUN_LIMIT)?;
+    ensure!(status.success(), "the node differs from its description:\n{}", fs::read_to_string(log)?);
+    ensure!(!node.log_text()?.contains("panicked"), "a handler panicked");
+    node.check_running()
+}
