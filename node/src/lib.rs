@@ -12,6 +12,7 @@
 pub mod api;
 mod cli;
 mod config;
+mod console;
 mod demo;
 mod https;
 pub mod metrics;

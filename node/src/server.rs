@@ -41,7 +41,7 @@ use crate::peering::membership::Membership;
 use crate::peering::{PeeringConfig, trust};
 use crate::relays;
 use crate::secrets::SecretStore;
-use crate::status::StatusCollector;
+use crate::status::{History, StatusCollector, history};
 use crate::wiring::Wiring;
 use peers::DeferredTransport;
 
@@ -126,6 +126,7 @@ async fn node(
         registry: Arc::default(),
         tls: Arc::default(),
         relays: relay::Hub::default(),
+        history: History::default(),
     };
     // The preflight checks and the data plane share one token cache.
     let dial = fleet.relays.dial(Arc::new(NodeDial(LoginContext::new(secrets.access()))));
@@ -133,6 +134,7 @@ async fn node(
         consensus: consensus.clone(),
         preflight: Arc::new(LivePreflight(dial.clone())),
         metrics: metrics.clone(),
+        partition_metrics: settings.partition_metrics,
         fleet: fleet.clone(),
         clock: WallClock::system(),
         entropy: Entropy::system(),
@@ -183,6 +185,11 @@ async fn node(
         }
     };
     let member = wiring.spawn_member(&running.engine);
+    let sampler = {
+        let _runtime = http.enter();
+        let sampling = history::keep(wiring.fleet.clone(), wiring.consensus.clone(), WallClock::system());
+        wiring.critical.spawn("LinkHistory", sampling)
+    };
     tracing::info!("data plane started");
 
     let ended = tokio::select! {
@@ -195,6 +202,7 @@ async fn node(
         Some(why) => tracing::error!("{why}"),
     }
     upkeep.abort();
+    sampler.abort();
     running.fleet_keys.abort();
     tls_reload.iter().for_each(JoinHandle::abort);
     tokio::select! {

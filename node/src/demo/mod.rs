@@ -271,13 +271,15 @@ impl Demo {
         let urls = self.nodes.urls();
         format!(
             "Three Lockstep nodes mirror topic '{TOPIC}' under live load\nbetween two in-memory Kafka \
-             clusters, from east to west.\n\n  east  {}\n  west  {}\n  API   {}\n  log   {}/*.log\n\nRead \
-             the mirror with any Kafka client:\n  kcat -b {} -t {TOPIC} -C -o beginning\nInspect it with \
+             clusters, from east to west.\n\n  east  {}\n  west  {}\n  API   {}\n  log   {}/*.log\n\nWatch \
+             it in the web console, which every node serves:\n  open {}/\nRead the mirror with any Kafka client:\n  kcat -b {} -t {TOPIC} -C -o beginning\nInspect it with \
              the CLI:\n  export LOCKSTEP_URL={}\n  lockstep mirror describe {TOPIC} --link east-west\n",
             self.clusters.east.bootstrap.replace(',', "\n        "),
             self.clusters.west.bootstrap.replace(',', "\n        "),
             urls.join("\n        "),
             self.nodes.directory().display(),
+            // The demo kills the Raft leader, which is usually the first node.
+            urls[urls.len() - 1],
             first(&self.clusters.west.bootstrap),
             // Omit the scheme and the third node, so that the line fits a narrow terminal.
             urls[..2].join(",").replace("http://", ""),

@@ -12,6 +12,8 @@ use catalog::{Catalog, Link, LinkId, MirrorKey, MirrorStatus, MirrorTopic, NodeI
 use peers::{Call, Service, Tls};
 use tokio::task::JoinSet;
 
+use super::history::History;
+use super::measures::FleetMeasures;
 use super::snapshot::{FleetSnapshot, StatusRequest, StatusResponse, link_owners, owners};
 
 /// The timeout of a status request. It is short because a user is waiting, and a healthy node responds within
@@ -32,6 +34,8 @@ pub struct StatusCollector {
     /// This node's peer TLS state. It is set when peer networking has started.
     pub tls: Arc<OnceLock<Tls>>,
     pub relays: relay::Hub,
+    /// The samples that this node has taken of the fleet.
+    pub history: History,
 }
 
 impl StatusCollector {
@@ -151,6 +155,15 @@ impl StatusCollector {
     pub async fn relay_hubs(&self, catalog: &Catalog) -> FleetSnapshot {
         let request = StatusRequest { relays: true, ..StatusRequest::default() };
         self.query_nodes(catalog, catalog.nodes.keys().copied().collect(), &request).await
+    }
+
+    /// Returns every node's measures of these links.
+    pub(crate) async fn measures(&self, catalog: &Catalog, links: Vec<LinkId>) -> FleetMeasures {
+        if links.is_empty() {
+            return FleetMeasures::new();
+        }
+        let request = StatusRequest { measures: links, ..StatusRequest::default() };
+        self.query_nodes(catalog, catalog.nodes.keys().copied().collect(), &request).await.measures
     }
 
     async fn query_nodes(

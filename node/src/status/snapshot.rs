@@ -10,6 +10,7 @@ use relay::hub::HubStatus;
 use serde::{Deserialize, Serialize};
 
 use super::health::{self, Health};
+use super::measures::{FleetMeasures, NodeMeasures};
 use crate::api::types::{ErrorRow, LagRow, LeftOutConfig};
 use crate::api::views;
 
@@ -27,6 +28,9 @@ pub struct StatusRequest {
     /// Requests the relays that are connected to the node.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub relays: bool,
+    /// Requests the measures of these links.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub measures: Vec<LinkId>,
 }
 
 /// A node's status. Links and mirror topics that the node knows nothing about are omitted.
@@ -43,6 +47,8 @@ pub struct StatusResponse {
     /// `None` if relays were not requested.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub relays: Option<HubStatus>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub measures: Option<NodeMeasures>,
 }
 
 /// The serializable form of [`peers::tls::Trust`].
@@ -109,6 +115,7 @@ pub struct FleetSnapshot {
     pub trust: BTreeMap<NodeId, ObservedTrust>,
     /// The relays of each node that reported them.
     pub relays: BTreeMap<NodeId, HubStatus>,
+    pub measures: FleetMeasures,
     /// The nodes that did not respond, each with its error.
     pub unresponsive: BTreeMap<NodeId, String>,
     /// The nodes that responded but whose data plane has not started yet.
@@ -146,6 +153,8 @@ impl StatusResponse {
         Self {
             links: request.links.iter().filter_map(link).collect(),
             mirrors: request.mirrors.iter().filter_map(mirror).collect(),
+            measures: (!request.measures.is_empty())
+                .then(|| super::measures::read(registry, &request.measures)),
             ..Self::default()
         }
     }
@@ -234,6 +243,7 @@ impl FleetSnapshot {
         }
         self.trust.extend(response.trust.map(|trust| (node, trust)));
         self.relays.extend(response.relays.map(|relays| (node, relays)));
+        self.measures.extend(response.measures.map(|measures| (node, measures)));
         self.starting.extend(response.is_starting.then_some(node));
     }
 

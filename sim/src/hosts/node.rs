@@ -159,6 +159,7 @@ impl NodeHost {
             registry: Arc::default(),
             tls: Arc::default(),
             relays: Hub::default(),
+            history: Default::default(),
         };
         let dial = self.dial(&fleet.relays, &consensus).await?;
         let (stop, stops) = watch::channel(false);

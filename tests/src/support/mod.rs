@@ -1,6 +1,8 @@
 //! General test support: scenarios, the machine lock, ports, child processes, proxies, network namespaces and
 //! the documented logins.
 
+#[cfg(feature = "node")]
+pub mod browser;
 pub mod connect_proxy;
 pub mod login_examples;
 pub mod machine;
@@ -9,5 +11,7 @@ pub mod masking_proxy;
 pub mod namespace;
 pub mod ports;
 pub mod process;
+#[cfg(feature = "witness")]
+pub mod prometheus;
 pub mod scenario;
 pub mod shaped_proxy;

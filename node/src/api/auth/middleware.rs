@@ -20,6 +20,9 @@ const REFUSALS: [(StatusCode, &str); 3] = [
     (StatusCode::TOO_MANY_REQUESTS, "rate_limited"),
 ];
 
+/// The header that marks the requests of the web console. It grants nothing.
+const CONSOLE_HEADER: &str = "x-lockstep-console";
+
 /// Creates each series with the value 0, so that Prometheus sees the first refusal as an increase.
 pub(super) fn register_metrics() {
     for (_, reason) in REFUSALS {
@@ -33,6 +36,7 @@ pub async fn authenticate(State(api): State<Api>, request: Request, next: Next) 
     let (mut parts, body) = request.into_parts();
     let (method, uri) = (parts.method.clone(), parts.uri.clone());
     let peer = parts.extensions.get::<Peer>().copied();
+    let is_console = parts.headers.contains_key(CONSOLE_HEADER);
     let caller = identify(&api, &parts, peer).await;
     let (key, mut response) = match caller {
         Ok(caller) => {
@@ -51,6 +55,10 @@ pub async fn authenticate(State(api): State<Api>, request: Request, next: Next) 
         }
     }
     let headers = response.headers_mut();
+    if is_console && status == StatusCode::UNAUTHORIZED {
+        // A Basic challenge would open the browser's own password prompt over the console's sign-in page.
+        headers.insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer realm=\"Lockstep\""));
+    }
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response

@@ -25,8 +25,10 @@ use catalog::{Catalog, Cluster, Link, MirrorStatus};
 use kafka::{Client, ClientConfig};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use self::facts::{ClusterFacts, LinkFacts, Scope};
-use self::gather::within;
+pub(super) use self::checks::mirrors::why_unmirrored;
+pub(super) use self::facts::Scope;
+use self::facts::{ClusterFacts, LinkFacts};
+pub(super) use self::gather::{topics as list_topics, within};
 use self::reach::Target;
 use super::error::ApiResult;
 use super::types::DoctorReport;

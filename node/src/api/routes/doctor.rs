@@ -19,7 +19,7 @@ static RUNNING: Semaphore = Semaphore::const_new(3);
 /// A check of healthy clusters ends well within this time.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(4);
 
-async fn permit() -> ApiResult<SemaphorePermit<'static>> {
+pub(super) async fn permit() -> ApiResult<SemaphorePermit<'static>> {
     let permit = tokio::time::timeout(QUEUE_TIMEOUT, RUNNING.acquire()).await.ok().and_then(Result::ok);
     permit
         .ok_or_else(|| ApiError::busy("this node is running too many checks; try again, or ask another node"))

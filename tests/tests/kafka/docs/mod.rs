@@ -1,4 +1,5 @@
 //! Tests that the demo and the documented walkthroughs work.
 
+pub(crate) mod console;
 pub(crate) mod demo;
 pub(crate) mod walkthroughs;

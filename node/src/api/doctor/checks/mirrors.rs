@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use actors::lifecycle::auto_create;
 use actors::lifecycle::preflight::PreflightError;
+use actors::sync::filters::Filters;
 use catalog::{MirrorError, MirrorStatus, MirrorTopic, NodeState};
 use kafka::PartitionMetadata;
 
@@ -13,6 +14,7 @@ use crate::api::doctor::shell::flag;
 use crate::api::types::Severity::{Error, NotChecked, Warning};
 use crate::api::types::{Finding, MirrorRow};
 use crate::status::health::Health;
+use crate::status::snapshot::ObservedLink;
 
 const MIRRORS: &str = "mirrors";
 const PARTITIONS: &str = "partitions";
@@ -20,11 +22,10 @@ const LIMITS: &str = "limits";
 /// A mirror counts as behind from the lag at which its health starts to report waits.
 const BEHIND_FROM_MS: i64 = 60_000;
 
-pub fn unmirrored(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
-    let Some(topic) = scope.unmirrored() else { return Vec::new() };
-    let observed = facts.observed.as_ref();
+/// Returns why a link has no mirror for a source topic. `filters` is `None` unless the link creates mirrors automatically.
+pub fn why_unmirrored(filters: Option<&Filters>, observed: Option<&ObservedLink>, topic: &str) -> String {
     let remark = observed.and_then(|link| link.remarks.get(auto_create::TASK)?.get(topic));
-    let why = match (scope.topic_filters(), remark) {
+    match (filters, remark) {
         (None, _) => "the link does not create mirrors automatically".to_owned(),
         (Some(filters), _) if !filters.includes(topic) => {
             "the link's topic filters do not select it".to_owned()
@@ -36,7 +37,12 @@ pub fn unmirrored(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
             "only a LITERAL filter selects a name that starts with '__'".to_owned()
         }
         _ => "the link's topic filters select it, but the link has not created it yet".to_owned(),
-    };
+    }
+}
+
+pub fn unmirrored(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
+    let Some(topic) = scope.unmirrored() else { return Vec::new() };
+    let why = why_unmirrored(scope.topic_filters().as_ref(), facts.observed.as_ref(), topic);
     let finding = |why: &str| Error.of(MIRRORS, format!("topic '{topic}' has no mirror: {why}"));
     let create = |flags| [scope.topic_command("mirror create", topic, flags)];
     let error = match &facts.dry_run {

@@ -3,7 +3,7 @@
 mod access;
 mod clusters;
 mod failover;
-mod mirrors;
+pub(super) mod mirrors;
 mod relays;
 mod syncs;
 

@@ -1,0 +1,187 @@
+// Pauses, resumes, promotes, fails over, fails back and deletes mirror topics.
+
+import { path, poll, request } from '../api.js';
+import { forecast, pollDoctor } from '../pages/doctor.js';
+import { h } from '../ui/dom.js';
+import { commandLine, count, sum, totalLag } from '../ui/format.js';
+import { change, lossSentence, notice, notices, spinner } from '../ui/widgets.js';
+import { openDialog } from './dialog.js';
+import { progress, refusals } from './progress.js';
+
+/** The node takes 1,000 topics in one request. Fewer keep a request well within its time limit. */
+const TOPICS_PER_REQUEST = 200;
+
+const describe = names => (names.length === 1 ? names[0] : count(names.length, 'topic'));
+const nameOf = row => row.mirror_topic_name;
+const accepted = rows => rows.filter(row => row.error_code == null);
+
+/** Returns a button for each action that fits any of these mirrors. An action gets only the mirrors that it fits. */
+export function mirrorButtons(at, mirrors) {
+  const offer = (label, action, statuses, style) => {
+    const names = mirrors.filter(mirror => statuses.test(mirror.mirror_status)).map(nameOf);
+    return names.length > 0 && change('operator', label, () => action(at, names), style);
+  };
+  const running = /^(ACTIVE|SOURCE_UNAVAILABLE|LINK_|PENDING_SYNCHRONIZE)/;
+  return [
+    offer('Pause', pause, running),
+    offer('Resume', resume, /^(PAUSED|FAILED)$/),
+    offer('Cancel promotion', cancelPromotion, /^PENDING_STOPPED$/),
+    offer('Fail back', failBack, /^STOPPED$/, 'primary'),
+    offer('Promote', promote, running),
+    offer('Fail over', failOver, /^(?!STOPPED)/, 'danger'),
+  ];
+}
+
+/**
+ * Returns one row for each topic. If a later request fails, its topics and all remaining ones get rows with the error,
+ * because the earlier ones have been applied.
+ */
+async function send(target, names, extra) {
+  const rows = [];
+  for (let from = 0; from < names.length; from += TOPICS_PER_REQUEST) {
+    const some = names.slice(from, from + TOPICS_PER_REQUEST);
+    try {
+      rows.push(...(await request('POST', target, { mirror_topic_names: some, ...extra?.(some) })).data);
+    } catch (error) {
+      if (from === 0) throw error;
+      const error_message = `not confirmed, so check its status: ${error.message}`;
+      return [...rows, ...names.slice(from).map(name => ({ mirror_topic_name: name, error_code: 0, error_message }))];
+    }
+  }
+  return rows;
+}
+
+/** Plans an action on several topics. Only the topics that passed the dry run are changed. */
+function planFor(at, names, { verb, route = verb, query = '', flags, extra, review, isFinal, ...rest }) {
+  const target = isDryRun => `${at.kafka}/mirrors:${route}?validate_only=${isDryRun}${query}`;
+  return {
+    ...rest,
+    command: commandLine('mirror', verb, names, at.flags, flags),
+    confirm: isFinal && (names.length === 1 && !rest.isWholeLink ? names[0] : at.name),
+    async dryRun() {
+      const rows = await send(target(true), names);
+      if (accepted(rows).length === 0) throw new Error(rows[0].error_message);
+      return rows;
+    },
+    review: rows => [refusals(rows, 'Will be left out'), review?.(accepted(rows))],
+    async run(preview) {
+      const rows = await send(target(false), accepted(preview).map(nameOf), extra?.(accepted(preview)));
+      if (isFinal) return () => [refusals(rows, 'Refused'), progress(at, accepted(rows))];
+      return accepted(rows).length < rows.length ? () => refusals(rows, 'Refused') : null;
+    },
+  };
+}
+
+function open(at, names, options) {
+  openDialog({ title: `${options.button}: ${describe(names)}`, plan: () => planFor(at, names, options) });
+}
+
+const pause = (at, names) => open(at, names, { verb: 'pause', button: 'Pause', about: 'Mirroring stops, and later resumes from the same offsets.' });
+const resume = (at, names) => open(at, names, { verb: 'resume', button: 'Resume', about: 'Paused mirrors continue, and failed ones try again.' });
+const cancelPromotion = (at, names) => open(at, names, {
+  verb: 'promote', query: '&cancel=true', flags: '--cancel', button: 'Cancel promotion',
+  about: 'A promotion that is still catching up ends, and mirroring continues.',
+});
+
+export function promote(at, names, isWholeLink) {
+  open(at, names, {
+    verb: 'promote', button: 'Promote', isFinal: true, isWholeLink,
+    about: `Each mirror catches up with its source, and then becomes an ordinary topic on ${at.cluster}. Stop the source's producers first.`,
+    review: fillers,
+  });
+}
+
+export function failOver(at, names, isWholeLink) {
+  open(at, names, {
+    verb: 'failover', button: 'Fail over', isFinal: true, isWholeLink,
+    about: `Each mirror becomes an ordinary topic on ${at.cluster} at once, with the records that it has. The source need not be reachable.`,
+    review(rows) {
+      const wanted = new Set(rows.map(nameOf));
+      const lags = poll(`${at.own}/topics`).fresh?.topics.filter(topic => topic.lag && wanted.has(nameOf(topic))).map(topic => topic.lag);
+      // The check can take long during an outage, so the failover does not wait for it.
+      const { data, error } = pollDoctor(`${at.own}/doctor${names.length === 1 ? path`?topic=${names[0]}` : ''}`);
+      const lag = lags && totalLag(lags);
+      // An owner needs some seconds to notice an outage. The check may know of it sooner.
+      const isDoubted = lag && data?.failover?.lost_offsets === null && (isWholeLink || names.length === 1);
+      return [
+        h('div.card.recovery', lossSentence(isDoubted ? { ...lag, offsets: null } : lag)),
+        data ? data.failover && forecast(data.failover)
+          : error ? notice('warn', `The link could not be checked: ${error.message}`) : spinner('Checking the link. You need not wait for this.'),
+        fillers(rows),
+      ];
+    },
+  });
+}
+
+function fillers(rows) {
+  const names = rows.filter(row => row.uncleaned_fillers).map(nameOf);
+  return notices('warn', [names.length > 0 && `Filler tombstones may remain in ${describe(names)}. A promotion waits for them, and a failover leaves them.`]);
+}
+
+/** Returns the number of offsets that a source partition has before and after the part that was mirrored. */
+function onlyAtSource({ log_start_offset: start, log_end_offset: end, mirrored_start_offset, mirrored_end_offset }) {
+  const before = Math.min(Math.max(mirrored_start_offset, start), Math.max(end, start));
+  return before - start + Math.max(0, end - Math.max(mirrored_end_offset, before));
+}
+
+const REVERSE = {
+  verb: 'reverse-and-start', route: 'reverse-and-start-mirror', button: 'Reverse',
+  about: 'Each former source topic becomes a mirror of the topic that replaced it. No record is copied again.',
+};
+
+const RESTORE = {
+  verb: 'truncate-and-restore', button: 'Delete and restore',
+  about: 'Each former source topic is deleted, and then mirrored again from the topic that replaced it.',
+  review(rows) {
+    const lost = sum(rows.flatMap(row => row.source_partitions).map(onlyAtSource));
+    return notice(lost > 0 ? 'bad' : 'busy', h('strong', `This deletes ${count(lost, 'record')} that only the former source has.`),
+      lost > 0 && h('p', 'To save them first, run the command below with --export FILE.'));
+  },
+  // The node refuses a topic whose log has changed since the dry run.
+  extra(rows) {
+    const ends = new Map(rows.map(row => [nameOf(row), row.source_partitions.map(partition => partition.log_end_offset)]));
+    return names => ({ source_log_ends: Object.fromEntries(names.map(name => [name, ends.get(name)])) });
+  },
+};
+
+function failBack(at, names) {
+  openDialog({
+    title: `Fail back ${describe(names)}`,
+    values: { method: REVERSE.verb },
+    fields: () => [
+      { name: 'method', label: 'Method', hint: 'A source that has records which were never mirrored cannot be reversed.',
+        options: [[REVERSE.verb, 'Reverse: keep the former source topic'], [RESTORE.verb, 'Restore: delete the former source topic and copy it again']] },
+      { name: 'back', label: 'Link in the opposite direction (optional)', hint: 'Such a link must exist. Name it if there are several.' },
+    ],
+    plan: ({ method, back }) => planFor(at, names, {
+      ...(method === RESTORE.verb ? RESTORE : REVERSE),
+      isFinal: true,
+      query: back ? path`&back_link=${back}` : '',
+      flags: back && ['--back-link', back],
+    }),
+  });
+}
+
+export function deleteMirror(at, name) {
+  openDialog({
+    title: `Delete the mirror ${name}`,
+    fields: () => [{ name: 'deletesTopic', type: 'checkbox', label: `Also delete the topic and all its records on ${at.cluster}`,
+      hint: 'Without this, the topic stays as it is.' }],
+    plan({ deletesTopic = false }) {
+      const remove = isDryRun => request('DELETE', at.kafka + path`/mirrors/${name}?delete_topic=${deletesTopic}&validate_only=${isDryRun}`);
+      return {
+        about: `Mirroring ends. The topic ${name} ${deletesTopic ? 'and all its records are deleted' : 'stays'} on ${at.cluster}.`,
+        command: commandLine('mirror', 'delete', name, at.flags, deletesTopic && '--delete-topic'),
+        dryRun: () => remove(true),
+        confirm: name,
+        button: deletesTopic ? 'Delete mirror and topic' : 'Delete mirror',
+        async run() {
+          const { error_message } = await remove(false);
+          if (error_message) return () => notice('warn', h('strong', 'The mirror is deleted, with a problem.'), h('p', error_message));
+          location.hash = at.page;
+          return null;
+        },
+      };
+    },
+  });
+}

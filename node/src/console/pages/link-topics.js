@@ -1,0 +1,56 @@
+// A link's tabs for its mirror topics, and for the source's topics that have no mirror.
+
+import { createMirror } from '../actions/create.js';
+import { mirrorButtons } from '../actions/mirrors.js';
+import { getSlowly, path, poll } from '../api.js';
+import { h } from '../ui/dom.js';
+import { count, duration, needsAttention, number, sentence, urgency } from '../ui/format.js';
+import { table } from '../ui/table.js';
+import { badge, change, empty, figure, loaded, muted } from '../ui/widgets.js';
+
+/** Shows the status, and the health too if it needs attention and says something else. */
+export const mirrorBadges = ({ mirror_status, health }) =>
+  h('span.badges', badge(mirror_status), needsAttention(health) && health !== mirror_status && badge(health));
+
+export function topicsTab(at, link, topics) {
+  const alarm = topic => (needsAttention(topic.health) ? urgency(topic.health) : 0);
+  const name = topic => [
+    h('a', { href: at.page + path`/topics/${topic.mirror_topic_name}` }, topic.mirror_topic_name),
+    topic.source_topic_name !== topic.mirror_topic_name && muted(` from ${topic.source_topic_name}`),
+    h('p.reason', sentence(topic.health_reason ?? topic.stop_summary ?? '')),
+  ];
+  const lag = (title, field, format) => ({
+    title, style: 'number', sort: topic => (topic.lag ? topic.lag[field] : -1),
+    cell: topic => (topic.lag ? figure(format(topic.lag[field])) : muted('–')),
+  });
+  return loaded(topics, data => (data.topics.length === 0
+    ? empty('No mirror topics yet', 'A mirror topic is an exact copy of a source topic, with the same offsets.',
+      h('a', { href: `${at.page}/unmirrored` }, 'Choose from the topics of the source'))
+    : table('topics', {
+      rows: data.topics.toSorted((a, b) => alarm(b) - alarm(a)),
+      search: topic => `${topic.mirror_topic_name} ${topic.source_topic_name} ${topic.mirror_status} ${topic.health}`,
+      select: { id: topic => topic.mirror_topic_name, actions: chosen => mirrorButtons(at, chosen) },
+      columns: [
+        { title: 'Topic', style: 'main', cell: name, sort: topic => topic.mirror_topic_name },
+        { title: 'Status', cell: mirrorBadges, sort: topic => topic.mirror_status },
+        { title: 'Partitions', style: 'number', cell: topic => number(topic.num_partitions), sort: topic => topic.num_partitions },
+        lag('Lag in records', 'offsets', number),
+        lag('Lag in time', 'ms', duration),
+      ],
+    })));
+}
+
+export function unmirroredTab(at) {
+  return loaded(poll(`${at.own}/unmirrored-topics`, 30_000, getSlowly), ({ topics, more }) => (topics.length === 0
+    ? empty('Every topic is mirrored', 'The source lists no other topic that Lockstep may see.')
+    : table('topics without a mirror', {
+      rows: topics,
+      search: topic => topic.source_topic_name,
+      tools: more > 0 && muted(`The list leaves out ${count(more, 'more topic')}.`),
+      columns: [
+        { title: 'Source topic', style: 'main', cell: topic => topic.source_topic_name },
+        { title: 'Reason', style: 'text', cell: topic => muted(sentence(topic.reason)) },
+        { title: '', style: 'number', cell: topic => change('operator', 'Mirror', () => createMirror(at, topic.source_topic_name), 'small') },
+      ],
+    })));
+}

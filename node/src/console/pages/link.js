@@ -1,0 +1,73 @@
+// A link: what a failover would lose, an hour of charts, and tabs for the details.
+
+import { createMirror } from '../actions/create.js';
+import { deleteLink, setLinkPaused } from '../actions/links.js';
+import { failOver, promote } from '../actions/mirrors.js';
+import { poll } from '../api.js';
+import { chart } from '../ui/chart.js';
+import { h } from '../ui/dom.js';
+import { compact, count, duration, rate, sentence, tone } from '../ui/format.js';
+import { card, change, loaded, lossSentence, notice, pageHeader } from '../ui/widgets.js';
+import { doctorReport } from './doctor.js';
+import { eventTable } from './events.js';
+import { aclsTab, groupsTab, settingsTab, tasksTab, throttlingTab } from './link-syncs.js';
+import { topicsTab, unmirroredTab } from './link-topics.js';
+import { direction, linkBadge } from './overview.js';
+
+const HOUR_MS = 3_600_000;
+const TABS = [
+  ['topics', 'Topics', topicsTab],
+  ['unmirrored', 'Not mirrored', unmirroredTab],
+  ['groups', 'Groups', groupsTab],
+  ['acls', 'ACLs', aclsTab],
+  ['tasks', 'Tasks', tasksTab],
+  ['throttling', 'Throttling', throttlingTab],
+  ['events', 'Events', at => eventTable({ cluster: at.cluster, link: at.name })],
+  ['doctor', 'Doctor', at => doctorReport(`${at.own}/doctor`)],
+  ['settings', 'Settings', settingsTab],
+];
+
+/** Each tab gets the link's addresses, the link, and the poll of its topics. */
+export function linkPage(at, tab = 'topics') {
+  const [link, topics, history] = [poll(`${at.kafka}?include_tasks=true`, 3_000), poll(`${at.own}/topics`), poll(`${at.own}/history`, 5_000)];
+  const [current, , view] = TABS.find(([name]) => name === tab) ?? TABS[0];
+  const isPaused = link.data?.link_state === 'PAUSED';
+  const header = pageHeader({
+    trail: [['Overview', '#/']],
+    title: at.name,
+    status: link.fresh && linkBadge(link.fresh),
+    subtitle: link.data && [direction(link.data), ` · ${count(link.data.topic_names.length, 'topic')}`],
+    actions: link.data && [
+      change('operator', isPaused ? 'Resume link' : 'Pause link', () => setLinkPaused(at, !isPaused)),
+      change('operator', 'Delete link', () => deleteLink(at)),
+      change('operator', 'Mirror a topic', () => createMirror(at), 'primary'),
+    ],
+  });
+  const tabLink = ([name, label]) => h('a', { href: `${at.page}/${name}`, 'aria-current': name === current && 'page' }, label);
+  return [header, loaded(link, row => [
+    row.health_reason && notice(tone(row.health), sentence(row.health_reason)),
+    topics.data && recoveryPoint(at, topics),
+    loaded(history, charts),
+    card(null, [h('nav.tabs', { 'aria-label': 'Parts of the link' }, TABS.map(tabLink)), h('div', { key: current }, view(at, row, topics))]),
+  ])];
+}
+
+function recoveryPoint(at, { data, fresh }) {
+  const running = data.topics.filter(topic => topic.lag).map(topic => topic.mirror_topic_name);
+  return running.length > 0 && h('section.card.recovery', lossSentence(fresh?.lag), h('div.buttons',
+    change('operator', 'Promote all', () => promote(at, running, true)),
+    change('operator', 'Fail over all', () => failOver(at, running, true), 'danger')));
+}
+
+function charts({ samples, interval_ms }) {
+  const span = samples.length > 0 ? samples.at(-1).time_ms - samples[0].time_ms : 0;
+  const period = span < HOUR_MS - 3 * interval_ms
+    ? `The last ${duration(span)}. This node has watched the link for less than an hour.`
+    : 'The last hour.';
+  return h('div',
+    h('div.charts',
+      chart({ title: 'Throughput', samples, field: 'bytes_per_second', format: rate, floor: 1_000 }),
+      chart({ title: 'Lag in records', samples, field: 'lag', format: compact, floor: 10 }),
+      chart({ title: 'Lag in time', samples, field: 'lag_ms', format: duration, floor: 2_000 })),
+    h('p.caption', `${period} Shaded times are unknown.`));
+}

@@ -1,0 +1,76 @@
+// The first page: all clusters and links, the worst link first.
+
+import { createCluster, createLink } from '../actions/create.js';
+import { getAll, linkAt, poll, pollClusters, pollFleet } from '../api.js';
+import { sparkline } from '../ui/chart.js';
+import { h } from '../ui/dom.js';
+import { count, needsAttention, number, rate, sentence, sum, urgency } from '../ui/format.js';
+import { topology } from '../ui/topology.js';
+import { badge, card, change, empty, figure, icon, loaded, lossSentence, pageHeader, tile } from '../ui/widgets.js';
+
+export function overviewPage() {
+  const [links, lags, clusters] = [poll('kafka/v3/clusters/-/links', 2_000, getAll), poll('lockstep/v1/lags'), pollClusters()];
+  const actions = [change('admin', 'Register cluster', createCluster), change('operator', 'Create link', createLink, 'primary')];
+  const body = rows => {
+    if (rows.length === 0) return loaded(clusters, firstSteps);
+    const measured = new Map(lags.fresh?.links.map(row => [row.cluster_link_id, row]));
+    const all = rows.map(link => ({ samples: [], ...link, ...measured.get(link.cluster_link_id) })).sort(worstFirst);
+    return [
+      tiles(all),
+      card('Clusters and links', topology(clusters.fresh ?? [], rows)),
+      card('Links', h('ul.links', all.map(linkRow)), h('span.muted', 'Worst first')),
+    ];
+  };
+  return [pageHeader({ title: 'Overview', subtitle: 'What is mirrored, and what a failover would lose.', actions }), loaded(links, body)];
+}
+
+/** Links that need attention come first, and then those that lose most. Small lags count as equal, so that rows stay put. */
+function worstFirst(a, b) {
+  const alarm = link => (needsAttention(link.health) ? urgency(link.health) : 0);
+  const behind = link => Math.floor((link.lag?.ms ?? Number.MAX_SAFE_INTEGER) / 5_000);
+  return alarm(b) - alarm(a) || behind(b) - behind(a) || urgency(b.health) - urgency(a.health) || a.link_name.localeCompare(b.link_name);
+}
+
+function firstSteps(clusters) {
+  const register = change('admin', 'Register cluster', createCluster, 'primary');
+  const step = [
+    empty('Register your first cluster', 'Lockstep mirrors topics from one Kafka cluster to another. Register both, and then link them.', register),
+    empty('Register a second cluster', 'A link needs a source and a destination.', register),
+  ][clusters.length] ?? empty('Link two clusters', 'A link carries topics, consumer offsets and ACLs from a source to a destination.',
+    change('operator', 'Create link', createLink, 'primary'));
+  return card(null, [clusters.length > 0 && topology(clusters, []), step]);
+}
+
+const lastRate = link => link.samples.at(-1)?.bytes_per_second;
+
+function tiles(links) {
+  const fleet = pollFleet().fresh;
+  const troubled = links.filter(link => needsAttention(link.health)).length;
+  const rates = links.map(lastRate);
+  const live = fleet?.nodes.filter(node => node.state === 'LIVE').length;
+  return h('div.tiles',
+    tile('Links', number(links.length), troubled > 0 ? `${troubled} in need of attention` : 'None needs attention', troubled > 0 ? 'bad' : 'good'),
+    tile('Mirror topics', number(fleet?.mirror_topics), fleet && count(fleet.mirror_partitions, 'partition')),
+    tile('Throughput', rate(rates.some(value => value == null) ? null : sum(rates)), 'Over all links'),
+    tile('Live nodes', fleet ? `${live} of ${fleet.nodes.length}` : number(null),
+      fleet?.raft_leader && `${fleet.raft_leader} leads`, live < fleet?.nodes.length && 'bad'));
+}
+
+export const direction = link =>
+  h('span.direction', link.source_cluster ?? link.source_cluster_id, icon('arrow'), h('span.spoken', 'to'), link.destination_cluster);
+
+/** A paused link or topic has the health OFF, which says less than its state. */
+export const linkBadge = link => badge(link.link_state === 'PAUSED' && link.health === 'OFF' ? 'PAUSED' : link.health);
+
+/** A paused topic does not affect its link's health, although its lag grows. */
+const pausedTopics = link => link.category_counts.filter(row => row.state_category === 'PAUSED')
+  .map(row => badge('PAUSED', `${number(row.count)} paused`));
+
+function linkRow(link) {
+  return h('li', { key: link.cluster_link_id },
+    h('div',
+      h('div.title', h('a', { href: linkAt(link.destination_cluster, link.link_name).page }, link.link_name), linkBadge(link), pausedTopics(link)),
+      h('p.subtitle', direction(link), ` · ${count(link.topic_names.length, 'topic')}`)),
+    h('div', lossSentence(link.lag), link.health_reason && h('p.reason', sentence(link.health_reason))),
+    h('div.trend', sparkline(link.samples, 'bytes_per_second', 1_000), h('span', figure(rate(lastRate(link))))));
+}

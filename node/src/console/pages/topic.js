@@ -1,0 +1,82 @@
+// A mirror topic and its partitions.
+
+import { deleteMirror, mirrorButtons } from '../actions/mirrors.js';
+import { path, poll } from '../api.js';
+import { h } from '../ui/dom.js';
+import { clock, count, dateTime, duration, number, sentence, tone, totalLag } from '../ui/format.js';
+import { table } from '../ui/table.js';
+import { badge, card, change, figure, loaded, lossSentence, muted, notices, pageHeader } from '../ui/widgets.js';
+import { eventTable } from './events.js';
+import { mirrorBadges } from './link-topics.js';
+
+export function topicPage(at, name) {
+  const mirror = poll(at.kafka + path`/mirrors/${name}`);
+  const { data, fresh } = mirror;
+  const header = pageHeader({
+    trail: [['Overview', '#/'], [at.name, at.page]],
+    title: name,
+    status: fresh && mirrorBadges(fresh),
+    subtitle: data && `Mirror of ${data.source_topic_name} on ${at.cluster} · ${count(data.num_partitions, 'partition')} · `
+      + `in this status since ${dateTime(data.state_time_ms)}`,
+    actions: data && [change('operator', 'Delete', () => deleteMirror(at, name)), mirrorButtons(at, [data])],
+  });
+  return [header, loaded(mirror, row => [
+    row.mirror_status !== 'STOPPED' && h('section.card.recovery', lossSentence(fresh && lagOf(fresh))),
+    remarks(row),
+    card('Partitions', partitionTable(row)),
+    card('Events', eventTable({ cluster: at.cluster, link: at.name, topic: name })),
+  ])];
+}
+
+/** The loss of a failed partition is unknown, because its mirror may differ from the source. */
+const lagOf = mirror => totalLag(mirror.mirror_lags.map(row => ({
+  partitions: 1,
+  offsets: row.state === 'FAILED' ? null : row.lag,
+  offsets_min: row.lag ?? row.last_known_lag ?? 0,
+  ms: row.lag_ms,
+})));
+
+function remarks(mirror) {
+  const result = mirror.stop_result;
+  const isExplained = mirror.waiting_for && mirror.health_reason?.includes(mirror.waiting_for);
+  return h('div.stack',
+    notices(result?.complete ? 'good' : 'warn', [result?.summary]),
+    notices(tone(mirror.health), [mirror.health_reason]),
+    notices('busy', [mirror.waiting_for && !isExplained && `Waits for: ${mirror.waiting_for}`]),
+    notices('bad', mirror.mirror_state_transition_errors.map(error => error.error_message)),
+    notices('warn', [
+      mirror.lost_to_retention,
+      mirror.missed_deletions,
+      mirror.timestamp_lookups && `Lookups by timestamp are ${mirror.timestamp_lookups}`,
+      ...mirror.weaker_guarantees,
+      ...(mirror.configs_left_out ?? []).map(config => config.message),
+      ...mirror.uncleaned_fillers.map(row => `Partition ${row.partition} may hold fillers: ${row.message}`),
+      ...mirror.keyless_records_skipped.map(row => `Partition ${row.partition} lacks ${count(row.count, 'record')} without a key.`),
+    ]));
+}
+
+function partitionTable(mirror) {
+  const isStopped = mirror.mirror_status === 'STOPPED';
+  const column = (title, field, format = number) =>
+    ({ title, style: 'number', cell: row => figure(format(row[field])), sort: row => row[field] });
+  const state = row => [
+    badge(row.state),
+    h('p.reason', sentence(row.health_reason ?? row.error_message ?? ''), row.retry_at && ` Next attempt at ${clock(row.retry_at)}.`),
+  ];
+  const lag = row => [
+    figure(number(row.lag)),
+    row.lag == null && row.last_known_lag != null && h('p.reason', `${number(row.last_known_lag)} at ${clock(row.last_known_at)}`),
+  ];
+  return table('partitions', {
+    rows: mirror.mirror_lags,
+    columns: [
+      { title: 'Partition', style: 'main', cell: row => `${mirror.mirror_topic_name}-${row.partition}`, sort: row => row.partition },
+      { title: 'State', cell: state, sort: row => row.state },
+      !isStopped && { title: 'Node', cell: row => row.node ?? muted('none'), sort: row => row.node ?? '' },
+      column('Source end', 'source_end_offset'),
+      column('Mirror end', 'mirror_end_offset'),
+      { ...column(isStopped ? 'Not mirrored' : 'Lag in records', 'lag'), cell: lag },
+      !isStopped && column('Lag in time', 'lag_ms', duration),
+    ].filter(Boolean),
+  });
+}

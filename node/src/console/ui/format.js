@@ -1,0 +1,78 @@
+// Turns the API's numbers and constants into words. An unknown value is always the word "unknown".
+
+export const UNKNOWN = 'unknown';
+
+const whole = new Intl.NumberFormat('en-US');
+const short = new Intl.NumberFormat('en-US', { notation: 'compact', maximumSignificantDigits: 3 });
+const threeDigits = value => String(Number(value.toPrecision(3)));
+
+export const number = value => (value == null ? UNKNOWN : whole.format(value));
+export const compact = value => (value == null ? UNKNOWN : short.format(value));
+export const count = (value, noun) => `${number(value)} ${noun}${value === 1 ? '' : 's'}`;
+export const sum = values => values.reduce((total, value) => total + value, 0);
+
+export function rate(bytesPerSecond) {
+  if (bytesPerSecond == null) return UNKNOWN;
+  const step = Math.min(3, Math.floor(Math.log10(Math.max(1, bytesPerSecond)) / 3));
+  return `${threeDigits(bytesPerSecond / 1000 ** step)} ${['B', 'kB', 'MB', 'GB'][step]}/s`;
+}
+
+export function duration(ms) {
+  if (ms == null) return UNKNOWN;
+  if (ms > 0 && ms < 1_000) return `${Math.ceil(ms)} ms`;
+  const units = [[172_800_000, 86_400_000, 'd'], [7_200_000, 3_600_000, 'h'], [120_000, 60_000, 'min'], [0, 1_000, 's']];
+  const [, size, unit] = units.find(([from]) => Math.max(ms, 0) >= from);
+  const value = ms / size;
+  return `${value < 10 ? Number(value.toFixed(1)) : Math.round(value)} ${unit}`;
+}
+
+export const clock = time => new Date(time).toLocaleTimeString('en-GB');
+export const dateTime = time => new Date(time).toLocaleString('sv-SE');
+
+/** Turns a constant such as `SOURCE_UNAVAILABLE` into "Source unavailable". */
+export function words(constant) {
+  return constant === 'OK' ? constant : sentence(constant.toLowerCase().replaceAll('_', ' '));
+}
+
+/** Capitalizes a message, unless it begins with a name such as a config key. */
+export const sentence = text => text.replace(/^[a-z](?=[a-z]*( |$))/, letter => letter.toUpperCase());
+
+/** The health values, from the least to the most urgent. */
+const HEALTH = ['OFF', 'OK', 'WAITING', 'DEGRADED', 'UNKNOWN', 'STALLED', 'PARKED', 'SOURCE_UNAVAILABLE',
+  'DESTINATION_UNAVAILABLE', 'FAILED'];
+
+export const urgency = health => HEALTH.indexOf(HEALTH.includes(health) ? health : 'UNKNOWN');
+export const needsAttention = health => urgency(health) >= urgency('DEGRADED');
+
+const TONES = {
+  good: /^(OK|ACTIVE|RUNNING|LIVE|CONNECTED|READY|CONFIRMED|OFFERED)$/,
+  bad: /FAILED|UNAVAILABLE|ERROR|^(STALLED|PARKED|SILENT|DISCONNECTED|DELETED|BLOCKED)$/,
+  busy: /^(PENDING|WAITING|CHECKING|FILLING|QUIETING|STARTING)/,
+  plain: /^(OFF|STOPPED|NOT_CONFIGURED|NOT_CHECKED)$/,
+};
+
+/** Returns the colour of a state. A state that this version does not know is a warning. */
+export const tone = state => Object.keys(TONES).find(name => TONES[name].test(state)) ?? 'warn';
+
+/** Adds up the lags of topics. The sum is unknown if any of them is. */
+export function totalLag(lags) {
+  const all = field => (lags.some(lag => lag[field] == null) ? null : lags.map(lag => lag[field]));
+  return {
+    partitions: sum(lags.map(lag => lag.partitions)),
+    offsets: all('offsets') && sum(all('offsets')),
+    offsets_min: sum(lags.map(lag => lag.offsets_min)),
+    ms: all('ms') && all('ms').reduce((a, b) => Math.max(a, b), 0),
+  };
+}
+
+/** Completes the phrase "A failover now loses". */
+export function loss(lag) {
+  if (lag?.offsets != null) return `${count(lag.offsets, 'record')}, ${lag.ms == null ? 'of unknown age' : duration(lag.ms)}`;
+  return `an unknown number of records${lag?.offsets_min > 0 ? `, at least ${number(lag.offsets_min)}` : ''}`;
+}
+
+/** Returns a command line that a POSIX shell splits into these arguments. */
+export function commandLine(...parts) {
+  const quote = word => (/^[\w@%+=:,./-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`);
+  return ['lockstep', ...parts.flat(Infinity).filter(Boolean).map(quote)].join(' ');
+}

@@ -1,0 +1,89 @@
+// The small building blocks that all pages share.
+
+import { hasRole, reload } from '../api.js';
+import { h } from './dom.js';
+import { UNKNOWN, clock, loss, sentence, tone, words } from './format.js';
+
+const ICONS = {
+  overview: 'M4 4h7v7H4zM13 4h7v4h-7zM13 11h7v9h-7zM4 14h7v6H4z',
+  cluster: 'M5 6c0-3.6 14-3.6 14 0s-14 3.6-14 0v12c0 3.6 14 3.6 14 0V6M5 12c0 3.6 14 3.6 14 0',
+  fleet: 'M4 4h16v6H4zM4 14h16v6H4zM8 7h.01M8 17h.01',
+  events: 'M12 3a9 9 0 1 0 0 18 9 9 0 0 0 0-18zM12 7v5l3 2',
+  arrow: 'M4 12h16M15 7l5 5-5 5',
+  good: 'M12 3a9 9 0 1 0 0 18 9 9 0 0 0 0-18zM8 12.5l3 3 5-6',
+  warn: 'M12 4 2.5 20h19zM12 10v4M12 17h.01',
+  info: 'M12 3a9 9 0 1 0 0 18 9 9 0 0 0 0-18zM12 11v5M12 8h.01',
+  theme: 'M20 14.5A8.5 8.5 0 0 1 9.5 4 8.5 8.5 0 1 0 20 14.5z',
+  empty: 'M3 13l3-8h12l3 8v6H3zM3 13h5l1 3h6l1-3h5',
+};
+
+export const iconPath = name => ICONS[name];
+export const icon = name => h('svg.icon', { viewBox: '0 0 24 24', 'aria-hidden': 'true' }, h('path', { d: ICONS[name] }));
+export const badge = (state, label = words(state)) => h(`span.badge.${tone(state)}`, label);
+export const muted = text => h('span.muted', text);
+/** Shows a formatted value, and makes "unknown" stand out from the numbers. */
+export const figure = text => (text === UNKNOWN ? h('span.unknown', text) : text);
+export const button = (label, onclick, style = '') => h('button', { type: 'button', class: style, onclick }, label);
+
+/** A button that changes something. It is disabled for a caller below `role`. */
+export function change(role, label, onclick, style = '') {
+  const title = hasRole(role) ? null : `This needs an API key with the role ${role}.`;
+  return h('button', { type: 'button', class: style, onclick, disabled: !hasRole(role), title, 'data-role': role }, label);
+}
+
+/** `trail` lists the pages above this one, each as a label and an address. */
+export function pageHeader({ trail = [], title, status, subtitle, actions }) {
+  document.title = `${title} · Lockstep`;
+  return h('header.page-header',
+    h('div',
+      trail.length > 0 && h('nav.trail', { 'aria-label': 'Breadcrumb' }, trail.map(([label, href]) => h('a', { href }, label))),
+      h('div.title', h('h1', title), status),
+      subtitle && h('p.subtitle', subtitle)),
+    h('div.buttons', actions));
+}
+
+export function card(title, body, aside) {
+  return h('section.card', title && h('header', h('h2', title), aside), body);
+}
+
+export const tile = (label, value, detail, style) =>
+  h('div.tile', { class: style }, h('span.label', label), h('strong', figure(value)), h('span.detail', detail));
+
+export function notice(kind, ...content) {
+  const symbol = { good: 'good', warn: 'warn', bad: 'warn' }[kind] ?? 'info';
+  return h(`div.notice.${kind}`, { role: kind === 'bad' ? 'alert' : null }, icon(symbol), h('div', content));
+}
+
+export const notices = (kind, texts) => (texts ?? []).filter(Boolean).map(text => notice(kind, sentence(text)));
+export const empty = (title, text, action) => h('div.empty', icon('empty'), h('h3', title), h('p', text), action);
+export const spinner = text => h('p.working', { role: 'status' }, h('span.spinner'), text);
+export const facts = rows => h('dl.facts', rows.filter(Boolean).map(([name, value]) => h('div', h('dt', name), h('dd', value))));
+
+export function lossSentence(lag) {
+  if (lag?.partitions === 0) return h('span.muted', 'Nothing to fail over');
+  return h('span.loss', 'A failover now loses ', h('strong', { class: lag?.offsets == null ? 'unknown' : null }, loss(lag)));
+}
+
+export function command(line) {
+  const copy = async ({ currentTarget }) => {
+    const code = currentTarget.previousSibling;
+    getSelection().selectAllChildren(code);
+    // Without HTTPS there is no clipboard API. The selection then remains for the user to copy.
+    await navigator.clipboard?.writeText(code.textContent).catch(() => {});
+  };
+  return h('div.command', h('pre', line), button('Copy', copy, 'small'));
+}
+
+/** Shows a poll: a placeholder, its error, or `view` of its data. Data that could not be refreshed is marked. */
+export function loaded(entry, view) {
+  const retry = button('Try again', () => reload(entry), 'small');
+  if (entry.data === undefined && entry.error) {
+    return h('div.failure', notice('bad', h('p', sentence(entry.error.message)), retry));
+  }
+  if (entry.data === undefined) {
+    return h('div.skeleton', { role: 'status', 'aria-label': 'Loading' }, h('span'), h('span'), h('span'));
+  }
+  return h('div.stack',
+    entry.error && notice('bad', h('p', `This is the state at ${clock(entry.at)}. ${sentence(entry.error.message)}`), retry),
+    h('div.stack', { class: entry.error && 'stale' }, view(entry.data)));
+}
