@@ -292,7 +292,9 @@ fn table_fits_sixty_columns_and_redraws_in_place() {
 #[test]
 fn redrawing_stops_when_the_terminal_is_too_small() {
     Scenario::run("demo-resized", |scenario| {
-        let narrowed = "stty cols 60 rows 24; (sleep 3; stty cols 40 < /dev/tty) & ";
+        // The brackets keep the pattern from matching this command, which `script` also writes to the file.
+        let narrowed = "stty cols 60 rows 24; \
+            (until grep -q 'RUNN[I]NG' \"$TMPDIR/screen\"; do sleep 0.1; done; stty cols 40 < /dev/tty) & ";
         let text = on_terminal(scenario, narrowed)?;
         let (drawn, after) = text.rsplit_once("\x1b[0J").context("nothing is drawn over")?;
         ensure!(drawn.contains("RUNNING") && after.contains(" verified, lag "), "{text}");
@@ -315,7 +317,8 @@ fn demo_fails_if_it_cannot_print_its_result() {
 fn on_terminal(scenario: &Scenario, prepared: &str) -> Result<String> {
     let line = format!("{prepared}{} demo --for 6s", find_binary()?.display());
     let mut script = Command::new("script");
-    script.args(["-qec", &line, "/dev/null"]).env("TERM", "xterm").env("TMPDIR", scenario.directory());
+    script.args(["-qfec", &line]).arg(scenario.directory().join("screen"));
+    script.env("TERM", "xterm").env("TMPDIR", scenario.directory());
     let output = script.stdin(Stdio::null()).output().context("run script")?;
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     ensure!(output.status.success(), "{text}");
