@@ -14,8 +14,8 @@ pub mod filters;
 pub mod group_offsets;
 pub(crate) mod locks;
 pub mod log_starts;
-pub mod name_regex;
 pub(crate) mod missed_tombstones;
+pub mod name_regex;
 pub(crate) mod round_report;
 pub mod topic_configs;
 

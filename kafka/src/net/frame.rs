@@ -1,7 +1,7 @@
 //! The sizes of the pooled buffers that hold response frames.
 //!
 //! The page faults of a new 8 MiB buffer cost more than copying into a reused one. A large buffer therefore
-//! returns to a pool when the last [`Bytes`] that shares it is dropped. Buffers come in a few fixed sizes, so
+//! returns to a pool when the last `Bytes` that shares it is dropped. Buffers come in a few fixed sizes, so
 //! that they are easy to reuse and the memory that a frame retains follows from its length. Code that limits
 //! memory must count `retained_bytes`.
 
