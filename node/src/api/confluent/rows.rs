@@ -30,7 +30,7 @@ impl Statuses {
         if GO_CLIENTS.iter().any(|client| user_agent.contains(client)) { Self::Five } else { Self::All }
     }
 
-    /// Returns the status to show. A mirror that continues by itself counts as ACTIVE, also because Terraform
+    /// Returns the status to show. A mirror that resumes automatically counts as ACTIVE, also because Terraform
     /// fails over only a mirror that is ACTIVE or PAUSED.
     pub fn show(self, status: &str) -> &str {
         match (self, status) {

@@ -35,7 +35,7 @@ const RELAY: &str = "dc1";
 const TOPIC: &str = "orders";
 const PARTITIONS: i32 = 6;
 const RECORDS_PER_SECOND: u32 = 600;
-/// The only node that the relay processes are told about.
+/// The only node whose address the relay processes get in `--connect`.
 const FIRST_NODE: &str = "node-1";
 /// The source's listener with SASL_SSL.
 const LISTENER: &str = "BOTH";
