@@ -73,8 +73,11 @@ async fn a_dial_leaves_a_process_that_has_just_frozen_for_another() {
         (site.node("a:1", &[]), site.relay(settings("a:1")), site.relay(settings("a:1")));
     sleep(SECOND).await;
     first.is_frozen.send_replace(true);
+    let frozen_at = Instant::now();
     // The processes have equal loads, so each receives one of these requests.
     let (one, other) = tokio::join!(open(&hub, BROKER), open(&hub, BROKER));
+    // A dial that waits until the frozen process is declared lost takes 4 s or more on this paused clock.
+    assert!(frozen_at.elapsed() < 3 * SECOND, "{:?}", frozen_at.elapsed());
     for stream in [one, other] {
         echo(&mut stream.unwrap()).await.unwrap();
     }
