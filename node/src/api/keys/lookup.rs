@@ -13,8 +13,7 @@ const NAME_BYTES_MAX: usize = 128;
 
 /// The error for a file of MirrorMaker 2.
 pub const MIRROR_MAKER: &str = "this is a MirrorMaker 2 configuration, not the configuration of one client; \
-     register each cluster with 'lockstep cluster create' and its own client keys, without the cluster's \
-     prefix, and then create a link for each direction with 'lockstep link create'";
+     convert it with 'lockstep import mm2', and create its clusters and links with 'lockstep apply'";
 
 /// The kind of object that configs belong to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

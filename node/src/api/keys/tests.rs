@@ -287,7 +287,7 @@ fn provider_aliases_become_references() {
 #[test]
 fn a_mirror_maker_file_is_recognized() {
     let error = cluster(&[("clusters", "a, b"), ("a.bootstrap.servers", "a:1")]).expect_err("two clusters");
-    assert!(error.contains("MirrorMaker 2") && error.contains("lockstep link create"), "{error}");
+    assert!(error.contains("MirrorMaker 2") && error.contains("lockstep import mm2"), "{error}");
 }
 
 proptest! {

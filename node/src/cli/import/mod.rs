@@ -1,20 +1,24 @@
 //! `lockstep import mm2`: turns a MirrorMaker 2 configuration into a file for `apply`. It contacts nobody.
 
 mod cluster;
+mod connectors;
 mod flow;
+mod patterns;
 mod settings;
 mod strimzi;
+mod strimzi_cluster;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use actors::config::link_keys::TOPIC_PREFIX;
 use clap::{Args, Subcommand};
 
 use self::flow::Flow;
 use self::settings::Settings;
-use super::declarative::file::{self, Document};
+use super::declarative::file::{self, Document, LinkSpec};
 use super::failure::Failure;
 use super::output::{self, Format};
 
@@ -34,7 +38,7 @@ enum Tool {
     /// Print the file for 'lockstep apply' that replaces a MirrorMaker 2 configuration
     #[command(after_help = EXAMPLE)]
     Mm2 {
-        /// mm2.properties, Strimzi's KafkaMirrorMaker2 resource, or - for stdin
+        /// mm2.properties, Strimzi's KafkaMirrorMaker2 resource, Kafka Connect's connector configs, or - for stdin
         file: PathBuf,
     },
 }
@@ -50,13 +54,46 @@ impl ImportCommand {
     }
 }
 
-/// Returns the document, and the lines that say what became of each key.
-fn import(text: &str) -> Result<(Document, Vec<String>), String> {
+/// Reads the keys from any of the forms in which MirrorMaker 2 is configured.
+fn read(text: &str) -> Result<Settings, String> {
     let is_kind = |line: &str| {
         !line.trim_start().starts_with('#') && line.contains("kind") && line.contains(strimzi::KIND)
     };
-    let mut settings =
-        if text.lines().any(is_kind) { strimzi::read(text)? } else { Settings::from_properties(text) };
+    if text.lines().any(is_kind) {
+        return strimzi::read(text);
+    }
+    if text.trim_start().starts_with(['{', '[']) {
+        return connectors::read_json(text);
+    }
+    let properties = Settings::from_properties(text);
+    if !properties.all.iter().any(|setting| setting.key == connectors::CLASS) {
+        return Ok(properties);
+    }
+    let settings = connectors::read(vec![properties.all])?;
+    Ok(Settings { refusals: properties.refusals, ..settings })
+}
+
+/// Returns a warning for each two links that mirror unprefixed topics in opposite directions.
+fn opposite_flows(links: &[LinkSpec]) -> Vec<String> {
+    let unprefixed = || links.iter().filter(|link| !link.configs.contains_key(TOPIC_PREFIX.name));
+    let warning = |link: &LinkSpec| {
+        let back = unprefixed().find(|back| {
+            back.source.as_ref() == Some(&link.destination) && link.source.as_ref() == Some(&back.destination)
+        })?;
+        (link.name < back.name).then(|| {
+            format!(
+                "links '{}' and '{}': a topic that clients write on both clusters cannot be mirrored under its own \
+                 name; give each link a {}",
+                link.name, back.name, TOPIC_PREFIX.name
+            )
+        })
+    };
+    unprefixed().filter_map(warning).collect()
+}
+
+/// Returns the document, and the lines that say what became of each key.
+fn import(text: &str) -> Result<(Document, Vec<String>), String> {
+    let mut settings = read(text)?;
     let (list, _) = settings.take(&["clusters".into()], "mapped to clusters").unwrap_or_default();
     let aliases: BTreeSet<&str> = list.split(',').map(str::trim).filter(|alias| !alias.is_empty()).collect();
     if !(2..=CLUSTERS_MAX).contains(&aliases.len()) {
@@ -92,6 +129,7 @@ fn import(text: &str) -> Result<(Document, Vec<String>), String> {
         settings.refusals.dedup();
         return Err(settings.refusals.join("\n"));
     }
+    settings.warnings.extend(opposite_flows(&document.links));
     scopes.extend(aliases.iter().map(|alias| format!("{alias}.")));
     let mut report = settings.report(&scopes, &off);
     report.extend(settings.warnings.iter().map(|warning| format!("warning: {warning}")));

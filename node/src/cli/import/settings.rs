@@ -1,13 +1,15 @@
 //! The keys of a MirrorMaker 2 configuration, and the record of what became of each.
 
 use kafka::config::properties;
+use serde_json::Value;
 
 use crate::api::keys::lookup::{Lookup, Owner, has_key_form, trim_name};
 
 /// The beginnings of the keys that configure MirrorMaker 2's own machinery.
 const MACHINERY: &str = "tasks.max emit. offset.lag. offset-syncs. checkpoints. heartbeats. exactly.once. offset.storage. \
      config.storage. status.storage. offset.flush. refresh. sync. replication.policy. dedicated.mode. listeners rest. \
-     group.id config.providers use.incremental. poll.timeout. timeout. key.converter value.converter header.converter";
+     group.id config.providers use.incremental. poll.timeout. timeout. key.converter value.converter header.converter \
+     name plugin. errors.";
 
 /// One key in the spelling of `mm2.properties`. The type has no `Debug`, because the value may be a secret.
 pub struct Setting {
@@ -16,6 +18,12 @@ pub struct Setting {
     /// The place in the user's file.
     pub label: String,
     pub outcome: Option<String>,
+}
+
+impl Setting {
+    pub fn new(key: String, value: &str, label: String) -> Self {
+        Self { key, value: value.to_owned(), label, outcome: None }
+    }
 }
 
 #[derive(Default)]
@@ -42,7 +50,13 @@ impl Settings {
     }
 
     pub fn add(&mut self, key: String, value: &str, label: String) {
-        self.all.push(Setting { key, value: value.to_owned(), label, outcome: None });
+        self.all.push(Setting::new(key, value, label));
+    }
+
+    /// Records a key that has no effect on what is copied.
+    pub fn add_unused(&mut self, label: String) {
+        self.all
+            .push(Setting { outcome: Some("not needed".into()), ..Setting::new(String::new(), "", label) });
     }
 
     /// Returns the value of the first of `keys` that is set, and records its outcome. The last value of a key applies.
@@ -78,5 +92,19 @@ impl Settings {
             format!("{}: {outcome}", setting.label)
         };
         self.all.iter().map(line).collect()
+    }
+}
+
+/// Returns the elements of a list, or none if `list` is something else.
+pub fn items(list: &Value) -> &[Value] {
+    list.as_array().map(Vec::as_slice).unwrap_or_default()
+}
+
+/// Returns a YAML or JSON value as the text of a property.
+pub fn text_of(value: &Value) -> String {
+    match value {
+        Value::String(text) => text.trim().to_owned(),
+        Value::Null => String::new(),
+        other => other.to_string(),
     }
 }

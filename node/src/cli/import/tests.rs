@@ -1,6 +1,7 @@
 //! Tests of the importer, from MirrorMaker 2's text to the names that the link selects.
 
 use actors::sync::filters::Filters;
+use serde_json::{Value, json};
 
 use super::import;
 
@@ -39,6 +40,7 @@ fn what_a_link_cannot_do_is_refused_with_its_line() {
         "replication.policy.class=my.Policy",
         "A->B.topics=(?!x).*",
         "A->B.enabled=yes",
+        "replication.factor=three",
     ] {
         let problems = import(&format!("{PROPERTIES}{line}")).err().expect(line);
         assert!(problems.starts_with("line 13: "), "{problems}");
@@ -65,7 +67,110 @@ fn both_versions_of_strimzis_resource_give_the_same_file() {
             .expect("YAML")
     });
     assert_eq!(new, old);
-    for part in ["SASL_SSL", "file:/etc/lockstep/secrets/s/p", "cluster.link.paused: true", "a|b"] {
+    for part in ["SASL_SSL", "file:/etc/lockstep/secrets/s/p", "cluster.link.paused: true", "name: b"] {
         assert!(new.contains(part), "{part}: {new}");
     }
+}
+
+/// Returns the imported document as JSON, and the report.
+fn imported(text: &str) -> (Value, String) {
+    let (document, report) = import(text).unwrap_or_else(|problems| panic!("{problems}"));
+    (json!(document), report.join("\n"))
+}
+
+#[test]
+fn named_topics_get_the_replication_factor_and_only_their_own_acls() {
+    let named = format!("{PROPERTIES}A->B.topics=orders|pay\\\\.eu, orders, __x\nreplication.factor=3\n");
+    let link = &imported(&named).0["links"][0];
+    let mirror = |topic| json!({ "topic": topic, "replication_factor": 3 });
+    assert_eq!(link["mirrors"], json!([mirror("orders"), mirror("pay.eu")]));
+    let acls = link["configs"]["acl.filters"]["aclFilters"].as_array().expect("filters");
+    assert_eq!(
+        acls.iter().map(|acl| &acl["resourceFilter"]["name"]).collect::<Vec<_>>(),
+        ["orders", "pay.eu"]
+    );
+    assert_eq!(link["configs"]["auto.create.mirror.topics.enable"], true);
+
+    let fixed =
+        &imported(&format!("{named}replication.factor=-1\nrefresh.topics.enabled=false")).0["links"][0];
+    assert_eq!(fixed["mirrors"], json!(["orders", "pay.eu"]));
+    assert!(fixed["configs"]["auto.create.mirror.topics.enable"].is_null());
+}
+
+#[test]
+fn an_alternative_inside_a_group_stays_a_regular_expression() {
+    let (document, _) = imported(&format!("{PROPERTIES}A->B.topics=(a|b|c)-1"));
+    let first = &document["links"][0]["configs"]["auto.create.mirror.topics.filters"]["topicFilters"][0];
+    assert_eq!(*first, json!({ "name": "(a|b|c)-1", "patternType": "REGEX", "filterType": "INCLUDE" }));
+}
+
+#[test]
+fn each_difference_from_the_flow_gets_a_warning() {
+    let identity = "B->A.enabled=true\nreplication.policy.class=org.apache.kafka.connect.mirror.IdentityReplicationPolicy";
+    for (line, warning) in [
+        ("replication.factor=3", "get the destination's default"),
+        ("refresh.topics.enabled=false", "always mirrors new topics"),
+        ("sync.topic.configs.enabled=false", "always syncs the configs"),
+        ("A.consumer.isolation.level=read_uncommitted", "aborted"),
+        (identity, "links 'A-B' and 'B-A'"),
+    ] {
+        let base = format!("{PROPERTIES}A.consumer.isolation.level=read_committed\n");
+        assert!(!imported(&base).1.contains(warning), "{warning}");
+        assert!(imported(&format!("{base}{line}")).1.contains(warning), "{line}");
+    }
+}
+
+#[test]
+fn connector_configs_give_the_same_file_as_properties() {
+    let connector = |class: &str, more: Value| {
+        let mut config = json!({
+            "connector.class": format!("org.apache.kafka.connect.mirror.Mirror{class}Connector"),
+            "source.cluster.alias": "A", "source.cluster.bootstrap.servers": "a:9092",
+            "target.cluster.alias": "B", "target.cluster.bootstrap.servers": "b:9092",
+        });
+        config.as_object_mut().expect("keys").extend(more.as_object().cloned().expect("keys"));
+        json!({ "name": class, "config": config })
+    };
+    let source = connector("Source", json!({ "topics": "orders.*", "groups": "unused", "tasks.max": 4 }));
+    let checkpoint = connector(
+        "Checkpoint",
+        json!({ "topics": "unused", "groups": "app", "sync.group.offsets.enabled": true }),
+    );
+    let other = json!({ "config": { "connector.class": "FileStreamSink", "password": "hunter2" } });
+    let flow = "clusters=A,B\nA.bootstrap.servers=a:9092\nB.bootstrap.servers=b:9092\nA->B.enabled=true\ntopics=orders.*\n";
+    let (document, report) = imported(&json!([source, checkpoint, other]).to_string());
+    assert_eq!(document, imported(&format!("{flow}groups=app\nsync.group.offsets.enabled=true")).0);
+    assert!(
+        report.contains("connector 3: connector.class: is not") && !report.contains("unknown"),
+        "{report}"
+    );
+
+    let line = |(key, value): (&String, &Value)| format!("{key}={}\n", value.as_str().unwrap_or("4"));
+    let standalone: String = source["config"].as_object().expect("keys").iter().map(line).collect();
+    assert_eq!(imported(&standalone).0, imported(flow).0);
+    assert!(import(&checkpoint.to_string()).is_err_and(|problem| problem.contains("MirrorSourceConnector")));
+    assert!(import(&json!([source, source]).to_string()).is_err_and(|problem| problem.contains("merge")));
+}
+
+#[test]
+fn strimzis_oauth_login_is_imported_unless_a_field_would_be_lost() {
+    let resource = |more: &str| {
+        format!(
+            "kind: KafkaMirrorMaker2\nspec: {{target: {{alias: west, bootstrapServers: w:1}}, mirrors: [{{sourceConnector: {{}}, \
+             source: {{alias: east, bootstrapServers: e:1, tls: {{}}, authentication: {{type: oauth, clientId: mm2, \
+             tokenEndpointUri: 'https://login.example.com/token', clientSecret: {{secretName: s, key: k}}, {more}}}}}}}]}}"
+        )
+    };
+    let (document, _) = imported(&resource("tlsTrustedCertificates: [{secretName: ca, certificate: c}]"));
+    let expected = json!({
+        "bootstrap.servers": "e:1", "security.protocol": "SASL_SSL", "sasl.mechanism": "OAUTHBEARER",
+        "sasl.oauthbearer.token.endpoint.url": "https://login.example.com/token",
+        "sasl.oauthbearer.client.id": "mm2", "sasl.oauthbearer.client.secret": "file:/etc/lockstep/secrets/s/k",
+        "https.ca.location": "/etc/lockstep/secrets/ca/c",
+    });
+    assert_eq!(document["clusters"][0]["configs"], expected);
+    assert!(
+        import(&resource("audience: kafka"))
+            .is_err_and(|problem| problem.contains("authentication.audience"))
+    );
 }
