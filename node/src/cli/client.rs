@@ -177,7 +177,8 @@ impl Client {
             "set the node's address with --url or LOCKSTEP_URL, or start a node with 'lockstep server \
              --data-dir DIR --bootstrap'",
         );
-        let failure = Failure::new(format!("cannot reach any node: {}", reasons.join("; "))).hint(hint);
+        let mut failure = Failure::new(format!("cannot reach any node: {}", reasons.join("; "))).hint(hint);
+        failure.reached_no_node = true;
         // A retry cannot repair a certificate.
         Err(if tls_hints.len() == self.urls.len() { failure } else { failure.transient() })
     }

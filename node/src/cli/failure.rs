@@ -13,12 +13,20 @@ pub struct Failure {
     pub hint: Option<String>,
     /// True if no node could serve the request for now, so that a retry may succeed.
     pub is_transient: bool,
+    /// True if the request reached none of the nodes.
+    pub reached_no_node: bool,
     code: u8,
 }
 
 impl Failure {
     pub fn new(message: impl Into<String>) -> Self {
-        Self { message: message.into(), hint: None, is_transient: false, code: FAILED }
+        Self {
+            message: message.into(),
+            hint: None,
+            is_transient: false,
+            reached_no_node: false,
+            code: FAILED,
+        }
     }
 
     /// Creates a usage error, which means that the command line is invalid.

@@ -37,6 +37,8 @@ pub struct CreateQuery {
     validate_only: bool,
     /// Connects to the source to validate the configuration. The default is true.
     validate_link: Option<bool>,
+    /// Creates only this cluster's half of a BIDIRECTIONAL link. Each half can then have its own settings.
+    half: bool,
 }
 
 /// Creates a link.
@@ -76,11 +78,10 @@ pub async fn create_link(
     check_name("link_name", &name)?;
     let applied = api.catalog();
     let destination = find_cluster(&applied.catalog, cluster)?;
-    let (mut checked, source) = match dialect {
-        Dialect::Lockstep => keys::check_link(&body.configs)?,
-        Dialect::Confluent => keys::check_half_link(&body.configs)?,
-    };
-    let creates_both_halves = dialect == Dialect::Lockstep && keys::is_bidirectional(&checked.configs);
+    let is_half = query.half || dialect == Dialect::Confluent;
+    let (mut checked, source) =
+        if is_half { keys::check_half_link(&body.configs)? } else { keys::check_link(&body.configs)? };
+    let creates_both_halves = !is_half && keys::is_bidirectional(&checked.configs);
     check_cluster_id(
         "destination_cluster_id",
         body.destination_cluster_id.as_deref(),
@@ -94,7 +95,7 @@ pub async fn create_link(
         // The source is the destination of the second link.
         api.caller.require_cluster(&applied.catalog, source)?;
     }
-    check_route(&applied.catalog, destination, source.as_deref(), &checked.configs, dialect)?;
+    check_route(&applied.catalog, destination, source.as_deref(), &checked.configs, is_half)?;
     api.check_secrets(&checked.configs, &BTreeMap::new()).await?;
     let LinkSource { cluster_id: source_cluster_id, name: source, probed } = {
         let should_probe = query.validate_link.unwrap_or(true);
@@ -179,7 +180,7 @@ fn check_route(
     destination: &Cluster,
     source: Option<&str>,
     configs: &BTreeMap<String, String>,
-    dialect: Dialect,
+    is_half: bool,
 ) -> ApiResult<()> {
     destination.check_is_direct("a destination")?;
     let source_configs = match source.map(|name| catalog.cluster(name)) {
@@ -197,7 +198,7 @@ fn check_route(
         None => configs,
     };
     // Confluent's clients mark one half of a bidirectional link as INBOUND. Its source needs no relay.
-    let is_half = dialect == Dialect::Confluent && keys::is_bidirectional(configs);
+    let is_half = is_half && keys::is_bidirectional(configs);
     if CONNECTION_MODE.keyword(configs) == "INBOUND" && relay_of(source_configs).is_none() && !is_half {
         let message = "INBOUND needs a source that is reached through a relay; create one with 'lockstep relay \
              create NAME' and register the source with --relay NAME, or omit the key";

@@ -31,8 +31,7 @@ pub fn run(client: &Client, steps: &[Step], dry_run: bool) -> Vec<Outcome> {
                 true => Outcome::Skipped,
                 false => send(client, step, dry_run).map_or_else(
                     |failure| {
-                        (has_failed, is_unreachable) =
-                            (true, failure.message.starts_with("cannot reach any node"));
+                        (has_failed, is_unreachable) = (true, failure.reached_no_node);
                         Outcome::Failed(failure.message)
                     },
                     |()| Outcome::Done,
@@ -68,7 +67,8 @@ fn send(client: &Client, step: &Step, dry_run: bool) -> Result<(), Failure> {
         }
         (Object::Link(link), Verb::Create) => {
             let (cluster, name) = (escaped(&link.destination), escaped(&link.name));
-            let path = format!("/kafka/v3/clusters/{cluster}/links?link_name={name}&{query}");
+            let half = if step.is_half { "&half=true" } else { "" };
+            let path = format!("/kafka/v3/clusters/{cluster}/links?link_name={name}&{query}{half}");
             client.post(&path, &json!({ "configs": entries }))
         }
         (Object::Link(link), Verb::Delete) => client.delete(&format!("{}?{query}", link.path())),

@@ -9,7 +9,7 @@ use actors::config::link_keys::{
 use super::file::{MirrorState, written};
 use super::model::{Configs, Link, LinkName, Mirror, State, UNSET};
 use super::step::{Change, Object, Step, Verb};
-use crate::api::keys::SOURCE_CLUSTER;
+use crate::api::keys::{SOURCE_CLUSTER, is_bidirectional};
 use crate::api::secrets::{HIDDEN, redact};
 
 /// The names under which a mirror's step holds the fields that are no configs.
@@ -54,8 +54,6 @@ impl Plan {
                 );
             }
         }
-        // This copy also gets the other direction of each new bidirectional link.
-        let mut links = fleet.links.clone();
         for (name, link) in &wanted.links {
             for cluster in link.source.iter().chain([&name.destination]) {
                 if !wanted.clusters.contains_key(cluster) && !fleet.clusters.contains_key(cluster) {
@@ -63,18 +61,11 @@ impl Plan {
                         .push(format!("{name}: cluster '{cluster}' is not registered; add it to 'clusters'"));
                 }
             }
-            let current = links.get(name).cloned();
-            let postponed = plan.link(name, link, current.as_ref());
-            if let Some(opposite) = link.opposite(name).filter(|_| current.is_none()) {
-                let source = Some(name.destination.clone());
-                links.entry(opposite).or_insert(Link {
-                    source,
-                    configs: link.configs.clone(),
-                    ..Link::default()
-                });
-            }
+            let current = fleet.links.get(name);
+            let postponed =
+                plan.link((name, link), current, creates_both_halves((name, link), wanted, fleet));
             for (topic, mirror) in &link.mirrors {
-                let current = current.as_ref().and_then(|link| link.mirrors.get(topic));
+                let current = current.and_then(|link| link.mirrors.get(topic));
                 plan.mirror((name, link), (topic, mirror), current, fleet);
             }
             if let Some(change) = postponed {
@@ -87,7 +78,7 @@ impl Plan {
 
     fn push(&mut self, verb: Verb, object: Object, changes: Vec<Change>, needs: Vec<Object>) -> &mut Step {
         let index = self.steps.len();
-        self.steps.push(Step { verb, object, changes, needs, risk: None });
+        self.steps.push(Step { verb, object, changes, needs, risk: None, is_half: false });
         &mut self.steps[index]
     }
 
@@ -117,7 +108,12 @@ impl Plan {
 
     /// Plans a link. Returns the change that turns on auto-create, if it must wait for the listed mirrors.
     /// Auto-create could otherwise create them first, without their settings.
-    fn link(&mut self, name: &LinkName, link: &Link, current: Option<&Link>) -> Option<Change> {
+    fn link(
+        &mut self,
+        (name, link): (&LinkName, &Link),
+        current: Option<&Link>,
+        is_pair: bool,
+    ) -> Option<Change> {
         let (object, empty) = (Object::Link(name.clone()), Configs::new());
         let before = current.map_or(&empty, |link| &link.configs);
         let mut changes = self.changes(&object, &link.configs, before);
@@ -136,16 +132,17 @@ impl Plan {
             let source = |to| Change { name: SOURCE_CLUSTER.into(), from: None, to: Some(to) };
             changes.extend(link.source.clone().map(source));
         }
-        let waits = current.is_none() && !link.mirrors.is_empty() && link.opposite(name).is_none();
+        let waits = current.is_none() && !link.mirrors.is_empty() && !is_pair;
         let postponed = changes.iter().position(|change| waits && change.name == AUTO_CREATE_ENABLE.name);
         let postponed = postponed.map(|index| changes.remove(index));
         if !changes.is_empty() {
             let verb = if current.is_some() { Verb::Update } else { Verb::Create };
             let deletes_acls =
                 |configs| ACL_SYNC_ENABLE.is_enabled(configs) && ACL_SYNC_MODE.keyword(configs) == "mirror";
-            self.push(verb, object, changes, link_needs(name, link)).risk = (deletes_acls(&link.configs)
-                && !deletes_acls(before))
-            .then_some("acl.sync.mode=mirror deletes matching ACLs that the source does not have");
+            let step = self.push(verb, object, changes, link_needs(name, link));
+            step.is_half = current.is_none() && is_bidirectional(&link.configs) && !is_pair;
+            step.risk = (deletes_acls(&link.configs) && !deletes_acls(before))
+                .then_some("acl.sync.mode=mirror deletes matching ACLs that the source does not have");
         }
         postponed
     }
@@ -293,7 +290,14 @@ impl Plan {
 
 fn link_needs(name: &LinkName, link: &Link) -> Vec<Object> {
     let clusters = link.source.iter().chain([&name.destination]).cloned().map(Object::Cluster);
-    clusters.chain(link.opposite(name).into_iter().chain([name.clone()]).map(Object::Link)).collect()
+    clusters.chain([Object::Link(name.clone())]).collect()
+}
+
+/// Returns true if a new bidirectional link also gets its other half, with the same settings. A half that the files
+/// list is created by its own step, so that it never runs with the settings of the opposite direction.
+fn creates_both_halves((name, link): (&LinkName, &Link), wanted: &State, fleet: &State) -> bool {
+    let is_missing = |half| !wanted.links.contains_key(&half) && !fleet.links.contains_key(&half);
+    link.opposite(name).is_some_and(is_missing) && !link.configs.contains_key(TOPIC_PREFIX.name)
 }
 
 /// Returns true if the change gives an immutable key another meaning.

@@ -41,6 +41,8 @@ pub struct Step {
     pub needs: Vec<Object>,
     /// The consequence that the user must confirm.
     pub risk: Option<&'static str>,
+    /// True if the step creates only one half of a bidirectional link.
+    pub is_half: bool,
 }
 
 impl fmt::Display for Object {
@@ -87,7 +89,8 @@ impl Step {
             Verb::Delete => '-',
             _ => '~',
         };
-        let mut text = format!("{sign} {self}\n");
+        let half = if self.is_half { ", one half" } else { "" };
+        let mut text = format!("{sign} {self}{half}\n");
         for change in &self.changes {
             for (sign, value) in ['-', '+'].into_iter().zip(change.shown()) {
                 text.extend(value.map(|value| {

@@ -120,13 +120,19 @@ fn an_omitted_key_is_reset_but_a_pause_stays_and_a_fixed_key_is_refused() {
 }
 
 #[test]
-fn a_bidirectional_link_is_created_once() {
+fn each_listed_half_of_a_bidirectional_link_is_created_with_its_own_settings() {
     let link = |source, destination| {
         format!(
             "- {{name: b, source: {source}, destination: {destination}, configs: {{link.mode: BIDIRECTIONAL}}}}\n"
         )
     };
     let both = format!("{FILE}{}{}", link("east", "west"), link("west", "east"));
-    assert_eq!(steps(&both, &running(), PRUNE).expect("a plan"), ["create link 'b' on 'east'"]);
-    assert_eq!(steps(&format!("{FILE}{}", link("east", "west")), &state(&both), PRUNE), Ok(vec![]));
+    let one = format!("{FILE}{}", link("east", "west"));
+    let halves = |text: &str, fleet: &State| -> Vec<bool> {
+        Plan::new(&state(text), fleet, PRUNE).steps.iter().map(|step| step.is_half).collect()
+    };
+    assert_eq!(halves(&both, &running()), [true, true]);
+    assert_eq!(halves(&one, &running()), [false], "one request creates the pair");
+    assert_eq!(halves(&one, &state(&format!("{FILE}{}", link("west", "east")))), [true]);
+    assert_eq!(steps(&one, &state(&both), PRUNE), Ok(vec![]));
 }

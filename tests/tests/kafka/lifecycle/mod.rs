@@ -2,6 +2,7 @@
 
 pub(crate) mod adoption;
 pub(crate) mod another_cluster;
+pub(crate) mod apply_changes;
 pub(crate) mod auto_create;
 pub(crate) mod fail_back;
 pub(crate) mod health;
