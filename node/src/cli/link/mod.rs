@@ -2,6 +2,7 @@
 
 mod create;
 pub mod delete;
+mod pause;
 mod sync_offsets;
 
 use std::collections::BTreeMap;
@@ -15,9 +16,7 @@ use super::failure::Failure;
 use super::output::{self, or_dash, print_message};
 use super::{Remote, Scope};
 use crate::api::keys::lookup::Owner;
-use crate::api::types::{
-    AlterConfigs, AlteredConfigs, ConfigChange, ConfigOperation, LinkConfigRow, LinkRow, TaskRow,
-};
+use crate::api::types::{AlterConfigs, AlteredConfigs, LinkConfigRow, LinkRow, TaskRow};
 
 const EXAMPLE: &str = "\
 Example:
@@ -88,20 +87,10 @@ enum Verb {
     SyncOffsets(sync_offsets::SyncOffsets),
     /// Pause mirroring and syncing on a link. You can still fail over its mirror topics
     #[command(after_help = "Example:\n  lockstep link pause east-west")]
-    Pause {
-        /// Name of the link
-        name: String,
-        #[command(flatten)]
-        scope: Scope,
-    },
+    Pause(pause::Pause),
     /// Resume a paused link from where it stopped
     #[command(after_help = "Example:\n  lockstep link resume east-west")]
-    Resume {
-        /// Name of the link
-        name: String,
-        #[command(flatten)]
-        scope: Scope,
-    },
+    Resume(pause::Pause),
     /// Delete a link. Its mirror topics must be STOPPED, unless you use --failover-mirrors
     #[command(after_help = "Examples:\n  lockstep link delete east-west --yes\n  \
                             lockstep link delete east-west --failover-mirrors")]
@@ -215,8 +204,8 @@ impl LinkCommand {
                 output::show(remote.output, &found["tasks"], || task_table(&row.tasks))
             }
             Verb::SyncOffsets(sync) => sync.run(&remote, &client),
-            Verb::Pause { name, scope } => set_paused(&remote, &client, &name, &scope, true),
-            Verb::Resume { name, scope } => set_paused(&remote, &client, &name, &scope, false),
+            Verb::Pause(pause) => pause.run(&remote, &client, true),
+            Verb::Resume(resume) => resume.run(&remote, &client, false),
             Verb::Delete(delete) => delete.run(&remote, &client),
         }
     }
@@ -269,24 +258,6 @@ pub(super) fn deletes_foreign_acls(configs: impl Iterator<Item = (String, String
         .iter()
         .zip(wanted)
         .all(|(key, wanted)| configs.get(*key).is_some_and(|value| value.trim().eq_ignore_ascii_case(wanted)))
-}
-
-fn set_paused(
-    remote: &Remote,
-    client: &Client,
-    name: &str,
-    scope: &Scope,
-    paused: bool,
-) -> Result<(), Failure> {
-    let (value, operation) = match paused {
-        true => (Some("true".to_owned()), ConfigOperation::Set),
-        false => (None, ConfigOperation::Delete),
-    };
-    let change = ConfigChange { name: catalog::Link::PAUSED_KEY.to_owned(), value, operation };
-    let path = format!("{}/configs:alter", find(client, name, scope)?);
-    let found = client.put(&path, &AlterConfigs { data: vec![change] })?;
-    print_message(&format!("{} link '{name}'.", if paused { "Paused" } else { "Resumed" }));
-    output::show(remote.output, &found["data"], String::new)
 }
 
 fn config_table(rows: &[LinkConfigRow]) -> String {

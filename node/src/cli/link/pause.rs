@@ -1,0 +1,42 @@
+//! `lockstep link pause` and `lockstep link resume`.
+
+use clap::Args;
+
+use super::find;
+use crate::api::types::{AlterConfigs, ConfigChange, ConfigOperation};
+use crate::cli::client::Client;
+use crate::cli::failure::Failure;
+use crate::cli::output::{self, print_message};
+use crate::cli::{Remote, Scope};
+
+#[derive(Debug, Args)]
+pub struct Pause {
+    /// Name of the link
+    name: String,
+    #[command(flatten)]
+    scope: Scope,
+    /// Validate the request without applying it
+    #[arg(long)]
+    dry_run: bool,
+}
+
+impl Pause {
+    pub fn run(self, remote: &Remote, client: &Client, paused: bool) -> Result<(), Failure> {
+        let (value, operation) = match paused {
+            true => (Some("true".to_owned()), ConfigOperation::Set),
+            false => (None, ConfigOperation::Delete),
+        };
+        let change = ConfigChange { name: catalog::Link::PAUSED_KEY.to_owned(), value, operation };
+        let link = find(client, &self.name, &self.scope)?;
+        let path = format!("{link}/configs:alter?validate_only={}", self.dry_run);
+        let found = client.put(&path, &AlterConfigs { data: vec![change] })?;
+        let action = match (self.dry_run, paused) {
+            (false, true) => "Paused",
+            (false, false) => "Resumed",
+            (true, true) => "Would pause",
+            (true, false) => "Would resume",
+        };
+        print_message(&format!("{action} link '{}'.", self.name));
+        output::show(remote.output, &found["data"], String::new)
+    }
+}
