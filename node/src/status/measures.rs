@@ -15,6 +15,8 @@ use crate::api::types::LagSum;
 
 /// A limit counts as active if it has held back a write within this time.
 const THROTTLED_WITHIN: Duration = Duration::from_secs(10);
+/// Short waits are normal under load. A limit is reported only while a partition is at least this far behind.
+const THROTTLED_FROM_LAG_MS: i64 = 1_000;
 
 /// The measures of the links that were requested from one node.
 pub type NodeMeasures = BTreeMap<LinkId, LinkMeasures>;
@@ -84,7 +86,17 @@ pub fn read(registry: &StatusRegistry, links: &[LinkId]) -> NodeMeasures {
         });
         link.topics.insert(mirror.topic.to_string(), partitions.collect());
     }
+    measures.values_mut().for_each(LinkMeasures::drop_harmless_limit);
     measures
+}
+
+impl LinkMeasures {
+    fn drop_harmless_limit(&mut self) {
+        let is_current = |one: &PartitionMeasure| one.lag_ms.is_some_and(|ms| ms < THROTTLED_FROM_LAG_MS);
+        if self.topics.values().flatten().all(is_current) {
+            self.throttled_by = None;
+        }
+    }
 }
 
 /// The measures of the nodes that sent theirs. A silent node and a node of an older version send none.
@@ -123,6 +135,18 @@ fn partition_lag(measure: PartitionMeasure, has_failed: bool) -> LagSum {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_limit_is_reported_only_if_a_partition_may_be_behind() {
+        for (lag_ms, is_reported) in [(Some(999), false), (Some(1_000), true), (None, true)] {
+            let partitions =
+                [Some(0), lag_ms].map(|lag_ms| PartitionMeasure { lag_ms, ..Default::default() });
+            let topics = BTreeMap::from([("orders".to_owned(), partitions.to_vec())]);
+            let mut link = LinkMeasures { topics, throttled_by: Some("cap".into()), ..Default::default() };
+            link.drop_harmless_limit();
+            assert_eq!(link.throttled_by.is_some(), is_reported, "{lag_ms:?}");
+        }
+    }
 
     #[test]
     fn one_unknown_or_failed_partition_makes_the_sum_unknown() {
