@@ -113,6 +113,20 @@ impl Browser {
         self.act(&format!("//select[@name='{name}']/option[@value='{value}']"), &[("click", json!({}))])
     }
 
+    /// Clicks the checkbox with this name or label.
+    pub fn tick(&self, name: &str) -> Result<()> {
+        let path = format!("//input[@type='checkbox'][@name='{name}' or @aria-label='{name}']");
+        self.act(&path, &[("click", json!({}))])
+    }
+
+    /// Presses these keys one after the other, wherever the focus is.
+    pub fn press(&self, keys: &str) -> Result<()> {
+        let stroke = |key: char| ["keyDown", "keyUp"].map(|kind| json!({"type": kind, "value": key}));
+        let strokes: Vec<Value> = keys.chars().flat_map(stroke).collect();
+        self.send("/actions", &json!({"actions": [{"type": "key", "id": "keyboard", "actions": strokes}]}))
+            .map(drop)
+    }
+
     /// Returns the messages of the browser's console since the last call. They include uncaught errors and violations
     /// of the content security policy.
     pub fn take_log(&self) -> Result<Vec<Value>> {

@@ -21,7 +21,7 @@ export function setLinkPaused(at, isPaused) {
       about: isPaused ? 'The link stops mirroring and syncing. You can still fail over its topics.' : 'The link continues where it stopped.',
       command: linkCommand(verb.toLowerCase(), at),
       button: verb,
-      ...alter(at, [{ name: 'cluster.link.paused', value: String(isPaused) }], '&validate_link=false'),
+      ...alter(at, [{ name: 'cluster.link.paused', ...(isPaused ? { value: 'true' } : { operation: 'DELETE' }) }], '&validate_link=false'),
     }),
   });
 }

@@ -13,8 +13,11 @@ export function eventsPage() {
 }
 
 const subject = event => [event.link ?? event.cluster, event.topic, event.node].filter(Boolean).join(' / ');
-const author = event => event.key ?? [words(event.asked_by), event.asked_at].filter(Boolean).join(' at ');
-const details = event => [event.cause && words(event.cause), event.cause_message ?? event.changed_configs.join(', '),
+const author = ({ key, asked_by, asked_at }) =>
+  key ?? (asked_by === 'NODE' && asked_at ? asked_at : [words(asked_by), asked_at].filter(Boolean).join(' at '));
+/** A cause such as `PAUSE_ASKED` reads as "Pause requested". */
+const cause = event => event.cause && words(event.cause).replace(/ asked$/, ' requested');
+const details = event => [cause(event), event.cause_message ?? event.changed_configs.join(', '),
   event.attempts > 1 && `${event.attempts} attempts`].filter(Boolean).join(' · ');
 
 /** `filter` has the query parameters of the API's list. */

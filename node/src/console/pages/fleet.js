@@ -22,7 +22,7 @@ export function fleetPage() {
 function nodeTable({ nodes }) {
   const moving = ({ leaving, coming }) => leaving + coming > 0 && h('p.reason', `${leaving} leaving, ${coming} coming`);
   return table('nodes', {
-    rows: nodes,
+    rows: nodes.toSorted((a, b) => a.name.localeCompare(b.name)),
     columns: [
       { title: 'Node', style: 'main', cell: node => [node.name, h('p.reason', sentence(node.state_message ?? ''))], sort: node => node.name },
       { title: 'State', cell: node => badge(node.state), sort: node => node.state },

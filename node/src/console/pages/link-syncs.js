@@ -87,10 +87,10 @@ export function throttlingTab(at, link, topics) {
   const limit = ({ throttled_by }) => (throttled_by ? badge('THROTTLED', LIMITS[throttled_by] ?? throttled_by) : badge('OK', 'Not throttled'));
   const budget = ({ budget_bytes_per_second: bytes }) => (bytes == null ? muted('Unlimited') : rate(bytes));
   return [h('div.padded', settings(at, /^(throttle|throughput)\./)), loaded(topics, ({ throttles }) => table('write limits', {
-    rows: throttles,
+    rows: throttles.toSorted((a, b) => a.node.localeCompare(b.node)),
     columns: [
       { title: 'Node', style: 'main', cell: row => row.node },
-      { title: 'Held back in the last 10 s by', cell: limit },
+      { title: 'Held back by', cell: limit },
       { title: 'Budget for the destination', style: 'number', cell: budget },
     ],
   }))];

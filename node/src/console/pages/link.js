@@ -69,5 +69,5 @@ function charts({ samples, interval_ms }) {
       chart({ title: 'Throughput', samples, field: 'bytes_per_second', format: rate, floor: 1_000 }),
       chart({ title: 'Lag in records', samples, field: 'lag', format: compact, floor: 10 }),
       chart({ title: 'Lag in time', samples, field: 'lag_ms', format: duration, floor: 2_000 })),
-    h('p.caption', `${period} Shaded times are unknown.`));
+    h('p.caption', `${period} An amber band marks a time without figures.`));
 }

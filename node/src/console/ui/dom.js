@@ -61,7 +61,8 @@ function patch(old, wanted, namespace, mounted) {
 
 function setProp(element, name, value) {
   if (name === 'key' || name === 'mounted') return;
-  if (name.startsWith('on')) element[name] = value ?? null;
+  // The browser cancels an event whose handler returns false, so the result is dropped.
+  if (name.startsWith('on')) element[name] = value ? event => void value(event) : null;
   else if (name === 'checked') element.checked = Boolean(value);
   else if (name === 'vars') Object.entries(value ?? {}).forEach(([key, text]) => element.style.setProperty(key, text));
   else if (value == null || value === false) element.removeAttribute(name);

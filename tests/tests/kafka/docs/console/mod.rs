@@ -1,5 +1,7 @@
 //! Tests the web console in headless Chromium, against a node with API keys and two embedded clusters.
 
+mod links;
+
 use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -39,6 +41,9 @@ fn an_operator_signs_in_links_two_clusters_fails_over_and_fails_back() {
             east.cluster.with(|state| state.create_topic(topic, 2, 1, TopicConfigs::default()));
             write_records(&east.bootstrap, topic, 0, 100, Batching::Large)?;
         }
+        for cluster in [&east, &west] {
+            cluster.cluster.with(|state| state.acls = Some(Default::default()));
+        }
         let path = |name: &str| scenario.directory().join(name).display().to_string();
         let mut node = Node::prepare(find_binary()?, "node-1", scenario.directory())?;
         let create_key = |name, role| {
@@ -55,16 +60,25 @@ fn an_operator_signs_in_links_two_clusters_fails_over_and_fails_back() {
         desk.sign_in("alice:wrong", "the API key is not valid")?;
         desk.sign_in(&admin, "Register your first cluster")?;
         desk.create().context("create clusters, a link and mirrors")?;
+        desk.use_the_keyboard().context("use the keyboard")?;
+        desk.pause_and_resume_the_link().context("pause the link")?;
+        desk.turn_on_the_acl_sync().context("sync ACLs")?;
         desk.promote().context("promote")?;
         desk.pause_and_fall_behind().context("pause")?;
         desk.visit_every_page().context("visit every page")?;
         desk.fail_over().context("fail over")?;
         desk.fail_back_and_delete().context("fail back")?;
+        desk.reverse().context("reverse")?;
+        desk.delete_the_link_back().context("delete a link")?;
+        desk.choose_a_relay().context("choose a relay")?;
         desk.browser.click("Sign out")?;
         desk.sign_in(&viewer, "victor")?;
         desk.go(LINK_PAGE, "Throughput")?;
         let buttons = desk.browser.run("return document.querySelectorAll('[data-role]:enabled').length")?;
         ensure!(buttons == 0, "a viewer is offered {buttons} changes");
+        desk.browser.click("Sign out")?;
+        desk.sign_in(&admin, "alice")?;
+        desk.unregister().context("unregister a cluster")?;
         desk.check_the_policy()
     });
 }
@@ -90,6 +104,13 @@ impl Desk {
     fn status(&self, link: &str, topic: &str) -> Result<Value> {
         let mirror = self.cli(&format!("mirror describe {topic} --link {link} --output json"))?;
         Ok(serde_json::from_str::<Value>(&mirror)?["mirror_status"].take())
+    }
+
+    fn wait_for_status(&self, link: &str, topic: &str, status: &str) -> Result<()> {
+        wait_until(&format!("'{topic}' is {status}"), LIMIT, || {
+            ensure!(self.status(link, topic)? == status);
+            Ok(())
+        })
     }
 
     /// Waits for the dry run, and checks that the CLI accepts the command line that the dialog shows.
@@ -176,10 +197,7 @@ impl Desk {
             self.browser.click(action)?;
             self.review(&format!("lockstep mirror {} orders", action.to_lowercase()))?;
             self.browser.click(action)?;
-            wait_until(status, LIMIT, || {
-                ensure!(self.status("east-west", "orders")? == status);
-                Ok(())
-            })?;
+            self.wait_for_status("east-west", "orders", status)?;
         }
         self.cli("mirror pause orders --link east-west")?;
         self.browser.wait_for("Paused")?;
@@ -192,7 +210,7 @@ impl Desk {
         let pages = [
             (LINK_PAGE.to_owned(), "less than an hour"),
             (tab("topics/orders"), "node-1"),
-            (tab("acls"), "ACL sync is off"),
+            (tab("acls"), "acl.filters"),
             (tab("tasks"), "Topic configs"),
             (tab("throttling"), "Not throttled"),
             (tab("events"), "alice"),
