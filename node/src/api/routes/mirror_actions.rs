@@ -7,8 +7,9 @@ use std::collections::BTreeSet;
 
 use axum::Json;
 use axum::http::{StatusCode, Uri};
-use catalog::{Action, Catalog, Link, MirrorKey};
+use catalog::{Action, Catalog, Command, Link, MirrorKey};
 use consensus::SubmitError;
+use futures_util::future::join_all;
 use regex::RegexBuilder;
 use serde::Deserialize;
 use utoipa::IntoParams;
@@ -21,6 +22,9 @@ use crate::api::{Api, find_link, views};
 /// The maximum number of topics in one request. Each topic needs one durable write, which takes a fraction of
 /// a millisecond.
 const TOPICS_MAX: usize = 1_000;
+/// The maximum number of actions that a request proposes at once. Nodes then react to them together, and each
+/// reaction takes time in proportion to the link's topics.
+const CONCURRENT_PROPOSALS_MAX: usize = 128;
 /// The maximum compiled size of a name pattern. Patterns for Kafka topic names need far less.
 const PATTERN_BYTES_MAX: usize = 1024 * 1024;
 
@@ -148,12 +152,18 @@ async fn alter(
     let link = find_link(&applied.catalog, &cluster, &link)?;
     let topics = select_topics(link, body, query.validate_only)?;
     let mut rows = TopicResults::new(api, (&applied.catalog, link), query.validate_only, topics.len());
-    for topic in topics {
+    let mut actions = topics.into_iter().map(|topic| {
         let action = match link.mirrors.contains_key(topic.as_str()) {
             true => Ok(action(link.key(&topic.as_str().into()))),
             false => Err(ApiError::no_mirror(&topic, &link.name)),
         };
-        rows.submit(topic, action).await?;
+        (topic, action)
+    });
+    // The first topic goes alone, so that a fleet without a leader refuses the whole request.
+    while actions.len() > 0 {
+        let count = rows.data.len().clamp(1, CONCURRENT_PROPOSALS_MAX);
+        let together = actions.by_ref().take(count).collect();
+        rows.submit_together(together).await?;
     }
     Ok(rows.into_page(uri))
 }
@@ -170,6 +180,8 @@ pub(crate) struct TopicResults<'a> {
     /// True if submitting an earlier topic's action failed without a decision from the catalog.
     has_submit_error: bool,
     given_up: bool,
+    /// The copy of the catalog to which a dry run applies its actions.
+    trial: Option<Catalog>,
 }
 
 impl<'a> TopicResults<'a> {
@@ -190,6 +202,7 @@ impl<'a> TopicResults<'a> {
             is_single_topic: is_alone,
             has_submit_error: false,
             given_up: false,
+            trial: None,
         }
     }
 
@@ -201,31 +214,64 @@ impl<'a> TopicResults<'a> {
     /// the first topic and its action was certainly not applied, so that the request can be repeated
     /// unchanged.
     pub async fn submit(&mut self, topic: String, action: ApiResult<Action>) -> ApiResult<()> {
-        let outcome = match action {
-            Ok(action) if self.validate_only => self.api.dry_run(self.catalog, action),
-            Ok(_) if self.given_up => Err(ApiError::new(
-                StatusCode::SERVICE_UNAVAILABLE,
-                "not attempted: the fleet did not respond for the preceding topics; repeat the request",
-            )),
-            Ok(action) => match self.api.propose(action).await {
-                Ok(_) => Ok(()),
-                Err(SubmitError::Refused(refusal)) => Err(refusal.into()),
-                Err(other) => {
+        self.submit_together(vec![(topic, action)]).await
+    }
+
+    /// Works like [`Self::submit`] for several topics, whose actions are proposed concurrently.
+    async fn submit_together(&mut self, actions: Vec<(String, ApiResult<Action>)>) -> ApiResult<()> {
+        if self.validate_only || self.given_up {
+            for (topic, action) in actions {
+                let outcome = action.and_then(|action| self.without_proposing(action));
+                self.add_row(topic, outcome.err());
+            }
+            return Ok(());
+        }
+        let (api, had_submit_error) = (self.api, self.has_submit_error);
+        let propose = |(topic, action): (String, ApiResult<Action>)| async move {
+            match action {
+                Ok(action) => (topic, Ok(api.propose(action).await)),
+                Err(error) => (topic, Err(error)),
+            }
+        };
+        for (topic, outcome) in join_all(actions.into_iter().map(propose)).await {
+            let refusal = match outcome {
+                Ok(Ok(_)) => None,
+                Ok(Err(SubmitError::Refused(refusal))) => Some(refusal.into()),
+                Ok(Err(other)) => {
                     let error = ApiError::from(other);
                     let is_in_doubt = error.code == IN_DOUBT;
                     if self.is_single_topic || self.data.is_empty() && !is_in_doubt {
                         return Err(error);
                     }
-                    // The first unknown outcome may be a Raft election, so the next topic is still tried and
-                    // waits for the new leader. After a second error, or if there is no leader, the remaining
-                    // topics are skipped.
-                    self.given_up = std::mem::replace(&mut self.has_submit_error, true) || !is_in_doubt;
-                    Err(error)
+                    // The first unknown outcomes may be due to a Raft election, so the next topics are still
+                    // tried and wait for the new leader. If those fail too, or if there is no leader, the
+                    // remaining topics are skipped.
+                    self.given_up |= had_submit_error || !is_in_doubt;
+                    self.has_submit_error = true;
+                    Some(error)
                 }
-            },
-            Err(error) => Err(error),
-        };
-        let refusal = outcome.err();
+                Err(error) => Some(error),
+            };
+            self.add_row(topic, refusal);
+        }
+        Ok(())
+    }
+
+    /// Returns the outcome of an action in a dry run, or after the request has given up.
+    fn without_proposing(&mut self, action: Action) -> ApiResult<()> {
+        if self.given_up {
+            return Err(ApiError::new(
+                StatusCode::SERVICE_UNAVAILABLE,
+                "not attempted: the fleet did not respond for the preceding topics; repeat the request",
+            ));
+        }
+        // A copy for each topic would make the time grow with the square of their number.
+        let trial = self.trial.get_or_insert_with(|| self.catalog.clone());
+        trial.apply(Command { at_ms: self.api.clock.now_ms(), action })?;
+        Ok(())
+    }
+
+    fn add_row(&mut self, topic: String, refusal: Option<ApiError>) {
         let path = views::mirror_path(self.link, &topic);
         let mirror = self.link.mirrors.get(topic.as_str());
         let (uncleaned_fillers, follower_fillers) =
@@ -239,7 +285,6 @@ impl<'a> TopicResults<'a> {
             ..AlterMirrorRow::default()
         };
         self.data.push(views::resource("KafkaAlterMirrorData", path, row));
-        Ok(())
     }
 
     pub fn into_page(self, uri: &Uri) -> Json<Page<AlterMirrorRow>> {
