@@ -11,6 +11,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use crate::clusters::broker_limits::{self, BrokerLimits};
+use crate::clusters::source_reads::SourceReads;
 use crate::config::link::{FetchSettings, GapFill, LinkSettings};
 use crate::fleet::lease::NodeLease;
 use crate::status::link_metrics::LinkMetrics;
@@ -68,6 +69,7 @@ pub struct LinkClusters {
     /// Separate clients for group offsets and other slow requests, so that those requests delay nothing else.
     group_source: Client,
     group_destination: Client,
+    pub(crate) source_reads: SourceReads,
 }
 
 impl LinkClusters {
@@ -94,6 +96,7 @@ impl LinkClusters {
             metadata: watch::Sender::default(),
             topics: watch::Sender::default(),
             refresh: Notify::new(),
+            source_reads: SourceReads::default(),
         })
     }
 
@@ -194,6 +197,16 @@ impl LinkClusters {
             changed
         });
         if changed {
+            self.request_refresh();
+        }
+    }
+
+    /// Works like [`Self::set_topics`], but leaves the metadata of removed topics in the cache until the next refresh.
+    /// When thousands of mirrors stop, each would otherwise cause a refresh of all the others.
+    pub fn set_topics_while_stopping(&self, topics: LinkTopics) {
+        let before = self.topics.send_replace(topics);
+        let now = self.topics.borrow();
+        if !(now.source.is_subset(&before.source) && now.destination.is_subset(&before.destination)) {
             self.request_refresh();
         }
     }

@@ -303,8 +303,8 @@ impl StopJob {
                 let mut ended =
                     fence::end_mirror(self.clusters.destination(), &self.key, mirror, gate, retry_state)
                         .await?;
-                let ends = tokio::time::timeout(SOURCE_LIMIT, self.source_ends(mirror)).await;
-                let ends = ends.ok().flatten().unwrap_or_default();
+                let ends = self.clusters.source_reads.run(SOURCE_LIMIT, self.source_ends(mirror)).await;
+                let ends = ends.unwrap_or_default();
                 for (partition, end) in (0..).zip(&mut ended.ends) {
                     end.source_end = ends.get(&partition).copied();
                 }
@@ -333,8 +333,9 @@ impl StopJob {
                 chained_source::held_configs_after_stop(&applied.catalog, link, &mirror.source_topic)
             });
             let source = configs::read_held_at_source(self.clusters.source(), mirror);
-            let source = tokio::time::timeout(SOURCE_LIMIT, source).await.ok().flatten();
+            let source = self.clusters.source_reads.run(SOURCE_LIMIT, source).await;
             let source = source.map(|source| upstream.unwrap_or(source));
+            self.set_waiting("its ACLs and topic configs to be written".into());
             let _writes = self.locks.sync_writes().write().await;
             let Self { clusters, catalog, key, .. } = self;
             remarks.extend(

@@ -325,7 +325,11 @@ impl LinkSupervisorState {
             self.stop_all(myself);
             return;
         }
-        self.clusters.set_topics(topics(&self.link));
+        if self.link.mirrors.values().any(|m| m.status == MirrorStatus::PendingStopped && m.is_fenced()) {
+            self.clusters.set_topics_while_stopping(topics(&self.link));
+        } else {
+            self.clusters.set_topics(topics(&self.link));
+        }
         let running: RunningEpochs =
             self.partitions.iter().map(|(key, p)| (key.clone(), p.assignment_epoch)).collect();
         let plan = plan::plan(&self.link, self.node_context.node, &running, &self.leaving);

@@ -1,0 +1,78 @@
+//! The queue in which stopping mirrors read their source. Only many simultaneous stops ever wait in it.
+
+use std::time::Duration;
+
+use tokio::sync::{Semaphore, watch};
+use tokio::time::{sleep, timeout};
+
+/// A source answers this many stops well within the time limit of one read.
+const SOURCE_READS_MAX: usize = 64;
+/// A slow source must not delay a failover for longer than this.
+const QUEUE_TIME_MAX: Duration = Duration::from_secs(30);
+
+/// Limits the concurrent reads from the source, so that they do not time out behind each other.
+pub struct SourceReads {
+    permits: Semaphore,
+    /// Signals each read that has timed out.
+    timeouts: watch::Sender<()>,
+}
+
+impl Default for SourceReads {
+    fn default() -> Self {
+        Self { permits: Semaphore::new(SOURCE_READS_MAX), timeouts: watch::Sender::default() }
+    }
+}
+
+impl SourceReads {
+    /// Runs `read` for at most `limit`, when it is its turn. The source may be lost, so one timeout ends the wait of
+    /// all queued reads.
+    pub async fn run<T>(&self, limit: Duration, read: impl Future<Output = Option<T>>) -> Option<T> {
+        let mut timeouts = self.timeouts.subscribe();
+        let _permit = tokio::select! {
+            biased;
+            permit = self.permits.acquire() => permit.ok(),
+            _ = timeouts.changed() => None,
+            () = sleep(QUEUE_TIME_MAX) => None,
+        };
+        timeout(limit, read).await.inspect_err(|_| self.timeouts.send_replace(())).ok().flatten()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::future::join_all;
+    use tokio::time::Instant;
+
+    use super::*;
+
+    const LIMIT: Duration = Duration::from_secs(2);
+
+    /// Runs 5,000 reads at once. Returns the number that succeeded, and the time that all took.
+    async fn read_all<F: Future<Output = ()>>(read: impl Fn() -> F) -> (usize, Duration) {
+        let (reads, started) = (SourceReads::default(), Instant::now());
+        let one = || async {
+            read().await;
+            Some(())
+        };
+        let results = join_all((0..5_000).map(|_| reads.run(LIMIT, one()))).await;
+        (results.iter().flatten().count(), started.elapsed())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_source_that_answers_one_read_at_a_time_answers_all() {
+        let connection = tokio::sync::Mutex::new(());
+        let (succeeded, _) = read_all(|| async {
+            let _turn = connection.lock().await;
+            sleep(Duration::from_millis(4)).await;
+        })
+        .await;
+        assert_eq!(succeeded, 5_000);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_lost_or_slow_source_delays_the_reads_for_a_bounded_time() {
+        assert_eq!(read_all(std::future::pending).await, (0, 2 * LIMIT));
+        let (succeeded, time) = read_all(|| sleep(LIMIT / 2)).await;
+        assert!(succeeded == 5_000 && time <= QUEUE_TIME_MAX + LIMIT, "{succeeded} in {time:?}");
+    }
+}
