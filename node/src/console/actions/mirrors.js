@@ -9,7 +9,9 @@ import { openDialog } from './dialog.js';
 import { progress, refusals } from './progress.js';
 
 /** The node takes 1,000 topics in one request. Fewer keep a request well within its time limit. */
-const TOPICS_PER_REQUEST = 200;
+const TOPICS_PER_REQUEST = 500;
+/** If an action covers all topics of a link and they are more than this, the command line has a pattern. */
+const NAMED_MAX = 10;
 
 const describe = names => (names.length === 1 ? names[0] : count(names.length, 'topic'));
 const nameOf = row => row.mirror_topic_name;
@@ -56,7 +58,7 @@ function planFor(at, names, { verb, route = verb, query = '', flags, extra, revi
   const target = isDryRun => `${at.kafka}/mirrors:${route}?validate_only=${isDryRun}${query}`;
   return {
     ...rest,
-    command: commandLine('mirror', verb, names, at.flags, flags),
+    command: commandLine('mirror', verb, names.length > NAMED_MAX && names.length === at.topicCount ? ['--pattern', '.*'] : names, at.flags, flags),
     confirm: isFinal && (names.length === 1 && !rest.isWholeLink ? names[0] : at.name),
     async dryRun() {
       const rows = await send(target(true), names);

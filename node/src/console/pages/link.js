@@ -31,6 +31,7 @@ const TABS = [
 export function linkPage(at, tab = 'topics') {
   const [link, topics, history] = [poll(`${at.kafka}?include_tasks=true`, 3_000), poll(`${at.own}/topics`), poll(`${at.own}/history`, 5_000)];
   const [current, , view] = TABS.find(([name]) => name === tab) ?? TABS[0];
+  const counted = { ...at, topicCount: topics.data?.topics.length };
   const isPaused = link.data?.link_state === 'PAUSED';
   const header = pageHeader({
     trail: [['Overview', '#/']],
@@ -46,9 +47,9 @@ export function linkPage(at, tab = 'topics') {
   const tabLink = ([name, label]) => h('a', { href: `${at.page}/${name}`, 'aria-current': name === current && 'page' }, label);
   return [header, loaded(link, row => [
     row.health_reason && notice(tone(row.health), sentence(row.health_reason)),
-    topics.data && recoveryPoint(at, topics),
+    topics.data && recoveryPoint(counted, topics),
     loaded(history, charts),
-    card(null, [h('nav.tabs', { 'aria-label': 'Parts of the link' }, TABS.map(tabLink)), h('div', { key: current }, view(at, row, topics))]),
+    card(null, [h('nav.tabs', { 'aria-label': 'Parts of the link' }, TABS.map(tabLink)), h('div', { key: current }, view(counted, row, topics))]),
   ])];
 }
 

@@ -1,5 +1,5 @@
 //! Tests of what an operator looks at: alerts, the dashboard and the terminal. They use the embedded cluster.
 
-mod embedded;
+pub(crate) mod embedded;
 mod monitoring;
 mod terminal;

@@ -1,6 +1,7 @@
 //! Tests the web console in headless Chromium, against a node with API keys and two embedded clusters.
 
 mod links;
+mod many_topics;
 
 use std::net::Ipv4Addr;
 use std::sync::atomic::{AtomicBool, Ordering};
