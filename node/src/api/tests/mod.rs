@@ -10,6 +10,7 @@ mod events;
 mod fail_back;
 mod group_offsets;
 mod link_deletion;
+mod mirror_actions;
 mod openapi;
 mod relays;
 mod resources;

@@ -171,7 +171,7 @@ async fn parameters_and_bodies_are_those_of_the_handlers() {
     let create = &description["paths"]["/kafka/v3/clusters/{cluster}/links"]["post"];
     let in_query = create["parameters"].as_array().expect("parameters").iter().filter(|p| p["in"] == "query");
     let names: Vec<&Value> = in_query.map(|p| &p["name"]).collect();
-    assert_eq!(names, ["link_name", "validate_only", "validate_link"]);
+    assert_eq!(names, ["link_name", "validate_only", "validate_link", "half"]);
     let body = &create["requestBody"]["content"]["application/json"]["schema"]["$ref"];
     assert_eq!(body, "#/components/schemas/CreateLink");
     let lag = &description["components"]["schemas"]["LagRow"]["properties"]["lag"]["type"];

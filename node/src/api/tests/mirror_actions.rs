@@ -1,0 +1,30 @@
+//! Tests a request that acts on many mirror topics.
+
+use catalog::MirrorStatus;
+use serde_json::{Value, json};
+
+use super::{MIRRORS, TestNode};
+
+#[tokio::test]
+async fn each_topic_gets_its_own_result_in_order_and_a_dry_run_changes_nothing() {
+    let node = TestNode::with_mirror().await;
+    let names: Vec<String> = (0..30).map(|number| format!("topic-{number:02}")).collect();
+    let is_mirror = |index: usize| !index.is_multiple_of(7);
+    for (_, name) in names.iter().enumerate().filter(|(index, _)| is_mirror(*index)) {
+        assert_eq!(node.post(MIRRORS, json!({ "source_topic_name": name })).await.status, 201);
+        node.mark_mirror_ready(name).await;
+    }
+    let result = |(index, name)| json!([name, (!is_mirror(index)).then_some(40403)]);
+    let expected: Vec<Value> = names.iter().enumerate().map(result).collect();
+    for (is_dry_run, paused) in [(true, 0), (false, 25)] {
+        let path = format!("{MIRRORS}:pause?validate_only={is_dry_run}");
+        let reply = node.post(&path, json!({ "mirror_topic_names": names })).await;
+        let rows = reply.body["data"].as_array().expect("rows").iter();
+        let results: Vec<Value> =
+            rows.map(|row| json!([row["mirror_topic_name"], row["error_code"]])).collect();
+        assert_eq!(results, expected);
+        let catalog = node.catalog();
+        let mirrors = catalog.link_on("west", "east-west").expect("the link").mirrors.values();
+        assert_eq!(mirrors.filter(|mirror| mirror.status == MirrorStatus::Paused).count(), paused);
+    }
+}
