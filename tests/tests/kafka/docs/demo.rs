@@ -292,9 +292,11 @@ fn table_fits_sixty_columns_and_redraws_in_place() {
 #[test]
 fn redrawing_stops_when_the_terminal_is_too_small() {
     Scenario::run("demo-resized", |scenario| {
-        // The brackets keep the pattern from matching this command, which `script` also writes to the file.
+        // The terminal narrows once a table with a running partition has been drawn over. The brackets keep the
+        // pattern from matching this command, which `script` also writes to the file.
         let narrowed = "stty cols 60 rows 24; \
-            (until grep -q 'RUNN[I]NG' \"$TMPDIR/screen\"; do sleep 0.1; done; stty cols 40 < /dev/tty) & ";
+            (until sed -n '/RUNN[I]NG/,$p' \"$TMPDIR/screen\" | grep -qF '[0J'; do sleep 0.1; done; \
+            stty cols 40 < /dev/tty) & ";
         let text = on_terminal(scenario, narrowed)?;
         let (drawn, after) = text.rsplit_once("\x1b[0J").context("nothing is drawn over")?;
         ensure!(drawn.contains("RUNNING") && after.contains(" verified, lag "), "{text}");
