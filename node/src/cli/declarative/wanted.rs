@@ -41,7 +41,12 @@ impl<'a> Reader<'a> {
         self.check(&place, names::check_name("name", &name.name));
         let mut entries = self.entries(&place, &spec.configs);
         entries.extend(spec.source.map(|value| ConfigEntry { name: keys::SOURCE_CLUSTER.into(), value }));
-        let (checked, source) = self.check(&place, keys::check_half_link(&entries)).unwrap_or_default();
+        let checked = keys::check_half_link(&entries).map_err(|mut error| {
+            // The API calls the file's field `source` by the name of its config key.
+            error.message = error.message.replace(&format!("{}: ", keys::SOURCE_CLUSTER), "source: ");
+            error
+        });
+        let (checked, source) = self.check(&place, checked).unwrap_or_default();
         self.warnings.extend(checked.warnings.iter().map(|warning| format!("{place}: {warning}")));
         let mut link = Link { source, configs: checked.configs, ..Link::default() };
         for spec in spec.mirrors {
@@ -68,9 +73,7 @@ impl<'a> Reader<'a> {
 
     fn check<T>(&mut self, place: &str, result: ApiResult<T>) -> Option<T> {
         if let Err(error) = &result {
-            // The API takes a link's field `source` as a config key.
-            let message = error.message.replace(keys::SOURCE_CLUSTER, "source");
-            self.problems.extend(message.lines().map(|line| format!("{place}: {line}")));
+            self.problems.extend(error.message.lines().map(|line| format!("{place}: {line}")));
         }
         result.ok()
     }
