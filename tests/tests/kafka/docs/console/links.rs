@@ -2,8 +2,6 @@
 
 use anyhow::{Result, ensure};
 use broker::Acl;
-use tests::support::browser::LIMIT;
-use tests::wait_until;
 
 use super::{Desk, LINK_PAGE, MARKUP_GROUP};
 
@@ -89,10 +87,10 @@ impl Desk {
         self.browser.click("Review")?;
         self.review("--failover-mirrors")?;
         self.confirm("west-east", "Delete link")?;
-        wait_until("the link is gone", LIMIT, || {
-            ensure!(!self.cli("link list")?.contains("west-east"));
-            Ok(())
-        })
+        // The console goes to the overview when the request ends. That must precede the next step's navigation.
+        self.browser.wait_for("Worst first")?;
+        ensure!(!self.cli("link list")?.contains("west-east"), "the link still exists");
+        Ok(())
     }
 
     pub(super) fn choose_a_relay(&self) -> Result<()> {
