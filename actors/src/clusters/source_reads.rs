@@ -5,9 +5,9 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{sleep, timeout};
 
-/// A source answers this many stops well within the time limit of one read.
+/// The maximum number of stops that read the source at the same time.
 const SOURCE_READS_MAX: usize = 64;
-/// A slow source must not delay a failover for longer than this.
+/// The longest wait for a turn. A stop reads twice, so a slow source can delay it by twice this time.
 const QUEUE_TIME_MAX: Duration = Duration::from_secs(30);
 
 /// Limits the concurrent reads from the source, so that they do not time out behind each other.

@@ -22,8 +22,8 @@ use crate::api::{Api, find_link, views};
 /// The maximum number of topics in one request. Each topic needs one durable write, which takes a fraction of
 /// a millisecond.
 const TOPICS_MAX: usize = 1_000;
-/// The maximum number of actions that a request proposes at once. Nodes then react to them together, and each
-/// reaction takes time in proportion to the link's topics.
+/// The maximum number of actions that a request proposes at once. Raft applies them in batches, which saves time
+/// because a node scans all of the link's topics after each batch.
 const CONCURRENT_PROPOSALS_MAX: usize = 128;
 /// The maximum compiled size of a name pattern. Patterns for Kafka topic names need far less.
 const PATTERN_BYTES_MAX: usize = 1024 * 1024;

@@ -33,7 +33,8 @@ impl Connector {
     pub fn add_keys(self, settings: &mut Settings, flow: &str, keys: Vec<Setting>) {
         for Setting { key, value, label, .. } in keys {
             let is_about_groups = ["group.filter", "groups", "sync.group"].iter().any(|s| key.starts_with(s));
-            match self == if is_about_groups { Self::Checkpoint } else { Self::Source } {
+            let reader = if is_about_groups { Self::Checkpoint } else { Self::Source };
+            match self == reader {
                 true => settings.add(format!("{flow}{key}"), &value, label),
                 false => settings.add_unused(label),
             }
