@@ -152,6 +152,7 @@ mod tests {
             adopted: None,
             overridden_source_configs: Default::default(),
             replaced_configs: Default::default(),
+            risks: Default::default(),
             writers: Default::default(),
         };
         Link {
@@ -164,6 +165,7 @@ mod tests {
             configs: Default::default(),
             mirrors: BTreeMap::from([("orders".into(), Arc::new(mirror))]),
             has_used_filler_records: false,
+            risks: Default::default(),
         }
     }
 

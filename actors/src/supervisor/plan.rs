@@ -195,6 +195,7 @@ mod tests {
             adopted: None,
             overridden_source_configs: BTreeMap::new(),
             replaced_configs: Default::default(),
+            risks: Default::default(),
             writers: Default::default(),
         };
         Link {
@@ -207,6 +208,7 @@ mod tests {
             configs: Default::default(),
             mirrors: BTreeMap::from([("orders".into(), Arc::new(mirror))]),
             has_used_filler_records: false,
+            risks: Default::default(),
         }
     }
 

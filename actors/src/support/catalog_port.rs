@@ -5,8 +5,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use catalog::risks::{RISK_CHANGES_MAX, RISKS_FROM_LEVEL, RiskChange};
 use catalog::voters::{MembershipChange, RaftMembers};
-use catalog::{Action, Capabilities, CommandError, Fill, MirrorKey, NodeId, Outcome};
+use catalog::{Action, Capabilities, CommandError, Fill, LinkId, MirrorKey, NodeId, Outcome};
 use consensus::{Applied, Consensus, MemberError, Status, SubmitError};
 use tokio::sync::watch;
 
@@ -119,6 +120,22 @@ impl dyn CatalogPort + '_ {
         let applied = watch.borrow();
         let partition = applied.catalog.mirror(mirror).and_then(|m| m.partitions.get(partition as usize));
         partition.and_then(|p| p.prefix).is_some_and(|prefix| prefix.settled && prefix.log_start == log_start)
+    }
+
+    /// Records the changes that the catalog does not have yet, so a task can pass all its observations in each round.
+    ///
+    /// A fleet with an older node records nothing. The assessment of its links says so.
+    ///
+    /// # Errors
+    /// Fails if the catalog is unavailable or the link was deleted.
+    pub async fn record_risks(&self, link: &LinkId, mut changes: Vec<RiskChange>) -> Result<(), SubmitError> {
+        let applied = self.applied();
+        let known = applied.catalog.links.get(link).filter(|_| applied.catalog.level() >= RISKS_FROM_LEVEL);
+        changes.retain(|change| known.is_some_and(|link| change.changes(link)));
+        for changes in changes.chunks(RISK_CHANGES_MAX) {
+            self.submit(Action::RecordRisks { link: link.clone(), changes: changes.to_vec() }).await?;
+        }
+        Ok(())
     }
 
     /// Submits a command repeatedly until the catalog accepts or rejects it. Each command carries its

@@ -37,6 +37,7 @@ pub fn link(topics: &[(&str, Vec<MirrorPartition>)]) -> Link {
         adopted: None,
         overridden_source_configs: BTreeMap::new(),
         replaced_configs: Default::default(),
+        risks: Default::default(),
         writers: Default::default(),
     };
     Link {
@@ -49,6 +50,7 @@ pub fn link(topics: &[(&str, Vec<MirrorPartition>)]) -> Link {
         configs: BTreeMap::new(),
         mirrors: topics.iter().map(|topic| (topic.0.into(), Arc::new(mirror(topic)))).collect(),
         has_used_filler_records: false,
+        risks: Default::default(),
     }
 }
 

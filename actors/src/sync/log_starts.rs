@@ -394,6 +394,7 @@ mod tests {
             adopted: None,
             overridden_source_configs: BTreeMap::new(),
             replaced_configs: Default::default(),
+            risks: Default::default(),
             writers: Default::default(),
         }
     }

@@ -147,6 +147,10 @@ impl Catalog {
                 self.owned_partition(&mirror, 0, assignment_epoch)?;
                 Ok(replace(&mut self.mirror_mut(&mirror)?.overridden_source_configs, at_source))
             }
+            Action::RecordRisks { link, changes } => {
+                let has_changed = self.link_mut(&link)?.record_risks(changes, at_ms);
+                Ok(if has_changed { Outcome::Done } else { Outcome::Unchanged })
+            }
             Action::RecordLags { node, lags } => Ok(self.record_lags(node, lags)),
             Action::ReportLink { link, report, .. } => self.report_link(&link, report.state),
             Action::CreateFleet { fleet, authority } => self.create_fleet(fleet, authority),
@@ -312,6 +316,7 @@ impl Catalog {
             configs: new.configs,
             mirrors: Default::default(),
             has_used_filler_records: false,
+            risks: Default::default(),
         };
         self.links.insert(new.id, Arc::new(link));
         Ok(Outcome::Done)
@@ -383,6 +388,7 @@ impl Catalog {
             adopted: None,
             overridden_source_configs: Default::default(),
             replaced_configs: Default::default(),
+            risks: Default::default(),
             writers: self.new_writers(),
         };
         self.link_mut(&new.mirror.link)?.mirrors.insert(topic, Arc::new(mirror));

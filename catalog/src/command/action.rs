@@ -401,6 +401,11 @@ pub enum Action {
         node: NodeId,
         address: Option<Arc<str>>,
     },
+    /// Sets or clears observed risks. A command has at most [`crate::risks::RISK_CHANGES_MAX`] changes.
+    RecordRisks {
+        link: LinkId,
+        changes: Vec<crate::risks::RiskChange>,
+    },
 }
 
 impl Action {

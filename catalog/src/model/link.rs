@@ -23,6 +23,8 @@ pub struct Link {
     pub mirrors: BTreeMap<Arc<str>, Arc<MirrorTopic>>,
     /// True if an earlier value of `gap.fill` wrote filler records. It says nothing about the current value.
     pub has_used_filler_records: bool,
+    /// The observed risks that concern no single mirror topic.
+    pub risks: crate::risks::Risks,
 }
 
 impl Link {

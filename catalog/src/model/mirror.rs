@@ -88,6 +88,8 @@ pub struct MirrorTopic {
     pub writers: Writers,
     /// The configs that were changed so that the destination's log cleaner removes fillers.
     pub replaced_configs: ReplacedConfigs,
+    /// The observed risks. They no longer change once the mirror has stopped.
+    pub risks: crate::risks::Risks,
 }
 
 impl MirrorTopic {

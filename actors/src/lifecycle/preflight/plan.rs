@@ -135,6 +135,7 @@ pub(super) fn draft(plan: &MirrorPlan) -> MirrorTopic {
         adopted: None,
         overridden_source_configs: BTreeMap::new(),
         replaced_configs: Default::default(),
+        risks: Default::default(),
         writers: Default::default(),
     }
 }

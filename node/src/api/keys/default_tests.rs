@@ -32,6 +32,7 @@ fn effect(configs: &Configs) -> (String, ClientConfig) {
         configs: configs.clone(),
         mirrors: BTreeMap::new(),
         has_used_filler_records: false,
+        risks: Default::default(),
     };
     let cluster = Cluster { name: "west".into(), cluster_id: "b".into(), configs: configs.clone() };
     let mut synced = link::synced_topic_configs(configs);

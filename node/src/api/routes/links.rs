@@ -134,6 +134,7 @@ pub async fn create_link(
         configs: new.configs.clone(),
         mirrors: BTreeMap::new(),
         has_used_filler_records: false,
+        risks: Default::default(),
     };
     let mut row = views::link(&applied.catalog, &link, &FleetSnapshot::default(), false);
     row.body.warnings = checked.warnings;

@@ -71,6 +71,7 @@ fn mirror_row_with(link: Option<ObservedLink>, mut snapshot: FleetSnapshot) -> M
         adopted: None,
         overridden_source_configs: BTreeMap::new(),
         replaced_configs: Default::default(),
+        risks: Default::default(),
         writers: Default::default(),
     };
     let parent = Link {
@@ -83,6 +84,7 @@ fn mirror_row_with(link: Option<ObservedLink>, mut snapshot: FleetSnapshot) -> M
         configs: BTreeMap::new(),
         mirrors: BTreeMap::new(),
         has_used_filler_records: false,
+        risks: Default::default(),
     };
     let mut catalog = Catalog::default();
     catalog.nodes.insert(NodeId(1), Node::of_level_1("node-1".into(), 1));

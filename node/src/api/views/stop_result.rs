@@ -211,6 +211,7 @@ mod tests {
             adopted: None,
             overridden_source_configs: Default::default(),
             replaced_configs: Default::default(),
+            risks: Default::default(),
             writers: Writers { fence: FenceDecision::NotNeeded, ..Writers::default() },
         }
     }

@@ -141,6 +141,7 @@ impl TestFleet {
             adopted: None,
             overridden_source_configs: BTreeMap::new(),
             replaced_configs: Default::default(),
+            risks: Default::default(),
             writers: Default::default(),
         };
         let link = Link {
@@ -153,6 +154,7 @@ impl TestFleet {
             configs: BTreeMap::new(),
             mirrors: [("orders".into(), Arc::new(mirror))].into(),
             has_used_filler_records: false,
+            risks: Default::default(),
         };
         let mut fleet = Self { catalog: Catalog::default(), link, responses: BTreeMap::new() };
         for (id, name) in [(1, "a"), (2, "b"), (3, "c")] {
