@@ -76,6 +76,12 @@ pub enum RiskKind {
     RepartitionPurged,
     /// Something that the protection depends on could not be checked.
     NotChecked,
+    /// A mirror is far behind its source.
+    Behind,
+    /// The destination refuses a config that a mirror needs to keep its records.
+    RefusedConfig,
+    /// A stop has reported a problem.
+    StopProblem,
 }
 
 /// The first [`NAMES_MAX`] names of a set, and its size.

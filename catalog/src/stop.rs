@@ -44,6 +44,11 @@ pub struct StoppedPartition {
 }
 
 impl StoppedPartition {
+    /// Returns true if the source ends before the mirrored records, so that it has lost some of them.
+    pub fn is_ahead(&self) -> bool {
+        self.source_end.is_some_and(|source_end| source_end < self.records_end)
+    }
+
     /// Returns the number of source offsets that were not mirrored, or `None` if the source did not respond.
     pub fn lost(&self) -> Option<i64> {
         self.source_end.map(|end| end.saturating_sub(self.records_end).max(0))

@@ -288,15 +288,19 @@ impl PartitionActorState {
         };
         let from = lost.start.max(self.loss_reported_to);
         self.loss_reported_to = lost.end;
-        let PartitionArguments { mirror, partition, metrics, .. } = &self.arguments;
-        tracing::error!(
-            topic = %mirror.topic,
-            partition,
-            "retention at the source deleted offsets {from} to {} before they were mirrored; they are lost \
-             and will be filled as a gap",
-            lost.end - 1
-        );
-        metrics.lost_to_retention.increment((lost.end - from) as u64);
+        let PartitionArguments { mirror, partition, metrics, catalog, .. } = &self.arguments;
+        let (topic, last) = (&mirror.topic, lost.end - 1);
+        if catalog.applied().catalog.mirror(mirror).is_some_and(|mirror| mirror.is_repartition_topic()) {
+            tracing::info!(%topic, partition, "Kafka Streams purged the consumed offsets {from} to {last} before they were mirrored");
+        } else {
+            tracing::error!(
+                %topic,
+                partition,
+                "retention at the source deleted offsets {from} to {last} before they were mirrored; they are lost \
+                 and will be filled as a gap"
+            );
+            metrics.lost_to_retention.increment((lost.end - from) as u64);
+        }
         let offsets = from..lost.end;
         self.submit_in_background(|mirror, partition, assignment_epoch| Action::RecordLostOffsets {
             mirror,

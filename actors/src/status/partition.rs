@@ -130,6 +130,8 @@ pub struct PartitionStats {
     /// The offsets filled since this process started, indexed by [`FillerKind`].
     filled: [AtomicU64; 4],
     late_gap: Mutex<Option<LateGap>>,
+    /// The mirror's log end and the source's leader epoch at which the logs of a paused partition were last compared.
+    pub(crate) compared_while_paused: Mutex<Option<(i64, i32)>>,
     transactions: Mutex<SourceTransactions>,
 }
 
@@ -171,6 +173,7 @@ impl Default for PartitionStats {
             appended_bytes: AtomicU64::new(0),
             filled: Default::default(),
             late_gap: Mutex::default(),
+            compared_while_paused: Mutex::default(),
             transactions: Mutex::default(),
         }
     }

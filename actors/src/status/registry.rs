@@ -68,7 +68,8 @@ pub struct TaskError {
     pub message: String,
 }
 
-const GROUP_IN_USE: &str = "CONSUMER_GROUP_IN_USE_ERROR";
+/// The code of the task error for a group that has members at the destination.
+pub const GROUP_IN_USE: &str = "CONSUMER_GROUP_IN_USE_ERROR";
 const MISCONFIGURATION: &str = "MISCONFIGURATION_ERROR";
 
 impl TaskError {

@@ -108,6 +108,15 @@ impl MirrorTopic {
         self.configs.get("cleanup.policy").is_some_and(|policy| !policy.contains("delete"))
     }
 
+    /// Returns true for a repartition topic of Kafka Streams. It has no retention limit, so records disappear only
+    /// when the application purges what it has consumed.
+    pub fn is_repartition_topic(&self) -> bool {
+        let is_unlimited = |key: &str| self.configs.get(key).is_none_or(|limit| limit == "-1");
+        self.source_topic.ends_with("-repartition")
+            && is_unlimited("retention.ms")
+            && is_unlimited("retention.bytes")
+    }
+
     /// Returns true once the stop is final, so that no more records may be appended.
     pub fn is_fenced(&self) -> bool {
         self.stop.as_ref().is_some_and(|stop| stop.fenced_at_ms.is_some())

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Divergence, Failure, NodeId};
+use super::{Divergence, Failure, MirrorError, NodeId};
 use crate::fill::Fill;
 use crate::fillers::Fillers;
 
@@ -35,6 +35,19 @@ pub struct MirrorPartition {
     pub fillers: Option<Fillers>,
     /// The number of updates of `fillers`. It keeps a late update from replacing a newer one.
     pub fillers_revision: u64,
+}
+
+impl MirrorPartition {
+    /// Returns where the source's records end in a mirror log that ends at `log_end`. Records after a foreign write
+    /// or an unrepaired divergence do not count, even if the mirror was resumed since.
+    pub fn mirrored_end(&self, log_end: i64) -> i64 {
+        use MirrorError::{SourcePartitionsDecreased, SourceTopicIdChanged, SourceTopicMayBeDeleted};
+        // These errors concern the source topic as a whole, and say nothing about the partition's records.
+        let about_the_topic = [SourceTopicMayBeDeleted, SourceTopicIdChanged, SourcePartitionsDecreased];
+        let failure = self.failure.iter().filter(|failure| !about_the_topic.contains(&failure.error));
+        let offsets = failure.map(|failure| failure.offset).chain(self.divergence.map(|found| found.offset));
+        offsets.fold(log_end, i64::min)
+    }
 }
 
 /// The owner of a mirror partition. Assignment epochs only rise (CT-2).

@@ -3,6 +3,7 @@
 pub(crate) mod batch_compare;
 pub(crate) mod bisect;
 pub(crate) mod error;
+pub(crate) mod idle_tail;
 pub(crate) mod invisible_tail;
 pub(crate) mod leader_epochs;
 pub(crate) mod reader;

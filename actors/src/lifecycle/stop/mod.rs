@@ -10,7 +10,7 @@
 //! - `confirm` checks that other brokers agree on the leaders and coordinators that were read.
 //! - `fence_decision` waits for the catalog to decide whether a fence is needed.
 //! - [`fence`] keeps late writes out.
-//! - `log_starts` checks whether the topic lacks records at its start.
+//! - `log_starts` checks whether the topic lacks records at its start, and `last_records` whether it ends in others.
 //! - [`configs`] restores the configs that were held while mirroring.
 //! - [`reports`] ensures that a result reaches the catalog before a restarted job fences again.
 
@@ -19,6 +19,7 @@ pub mod configs;
 mod confirm;
 pub mod fence;
 mod fence_decision;
+mod last_records;
 mod log_starts;
 pub mod reports;
 mod source_producers;
@@ -309,11 +310,17 @@ impl StopJob {
                     end.source_end = ends.get(&partition).copied();
                 }
                 ended.remarks.extend(never_mirrored(mirror.partitions.len(), &ends));
-                // The topic ends like its source, so only its start can still make it incomplete.
-                if !ended.is_gone && total_lost(&ended.ends) == Some(0) {
-                    ended.remarks.extend(log_starts::missing_offsets(&self.clusters, mirror).await);
-                }
                 let is_promotion = mirror.stop.as_ref().is_some_and(|stop| stop.kind == StopKind::Promote);
+                // The log ends give an exact loss only if the topic has the source's records below them.
+                if !ended.is_gone && total_lost(&ended.ends).is_some() {
+                    ended.remarks.extend(log_starts::missing_offsets(&self.clusters, mirror).await);
+                    // The partitions of a promotion have been running, and have compared their logs.
+                    if !is_promotion {
+                        ended
+                            .remarks
+                            .extend(last_records::difference(&self.clusters, mirror, &ended.ends).await);
+                    }
+                }
                 let mut acls = None;
                 if is_promotion && !ended.is_gone {
                     let (left, found) = self.final_sync(mirror, gate).await;

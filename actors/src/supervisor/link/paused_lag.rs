@@ -1,24 +1,34 @@
 //! Measures the lag of partitions that are not fetching.
 //!
 //! A paused or failed partition receives no fetch responses, but operators still need its lag. A throttled
-//! partition may also fetch nothing for minutes. This check only reads high watermarks, with one or a few
-//! requests per broker.
+//! partition may also fetch nothing for minutes. This check reads high watermarks, with one or a few requests per
+//! broker. It reads records only if a paused partition's logs may have changed under it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
 
+use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::{Link, MirrorStatus, MirrorTopic, NodeId, TopicId};
 use kafka::api::fetch::TopicPartition;
 use kafka::api::offsets;
 use kafka::{Client, Metadata, TopicMetadata};
+use tokio::time::Instant;
 
-use crate::clusters::link_clusters::LinkClusters;
+use crate::clusters::link_clusters::{LinkClusters, LinkMetadata};
+use crate::clusters::log::idle_tail;
 use crate::status::registry::PartitionStats;
 use crate::supervisor::plan::LinkPartitionKey;
+use crate::support::catalog_port::CatalogPort;
+use crate::support::concurrency;
 
 /// The number of partitions per request. It keeps responses well below the size limit of a control
 /// connection.
 const PARTITIONS_PER_REQUEST: usize = 2_000;
+
+/// The time that one round may spend on comparing records. The lags of the remaining partitions wait for the next.
+const COMPARISON_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// A paused or failed mirror partition, with its statistics.
 pub struct InactivePartition {
@@ -30,6 +40,37 @@ pub struct InactivePartition {
 }
 
 impl InactivePartition {
+    /// Makes sure that the partition's lag counts no foreign record as mirrored, unless the catalog names that risk.
+    /// Returns `None` if that cannot be checked now.
+    async fn compare_logs(
+        &self,
+        clusters: &LinkClusters,
+        catalog: &dyn CatalogPort,
+        link: &Link,
+        metadata: &LinkMetadata,
+        mirror_end: i64,
+        deadline: Instant,
+    ) -> Option<()> {
+        let (mirror, index) = (link.mirrors.get(&self.mirror.0.topic)?, self.mirror.0.partition);
+        let source = metadata.source.topics.get(&*mirror.source_topic)?.as_ref().ok()?;
+        let current = (mirror_end, source.partitions.get(&index)?.leader_epoch);
+        let end_of_last_run = self.stats.mirror_end.load(Ordering::Relaxed);
+        let compared = *self.stats.compared_while_paused.lock().get_or_insert((end_of_last_run, current.1));
+        if compared == current || mirror.partitions.get(index as usize)?.failure.is_some() {
+            return Some(());
+        }
+        if Instant::now() >= deadline {
+            return None;
+        }
+        if !idle_tail::matches_source(clusters, metadata, mirror, index as u32, mirror_end).await? {
+            let risk = ObservedRisk::new("the paused mirror ends in records that are not the source's");
+            let change = RiskChange::of_mirror(mirror, RiskKind::LogsDiverged, Some(risk));
+            catalog.record_risks(&link.id, vec![change]).await.ok()?;
+        }
+        *self.stats.compared_while_paused.lock() = Some(current);
+        Some(())
+    }
+
     /// Records the end offsets, unless the partition has run since they were requested. A run produces newer
     /// offsets, even if the partition has stopped again.
     fn record_ends(&self, mirror_end: i64, source_high_watermark: i64, now_ms: i64) {
@@ -69,6 +110,8 @@ pub fn is_resumable(mirror: &MirrorTopic) -> bool {
 /// old value, which soon expires.
 pub async fn check(
     clusters: Arc<LinkClusters>,
+    catalog: Arc<dyn CatalogPort>,
+    link: Arc<Link>,
     inactive: Vec<InactivePartition>,
     unfetched: Vec<UnfetchedPartition>,
 ) {
@@ -84,11 +127,23 @@ pub async fn check(
             one.stats.record_polled_high_watermark(*source, requested_ms, clusters.now_ms());
         }
     }
+    let (read_ms, deadline) = (clusters.now_ms(), Instant::now() + COMPARISON_TIME_MAX);
+    let (clusters, catalog, link, known) = (&*clusters, &*catalog, &*link, &known);
+    let mut each = Vec::new();
     for one in inactive {
-        if let (Some(mirror), Some(source)) = (mirror.get(&one.mirror.0), source.get(&one.source.0)) {
-            one.record_ends(*mirror, *source, clusters.now_ms());
-        }
+        let (Some(&mirror_end), Some(&source_end)) = (mirror.get(&one.mirror.0), source.get(&one.source.0))
+        else {
+            continue;
+        };
+        each.push(async move {
+            // A partition that needs no request passes after the deadline too.
+            let compared = Box::pin(one.compare_logs(clusters, catalog, link, known, mirror_end, deadline));
+            if let Ok(Some(())) = tokio::time::timeout_at(deadline, compared).await {
+                one.record_ends(mirror_end, source_end, read_ms);
+            }
+        });
     }
+    concurrency::join_unordered(idle_tail::CONCURRENT_COMPARISONS_MAX, each).await;
 }
 
 async fn high_watermarks(

@@ -60,7 +60,14 @@ impl LinkSupervisorState {
         let unfetched = self.unfetched_partitions();
         let label = TaskLabel::for_link("LagCheck", &self.link.name);
         self.lag_check = (!resting.is_empty() || !unfetched.is_empty()).then(|| {
-            CheckRound::begin(label.run_round(paused_lag::check(self.clusters.clone(), resting, unfetched)))
+            let (clusters, catalog) = (self.clusters.clone(), self.node_context.catalog.clone());
+            CheckRound::begin(label.run_round(paused_lag::check(
+                clusters,
+                catalog,
+                self.link.clone(),
+                resting,
+                unfetched,
+            )))
         });
     }
 

@@ -31,16 +31,8 @@ impl FenceAttempt<'_> {
         target: &FenceTarget,
     ) -> Result<(StoppedPartition, Option<String>), String> {
         let (mut end, trim_remark) = self.walk_back(topic, mirror, target).await?;
-        // Records after a foreign write do not have their source offsets.
-        let partition = mirror.partitions.get(target.partition as usize);
-        let failure = partition.and_then(|p| p.failure.as_ref());
-        if let Some(failure) = failure.filter(|failure| !is_about_the_topic(failure.error)) {
-            end.records_end = end.records_end.min(failure.offset);
-        }
-        // Records after an unrepaired divergence do not match the source either, even if the mirror was
-        // resumed since.
-        if let Some(divergence) = partition.and_then(|p| p.divergence) {
-            end.records_end = end.records_end.min(divergence.offset);
+        if let Some(partition) = mirror.partitions.get(target.partition as usize) {
+            end.records_end = partition.mirrored_end(end.records_end);
         }
         Ok((end, trim_remark))
     }
@@ -121,17 +113,6 @@ impl FenceAttempt<'_> {
             at.partition
         )))
     }
-}
-
-/// Returns true if the error concerns the source topic as a whole and says nothing about the partition's
-/// records.
-fn is_about_the_topic(error: MirrorError) -> bool {
-    matches!(
-        error,
-        MirrorError::SourceTopicMayBeDeleted
-            | MirrorError::SourceTopicIdChanged
-            | MirrorError::SourcePartitionsDecreased
-    )
 }
 
 /// Returns the offset below which the log may have visible fillers and has no foreign records.

@@ -1,0 +1,91 @@
+//! Compares the end of a mirror partition that does not run with its source. A running partition notices a foreign
+//! write or a truncated source. Without this check, the lag of a paused or stopping partition would count
+//! such records as mirrored.
+
+use catalog::MirrorTopic;
+use kafka::api::fetch::TopicPartition;
+use kafka::api::offsets::{self, LogEnds};
+use kafka::{Client, Connection, Metadata};
+use uuid::Uuid;
+
+use super::error::TailError;
+use super::tail_check::{self, WriterIdentity};
+use super::{invisible_tail, topic_partition};
+use crate::clusters::link_clusters::{LinkClusters, LinkMetadata};
+
+/// The maximum number of partitions that one caller compares at once. Each holds a batch of both logs.
+pub const CONCURRENT_COMPARISONS_MAX: usize = 16;
+
+/// One partition at its leader.
+struct Log {
+    connection: Connection,
+    at: TopicPartition,
+    topic_id: Uuid,
+    ends: LogEnds,
+}
+
+impl Log {
+    async fn open(client: &Client, metadata: &Metadata, at: TopicPartition) -> Option<Self> {
+        let topic = metadata.topics.get(&*at.topic)?.as_ref().ok()?;
+        let partition = topic.partitions.get(&at.partition)?;
+        let leader = partition.leader?;
+        let connection = client.control(leader).await.ok()?;
+        let _permit = client.request_permit(leader).await;
+        let ends =
+            offsets::log_ends(&connection, &at.topic, at.partition, partition.leader_epoch).await.ok()?;
+        Some(Self { connection, at, topic_id: topic.topic_id, ends })
+    }
+}
+
+/// Returns whether the last batch and the last records below `end` are the source's, or `None` if a log cannot be
+/// read.
+pub async fn matches_source(
+    clusters: &LinkClusters,
+    metadata: &LinkMetadata,
+    mirror: &MirrorTopic,
+    index: u32,
+    end: i64,
+) -> Option<bool> {
+    let (partition, start_offset) =
+        (mirror.partitions.get(index as usize)?, mirror.start_offset(index as usize));
+    if end <= start_offset {
+        return Some(true);
+    }
+    let (own, source) = tokio::join!(
+        Log::open(clusters.destination(), &metadata.destination, topic_partition(&mirror.name, index)),
+        Log::open(clusters.source(), &metadata.source, topic_partition(&mirror.source_topic, index)),
+    );
+    let (own, source) = (own?, source?);
+    if end <= own.ends.start_offset {
+        return Some(true);
+    }
+    let tail = tail_check::read_at(&own.connection, &own.at, own.topic_id, end - 1).await.ok()?;
+    let writer = WriterIdentity {
+        producer: mirror.producer?,
+        fill: partition.fill.as_ref(),
+        adopted_end: mirror.adopted_end(index),
+    };
+    if tail_check::check_writer(tail.as_ref(), writer).is_err() {
+        return Some(false);
+    }
+    let mut records = None;
+    if !tail.as_ref().is_some_and(invisible_tail::has_records) {
+        let from = start_offset.max(own.ends.start_offset);
+        records = invisible_tail::read_records_below(&own.connection, &own.at, own.topic_id, from, end)
+            .await
+            .ok()?;
+    }
+    // Replicas of a compacted source differ in what they have removed, and its mirror leaves out keyless records.
+    let is_compacted = mirror.configs.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"));
+    let offsets = (source.ends, source.ends.start_offset.max(start_offset));
+    for batch in tail.iter().chain(&records) {
+        match tail_check::verify(&source.connection, &source.at, source.topic_id, offsets, Some(batch)).await
+        {
+            Ok(()) => {}
+            Err(failure) if is_compacted && tail_check::lacks_a_record(batch, &failure) => {}
+            Err(TailError::Mismatch { .. }) => return Some(false),
+            Err(_) => return None,
+        }
+    }
+    Some(true)
+}
