@@ -17,6 +17,7 @@ mod demo;
 mod https;
 pub mod metrics;
 pub mod peering;
+mod protection;
 #[cfg(test)]
 mod reference;
 pub mod relays;

@@ -10,7 +10,7 @@
 //! - `types` defines the request and response bodies, which the CLI shares. `error` defines error responses.
 //! - `extract`, `names`, `keys`, `alter` and `paging` parse and validate requests.
 //! - `views` builds response rows from the catalog and the observed state. `secrets` encrypts and hides secrets.
-//! - `doctor` checks links and clusters.
+//! - `doctor` checks links and clusters, and `stop_forecast` gathers the facts for the dry run of a stop.
 //! - [`entropy`] provides random bytes.
 
 // The simulation runs this module, so randomness and time must come from injected dependencies.
@@ -32,6 +32,7 @@ pub(crate) mod paging;
 pub mod preflight;
 pub(crate) mod routes;
 pub(crate) mod secrets;
+mod stop_forecast;
 #[cfg(test)]
 mod tests;
 pub(crate) mod types;

@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::client::{escaped, typed};
 use super::failure::Failure;
-use super::{Remote, Scope, link, output, terminal};
+use super::{Remote, Scope, link, output, protection, terminal};
 use crate::api::doctor::shell::printable;
 use crate::api::types::{DoctorReport, FailoverForecast, Finding, Readiness, Severity};
 
@@ -109,8 +109,10 @@ fn show(report: &DoctorReport) -> String {
     };
     let (passed, unchecked): (Vec<_>, Vec<_>) =
         brief.into_iter().partition(|finding| finding.severity == Severity::Ok);
+    let headline = report.protection.as_ref().map(protection::headline);
+    let headline = headline.map(|text| wrap("Protection: ", INDENT, &text)).unwrap_or_default();
     let mut blocks = vec![
-        wrap("Checked ", INDENT, &report.subject),
+        headline.clone() + &wrap("Checked ", INDENT, &report.subject),
         passed.iter().chain(&unchecked).map(row).collect(),
         capabilities(report),
     ];
@@ -118,7 +120,9 @@ fn show(report: &DoctorReport) -> String {
     if detailed.iter().flat_map(|finding| &finding.commands).any(|command| command.starts_with("kafka-")) {
         blocks.push(wrap("", "", ADMIN_FILES));
     }
-    blocks.extend(report.failover.as_ref().map(failover));
+    blocks.extend(
+        report.failover.as_ref().map(|forecast| headline + &failover(forecast, report.protection.is_some())),
+    );
     let [errors, warnings, unchecked] = [Severity::Error, Severity::Warning, Severity::NotChecked]
         .map(|severity| number_of(report, severity) as i64);
     blocks.push(format!(
@@ -163,16 +167,17 @@ fn problem(finding: &Finding) -> String {
     text
 }
 
-fn failover(forecast: &FailoverForecast) -> String {
+/// The report of an older node has no assessment, so the loss is then a part of this text.
+fn failover(forecast: &FailoverForecast, is_assessed: bool) -> String {
     let verdict = match forecast.readiness {
         Readiness::Ready => "READY",
         Readiness::Uncertain => "UNCERTAIN",
         Readiness::Blocked => "BLOCKED",
     };
-    let unknown = format!(
-        "the loss is unknown in {}",
-        count(forecast.partitions_with_unknown_loss as i64, "partition")
-    );
+    let unknown = match forecast.partitions_with_unknown_loss {
+        0 => "the loss is unknown".to_owned(),
+        partitions => format!("the loss is unknown in {}", count(partitions as i64, "partition")),
+    };
     let loss = match (forecast.lost_offsets, forecast.lost_offsets_min) {
         (Some(0), _) => "it would lose no records, as of the source's last response".to_owned(),
         (Some(lost), _) => format!("it would lose the records of {}", count(lost, "offset")),
@@ -186,7 +191,7 @@ fn failover(forecast: &FailoverForecast) -> String {
         forecast
             .obstacles
             .iter()
-            .chain([&loss])
+            .chain((!is_assessed).then_some(&loss))
             .chain(&forecast.remarks)
             .map(|line| wrap("  - ", INDENT, line)),
     );

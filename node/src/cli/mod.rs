@@ -21,6 +21,7 @@ mod link;
 mod mirror;
 mod node;
 pub mod output;
+mod protection;
 mod recover;
 mod relay;
 mod secret_key;

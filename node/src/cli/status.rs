@@ -29,6 +29,8 @@ impl StatusCommand {
 }
 
 fn show(fleet: &FleetBody, links: &[LinkRow]) -> String {
+    let protection =
+        if links.is_empty() { String::new() } else { super::protection::of_links(links) + "\n\n" };
     let mut fields = vec![
         ("Reported by", format!("{} ({}), version {}", fleet.node_name, fleet.node_id, fleet.version)),
         ("Raft leader", or_unknown(fleet.raft_leader.as_ref())),
@@ -60,5 +62,5 @@ fn show(fleet: &FleetBody, links: &[LinkRow]) -> String {
         output::table(&["LINK", "CLUSTER", "STATE", "MIRROR TOPICS", "TOPIC HEALTH", "HEALTH"], links);
     let relays =
         if fleet.relays.is_empty() { String::new() } else { super::relay::table(&fleet.relays) + "\n\n" };
-    format!("{}\n\n{nodes}\n\n{relays}{links}", output::fields(&fields))
+    format!("{protection}{}\n\n{nodes}\n\n{relays}{links}", output::fields(&fields))
 }

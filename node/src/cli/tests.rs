@@ -194,6 +194,7 @@ pub(super) fn a_mirror() -> MirrorRow {
         timestamp_lookups: None,
         missed_deletions: None,
         lost_to_retention: None,
+        protection: None,
         deleted_early: Vec::new(),
         keyless_records_skipped: Vec::new(),
         source_without_topic_id: false,
@@ -222,7 +223,7 @@ fn describe_prints_unknown_for_missing_values() {
         ..lag(1, "PARKED", None)
     };
     let row = MirrorRow { mirror_lags: vec![lag(0, "RUNNING", Some(0)), parked], ..a_mirror() };
-    let expected = "Mirror topic  orders on west\nSource topic  orders\nLink          east-west\nStatus        \
+    let expected = "Protection    unknown\nMirror topic  orders on west\nSource topic  orders\nLink          east-west\nStatus        \
          ACTIVE\nSince         1970-01-01T00:00:00.000Z\nHealth        unknown\nLag           \
          unknown\nGaps          filled with control batches, which consumers do not see\n\nPARTITION  \
          STATE    SOURCE END  MIRROR END  LAG      GUARDED  NODE  DETAILS\n0          RUNNING  10          \

@@ -16,9 +16,10 @@ use consensus::Status;
 use peers::declared_metric::{Declared, Gauge, Metric};
 use relay::hub::HubStatus;
 
-use crate::api::types::{LagRow, MirrorRow};
+use crate::api::types::{LagRow, MirrorRow, Protection};
 use crate::api::views;
 use crate::metrics::{process, table};
+use crate::protection::Facts;
 use crate::status::health::{self, Health};
 use crate::status::snapshot::{FleetSnapshot, node_name};
 
@@ -78,6 +79,7 @@ pub fn render(
         // Links on different destinations can have the same name.
         let labels = [&*link.name, &*link.destination];
         link_health(&mut gauges, labels, catalog, link, snapshot);
+        protection(&mut gauges, labels, &Facts { catalog, link, snapshot }.of_link().to_row(link));
         for task in views::TASKS {
             let state = views::task(task, link, observed.as_ref()).state;
             let labels = [labels[0], labels[1], task, &*state];
@@ -121,6 +123,17 @@ fn link_health(
         let node = node_name(catalog, *node);
         let labels = [labels[0], labels[1], node.as_str()];
         gauges.set(table::LINK_NODE_AVAILABLE, labels, f64::from(u8::from(view.state == "ACTIVE")));
+    }
+}
+
+fn protection(gauges: &mut Gauges, [link, cluster]: [&str; 2], assessed: &Protection) {
+    gauges.set(table::LINK_PROTECTION, [link, cluster, assessed.level.name()], 1.0);
+    for risk in &assessed.risks {
+        gauges.set(table::LINK_RISK, [link, cluster, &risk.kind, risk.severity.name()], 1.0);
+    }
+    gauges.set(table::LINK_LOSS_MIN, [link, cluster], assessed.loss.offsets_min as f64);
+    if let Some(offsets) = assessed.loss.offsets {
+        gauges.set(table::LINK_LOSS, [link, cluster], offsets as f64);
     }
 }
 

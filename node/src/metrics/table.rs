@@ -11,6 +11,14 @@ declare_metrics! {
         "1 for the link's current health.";
     LINK_HEALTHY: Gauge("lockstep_link_healthy", Boolean, [link, cluster])
         "1 if the link's health is OK, WAITING or OFF, and 0 otherwise.";
+    LINK_PROTECTION: Gauge("lockstep_link_protection", Boolean, [link, cluster, level])
+        "1 for the link's current level of protection.";
+    LINK_RISK: Gauge("lockstep_link_risk", Boolean, [link, cluster, kind, severity])
+        "1 for each kind and severity of risk that the link has.";
+    LINK_LOSS: Gauge("lockstep_link_failover_loss_offsets", Offsets, [link, cluster])
+        "Offsets that a failover of the whole link would lose. A loss that is not exact has no series.";
+    LINK_LOSS_MIN: Gauge("lockstep_link_failover_loss_min_offsets", Offsets, [link, cluster])
+        "Offsets that a failover of the whole link is known to lose, from current or last known lags.";
     LINK_NODE_AVAILABLE: Gauge("lockstep_link_node_available", Boolean, [link, cluster, node])
         "1 if the node can use both of the link's clusters, and 0 otherwise.";
     LINK_TASK_COUNT: Gauge("lockstep_link_task_count", Count, [link, cluster, task, state])

@@ -102,7 +102,7 @@ impl LinkMeasures {
 /// The measures of the nodes that sent theirs. A silent node and a node of an older version send none.
 pub type FleetMeasures = BTreeMap<NodeId, NodeMeasures>;
 
-/// Returns what a failover of one mirror topic would lose now. Only the owner of a partition is believed. The loss of
+/// Returns the lag of one mirror topic. Only the owner of a partition is believed. The lag of
 /// a failed partition is unknown, because its mirror may differ from the source.
 pub fn topic_lag(measures: &FleetMeasures, link: &Link, mirror: &MirrorTopic) -> LagSum {
     let each = (0u32..).zip(&mirror.partitions).map(|(index, partition)| {
@@ -115,7 +115,7 @@ pub fn topic_lag(measures: &FleetMeasures, link: &Link, mirror: &MirrorTopic) ->
     each.fold(LagSum::NONE, LagSum::plus)
 }
 
-/// Returns what a failover of all mirror topics that have not stopped would lose now.
+/// Returns the lag of all mirror topics that have not stopped.
 pub fn link_lag(measures: &FleetMeasures, link: &Link) -> LagSum {
     let running = link.mirrors.values().filter(|mirror| mirror.status != MirrorStatus::Stopped);
     running.map(|mirror| topic_lag(measures, link, mirror)).fold(LagSum::NONE, LagSum::plus)

@@ -93,6 +93,8 @@ pub struct ObservedMirror {
     pub partitions: Vec<LagRow>,
     /// The healthy partitions whose rows were omitted because the request set `brief`.
     pub healthy: Vec<u32>,
+    /// The lag of each of these partitions, in offsets and in milliseconds. An older node sends none.
+    pub healthy_lags: Vec<(i64, Option<i64>)>,
     /// The condition that the mirror is waiting for, if any.
     pub waiting_for: Option<String>,
     /// `None` if this node has not checked the topic's configs.
@@ -120,6 +122,8 @@ pub struct FleetSnapshot {
     pub unresponsive: BTreeMap<NodeId, String>,
     /// The nodes that responded but whose data plane has not started yet.
     pub starting: BTreeSet<NodeId>,
+    /// The mirrors whose source topic this node has just failed to read. Their owners may not know that yet.
+    pub unreadable_sources: BTreeSet<MirrorKey>,
 }
 
 impl StatusResponse {
@@ -140,11 +144,16 @@ impl StatusResponse {
         };
         let mirror = |key: &MirrorKey| {
             let views = registry.partitions(key).into_iter();
-            let (healthy, others): (Vec<_>, Vec<_>) =
-                views.partition(|view| request.brief && health::of_view(view).health == Health::Ok);
+            let (healthy, others): (Vec<_>, Vec<_>) = views.partition(|view| {
+                request.brief
+                    && view.lag.is_some()
+                    && has_compared_logs(view.state)
+                    && health::of_view(view).health == Health::Ok
+            });
             let seen = ObservedMirror {
                 partitions: others.into_iter().map(views::observed).collect(),
                 healthy: healthy.iter().map(|view| view.partition).collect(),
+                healthy_lags: healthy.iter().filter_map(|view| Some((view.lag?, view.lag_ms))).collect(),
                 waiting_for: registry.waiting_for(key),
                 configs_left_out: registry.left_out(key).map(|all| all.iter().map(Into::into).collect()),
             };
@@ -317,6 +326,12 @@ impl FleetSnapshot {
         let reason = self.unresponsive.get(&node)?;
         Some(format!("node {} does not respond: {reason}", node_name(catalog, node)))
     }
+}
+
+/// Returns true if a partition in this state has compared the end of its log with the source, so that its lag counts
+/// no foreign record as mirrored.
+pub fn has_compared_logs(state: &str) -> bool {
+    matches!(state, "RUNNING" | "FILLING" | "STOPPED")
 }
 
 /// Returns the nodes that own partitions of a mirror topic.

@@ -6,14 +6,14 @@ use actors::config::link_keys::AUTO_CREATE_FILTERS;
 use actors::lifecycle::preflight::{MirrorPlan, PreflightError};
 use actors::sync::filters::Filters;
 use actors::sync::group_offsets::report::OffsetReport;
-use catalog::{Capabilities, Catalog, Link, MirrorStatus, MirrorTopic};
-use kafka::api::acls::{Acl, Operation};
+use catalog::{Capabilities, Catalog, Link, MirrorKey, MirrorStatus, MirrorTopic};
+use kafka::api::acls::{Acl, Operation, ResourceType};
 use kafka::{ErrorCode, TopicMetadata};
 
 use super::needs::{Needs, Resource};
 use super::reach::Reach;
 use crate::api::types::{MirrorRow, RelayRow};
-use crate::status::snapshot::ObservedLink;
+use crate::status::snapshot::{FleetSnapshot, ObservedLink};
 
 pub const SEND_BUFFER: &str = "socket.send.buffer.bytes";
 pub const REQUEST_BYTES: &str = "socket.request.max.bytes";
@@ -131,4 +131,17 @@ pub struct LinkFacts {
     /// The mirrors in the scope that have not stopped.
     pub mirrors: Vec<MirrorRow>,
     pub observed: Option<ObservedLink>,
+    pub snapshot: FleetSnapshot,
+}
+
+impl LinkFacts {
+    /// Returns the mirrors whose source topic was not described or may not be read.
+    pub fn unreadable_sources(&self, scope: &Scope<'_>) -> Vec<MirrorKey> {
+        let is_unreadable = |mirror: &&MirrorTopic| {
+            let topic = Resource::literal(ResourceType::Topic, &mirror.source_topic);
+            self.source.topic(&topic.name).is_none()
+                || self.source.is_allowed(&topic, Operation::Read) == Some(false)
+        };
+        scope.running().filter(is_unreadable).map(|mirror| scope.link.key(&mirror.name)).collect()
+    }
 }

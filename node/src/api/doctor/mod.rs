@@ -21,7 +21,7 @@ use actors::lifecycle::preflight::{MirrorRequest, PreflightError};
 use actors::sync::acls::preview::preview;
 use actors::sync::acls::settings::{AclSettings, own_principals_of};
 use actors::sync::group_offsets::settings::OffsetSettings;
-use catalog::{Catalog, Cluster, Link, MirrorStatus};
+use catalog::{Catalog, Cluster, Link};
 use kafka::{Client, ClientConfig};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -32,7 +32,7 @@ pub(super) use self::gather::{topics as list_topics, within};
 use self::reach::Target;
 use super::error::ApiResult;
 use super::types::DoctorReport;
-use super::{Api, views};
+use super::{Api, stop_forecast, views};
 
 /// The limit for all questions to brokers after the connection check. All limits add up to less than the CLI's 60 s.
 const QUESTIONS_TIMEOUT: Duration = Duration::from_secs(15);
@@ -66,10 +66,19 @@ pub(super) async fn link(
     };
     facts.source.own_principals = own_principals_of(&link.configs);
     facts.destination.own_principals = own_principals_of(&link.configs);
-    ask_clusters(api, &scope, (&source, &destination), &mut facts).await;
+    let (running, is_source_reached): (Vec<_>, _) = (scope.running().collect(), facts.source.is_reached);
+    let observe = async {
+        let deadline = Instant::now() + QUESTIONS_TIMEOUT;
+        match is_source_reached {
+            true => Box::pin(stop_forecast::observe(api, catalog, link, &running, None, deadline)).await,
+            false => stop_forecast::Observations::default(),
+        }
+    };
+    let (mut observed, ()) =
+        tokio::join!(observe, ask_clusters(api, &scope, (&source, &destination), &mut facts));
+    observed.unreadable_sources.extend(facts.unreadable_sources(&scope));
 
-    let running = scope.mirrors.iter().filter(|mirror| mirror.status != MirrorStatus::Stopped);
-    let mirrors: Vec<_> = running.map(|mirror| (link, *mirror)).collect();
+    let mirrors: Vec<_> = running.iter().map(|mirror| (link, *mirror)).collect();
     let snapshot = match mirrors.is_empty() {
         true => api.fleet.links(catalog, catalog.links.get(&link.id).into_iter()).await,
         false => api.fleet.mirrors(catalog, &mirrors).await,
@@ -77,7 +86,9 @@ pub(super) async fn link(
     facts.mirrors =
         mirrors.iter().map(|(_, mirror)| views::mirror(catalog, link, mirror, &snapshot).body).collect();
     facts.observed = snapshot.link(link);
-    Ok(checks::link(&scope, &facts))
+    facts.snapshot = snapshot;
+    let link = observed.add_to(link, &mut facts.snapshot, api.clock.now_ms());
+    Ok(checks::link(&Scope::new(catalog, &link, topic), &facts))
 }
 
 /// Adds what the brokers know to `facts`. A cluster that this node cannot reach is not asked.

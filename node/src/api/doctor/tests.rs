@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use actors::sync::group_offsets::{TASK, share_groups};
 use catalog::model::{MirrorPartition, ProducerIdentity};
-use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
+use catalog::{Assignment, Catalog, Link, MirrorStatus, MirrorTopic, NodeId};
 use kafka::api::acls::{Acl, Operation, PatternType, Permission, ResourceType};
 use kafka::{PartitionMetadata, TopicMetadata};
 
@@ -16,10 +16,11 @@ use super::{checks, shell};
 use crate::api::types::{
     DoctorReport, ErrorRow, Finding, Readiness, RelayProcess, RelayRow, RelayState, Severity,
 };
-use crate::api::views;
+use crate::api::{stop_forecast, views};
 use crate::status::FleetSnapshot;
-use crate::status::snapshot::{ObservedLink, StatusRequest, StatusResponse};
+use crate::status::snapshot::{ObservedLink, ObservedMirror, StatusRequest, StatusResponse};
 
+const OWNER: Assignment = Assignment { node: NodeId(1), epoch: 1, unclean: false };
 const SYNCS_APP_GROUPS: [(&str, &str); 2] = [
     ("consumer.offset.sync.enable", "true"),
     (
@@ -37,7 +38,7 @@ fn link(mirrors: usize, configs: &[(&str, &str)]) -> Link {
             source_topic: name.clone(),
             status: MirrorStatus::Active,
             producer: Some(ProducerIdentity { producer_id: 1, producer_epoch: 0 }),
-            partitions: vec![MirrorPartition::default()],
+            partitions: vec![MirrorPartition { assignment: Some(OWNER), ..MirrorPartition::default() }],
             ..MirrorTopic::default()
         };
         (name, Arc::new(mirror))
@@ -88,6 +89,7 @@ fn report(link: &Link, change: impl FnOnce(&mut LinkFacts)) -> DoctorReport {
     let row = |mirror| {
         let mut row = views::mirror(&catalog, link, mirror, &FleetSnapshot::default()).body;
         (row.health, row.mirror_lags[0].lag) = (Some("OK".into()), Some(7));
+        (row.mirror_lags[0].state, row.mirror_lags[0].last_known_lag) = ("RUNNING".into(), Some(7));
         row
     };
     let mut facts = LinkFacts {
@@ -98,7 +100,17 @@ fn report(link: &Link, change: impl FnOnce(&mut LinkFacts)) -> DoctorReport {
         ..LinkFacts::default()
     };
     change(&mut facts);
-    checks::link(&scope, &facts)
+    for row in &facts.mirrors {
+        let report = ObservedMirror { partitions: row.mirror_lags.clone(), ..ObservedMirror::default() };
+        facts
+            .snapshot
+            .mirrors
+            .insert(link.key(&row.mirror_topic_name.as_str().into()), [(OWNER.node, report)].into());
+    }
+    let source = kafka::Metadata { topics: facts.source.topics.clone(), ..Default::default() };
+    let link =
+        stop_forecast::compare_topics(link, &scope.mirrors, &source).add_to(link, &mut facts.snapshot, 0);
+    checks::link(&Scope::new(&catalog, &link, None), &facts)
 }
 
 fn problems(link: &Link, change: impl FnOnce(&mut LinkFacts)) -> Vec<Finding> {
@@ -194,7 +206,7 @@ fn the_forecast_never_takes_unknown_for_good() {
     };
     assert_eq!(forecast(|_| ()), (Ready, Some(14), 14));
     assert_eq!(forecast(|facts| facts.source = ClusterFacts::default()), (Ready, None, 14));
-    assert_eq!(forecast(|facts| facts.mirrors[0].mirror_lags[0].lag = None), (Ready, None, 7));
+    assert_eq!(forecast(|facts| facts.mirrors[0].mirror_lags[0].lag = None), (Ready, None, 14));
     assert_eq!(
         forecast(|facts| drop(facts.source.topics.insert("t0".into(), Ok(topic(2, Some(1)))))).1,
         None

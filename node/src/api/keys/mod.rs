@@ -143,7 +143,9 @@ pub fn finish_link(mut draft: Draft) -> ApiResult<(ValidatedConfigs, Option<Stri
              copied yet; use owned or additive";
         draft.problems.add(link_keys::ACL_SYNC_MODE.name, message);
     }
-    Ok((draft.finish()?, source))
+    let mut checked = draft.finish()?;
+    checked.warnings.extend(crate::protection::syncs_without_filters(&checked.configs).into_values());
+    Ok((checked, source))
 }
 
 /// Returns true if the configs belong to one direction of a bidirectional link.

@@ -18,6 +18,7 @@ use crate::api::types::{
     LinkHistory, LinkLag, LinkLags, LinkTopics, NodeThrottle, TopicSummary, UnmirroredTopic, UnmirroredTopics,
 };
 use crate::api::{Api, find_link, views, visible_links};
+use crate::protection::Facts;
 use crate::status::snapshot::node_name;
 use crate::status::{health, history, measures};
 
@@ -25,7 +26,7 @@ const RECENT_SAMPLES: usize = 60;
 const UNMIRRORED_MAX: usize = 10_000;
 const SOURCE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Returns, for each link, what a failover would lose now.
+/// Returns the lag of each link.
 #[utoipa::path(
     get,
     path = "/lockstep/v1/lags",
@@ -96,6 +97,7 @@ pub async fn topics(
             mirror_status: views::status(link, &snapshot, mirror).to_owned(),
             health: assessed.health.name().to_owned(),
             health_reason: assessed.reason,
+            protection_level: Facts { catalog, link, snapshot: &snapshot }.of_mirror(mirror).level(),
             lag: (mirror.status != MirrorStatus::Stopped)
                 .then(|| measures::topic_lag(&measured, link, mirror)),
             stop_summary: views::stop_result::of(mirror).map(|result| result.summary),

@@ -17,7 +17,7 @@ use utoipa::IntoParams;
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::extract::{ApiJson, ApiPath, ApiQuery, LinkPath};
 use crate::api::routes::mirror_actions::{AlterMirrorsResult, LinkTarget, TopicResults, select_topics};
-use crate::api::types::{AlterMirrorRow, AlterMirrors, Page};
+use crate::api::types::{AlterMirrors, AlteredMirrors};
 use crate::api::views::mirror_path_by_key;
 use crate::api::{Api, find_link};
 
@@ -42,7 +42,7 @@ pub struct FailBackQuery {
     tag = "mirrors",
     params(LinkPath, FailBackQuery),
     request_body = AlterMirrors,
-    responses((status = 200, description = "One row for each topic. Each row has its own error fields.", body = Page<AlterMirrorRow>))
+    responses((status = 200, description = "One row for each topic. Each row has its own error fields.", body = AlteredMirrors))
 )]
 pub async fn reverse_and_start(
     api: Api,
@@ -64,7 +64,7 @@ pub async fn reverse_and_start(
     tag = "mirrors",
     params(LinkPath, FailBackQuery),
     request_body = AlterMirrors,
-    responses((status = 200, description = "One row for each topic. Each row has its own error fields.", body = Page<AlterMirrorRow>))
+    responses((status = 200, description = "One row for each topic. Each row has its own error fields.", body = AlteredMirrors))
 )]
 pub async fn reverse_and_pause(
     api: Api,
@@ -105,7 +105,7 @@ async fn reverse(
             row.body.reversed_mirror = new_mirror;
         }
     }
-    Ok(rows.into_page(uri))
+    Ok(rows.into_page_of_stop(uri, catalog::stop::StopKind::Promote).await)
 }
 
 /// Plans the failback of each mirror topic from the current state of the mirror and its source.

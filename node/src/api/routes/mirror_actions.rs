@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 
 use axum::Json;
 use axum::http::{StatusCode, Uri};
-use catalog::{Action, Catalog, Command, Link, MirrorKey};
+use catalog::stop::StopKind;
+use catalog::{Action, Catalog, Command, Link, MirrorKey, MirrorTopic};
 use consensus::SubmitError;
 use futures_util::future::join_all;
 use regex::RegexBuilder;
@@ -16,8 +17,9 @@ use utoipa::IntoParams;
 
 use crate::api::error::{ApiError, ApiResult, IN_DOUBT};
 use crate::api::extract::{ApiJson, ApiPath, ApiQuery, LinkPath};
-use crate::api::types::{AlterMirrorRow, AlterMirrors, Page, PageMetadata, Resource};
-use crate::api::{Api, find_link, views};
+use crate::api::types::{AlterMirrorRow, AlterMirrors, AlteredMirrors, PageMetadata, Resource};
+use crate::api::{Api, find_link, stop_forecast, views};
+use crate::protection::Facts;
 
 /// The maximum number of topics in one request. Each topic needs one durable write, which takes a fraction of
 /// a millisecond.
@@ -47,7 +49,7 @@ pub struct PromoteQuery {
 }
 
 pub(crate) type LinkTarget = ApiPath<LinkPath>;
-pub(crate) type AlterMirrorsResult = ApiResult<Json<Page<AlterMirrorRow>>>;
+pub(crate) type AlterMirrorsResult = ApiResult<Json<AlteredMirrors>>;
 
 /// Pauses mirror topics. Each one continues from the same offsets when it is resumed.
 #[utoipa::path(
@@ -57,7 +59,7 @@ pub(crate) type AlterMirrorsResult = ApiResult<Json<Page<AlterMirrorRow>>>;
     tag = "mirrors",
     params(LinkPath, ActionQuery),
     request_body = AlterMirrors,
-    responses((status = 200, description = "One row for each topic. Each row has its own error fields.", body = Page<AlterMirrorRow>))
+    responses((status = 200, description = "One row for each topic. Each row has its own error fields.", body = AlteredMirrors))
 )]
 pub async fn pause(
     api: Api,
@@ -66,7 +68,7 @@ pub async fn pause(
     ApiQuery(query): ApiQuery<ActionQuery>,
     ApiJson(body): ApiJson<AlterMirrors>,
 ) -> AlterMirrorsResult {
-    alter(&api, &uri, target, query, &body, |mirror| Action::PauseMirror { mirror }).await
+    alter(&api, &uri, target, query, &body, None, |mirror| Action::PauseMirror { mirror }).await
 }
 
 /// Resumes paused mirror topics, and retries failed ones.
@@ -77,7 +79,7 @@ pub async fn pause(
     tag = "mirrors",
     params(LinkPath, ActionQuery),
     request_body = AlterMirrors,
-    responses((status = 200, description = "One row for each topic. Each row has its own error fields.", body = Page<AlterMirrorRow>))
+    responses((status = 200, description = "One row for each topic. Each row has its own error fields.", body = AlteredMirrors))
 )]
 pub async fn resume(
     api: Api,
@@ -86,7 +88,7 @@ pub async fn resume(
     ApiQuery(query): ApiQuery<ActionQuery>,
     ApiJson(body): ApiJson<AlterMirrors>,
 ) -> AlterMirrorsResult {
-    alter(&api, &uri, target, query, &body, |mirror| Action::ResumeMirror { mirror }).await
+    alter(&api, &uri, target, query, &body, None, |mirror| Action::ResumeMirror { mirror }).await
 }
 
 /// Promotes mirror topics to ordinary topics, after each has caught up with a source that is no longer
@@ -100,7 +102,7 @@ pub async fn resume(
     tag = "mirrors",
     params(LinkPath, PromoteQuery),
     request_body = AlterMirrors,
-    responses((status = 200, description = "One row for each topic. Each row has its own error fields.", body = Page<AlterMirrorRow>))
+    responses((status = 200, description = "One row for each topic. Each row has its own error fields.", body = AlteredMirrors))
 )]
 pub async fn promote(
     api: Api,
@@ -114,7 +116,7 @@ pub async fn promote(
         true => Action::CancelPromotion { mirror },
         false => Action::PromoteMirror { mirror },
     };
-    alter(&api, &uri, target, query, &body, action).await
+    alter(&api, &uri, target, query, &body, (!cancel).then_some(StopKind::Promote), action).await
 }
 
 /// Turns mirror topics into ordinary topics immediately, with the records that they have. The source need not
@@ -128,7 +130,7 @@ pub async fn promote(
     tag = "mirrors",
     params(LinkPath, ActionQuery),
     request_body = AlterMirrors,
-    responses((status = 200, description = "One row for each topic. Each row has its own error fields.", body = Page<AlterMirrorRow>))
+    responses((status = 200, description = "One row for each topic. Each row has its own error fields.", body = AlteredMirrors))
 )]
 pub async fn failover(
     api: Api,
@@ -137,7 +139,10 @@ pub async fn failover(
     ApiQuery(query): ApiQuery<ActionQuery>,
     ApiJson(body): ApiJson<AlterMirrors>,
 ) -> AlterMirrorsResult {
-    alter(&api, &uri, target, query, &body, |mirror| Action::FailOverMirror { mirror }).await
+    alter(&api, &uri, target, query, &body, Some(StopKind::FailOver), |mirror| Action::FailOverMirror {
+        mirror,
+    })
+    .await
 }
 
 async fn alter(
@@ -146,6 +151,7 @@ async fn alter(
     ApiPath(LinkPath { cluster, link }): LinkTarget,
     query: ActionQuery,
     body: &AlterMirrors,
+    stop: Option<StopKind>,
     action: impl Fn(MirrorKey) -> Action,
 ) -> AlterMirrorsResult {
     let applied = api.catalog();
@@ -165,7 +171,10 @@ async fn alter(
         let together = actions.by_ref().take(count).collect();
         rows.submit_together(together).await?;
     }
-    Ok(rows.into_page(uri))
+    Ok(match stop {
+        Some(kind) => rows.into_page_of_stop(uri, kind).await,
+        None => rows.into_page(uri),
+    })
 }
 
 /// Submits one action for each topic of a request and collects the result rows.
@@ -287,10 +296,40 @@ impl<'a> TopicResults<'a> {
         self.data.push(views::resource("KafkaAlterMirrorData", path, row));
     }
 
-    pub fn into_page(self, uri: &Uri) -> Json<Page<AlterMirrorRow>> {
+    pub fn into_page(self, uri: &Uri) -> Json<AlteredMirrors> {
         let metadata = PageMetadata { path: uri.to_string(), next: None };
-        Json(Page { kind: "KafkaAlterMirrorDataList".into(), metadata, data: self.data })
+        Json(AlteredMirrors {
+            kind: "KafkaAlterMirrorDataList".into(),
+            metadata,
+            data: self.data,
+            protection: None,
+        })
     }
+
+    /// Works like [`Self::into_page`]. A dry run also gets the assessment of the stop.
+    pub async fn into_page_of_stop(self, uri: &Uri, kind: StopKind) -> Json<AlteredMirrors> {
+        let Self { api, catalog, link, validate_only, .. } = self;
+        let mut page = self.into_page(uri);
+        if validate_only {
+            let (link, snapshot) =
+                stop_forecast::gather(api, catalog, link, &mirrors_of(link, &page), kind).await;
+            let facts = Facts { catalog, link: &link, snapshot: &snapshot };
+            page.protection = Some(facts.of_stop(&mirrors_of(&link, &page), kind).to_row(&link));
+            for row in &mut page.data {
+                let mirror = link.mirrors.get(row.body.mirror_topic_name.as_str());
+                row.body.protection =
+                    mirror.map(|mirror| facts.of_mirror(mirror).stopped_by(kind).to_row(&link));
+            }
+        }
+        page
+    }
+}
+
+fn mirrors_of<'a>(link: &'a Link, page: &AlteredMirrors) -> Vec<&'a MirrorTopic> {
+    page.data
+        .iter()
+        .filter_map(|row| Some(&**link.mirrors.get(row.body.mirror_topic_name.as_str())?))
+        .collect()
 }
 
 /// Returns the topics that the request selects. The limit on their number does not apply with

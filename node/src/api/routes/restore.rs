@@ -19,7 +19,7 @@ use crate::api::extract::{ApiJson, ApiPath, ApiQuery, LinkPath, MirrorPath};
 use crate::api::routes::fail_back::{find_sides, plan_fail_back};
 use crate::api::routes::mirror_actions::{AlterMirrorsResult, LinkTarget, TopicResults, select_topics};
 use crate::api::types::{
-    AlterMirrorRow, AlterMirrors, DivergentPartition, DivergentRecords, Page, RecordHeader, RecordRow,
+    AlterMirrors, AlteredMirrors, DivergentPartition, DivergentRecords, RecordHeader, RecordRow,
     RestoreMirrors, TruncatedPartition,
 };
 use crate::api::views::mirror_path_by_key;
@@ -48,7 +48,7 @@ pub struct RestoreQuery {
     tag = "mirrors",
     params(LinkPath, RestoreQuery),
     request_body = RestoreMirrors,
-    responses((status = 200, description = "One row for each topic. Each row has its own error fields.", body = Page<AlterMirrorRow>))
+    responses((status = 200, description = "One row for each topic. Each row has its own error fields.", body = AlteredMirrors))
 )]
 pub async fn truncate_and_restore(
     api: Api,

@@ -3,7 +3,7 @@
 use serde::Serialize;
 use utoipa::ToSchema;
 
-/// The lag of several partitions, which is what a failover would lose.
+/// The lag of several partitions. A failover can lose more, which a link's `protection` says.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
 pub struct LagSum {
     pub partitions: u64,
@@ -93,6 +93,7 @@ pub struct TopicSummary {
     pub health: String,
     #[schema(required = true)]
     pub health_reason: Option<String>,
+    pub protection_level: super::ProtectionLevel,
     /// Null for a STOPPED mirror.
     #[schema(required = true)]
     pub lag: Option<LagSum>,

@@ -3,13 +3,17 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::CapabilityRow;
+use super::{CapabilityRow, Protection};
 
 /// The results of checking a link or a cluster.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct DoctorReport {
     /// What was checked, as a phrase.
     pub subject: String,
+    /// How well the link or the topic is protected. A cluster's report has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub protection: Option<Protection>,
     /// The findings, the most severe first.
     pub findings: Vec<Finding>,
     /// Null for a cluster, and if there is no mirror to fail over.
@@ -34,7 +38,7 @@ pub enum Severity {
 pub struct Finding {
     pub severity: Severity,
     /// `connection`, `permissions`, `capabilities`, `limits`, `network`, `filters`, `writers`, `partitions`,
-    /// `mirrors`, `tasks`, `groups`, `acls` or `failover`.
+    /// `mirrors`, `tasks`, `groups`, `acls`, `protection` or `failover`.
     pub check: String,
     pub message: String,
     /// What to do, or what to know before running the commands.
@@ -59,10 +63,10 @@ pub struct FailoverForecast {
     /// The reasons why `readiness` is not `READY`.
     pub obstacles: Vec<String>,
     pub mirror_topics: usize,
-    /// The number of source offsets that the mirrors lack. Null if that is unknown for any partition.
+    /// The number of source offsets that the mirrors lack. Null if more than `lost_offsets_min` may be missing.
     #[schema(required = true)]
     pub lost_offsets: Option<i64>,
-    /// The sum of the current or last known lags. It is a lower bound of the loss.
+    /// The number that is known to be missing, from current or last known lags.
     pub lost_offsets_min: i64,
     pub partitions_with_unknown_loss: usize,
     /// What a failover would mean besides lost records, such as for consumer groups.

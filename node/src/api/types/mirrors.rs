@@ -5,7 +5,8 @@ use utoipa::ToSchema;
 
 use super::{
     ConfigEntry, DeletedEarlyRow, DivergentPartition, EstimatedGaps, FillersRow, KeylessRecordsRow,
-    LeftOutConfig, StopResult, TransitionErrorRow, TruncatedPartition, vocabulary,
+    LeftOutConfig, PageMetadata, Protection, Resource, StopResult, TransitionErrorRow, TruncatedPartition,
+    vocabulary,
 };
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
@@ -115,6 +116,10 @@ pub struct MirrorRow {
     pub mirror_lags: Vec<LagRow>,
     #[schema(value_type = vocabulary::MirrorStatus)]
     pub mirror_status: String,
+    /// What a failover of this topic would lose, or what its stop has lost.
+    #[serde(default)]
+    #[schema(value_type = Protection, required = true)]
+    pub protection: Option<Protection>,
     /// `OK`, `OFF` or `WAITING` when nothing is wrong. Otherwise `DEGRADED`, `UNKNOWN`, `STALLED`, `PARKED`,
     /// `SOURCE_UNAVAILABLE`, `DESTINATION_UNAVAILABLE` or `FAILED`.
     #[serde(default)]
@@ -327,6 +332,18 @@ pub struct AlterMirrors {
     pub mirror_topic_name_pattern: Option<String>,
 }
 
+/// The result of an action on several mirror topics.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct AlteredMirrors {
+    pub kind: String,
+    pub metadata: PageMetadata,
+    pub data: Vec<Resource<AlterMirrorRow>>,
+    /// In the dry run of a stop, the assessment of all selected topics, with the risks of their link.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub protection: Option<Protection>,
+}
+
 #[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct AlterMirrorRow {
     pub mirror_topic_name: String,
@@ -334,6 +351,10 @@ pub struct AlterMirrorRow {
     pub error_code: Option<u32>,
     #[schema(required = true)]
     pub error_message: Option<String>,
+    /// In the dry run of a stop, the topic's own assessment.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    pub protection: Option<Protection>,
     /// The partitions whose leader may hold fillers. A promotion waits for them, and a failover leaves them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub uncleaned_fillers: Vec<FillersRow>,

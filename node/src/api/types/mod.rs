@@ -16,6 +16,7 @@ mod group_offsets;
 mod link_requests;
 mod mirrors;
 mod omissions;
+mod protection;
 mod relays;
 mod secret_keys;
 mod stop;
@@ -39,10 +40,11 @@ pub use gaps::{EstimatedGaps, FillersRow};
 pub use group_offsets::{GroupOffsetRow, GroupOffsets, ResetGroup};
 pub use link_requests::{AlterConfigsRequest, CreateLinkRequest};
 pub use mirrors::{
-    AlterMirrorRow, AlterMirrors, CreateMirror, DeletedMirror, FilledOffsets, LagRow, MirrorPlanBody,
-    MirrorRow, PlannedAdoption, PlannedPartition,
+    AlterMirrorRow, AlterMirrors, AlteredMirrors, CreateMirror, DeletedMirror, FilledOffsets, LagRow,
+    MirrorPlanBody, MirrorRow, PlannedAdoption, PlannedPartition,
 };
 pub use omissions::{DeletedEarlyRow, KeylessRecordsRow};
+pub use protection::{Loss, Protection, ProtectionLevel, Risk, RiskSeverity};
 pub use relays::{CreateRelay, CreatedRelay, RelayProcess, RelayRow, RelayState};
 pub use secret_keys::SecretKeyRow;
 pub use stop::StopResult;
@@ -184,6 +186,10 @@ pub struct LinkRow {
     pub link_error: String,
     #[schema(required = true)]
     pub link_error_message: Option<String>,
+    /// How well the link protects its topics.
+    #[serde(default)]
+    #[schema(value_type = Protection, required = true)]
+    pub protection: Option<Protection>,
     /// The most urgent health of the link and its mirror topics. The values are those of a mirror topic.
     #[serde(default)]
     #[schema(value_type = vocabulary::Health, required = true)]

@@ -28,6 +28,7 @@ use super::types::{
     CategoryCount, ClusterRow, ConfigEntry, ErrorRow, FilledOffsets, HealthCount, LagRow, LinkRow, MirrorRow,
     Resource, ResourceMetadata, TaskRow, TransitionErrorRow,
 };
+use crate::protection::{self, Facts};
 use crate::status::health::{self, LinkHealth, MirrorHealth};
 use crate::status::snapshot::{FleetSnapshot, ObservedLink};
 
@@ -166,6 +167,7 @@ pub fn link(
         link_state: link_state(link, seen).to_owned(),
         link_error: error.to_owned(),
         link_error_message: message,
+        protection: Some(Facts { catalog, link, snapshot }.of_link().to_row(link)),
         health: Some(assessed.health.name().to_owned()),
         health_reason: assessed.reason,
         health_counts: health_counts.into_iter().rev().map(health_count).collect(),
@@ -223,13 +225,14 @@ pub fn mirror(
             let owner_error = owner.and_then(|owner| snapshot.unresponsive_message(catalog, owner));
             unobserved(index, mirror.status, link.is_paused(), owner.is_some(), owner_error)
         });
+        (row.lag, row.last_known_lag) = protection::lags_without_foreign_records(partition, &row);
         let end = mirror.stop.as_ref().and_then(|stop| stop.ends.get(index as usize));
         if let Some(end) = end {
             (row.lag, row.source_end_offset, row.mirror_end_offset) =
                 (end.lost(), end.source_end, Some(end.records_end));
         }
         if (end.is_some() || row.last_known_lag.is_none())
-            && let Some((lag, at_ms)) = stop_result::last_known_lag(partition, row.mirror_end_offset)
+            && let Some((lag, at_ms)) = protection::last_known_lag(partition, row.mirror_end_offset)
         {
             (row.last_known_lag, row.last_known_at) = (Some(lag), rfc3339(at_ms));
         }
@@ -286,7 +289,7 @@ pub fn mirror(
         gap_offsets_filled: filled(&lags),
         timestamp_lookups: timestamp_lookups(mirror),
         missed_deletions: missed_deletions(mirror),
-        lost_to_retention: lost_to_retention(mirror),
+        lost_to_retention: lost_to_retention(mirror).filter(|_| !mirror.is_repartition_topic()),
         deleted_early: super::views::omissions::deleted_early(mirror),
         keyless_records_skipped: super::views::omissions::keyless_records(mirror),
         source_without_topic_id: mirror.source_topic_id.is_none(),
@@ -294,6 +297,7 @@ pub fn mirror(
         reversed_mirror: reversal.and_then(|reversal| mirror_path_by_key(catalog, &reversal.mirror.mirror)),
         mirror_lags: lags,
         mirror_status: status.to_owned(),
+        protection: Some(Facts { catalog, link, snapshot }.of_mirror(mirror).to_row(link)),
         health: Some(assessed.health.name().to_owned()),
         health_reason: assessed.reason,
         mirror_topic_error: failure.map_or("NO_ERROR", |(_, f)| f.error.name()).to_owned(),
@@ -394,6 +398,14 @@ pub(super) fn format_partitions(partitions: &[u32]) -> Option<String> {
     indexes.truncate(LISTED_PARTITIONS_MAX);
     let more = if more > 0 { format!(" and {more} more") } else { String::new() };
     (!indexes.is_empty()).then(|| format!("partitions {}{more}", indexes.join(", ")))
+}
+
+/// Returns `partition 0` or `partitions 0, 3`, or `None` for an empty list.
+pub fn format_partition_list(partitions: &[u32]) -> Option<String> {
+    match partitions {
+        [only] => Some(format!("partition {only}")),
+        several => format_partitions(several),
+    }
 }
 
 /// Returns the problems that Lockstep could not fix when it stopped the mirror.

@@ -1,38 +1,42 @@
 //! Describes what a stopped topic holds and how it ends. The functions are pure.
 
-use actors::lifecycle::start_offset::StartOffsetSpec;
 use actors::sync::group_offsets::share_groups;
-use catalog::model::{MirrorPartition, SourceObservation};
+use catalog::MirrorTopic;
+use catalog::model::MirrorPartition;
+use catalog::risks::RiskKind;
 use catalog::stop::{Stop, StopKind, StoppedPartition, total_lost};
-use catalog::writers::{FenceDecision, FenceReason};
-use catalog::{MirrorStatus, MirrorTopic};
+use catalog::writers::FenceDecision;
 
 use crate::api::types::StopResult;
-use crate::api::views::{format_partitions, rfc3339};
+use crate::api::views::format_partition_list;
+use crate::protection::{self, Finding};
 
 /// Returns `None` until the mirror has stopped.
 pub fn of(mirror: &MirrorTopic) -> Option<StopResult> {
-    let stop = mirror.stop.as_ref().filter(|_| mirror.status == MirrorStatus::Stopped)?;
+    let (assessed, stop) = (protection::of_stopped(mirror)?, mirror.stop.as_ref()?);
     let with_ends = || (0..).zip(mirror.partitions.iter().zip(&stop.ends));
     let partitions_where = |expected| -> Vec<u32> {
         let matching = with_ends().filter(|(_, (p, end))| ends_inside_transaction(stop, p, end) == expected);
         matching.map(|(index, _)| index).collect()
     };
     let (inside, maybe_inside) = (partitions_where(Some(true)), partitions_where(None));
-    let mut missing = missing_inside(mirror);
-    missing.extend(unverified(mirror, stop));
-    let (notices, problems): (Vec<_>, Vec<_>) =
-        stop.remarks.iter().partition(|remark| share_groups::is_remark(remark));
-    let complete = total_lost(&stop.ends) == Some(0) && missing.is_empty() && problems.is_empty();
+    let complete = assessed.is_complete();
     let mut sentences = vec![match total_lost(&stop.ends) {
         Some(0) if complete => "the topic has all records that the source had".to_owned(),
-        Some(0) if stop.ends.iter().any(is_ahead) => "the topic ends after the source".to_owned(),
+        Some(0) if stop.ends.iter().any(StoppedPartition::is_ahead) => {
+            "the topic ends after the source".to_owned()
+        }
         Some(0) => "the topic ends at the same offsets as the source".to_owned(),
-        Some(lost) => format!("{lost} offsets of the source are missing from the topic"),
-        None => unreachable_source_summary(mirror, stop),
+        Some(_) => {
+            let verb = if assessed.loss.offsets_min == 1 { "is" } else { "are" };
+            format!("{} of the source {verb} missing from the topic", assessed.loss.amount("offset"))
+        }
+        None => "the source did not respond, so the number of missing offsets is unknown".to_owned(),
     }];
-    sentences.extend(missing);
-    sentences.extend(remaining_fillers(mirror));
+    sentences.extend(assessed.loss.last_known_sentence());
+    // The stop's own problems are listed in `mirror_state_transition_errors`.
+    let risks = assessed.findings.iter().filter(|finding| finding.kind != RiskKind::StopProblem);
+    sentences.extend(risks.map(Finding::message));
     sentences.extend(format_partition_list(&inside).map(|named| {
         format!(
             "the topic ends inside a source transaction in {named}, so consumers see only a part of that \
@@ -54,7 +58,9 @@ pub fn of(mirror: &MirrorTopic) -> Option<StopResult> {
         FenceDecision::Undecided | FenceDecision::NotNeeded => None,
     };
     sentences.extend(mirror.writers.fence.notice(&stop.ends));
-    sentences.extend(notices.iter().map(ToString::to_string));
+    sentences.extend(
+        stop.remarks.iter().filter(|remark| share_groups::is_remark(remark)).map(ToString::to_string),
+    );
     Some(StopResult {
         complete,
         summary: sentences.join("; "),
@@ -62,40 +68,6 @@ pub fn of(mirror: &MirrorTopic) -> Option<StopResult> {
         partitions_inside_transaction: inside,
         partitions_maybe_inside_transaction: maybe_inside,
     })
-}
-
-/// Returns a partition's lag according to the catalog's last observation of its source, and the time of that
-/// observation.
-pub fn last_known_lag(partition: &MirrorPartition, mirror_end: Option<i64>) -> Option<(i64, i64)> {
-    let SourceObservation { high_watermark, at_ms, mirror_end: observed_end, .. } = partition.last_seen?;
-    let lag = high_watermark - mirror_end.unwrap_or(observed_end);
-    // A mirror that has passed the observation proves that the source responded later.
-    (lag >= 0).then_some((lag, at_ms))
-}
-
-fn format_partition_list(partitions: &[u32]) -> Option<String> {
-    match partitions {
-        [only] => Some(format!("partition {only}")),
-        several => format_partitions(several),
-    }
-}
-
-fn unreachable_source_summary(mirror: &MirrorTopic, stop: &Stop) -> String {
-    const UNKNOWN: &str = "the source did not respond, so the number of missing offsets is unknown";
-    let of_partition = |(partition, end): (_, &StoppedPartition)| match end.lost() {
-        Some(lost) => Some((lost, mirror.status_since_ms)),
-        None => last_known_lag(partition, Some(end.records_end)),
-    };
-    let known: Vec<(i64, i64)> = mirror.partitions.iter().zip(&stop.ends).filter_map(of_partition).collect();
-    let Some(at) = known.iter().map(|(_, at_ms)| *at_ms).min().and_then(rfc3339) else {
-        return UNKNOWN.to_owned();
-    };
-    let lag: i64 = known.iter().map(|(lag, _)| lag).sum();
-    let scope = match (known.len(), stop.ends.len()) {
-        (known, all) if known == all => String::new(),
-        (known, all) => format!(" in {known} of {all} partitions (none is known for the others)"),
-    };
-    format!("{UNKNOWN}; the last known lag was {lag} offsets{scope}, at {at}")
 }
 
 fn ends_inside_transaction(stop: &Stop, partition: &MirrorPartition, end: &StoppedPartition) -> Option<bool> {
@@ -106,81 +78,11 @@ fn ends_inside_transaction(stop: &Stop, partition: &MirrorPartition, end: &Stopp
     partition.last_seen.filter(|observation| observation.mirror_end == end.records_end)?.in_transaction
 }
 
-/// Returns one sentence for each difference between the mirror and its source before the end of the log.
-fn missing_inside(mirror: &MirrorTopic) -> Vec<String> {
-    let partitions = &mirror.partitions;
-    let lost: u64 = partitions.iter().filter_map(|partition| partition.lost).map(|lost| lost.count).sum();
-    let keyless: u64 = partitions.iter().filter_map(|partition| partition.keyless).map(|k| k.count).sum();
-    let deleted = partitions.iter().filter_map(|partition| partition.deleted_early);
-    let deleted: i64 = deleted.map(|deleted| deleted.to - deleted.from).sum();
-    let start = StartOffsetSpec::from_configs(&mirror.configs);
-    let begins_later =
-        start != StartOffsetSpec::Earliest && partitions.iter().any(|partition| partition.prefix.is_some());
-    let sentences = [
-        (lost > 0).then(|| format!("{lost} offsets were deleted at the source before they were mirrored")),
-        (deleted > 0).then(|| format!("the topic deleted {deleted} offsets earlier than the source")),
-        (keyless > 0).then(|| format!("{keyless} records without a key were left out")),
-        begins_later.then(|| format!("the topic has no records from before its start offset ({start})")),
-        partitions
-            .iter()
-            .any(|partition| partition.missed_deletions.is_some())
-            .then(|| "the topic may contain keys that were deleted at the source".to_owned()),
-    ];
-    sentences.into_iter().flatten().collect()
-}
-
-/// Returns one sentence for the fillers on partition leaders, and one for those that only followers hold.
-fn remaining_fillers(mirror: &MirrorTopic) -> impl Iterator<Item = String> {
-    let named = |is_on_leader| {
-        let matching = mirror.fillers().filter(|(_, fillers)| fillers.is_on_leader() == is_on_leader);
-        format_partition_list(&matching.map(|(index, _)| index as u32).collect::<Vec<_>>())
-    };
-    let on_leaders = named(true).map(|named| {
-        format!("{named} may hold fillers, which consumers read as tombstones until the topic is compacted")
-    });
-    let on_followers = named(false).map(|named| {
-        format!(
-            "followers of {named} may hold fillers, which a new leader serves until it has compacted its log"
-        )
-    });
-    on_leaders.into_iter().chain(on_followers)
-}
-
-fn is_ahead(end: &StoppedPartition) -> bool {
-    end.source_end.is_some_and(|source_end| source_end < end.records_end)
-}
-
-/// Returns one sentence for each reason why equal log ends would not prove equal records.
-fn unverified(mirror: &MirrorTopic, stop: &Stop) -> Vec<String> {
-    let ahead: Vec<u32> =
-        (0..).zip(&stop.ends).filter(|(_, end)| is_ahead(end)).map(|(index, _)| index).collect();
-    let has_failed =
-        |partition: &MirrorPartition| partition.failure.is_some() || partition.divergence.is_some();
-    let failed: Vec<u32> = (0..)
-        .zip(&mirror.partitions)
-        .filter(|(_, partition)| has_failed(partition))
-        .map(|(index, _)| index)
-        .collect();
-    // Nodes acknowledge a stop only after all of them are upgraded. The released version compares no log starts.
-    let may_be_old_stop = mirror.writers.fence == FenceDecision::Needed(FenceReason::WritersUnknown)
-        && mirror.writers.acknowledged.is_empty();
-    let sentences = [
-        format_partition_list(&ahead).map(|named| {
-            format!("the source ends before the topic in {named}, so it has lost records and its last ones may differ")
-        }),
-        format_partition_list(&failed)
-            .map(|named| format!("mirroring had failed in {named}, so the last records may differ from the source's")),
-        (may_be_old_stop && total_lost(&stop.ends) == Some(0))
-            .then(|| "an older version may have run the stop, without comparing the log starts".to_owned()),
-    ];
-    sentences.into_iter().flatten().collect()
-}
-
 #[cfg(test)]
 mod tests {
-    use catalog::model::EarlyDeletion;
-    use catalog::writers::Writers;
-    use catalog::{Failure, Fill, LostOffsets, MirrorError, NodeId, TopicId};
+    use catalog::model::{EarlyDeletion, SourceObservation};
+    use catalog::writers::{FenceReason, Writers};
+    use catalog::{Failure, Fill, LostOffsets, MirrorError, MirrorStatus, NodeId, TopicId};
 
     use super::*;
 
@@ -307,7 +209,7 @@ mod tests {
             SourceObservation { high_watermark: 8, at_ms: 1, mirror_end: 6, in_transaction: None };
         let partition = MirrorPartition { last_seen: Some(observation), ..MirrorPartition::default() };
         assert_eq!(
-            [None, Some(8), Some(9)].map(|end| last_known_lag(&partition, end)),
+            [None, Some(8), Some(9)].map(|end| protection::last_known_lag(&partition, end)),
             [Some((2, 1)), Some((0, 1)), None]
         );
     }

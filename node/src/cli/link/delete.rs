@@ -39,6 +39,9 @@ impl Delete {
             false => vec![],
         };
         let not_stopped: Vec<&MirrorRow> = rows.iter().filter(|row| row.mirror_status != "STOPPED").collect();
+        if !not_stopped.is_empty() {
+            crate::cli::protection::print(typed::<LinkRow>(&client.get(&path)?)?.protection.as_ref());
+        }
         if dry_run {
             let query = format!("validate_only=true&force={failover_mirrors}");
             let found = client.delete(&format!("{path}?{query}"))?;

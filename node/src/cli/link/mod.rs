@@ -295,6 +295,7 @@ fn list(rows: &[LinkRow], include_topics: bool) -> String {
     let cells = rows.iter().map(|row| {
         vec![
             row.link_name.clone(),
+            super::protection::level(row.protection.as_ref()),
             source(row).to_owned(),
             row.destination_cluster.clone(),
             row.link_state.clone(),
@@ -306,7 +307,10 @@ fn list(rows: &[LinkRow], include_topics: bool) -> String {
             output::health(row.health.as_ref(), row.health_reason.as_ref()),
         ]
     });
-    output::table(&["NAME", "SOURCE", "DESTINATION", "STATE", "MIRROR TOPICS", "ERROR", "HEALTH"], cells)
+    output::table(
+        &["NAME", "PROTECTION", "SOURCE", "DESTINATION", "STATE", "MIRROR TOPICS", "ERROR", "HEALTH"],
+        cells,
+    )
 }
 
 fn describe(remote: &Remote, client: &Client, name: &str, scope: &Scope) -> Result<(), Failure> {
@@ -319,7 +323,8 @@ fn describe(remote: &Remote, client: &Client, name: &str, scope: &Scope) -> Resu
     output::show(remote.output, &found, || {
         let counts = row.category_counts.iter().map(|c| format!("{} {}", c.count, c.state_category));
         let counts: Vec<String> = counts.collect();
-        let fields = output::fields(&[
+        let mut fields = super::protection::fields(row.protection.as_ref());
+        fields.extend([
             ("Name", row.link_name.clone()),
             ("Link id", row.cluster_link_id.clone()),
             ("Source", format!("{} (Kafka cluster id {})", source(&row), row.source_cluster_id)),
@@ -333,6 +338,6 @@ fn describe(remote: &Remote, client: &Client, name: &str, scope: &Scope) -> Resu
             ("Mirror topics", or_dash(Some(counts.join(", ")).filter(|text| !text.is_empty()))),
             ("Topic health", health_counts(&row)),
         ]);
-        format!("{fields}\n\n{}", config_table(&config_rows))
+        format!("{}\n\n{}", output::fields(&fields), config_table(&config_rows))
     })
 }

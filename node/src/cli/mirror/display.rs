@@ -9,7 +9,7 @@ use crate::cli::client::{Client, escaped, typed_all};
 use crate::cli::failure::Failure;
 use crate::cli::hints::{SETUP_FAILED_HINT, recovery_hint};
 use crate::cli::output::{self, or_dash, or_unknown};
-use crate::cli::terminal;
+use crate::cli::{protection, terminal};
 
 pub fn list(
     remote: &Remote,
@@ -38,6 +38,7 @@ pub fn list(
 pub fn table(rows: &[MirrorRow]) -> String {
     let mut header = vec![
         "MIRROR TOPIC",
+        "PROTECTION",
         "SOURCE TOPIC",
         "LINK",
         "CLUSTER",
@@ -51,6 +52,7 @@ pub fn table(rows: &[MirrorRow]) -> String {
         let error = Some(&row.mirror_topic_error).filter(|error| *error != "NO_ERROR");
         vec![
             row.mirror_topic_name.clone(),
+            protection::level(row.protection.as_ref()),
             row.source_topic_name.clone(),
             row.link_name.clone(),
             row.destination_cluster.clone(),
@@ -63,10 +65,10 @@ pub fn table(rows: &[MirrorRow]) -> String {
     });
     let mut cells: Vec<Vec<String>> = cells.collect();
     // A terminal has no room for a column that only repeats the first one.
-    if terminal::stdout_size().is_some() && cells.iter().all(|row| row[0] == row[1]) {
-        header.remove(1);
+    if terminal::stdout_size().is_some() && cells.iter().all(|row| row[0] == row[2]) {
+        header.remove(2);
         for row in &mut cells {
-            row.remove(1);
+            row.remove(2);
         }
     }
     output::table(&header, cells)
@@ -138,6 +140,7 @@ pub fn describe(row: &MirrorRow) -> String {
         ]
     });
     let header = ["PARTITION", "STATE", "SOURCE END", "MIRROR END", "LAG", "GUARDED", "NODE", "DETAILS"];
+    fields.splice(0..0, protection::fields(row.protection.as_ref()));
     format!("{}\n\n{}", output::fields(&fields), output::table(&header, cells))
 }
 

@@ -20,10 +20,13 @@ pub fn lines(label: &'static str, rows: &[FillersRow]) -> Vec<(&'static str, Str
 /// Returns the clauses that follow a topic's lag in the preview of a stop. `effect` applies to a leader's fillers.
 pub fn preview(row: &MirrorRow, effect: &str) -> String {
     let effect = if row.stop_result.is_some() { "were left by the stop" } else { effect };
-    let on_leaders =
-        list(&row.uncleaned_fillers, range).map(|ranges| format!("; fillers {effect}: {ranges}"));
+    clauses(&row.uncleaned_fillers, &row.follower_fillers, effect)
+}
+
+pub fn clauses(on_leaders: &[FillersRow], on_followers: &[FillersRow], effect: &str) -> String {
+    let on_leaders = list(on_leaders, range).map(|ranges| format!("; fillers {effect}: {ranges}"));
     let on_followers =
-        list(&row.follower_fillers, range).map(|ranges| format!("; followers may hold fillers: {ranges}"));
+        list(on_followers, range).map(|ranges| format!("; followers may hold fillers: {ranges}"));
     on_leaders.into_iter().chain(on_followers).collect()
 }
 

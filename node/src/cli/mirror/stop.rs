@@ -12,9 +12,10 @@ use super::display::{last_known_lag, total_lag};
 pub use super::stop_wait::wait_for;
 use super::{Client, Failure, MirrorRow, Remote, TopicSelection, escaped, output, print_message, typed};
 use crate::api::error::IN_DOUBT;
-use crate::api::types::{AlterMirrorRow, AlterMirrors, LinkRow};
+use crate::api::types::{AlterMirrorRow, AlterMirrors, LinkRow, Protection, ProtectionLevel};
 use crate::cli::client::typed_all;
 use crate::cli::output::or_unknown;
+use crate::cli::protection;
 
 /// The maximum number of topics that the API accepts in one request.
 const TOPICS_MAX: usize = 1_000;
@@ -106,12 +107,17 @@ impl Stop {
         several.require_match(remote, &rows)?;
         let mut rejected = print_rejected(&rows);
         let total = rows.len();
-        let topics: Vec<String> = rows
-            .into_iter()
-            .filter(|row| row.error_code.is_none())
-            .map(|row| row.mirror_topic_name)
-            .collect();
-        let descriptions = with_lags(client, &path, &topics, kind);
+        let accepted = || rows.iter().filter(|row| row.error_code.is_none());
+        let topics: Vec<String> = accepted().map(|row| row.mirror_topic_name.clone()).collect();
+        let descriptions = match typed::<Option<Protection>>(&reply["protection"])? {
+            Some(assessed) => {
+                if assessed.level != ProtectionLevel::Unprotected {
+                    protection::print(Some(&assessed));
+                }
+                accepted().map(|row| (row.mirror_topic_name.clone(), kind.describe(row))).collect()
+            }
+            None => with_lags(client, &path, &topics, kind),
+        };
         if several.dry_run {
             descriptions.values().for_each(|topic| print_message(&format!("{} {topic}.", kind.dry_run_verb)));
             output::show(remote.output, &reply["data"], String::new)?;
@@ -146,9 +152,32 @@ pub fn print_rejected(rows: &[AlterMirrorRow]) -> usize {
 }
 
 impl StopAction {
+    /// Describes a topic by its row in the dry run.
+    fn describe(&self, row: &AlterMirrorRow) -> String {
+        let topic = &row.mirror_topic_name;
+        let Some(assessed) = &row.protection else { return topic.clone() };
+        let has_stopped = assessed.level == ProtectionLevel::Unprotected;
+        let effect = if has_stopped { "were left by the stop" } else { self.fillers };
+        let fillers = super::fillers::clauses(&row.uncleaned_fillers, &row.follower_fillers, effect);
+        format!("{topic} ({}{fillers})", self.loss(assessed))
+    }
+
+    fn loss(&self, Protection { level, summary, loss, .. }: &Protection) -> String {
+        if *level == ProtectionLevel::Unprotected {
+            return summary.clone();
+        }
+        let last_known =
+            loss.last_known_sentence().map(|sentence| format!("; {sentence}")).unwrap_or_default();
+        format!("{} {}{last_known}", loss.amount("offset"), self.lag)
+    }
+
     pub fn with_lag(&self, row: &MirrorRow) -> String {
         let (topic, lags) = (&row.mirror_topic_name, &row.mirror_lags);
         let fillers = super::fillers::preview(row, self.fillers);
+        if let Some(assessed) = &row.protection {
+            return format!("{topic} ({}{fillers})", self.loss(assessed));
+        }
+        // A node of an older version reports only the lag.
         match (total_lag(lags), last_known_lag(lags)) {
             (None, Some((lag, at))) => {
                 format!(
@@ -209,7 +238,7 @@ pub fn send_in_batches(
     Ok(rows)
 }
 
-/// Returns a description of each topic, which includes its lag if a node responds.
+/// Describes each topic by its lag, because the dry run of an older node has no assessment.
 fn with_lags(
     client: &Client,
     mirrors: &str,

@@ -13,7 +13,8 @@ use catalog::model::MirrorPartition;
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic, NodeId, NodeState};
 
 use super::snapshot::{FleetSnapshot, ObservedLink, node_name};
-use crate::api::types::{LagRow, LeftOutConfig};
+use crate::api::types::LagRow;
+use crate::protection::Facts;
 
 pub use partition::of_view;
 
@@ -108,12 +109,15 @@ pub fn of_link(catalog: &Catalog, link: &Link, snapshot: &FleetSnapshot) -> Link
     for (_, mirror) in &mirrors {
         *counts.entry(mirror.health).or_default() += 1;
     }
+    let has_stopped =
+        !link.mirrors.is_empty() && link.mirrors.values().all(|m| m.status == MirrorStatus::Stopped);
     let own = match snapshot.link_view(link) {
         Some((node, view)) if view.state == "FAILED" => outage(catalog, node, view).unwrap_or(OK),
         _ if link.is_paused() => OFF,
-        Some((node, view)) => {
-            outage(catalog, node, view).or_else(|| degraded(catalog, link, snapshot)).unwrap_or(OK)
-        }
+        Some((node, view)) => outage(catalog, node, view)
+            .or_else(|| degraded(catalog, link, snapshot))
+            .or_else(|| Some(Health::Degraded.because(Facts { catalog, link, snapshot }.link_error()?)))
+            .unwrap_or(if has_stopped { OFF } else { OK }),
         None => Health::Waiting.because("no node has checked the link's clusters yet"),
     };
     let worst = worst_of("mirror topic", mirrors.iter().map(|(name, mirror)| (name, mirror)));
@@ -145,16 +149,11 @@ pub fn of_mirror(
     {
         topic = more_urgent(topic, degraded);
     }
-    let left_out = snapshot.configs_left_out(link, mirror).filter(|_| topic.health != Health::Off);
-    if let Some(config) = left_out.into_iter().flatten().rfind(LeftOutConfig::needs_attention) {
-        topic = more_urgent(topic, Health::Degraded.because(config.message));
-    }
-    let deleted = (0u32..).zip(&mirror.partitions).find_map(|(index, p)| Some((index, p.deleted_early?)));
-    if let Some((index, deleted)) = deleted.filter(|_| topic.health != Health::Off) {
-        let (first, last) = (deleted.from, deleted.to - 1);
-        let reason =
-            format!("partition {index} has deleted offsets {first} to {last}, which the source still has");
-        topic = more_urgent(topic, Health::Degraded.because(reason));
+    if topic.health != Health::Off
+        && !mirror.is_fenced()
+        && let Some(risk) = (Facts { catalog, link, snapshot }).mirror_error(mirror)
+    {
+        topic = more_urgent(topic, Health::Degraded.because(risk));
     }
     MirrorHealth { topic, partitions }
 }

@@ -1,16 +1,16 @@
-//! Predicts whether a failover would work now, and what it would lose.
+//! Predicts whether a failover would work now, and reports the link's assessment.
 
 use std::collections::BTreeSet;
 
 use actors::sync::acls::settings::AclSettings;
 use actors::sync::group_offsets::settings::OffsetSettings;
 use actors::sync::group_offsets::{TASK, share_groups};
-use kafka::api::acls::{Operation, ResourceType};
+use catalog::risks::RiskKind;
 
 use super::{count, mirrors, named, syncs};
 use crate::api::doctor::facts::{LinkFacts, Scope};
-use crate::api::doctor::needs::Resource;
-use crate::api::types::{FailoverForecast, Finding, Readiness, Severity};
+use crate::api::types::{FailoverForecast, Finding, Protection, Readiness, RiskSeverity, Severity};
+use crate::protection::{Assessment, Effect};
 
 const NO_MAJORITY: &str = "no majority of the fleet's voters responds, so the fleet accepts no command";
 
@@ -21,7 +21,33 @@ pub fn majority(facts: &LinkFacts) -> Vec<Finding> {
     Vec::from_iter((!facts.has_majority).then(finding))
 }
 
-pub fn forecast(scope: &Scope<'_>, facts: &LinkFacts) -> Option<FailoverForecast> {
+/// Returns a finding for each risk that no other check explains in more detail.
+pub fn risks(scope: &Scope<'_>, assessed: &Assessment) -> Vec<Finding> {
+    use RiskKind::*;
+    let explained = [
+        MirrorNotReady,
+        MirrorFailed,
+        Paused,
+        RefusedConfig,
+        MissingPartitions,
+        SyncError,
+        SyncWithoutFilters,
+    ];
+    let mut risks = assessed.merged_findings();
+    risks.retain(|risk| risk.severity > RiskSeverity::Notice && !explained.contains(&risk.kind));
+    let findings = risks.iter().map(|risk| {
+        let row = risk.to_risk(scope.link);
+        let severity = match (risk.kind, risk.severity, risk.effect) {
+            (NotChecked, ..) => return Severity::NotChecked.of("protection", row.message),
+            (_, RiskSeverity::Error, Effect::HidesLoss) => Severity::Error,
+            _ => Severity::Warning,
+        };
+        severity.of("protection", row.message).fix(row.fix, [])
+    });
+    findings.collect()
+}
+
+pub fn forecast(scope: &Scope<'_>, facts: &LinkFacts, protection: &Protection) -> Option<FailoverForecast> {
     if facts.mirrors.is_empty() {
         return None;
     }
@@ -30,26 +56,15 @@ pub fn forecast(scope: &Scope<'_>, facts: &LinkFacts) -> Option<FailoverForecast
         (_, doubts) if !doubts.is_empty() => (Readiness::Uncertain, doubts),
         _ => (Readiness::Ready, Vec::new()),
     };
-    let mut unknown: usize = scope.running().map(|mirror| mirrors::missing_partitions(facts, mirror)).sum();
-    let mut lost: i64 = 0;
-    for row in &facts.mirrors {
-        // An owner needs some seconds to notice an outage, and reports its last lag until then.
-        let source = Resource::literal(ResourceType::Topic, &row.source_topic_name);
-        let is_current = facts.source.topic(&source.name).is_some()
-            && facts.source.is_allowed(&source, Operation::Read) != Some(false);
-        for partition in &row.mirror_lags {
-            unknown += usize::from(!is_current || partition.lag.is_none() || partition.state == "FAILED");
-            lost = lost.saturating_add(partition.lag.or(partition.last_known_lag).unwrap_or(0));
-        }
-    }
+    let Protection { loss, risks, .. } = protection;
     Some(FailoverForecast {
         readiness,
         obstacles,
         mirror_topics: facts.mirrors.len(),
-        lost_offsets: (unknown == 0).then_some(lost),
-        lost_offsets_min: lost,
-        partitions_with_unknown_loss: unknown,
-        remarks: remarks(scope, facts),
+        lost_offsets: loss.offsets,
+        lost_offsets_min: loss.offsets_min,
+        partitions_with_unknown_loss: loss.partitions_unknown as usize,
+        remarks: risks.iter().map(|risk| risk.message.clone()).chain(remarks(scope, facts)).collect(),
     })
 }
 
@@ -107,6 +122,7 @@ fn doubts(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<String> {
     found
 }
 
+/// Returns what only the doctor's own questions to the brokers show.
 fn remarks(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<String> {
     let mut found = Vec::new();
     // The sync's last round knows the share groups even while the source is down.
@@ -114,12 +130,7 @@ fn remarks(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<String> {
     let observed = facts.observed.iter().filter_map(|link| link.remarks.get(TASK)?.get(""));
     found.extend(compared.chain(observed).find(|remark| share_groups::is_remark(remark)).cloned());
     match &facts.offsets {
-        _ if OffsetSettings::of(&scope.link.configs).is_none() => {
-            found.push(
-                "consumer offsets are not synced, so consumers would start at their auto.offset.reset"
-                    .to_owned(),
-            );
-        }
+        _ if OffsetSettings::of(&scope.link.configs).is_none() => {}
         Some(Ok(report)) if report.errors.is_empty() && report.groups == 0 => {
             found.push("no synced group has offsets in these topics".to_owned());
         }
@@ -139,22 +150,6 @@ fn remarks(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<String> {
     }
     if AclSettings::of(&scope.link.configs).is_none() && !facts.destination.has_no_authorizer() {
         found.push("ACLs are not synced, so clients need their own at the destination".to_owned());
-    }
-    let failed: Vec<_> = scope
-        .running()
-        .filter(|mirror| mirror.first_failure().is_some())
-        .map(|mirror| &mirror.name)
-        .collect();
-    if !failed.is_empty() {
-        found.push(format!("{} failed, and may differ from the source", named("mirror", failed)));
-    }
-    let with_fillers: Vec<_> = scope
-        .running()
-        .filter(|mirror| mirror.leader_fillers().next().is_some())
-        .map(|mirror| &mirror.name)
-        .collect();
-    if !with_fillers.is_empty() {
-        found.push(format!("consumers would see filler tombstones in {}", named("topic", with_fillers)));
     }
     if facts.destination.capabilities.unguarded_because().is_some() {
         found.push("the destination cannot fence, so the failover may wait for former owners".to_owned());

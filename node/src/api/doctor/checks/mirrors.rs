@@ -13,14 +13,13 @@ use crate::api::doctor::facts::{ClusterFacts, LinkFacts, REQUEST_BYTES, Scope};
 use crate::api::doctor::shell::flag;
 use crate::api::types::Severity::{Error, NotChecked, Warning};
 use crate::api::types::{Finding, MirrorRow};
+use crate::protection::BEHIND_FROM_MS;
 use crate::status::health::Health;
 use crate::status::snapshot::ObservedLink;
 
 const MIRRORS: &str = "mirrors";
 const PARTITIONS: &str = "partitions";
 const LIMITS: &str = "limits";
-/// A mirror counts as behind from the lag at which its health starts to report waits.
-const BEHIND_FROM_MS: i64 = 60_000;
 
 /// Returns why a link has no mirror for a source topic. `filters` is `None` unless the link creates mirrors automatically.
 pub fn why_unmirrored(filters: Option<&Filters>, observed: Option<&ObservedLink>, topic: &str) -> String {
@@ -116,9 +115,6 @@ pub fn progress(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
             let error = error.filter(|error| is_stuck && *error != MirrorError::Unknown);
             alike.entry((health, error)).or_default().push(row);
         }
-        for loss in [&row.lost_to_retention, &row.missed_deletions].into_iter().flatten() {
-            findings.push(Warning.of(MIRRORS, format!("mirror '{}': {loss}", row.mirror_topic_name)));
-        }
     }
     findings.splice(
         0..0,
@@ -128,7 +124,7 @@ pub fn progress(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
     if !facts.source.is_reached || !facts.destination.is_reached {
         return findings;
     }
-    or_ok(findings, MIRRORS, format!("no problem in {}", count(facts.mirrors.len(), "mirror")))
+    or_ok(findings, MIRRORS, format!("nothing holds back {}", count(facts.mirrors.len(), "mirror")))
 }
 
 fn unhealthy(scope: &Scope<'_>, health: Health, error: Option<MirrorError>, rows: &[&MirrorRow]) -> Finding {
@@ -176,7 +172,7 @@ pub fn unavailable<'a>(cluster: &ClusterFacts, topics: impl Iterator<Item = &'a 
 }
 
 /// Returns the number of source partitions that the mirror does not have.
-pub fn missing_partitions(facts: &LinkFacts, mirror: &MirrorTopic) -> usize {
+fn missing_partitions(facts: &LinkFacts, mirror: &MirrorTopic) -> usize {
     let at_source = facts.source.topic(&mirror.source_topic).map_or(0, |topic| topic.partitions.len());
     at_source.saturating_sub(mirror.partitions.len())
 }

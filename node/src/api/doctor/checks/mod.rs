@@ -10,12 +10,14 @@ mod syncs;
 use std::cmp::Reverse;
 use std::fmt::Display;
 
+use catalog::stop::StopKind;
 use catalog::{Catalog, Cluster};
 
 use super::facts::{ClusterFacts, LinkFacts, Scope};
 use super::shell;
 use crate::api::types::{DoctorReport, Finding, Severity};
 use crate::api::views;
+use crate::protection::Facts;
 
 /// The number of names that a message lists.
 const NAMES_MAX: usize = 5;
@@ -28,7 +30,10 @@ pub fn link(scope: &Scope<'_>, facts: &LinkFacts) -> DoctorReport {
         Some(name) => shell::lockstep("cluster update", name, flags),
         None => scope.link_command("update", flags),
     };
-    let failover = failover::forecast(scope, facts);
+    let assessed = Facts { catalog: scope.catalog, link: scope.link, snapshot: &facts.snapshot }
+        .of_stop(&scope.mirrors, StopKind::FailOver);
+    let protection = assessed.to_row(scope.link);
+    let failover = failover::forecast(scope, facts, &protection);
     let findings = [
         relays::relay(source),
         clusters::connection(source, |flags| update(source, flags)),
@@ -46,6 +51,7 @@ pub fn link(scope: &Scope<'_>, facts: &LinkFacts) -> DoctorReport {
         syncs::tasks(scope, facts),
         syncs::groups(scope, facts),
         syncs::acls(scope, facts),
+        failover::risks(scope, &assessed),
         failover::majority(facts),
     ];
     let topic = scope.topic.map(|topic| format!("topic '{topic}' on ")).unwrap_or_default();
@@ -57,6 +63,7 @@ pub fn link(scope: &Scope<'_>, facts: &LinkFacts) -> DoctorReport {
             destination.label()
         ),
         findings: ordered(findings),
+        protection: Some(protection),
         failover,
         capabilities: Vec::new(),
         acl_commands: [source.grant_all(), destination.grant_all()].concat(),
@@ -82,6 +89,7 @@ pub fn cluster(
     DoctorReport {
         subject: facts.label(),
         findings: ordered(findings),
+        protection: None,
         failover: None,
         capabilities: views::capabilities::rows(&facts.capabilities),
         acl_commands: facts.grant_all(),

@@ -1,0 +1,96 @@
+//! Gathers fresh facts for the dry run of a stop and for `doctor`. Tasks and owners need some seconds to notice a
+//! change, and a person who is about to stop a mirror should not decide on that older state.
+
+use std::time::Duration;
+
+use actors::config::client::client_configs;
+use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
+use catalog::stop::StopKind;
+use catalog::{Catalog, Link, MirrorKey, MirrorStatus, MirrorTopic};
+use kafka::{Client, Metadata};
+use tokio::time::{Instant, timeout_at};
+
+use super::Api;
+use crate::status::FleetSnapshot;
+
+/// A failover is urgent, and its source may be silent.
+const FAILOVER_TIMEOUT: Duration = Duration::from_secs(3);
+const PROMOTION_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// What the clusters have just responded.
+#[derive(Default)]
+pub struct Observations {
+    pub risks: Vec<RiskChange>,
+    /// The mirrors whose source topic could not be read.
+    pub unreadable_sources: Vec<MirrorKey>,
+}
+
+impl Observations {
+    /// Adds the observations to the snapshot, and returns a copy of the link that has the observed risks.
+    pub fn add_to(self, link: &Link, snapshot: &mut FleetSnapshot, now_ms: i64) -> Link {
+        snapshot.unreadable_sources.extend(self.unreadable_sources);
+        let mut link = link.clone();
+        link.record_risks(self.risks, now_ms);
+        link
+    }
+}
+
+/// Returns the link and the fleet's status, from which a stop of these mirrors is assessed.
+pub async fn gather(
+    api: &Api,
+    catalog: &Catalog,
+    link: &Link,
+    mirrors: &[&MirrorTopic],
+    kind: StopKind,
+) -> (Link, FleetSnapshot) {
+    let pairs: Vec<_> = mirrors.iter().map(|mirror| (link, *mirror)).collect();
+    let mut snapshot = api.fleet.mirrors(catalog, &pairs).await;
+    let running: Vec<_> =
+        mirrors.iter().copied().filter(|mirror| mirror.status != MirrorStatus::Stopped).collect();
+    if running.is_empty() || snapshot.link_view(link).is_some_and(|(_, view)| !view.source_available) {
+        return (link.clone(), snapshot);
+    }
+    let limit = if kind == StopKind::FailOver { FAILOVER_TIMEOUT } else { PROMOTION_TIMEOUT };
+    let observed = Box::pin(observe(api, catalog, link, &running, Some(kind), Instant::now() + limit)).await;
+    (observed.add_to(link, &mut snapshot, api.clock.now_ms()), snapshot)
+}
+
+/// Asks the clusters about these running mirrors, and changes nothing. `_stop` is `None` for `doctor`.
+pub async fn observe(
+    api: &Api,
+    catalog: &Catalog,
+    link: &Link,
+    mirrors: &[&MirrorTopic],
+    _stop: Option<StopKind>,
+    deadline: Instant,
+) -> Observations {
+    let unanswered = || compare_topics(link, mirrors, &Metadata::default());
+    let Ok((source, _destination)) = client_configs(catalog, link) else { return unanswered() };
+    let source = Client::for_cluster(source, api.preflight.dial(), link.source_cluster_id.clone());
+    let names: Vec<&str> = mirrors.iter().map(|mirror| &*mirror.source_topic).collect();
+    let Ok(Ok(metadata)) = timeout_at(deadline, source.metadata(Some(&names))).await else {
+        return unanswered();
+    };
+    compare_topics(link, mirrors, &metadata)
+}
+
+/// Compares the mirrors with the source's metadata.
+pub fn compare_topics(link: &Link, mirrors: &[&MirrorTopic], source: &Metadata) -> Observations {
+    let mut observed = Observations::default();
+    for mirror in mirrors {
+        let topic = source.topics.get(&*mirror.source_topic).and_then(|topic| topic.as_ref().ok());
+        let topic = topic.filter(|topic| mirror.source_topic_id.may_match(topic.topic_id.as_bytes()));
+        if topic.is_none_or(|topic| topic.partitions.values().any(|partition| partition.leader.is_none())) {
+            observed.unreadable_sources.push(link.key(&mirror.name));
+        }
+        let (at_source, mirrored) =
+            (topic.map_or(0, |topic| topic.partitions.len()), mirror.partitions.len());
+        if at_source > mirrored {
+            let risk = ObservedRisk::new(format!(
+                "the source has {at_source} partitions, and the mirror has {mirrored}"
+            ));
+            observed.risks.push(RiskChange::of_mirror(mirror, RiskKind::MissingPartitions, Some(risk)));
+        }
+    }
+    observed
+}

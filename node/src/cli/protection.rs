@@ -1,0 +1,41 @@
+//! Formats a node's assessment of a link, a mirror topic or a stop. A node of an older version sends none.
+
+use super::output::{self, or_unknown};
+use crate::api::types::{LinkRow, Protection, Risk, RiskSeverity};
+
+pub fn level(protection: Option<&Protection>) -> String {
+    or_unknown(protection.map(|protection| protection.level.name()))
+}
+
+pub fn headline(protection: &Protection) -> String {
+    format!("{}: {}", protection.level.name(), protection.summary)
+}
+
+fn risk_field(risk: &Risk) -> (&'static str, String) {
+    let label = if risk.severity == RiskSeverity::Notice { "Note" } else { "Risk" };
+    (label, format!("{}. {}", risk.message, risk.fix))
+}
+
+/// Returns the level with the loss, and then each risk with its fix.
+pub fn fields(protection: Option<&Protection>) -> Vec<(&'static str, String)> {
+    let risks = protection.iter().flat_map(|protection| &protection.risks).map(risk_field);
+    [("Protection", or_unknown(protection.map(headline)))].into_iter().chain(risks).collect()
+}
+
+/// Prints an assessment before a person confirms a stop.
+pub fn print(protection: Option<&Protection>) {
+    output::print_message(&output::fields(&fields(protection)));
+}
+
+/// Returns each link's level and loss, with the risks that lower the level.
+pub fn of_links(links: &[LinkRow]) -> String {
+    let lines = links.iter().flat_map(|link| {
+        let protection = link.protection.as_ref();
+        let state = or_unknown(protection.map(headline));
+        let first =
+            ("Protection", format!("link '{}' to '{}' is {state}", link.link_name, link.destination_cluster));
+        let risks = protection.into_iter().flat_map(|protection| &protection.risks);
+        [first].into_iter().chain(risks.filter(|risk| risk.severity > RiskSeverity::Notice).map(risk_field))
+    });
+    output::fields(&lines.collect::<Vec<_>>())
+}

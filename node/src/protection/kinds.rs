@@ -1,0 +1,121 @@
+//! What each kind of risk means, and how an operator fixes it.
+
+use catalog::risks::RiskKind;
+
+use crate::api::types::RiskSeverity::{self, Error, Notice, Warning};
+
+/// What a risk means for the stated loss and for the result of a stop.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// The loss stays exact, and a stop can be complete.
+    None,
+    /// The loss stays exact, but a stop is not complete.
+    Incomplete,
+    /// The loss does not count records that an operator chose to leave out. A stop is not complete.
+    LeavesOut,
+    /// More records may be missing than the loss counts. A stop is not complete.
+    HidesLoss,
+}
+
+/// Returns the name of a kind in the API and in metrics.
+pub fn name(kind: RiskKind) -> String {
+    serde_json::to_value(kind).ok().and_then(|name| name.as_str().map(str::to_owned)).unwrap_or_default()
+}
+
+/// Returns the usual severity and effect of a kind.
+pub fn weight(kind: RiskKind) -> (RiskSeverity, Effect) {
+    use RiskKind::*;
+    match kind {
+        TopicNotMirrored | MirrorFailed | LogsDiverged | ForeignConfig | RefusedConfig
+        | MissingPartitions => (Error, Effect::HidesLoss),
+        RecordsMissing | ExtraPartitions | WritesDenied | UnwritableConfig => (Error, Effect::Incomplete),
+        FewerReplicas | SyncError | SyncWithoutFilters | HeldForReaders => (Error, Effect::None),
+        MirrorNotReady | StopProblem => (Warning, Effect::HidesLoss),
+        MissedDeletions | GroupActiveAtSource | GroupWithoutOffset | GroupMovedForward
+        | GroupOffsetObsolete => (Warning, Effect::Incomplete),
+        Stopped | Paused | Behind | GroupNotSyncedBack | StatefulApplication | FillersReadable
+        | NotChecked => (Warning, Effect::None),
+        LateStart => (Notice, Effect::LeavesOut),
+        SyncOff | RepartitionPurged => (Notice, Effect::None),
+    }
+}
+
+/// Returns the fix. `LINK` stands for the link's name.
+pub fn fix(kind: RiskKind) -> &'static str {
+    use RiskKind::*;
+    match kind {
+        Stopped => {
+            "To protect these topics again, create a link in the opposite direction and run 'lockstep mirror \
+             reverse-and-start TOPIC --link LINK'. If the former source has other records, use truncate-and-restore."
+        }
+        TopicNotMirrored => {
+            "Run 'lockstep doctor TOPIC --link LINK' for the cause. Mirror the topic, or exclude it in \
+             auto.create.mirror.topics.filters."
+        }
+        MirrorNotReady => {
+            "Wait for the setup. 'lockstep mirror describe TOPIC --link LINK' shows what it waits for."
+        }
+        MirrorFailed => "Run 'lockstep mirror describe TOPIC --link LINK' for the error and the next step.",
+        Paused => "Run 'lockstep link resume LINK' or 'lockstep mirror resume TOPIC --link LINK'.",
+        Behind => "Run 'lockstep doctor --link LINK' to see what slows the mirror.",
+        LogsDiverged => {
+            "Find the difference with 'lockstep verify'. For an exact copy, delete the mirror with its topic and \
+             create it again."
+        }
+        RecordsMissing => {
+            "'lockstep mirror describe TOPIC --link LINK' names the partitions and the cause. A new mirror copies \
+             what the source still has."
+        }
+        ForeignConfig => {
+            "Stop whatever changes the mirror topic's configs, and compare the topics with 'lockstep verify'. For \
+             an exact copy, delete the mirror with its topic and create it again."
+        }
+        RefusedConfig => "Allow the config at the destination.",
+        MissedDeletions => "For an exact copy, delete the mirror with its topic and create it again.",
+        ExtraPartitions => {
+            "Kafka cannot remove partitions, and keys would move after a failover. Delete the mirror with its topic \
+             and create it again."
+        }
+        MissingPartitions => {
+            "A running mirror adds them if it has ALTER on its topic. Resume it, or see 'lockstep link task list LINK'."
+        }
+        FewerReplicas => {
+            "Add replicas with kafka-reassign-partitions.sh. For new mirrors, set mirror.replication.factor=source \
+             on the link."
+        }
+        WritesDenied => "Remove the DENY at the destination after the stop, before producers move.",
+        UnwritableConfig => "Change the config at the destination after the stop, before producers move.",
+        SyncError => "Run 'lockstep link task list LINK' for all errors. The task retries automatically.",
+        SyncWithoutFilters => {
+            "Set the filters with 'lockstep link update LINK --config KEY=JSON', or turn the sync off."
+        }
+        SyncOff => {
+            "If consumers will move, set consumer.offset.sync.enable=true and consumer.offset.group.filters."
+        }
+        GroupActiveAtSource => {
+            "Stop these consumers before the mirror stops. Their later commits are not synced."
+        }
+        GroupWithoutOffset => {
+            "Stop the group's members at the destination and run 'lockstep link sync-offsets LINK'. After a stop, \
+             set the offsets with kafka-consumer-groups.sh."
+        }
+        GroupMovedForward => {
+            "If the group runs in both clusters, exclude it in consumer.offset.group.filters."
+        }
+        GroupOffsetObsolete => "Run 'lockstep link sync-offsets LINK --reset GROUP'.",
+        GroupNotSyncedBack => "Run 'lockstep link sync-offsets LINK' to see the positions.",
+        StatefulApplication => {
+            "While the source responds, stop the application and promote. After a failover, rebuild its state from \
+             its input, or check its results."
+        }
+        FillersReadable => {
+            "Start consumers after the fillers are gone, or let them skip fillers. 'lockstep mirror describe TOPIC \
+             --link LINK' shows the progress."
+        }
+        HeldForReaders => "Stop these consumers at the destination until the mirror is ACTIVE.",
+        LateStart => "To keep all records, create the mirror without this setting.",
+        RepartitionPurged => "Nothing is lost once the application's other topics have caught up.",
+        NotChecked => "Run 'lockstep doctor --link LINK' if this lasts.",
+        StopProblem => "Resolve this before clients move. 'lockstep verify' compares the records.",
+    }
+}

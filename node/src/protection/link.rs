@@ -1,0 +1,176 @@
+//! Finds the risks that concern a whole link: its selection of topics, its syncs and its clusters.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use actors::config::link_keys::{
+    ACL_FILTERS, ACL_SYNC_ENABLE, AUTO_CREATE_FILTERS, OFFSET_GROUP_FILTERS, OFFSET_SYNC_ENABLE,
+};
+use actors::lifecycle::auto_create;
+use actors::status::registry::GROUP_IN_USE;
+use actors::sync::acls::settings::AclSettings;
+use actors::sync::filters::Filters;
+use actors::sync::group_offsets::settings::OffsetSettings;
+use actors::sync::{acls, group_offsets, log_starts, topic_configs};
+use catalog::risks::RiskKind::*;
+use catalog::risks::{Names, RISKS_FROM_LEVEL};
+use catalog::stop::StopKind;
+use catalog::{Link, MirrorTopic};
+
+use super::Facts;
+use super::finding::Finding;
+use super::kinds::Effect;
+use crate::api::types::ErrorRow;
+use crate::api::types::RiskSeverity::{Notice, Warning};
+
+type Configs = BTreeMap<String, String>;
+
+/// Returns the risks of the link's selection of topics and of its tasks.
+pub(super) fn risks(facts: Facts<'_>) -> Vec<Finding> {
+    let link = facts.link;
+    let recorded = link.risks.iter().filter(|(kind, _)| **kind != TopicNotMirrored);
+    let mut found: Vec<Finding> = recorded.map(|(kind, risk)| Finding::recorded(*kind, risk)).collect();
+    found.extend(unmirrored(facts));
+    let without_filters = syncs_without_filters(&link.configs);
+    found.extend(without_filters.values().map(|warning| Finding::new(SyncWithoutFilters, warning)));
+    if !OFFSET_SYNC_ENABLE.is_enabled(&link.configs) {
+        let detail = "consumer offsets are not synced, so consumers would start at their auto.offset.reset";
+        found.push(Finding::new(SyncOff, detail));
+    }
+    let Some(tasks) = running_tasks(facts) else { return found };
+    // Auto-create is the only task whose trouble can hide records.
+    let effect = |task: &str| if task == auto_create::TASK { Effect::HidesLoss } else { Effect::None };
+    for (task, errors) in tasks.iter().filter(|(task, _)| !without_filters.contains_key(task.as_str())) {
+        found.extend(task_errors(task, errors).map(|finding| finding.with_effect(effect(task))));
+    }
+    let enabled = [
+        (auto_create::TASK, link.auto_creates_mirrors()),
+        (group_offsets::TASK, OFFSET_SYNC_ENABLE.is_enabled(&link.configs)),
+        (acls::TASK, ACL_SYNC_ENABLE.is_enabled(&link.configs)),
+    ];
+    for (task, _) in enabled.into_iter().filter(|(task, is_on)| *is_on && !tasks.contains_key(*task)) {
+        let detail = format!("the task {task} has not completed a round yet");
+        found.push(Finding::new(NotChecked, detail).with_effect(effect(task)));
+    }
+    found
+}
+
+/// Returns the errors of each task, unless a pause or an outage keeps all tasks from working.
+fn running_tasks(facts: Facts<'_>) -> Option<&BTreeMap<String, BTreeMap<String, ErrorRow>>> {
+    let Facts { link, snapshot, .. } = facts;
+    snapshot.link_view(link).filter(|(_, view)| view.state == "ACTIVE" && !link.is_paused())?;
+    Some(&snapshot.links.get(&link.id)?.tasks)
+}
+
+fn task_errors(task: &str, errors: &BTreeMap<String, ErrorRow>) -> impl Iterator<Item = Finding> {
+    let finding = |errors: Vec<(&String, &ErrorRow)>| {
+        let mut finding = task_error(task, errors.first()?.1);
+        let subjects = errors.iter().map(|(subject, _)| subject).filter(|subject| !subject.is_empty());
+        match task {
+            group_offsets::TASK => finding.groups = subjects.collect(),
+            acls::TASK => {}
+            _ => finding.topics = subjects.collect(),
+        }
+        Some(finding)
+    };
+    // A group that has moved to the destination is a normal step of a migration.
+    let (moved, others) = errors.iter().partition(|(_, error)| error.error_code == GROUP_IN_USE);
+    finding(others).into_iter().chain(finding(moved).map(|finding| finding.with_severity(Warning)))
+}
+
+fn task_error(task: &str, error: &ErrorRow) -> Finding {
+    Finding::new(SyncError, format!("the task {task} is in error: {}", error.error_message))
+}
+
+/// Returns the errors of the link's syncs that concern this mirror or all mirrors. They lower only the link's health.
+pub(super) fn sync_errors_of(facts: Facts<'_>, mirror: &MirrorTopic) -> Vec<Finding> {
+    let syncs = running_tasks(facts).into_iter().flatten().filter(|(task, _)| *task != auto_create::TASK);
+    let own = syncs.filter_map(|(task, errors)| {
+        let is_by_topic = [topic_configs::TASK, log_starts::TASK].contains(&task.as_str());
+        let error = errors.get(&*mirror.name).filter(|_| is_by_topic).or(errors.get(""))?;
+        Some(task_error(task, error).with_severity(Warning))
+    });
+    own.collect()
+}
+
+/// Returns what keeps the nodes from checking any mirror of the link.
+pub(super) fn not_checked(Facts { catalog, link, snapshot }: Facts<'_>) -> impl Iterator<Item = Finding> {
+    let outage = match snapshot.link_view(link) {
+        None => Some("no node has checked the link's clusters yet"),
+        Some((_, view)) if view.state == "ACTIVE" => None,
+        Some((_, view)) if !view.source_available => Some("the source is unavailable"),
+        Some(_) => Some("the nodes cannot use both clusters"),
+    };
+    let upgrade = (catalog.level() < RISKS_FROM_LEVEL)
+        .then_some("most risks are not looked for until every node runs this version");
+    outage.into_iter().chain(upgrade).map(|detail| Finding::new(NotChecked, detail))
+}
+
+fn topic_filters(configs: &Configs) -> Filters {
+    AUTO_CREATE_FILTERS
+        .configured(configs)
+        .and_then(|json| Filters::parse_topics(json).ok())
+        .unwrap_or_default()
+}
+
+/// Returns a warning for each task that is on and selects nothing, by the task's name.
+pub fn syncs_without_filters(configs: &Configs) -> BTreeMap<&'static str, String> {
+    let auto_creates = configs.get(Link::AUTO_CREATE_KEY).is_some_and(|on| on.eq_ignore_ascii_case("true"));
+    let no_topics = auto_creates && topic_filters(configs).is_empty();
+    let no_groups = OffsetSettings::of(configs).is_some_and(|settings| settings.filters.is_empty());
+    let no_acls = AclSettings::of(configs).is_some_and(|settings| settings.filters.is_empty());
+    let syncs = [
+        (no_topics, auto_create::TASK, Link::AUTO_CREATE_KEY, AUTO_CREATE_FILTERS.name),
+        (no_groups, group_offsets::TASK, OFFSET_SYNC_ENABLE.name, OFFSET_GROUP_FILTERS.name),
+        (no_acls, acls::TASK, ACL_SYNC_ENABLE.name, ACL_FILTERS.name),
+    ];
+    let idle = syncs.into_iter().filter(|(is_idle, ..)| *is_idle);
+    idle.map(|(_, task, key, filters)| {
+        (task, format!("{key}: is true, but nothing is copied until {filters} is set"))
+    })
+    .collect()
+}
+
+/// Returns the topics that the link's filters select and that have no mirror.
+fn unmirrored(Facts { catalog, link, .. }: Facts<'_>) -> Vec<Finding> {
+    if !link.auto_creates_mirrors() {
+        return Vec::new();
+    }
+    let filters = topic_filters(&link.configs);
+    let mirrored: BTreeSet<&str> = link.mirrors.values().map(|mirror| &*mirror.source_topic).collect();
+    let lacks_mirror = |topic: &str| !mirrored.contains(topic) && filters.includes(topic);
+    let mut found = Vec::new();
+    if let Some(risk) = link.risks.get(&TopicNotMirrored) {
+        let mut finding = Finding::recorded(TopicNotMirrored, risk);
+        let Names { first, count } = &mut finding.topics;
+        let unnamed = count.saturating_sub(first.len() as u64);
+        first.retain(|topic| lacks_mirror(topic));
+        *count = unnamed + first.len() as u64;
+        found.push(finding);
+    }
+    let deleted = catalog.deleted_mirrors.get(&link.id).into_iter().flat_map(|topics| topics.iter());
+    let by_choice =
+        Finding::new(TopicNotMirrored, "the mirror was deleted or reversed, and is not created again");
+    found.push(Finding {
+        topics: deleted.filter(|topic| lacks_mirror(topic)).collect(),
+        ..by_choice.with_severity(Notice).with_effect(Effect::LeavesOut)
+    });
+    found.retain(|finding| finding.topics.count > 0);
+    if link.is_paused() {
+        let detail = "the paused link does not look for new topics";
+        found.push(Finding::new(Paused, detail).with_effect(Effect::HidesLoss));
+    }
+    found
+}
+
+/// Returns the risk that a stopped mirror is to its link.
+pub(super) fn stopped(link: &Link, kind: StopKind) -> Finding {
+    let verb = match kind {
+        StopKind::Promote => "promoted",
+        StopKind::FailOver => "failed over",
+    };
+    let detail = format!(
+        "the mirror was {verb}, so this link copies nothing that is written in '{}'",
+        link.destination
+    );
+    Finding::new(Stopped, detail)
+}

@@ -1,0 +1,230 @@
+//! The one assessment of what a link protects: the records that a failover would lose, and the risks beside them.
+//!
+//! The functions are pure. Health, the API's rows, `doctor`, dry runs, stop results and metrics render their result
+//! and decide nothing about it.
+//!
+//! - `loss` counts the missing offsets.
+//! - `mirror` and `link` find the risks, and `finding` merges similar ones.
+//! - `kinds` has the severity and the fix of each kind of risk.
+
+mod finding;
+mod kinds;
+mod link;
+mod loss;
+mod mirror;
+#[cfg(test)]
+mod tests;
+
+use catalog::risks::RiskKind;
+use catalog::stop::{Stop, StopKind};
+use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
+
+pub use self::finding::Finding;
+pub use self::kinds::Effect;
+pub use self::link::syncs_without_filters;
+pub use self::loss::{lags_without_foreign_records, last_known_lag};
+use crate::api::types::{Loss, Protection, ProtectionLevel, RiskSeverity};
+use crate::status::FleetSnapshot;
+
+/// A mirror counts as behind from the lag at which its health starts to report waits.
+pub const BEHIND_FROM_MS: i64 = 60_000;
+
+/// Everything that an assessment depends on.
+#[derive(Clone, Copy)]
+pub struct Facts<'a> {
+    pub catalog: &'a Catalog,
+    /// The catalog's link, or a copy with the risks that a dry run has just observed.
+    pub link: &'a Link,
+    pub snapshot: &'a FleetSnapshot,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Assessment {
+    pub loss: Loss,
+    pub findings: Vec<Finding>,
+    subject: Subject,
+}
+
+/// What the loss of an assessment refers to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Subject {
+    /// Running mirrors, if they stopped in this way now.
+    Forecast(StopKind),
+    StoppedMirror,
+    /// Mirrors that have all stopped. The kind is a failover if any of them was.
+    AllStopped(StopKind),
+    NoMirrors,
+}
+
+fn completed_stop(mirror: &MirrorTopic) -> Option<&Stop> {
+    mirror.stop.as_ref().filter(|_| mirror.status == MirrorStatus::Stopped)
+}
+
+/// Assesses what a stop has left. Returns `None` until the mirror has stopped.
+pub fn of_stopped(mirror: &MirrorTopic) -> Option<Assessment> {
+    let findings = mirror::of_stopped(mirror, completed_stop(mirror)?);
+    Some(Assessment::of_topic(loss::of_stopped(mirror), findings, Subject::StoppedMirror))
+}
+
+impl Facts<'_> {
+    /// Assesses the whole link.
+    pub fn of_link(self) -> Assessment {
+        self.of_selection(&self.link.mirrors.values().map(|mirror| &**mirror).collect::<Vec<_>>())
+    }
+
+    /// Assesses one mirror topic.
+    pub fn of_mirror(self, mirror: &MirrorTopic) -> Assessment {
+        of_stopped(mirror).unwrap_or_else(|| {
+            let mut assessed = self.of_running(mirror);
+            assessed.findings.extend(link::sync_errors_of(self, mirror));
+            assessed.findings.extend(link::not_checked(self));
+            assessed
+        })
+    }
+
+    /// Assesses a stop of these mirrors, for a person who is about to request it.
+    pub fn of_stop(self, mirrors: &[&MirrorTopic], kind: StopKind) -> Assessment {
+        let mut assessed = self.of_selection(mirrors).stopped_by(kind);
+        // An application's topics can have any name.
+        if assessed.subject == Subject::Forecast(StopKind::FailOver)
+            && self.link.mirrors.len() > 1
+            && !assessed.has(RiskKind::StatefulApplication)
+        {
+            let any = mirror::stateful("an application that keeps its state in Kafka");
+            assessed.findings.push(any.with_severity(RiskSeverity::Notice));
+        }
+        assessed
+    }
+
+    /// Returns the message of the first risk that lowers the health of a mirror that has not stopped.
+    pub fn mirror_error(self, mirror: &MirrorTopic) -> Option<String> {
+        first_error(&mirror::of_running(self.link, mirror, self.snapshot))
+    }
+
+    /// Returns the message of the first risk that lowers the link's health and belongs to none of its mirrors.
+    pub fn link_error(self) -> Option<String> {
+        first_error(&link::risks(self))
+    }
+
+    fn of_running(self, mirror: &MirrorTopic) -> Assessment {
+        let loss = loss::of_running(self.link, mirror, self.snapshot);
+        let mut findings = mirror::of_running(self.link, mirror, self.snapshot);
+        if loss.ms >= Some(BEHIND_FROM_MS) && self.link.is_mirroring(mirror) {
+            findings.push(Finding::new(RiskKind::Behind, "the mirror is more than a minute behind"));
+        }
+        Assessment::of_topic(loss, findings, Subject::Forecast(StopKind::FailOver))
+    }
+
+    fn of_selection(self, mirrors: &[&MirrorTopic]) -> Assessment {
+        let is_running = |mirror: &MirrorTopic| completed_stop(mirror).is_none();
+        let running = mirrors.iter().filter(|mirror| is_running(mirror)).count();
+        let is_whole_link = running == self.link.mirrors.values().filter(|mirror| is_running(mirror)).count();
+        let mut findings = link::risks(self);
+        if !is_whole_link {
+            // Topics without a mirror are named, but they are no loss of the selected mirrors.
+            findings.iter_mut().for_each(|finding| finding.effect = Effect::None);
+        }
+        let mut loss = if hides_loss(&findings) { Loss::NONE.at_least() } else { Loss::NONE };
+        for mirror in mirrors {
+            let own = match completed_stop(mirror) {
+                Some(stop) => vec![link::stopped(self.link, stop.kind)],
+                None => {
+                    let assessed = self.of_running(mirror);
+                    loss = loss.plus(assessed.loss);
+                    assessed.findings
+                }
+            };
+            let named = |finding| Finding { topics: [&mirror.name].into_iter().collect(), ..finding };
+            findings.extend(own.into_iter().map(named));
+        }
+        let stops = mirrors.iter().filter_map(|mirror| Some(completed_stop(mirror)?.kind));
+        let subject = match stops.max_by_key(|kind| *kind == StopKind::FailOver) {
+            _ if running > 0 => Subject::Forecast(StopKind::FailOver),
+            Some(kind) => Subject::AllStopped(kind),
+            None => Subject::NoMirrors,
+        };
+        if running > 0 {
+            findings.extend(link::not_checked(self));
+        } else {
+            // A loss of 0 would read as an all-clear.
+            loss = Loss { ms: None, ..loss.at_least() };
+            findings.retain(|finding| finding.kind != RiskKind::SyncOff);
+        }
+        Assessment { loss, findings, subject }
+    }
+}
+
+fn hides_loss(findings: &[Finding]) -> bool {
+    findings.iter().any(|finding| finding.effect == Effect::HidesLoss)
+}
+
+fn first_error(findings: &[Finding]) -> Option<String> {
+    findings.iter().find(|finding| finding.severity == RiskSeverity::Error).map(Finding::message)
+}
+
+impl Assessment {
+    fn of_topic(loss: Loss, findings: Vec<Finding>, subject: Subject) -> Self {
+        Self { loss: if hides_loss(&findings) { loss.at_least() } else { loss }, findings, subject }
+    }
+
+    /// Adapts a forecast to the kind of stop. A promotion waits for a quiet source and catches up with it.
+    pub fn stopped_by(mut self, kind: StopKind) -> Self {
+        if kind == StopKind::Promote && matches!(self.subject, Subject::Forecast(_)) {
+            self.subject = Subject::Forecast(kind);
+            self.findings
+                .retain(|finding| !matches!(finding.kind, RiskKind::StatefulApplication | RiskKind::Behind));
+        }
+        self
+    }
+
+    fn has(&self, kind: RiskKind) -> bool {
+        self.findings.iter().any(|finding| finding.kind == kind)
+    }
+
+    /// Returns true if nothing is missing, and clients can continue as they did at the source.
+    pub fn is_complete(&self) -> bool {
+        self.loss.offsets == Some(0) && self.findings.iter().all(|finding| finding.effect == Effect::None)
+    }
+
+    pub fn level(&self) -> ProtectionLevel {
+        match self.findings.iter().map(|finding| finding.severity).max() {
+            _ if !matches!(self.subject, Subject::Forecast(_)) => ProtectionLevel::Unprotected,
+            Some(RiskSeverity::Error) => ProtectionLevel::AtRisk,
+            _ if self.loss.offsets.is_none() || self.has(RiskKind::NotChecked) => ProtectionLevel::Unknown,
+            Some(RiskSeverity::Warning) => ProtectionLevel::Partial,
+            Some(RiskSeverity::Notice) | None => ProtectionLevel::Protected,
+        }
+    }
+
+    fn summary(&self, link: &Link) -> String {
+        let stopped = |verb| format!("mirroring has ended with a {verb} to '{}'", link.destination);
+        let start = match self.subject {
+            Subject::Forecast(StopKind::FailOver) => "a failover now loses",
+            Subject::Forecast(StopKind::Promote) => "the destination now lacks",
+            Subject::StoppedMirror => "the mirror has stopped, and lost",
+            Subject::AllStopped(StopKind::FailOver) => return stopped("failover"),
+            Subject::AllStopped(StopKind::Promote) => return stopped("promotion"),
+            Subject::NoMirrors => return "there is no mirror to fail over".to_owned(),
+        };
+        let mut text = format!("{start} {}", self.loss.amount("record"));
+        if self.findings.iter().any(|finding| finding.effect == Effect::LeavesOut) {
+            text.push_str(", not counting what an operator chose to leave out");
+        }
+        if let expired @ 1.. = self.loss.offsets_expired {
+            text.push_str(&format!("; the source deleted {expired} more before they were mirrored"));
+        }
+        text.extend(self.loss.last_known_sentence().map(|sentence| format!("; {sentence}")));
+        text
+    }
+
+    /// Returns the findings with one entry for all topics that share a message, the most severe first.
+    pub fn merged_findings(&self) -> Vec<Finding> {
+        finding::merge(self.findings.clone())
+    }
+
+    /// Returns the assessment as the API shows it.
+    pub fn to_row(&self, link: &Link) -> Protection {
+        let risks = self.merged_findings().iter().map(|finding| finding.to_risk(link)).collect();
+        Protection { level: self.level(), summary: self.summary(link), loss: self.loss.clone(), risks }
+    }
+}
