@@ -3,8 +3,8 @@
 import { path, poll, request } from '../api.js';
 import { forecast, pollDoctor } from '../pages/doctor.js';
 import { h } from '../ui/dom.js';
-import { commandLine, count, sum, totalLag } from '../ui/format.js';
-import { change, lossSentence, notice, notices, spinner } from '../ui/widgets.js';
+import { commandLine, count, sum } from '../ui/format.js';
+import { badge, change, lossSentence, notice, riskNotices, spinner } from '../ui/widgets.js';
 import { openDialog } from './dialog.js';
 import { progress, refusals } from './progress.js';
 
@@ -12,6 +12,7 @@ import { progress, refusals } from './progress.js';
 const TOPICS_PER_REQUEST = 500;
 /** If an action covers all topics of a link and they are more than this, the command line has a pattern. */
 const NAMED_MAX = 10;
+const ASSESS_EVERY_MS = 5_000;
 
 const describe = names => (names.length === 1 ? names[0] : count(names.length, 'topic'));
 const nameOf = row => row.mirror_topic_name;
@@ -54,19 +55,27 @@ async function send(target, names, extra) {
 }
 
 /** Plans an action on several topics. Only the topics that passed the dry run are changed. */
-function planFor(at, names, { verb, route = verb, query = '', flags, extra, review, isFinal, ...rest }) {
+function planFor(at, names, { verb, route = verb, query = '', flags, extra, review, isFinal, isAssessed, ...rest }) {
   const target = isDryRun => `${at.kafka}/mirrors:${route}?validate_only=${isDryRun}${query}`;
+  const isPattern = names.length > NAMED_MAX && names.length === at.topicCount;
+  // A dry run takes any number of topics, and only one request for all of them gives their total loss.
+  const assess = () => request('POST', target(true), isPattern ? { mirror_topic_name_pattern: '.*' } : { mirror_topic_names: names });
   return {
     ...rest,
-    command: commandLine('mirror', verb, names.length > NAMED_MAX && names.length === at.topicCount ? ['--pattern', '.*'] : names, at.flags, flags),
+    command: commandLine('mirror', verb, isPattern ? ['--pattern', '.*'] : names, at.flags, flags),
     confirm: isFinal && (names.length === 1 && !rest.isWholeLink ? names[0] : at.name),
     async dryRun() {
-      const rows = await send(target(true), names);
-      if (accepted(rows).length === 0) throw new Error(rows[0].error_message);
-      return rows;
+      const preview = isAssessed ? await assess() : { data: await send(target(true), names) };
+      if (accepted(preview.data).length === 0) throw new Error(preview.data[0].error_message);
+      return preview;
     },
-    review: rows => [refusals(rows, 'Will be left out'), review?.(accepted(rows))],
-    async run(preview) {
+    review(preview) {
+      // The assessment stays current while the dialog is open.
+      const latest = isAssessed && poll(target(true), ASSESS_EVERY_MS, assess);
+      const protection = latest && !latest.error && (latest.data ?? preview).protection;
+      return [refusals(preview.data, 'Will be left out'), isAssessed && assessment(protection), review?.(accepted(preview.data), protection)];
+    },
+    async run({ data: preview }) {
       const rows = await send(target(false), accepted(preview).map(nameOf), extra?.(accepted(preview)));
       if (isFinal) return () => [refusals(rows, 'Refused'), progress(at, accepted(rows))];
       return accepted(rows).length < rows.length ? () => refusals(rows, 'Refused') : null;
@@ -87,38 +96,26 @@ const cancelPromotion = (at, names) => open(at, names, {
 
 export function promote(at, names, isWholeLink) {
   open(at, names, {
-    verb: 'promote', button: 'Promote', isFinal: true, isWholeLink,
+    verb: 'promote', button: 'Promote', isFinal: true, isAssessed: true, isWholeLink,
     about: `Each mirror catches up with its source, and then becomes an ordinary topic on ${at.cluster}. Stop the source's producers first.`,
-    review: fillers,
   });
 }
 
 export function failOver(at, names, isWholeLink) {
   open(at, names, {
-    verb: 'failover', button: 'Fail over', isFinal: true, isWholeLink,
+    verb: 'failover', button: 'Fail over', isFinal: true, isAssessed: true, isWholeLink,
     about: `Each mirror becomes an ordinary topic on ${at.cluster} at once, with the records that it has. The source need not be reachable.`,
-    review(rows) {
-      const wanted = new Set(rows.map(nameOf));
-      const lags = poll(`${at.own}/topics`).fresh?.topics.filter(topic => topic.lag && wanted.has(nameOf(topic))).map(topic => topic.lag);
+    review(_rows, protection) {
       // The check can take long during an outage, so the failover does not wait for it.
       const { data, error } = pollDoctor(`${at.own}/doctor${names.length === 1 ? path`?topic=${names[0]}` : ''}`);
-      const lag = lags && totalLag(lags);
-      // An owner needs some seconds to notice an outage. The check may know of it sooner.
-      const isDoubted = lag && data?.failover?.lost_offsets === null && (isWholeLink || names.length === 1);
-      return [
-        h('div.card.recovery', lossSentence(isDoubted ? { ...lag, offsets: null } : lag)),
-        data ? data.failover && forecast(data.failover)
-          : error ? notice('warn', `The link could not be checked: ${error.message}`) : spinner('Checking the link. You need not wait for this.'),
-        fillers(rows),
-      ];
+      if (data) return data.failover && forecast(data.failover, protection?.risks);
+      return error ? notice('warn', `The link could not be checked: ${error.message}`) : spinner('Checking the link. You need not wait for this.');
     },
   });
 }
 
-function fillers(rows) {
-  const names = rows.filter(row => row.uncleaned_fillers).map(nameOf);
-  return notices('warn', [names.length > 0 && `Filler tombstones may remain in ${describe(names)}. A promotion waits for them, and a failover leaves them.`]);
-}
+const assessment = protection =>
+  [h('div.card.recovery', lossSentence(protection), protection && badge(protection.level)), protection && riskNotices(protection)];
 
 /** Returns the number of offsets that a source partition has before and after the part that was mirrored. */
 function onlyAtSource({ log_start_offset: start, log_end_offset: end, mirrored_start_offset, mirrored_end_offset }) {
@@ -146,7 +143,7 @@ const RESTORE = {
   },
 };
 
-function failBack(at, names) {
+export function failBack(at, names) {
   openDialog({
     title: `Fail back ${describe(names)}`,
     values: { method: REVERSE.verb },

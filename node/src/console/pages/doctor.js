@@ -3,15 +3,17 @@
 import { getSlowly, poll, reload } from '../api.js';
 import { h } from '../ui/dom.js';
 import { clock, sentence, tone } from '../ui/format.js';
-import { badge, command, loaded, muted, notice, spinner } from '../ui/widgets.js';
+import { badge, command, loaded, lossSentence, muted, notice, spinner } from '../ui/widgets.js';
 
-const READINESS = { READY: 'A failover would work now.', UNCERTAIN: 'A failover may be delayed.', BLOCKED: 'A failover is blocked.' };
+const READINESS = { READY: 'A failover can run now.', UNCERTAIN: 'A failover may be delayed.', BLOCKED: 'A failover is blocked.' };
 
 /** A check makes every node contact the brokers, so it runs once and then only on request. */
 export const pollDoctor = target => poll(target, Infinity, getSlowly);
 
-export function forecast({ readiness, obstacles, remarks }) {
-  return notice(tone(readiness), h('strong', READINESS[readiness]), [...obstacles, ...remarks].map(text => h('p', `${sentence(text)}.`)));
+/** Says whether a failover can run. `shown` holds the risks that the page lists already. */
+export function forecast({ readiness, obstacles, remarks }, shown = []) {
+  const texts = [...obstacles, ...remarks.filter(text => !shown.some(risk => risk.message === text))];
+  return notice(readiness === 'READY' ? 'plain' : tone(readiness), h('strong', READINESS[readiness]), texts.map(text => h('p', `${sentence(text)}.`)));
 }
 
 /** With `check`, shows only the findings of that check. */
@@ -19,8 +21,9 @@ export function doctorReport(target, check) {
   const report = pollDoctor(target);
   if (!report.data && !report.error) return h('div.padded', spinner('Checking from every node…'));
   const again = h('button.small', { type: 'button', disabled: report.isLoading, onclick: () => reload(report) }, 'Check again');
-  return loaded(report, ({ findings, failover }) => h('div',
+  return loaded(report, ({ findings, failover, protection }) => h('div',
     h('div.toolbar', muted(`Checked at ${clock(report.at)}`), again),
+    protection && !check && h('div.padded.badges', badge(protection.level), lossSentence(protection)),
     failover && !check && h('div.padded', forecast(failover)),
     h('ul.findings', findings.filter(finding => !check || finding.check === check).map(finding => h('li',
       h('div', badge(finding.severity)),

@@ -14,10 +14,12 @@ export const mirrorBadges = ({ mirror_status, health }) =>
 
 export function topicsTab(at, link, topics) {
   const alarm = topic => (needsAttention(topic.health) ? urgency(topic.health) : 0);
+  // The page shows an outage once, above the table.
+  const ownReason = topic => (topic.health === link.health && topic.health.endsWith('_UNAVAILABLE') ? null : topic.health_reason);
   const name = topic => [
     h('a', { href: at.page + path`/topics/${topic.mirror_topic_name}` }, topic.mirror_topic_name),
     topic.source_topic_name !== topic.mirror_topic_name && muted(` from ${topic.source_topic_name}`),
-    h('p.reason', sentence(topic.health_reason ?? topic.stop_summary ?? '')),
+    h('p.reason', sentence(ownReason(topic) ?? topic.stop_summary ?? '')),
   ];
   const lag = (title, field, format) => ({
     title, style: 'number', sort: topic => (topic.lag ? topic.lag[field] : -1),
@@ -32,6 +34,7 @@ export function topicsTab(at, link, topics) {
       select: { id: topic => topic.mirror_topic_name, actions: chosen => mirrorButtons(at, chosen) },
       columns: [
         { title: 'Topic', style: 'main', cell: name, sort: topic => topic.mirror_topic_name },
+        { title: 'Protection', cell: topic => badge(topic.protection_level), sort: topic => topic.protection_level },
         { title: 'Status', cell: mirrorBadges, sort: topic => topic.mirror_status },
         { title: 'Partitions', style: 'number', cell: topic => number(topic.num_partitions), sort: topic => topic.num_partitions },
         lag('Lag in records', 'offsets', number),

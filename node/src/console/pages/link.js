@@ -2,12 +2,12 @@
 
 import { createMirror } from '../actions/create.js';
 import { deleteLink, setLinkPaused } from '../actions/links.js';
-import { failOver, promote } from '../actions/mirrors.js';
+import { failBack, failOver, promote } from '../actions/mirrors.js';
 import { poll } from '../api.js';
 import { chart } from '../ui/chart.js';
 import { h } from '../ui/dom.js';
-import { compact, count, duration, rate, sentence, tone } from '../ui/format.js';
-import { card, change, loaded, lossSentence, notice, pageHeader } from '../ui/widgets.js';
+import { compact, count, duration, rate, tone } from '../ui/format.js';
+import { card, change, healthReason, loaded, lossSentence, notices, pageHeader, riskNotices } from '../ui/widgets.js';
 import { doctorReport } from './doctor.js';
 import { eventTable } from './events.js';
 import { aclsTab, groupsTab, settingsTab, tasksTab, throttlingTab } from './link-syncs.js';
@@ -46,18 +46,23 @@ export function linkPage(at, tab = 'topics') {
   });
   const tabLink = ([name, label]) => h('a', { href: `${at.page}/${name}`, 'aria-current': name === current && 'page' }, label);
   return [header, loaded(link, row => [
-    row.health_reason && notice(tone(row.health), sentence(row.health_reason)),
-    topics.data && recoveryPoint(counted, topics),
+    recoveryPoint(counted, link.fresh?.protection, topics.data?.topics ?? []),
+    notices(tone(row.health), [healthReason(row)]),
+    riskNotices(row.protection),
     loaded(history, charts),
     card(null, [h('nav.tabs', { 'aria-label': 'Parts of the link' }, TABS.map(tabLink)), h('div', { key: current }, view(counted, row, topics))]),
   ])];
 }
 
-function recoveryPoint(at, { data, fresh }) {
-  const running = data.topics.filter(topic => topic.lag).map(topic => topic.mirror_topic_name);
-  return running.length > 0 && h('section.card.recovery', lossSentence(fresh?.lag), h('div.buttons',
-    change('operator', 'Promote all', () => promote(at, running, true)),
-    change('operator', 'Fail over all', () => failOver(at, running, true), 'danger')));
+function recoveryPoint(at, protection, topics) {
+  const names = isStopped => topics.filter(topic => (topic.mirror_status === 'STOPPED') === isStopped).map(topic => topic.mirror_topic_name);
+  const [running, stopped] = [names(false), names(true)];
+  return h('section.card.recovery', lossSentence(protection), h('div.buttons',
+    stopped.length > 0 && change('operator', `Fail back ${count(stopped.length, 'topic')}`, () => failBack(at, stopped)),
+    running.length > 0 && [
+      change('operator', 'Promote all', () => promote(at, running, true)),
+      change('operator', 'Fail over all', () => failOver(at, running, true), 'danger'),
+    ]));
 }
 
 function charts({ samples, interval_ms }) {

@@ -18,15 +18,17 @@ export function overviewPage() {
     return [
       tiles(all),
       card('Clusters and links', topology(clusters.fresh ?? [], rows)),
-      card('Links', h('ul.links', all.map(linkRow)), h('span.muted', 'Worst first')),
+      card('Links', h('ul.links', all.map(link => linkRow(link, links.fresh))), h('span.muted', 'Worst first')),
     ];
   };
   return [pageHeader({ title: 'Overview', subtitle: 'What is mirrored, and what a failover would lose.', actions }), loaded(links, body)];
 }
 
+const isProtected = link => link.protection.level === 'PROTECTED';
+
 /** Links that need attention come first, and then those that lose most. Small lags count as equal, so that rows stay put. */
 function worstFirst(a, b) {
-  const alarm = link => (needsAttention(link.health) ? urgency(link.health) : 0);
+  const alarm = link => (needsAttention(link.health) ? urgency(link.health) : Number(!isProtected(link)));
   const behind = link => Math.floor((link.lag?.ms ?? Number.MAX_SAFE_INTEGER) / 5_000);
   return alarm(b) - alarm(a) || behind(b) - behind(a) || urgency(b.health) - urgency(a.health) || a.link_name.localeCompare(b.link_name);
 }
@@ -45,7 +47,7 @@ const lastRate = link => link.samples.at(-1)?.bytes_per_second;
 
 function tiles(links) {
   const fleet = pollFleet().fresh;
-  const troubled = links.filter(link => needsAttention(link.health)).length;
+  const troubled = links.filter(link => needsAttention(link.health) || !isProtected(link)).length;
   const rates = links.map(lastRate);
   const live = fleet?.nodes.filter(node => node.state === 'LIVE').length;
   return h('div.tiles',
@@ -60,17 +62,19 @@ export const direction = link =>
   h('span.direction', link.source_cluster ?? link.source_cluster_id, icon('arrow'), h('span.spoken', 'to'), link.destination_cluster);
 
 /** A paused link or topic has the health OFF, which says less than its state. */
-export const linkBadge = link => badge(link.link_state === 'PAUSED' && link.health === 'OFF' ? 'PAUSED' : link.health);
+export const linkBadge = link =>
+  [badge(link.protection.level), badge(link.link_state === 'PAUSED' && link.health === 'OFF' ? 'PAUSED' : link.health)];
 
 /** A paused topic does not affect its link's health, although its lag grows. */
 const pausedTopics = link => link.category_counts.filter(row => row.state_category === 'PAUSED')
   .map(row => badge('PAUSED', `${number(row.count)} paused`));
 
-function linkRow(link) {
+function linkRow(link, isFresh) {
+  const reason = link.health_reason ?? link.protection.risks.find(risk => risk.severity !== 'NOTICE')?.message;
   return h('li', { key: link.cluster_link_id },
     h('div',
       h('div.title', h('a', { href: linkAt(link.destination_cluster, link.link_name).page }, link.link_name), linkBadge(link), pausedTopics(link)),
       h('p.subtitle', direction(link), ` · ${count(link.topic_names.length, 'topic')}`)),
-    h('div', lossSentence(link.lag), link.health_reason && h('p.reason', sentence(link.health_reason))),
+    h('div', lossSentence(isFresh && link.protection), reason && h('p.reason', sentence(reason))),
     h('div.trend', sparkline(link.samples, 'bytes_per_second', 1_000), h('span', figure(rate(lastRate(link))))));
 }

@@ -3,9 +3,9 @@
 import { deleteMirror, mirrorButtons } from '../actions/mirrors.js';
 import { path, poll } from '../api.js';
 import { h } from '../ui/dom.js';
-import { clock, count, dateTime, duration, number, sentence, tone, totalLag } from '../ui/format.js';
+import { clock, count, dateTime, duration, number, sentence, tone } from '../ui/format.js';
 import { table } from '../ui/table.js';
-import { badge, card, change, figure, loaded, lossSentence, muted, notices, pageHeader } from '../ui/widgets.js';
+import { badge, card, change, figure, healthReason, loaded, lossSentence, muted, notices, pageHeader, riskNotices } from '../ui/widgets.js';
 import { eventTable } from './events.js';
 import { mirrorBadges } from './link-topics.js';
 
@@ -15,33 +15,25 @@ export function topicPage(at, name) {
   const header = pageHeader({
     trail: [['Overview', '#/'], [at.name, at.page]],
     title: name,
-    status: fresh && mirrorBadges(fresh),
+    status: fresh && [badge(fresh.protection.level), mirrorBadges(fresh)],
     subtitle: data && `Mirror of ${data.source_topic_name} on ${at.cluster} · ${count(data.num_partitions, 'partition')} · `
       + `in this status since ${dateTime(data.state_time_ms)}`,
     actions: data && [change('operator', 'Delete', () => deleteMirror(at, name)), mirrorButtons(at, [data])],
   });
   return [header, loaded(mirror, row => [
-    row.mirror_status !== 'STOPPED' && h('section.card.recovery', lossSentence(fresh && lagOf(fresh))),
+    row.mirror_status !== 'STOPPED' && [h('section.card.recovery', lossSentence(fresh?.protection)), riskNotices(row.protection)],
     remarks(row),
     card('Partitions', partitionTable(row)),
     card('Events', eventTable({ cluster: at.cluster, link: at.name, topic: name })),
   ])];
 }
 
-/** The loss of a failed partition is unknown, because its mirror may differ from the source. */
-const lagOf = mirror => totalLag(mirror.mirror_lags.map(row => ({
-  partitions: 1,
-  offsets: row.state === 'FAILED' ? null : row.lag,
-  offsets_min: row.lag ?? row.last_known_lag ?? 0,
-  ms: row.lag_ms,
-})));
-
 function remarks(mirror) {
   const result = mirror.stop_result;
   const isExplained = mirror.waiting_for && mirror.health_reason?.includes(mirror.waiting_for);
   return h('div.stack',
     notices(result?.complete ? 'good' : 'warn', [result?.summary]),
-    notices(tone(mirror.health), [mirror.health_reason]),
+    notices(tone(mirror.health), [healthReason(mirror)]),
     notices('busy', [mirror.waiting_for && !isExplained && `Waits for: ${mirror.waiting_for}`]),
     notices('bad', mirror.mirror_state_transition_errors.map(error => error.error_message)),
     notices('warn', [

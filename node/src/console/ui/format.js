@@ -44,32 +44,18 @@ const HEALTH = ['OFF', 'OK', 'WAITING', 'DEGRADED', 'UNKNOWN', 'STALLED', 'PARKE
 export const urgency = health => HEALTH.indexOf(HEALTH.includes(health) ? health : 'UNKNOWN');
 export const needsAttention = health => urgency(health) >= urgency('DEGRADED');
 
+/** Returns the state that gives a link its colour: its health if that needs attention, and otherwise its protection. */
+export const leadingState = link => (needsAttention(link.health) ? link.health : link.protection.level);
+
 const TONES = {
-  good: /^(OK|ACTIVE|RUNNING|LIVE|CONNECTED|READY|CONFIRMED|OFFERED)$/,
-  bad: /FAILED|UNAVAILABLE|ERROR|^(STALLED|PARKED|SILENT|DISCONNECTED|DELETED|BLOCKED)$/,
+  good: /^(OK|PROTECTED|ACTIVE|RUNNING|LIVE|CONNECTED|READY|CONFIRMED|OFFERED)$/,
+  bad: /FAILED|UNAVAILABLE|ERROR|^(AT_RISK|STALLED|PARKED|SILENT|DISCONNECTED|DELETED|BLOCKED)$/,
   busy: /^(PENDING|WAITING|CHECKING|FILLING|QUIETING|STARTING)/,
   plain: /^(OFF|STOPPED|NOT_CONFIGURED|NOT_CHECKED)$/,
 };
 
 /** Returns the colour of a state. A state that this version does not know is a warning. */
 export const tone = state => Object.keys(TONES).find(name => TONES[name].test(state)) ?? 'warn';
-
-/** Adds up the lags of topics. The sum is unknown if any of them is. */
-export function totalLag(lags) {
-  const all = field => (lags.some(lag => lag[field] == null) ? null : lags.map(lag => lag[field]));
-  return {
-    partitions: sum(lags.map(lag => lag.partitions)),
-    offsets: all('offsets') && sum(all('offsets')),
-    offsets_min: sum(lags.map(lag => lag.offsets_min)),
-    ms: all('ms') && all('ms').reduce((a, b) => Math.max(a, b), 0),
-  };
-}
-
-/** Completes the phrase "A failover now loses". */
-export function loss(lag) {
-  if (lag?.offsets != null) return `${count(lag.offsets, 'record')}, ${lag.ms == null ? 'of unknown age' : duration(lag.ms)}`;
-  return `an unknown number of records${lag?.offsets_min > 0 ? `, at least ${number(lag.offsets_min)}` : ''}`;
-}
 
 /** Returns a command line that a POSIX shell splits into these arguments. */
 export function commandLine(...parts) {

@@ -2,7 +2,7 @@
 
 import { linkAt, path } from '../api.js';
 import { h } from './dom.js';
-import { tone, words } from './format.js';
+import { leadingState, tone, words } from './format.js';
 import { iconPath } from './widgets.js';
 
 const BOX = { width: 168, height: 60 };
@@ -67,8 +67,8 @@ function arrow(link, d, head, [x, y]) {
   const label = shorten(link.link_name, 18);
   const width = label.length * 7 + 22;
   const href = linkAt(link.destination_cluster, link.link_name).page;
-  return h(`a.edge.${tone(link.health)}`, { href },
-    h('title', `${link.link_name}: ${words(link.health)}`),
+  return h(`a.edge.${tone(leadingState(link))}`, { href },
+    h('title', `${link.link_name}: ${words(leadingState(link))}`),
     h('path.wire', { d }), h('path', { d: head }),
     h('rect', { x: x - width / 2, y: y - LABEL_HEIGHT / 2, width, height: LABEL_HEIGHT, rx: LABEL_HEIGHT / 2 }),
     h('text', { x, y: y + 4 }, label));

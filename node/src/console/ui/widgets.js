@@ -2,7 +2,7 @@
 
 import { hasRole, reload } from '../api.js';
 import { h } from './dom.js';
-import { UNKNOWN, clock, loss, sentence, tone, words } from './format.js';
+import { UNKNOWN, clock, duration, sentence, tone, words } from './format.js';
 
 const ICONS = {
   overview: 'M4 4h7v7H4zM13 4h7v4h-7zM13 11h7v9h-7zM4 14h7v6H4z',
@@ -59,10 +59,21 @@ export const empty = (title, text, action) => h('div.empty', icon('empty'), h('h
 export const spinner = text => h('p.working', { role: 'status' }, h('span.spinner'), text);
 export const facts = rows => h('dl.facts', rows.filter(Boolean).map(([name, value]) => h('div', h('dt', name), h('dd', value))));
 
-export function lossSentence(lag) {
-  if (lag?.partitions === 0) return h('span.muted', 'Nothing to fail over');
-  return h('span.loss', 'A failover now loses ', h('strong', { class: lag?.offsets == null ? 'unknown' : null }, loss(lag)));
+/** Shows the node's sentence about the loss. Without a current assessment, the loss is unknown. */
+export function lossSentence(protection) {
+  if (!protection) return h('span.loss', h('strong.unknown', 'The loss of a failover is unknown'));
+  const { summary, loss, level } = protection;
+  const hasAge = loss.offsets != null && loss.ms != null && level !== 'UNPROTECTED';
+  return h('span.loss', h('strong', { class: loss.offsets == null ? 'unknown' : null }, sentence(summary)),
+    hasAge && muted(` (${duration(loss.ms)} behind)`));
 }
+
+export const riskNotices = ({ risks }) => risks.map(risk =>
+  notice({ NOTICE: 'plain', WARNING: 'warn' }[risk.severity] ?? 'bad', h('p', `${sentence(risk.message)}.`), h('p.muted', risk.fix)));
+
+/** Returns the reason for the health of a link or a topic, unless a risk says the same. */
+export const healthReason = ({ health_reason, protection }) =>
+  !protection.risks.some(risk => risk.message === health_reason) && health_reason;
 
 export function command(line) {
   const copy = async ({ currentTarget }) => {

@@ -162,7 +162,7 @@ impl Desk {
             ensure!(self.status("east-west", topic).is_err(), "the dry run has created the mirror");
             browser.click("Create mirror")?;
         }
-        self.go("#/", "A failover now loses 0 records, 0 s")
+        self.go("#/", "A failover now loses 0 records (0 s behind)")
     }
 
     fn promote(&self) -> Result<()> {
@@ -239,14 +239,20 @@ impl Desk {
 
     fn fail_over(&self) -> Result<()> {
         self.east.cluster.stop_broker(1, Stop::Clean);
-        self.go("#/", "A failover now loses an unknown number of records")?;
+        self.go(
+            "#/",
+            "A failover now loses an unknown number of records; the last known lag was 25 offsets",
+        )?;
         self.go(LINK_PAGE, "Throughput")?;
         self.browser.click("Fail over all")?;
-        self.review("at least 25")?;
+        self.review("the last known lag was 25 offsets")?;
         self.confirm("east-west", "Fail over")?;
         self.browser.wait_for("1 of 1 finished")?;
         self.browser.click("Close")?;
         ensure!(self.status("east-west", "orders")? == "STOPPED");
+        self.browser.wait_for("Fail back 2 topics")?;
+        self.go("#/", "Mirroring has ended with a failover to 'west'")?;
+        self.browser.wait_for("Unprotected")?;
         let written = write_records(&self.west.bootstrap, "orders", 0, 1, Batching::Large)?;
         ensure!(written.start >= 100, "the topic continues at offset {}", written.start);
         Ok(())
