@@ -23,6 +23,34 @@ tests:
 
   - interval: 1m
     input_series:
+      - series: lockstep_link_risk{job="lockstep",instance="a",link="east-west",cluster="west",kind="SYNC_OFF",severity="NOTICE"}
+        values: 1x100
+      - series: lockstep_link_risk{job="lockstep",instance="a",link="east-west",cluster="west",kind="FOREIGN_CONFIG",severity="ERROR"}
+        values: _x10 1x90
+      - series: lockstep_link_protection{job="lockstep",instance="a",link="east-west",cluster="west",level="PARTIAL"}
+        values: 1x9 stale
+      - series: lockstep_link_protection{job="lockstep",instance="a",link="east-west",cluster="west",level="UNPROTECTED"}
+        values: _x10 1x90
+    alert_rule_test:
+      - {alertname: LockstepLinkAtRisk, eval_time: 11m}
+      - alertname: LockstepLinkAtRisk
+        eval_time: 12m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: lockstep, link: east-west, cluster: west, kind: FOREIGN_CONFIG}
+            exp_annotations:
+              summary: Link east-west to west has the risk FOREIGN_CONFIG.
+              runbook_url: docs/operations/runbook.md#locksteplinkatrisk
+      - {alertname: LockstepLinkNotProtected, eval_time: 69m}
+      - alertname: LockstepLinkNotProtected
+        eval_time: 70m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: lockstep, link: east-west, cluster: west}
+            exp_annotations:
+              summary: Link east-west to west has not been protected for an hour.
+              runbook_url: docs/operations/runbook.md#locksteplinknotprotected
+
+  - interval: 1m
+    input_series:
       - series: lockstep_mirror_lag_seconds{job="lockstep",instance="a",link="east-west",cluster="west",topic="orders"}
         values: 60x9 90x90
       - series: lockstep_mirror_lag_seconds{job="lockstep",instance="b",link="east-west",cluster="west",topic="orders"}

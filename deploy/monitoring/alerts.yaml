@@ -16,6 +16,25 @@ groups:
           summary: Link {{ $labels.link }} to {{ $labels.cluster }} is unhealthy.
           runbook_url: docs/operations/runbook.md#locksteplinkunhealthy
 
+      - alert: LockstepLinkAtRisk
+        expr: max by (job, link, cluster, kind) (lockstep_link_risk{severity="ERROR"}) == 1
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: Link {{ $labels.link }} to {{ $labels.cluster }} has the risk {{ $labels.kind }}.
+          runbook_url: docs/operations/runbook.md#locksteplinkatrisk
+
+      # The level has no label in the result, so that a change between two of these levels does not restart the delay.
+      - alert: LockstepLinkNotProtected
+        expr: max by (job, link, cluster) (lockstep_link_protection{level!~"PROTECTED|PARTIAL"}) == 1
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: Link {{ $labels.link }} to {{ $labels.cluster }} has not been protected for an hour.
+          runbook_url: docs/operations/runbook.md#locksteplinknotprotected
+
       # Set the threshold to your recovery point objective, in seconds.
       - alert: LockstepRecoveryPointExceeded
         expr: max by (job, link, cluster, topic) (lockstep_mirror_lag_seconds) > 60

@@ -71,7 +71,7 @@ fn every_query_meets_real_series_and_real_faults_raise_alerts() {
         wait_for_alerts(
             &prometheus,
             &["ApiCertificateExpiring"],
-            &["LinkUnhealthy", "LagUnknown", "NoRaftLeader"],
+            &["LinkUnhealthy", "LinkAtRisk", "LinkNotProtected", "LagUnknown", "NoRaftLeader"],
         )?;
         check_partition_series(&prometheus, &targets[2])?;
 
@@ -85,6 +85,8 @@ fn every_query_meets_real_series_and_real_faults_raise_alerts() {
         cause_faults(node, &clusters, directory)?;
         let raised = [
             "LinkUnhealthy",
+            "LinkAtRisk",
+            "LinkNotProtected",
             "RecoveryPointExceeded",
             "MirrorFailed",
             "MirrorStalled",
