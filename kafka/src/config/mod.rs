@@ -20,6 +20,7 @@ pub mod properties;
 mod relay;
 pub mod secret;
 mod security;
+pub mod text;
 
 pub use relay::{RELAY_KEY, RELAY_TOKEN_ENDPOINT_KEY, RelayRoute};
 pub use security::CloudSettings;

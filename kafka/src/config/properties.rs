@@ -6,6 +6,8 @@ use std::fmt;
 use std::iter::Peekable;
 use std::str::Chars;
 
+use super::text::decode;
+
 /// The characters that Java treats as whitespace in a properties file.
 const BLANK: [char; 3] = [' ', '\t', '\u{c}'];
 const SEPARATORS: [char; 2] = ['=', ':'];
@@ -55,35 +57,6 @@ impl Properties {
 /// Parses a properties file in any encoding that [`decode`] recognizes.
 pub fn parse(bytes: &[u8]) -> Properties {
     parse_text(&decode(bytes))
-}
-
-/// Works like [`decode_text`], and returns `\n` for every line end.
-pub fn decode(bytes: &[u8]) -> String {
-    decode_text(bytes).replace("\r\n", "\n").replace('\r', "\n")
-}
-
-/// Returns the text of a file without its byte order mark.
-///
-/// The encoding is UTF-16 if a byte order mark or a zero byte in the first character shows it. Otherwise it
-/// is UTF-8 if the bytes are valid UTF-8, and ISO 8859-1 if they are not.
-pub fn decode_text(bytes: &[u8]) -> String {
-    let text = match bytes {
-        [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => decode_utf16(bytes, u16::from_le_bytes),
-        [0xfe, 0xff, ..] | [0, 1..=0x7f, ..] => decode_utf16(bytes, u16::from_be_bytes),
-        _ => {
-            let bytes = bytes.strip_prefix(b"\xef\xbb\xbf").unwrap_or(bytes);
-            match std::str::from_utf8(bytes) {
-                Ok(text) => text.to_owned(),
-                Err(_) => bytes.iter().copied().map(char::from).collect(),
-            }
-        }
-    };
-    text.trim_start_matches('\u{feff}').to_owned()
-}
-
-fn decode_utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> String {
-    let units = (0..bytes.len() / 2).map(|index| unit([bytes[2 * index], bytes[2 * index + 1]]));
-    char::decode_utf16(units).map(|c| c.unwrap_or(char::REPLACEMENT_CHARACTER)).collect()
 }
 
 /// Parses text that [`decode`] returned.

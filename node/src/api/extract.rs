@@ -32,7 +32,8 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for ApiJson<T> {
             return Err(ApiError::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, message));
         }
         let bytes = Bytes::from_request(request, state).await.map_err(body_error)?;
-        read_json(&bytes).map(Self)
+        // The body is often a file that an editor has saved.
+        read_json(&kafka::config::text::to_utf8(&bytes)).map(Self)
     }
 }
 

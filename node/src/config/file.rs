@@ -8,7 +8,7 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
 
-use kafka::config::properties::decode_text;
+use kafka::config::text::decode;
 use toml::de::{DeTable, DeValue};
 
 use super::values::{Raw, Reader};
@@ -22,17 +22,21 @@ const SHOWN_KEY_BYTES_MAX: usize = 30;
 /// The maximum number of typing errors in a key for which a known key is suggested.
 const SUGGESTION_DISTANCE_MAX: usize = 2;
 
-/// Reads a file with settings, keys or certificates as text. See [`decode_text`] for the encodings.
+/// Reads a file with settings, keys or certificates as text. See [`decode`] for the encodings.
 ///
 /// # Errors
 /// Fails if the file cannot be read or is too large.
 pub fn read_text(path: &Path) -> io::Result<String> {
+    read_bytes(path).map(|bytes| decode(&bytes))
+}
+
+pub(super) fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     File::open(path)?.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > FILE_BYTES_MAX {
         return Err(io::Error::other(format!("the file is larger than {FILE_BYTES_MAX} bytes")));
     }
-    Ok(decode_text(&bytes))
+    Ok(bytes)
 }
 
 /// Returns the settings of `above`, completed by those in the file.
@@ -128,7 +132,7 @@ mod tests {
 
     #[test]
     fn windows_line_ends_and_latin_1_comments_are_accepted() {
-        let text = decode_text(b"# Z\xFCrich\r\nnode_name = 'n'\r\n");
+        let text = decode(b"# Z\xFCrich\r\nnode_name = 'n'\r\n");
         assert_eq!(merge(Layer::default(), &text).expect("valid").node_name.as_deref(), Some("n"));
     }
 
@@ -139,7 +143,7 @@ mod tests {
             let little: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
             let big: Vec<u8> = marked.encode_utf16().flat_map(u16::to_be_bytes).collect();
             for bytes in [marked.into_bytes(), little, big] {
-                prop_assert_eq!(&decode_text(&bytes), &text);
+                prop_assert_eq!(&decode(&bytes), &text);
             }
         }
 
@@ -154,7 +158,7 @@ mod tests {
 
         #[test]
         fn arbitrary_bytes_never_panic(bytes: Vec<u8>) {
-            let _ = merge(Layer::default(), &decode_text(&bytes));
+            let _ = merge(Layer::default(), &decode(&bytes));
         }
     }
 }

@@ -6,6 +6,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
+use kafka::config::text::{decode, to_utf8};
 use peers::Token;
 use peers::token::TokenError;
 
@@ -22,7 +23,7 @@ impl Settings {
     /// Fails if the shared join secret cannot be read or is invalid.
     pub fn peering(&self, listens: SocketAddr) -> Result<PeeringConfig, ConfigError> {
         let shared = self.join_token_file.as_deref().map(|file| {
-            Token::shared(&read(file)?).map_err(|error| token_error("--join-token-file", &error))
+            shared_tokens(&read(file)?).map_err(|error| token_error("--join-token-file", &error))
         });
         let address = self.advertise.clone().unwrap_or_else(|| listens.to_string());
         Ok(PeeringConfig {
@@ -30,7 +31,7 @@ impl Settings {
             address: address.into(),
             join: self.join.clone(),
             token: self.join_token.clone(),
-            shared: shared.transpose()?,
+            shared: shared.transpose()?.unwrap_or_default(),
             own: self.own_certificates.clone(),
             unreachable_error: self.unreachable_error(listens),
         })
@@ -82,14 +83,23 @@ impl Settings {
 /// Fails if the file cannot be read or the token is invalid.
 pub fn join_token(text: &str) -> Result<Token, ConfigError> {
     let text = match text.strip_prefix(FILE_REFERENCE) {
-        Some(file) => String::from_utf8_lossy(&read(Path::new(file))?).into_owned(),
+        Some(file) => decode(&read(Path::new(file))?),
         None => text.to_owned(),
     };
     Token::parse(&text).map_err(|error| token_error("--join-token", &error))
 }
 
+/// Returns the forms of the shared join secret. The decoded text is the same whichever editor saved the file. The
+/// exact bytes are what a binary file means, and what nodes of earlier versions use.
+fn shared_tokens(bytes: &[u8]) -> Result<Vec<Token>, TokenError> {
+    let exact = Token::shared(bytes)?;
+    let is_text = str::from_utf8(&to_utf8(bytes)).is_ok();
+    let decoded = Token::shared(decode(bytes).as_bytes()).ok().filter(|token| is_text && *token != exact);
+    Ok(decoded.into_iter().chain([exact]).collect())
+}
+
 fn read(file: &Path) -> Result<Vec<u8>, ConfigError> {
-    std::fs::read(file).map_err(|source| ConfigError::Read { file: file.to_owned(), source })
+    super::file::read_bytes(file).map_err(|source| ConfigError::Read { file: file.to_owned(), source })
 }
 
 fn token_error(flag: &'static str, error: &TokenError) -> ConfigError {

@@ -7,6 +7,8 @@
 pub mod file;
 mod fleet;
 mod layer;
+#[cfg(test)]
+mod saved_file_tests;
 mod security;
 #[cfg(test)]
 pub(crate) mod tests;

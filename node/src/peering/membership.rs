@@ -93,10 +93,12 @@ impl Membership {
             bail!("{why}");
         }
         let (node, name) = (consensus.node_id(), consensus.status().node_name);
-        let token = match &setup.token {
-            Some(text) => join_token(text)?,
-            None => setup.shared.clone().context("no join token")?,
+        let tokens = match &setup.token {
+            Some(text) => vec![join_token(text)?],
+            None => setup.shared.clone(),
         };
+        anyhow::ensure!(!tokens.is_empty(), "no join token");
+        let mut tokens: Vec<_> = tokens.into_iter().enumerate().collect();
         let key = match &setup.own {
             Some(_) => None,
             None => Some(Arc::new(NodeKey::open_or_create(&setup.data_dir)?)),
@@ -105,24 +107,29 @@ impl Membership {
         let mut last_errors = BTreeMap::new();
         loop {
             let mut refusals = Vec::new();
-            for address in &setup.join {
+            let attempts: Vec<_> =
+                tokens.iter().flat_map(|token| std::iter::repeat(token).zip(&setup.join)).collect();
+            for ((form, token), address) in attempts {
                 let error =
-                    match join(&super::dial::RacingDial, &address.as_str().into(), &token, &joiner).await {
+                    match join(&super::dial::RacingDial, &address.as_str().into(), token, &joiner).await {
                         Ok(admitted) => return Self::admitted(setup, node, admitted),
                         Err(error) => error,
                     };
                 let why = error.to_string();
                 // Log only when the error for an address changes, instead of on every attempt.
-                if last_errors.insert(address, why.clone()).as_ref() != Some(&why) {
+                if last_errors.insert((address, *form), why.clone()).as_ref() != Some(&why) {
                     tracing::warn!("{why}");
                 }
                 if !error.is_retriable() {
                     refusals.push(why);
                 }
             }
-            if refusals.len() == setup.join.len() {
+            if refusals.len() == setup.join.len() * tokens.len() {
+                refusals.dedup();
                 bail!("cannot join the fleet: {}", refusals.join("; "));
             }
+            // The forms take turns to go first, so that a wrong one cannot use up a member's limit on attempts.
+            tokens.rotate_left(1);
             // Back off after a rejection, because each rejected request may have added a command to the Raft
             // log.
             tokio::time::sleep(if refusals.is_empty() {
@@ -179,7 +186,12 @@ pub fn sign_own(
 }
 
 pub fn material(own: &OwnCertificates) -> anyhow::Result<TlsMaterial> {
-    Ok(TlsMaterial::from_pem_files(&own.certificate, &own.key, &own.authority)?)
+    Ok(TlsMaterial::from_pem_files(
+        &own.certificate,
+        &own.key,
+        &own.authority,
+        crate::config::file::read_text,
+    )?)
 }
 
 fn identity(data_dir: &Path, certificate: &[u8], authorities: &[Arc<[u8]>]) -> anyhow::Result<Identity> {

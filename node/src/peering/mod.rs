@@ -29,8 +29,8 @@ pub struct PeeringConfig {
     pub join: Vec<String>,
     /// A single-use join token, or a `file:` reference to one. It is read only when the node joins.
     pub token: Option<String>,
-    /// The join secret that all nodes share.
-    pub shared: Option<Token>,
+    /// The accepted forms of the join secret that all nodes share.
+    pub shared: Vec<Token>,
     pub own: Option<OwnCertificates>,
     /// An error message if the fleet could not reach this node after it joined.
     pub unreachable_error: Option<String>,

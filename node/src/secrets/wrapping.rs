@@ -7,6 +7,7 @@ use std::io::Read as _;
 use std::path::Path;
 
 use anyhow::Context as _;
+use kafka::config::text::{decode, to_utf8};
 use ring::hmac;
 
 use super::cipher::{self, Material};
@@ -28,12 +29,34 @@ pub(super) struct Wrapping {
 impl Wrapping {
     pub(super) fn read(path: &Path) -> anyhow::Result<Self> {
         let flag = format!("--secret-key-file {}", path.display());
-        let mut text = String::new();
+        let mut bytes = Vec::new();
         File::open(path)
-            .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text))
-            .with_context(|| format!("{flag}: cannot read the file as text"))?;
-        anyhow::ensure!(text.len() as u64 <= FILE_BYTES_MAX, "{flag}: is longer than {FILE_BYTES_MAX} bytes");
-        Self::parse(&text).map_err(|message| anyhow::anyhow!("{flag}: {message}"))
+            .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
+            .with_context(|| format!("{flag}: cannot read the file"))?;
+        anyhow::ensure!(
+            bytes.len() as u64 <= FILE_BYTES_MAX,
+            "{flag}: is longer than {FILE_BYTES_MAX} bytes"
+        );
+        Self::from_file(&bytes).map_err(|message| anyhow::anyhow!("{flag}: {message}"))
+    }
+
+    fn from_file(bytes: &[u8]) -> Result<Self, String> {
+        let text = decode(bytes);
+        // The code page of a file is unknown, so a key must not depend on it.
+        let is_portable = |line: &str| line.is_ascii() || line.trim_start().starts_with('#');
+        if str::from_utf8(&to_utf8(bytes)).is_err() && !text.lines().all(is_portable) {
+            return Err(format!("a key is not UTF-8 text; {CREATE}"));
+        }
+        // Earlier versions read a lone CR or a later byte order mark as part of a key. Such a key still unwraps.
+        let undecoded =
+            str::from_utf8(bytes).ok().filter(|raw| *raw != text).and_then(|raw| Self::parse(raw).ok());
+        match Self::parse(&text) {
+            Ok(mut wrapping) => {
+                wrapping.keys.extend(undecoded.unwrap_or_default().keys);
+                Ok(wrapping)
+            }
+            Err(problem) => undecoded.ok_or(problem),
+        }
     }
 
     pub(super) fn parse(text: &str) -> Result<Self, String> {
@@ -79,4 +102,33 @@ fn derive(line: &str) -> Material {
     let mut material = Material::default();
     material.copy_from_slice(tag.as_ref());
     material
+}
+
+#[cfg(test)]
+mod tests {
+    use kafka::config::text::saved_forms;
+
+    use super::*;
+
+    const KEY: &str = "0123456789abcdef0123456789abcdef";
+
+    fn wrapped_by(line: &str) -> Vec<u8> {
+        cipher::seal(&derive(line), &[], &Material::default()).unwrap()
+    }
+
+    #[test]
+    fn every_saved_form_of_the_file_has_the_same_key() {
+        for bytes in saved_forms(&format!("# Z\u{fc}rich\n{KEY}\n")) {
+            let unwrapped = Wrapping::from_file(&bytes).unwrap().unwrap_key(&wrapped_by(KEY));
+            assert!(matches!(unwrapped, Some((_, true))), "{bytes:?}");
+        }
+        assert!(Wrapping::from_file(&[0xfc; 40]).is_err());
+    }
+
+    #[test]
+    fn a_key_that_contains_a_carriage_return_still_unwraps() {
+        for line in [format!("{KEY}\r{KEY}"), format!("{KEY}\rshort")] {
+            assert!(Wrapping::from_file(line.as_bytes()).unwrap().unwrap_key(&wrapped_by(&line)).is_some());
+        }
+    }
 }

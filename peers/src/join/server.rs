@@ -147,14 +147,12 @@ impl JoinServer {
         if let Some(retry_after) = self.rate_limiter.retry_after(from) {
             return Err(JoinRejection::RateLimited(retry_after));
         }
-        let secret = (token.len() <= ID_BYTES_MAX).then(|| gate.secret(&token)).flatten();
-        match secret {
-            Some(secret) if proof::verify(&secret, Role::Joiner, binding, &proof) => {
-                Ok(AuthenticatedJoiner { gate, token, secret })
-            }
-            found => {
+        let secrets = if token.len() <= ID_BYTES_MAX { gate.secrets(&token) } else { Vec::new() };
+        match secrets.iter().find(|secret| proof::verify(secret, Role::Joiner, binding, &proof)) {
+            Some(secret) => Ok(AuthenticatedJoiner { gate, token, secret: secret.clone() }),
+            None => {
                 self.rate_limiter.record_failure(from);
-                Err(HandshakeError::Other(invalid_token_message(&token, found.is_some())).into())
+                Err(HandshakeError::Other(invalid_token_message(&token, !secrets.is_empty())).into())
             }
         }
     }
@@ -207,8 +205,8 @@ mod tests {
     struct PanickingGate;
 
     impl JoinGate for PanickingGate {
-        fn secret(&self, _: &str) -> Option<Arc<[u8]>> {
-            Some(SECRET.into())
+        fn secrets(&self, _: &str) -> Vec<Arc<[u8]>> {
+            vec![SECRET.into()]
         }
 
         fn admit(&self, _: JoinRequest) -> AdmitFuture {

@@ -1,5 +1,6 @@
 //! The inputs to TLS: this node's certificate chain and key, and the authorities that it trusts.
 
+use std::io;
 use std::path::Path;
 
 use catalog::fleet::FleetId;
@@ -31,7 +32,7 @@ impl TlsMaterial {
         }
     }
 
-    /// Loads operator-supplied certificates from PEM files. May block on the file system.
+    /// Loads operator-supplied certificates from PEM files, whose text `read` returns. May block on the file system.
     ///
     /// # Errors
     /// Returns [`CertificateError::Unusable`] with the file and the problem.
@@ -39,19 +40,22 @@ impl TlsMaterial {
         certificate: &Path,
         key: &Path,
         authorities: &Path,
+        read: fn(&Path) -> io::Result<String>,
     ) -> Result<Self, CertificateError> {
+        let text = |path: &Path| read(path).map_err(|error| unusable(path, &error));
         Ok(Self {
-            chain: certificates(certificate)?,
-            key: PrivateKeyDer::from_pem_file(key).map_err(|error| unusable(key, &error))?,
-            authorities: certificates(authorities)?,
+            chain: certificates(certificate, &text(certificate)?)?,
+            key: PrivateKeyDer::from_pem_slice(text(key)?.as_bytes())
+                .map_err(|error| unusable(key, &error))?,
+            authorities: certificates(authorities, &text(authorities)?)?,
             fleet: None,
         })
     }
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, CertificateError> {
-    let read = || CertificateDer::pem_file_iter(path)?.collect::<Result<Vec<_>, _>>();
-    let found = read().map_err(|error| unusable(path, &error))?;
+fn certificates(path: &Path, text: &str) -> Result<Vec<CertificateDer<'static>>, CertificateError> {
+    let found = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
+    let found = found.map_err(|error| unusable(path, &error))?;
     if found.is_empty() {
         return Err(unusable(path, &"the file contains no PEM certificate (-----BEGIN CERTIFICATE-----)"));
     }

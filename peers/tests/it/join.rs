@@ -38,8 +38,8 @@ impl TestGate {
 }
 
 impl JoinGate for TestGate {
-    fn secret(&self, token: &str) -> Option<Arc<[u8]>> {
-        self.secrets.get(token).cloned()
+    fn secrets(&self, token: &str) -> Vec<Arc<[u8]>> {
+        Vec::from_iter(self.secrets.get(token).cloned())
     }
 
     fn admit(&self, request: JoinRequest) -> AdmitFuture {

@@ -361,7 +361,10 @@ impl OperatorCa {
 
     fn tls(&self, host: &str) -> Security {
         let [certificate, key, authorities] = self.files(host);
-        let material = TlsMaterial::from_pem_files(&certificate, &key, &authorities).expect("readable");
+        let material = TlsMaterial::from_pem_files(&certificate, &key, &authorities, |path| {
+            std::fs::read_to_string(path)
+        })
+        .expect("readable");
         Security::Tls(Tls::new(material).expect("usable"))
     }
 }
@@ -382,7 +385,8 @@ fn unusable_certificate_files_are_named_in_the_error() {
     let operator = OperatorCa::new();
     let [certificate, key, authorities] = operator.files("a.example");
     let wrong = |certificate: &PathBuf, key: &PathBuf, authorities: &PathBuf| {
-        let material = TlsMaterial::from_pem_files(certificate, key, authorities);
+        let material =
+            TlsMaterial::from_pem_files(certificate, key, authorities, |path| std::fs::read_to_string(path));
         material.and_then(Tls::new).err().expect("unusable").to_string()
     };
     let missing = operator.directory.path().join("missing.crt");

@@ -78,7 +78,7 @@ impl Listen for SimPeerListener {
 
 /// Who may join at this node: whoever knows what all nodes were given. Certificates aren't signed here.
 pub fn join_handler(consensus: &Consensus, address: Arc<str>) -> JoinHandler {
-    let shared = Some(Token { id: SHARED.into(), secret: SECRET.into() });
+    let shared = vec![Token { id: SHARED.into(), secret: SECRET.into() }];
     JoinHandler {
         consensus: consensus.clone(),
         node: consensus.node_id(),

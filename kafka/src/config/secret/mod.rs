@@ -25,6 +25,7 @@ use template::{Part, Template};
 
 use crate::config::ConfigError;
 use crate::config::access::SecretAccess;
+use crate::config::text::to_utf8;
 
 /// Bytes that are hidden in Debug output.
 #[derive(Clone, PartialEq, Eq)]
@@ -158,8 +159,8 @@ impl SecretValue {
         checked.map_err(|message| ConfigError::new(self.key, message))
     }
 
-    /// Returns the secret. Trailing line breaks in a file are not part of the value. This may block on the
-    /// file system.
+    /// Returns the secret. A file is decoded with [`to_utf8`], and its trailing line breaks are not part of the
+    /// value. This may block on the file system.
     ///
     /// # Errors
     /// Returns a [`ConfigError`] that names the key and the file, variable or fleet key that is unusable.
@@ -183,14 +184,14 @@ impl SecretValue {
         let secret = self.resolve(access)?;
         match std::str::from_utf8(secret.reveal()) {
             Ok(_) => Ok(secret),
-            Err(_) => Err(ConfigError::new(self.key, "the value is not UTF-8 text")),
+            Err(_) => Err(ConfigError::new(self.key, "the value is not UTF-8 text; save its file as UTF-8")),
         }
     }
 
-    fn read(&self, access: &SecretAccess, trims_line_breaks: bool) -> Result<Secret, String> {
+    fn read(&self, access: &SecretAccess, is_text: bool) -> Result<Secret, String> {
         match &self.source {
             SecretSource::Literal(secret) => Ok(secret.clone()),
-            SecretSource::File(path) => read_file(path, access, trims_line_breaks).map(Secret::from),
+            SecretSource::File(path) => read_file(path, access, is_text).map(Secret::from),
             SecretSource::Variable(name) => match read_variable(name, access)? {
                 value if value.is_empty() => Err(variable_error(name, "it is empty")),
                 value => Ok(value.into_bytes().into()),
@@ -211,9 +212,12 @@ fn is_variable_name(name: &str) -> bool {
     !name.is_empty() && !name.contains(['=', '\0'])
 }
 
-fn read_file(path: &Path, access: &SecretAccess, trims_line_breaks: bool) -> Result<Vec<u8>, String> {
+fn read_file(path: &Path, access: &SecretAccess, is_text: bool) -> Result<Vec<u8>, String> {
     let mut bytes = access.read_file(path).map_err(|e| file_error(path, &e))?;
-    while trims_line_breaks && matches!(bytes.last(), Some(b'\n' | b'\r')) {
+    if is_text {
+        bytes = to_utf8(&bytes).into_owned();
+    }
+    while is_text && matches!(bytes.last(), Some(b'\n' | b'\r')) {
         bytes.pop();
     }
     if bytes.is_empty() { Err(file_error(path, "it is empty")) } else { Ok(bytes) }

@@ -61,7 +61,7 @@ fn an_unresolvable_reference_names_the_location() {
         (format!("file:{}", at("gone")), cannot_read("gone", "No such file or directory (os error 2)")),
         (format!("file:{}", at("empty")), cannot_read("empty", "it is empty")),
         (format!("file:{}", at("")), cannot_read("", "it is not a regular file")),
-        (format!("file:{}", at("binary")), "the value is not UTF-8 text".to_owned()),
+        (format!("file:{}", at("binary")), "the value is not UTF-8 text; save its file as UTF-8".to_owned()),
         (format!("${{file:{}:user}}", at("empty")), cannot_read("empty", "it has no property 'user'")),
     ] {
         assert_eq!(resolved(&text), Err(message));

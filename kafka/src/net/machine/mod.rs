@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use crate::config::access::SecretAccess;
+use crate::config::text;
 
 #[cfg(test)]
 pub(crate) mod fakes;
@@ -23,7 +24,7 @@ impl Machine for SecretAccess {
     }
 
     fn text(&self, file: &Path) -> Result<String, String> {
-        String::from_utf8(self.read_file(file)?).map_err(|_| "it is not UTF-8 text".to_owned())
+        Ok(text::decode(&self.read_file(file)?))
     }
 
     // The home directory only locates files, and `text` checks each of them against the allow-list.

@@ -9,6 +9,7 @@ use std::path::Path;
 use actors::config::cluster_keys::SASL_PASSWORD;
 use actors::config::link_keys::{ACL_FILTERS, AUTO_CREATE_FILTERS, OFFSET_GROUP_FILTERS};
 use kafka::config::properties::{self, Entry, is_continued};
+use kafka::config::text::decode;
 use serde_json::{Map, Value, json};
 
 use super::{Place, Setting};
@@ -54,7 +55,7 @@ fn read_bounded(reader: impl Read) -> io::Result<Vec<u8>> {
 
 /// Parses a file's content. `owner` is `None` for the configs of a mirror topic.
 pub(super) fn parse(path: Option<&Path>, bytes: &[u8], owner: Option<Owner>) -> Parsed {
-    let text = properties::decode(bytes);
+    let text = decode(bytes);
     let place = |line: usize| Place { file: path.map(Path::to_path_buf), line };
     if text.trim_start().starts_with('{') {
         return parse_filters(&text, owner, place);

@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use actors::config::key::Key;
 use kafka::config::properties;
 use kafka::config::secret::is_reference;
+use kafka::config::text::decode;
 
 use super::{Place, Setting, file};
 use crate::api::keys::providers::{ProviderKind, Providers, Reference, takes_references};
@@ -71,7 +72,7 @@ fn look_up(
     let value = match kind {
         ProviderKind::Variable => std::env::var(key)
             .map_err(|_| format!("the variable {key} is not set in the environment of this command"))?,
-        ProviderKind::Directory => properties::decode(&read(absolute(path, place)?.join(key))?),
+        ProviderKind::Directory => decode(&read(absolute(path, place)?.join(key))?),
         ProviderKind::File => {
             let found = properties::parse(&read(absolute(path, place)?)?);
             found.get(key).ok_or_else(|| format!("{path} has no property '{key}'"))?.to_owned()

@@ -6,7 +6,7 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use kafka::config::properties;
+use kafka::config::text::decode;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{self, DeserializeOwned, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -123,7 +123,7 @@ pub fn read_text(path: &Path) -> Result<String, Failure> {
         false => File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)),
     };
     match read {
-        Ok(length) if length as u64 <= FILE_BYTES_MAX => Ok(properties::decode(&bytes)),
+        Ok(length) if length as u64 <= FILE_BYTES_MAX => Ok(decode(&bytes)),
         Ok(_) => Err(Failure::new(format!("{} is longer than {FILE_BYTES_MAX} bytes", path.display()))),
         Err(error) => Err(Failure::new(format!("cannot read {}: {error}", path.display()))),
     }

@@ -7,6 +7,7 @@ use rustls::pki_types::{CertificateDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, 
 
 use super::encrypted_key::CONVERT;
 use super::{EncodedKey, StoreError};
+use crate::config::text::decode;
 
 /// Returns all certificates in their original order.
 pub fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, StoreError> {
@@ -44,7 +45,7 @@ pub fn key(bytes: &[u8]) -> Result<EncodedKey, StoreError> {
 /// Returns the label and the decoded content of each PEM section. Text outside the sections is ignored.
 fn sections(bytes: &[u8]) -> Result<Vec<(String, Vec<u8>)>, StoreError> {
     let malformed = || StoreError::content("contains PEM that is truncated or is not valid base64");
-    let text = String::from_utf8_lossy(bytes);
+    let text = decode(bytes);
     let mut rest = &*text;
     let mut found = Vec::new();
     while let Some((_, section)) = rest.split_once("-----BEGIN ") {

@@ -150,18 +150,18 @@ pub fn without_key(text: &str, name: &str) -> String {
 /// Reads the text of a file.
 ///
 /// # Errors
-/// Also fails if the path is not a regular file, or if the file is too large or is not UTF-8.
+/// Also fails if the path is not a regular file, or if the file is too large.
 pub fn read(path: &Path) -> io::Result<String> {
     // Opening a named pipe would block.
     if !std::fs::metadata(path)?.is_file() {
         return Err(io::Error::other("it is not a regular file"));
     }
-    let mut text = String::new();
-    File::open(path)?.take(FILE_BYTES_MAX as u64 + 1).read_to_string(&mut text)?;
-    if text.len() > FILE_BYTES_MAX {
+    let mut bytes = Vec::new();
+    File::open(path)?.take(FILE_BYTES_MAX as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > FILE_BYTES_MAX {
         return Err(io::Error::other(format!("it is larger than {FILE_BYTES_MAX} bytes")));
     }
-    Ok(text)
+    Ok(kafka::config::text::decode(&bytes))
 }
 
 /// Splits a line at white space. Some editors put a byte order mark before the first line.
