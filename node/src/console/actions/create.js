@@ -3,7 +3,7 @@
 import { linkAt, path, pollClusters, pollFleet, request } from '../api.js';
 import { commandLine, count, duration, number } from '../ui/format.js';
 import { facts, notices } from '../ui/widgets.js';
-import { configFlags, openDialog, parseConfigs } from './dialog.js';
+import { configFileNote, configFlags, openDialog, parseConfigs } from './dialog.js';
 
 const EVERY = '[{"name":"*","patternType":"LITERAL","filterType":"INCLUDE"}]';
 const config = (name, value) => ({ name, value });
@@ -67,7 +67,7 @@ export function createLink() {
       const send = isDryRun => request('POST', path`kafka/v3/clusters/${destination}/links?link_name=${name}&validate_only=${isDryRun}`, body);
       const deletesAcls = mirrorsAcls(all);
       return {
-        about: `Links ${source} to ${destination}.${deletesAcls ? ` ${ACL_WARNING}` : ''}`,
+        about: `Links ${source} to ${destination}.${deletesAcls ? ` ${ACL_WARNING}` : ''}${configFileNote(all)}`,
         command: commandLine('link', 'create', name, '--source', source, '--destination', destination, configFlags(all)),
         dryRun: () => send(true),
         review: link => [facts([['Source id', link.source_cluster_id], ['Destination id', link.destination_cluster_id]]), notices('warn', link.warnings)],
@@ -101,7 +101,7 @@ export function createMirror(at, sourceTopic) {
       const body = { source_topic_name: topic, mirror_topic_name: name || undefined, configs: all, adopt };
       const send = isDryRun => request('POST', `${at.kafka}/mirrors?validate_only=${isDryRun}`, body);
       return {
-        about: `Mirrors ${topic} to ${at.cluster}, with the same partitions, offsets and bytes.`,
+        about: `Mirrors ${topic} to ${at.cluster}, with the same partitions, offsets and bytes.${configFileNote(all)}`,
         command: commandLine('mirror', 'create', name ? [name, '--source-topic', topic] : topic, at.flags, adopt && '--adopt', configFlags(all)),
         dryRun: () => send(true),
         review: mirrorPlan,

@@ -141,4 +141,15 @@ export function parseConfigs(text = '') {
   });
 }
 
-export const configFlags = configs => configs.map(({ name, value }) => ['--config', `${name}=${value}`]);
+const mayBeSecret = ({ name, value }) =>
+  /sasl|ssl|https|jaas|auth|pass|secret|token|credential/i.test(name) || /(password|secret)\w*\s*=|PRIVATE KEY/i.test(value);
+
+/** Returns the flags for `configs`. Those that may be secrets go into a file, which keeps them out of the shell's history. */
+export const configFlags = configs => [
+  configs.some(mayBeSecret) && ['--config', 'client.properties'],
+  configs.filter(config => !mayBeSecret(config)).map(({ name, value }) => ['--config', `${name}=${value}`]),
+];
+
+/** Returns the sentence that explains the file of `configFlags`, or nothing if there is no file. */
+export const configFileNote = configs =>
+  (configs.some(mayBeSecret) ? ' In the command, client.properties holds your login and TLS configs.' : '');

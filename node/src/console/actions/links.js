@@ -4,7 +4,7 @@ import { path, request } from '../api.js';
 import { commandLine } from '../ui/format.js';
 import { notices } from '../ui/widgets.js';
 import { ACL_WARNING, mirrorsAcls } from './create.js';
-import { configFlags, openDialog, parseConfigs } from './dialog.js';
+import { configFileNote, configFlags, openDialog, parseConfigs } from './dialog.js';
 
 const linkCommand = (verb, at, ...flags) => commandLine('link', verb, at.name, '--cluster', at.cluster, flags);
 
@@ -34,7 +34,7 @@ export function changeSettings(at) {
     plan({ configs }) {
       const data = parseConfigs(configs);
       return {
-        about: `All changes take effect together.${mirrorsAcls(data) ? ` ${ACL_WARNING}` : ''}`,
+        about: `All changes take effect together.${mirrorsAcls(data) ? ` ${ACL_WARNING}` : ''}${configFileNote(data)}`,
         command: linkCommand('update', at, configFlags(data)),
         confirm: mirrorsAcls(data) && at.name,
         button: 'Apply',

@@ -55,6 +55,11 @@ impl Desk {
         self.east.cluster.with(|state| state.acls = Some([write].into()));
         self.go(&format!("{LINK_PAGE}/acls"), "ACL sync is off")?;
         self.browser.click("Change settings")?;
+        self.browser.fill("configs", "acl.sync.ms=7000\nsasl.password=hunter2")?;
+        self.browser.click("Review")?;
+        let text = self.browser.wait_for("--config acl.sync.ms=7000")?;
+        ensure!(text.contains("--config client.properties") && !text.contains("hunter2"), "{text}");
+        self.browser.click("Back")?;
         self.browser.fill("configs", ACL_SYNC)?;
         self.browser.click("Review")?;
         self.review("lockstep link update east-west")?;
