@@ -181,6 +181,7 @@ pub(super) fn a_mirror() -> MirrorRow {
         mirror_topic_error_message: None,
         state_time_ms: 0,
         mirror_state_transition_errors: vec![],
+        promotion_waits: None,
         reversed_mirror: None,
         set_up_failed: false,
         stop_result: None,

@@ -34,7 +34,7 @@ pub const SOURCE_CLUSTER: &str = link_keys::SOURCE_CLUSTER.name;
 
 const ENTRIES_MAX: usize = 200;
 /// The maximum size of a value. A certificate chain needs a few KiB.
-const VALUE_BYTES_MAX: usize = 64 * 1024;
+pub const VALUE_BYTES_MAX: usize = 64 * 1024;
 
 /// The address through which a request for a link came.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -294,6 +294,7 @@ pub fn mirror(
         keyless_records_skipped: super::views::omissions::keyless_records(mirror),
         source_without_topic_id: mirror.source_topic_id.is_none(),
         waiting_for: waiting_for.map(|reason| with_blocking_error(reason, &lags)),
+        promotion_waits: (mirror.status == MirrorStatus::PendingStopped).then(|| !mirror.is_fenced()),
         reversed_mirror: reversal.and_then(|reversal| mirror_path_by_key(catalog, &reversal.mirror.mirror)),
         mirror_lags: lags,
         mirror_status: status.to_owned(),

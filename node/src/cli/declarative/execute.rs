@@ -12,6 +12,7 @@ use crate::cli::client::{Client, escaped};
 use crate::cli::failure::Failure;
 use crate::cli::output;
 
+#[derive(Debug, PartialEq, Eq)]
 pub enum Outcome {
     Done,
     /// The step depends on a step that was not applied.
@@ -20,16 +21,16 @@ pub enum Outcome {
 }
 
 /// Applies the steps in order, or only validates them. A failure skips the steps that depend on the failed one, and
-/// every step that stops or deletes something.
-pub fn run(client: &Client, steps: &[Step], dry_run: bool) -> Vec<Outcome> {
+/// every step that deletes something.
+pub fn run(steps: &[Step], dry_run: bool, send: impl Fn(&Step) -> Result<(), Failure>) -> Vec<Outcome> {
     let (mut unapplied, mut has_failed, mut is_unreachable) = (BTreeSet::new(), false, false);
     let mut outcomes = Vec::new();
     for step in steps {
-        let is_held = has_failed && !dry_run && step.risk.is_some();
+        let is_held = has_failed && !dry_run && step.risk.is_some() && !step.verb.is_stop();
         let outcome =
             match is_unreachable || is_held || step.needs.iter().any(|need| unapplied.contains(need)) {
                 true => Outcome::Skipped,
-                false => send(client, step, dry_run).map_or_else(
+                false => send(step).map_or_else(
                     |failure| {
                         (has_failed, is_unreachable) = (true, failure.reached_no_node);
                         Outcome::Failed(failure.message)
@@ -45,7 +46,7 @@ pub fn run(client: &Client, steps: &[Step], dry_run: bool) -> Vec<Outcome> {
     outcomes
 }
 
-fn send(client: &Client, step: &Step, dry_run: bool) -> Result<(), Failure> {
+pub fn send(client: &Client, step: &Step, dry_run: bool) -> Result<(), Failure> {
     let query = format!("validate_only={dry_run}");
     let entries: Vec<Value> = step
         .changes

@@ -1,6 +1,6 @@
 //! The YAML file that `apply` reads, and that `export` and `import` write.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::fs::File;
 use std::io::{self, Read};
@@ -11,10 +11,16 @@ use serde::de::value::MapAccessDeserializer;
 use serde::de::{self, DeserializeOwned, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use serde_json::{Value, json};
+use serde_saphyr::budget::BudgetBreach;
 
 use crate::cli::failure::Failure;
 
 const FILE_BYTES_MAX: u64 = 16 * 1024 * 1024;
+/// The limit on keys, values, lists and mappings, in which an alias counts as what it repeats. It bounds the memory
+/// of a file whose aliases multiply each other.
+const YAML_NODES_MAX: usize = 500_000;
+const YAML_DEPTH_MAX: usize = 64;
+const YAML_DOCUMENTS_MAX: usize = 1_024;
 /// The field of a value that `apply` reads from its own environment.
 pub const FROM_ENV: &str = "from_env";
 
@@ -133,11 +139,45 @@ pub fn read_text(path: &Path) -> Result<String, Failure> {
 pub fn parse_yaml<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, String> {
     let options = serde_saphyr::options! {
         with_snippet: false,
+        budget: serde_saphyr::budget! {
+            enforce_alias_anchor_ratio: false,
+            max_nodes: YAML_NODES_MAX,
+            max_aliases: YAML_NODES_MAX,
+            max_merge_keys: YAML_NODES_MAX,
+            max_depth: YAML_DEPTH_MAX,
+            max_documents: YAML_DOCUMENTS_MAX,
+        },
         strict_booleans: true,
         leading_zero_numbers_as_strings: true,
         underscored_numbers_as_strings: true,
     };
-    serde_saphyr::from_multiple_with_options(text, options).map_err(|error| error.to_string())
+    serde_saphyr::from_multiple_with_options(text, options)
+        .map_err(|error| exceeded_limit(&error).unwrap_or_else(|| error.to_string()))
+}
+
+/// Explains an error that is due to the size of a file.
+fn exceeded_limit(error: &serde_saphyr::Error) -> Option<String> {
+    use serde_saphyr::Error::{AliasError, AliasReplayLimitExceeded, Budget};
+    let excess = match error {
+        AliasError { error, .. } => return exceeded_limit(error),
+        Budget { breach: BudgetBreach::Depth { .. }, .. } => {
+            return Some(format!(
+                "the file nests more than {YAML_DEPTH_MAX} levels; check its brackets and indentation"
+            ));
+        }
+        Budget { breach: BudgetBreach::SequenceUnbalanced, .. } => return None,
+        Budget { breach: BudgetBreach::Documents { .. }, .. } => {
+            format!("more than {YAML_DOCUMENTS_MAX} documents")
+        }
+        Budget { breach: BudgetBreach::Nodes { .. }, .. } => {
+            format!("more than {YAML_NODES_MAX} keys and values, including those that aliases repeat")
+        }
+        Budget { .. } | AliasReplayLimitExceeded { .. } => {
+            "too much content in its anchors and aliases".to_owned()
+        }
+        _ => return None,
+    };
+    Some(format!("the file has {excess}; split it into several files"))
 }
 
 /// Returns the form in which a file holds a config value. Filters become mappings.
@@ -146,11 +186,27 @@ pub fn written(name: &str, value: &str) -> Value {
     filters.unwrap_or_else(|| value.into())
 }
 
-/// Returns the name of the variable that stands for the secret `key` of the object `owner`.
-pub fn variable_for(owner: &str, key: &str) -> String {
-    let name = format!("{owner}_{key}").replace(|c: char| !c.is_ascii_alphanumeric(), "_");
-    let start = if name.starts_with(|c: char| c.is_ascii_digit()) { "_" } else { "" };
-    format!("{start}{}", name.to_ascii_uppercase())
+/// The variables that stand for the secrets of one document.
+#[derive(Default)]
+pub struct Variables(BTreeSet<String>);
+
+impl Variables {
+    /// Returns a new variable for the secret `key` of the object `owner`.
+    pub fn assign(&mut self, owner: &str, key: &str) -> String {
+        let name = format!("{owner}_{key}").replace(|c: char| !c.is_ascii_alphanumeric(), "_");
+        let start = if name.starts_with(|c: char| c.is_ascii_digit()) { "_" } else { "" };
+        unique_name(&mut self.0, &format!("{start}{}", name.to_ascii_uppercase()), '_')
+    }
+}
+
+/// Adds `wanted` to `taken` and returns it. A name that is taken gets `separator` and a number.
+pub fn unique_name(taken: &mut BTreeSet<String>, wanted: &str, separator: char) -> String {
+    let (mut name, mut number) = (wanted.to_owned(), 1);
+    while !taken.insert(name.clone()) {
+        number += 1;
+        name = format!("{wanted}{separator}{number}");
+    }
+    name
 }
 
 pub fn from_env(variable: &str) -> Value {

@@ -1,6 +1,6 @@
 //! Reads the clusters, links and mirrors of the fleet, and writes them as a document.
 
-use super::file::{self, ClusterSpec, Document, LinkSpec, MirrorSpec, MirrorState, Values};
+use super::file::{self, ClusterSpec, Document, LinkSpec, MirrorSpec, MirrorState, Values, Variables};
 use super::model::{Configs, Link, LinkName, Mirror, State};
 use crate::api::keys::SOURCE_CLUSTER;
 use crate::api::secrets::HIDDEN;
@@ -23,7 +23,8 @@ pub fn read(client: &Client) -> Result<State, Failure> {
         let configs =
             configs.into_iter().filter(|row| row.source != "DEFAULT_CONFIG" && row.name != SOURCE_CLUSTER);
         let configs = configs.map(|row| (row.name, row.value)).collect();
-        let mut link = Link { source: row.source_cluster, configs, ..Link::default() };
+        let cluster_ids = Some((row.source_cluster_id, row.destination_cluster_id));
+        let mut link = Link { source: row.source_cluster, cluster_ids, configs, ..Link::default() };
         for row in typed_all::<MirrorRow>(&client.list(&format!("{}/mirrors", name.path()))?)? {
             let mirror = Mirror {
                 source_topic: row.source_topic_name,
@@ -32,6 +33,7 @@ pub fn read(client: &Client) -> Result<State, Failure> {
                 state: match row.mirror_status.as_str() {
                     "FAILED" => None,
                     "PAUSED" => Some(MirrorState::Paused),
+                    "PENDING_STOPPED" if row.promotion_waits == Some(false) => Some(MirrorState::FailedOver),
                     "PENDING_STOPPED" => Some(MirrorState::Promoted),
                     "STOPPED" => Some(MirrorState::Stopped),
                     _ => Some(MirrorState::Active),
@@ -46,37 +48,39 @@ pub fn read(client: &Client) -> Result<State, Failure> {
 
 /// Returns the document that describes `state`. A stored secret becomes a reference to a variable.
 pub fn export(state: &State) -> Document {
-    let cluster =
-        |(name, configs): (&String, _)| ClusterSpec { name: name.clone(), configs: values(name, configs) };
+    let mut variables = Variables::default();
+    let cluster = |(name, configs): (&String, _)| ClusterSpec {
+        name: name.clone(),
+        configs: values(&mut variables, name, configs),
+    };
+    let clusters = state.clusters.iter().map(cluster).collect();
     let link = |(name, link): (&LinkName, &Link)| {
         let owner = format!("{}_{}", name.destination, name.name);
         let mirror = |(topic, mirror): (&String, &Mirror)| MirrorSpec {
             topic: mirror.source_topic.clone(),
             mirror_topic: (*topic != link.mirror_name(&mirror.source_topic)).then(|| topic.clone()),
             replication_factor: mirror.replication_factor,
-            configs: values(&owner, &mirror.configs),
+            configs: values(&mut variables, &owner, &mirror.configs),
             state: match mirror.has_ended() {
                 true => Some(MirrorState::Stopped),
                 false => mirror.state.filter(|state| *state == MirrorState::Paused),
             },
         };
+        let mirrors = link.mirrors.iter().map(mirror).collect();
         LinkSpec {
             name: name.name.clone(),
             source: link.source.clone(),
             destination: name.destination.clone(),
-            configs: values(&owner, &link.configs),
-            mirrors: link.mirrors.iter().map(mirror).collect(),
+            configs: values(&mut variables, &owner, &link.configs),
+            mirrors,
         }
     };
-    Document {
-        clusters: state.clusters.iter().map(cluster).collect(),
-        links: state.links.iter().map(link).collect(),
-    }
+    Document { clusters, links: state.links.iter().map(link).collect() }
 }
 
-fn values(owner: &str, configs: &Configs) -> Values {
+fn values(variables: &mut Variables, owner: &str, configs: &Configs) -> Values {
     let value = |(name, value): (&String, &String)| match value == HIDDEN {
-        true => (name.clone(), file::from_env(&file::variable_for(owner, name))),
+        true => (name.clone(), file::from_env(&variables.assign(owner, name))),
         false => (name.clone(), file::written(name, value)),
     };
     configs.iter().map(value).collect()

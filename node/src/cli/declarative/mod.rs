@@ -11,7 +11,7 @@ mod plan;
 mod step;
 #[cfg(test)]
 mod tests;
-mod wanted;
+pub mod wanted;
 
 use std::path::PathBuf;
 
@@ -79,7 +79,9 @@ impl ApplyCommand {
             )?;
         }
         let (mut rows, mut errors, mut skipped) = (Vec::new(), Vec::new(), 0);
-        for (step, outcome) in steps.iter().zip(execute::run(&client, &steps, self.dry_run)) {
+        let outcomes = execute::run(&steps, self.dry_run, |step| execute::send(&client, step, self.dry_run));
+        let done = outcomes.iter().filter(|outcome| **outcome == Outcome::Done).count();
+        for (step, outcome) in steps.iter().zip(outcomes) {
             let mut row = step.to_json();
             let (result, error) = match outcome {
                 Outcome::Done => (if self.dry_run { "valid" } else { "applied" }, None),
@@ -88,12 +90,18 @@ impl ApplyCommand {
             };
             skipped += usize::from(result == "skipped");
             errors.extend(error.iter().map(|message| format!("cannot {step}: {message}")));
+            if result == "skipped" && step.verb.is_stop() && !self.dry_run {
+                errors.push(format!(
+                    "cannot {step}: an earlier change failed; correct it, or run 'lockstep mirror {}'",
+                    step.verb.name()
+                ));
+            }
             (row["result"], row["error"]) = (json!(result), json!(error));
             rows.push(row);
         }
         let data = json!({ "dry_run": self.dry_run, "changes": rows, "notes": notes });
         output::show(self.remote.output, &data, String::new)?;
-        let (count, done) = (steps.len(), steps.len() - skipped - errors.len());
+        let count = steps.len();
         print_message(&match self.dry_run {
             _ if count == 0 => "No changes.".to_owned(),
             true if skipped > 0 => format!(

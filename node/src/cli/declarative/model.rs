@@ -32,6 +32,8 @@ pub struct LinkName {
 #[derive(Clone, Default)]
 pub struct Link {
     pub source: Option<String>,
+    /// The Kafka cluster ids of the source and the destination. Only a link of the fleet has them.
+    pub cluster_ids: Option<(String, String)>,
     pub configs: Configs,
     /// The mirrors, by the name of the mirror topic.
     pub mirrors: BTreeMap<String, Mirror>,
@@ -42,8 +44,8 @@ pub struct Mirror {
     pub source_topic: String,
     pub replication_factor: Option<i16>,
     pub configs: Configs,
-    /// In a file, `None` keeps the state. In the fleet, it stands for a FAILED mirror, and `Promoted` stands for a
-    /// mirror that is still stopping.
+    /// In a file, `None` keeps the state. In the fleet, it stands for a FAILED mirror, `Promoted` for a promotion
+    /// that still waits, and `FailedOver` for any stop that no longer does.
     pub state: Option<MirrorState>,
 }
 

@@ -163,10 +163,16 @@ impl Plan {
                 self.compare_mirrors(&object, mirror, current);
                 current.state
             }
-            None if mirror.has_ended() => return,
+            None if mirror.state == Some(Stopped) => return,
             None if is_reversed(fleet, (name, link), topic) => {
                 return self.notes.push(format!(
-                    "{object}: is not created, because the topic is mirrored in the opposite direction"
+                    "{object}: is left alone, because the topic is mirrored in the opposite direction"
+                ));
+            }
+            None if mirror.has_ended() => {
+                return self.problems.push(format!(
+                    "{object}: cannot be stopped, because the fleet has no such mirror; correct the name, or use \
+                     the state stopped for a mirror that has ended"
                 ));
             }
             None => {
@@ -186,19 +192,25 @@ impl Plan {
         let (verb, risk) = match (state, mirror.state) {
             (Some(Active), Some(Paused)) => (Verb::Pause, None),
             (Some(Paused), Some(Active)) => (Verb::Resume, None),
-            (Some(Active | Paused), Some(Promoted)) => (Verb::Promote, Some("mirroring ends for good")),
-            (Some(Active | Paused) | None, Some(FailedOver)) => {
+            // The node refuses to promote a FAILED mirror, and says why. The other stops still run.
+            (Some(Active | Paused) | None, Some(Promoted)) => {
+                (Verb::Promote, Some("mirroring ends for good"))
+            }
+            (Some(Active | Paused | Promoted) | None, Some(FailedOver)) => {
                 (Verb::Failover, Some("records that are not mirrored yet are lost"))
             }
-            (Some(Promoted | Stopped), None | Some(Active | Paused)) => {
+            (Some(Promoted | FailedOver | Stopped), None | Some(Active | Paused)) => {
                 return self
                     .notes
                     .push(format!("{object}: has been promoted or failed over, and is not started again"));
             }
-            (Some(Promoted), Some(FailedOver)) => {
-                return self.notes.push(format!(
-                    "{object}: is already stopping; 'lockstep mirror failover' ends a promotion that waits"
-                ));
+            (Some(Promoted | FailedOver), Some(Promoted | FailedOver)) => {
+                return self
+                    .notes
+                    .push(format!("{object}: is still stopping; see 'lockstep mirror describe'"));
+            }
+            (Some(Stopped), Some(Promoted | FailedOver)) => {
+                return self.notes.push(format!("{object}: has already stopped"));
             }
             (None, _) => {
                 return self.notes.push(format!("{object}: is FAILED; see 'lockstep mirror describe'"));
@@ -213,6 +225,10 @@ impl Plan {
         if risk.is_some() && !self.options.stop_mirrors {
             self.problems
                 .push(format!("{object}: its state in the file stops it, which needs --stop-mirrors"));
+        }
+        if verb == Verb::Failover {
+            // A change of the source's configs fails when the source is down, which is the time for a failover.
+            needs = vec![Object::Cluster(name.destination.clone()), Object::Link(name.clone())];
         }
         self.push(verb, object, Vec::new(), needs).risk = risk;
     }
@@ -312,9 +328,16 @@ fn changes_fixed_key(change: &Change) -> bool {
 
 /// Returns true if a link in the opposite direction has `topic` as a source topic, as it does after a failback.
 fn is_reversed(fleet: &State, (name, link): (&LinkName, &Link), topic: &str) -> bool {
+    let ids = fleet.links.get(name).and_then(|link| link.cluster_ids.clone());
+    let opposite_ids = ids.map(|(source, destination)| (destination, source));
     fleet.links.iter().any(|(other_name, other)| {
-        link.source.as_ref() == Some(&other_name.destination)
-            && other.source.as_ref() == Some(&name.destination)
-            && other.mirrors.values().any(|mirror| mirror.source_topic == topic)
+        let is_opposite = match opposite_ids {
+            Some(_) => other.cluster_ids == opposite_ids,
+            None => {
+                link.source.as_ref() == Some(&other_name.destination)
+                    && other.source.as_ref() == Some(&name.destination)
+            }
+        };
+        is_opposite && other.mirrors.values().any(|mirror| mirror.source_topic == topic)
     })
 }

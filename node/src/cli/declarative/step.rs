@@ -62,6 +62,10 @@ impl fmt::Display for Step {
 }
 
 impl Verb {
+    pub fn is_stop(self) -> bool {
+        matches!(self, Self::Promote | Self::Failover)
+    }
+
     /// Returns the verb's name. For a change of a mirror's state, that is also the name in the API's path.
     pub fn name(self) -> &'static str {
         match self {

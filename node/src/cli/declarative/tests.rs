@@ -1,5 +1,6 @@
 //! Tests of the planner, from the text of a file to the diff.
 
+use super::execute::{self, Outcome};
 use super::file::{Document, parse_yaml};
 use super::fleet::export;
 use super::model::State;
@@ -7,6 +8,7 @@ use super::plan::{Options, Plan};
 use super::step::Step;
 use super::wanted::Reader;
 use crate::api::secrets::HIDDEN;
+use crate::cli::failure::Failure;
 
 const FILE: &str = "
 clusters:
@@ -27,6 +29,7 @@ links:
   - {topic: pay, mirror_topic: pay2, replication_factor: 3, configs: {retention.ms: 5}, state: paused}
 ";
 const PRUNE: Options = Options { prune: true, stop_mirrors: false, update_secrets: false };
+const STOP: Options = Options { stop_mirrors: true, ..PRUNE };
 
 fn state(text: &str) -> State {
     let variable = |name: &str| (name == "SET").then(|| "hunter2".to_owned());
@@ -101,8 +104,7 @@ fn deletions_and_failovers_need_their_flags() {
     assert!(steps("links: []", &running(), PRUNE).is_err_and(|e| e.contains("cannot be pruned")));
     let failed_over = FILE.replace("- orders", "- {topic: orders, state: failed-over}");
     assert!(steps(&failed_over, &running(), PRUNE).is_err_and(|e| e.contains("--stop-mirrors")));
-    let stop = Options { stop_mirrors: true, ..PRUNE };
-    assert_eq!(steps(&failed_over, &running(), stop).expect("a plan"), ["failover mirror 'orders'"]);
+    assert_eq!(steps(&failed_over, &running(), STOP).expect("a plan"), ["failover mirror 'orders'"]);
 }
 
 #[test]
@@ -135,4 +137,77 @@ fn each_listed_half_of_a_bidirectional_link_is_created_with_its_own_settings() {
     assert_eq!(halves(&one, &running()), [false], "one request creates the pair");
     assert_eq!(halves(&one, &state(&format!("{FILE}{}", link("west", "east")))), [true]);
     assert_eq!(steps(&one, &state(&both), PRUNE), Ok(vec![]));
+}
+
+fn with_state(topic: &str, state: &str) -> String {
+    FILE.replace("- orders", &format!("- {{topic: {topic}, state: {state}}}"))
+}
+
+#[test]
+fn only_the_state_stopped_may_name_an_unknown_mirror() {
+    for stop in ["promoted", "failed-over"] {
+        let refusal = steps(&with_state("odrers", stop), &running(), STOP).expect_err(stop);
+        assert!(refusal.contains("'odrers'") && refusal.contains("no such mirror"), "{refusal}");
+        let mut stopping = state(&with_state("orders", stop));
+        stopping
+            .clusters
+            .values_mut()
+            .for_each(|configs| configs.retain(|name, _| name == "bootstrap.servers"));
+        let exported = export(&stopping).to_yaml().expect("YAML");
+        assert!(steps(&exported, &State::default(), PRUNE).is_ok(), "{exported}");
+    }
+}
+
+#[test]
+fn a_stop_is_sent_unless_mirroring_has_ended() {
+    let plan = |wanted, fleet: &State| steps(&with_state("orders", wanted), fleet, STOP).expect("a plan");
+    let (waiting, failed) = (fleet("- {topic: orders, state: promoted}"), fleet("- orders"));
+    assert_eq!(plan("failed-over", &waiting), ["failover mirror 'orders'"]);
+    assert_eq!(plan("promoted", &failed), ["promote mirror 'orders'"]);
+
+    let back = "- {name: back, destination: east, configs: {bootstrap.servers: c:1}, mirrors: [orders]}\n";
+    let mut reversed = state(&(FILE.replace("- orders", "") + back));
+    for (link, (source, destination)) in reversed.links.values_mut().zip([("W", "E"), ("E", "W")]) {
+        link.cluster_ids = Some((source.into(), destination.into()));
+    }
+    for ended in
+        [state(&with_state("orders", "failed-over")), state(&with_state("orders", "stopped")), reversed]
+    {
+        let plan = Plan::new(&state(&with_state("orders", "failed-over")), &ended, Options::default());
+        assert!(plan.steps.is_empty() && plan.problems.is_empty(), "{:?}", plan.problems);
+        assert!(plan.notes[0].contains("'orders'"), "{:?}", plan.notes);
+    }
+}
+
+#[test]
+fn a_failure_holds_back_deletions_but_not_other_failovers() {
+    let file = with_state("orders", "failed-over").replace("paused", "failed-over").replace("b:1", "b:2");
+    let plan = Plan::new(&state(&file), &fleet("- orders\n  - unlisted"), STOP);
+    let send = |step: &Step| match step.to_string() {
+        name if name.contains("'east'") || name.contains("'orders'") => Err(Failure::new("no")),
+        _ => Ok(()),
+    };
+    let failed = || Outcome::Failed("no".into());
+    assert_eq!(execute::run(&plan.steps, false, send), [failed(), failed(), Outcome::Done, Outcome::Skipped]);
+}
+
+#[test]
+fn each_exported_secret_has_its_own_variable() {
+    let cluster = |name: &str| (name.to_owned(), [("sasl.password".to_owned(), HIDDEN.to_owned())].into());
+    let document = export(&State { clusters: ["a-b", "a.b", "A_B"].map(cluster).into(), ..State::default() });
+    let variables: Vec<_> =
+        document.clusters.iter().map(|c| &c.configs["sasl.password"]["from_env"]).collect();
+    assert_eq!(variables, ["A_B_SASL_PASSWORD", "A_B_SASL_PASSWORD_2", "A_B_SASL_PASSWORD_3"]);
+}
+
+#[test]
+fn many_mirrors_may_share_an_anchor_but_aliases_cannot_multiply_without_limit() {
+    let more: String = (0..300).map(|n| format!("  - {{topic: t{n}, configs: *short}}\n")).collect();
+    let links = state(&(FILE.replace("{retention", "&short {retention") + &more)).links;
+    assert_eq!(links.values().next().expect("a link").mirrors["t299"].configs["retention.ms"], "5");
+
+    let level = |n: u32| format!("- &a{n} [{}]\n", format!("*a{}, ", n - 1).repeat(10));
+    let multiplied = format!("- &a0 x\n{}", (1..10).map(level).collect::<String>());
+    let refusal = parse_yaml::<serde_json::Value>(&multiplied).expect_err("too large");
+    assert!(refusal.contains("split it into several files"), "{refusal}");
 }

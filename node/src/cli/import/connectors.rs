@@ -1,10 +1,8 @@
 //! Rewrites the configs of MirrorMaker 2's connectors in Kafka Connect into the keys of `mm2.properties`.
 
-use std::collections::BTreeSet;
-
 use serde_json::Value;
 
-use super::settings::{Setting, Settings, text_of};
+use super::settings::{FLOWS_MAX, Setting, Settings, text_of};
 
 /// The key that marks the config of a connector.
 pub const CLASS: &str = "connector.class";
@@ -50,10 +48,11 @@ pub fn keys_of(config: &Value, place: &str) -> Vec<Setting> {
         .collect()
 }
 
-/// Reads every connector config in a JSON document, such as a request or a response of Kafka Connect's REST API.
+/// Reads every connector config in JSON documents, such as a request or a response of Kafka Connect's REST API.
 pub fn read_json(text: &str) -> Result<Settings, String> {
-    let document: Value = serde_json::from_str(text).map_err(|error| format!("invalid JSON: {error}"))?;
-    let (mut open, mut configs) = (vec![&document], Vec::new());
+    let documents: Result<Vec<Value>, _> = serde_json::Deserializer::from_str(text).into_iter().collect();
+    let documents = documents.map_err(|error| format!("invalid JSON: {error}"))?;
+    let (mut open, mut configs) = (Vec::from_iter(documents.iter().rev()), Vec::new());
     while let Some(value) = open.pop() {
         match value {
             Value::Object(fields) if fields.contains_key(CLASS) => {
@@ -67,9 +66,40 @@ pub fn read_json(text: &str) -> Result<Settings, String> {
     read(configs)
 }
 
+/// Returns JSON with spaces in place of its comments, so that an error still has the right line and column.
+pub fn without_comments(text: &str) -> String {
+    let (mut json, mut rest, mut is_in_string) = (String::new(), text, false);
+    while let Some(c) = rest.chars().next() {
+        let comment_end = match c {
+            _ if is_in_string => None,
+            _ if c == '#' || rest.starts_with("//") => Some(rest.find('\n').unwrap_or(rest.len())),
+            _ if rest.starts_with("/*") => Some(rest.find("*/").map_or(rest.len(), |end| end + 2)),
+            _ => None,
+        };
+        is_in_string ^= c == '"';
+        let length = rest.chars().take(if c == '\\' { 2 } else { 1 }).map(char::len_utf8).sum();
+        let (piece, after) = rest.split_at(comment_end.unwrap_or(length));
+        json.extend(piece.chars().map(|c| if comment_end.is_some() && c != '\n' { ' ' } else { c }));
+        rest = after;
+    }
+    json
+}
+
+/// The config of one connector.
+struct Config {
+    connector: Connector,
+    label: String,
+    aliases: [String; 2],
+    addresses: [Option<String>; 2],
+    keys: Vec<Setting>,
+}
+
 /// Reads the keys of several connectors. A connector that is not MirrorMaker 2's is left out.
 pub fn read(configs: Vec<Vec<Setting>>) -> Result<Settings, String> {
-    let (mut settings, mut aliases, mut seen) = (Settings::default(), BTreeSet::new(), Vec::new());
+    if configs.len() > FLOWS_MAX {
+        return Err(format!("the file has more than {FLOWS_MAX} connectors; split it into several files"));
+    }
+    let (mut settings, mut found) = (Settings::default(), Vec::new());
     for mut keys in configs {
         let mut take = |name: &str| {
             let found = keys.extract_if(.., |setting| setting.key == name).last();
@@ -82,24 +112,53 @@ pub fn read(configs: Vec<Vec<Setting>>) -> Result<Settings, String> {
         };
         let (source, _) = take("source.cluster.alias")
             .ok_or_else(|| format!("{label}: this connector needs source.cluster.alias"))?;
-        let target = take("target.cluster.alias").map_or("target".to_owned(), |(alias, _)| alias);
-        let flow = format!("{source}->{target}.");
-        if seen.contains(&(flow.clone(), connector)) {
-            return Err(format!(
-                "{label}: an earlier connector has the same class and aliases; merge the two"
-            ));
-        }
-        if connector == Connector::Source {
-            // The connector's own key `enabled` follows, and overrides this one.
-            settings.add(format!("{flow}enabled"), "true", label);
-        }
-        connector.add_keys(&mut settings, &flow, keys);
-        seen.push((flow, connector));
-        aliases.extend([source, target]);
+        let aliases = [source, take("target.cluster.alias").map_or("target".to_owned(), |(alias, _)| alias)];
+        let addresses = ["source.cluster.bootstrap.servers", "target.cluster.bootstrap.servers"]
+            .map(|key| keys.iter().rfind(|setting| setting.key == key).map(|setting| setting.value.clone()));
+        settings.aliases.extend(aliases.clone());
+        found.push(Config { connector, label, aliases, addresses, keys });
     }
-    if !seen.iter().any(|(_, connector)| *connector == Connector::Source) {
+    let (sources, others): (Vec<_>, Vec<_>) =
+        found.iter().partition(|config| config.connector == Connector::Source);
+    if sources.is_empty() {
         return Err(format!("no connector has {CLASS}=MirrorSourceConnector, so no topic is copied"));
     }
-    settings.add("clusters".into(), &Vec::from_iter(aliases).join(","), "the cluster aliases".into());
+    let mut checkpoints = vec![Vec::new(); sources.len()];
+    for other in others {
+        let served = served_sources(other, &sources);
+        if served.is_empty() {
+            other.keys.iter().for_each(|setting| settings.add_unused(setting.label.clone()));
+        }
+        served.into_iter().for_each(|index| checkpoints[index].push(other));
+    }
+    // Each pair of a source connector and a checkpoint connector is a flow. Flows that are alike are merged later.
+    for (source, checkpoints) in sources.into_iter().zip(checkpoints) {
+        for index in 0..checkpoints.len().max(1) {
+            let flow = settings.add_flow(&source.aliases[0], &source.aliases[1], "")?;
+            // The connector's own key `enabled` follows, and overrides this one.
+            settings.add(format!("{flow}enabled"), "true", source.label.clone());
+            for config in [source].into_iter().chain(checkpoints.get(index).copied()) {
+                config.connector.add_keys(&mut settings, &flow, config.keys.clone());
+            }
+        }
+    }
     Ok(settings)
+}
+
+/// Returns the positions of the source connectors whose groups `config` syncs. Among those with its aliases, the
+/// ones with its addresses are preferred, and then the ones with its topics.
+fn served_sources(config: &Config, sources: &[&Config]) -> Vec<usize> {
+    fn topics(config: &Config) -> Option<&str> {
+        config.keys.iter().rfind(|setting| setting.key == "topics").map(|setting| setting.value.as_str())
+    }
+    let likeness = |source: &Config| {
+        (config.connector == Connector::Checkpoint && source.aliases == config.aliases).then(|| {
+            (
+                source.addresses == config.addresses,
+                topics(config).is_some() && topics(source) == topics(config),
+            )
+        })
+    };
+    let best = sources.iter().filter_map(|source| likeness(source)).max();
+    (0..sources.len()).filter(|index| best.is_some() && likeness(sources[*index]) == best).collect()
 }

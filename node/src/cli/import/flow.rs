@@ -1,30 +1,30 @@
-//! Turns one of MirrorMaker 2's flows into a link.
+//! Reads one of MirrorMaker 2's flows as the draft of a link.
 
+use actors::config::key::{Key, ValueType};
 use actors::config::link::synced_topic_configs;
 use actors::config::link_keys as link;
-use actors::sync::name_regex::NameRegex;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::patterns;
-use super::settings::Settings;
-use crate::cli::declarative::file::{LinkSpec, MirrorSpec, Values};
+use super::link::Draft;
+use super::patterns::{ANY, LOOK_AROUND_ADVICE, Selection, dotted_name, remove_matches};
+use super::policy::{PACKAGE, Policy};
+use super::settings::{FlowKeys, Settings};
 
 const TOPICS_EXCLUDED: &str = r"mm2.*\.internal, .*\.replica, __.*";
 const GROUPS_EXCLUDED: &str = "console-consumer-.*, connect-.*, __.*";
-/// MirrorMaker 2's own topics mean nothing without it.
-const OWN_TOPICS: &str = r"(.*\.)?heartbeats, .*\.checkpoints\.internal, mm2-.*\.internal";
-const PACKAGE: &str = "org.apache.kafka.connect.mirror.";
+/// The limit on the lists of all flows together, which bounds the memory of an import. It fits 20,000 long names.
+const LISTS_BYTES_MAX: usize = 1024 * 1024;
 
 pub struct Flow<'a> {
     pub settings: &'a mut Settings,
-    pub source: &'a str,
-    pub target: &'a str,
+    pub keys: &'a FlowKeys,
+    pub draft: Draft,
 }
 
 impl Flow<'_> {
     /// Returns the value and the place of the first of `names` that is set, for this flow or else for all flows.
-    fn take(&mut self, names: &[&str], outcome: &str) -> Option<(String, String)> {
-        let own = names.iter().map(|name| format!("{}->{}.{name}", self.source, self.target));
+    pub fn take(&mut self, names: &[&str], outcome: &str) -> Option<(String, String)> {
+        let own = names.iter().map(|name| format!("{}{name}", self.keys.scope));
         let keys: Vec<String> = own.chain(names.iter().map(|name| (*name).to_owned())).collect();
         self.settings.take(&keys, outcome)
     }
@@ -38,70 +38,49 @@ impl Flow<'_> {
     }
 
     fn warn(&mut self, text: &str) {
-        self.settings.warnings.push(format!("link '{}-{}': {text}", self.source, self.target));
+        self.draft.warnings.push(text.to_owned());
     }
 
-    pub fn import(mut self) -> LinkSpec {
+    pub fn import(mut self) -> Draft {
         self.refuse_changed_records();
-        let mut link = LinkSpec {
-            name: format!("{}-{}", self.source, self.target),
-            source: Some(self.source.to_owned()),
-            destination: self.target.to_owned(),
-            configs: Values::new(),
-            mirrors: Vec::new(),
-        };
-        let named = self.import_topics(&mut link);
-        self.import_groups(&mut link.configs);
-        self.import_acls(&mut link.configs, named.as_deref());
-        self.import_intervals(&mut link.configs);
-        self.import_topic_configs(&mut link.configs);
-        self.import_consumer(&mut link.configs);
+        self.import_topics();
+        self.import_groups();
+        self.draft.syncs_acls =
+            self.runs("sync.topic.acls", true, &mapped_to(link::ACL_SYNC_ENABLE.name), &link::ACL_SYNC_MS);
+        self.import_topic_configs();
+        self.import_consumer();
         if self.flag(link::PAUSED.name, false, &mapped_to(link::PAUSED.name)) {
-            link.configs.insert(link::PAUSED.name.into(), json!(true));
+            self.draft.configs.insert(link::PAUSED.name.into(), json!(true));
         }
-        link
+        self.draft
     }
 
-    /// Selects the link's topics. Returns them if the flow names them all, without a pattern.
-    fn import_topics(&mut self, link: &mut LinkSpec) -> Option<Vec<String>> {
-        let mut own_topics = OWN_TOPICS.to_owned();
-        if let Some(separator) = self.separator() {
-            link.configs.insert(link::TOPIC_PREFIX.name.into(), json!(format!("{}{separator}", self.source)));
-            // The default policy never returns a topic to a cluster that its name contains.
-            let (separator, target) = (regex::escape(&separator), regex::escape(self.target));
-            own_topics += &format!(",(.*{separator})?{target}{separator}.*");
+    fn import_topics(&mut self) {
+        let Policy { prefix, excluded } = Policy::read(self);
+        if !prefix.is_empty() {
+            self.draft.configs.insert(link::TOPIC_PREFIX.name.into(), json!(prefix));
         }
-        let mut filters = self.filters("topics", TOPICS_EXCLUDED, &mapped_to(link::AUTO_CREATE_FILTERS.name));
-        filters.extend(patterns::filters(&own_topics, "EXCLUDE"));
-        let named = patterns::named_topics(&filters);
-        let outcome = if named.is_some() { "mapped to the link's mirrors" } else { "not mapped" };
-        let replication_factor = self.replication_factor(outcome);
-        let refreshes = self.flag("refresh.topics.enabled", true, outcome);
-        match &named {
-            Some(topics) if replication_factor.is_some() || !refreshes => {
-                let mirror = |topic| MirrorSpec { topic, replication_factor, ..MirrorSpec::default() };
-                link.mirrors = topics.iter().cloned().map(mirror).collect();
-            }
-            Some(_) => {}
-            None => {
-                if replication_factor.is_some() {
-                    self.warn(
-                        "replication.factor: mirrors that a pattern selects get the destination's default; list them \
-                         with replication_factor",
-                    );
-                }
-                if !refreshes {
-                    self.warn(
-                        "refresh.topics.enabled: the link always mirrors new topics that match a pattern",
-                    );
-                }
-            }
+        self.draft.topics =
+            self.selection("topics", TOPICS_EXCLUDED, &mapped_to(link::AUTO_CREATE_FILTERS.name));
+        let named: Vec<String> =
+            self.draft.topics.included.iter().filter_map(|pattern| dotted_name(pattern)).collect();
+        let mut kept = named.clone();
+        self.settings.refusals.extend(remove_matches(&mut kept, &excluded).err());
+        kept.sort();
+        for name in named.iter().filter(|name| kept.binary_search(name).is_err()) {
+            self.warn(&format!(
+                "topics: '{name}' is excluded, because its name marks it as internal or as a copy from the destination"
+            ));
         }
-        if refreshes || named.is_none() {
-            link.configs.insert(link::AUTO_CREATE_ENABLE.name.into(), json!(true));
-            link.configs.insert(link::AUTO_CREATE_FILTERS.name.into(), json!({ "topicFilters": filters }));
-        }
-        named
+        self.draft.topics.excluded.extend(excluded);
+        let outcome = "mapped to the link's mirrors";
+        self.draft.replication_factor = self.replication_factor(outcome);
+        self.draft.refreshes_topics = self.runs(
+            "refresh.topics",
+            true,
+            "mapped if 'topics' has only names",
+            &link::METADATA_MAX_AGE_MS,
+        );
     }
 
     /// Returns the replication factor, unless the flow leaves it to the destination.
@@ -115,110 +94,104 @@ impl Flow<'_> {
         None
     }
 
-    fn import_groups(&mut self, configs: &mut Values) {
-        let filters = self.filters("groups", GROUPS_EXCLUDED, &mapped_to(link::OFFSET_GROUP_FILTERS.name));
-        configs.insert(link::OFFSET_GROUP_FILTERS.name.into(), json!({ "groupFilters": filters }));
-        let syncs = self.flag("sync.group.offsets.enabled", false, &mapped_to(link::OFFSET_SYNC_ENABLE.name));
-        configs.insert(link::OFFSET_SYNC_ENABLE.name.into(), json!(syncs));
+    fn import_groups(&mut self) {
+        self.draft.groups =
+            self.selection("groups", GROUPS_EXCLUDED, &mapped_to(link::OFFSET_GROUP_FILTERS.name));
+        let key = link::OFFSET_SYNC_ENABLE.name;
+        let syncs = self.runs("sync.group.offsets", false, &mapped_to(key), &link::OFFSET_SYNC_MS);
+        self.draft.configs.insert(key.into(), json!(syncs));
         if !syncs {
             self.warn("committed offsets are not synced; set consumer.offset.sync.enable to move consumers");
         }
     }
 
-    /// Syncs the ACLs of the `named` topics. An ACL filter has no patterns, so it otherwise selects all topics.
-    fn import_acls(&mut self, configs: &mut Values, named: Option<&[String]>) {
-        let syncs = self.flag("sync.topic.acls.enabled", true, &mapped_to(link::ACL_SYNC_ENABLE.name));
-        if !syncs || named.is_some_and(<[String]>::is_empty) {
-            return;
-        }
-        let filter = |name: &str| {
-            let resource = json!({ "resourceType": "topic", "patternType": "LITERAL", "name": name });
-            json!({ "resourceFilter": resource, "accessFilter": {} })
+    /// Returns true if one of MirrorMaker 2's periodic tasks runs, and imports its interval as the key `interval`.
+    fn runs(&mut self, task: &str, default: bool, outcome: &str, interval: &Key) -> bool {
+        let is_enabled = self.flag(&format!("{task}.enabled"), default, outcome);
+        let name = format!("{task}.interval.seconds");
+        let Some((seconds, label)) = self.take(&[&name], &mapped_to(interval.name)) else {
+            return is_enabled;
         };
-        let filters: Vec<Value> = named
-            .map_or_else(|| vec![filter("*")], |topics| topics.iter().map(|topic| filter(topic)).collect());
-        configs.insert(link::ACL_SYNC_ENABLE.name.into(), json!(true));
-        configs.insert(link::ACL_FILTERS.name.into(), json!({ "aclFilters": filters }));
-        self.warn(
-            "unlike MirrorMaker 2, the ACL sync grants WRITE on a mirror when it stops; remove acl.sync.enable if \
-             the clusters have no authorizer",
-        );
-        if named.is_none() {
-            self.warn(
-                "the ACL sync also copies all ACLs of topics that are not mirrored; narrow acl.filters",
-            );
-        }
-    }
-
-    fn import_intervals(&mut self, configs: &mut Values) {
-        for (name, key) in [
-            ("sync.group.offsets", link::OFFSET_SYNC_MS.name),
-            ("sync.topic.acls", link::ACL_SYNC_MS.name),
-            ("sync.topic.configs", link::TOPIC_CONFIG_SYNC_MS.name),
-            ("refresh.topics", link::METADATA_MAX_AGE_MS.name),
-        ] {
-            let Some((seconds, label)) = self.take(&[&format!("{name}.interval.seconds")], &mapped_to(key))
-            else {
-                continue;
-            };
-            match seconds.parse::<u32>() {
-                Ok(seconds @ 1..) => drop(configs.insert(key.into(), json!(u64::from(seconds) * 1000))),
-                _ => self
-                    .settings
-                    .refusals
-                    .push(format!("{label}: must be a positive integer; or set {name}.enabled=false")),
+        match seconds.parse::<i64>().map(|seconds| seconds.saturating_mul(1000)) {
+            Ok(..0) => {
+                self.take(&[&name], &format!("is negative, and counts as {task}.enabled=false"));
+                return false;
             }
+            Ok(wanted_ms) => {
+                let allowed_ms = match interval.value_type {
+                    ValueType::Integer { min, max } => wanted_ms.clamp(min, max),
+                    _ => wanted_ms,
+                };
+                if allowed_ms != wanted_ms {
+                    self.warn(&format!(
+                        "{label}: {interval} gets the nearest value that it allows, {allowed_ms}"
+                    ));
+                }
+                self.draft.configs.insert(interval.name.into(), json!(allowed_ms));
+            }
+            Err(_) => self.settings.refusals.push(format!("{label}: must be an integer")),
         }
+        is_enabled
     }
 
-    fn import_topic_configs(&mut self, configs: &mut Values) {
-        let (names, key) = (
-            ["config.properties.exclude", "config.properties.blacklist"],
-            link::TOPIC_CONFIG_SYNC_INCLUDE.name,
-        );
+    fn import_topic_configs(&mut self) {
+        let key = link::TOPIC_CONFIG_SYNC_INCLUDE.name;
+        let names = ["config.properties.exclude", "config.properties.blacklist"];
         if let Some((list, label)) = self.take(&names, &mapped_to(key)) {
-            let (mut synced, excluded) =
-                (synced_topic_configs(&Default::default()), self.compile(&list, &label));
-            synced.retain(|name| !excluded.iter().any(|regex| regex.matches(name)));
-            configs.insert(key.into(), json!(Vec::from_iter(synced).join(",")));
+            let listed = self.parse(&list, &label);
+            let mut synced: Vec<String> = synced_topic_configs(&Default::default()).into_iter().collect();
+            let [unmatched, not_excepted] = [listed.included, listed.excluded].map(|patterns| {
+                let mut names = synced.clone();
+                self.settings.refusals.extend(remove_matches(&mut names, &patterns).err());
+                names
+            });
+            synced.retain(|name| unmatched.contains(name) || !not_excepted.contains(name));
+            self.draft.configs.insert(key.into(), json!(synced.join(",")));
         }
-        if !self.flag("sync.topic.configs.enabled", true, "not mapped") {
+        if !self.runs("sync.topic.configs", true, "not mapped", &link::TOPIC_CONFIG_SYNC_MS) {
             self.warn(&format!("sync.topic.configs.enabled: the link always syncs the configs in {key}"));
         }
     }
 
-    fn import_consumer(&mut self, configs: &mut Values) {
-        let mut is_set = |key: &str, value: &str, outcome: &str| {
-            let names = ["source.consumer", "consumer", &format!("{}.consumer", self.source)];
-            let names = names.map(|scope| format!("{scope}.{key}"));
-            let found = self.take(&names.each_ref().map(String::as_str), outcome);
-            found.is_some_and(|(found, _)| found.eq_ignore_ascii_case(value))
-        };
-        if is_set("auto.offset.reset", "latest", &mapped_to(link::START_OFFSET.name)) {
-            configs.insert(link::START_OFFSET.name.into(), json!("latest"));
+    fn import_consumer(&mut self) {
+        if self.consumer_has("auto.offset.reset", "latest", &mapped_to(link::START_OFFSET.name)) {
+            self.draft.configs.insert(link::START_OFFSET.name.into(), json!("latest"));
         }
-        if !is_set("isolation.level", "read_committed", "not needed") {
+        if !self.consumer_has("isolation.level", "read_committed", "not needed") {
             self.warn("unlike this flow, the link does not copy the records of aborted or open transactions");
         }
     }
 
-    /// Returns the separator after the source's alias in topic names, or `None` if topics keep their names.
-    fn separator(&mut self) -> Option<String> {
-        let outcome = mapped_to(link::TOPIC_PREFIX.name);
-        if let Some((class, label)) = self.take(&["replication.policy.class"], &outcome) {
-            match class.strip_prefix(PACKAGE).or(class.strip_prefix("io.strimzi.kafka.connect.mirror.")) {
-                Some("DefaultReplicationPolicy") => {}
-                Some("IdentityReplicationPolicy" | "LegacyReplicationPolicy") => return None,
-                _ => self
-                    .settings
-                    .refusals
-                    .push(format!("{label}: only the default and the identity policy can be imported")),
+    /// Returns true if the flow's consumer gets `value` for `key`. Warns about spellings that do not reach it.
+    fn consumer_has(&mut self, key: &str, value: &str, outcome: &str) -> bool {
+        let FlowKeys { scope, source, clusters_scope, .. } = self.keys;
+        let effective = [
+            format!("{scope}source.consumer.{key}"),
+            format!("{source}.consumer.{key}"),
+            format!("{scope}consumer.{key}"),
+        ];
+        let found = self.settings.take(&effective, outcome);
+        let has_value = found.is_some_and(|(found, _)| found.eq_ignore_ascii_case(value));
+        for owner in ["", scope.as_str(), &format!("{clusters_scope}{source}.")] {
+            for role in [
+                "",
+                "consumer.",
+                "consumer.override.",
+                "source.consumer.",
+                "source.cluster.",
+                "source.cluster.consumer.",
+            ] {
+                let name = format!("{owner}{role}{key}");
+                if !effective.contains(&name)
+                    && let Some((found, label)) =
+                        self.settings.take(&[name], "not needed: MirrorMaker 2 ignores it")
+                    && found.eq_ignore_ascii_case(value) != has_value
+                {
+                    self.warn(&format!("{label}: had no effect in MirrorMaker 2, and has none on the link"));
+                }
             }
         }
-        Some(
-            self.take(&["replication.policy.separator"], &outcome)
-                .map_or(".".to_owned(), |(separator, _)| separator),
-        )
+        has_value
     }
 
     fn refuse_changed_records(&mut self) {
@@ -237,31 +210,32 @@ impl Flow<'_> {
         }
     }
 
-    fn compile(&mut self, list: &str, label: &str) -> Vec<NameRegex> {
-        let refuse = |cause| {
-            self.settings.refusals.push(format!("{label}: is not a supported regular expression: {cause}"))
+    fn parse(&mut self, list: &str, label: &str) -> Selection {
+        let parsed = if self.settings.lists_bytes + list.len() > LISTS_BYTES_MAX {
+            Err(format!("is too long: the lists of all flows may have {LISTS_BYTES_MAX} bytes together"))
+        } else {
+            self.settings.lists_bytes += list.len();
+            Selection::parse(list).map_err(|cause| format!("is not a supported regular expression: {cause}"))
         };
-        patterns::split(list)
-            .map(NameRegex::new)
-            .collect::<Result<_, _>>()
-            .map_err(refuse)
+        parsed
+            .map_err(|problem| self.settings.refusals.push(format!("{label}: {problem}")))
             .unwrap_or_default()
     }
 
-    fn filters(&mut self, kind: &str, excluded: &str, outcome: &str) -> Vec<Value> {
-        let (exclude, older, mut filters) =
-            (format!("{kind}.exclude"), format!("{kind}.blacklist"), Vec::new());
-        for (names, default, filter_type) in
-            [(vec![kind], ".*", "INCLUDE"), (vec![&*exclude, &*older], excluded, "EXCLUDE")]
-        {
-            let (list, label) = self.take(&names, outcome).unwrap_or((default.to_owned(), String::new()));
-            self.compile(&list, &label);
-            filters.extend(patterns::filters(&list, filter_type));
-        }
-        filters
+    fn selection(&mut self, kind: &str, excluded: &str, outcome: &str) -> Selection {
+        let mut read = |names: &[&str], default: &str| {
+            let (list, label) = self.take(names, outcome).unwrap_or((default.to_owned(), kind.to_owned()));
+            (self.parse(&list, &label), label)
+        };
+        let (included, _) = read(&[kind], ANY);
+        let (excluded, label) = read(&[&format!("{kind}.exclude"), &format!("{kind}.blacklist")], excluded);
+        included.without(excluded).unwrap_or_else(|| {
+            self.settings.refusals.push(format!("{label}: {LOOK_AROUND_ADVICE}"));
+            Selection::default()
+        })
     }
 }
 
-fn mapped_to(key: &str) -> String {
+pub fn mapped_to(key: &str) -> String {
     format!("mapped to {key}")
 }

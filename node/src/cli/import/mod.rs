@@ -2,8 +2,14 @@
 
 mod cluster;
 mod connectors;
+mod filters;
 mod flow;
+mod java_regex;
+mod link;
 mod patterns;
+mod policy;
+#[cfg(test)]
+mod selection_tests;
 mod settings;
 mod strimzi;
 mod strimzi_cluster;
@@ -16,9 +22,14 @@ use std::path::PathBuf;
 use actors::config::link_keys::TOPIC_PREFIX;
 use clap::{Args, Subcommand};
 
+use self::cluster::Clusters;
+use self::filters::distinct;
 use self::flow::Flow;
-use self::settings::Settings;
-use super::declarative::file::{self, Document, LinkSpec};
+use self::link::Draft;
+use self::policy::NAME_BYTES_MAX;
+use self::settings::{FLOWS_MAX, FlowKeys, Settings};
+use super::declarative::file::{self, Document, LinkSpec, unique_name};
+use super::declarative::wanted::Reader;
 use super::failure::Failure;
 use super::output::{self, Format};
 
@@ -59,18 +70,90 @@ fn read(text: &str) -> Result<Settings, String> {
     let is_kind = |line: &str| {
         !line.trim_start().starts_with('#') && line.contains("kind") && line.contains(strimzi::KIND)
     };
+    let json = connectors::without_comments(text);
+    let is_json = json.trim_start().starts_with(['{', '[']);
+    let text = if is_json { &json } else { text };
     if text.lines().any(is_kind) {
         return strimzi::read(text);
     }
-    if text.trim_start().starts_with(['{', '[']) {
+    if is_json {
         return connectors::read_json(text);
     }
     let properties = Settings::from_properties(text);
     if !properties.all.iter().any(|setting| setting.key == connectors::CLASS) {
-        return Ok(properties);
+        return with_listed_flows(properties);
     }
-    let settings = connectors::read(vec![properties.all])?;
-    Ok(Settings { refusals: properties.refusals, ..settings })
+    let mut settings = connectors::read(vec![properties.all])?;
+    settings.refusals = properties.refusals;
+    Ok(settings)
+}
+
+/// Adds a flow for each pair of the clusters that `mm2.properties` lists.
+fn with_listed_flows(mut settings: Settings) -> Result<Settings, String> {
+    let (list, _) = settings.take(&["clusters".into()], "mapped to clusters").unwrap_or_default();
+    settings.aliases =
+        list.split(',').map(str::trim).filter(|alias| !alias.is_empty()).map(str::to_owned).collect();
+    if settings.aliases.len() < 2 {
+        return Err(format!(
+            "clusters: must list 2 to {CLUSTERS_MAX} aliases, separated by commas; give mm2.properties or a {} resource",
+            strimzi::KIND
+        ));
+    }
+    check_aliases(&settings.aliases)?;
+    for source in &settings.aliases {
+        settings.flows.extend(settings.aliases.iter().filter(|target| *target != source).map(|target| {
+            FlowKeys {
+                source: source.clone(),
+                target: target.clone(),
+                scope: format!("{source}->{target}."),
+                clusters_scope: String::new(),
+            }
+        }));
+    }
+    Ok(settings)
+}
+
+fn check_aliases(aliases: &BTreeSet<String>) -> Result<(), String> {
+    match aliases.len() > CLUSTERS_MAX || aliases.iter().any(|alias| alias.len() > NAME_BYTES_MAX) {
+        true => Err(format!(
+            "clusters: a file may have {CLUSTERS_MAX} aliases of at most {NAME_BYTES_MAX} characters"
+        )),
+        false => Ok(()),
+    }
+}
+
+/// Names the links and writes them.
+fn links(drafts: Vec<Draft>, settings: &mut Settings) -> Vec<LinkSpec> {
+    let (mut links, mut names) = (Vec::<LinkSpec>::new(), BTreeSet::new());
+    for mut draft in drafts {
+        let name = unique_name(&mut names, &format!("{}-{}", draft.source, draft.destination), '-');
+        let is_parallel = |link: &&LinkSpec| {
+            link.source.as_ref() == Some(&draft.source) && link.destination == draft.destination
+        };
+        if let Some(other) = links.iter().find(is_parallel) {
+            draft.warnings.push(format!(
+                "has the clusters of link '{}' but other settings; only one of them can create each mirror topic",
+                other.name
+            ));
+        }
+        match draft.finish(name.clone()) {
+            Ok((link, warnings)) => {
+                settings.warnings.extend(warnings.iter().map(|warning| format!("link '{name}': {warning}")));
+                links.push(link);
+            }
+            Err(problem) => settings.refusals.push(format!("link '{name}': {problem}")),
+        }
+    }
+    links
+}
+
+/// Returns the problems for which `apply` would refuse the document before it contacts a node.
+fn problems_of_apply(document: &Document) -> Result<Vec<String>, String> {
+    let mut reader = Reader::new(&|_| None);
+    for document in file::parse_yaml(&document.to_yaml().map_err(|failure| failure.message)?)? {
+        reader.add("the result", document);
+    }
+    Ok(reader.problems)
 }
 
 /// Returns a warning for each two links that mirror unprefixed topics in opposite directions.
@@ -94,49 +177,42 @@ fn opposite_flows(links: &[LinkSpec]) -> Vec<String> {
 /// Returns the document, and the lines that say what became of each key.
 fn import(text: &str) -> Result<(Document, Vec<String>), String> {
     let mut settings = read(text)?;
-    let (list, _) = settings.take(&["clusters".into()], "mapped to clusters").unwrap_or_default();
-    let aliases: BTreeSet<&str> = list.split(',').map(str::trim).filter(|alias| !alias.is_empty()).collect();
-    if !(2..=CLUSTERS_MAX).contains(&aliases.len()) {
-        return Err(format!(
-            "clusters: must list 2 to {CLUSTERS_MAX} aliases, separated by commas; give mm2.properties or a {} resource",
-            strimzi::KIND
-        ));
-    }
-    let (mut document, mut scopes, mut off) = (Document::default(), Vec::new(), Vec::new());
-    for &source in &aliases {
-        for &target in aliases.iter().filter(|target| **target != source) {
-            let scope = format!("{source}->{target}.");
-            scopes.push(scope.clone());
-            let mut flow = Flow { settings: &mut settings, source, target };
-            if !flow.flag("enabled", false, "mapped: an enabled flow is a link") {
-                off.push(scope);
-                continue;
-            }
-            document.links.push(flow.import());
-            for alias in [source, target] {
-                if document.clusters.iter().all(|cluster| cluster.name != alias) {
-                    document.clusters.push(cluster::import(&mut settings, alias, &scope, alias == source));
-                }
-            }
+    check_aliases(&settings.aliases)?;
+    let (mut clusters, mut drafts) = (Clusters::default(), Vec::new());
+    let (mut scopes, mut off) = (BTreeSet::new(), Vec::new());
+    for keys in std::mem::take(&mut settings.flows) {
+        scopes.insert(keys.scope.clone());
+        scopes.extend(settings.aliases.iter().map(|alias| format!("{}{alias}.", keys.clusters_scope)));
+        let mut flow = Flow { settings: &mut settings, keys: &keys, draft: Draft::default() };
+        if !flow.flag("enabled", false, "mapped: an enabled flow is a link") {
+            off.push(keys.scope);
+            continue;
         }
+        if drafts.len() == FLOWS_MAX {
+            return Err(format!("the file enables more than {FLOWS_MAX} flows; split it into several files"));
+        }
+        [flow.draft.source, flow.draft.destination] = clusters.add(flow.settings, &keys);
+        flow.import().add_to(&mut drafts);
     }
-    if document.links.is_empty() {
+    if drafts.is_empty() {
         settings.refusals.push(
             "no flow is enabled; set SOURCE->TARGET.enabled=true with two aliases from 'clusters'".into(),
         );
     }
+    let document = Document { clusters: clusters.finish(&mut settings), links: links(drafts, &mut settings) };
+    if settings.refusals.is_empty() {
+        settings.refusals = problems_of_apply(&document)?;
+    }
     if !settings.refusals.is_empty() {
-        settings.refusals.dedup();
-        return Err(settings.refusals.join("\n"));
+        return Err(distinct(&settings.refusals).join("\n"));
     }
     settings.warnings.extend(opposite_flows(&document.links));
-    scopes.extend(aliases.iter().map(|alias| format!("{alias}.")));
-    let mut report = settings.report(&scopes, &off);
+    let mut report = settings.report(&Vec::from_iter(scopes), &off);
     report.extend(settings.warnings.iter().map(|warning| format!("warning: {warning}")));
     report.push(
         "warning: a topic that MirrorMaker 2 has filled seldom has its source's offsets; choose another \
          cluster.link.prefix, or try 'lockstep mirror create --adopt'"
             .into(),
     );
-    Ok((document, report))
+    Ok((document, distinct(&report)))
 }

@@ -1,10 +1,14 @@
 //! The keys of a MirrorMaker 2 configuration, and the record of what became of each.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use kafka::config::properties;
 use serde_json::Value;
 
 use crate::api::keys::lookup::{Lookup, Owner, has_key_form, trim_name};
 
+/// Flows and connectors are compared with each other, so their number is limited.
+pub const FLOWS_MAX: usize = 1_000;
 /// The beginnings of the keys that configure MirrorMaker 2's own machinery.
 const MACHINERY: &str = "tasks.max emit. offset.lag. offset-syncs. checkpoints. heartbeats. exactly.once. offset.storage. \
      config.storage. status.storage. offset.flush. refresh. sync. replication.policy. dedicated.mode. listeners rest. \
@@ -12,6 +16,7 @@ const MACHINERY: &str = "tasks.max emit. offset.lag. offset-syncs. checkpoints. 
      name plugin. errors.";
 
 /// One key in the spelling of `mm2.properties`. The type has no `Debug`, because the value may be a secret.
+#[derive(Clone)]
 pub struct Setting {
     pub key: String,
     pub value: String,
@@ -26,9 +31,25 @@ impl Setting {
     }
 }
 
+/// The aliases of a flow, and the prefixes under which its keys are found.
+pub struct FlowKeys {
+    pub source: String,
+    pub target: String,
+    /// The prefix of the flow's own keys.
+    pub scope: String,
+    /// The text before the alias in the keys of a cluster. It separates the resources of one file.
+    pub clusters_scope: String,
+}
+
 #[derive(Default)]
 pub struct Settings {
     pub all: Vec<Setting>,
+    /// The positions of each key in `all`.
+    positions: BTreeMap<String, Vec<usize>>,
+    pub aliases: BTreeSet<String>,
+    pub flows: Vec<FlowKeys>,
+    /// The length of the lists of patterns that have been parsed.
+    pub lists_bytes: usize,
     pub warnings: Vec<String>,
     pub refusals: Vec<String>,
 }
@@ -50,7 +71,24 @@ impl Settings {
     }
 
     pub fn add(&mut self, key: String, value: &str, label: String) {
+        self.positions.entry(key.clone()).or_default().push(self.all.len());
         self.all.push(Setting::new(key, value, label));
+    }
+
+    /// Adds a flow whose aliases another flow may have too, and returns the prefix for its keys.
+    pub fn add_flow(&mut self, source: &str, target: &str, clusters_scope: &str) -> Result<String, String> {
+        if self.flows.len() == FLOWS_MAX {
+            return Err(format!("the file has more than {FLOWS_MAX} flows; split it into several files"));
+        }
+        let scope = format!("flow {}.", self.flows.len());
+        self.aliases.extend([source.to_owned(), target.to_owned()]);
+        self.flows.push(FlowKeys {
+            source: source.into(),
+            target: target.into(),
+            scope: scope.clone(),
+            clusters_scope: clusters_scope.into(),
+        });
+        Ok(scope)
     }
 
     /// Records a key that has no effect on what is copied.
@@ -61,9 +99,11 @@ impl Settings {
 
     /// Returns the value of the first of `keys` that is set, and records its outcome. The last value of a key applies.
     pub fn take(&mut self, keys: &[String], outcome: &str) -> Option<(String, String)> {
-        let index = keys.iter().find_map(|key| self.all.iter().rposition(|setting| setting.key == *key))?;
-        for setting in self.all.iter_mut().filter(|setting| keys.contains(&setting.key)) {
-            setting.outcome.get_or_insert_with(|| "not needed: another key overrides it".to_owned());
+        let index = *keys.iter().find_map(|key| self.positions.get(key)?.last())?;
+        for position in keys.iter().filter_map(|key| self.positions.get(key)).flatten() {
+            self.all[*position]
+                .outcome
+                .get_or_insert_with(|| "not needed: another key overrides it".to_owned());
         }
         let setting = &mut self.all[index];
         setting.outcome = Some(outcome.to_owned());

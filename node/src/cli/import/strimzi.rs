@@ -1,9 +1,9 @@
-//! Rewrites Strimzi's `KafkaMirrorMaker2` resource, in `v1` or `v1beta2`, into the keys of `mm2.properties`.
+//! Rewrites Strimzi's `KafkaMirrorMaker2` resources, in `v1` or `v1beta2`, into the keys of `mm2.properties`.
 
 use serde_json::Value;
 
 use super::connectors::{Connector, keys_of};
-use super::settings::{Settings, items, text_of};
+use super::settings::{Setting, Settings, items, text_of};
 use super::strimzi_cluster;
 use crate::cli::declarative::file::parse_yaml;
 
@@ -13,43 +13,57 @@ pub fn read(text: &str) -> Result<Settings, String> {
     let documents = parse_yaml::<Value>(text)?;
     let resources = documents.iter().flat_map(|document| items(&document["items"]).iter().chain([document]));
     let resources: Vec<&Value> = resources.filter(|resource| resource["kind"] == KIND).collect();
-    let [resource] = resources[..] else {
-        return Err(format!("the file has {} {KIND} resources; import one at a time", resources.len()));
-    };
-    let (spec, mut settings, mut aliases) = (&resource["spec"], Settings::default(), Vec::new());
-    let mirrors = items(&spec["mirrors"]);
-    if !mirrors.iter().any(|mirror| mirror["sourceConnector"].is_object()) {
+    let mut mirrors = resources.iter().flat_map(|resource| items(&resource["spec"]["mirrors"]));
+    if !mirrors.any(|mirror| mirror["sourceConnector"].is_object()) {
         return Err("spec.mirrors: no mirror has a sourceConnector, so no topic is copied".into());
     }
+    let mut settings = Settings::default();
+    for (resource, number) in resources.iter().zip(1usize..) {
+        let scope = format!("resource {number}: ");
+        let place = if resources.len() > 1 { scope.as_str() } else { "" };
+        add_resource(&mut settings, &resource["spec"], &scope, place)
+            .map_err(|problem| format!("{place}{problem}"))?;
+    }
+    Ok(settings)
+}
+
+/// Adds a resource's flows. `scope` is the prefix of its clusters' keys, and `resource` begins its labels.
+fn add_resource(settings: &mut Settings, spec: &Value, scope: &str, resource: &str) -> Result<(), String> {
+    let (mirrors, mut aliases) = (items(&spec["mirrors"]), Vec::new());
     let clusters =
         items(&spec["clusters"]).iter().chain([&spec["target"]]).chain(mirrors.iter().map(|m| &m["source"]));
     for cluster in clusters.filter(|cluster| !cluster.is_null()) {
         let alias = cluster["alias"].as_str().ok_or("a cluster has no alias")?;
-        strimzi_cluster::add(&mut settings, alias, cluster)?;
+        strimzi_cluster::add(settings, scope, resource, alias, cluster)?;
+        settings.aliases.insert(alias.to_owned());
         aliases.push(alias);
     }
     for (index, mirror) in mirrors.iter().enumerate() {
-        let place = format!("mirrors[{index}]");
+        let place = format!("{resource}mirrors[{index}]");
         let alias = |new: &Value, old: &str| {
             let alias =
                 new["alias"].as_str().or(mirror[old].as_str()).filter(|alias| aliases.contains(alias));
-            alias.map(str::to_owned).ok_or(format!("{place}: {old}: must be the alias of a cluster"))
+            alias.map(str::to_owned).ok_or(format!("mirrors[{index}]: {old}: must be the alias of a cluster"))
         };
-        let flow = format!(
-            "{}->{}.",
-            alias(&mirror["source"], "sourceCluster")?,
-            alias(&spec["target"], "targetCluster")?
-        );
-        if settings.all.iter().any(|setting| setting.key.starts_with(&flow)) {
-            return Err(format!("{place}: an earlier mirror has the same clusters; merge the two"));
-        }
+        let flow = settings.add_flow(
+            &alias(&mirror["source"], "sourceCluster")?,
+            &alias(&spec["target"], "targetCluster")?,
+            scope,
+        )?;
         for (field, connector) in [
             ("sourceConnector", Connector::Source),
             ("checkpointConnector", Connector::Checkpoint),
             ("heartbeatConnector", Connector::Heartbeat),
         ] {
-            let keys = keys_of(&mirror[field]["config"], &format!("{place}.{field}.config"));
-            connector.add_keys(&mut settings, &flow, keys);
+            let mut keys = keys_of(&mirror[field]["config"], &format!("{place}.{field}.config"));
+            for Setting { label, .. } in
+                keys.extract_if(.., |setting| setting.key.ends_with(".cluster.alias"))
+            {
+                settings
+                    .warnings
+                    .push(format!("{label}: had no effect, because Strimzi sets the cluster's own alias"));
+            }
+            connector.add_keys(settings, &flow, keys);
         }
         let mut add = |key: &str, value: &str, field: &str| {
             settings.add(format!("{flow}{key}"), value, format!("{place}.{field}"))
@@ -70,6 +84,5 @@ pub fn read(text: &str) -> Result<Settings, String> {
             }
         }
     }
-    settings.add("clusters".into(), &aliases.join(","), "clusters".into());
-    Ok(settings)
+    Ok(())
 }

@@ -17,7 +17,14 @@ struct ClientKeys<'a> {
     instructions: Vec<String>,
 }
 
-pub fn add(settings: &mut Settings, alias: &str, cluster: &Value) -> Result<(), String> {
+/// Adds the cluster's keys under the prefix `scope`. `place` begins their labels.
+pub fn add(
+    settings: &mut Settings,
+    scope: &str,
+    place: &str,
+    alias: &str,
+    cluster: &Value,
+) -> Result<(), String> {
     let (login, tls) = (&cluster["authentication"], &cluster["tls"]);
     let keys = vec![("bootstrap.servers", text_of(&cluster["bootstrapServers"]))];
     let mut client = ClientKeys { alias, keys, instructions: Vec::new() };
@@ -35,7 +42,7 @@ pub fn add(settings: &mut Settings, alias: &str, cluster: &Value) -> Result<(), 
     let configs = [&cluster["config"], &login["config"]].into_iter().filter_map(Value::as_object).flatten();
     let configs = configs.map(|(key, value)| (key.as_str(), text_of(value)));
     for (key, value) in client.keys.into_iter().map(|(key, value)| (key as &str, value)).chain(configs) {
-        settings.add(format!("{alias}.{key}"), &value, format!("cluster '{alias}': {key}"));
+        settings.add(format!("{scope}{alias}.{key}"), &value, format!("{place}cluster '{alias}': {key}"));
     }
     client.instructions.dedup();
     settings.warnings.extend(client.instructions.iter().map(|text| format!("cluster '{alias}': {text}")));

@@ -38,7 +38,7 @@ fn what_a_link_cannot_do_is_refused_with_its_line() {
     for line in [
         "A->B.transforms=mask",
         "replication.policy.class=my.Policy",
-        "A->B.topics=(?!x).*",
+        "A->B.topics=.*(?!x)y",
         "A->B.enabled=yes",
         "replication.factor=three",
     ] {
@@ -112,6 +112,9 @@ fn each_difference_from_the_flow_gets_a_warning() {
         ("refresh.topics.enabled=false", "always mirrors new topics"),
         ("sync.topic.configs.enabled=false", "always syncs the configs"),
         ("A.consumer.isolation.level=read_uncommitted", "aborted"),
+        ("consumer.auto.offset.reset=latest", "had no effect"),
+        ("refresh.topics.interval.seconds=604800", "nearest value"),
+        ("A->B.topics=A.heartbeats", "'A.heartbeats' is excluded"),
         (identity, "links 'A-B' and 'B-A'"),
     ] {
         let base = format!("{PROPERTIES}A.consumer.isolation.level=read_committed\n");
@@ -149,7 +152,20 @@ fn connector_configs_give_the_same_file_as_properties() {
     let standalone: String = source["config"].as_object().expect("keys").iter().map(line).collect();
     assert_eq!(imported(&standalone).0, imported(flow).0);
     assert!(import(&checkpoint.to_string()).is_err_and(|problem| problem.contains("MirrorSourceConnector")));
-    assert!(import(&json!([source, source]).to_string()).is_err_and(|problem| problem.contains("merge")));
+    let second = connector("Source", json!({ "topics": "pay", "note": "\" // is no comment" }));
+    let commented = format!("// The \"first\n{source} /* and\nthe */ # others\n{second}{checkpoint}");
+    let merged = format!("{flow}topics=orders.*,pay\ngroups=app\nsync.group.offsets.enabled=true");
+    assert_eq!(imported(&commented).0, imported(&merged).0);
+
+    let elsewhere = connector("Source", json!({ "source.cluster.bootstrap.servers": "c:9092" }));
+    let links = &imported(&json!([source, elsewhere, checkpoint]).to_string()).0["links"];
+    assert_eq!([&links[1]["source"], &links[1]["configs"]["cluster.link.prefix"]], ["A-2", "A."]);
+    assert_eq!([0, 1].map(|n| &links[n]["configs"]["consumer.offset.sync.enable"] == true), [true, false]);
+
+    let unnamed =
+        json!({ "source.cluster.alias": "", "target.cluster.alias": "", "replication.policy.separator": "" });
+    let link = &imported(&connector("Source", unnamed).to_string()).0["links"][0];
+    assert!(link["name"] == "source-target" && link["configs"]["cluster.link.prefix"].is_null(), "{link}");
 }
 
 #[test]
@@ -172,5 +188,58 @@ fn strimzis_oauth_login_is_imported_unless_a_field_would_be_lost() {
     assert!(
         import(&resource("audience: kafka"))
             .is_err_and(|problem| problem.contains("authentication.audience"))
+    );
+}
+
+#[test]
+fn keys_have_the_effect_that_they_have_in_mirrormaker() {
+    let (prefix, start) = ("cluster.link.prefix", "mirror.start.offset.spec");
+    for (lines, key, value) in [
+        ("source.cluster.alias=\nreplication.policy.separator=", prefix, Value::Null),
+        ("source.cluster.alias=x\nA->B.source.cluster.alias=dc1", prefix, json!("dc1.")),
+        ("consumer.auto.offset.reset=latest", start, Value::Null),
+        ("source.consumer.auto.offset.reset=latest", start, Value::Null),
+        ("A->B.consumer.auto.offset.reset=latest", start, json!("latest")),
+        (
+            "A.consumer.auto.offset.reset=latest\nA->B.consumer.auto.offset.reset=earliest",
+            start,
+            json!("latest"),
+        ),
+        ("sync.topic.acls.interval.seconds=-5", "acl.sync.enable", Value::Null),
+        ("refresh.topics.interval.seconds=604800", "metadata.max.age.ms", json!(3_600_000)),
+    ] {
+        assert_eq!(imported(&format!("{PROPERTIES}{lines}")).0["links"][0]["configs"][key], value, "{lines}");
+    }
+}
+
+#[test]
+fn a_refusal_says_how_to_go_on() {
+    for (line, advice) in [
+        ("replication.policy.class=my.Policy", "IdentityReplicationPolicy"),
+        ("replication.policy.separator=/", "cluster.link.prefix: must be"),
+        ("A->B.topics=*", "write '.*'"),
+        ("A->B.topics=(?!x).*,xy", ".exclude key"),
+        ("A->B.topics=.*+x", "possessive"),
+        (&format!("A->B.topics={}", "[xy]*".repeat(10_000)), "a pattern is longer"),
+        (&format!("A->B.topics={}", "[xy]*".repeat(250_000)), "is too long"),
+    ] {
+        let problems = import(&format!("{PROPERTIES}{line}")).err().expect(advice);
+        assert!(problems.contains(advice), "{problems}");
+    }
+}
+
+#[test]
+fn several_resources_share_the_clusters_that_have_the_same_address() {
+    let resource = |from: &str, to: &str| {
+        format!(
+            "---\nkind: KafkaMirrorMaker2\nspec: {{target: {{alias: here, bootstrapServers: {to}}}, mirrors: \
+             [{{sourceConnector: {{}}, source: {{alias: there, bootstrapServers: {from}}}}}]}}\n"
+        )
+    };
+    let (document, _) = import(&(resource("a:1", "b:1") + &resource("b:1", "a:1"))).expect("valid");
+    assert_eq!(document.clusters.len(), 2);
+    assert_eq!(
+        document.links.iter().map(|link| &link.name).collect::<Vec<_>>(),
+        ["there-here", "here-there"]
     );
 }

@@ -165,6 +165,11 @@ links:
         ensure!(preview.changes == valid, "{preview:?}");
         self.wait_for_mirrors("west", LINK, &["audit ACTIVE", "orders ACTIVE", "pay ACTIVE"])?;
 
+        let misspelled = self.try_apply(&file.replace("pay", "pya"), "--prune --stop-mirrors --yes", "")?;
+        ensure!(misspelled.code == Some(1) && misspelled.changes.is_empty(), "{misspelled:?}");
+
+        // A promotion waits for ten quiet seconds, during which the file turns it into a failover.
+        self.node.cli(&["mirror", "promote", "pay", "--link", LINK, "--yes"])?;
         self.apply(&file, "--stop-mirrors --yes", &["promote mirror", "failover mirror"])?;
         self.wait_for_mirrors("west", LINK, &["audit ACTIVE", "orders STOPPED", "pay STOPPED"])?;
         self.apply(&file, "--prune --yes", &["delete mirror"])?;
