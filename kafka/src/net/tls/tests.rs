@@ -63,6 +63,7 @@ fn trust_stores_of_every_format_are_read() {
     for (name, password, expected) in [
         ("ca.pem", STORE, &["ca.pem"][..]),
         ("ca.der", "", &["ca.pem"][..]),
+        ("trusted.pem", "", &["ca.pem", "client.pem"][..]),
         ("trust.p12", STORE, &["ca.pem", "other-ca.pem"][..]),
         ("trust-openssl.p12", STORE, &["ca.pem", "other-ca.pem"][..]),
         ("trust-legacy.p12", STORE, &["ca.pem"][..]),
@@ -97,6 +98,13 @@ fn key_stores_of_every_format_are_read() {
     ] {
         assert_eq!(chains(name, store, key), Ok(vec![chain.clone()]), "{name}");
     }
+}
+
+#[test]
+fn a_store_with_pbmac1_names_a_conversion_whose_result_is_read() {
+    let error = chains("client-pbmac1.p12", STORE, "").unwrap_err();
+    assert!(error.contains("PBMAC1") && error.contains("`openssl pkcs12 -in"), "{error}");
+    assert_eq!(chains("client-converted.pem", STORE, KEY).unwrap(), chains("client.p12", STORE, "").unwrap());
 }
 
 #[test]

@@ -8,19 +8,59 @@ use rustls::pki_types::{CertificateDer, PrivatePkcs1KeyDer, PrivatePkcs8KeyDer, 
 use super::encrypted_key::CONVERT;
 use super::{EncodedKey, StoreError};
 use crate::config::text::decode;
+use crate::net::tls::der::{self, Element, FIELD_0, SEQUENCE};
 
-/// Returns all certificates in their original order.
+/// The encoded object identifiers `serverAuth` and `anyExtendedKeyUsage`.
+const SERVER_USES: [&[u8]; 2] = [b"\x06\x08\x2b\x06\x01\x05\x05\x07\x03\x01", b"\x06\x04\x55\x1d\x25\x00"];
+
+/// Returns all certificates in their original order, except those whose trust settings exclude TLS servers.
 pub fn certificates(bytes: &[u8]) -> Result<Vec<CertificateDer<'static>>, StoreError> {
     let mut found = Vec::new();
+    let mut has_excluded = false;
     for (label, der) in sections(bytes)? {
-        if matches!(&*label, "CERTIFICATE" | "X509 CERTIFICATE") {
-            found.push(CertificateDer::from(der));
+        match &*label {
+            "CERTIFICATE" | "X509 CERTIFICATE" => found.push(CertificateDer::from(der)),
+            "TRUSTED CERTIFICATE" => match trusted_certificate(&der) {
+                Some((certificate, true)) => found.push(certificate.to_vec().into()),
+                Some((_, false)) => has_excluded = true,
+                None => return Err(StoreError::content("contains a TRUSTED CERTIFICATE that is damaged")),
+            },
+            _ => {}
         }
+    }
+    if found.is_empty() && has_excluded {
+        return Err(StoreError::content(
+            "contains only certificates whose trust settings exclude TLS servers; to use one anyway, remove \
+             its settings with `openssl x509 -in FILE -out new.pem`",
+        ));
     }
     if found.is_empty() {
         return Err(StoreError::content("contains no PEM certificate (-----BEGIN CERTIFICATE-----)"));
     }
     Ok(found)
+}
+
+/// Splits OpenSSL's `TRUSTED CERTIFICATE`, in which lists of trusted and of rejected uses may follow the certificate.
+/// Returns the certificate, and true if the lists allow TLS servers. System bundles also hold distrusted CAs in
+/// this form.
+fn trusted_certificate(bytes: &[u8]) -> Option<(&[u8], bool)> {
+    let (certificate, settings) = match der::elements(bytes)?[..] {
+        [certificate] => (certificate, Vec::new()),
+        [certificate, settings] => (certificate, der::sequence(settings.encoded)?),
+        _ => return None,
+    };
+    let names_servers = |list: Element<'_>| {
+        der::elements(list.content).map(|uses| uses.iter().any(|one| SERVER_USES.contains(&one.encoded)))
+    };
+    let mut is_allowed = true;
+    for setting in settings {
+        match setting.tag {
+            SEQUENCE => is_allowed &= names_servers(setting)?,
+            FIELD_0 => is_allowed &= !names_servers(setting)?,
+            _ => {}
+        }
+    }
+    Some((certificate.encoded, is_allowed))
 }
 
 /// Returns the single private key.

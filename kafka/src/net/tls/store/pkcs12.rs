@@ -17,6 +17,7 @@ const VERSION_3: &[u8] = b"\x02\x01\x03";
 const DATA: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x07\x01";
 const SHROUDED_KEY_BAG: &[u8] = b"\x06\x0b\x2a\x86\x48\x86\xf7\x0d\x01\x0c\x0a\x01\x02";
 const PBES2: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x05\x0d";
+const PBMAC1: &[u8] = b"\x06\x09\x2a\x86\x48\x86\xf7\x0d\x01\x05\x0e";
 const LEGACY_ENCRYPTION: &[u8] = b"\x06\x0a\x2a\x86\x48\x86\xf7\x0d\x01\x0c\x01";
 const SCRYPT: &[u8] = b"\x06\x09\x2b\x06\x01\x04\x01\xda\x47\x04\x0b";
 
@@ -72,6 +73,12 @@ fn open(bytes: &[u8], passwords: Passwords<'_>) -> Result<Contents, StoreError> 
     // The crate would give scrypt up to 1 GiB. Neither keytool nor OpenSSL's commands use it in a store.
     if count(SCRYPT) > 0 {
         return Err(unsupported());
+    }
+    if count(PBMAC1) > 0 {
+        return Err(StoreError::content(
+            "the PKCS12 store is protected with PBMAC1, which is not supported; convert it with \
+             `openssl pkcs12 -in STORE -out store.pem` (OpenSSL 3.4 or later), and use that file in its place",
+        ));
     }
     if count(PBES2) + count(LEGACY_ENCRYPTION) > ENCRYPTED_PARTS_MAX {
         return Err(StoreError::Content(format!(
