@@ -99,6 +99,11 @@ declare_keys! {
         /// The Java class that gets the token. The key is optional for the handlers of Kafka and Strimzi. An
         /// unknown class is rejected.
         SASL_LOGIN_HANDLER = Key::new("sasl.login.callback.handler.class", Text);
+        /// The time that the OAuth token endpoint may take to respond, in milliseconds. A request gets at least 5 s
+        /// and at most 120 s.
+        SASL_LOGIN_READ_TIMEOUT = Key::new("sasl.login.read.timeout.ms", Text);
+        /// The milliseconds that are added to `sasl.login.read.timeout.ms` for connecting to the token endpoint.
+        SASL_LOGIN_CONNECT_TIMEOUT = Key::new("sasl.login.connect.timeout.ms", Text);
         /// The URL of the OAuth token endpoint, or `file:PATH` for a file that holds the token. `http` is
         /// accepted only on loopback.
         OAUTH_TOKEN_ENDPOINT_URL = Key::new("sasl.oauthbearer.token.endpoint.url", Text);

@@ -7,12 +7,12 @@
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full, LengthLimitError, Limited};
 pub use hyper::Method;
-use hyper::header::{HOST, HeaderValue, USER_AGENT};
+use hyper::header::{HOST, HeaderValue, RETRY_AFTER, USER_AGENT};
 use hyper::{Request, Uri};
 use hyper_util::rt::TokioIo;
 
@@ -24,7 +24,10 @@ use crate::net::dial::Dial;
 use crate::net::{blocking, tls};
 
 /// The default for the time that one request may take, from the name lookup to the end of the response.
-const TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
+pub(crate) const TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
+
+/// The longest `Retry-After` that is obeyed, so that one wrong header cannot keep a link down for hours.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(300);
 
 /// The size limit of a response's body, and of its head. A token with hundreds of groups takes about 16 KiB.
 pub const RESPONSE_BYTES_MAX: usize = 256 * 1024;
@@ -71,6 +74,21 @@ impl HttpRequest {
 pub struct HttpResponse {
     pub status: u16,
     pub body: Bytes,
+    /// The wait that the header `Retry-After` asks for, or zero.
+    pub retry_after: Duration,
+}
+
+impl HttpResponse {
+    /// Returns the error for this response, with the wait that the endpoint asks for.
+    pub fn error(&self, mut message: String, is_transient: bool) -> HttpError {
+        if !self.retry_after.is_zero() {
+            message += &format!(
+                "; Lockstep waits {} s because of its Retry-After header",
+                self.retry_after.as_secs()
+            );
+        }
+        HttpError { message, is_transient, retry_after: self.retry_after }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -80,15 +98,17 @@ pub struct HttpError {
     pub message: String,
     /// True if the same request may succeed a moment later.
     pub is_transient: bool,
+    /// The time for which the request must not be repeated.
+    pub retry_after: Duration,
 }
 
 impl HttpError {
     pub fn permanent(message: impl Into<String>) -> Self {
-        Self { message: message.into(), is_transient: false }
+        Self { message: message.into(), is_transient: false, retry_after: Duration::ZERO }
     }
 
     pub fn transient(message: impl Into<String>) -> Self {
-        Self { message: message.into(), is_transient: true }
+        Self { message: message.into(), is_transient: true, retry_after: Duration::ZERO }
     }
 }
 
@@ -170,7 +190,7 @@ pub async fn request(dial: &Arc<dyn Dial>, request: HttpRequest) -> Result<HttpR
     let send = async {
         let message = build(&endpoint, &request)?;
         let stream = connect(dial, &endpoint, request.trust.clone()).await?;
-        exchange(stream, message).await
+        exchange(stream, message, dial.now()).await
     };
     let result = tokio::time::timeout(timeout, send).await;
     result
@@ -224,7 +244,11 @@ async fn connect(
     })
 }
 
-async fn exchange(stream: BoxedStream, message: Request<Full<Bytes>>) -> Result<HttpResponse, HttpError> {
+async fn exchange(
+    stream: BoxedStream,
+    message: Request<Full<Bytes>>,
+    now: SystemTime,
+) -> Result<HttpResponse, HttpError> {
     let mut builder = hyper::client::conn::http1::Builder::new();
     builder.max_buf_size(RESPONSE_BYTES_MAX).title_case_headers(true);
     let (mut sender, connection) = builder.handshake(TokioIo::new(stream)).await.map_err(protocol_error)?;
@@ -237,8 +261,10 @@ async fn exchange(stream: BoxedStream, message: Request<Full<Bytes>>) -> Result<
                  final URL"
             )));
         }
+        let retry_after = response.headers().get(RETRY_AFTER).and_then(|value| value.to_str().ok());
+        let retry_after = retry_after.and_then(|text| parse_retry_after(text, now)).unwrap_or_default();
         match Limited::new(response.into_body(), RESPONSE_BYTES_MAX).collect().await {
-            Ok(body) => Ok(HttpResponse { status, body: body.to_bytes() }),
+            Ok(body) => Ok(HttpResponse { status, body: body.to_bytes(), retry_after }),
             Err(error) if error.is::<LengthLimitError>() => {
                 Err(HttpError::permanent(format!("sent a response of more than {RESPONSE_BYTES_MAX} bytes")))
             }
@@ -253,6 +279,15 @@ async fn exchange(stream: BoxedStream, message: Request<Full<Bytes>>) -> Result<
         _ = connection => {}
     }
     receive.await
+}
+
+/// Parses a number of seconds or a date (RFC 9110, section 10.2.3).
+fn parse_retry_after(text: &str, now: SystemTime) -> Option<Duration> {
+    let wait = match text.parse() {
+        Ok(seconds) => Duration::from_secs(seconds),
+        Err(_) => httpdate::parse_http_date(text).ok()?.duration_since(now).ok()?,
+    };
+    Some(wait.min(RETRY_AFTER_MAX))
 }
 
 fn protocol_error(error: hyper::Error) -> HttpError {
@@ -289,6 +324,20 @@ mod tests {
         ] {
             let error = Endpoint::parse(url, false).map(drop).unwrap_err();
             assert!(error.starts_with(message), "{url}: {error}");
+        }
+    }
+
+    #[test]
+    fn retry_after_is_seconds_or_a_date_and_has_a_limit() {
+        let now = humantime::parse_rfc3339("2023-11-14T22:13:20Z").unwrap();
+        for (text, seconds) in [
+            ("60", Some(60)),
+            ("18446744073709551615", Some(300)),
+            ("Tue, 14 Nov 2023 22:14:00 GMT", Some(40)),
+            ("Tue, 14 Nov 2023 22:00:00 GMT", None),
+            ("-1", None),
+        ] {
+            assert_eq!(parse_retry_after(text, now), seconds.map(Duration::from_secs), "{text}");
         }
     }
 

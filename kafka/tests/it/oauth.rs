@@ -214,3 +214,32 @@ async fn an_https_endpoint_gets_the_secret_only_with_a_trusted_certificate_for_i
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_endpoint_gets_the_time_that_the_keys_allow() {
+    let peers = Peers::default();
+    peers.script().http_latency = Duration::from_secs(25);
+    let (read, connect) = ("sasl.login.read.timeout.ms", "sasl.login.connect.timeout.ms");
+    login(&peers, &[(read, "30000")]).await.unwrap();
+    peers.script().http_latency = Duration::from_secs(1000);
+    for (keys, limit) in
+        [(&[(read, "9000"), (connect, "3000")][..], 12), (&[(read, "1")], 5), (&[(read, "0")], 120)]
+    {
+        let error = login(&peers, keys).await.unwrap_err().to_string();
+        assert!(error.contains(&format!("did not respond within {limit}s")), "{error}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_endpoint_that_asks_for_a_wait_gets_no_request_until_then() {
+    let peers = Peers::default();
+    peers.script().http_response = Some(http_response("429 Busy\r\nRetry-After: 60", ""));
+    for _ in 0..6 {
+        let error = login(&peers, &[]).await.unwrap_err().to_string();
+        assert!(error.contains("status 429; Lockstep waits 60 s"), "{error}");
+        tokio::time::sleep(Duration::from_secs(11)).await;
+    }
+    assert_eq!(peers.script().http_requests.len(), 1);
+    peers.script().http_response = None;
+    login(&peers, &[]).await.unwrap();
+}

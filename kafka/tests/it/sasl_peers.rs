@@ -22,6 +22,8 @@ pub struct Script {
     /// The bytes with which the endpoint responds. By default it issues `token-1`, `token-2` and so on. It hangs
     /// if they are empty.
     pub http_response: Option<Vec<u8>>,
+    /// The time that the endpoint takes for each request.
+    pub http_latency: Duration,
     pub http_requests: Vec<String>,
     /// The TLS side of the endpoint `https://localhost`.
     pub https: Option<TlsAcceptor>,
@@ -93,6 +95,10 @@ impl Peers {
         };
         if response.is_empty() {
             return stream.read_u8().await.map(drop);
+        }
+        let latency = self.script().http_latency;
+        if !latency.is_zero() {
+            tokio::time::sleep(latency).await;
         }
         stream.write_all(&response).await?;
         stream.flush().await

@@ -39,11 +39,11 @@ pub(super) async fn fetch(dial: &Arc<dyn Dial>, chain: &Chain, sts: &Sts) -> Res
         Origin::Key(key) => IssuedKey { key: key.clone(), expires_at: None },
         Origin::WebIdentity { token, role } => {
             let mut form = role_form("AssumeRoleWithWebIdentity", role);
-            form.push(("WebIdentityToken", token.reveal_text()));
+            form.push(("WebIdentityToken", token.value.reveal_text()));
             call_sts(dial, sts, encode_pairs(&form), vec![("content-type", FORM.to_owned())]).await?
         }
         Origin::Container { url, authorization } => {
-            let headers = authorization.iter().map(|token| ("authorization", token.clone())).collect();
+            let headers = authorization.iter().map(|token| ("authorization", token.value.clone())).collect();
             let body = call_local(dial, "the container endpoint", Method::GET, url, headers).await?;
             from_json("the container endpoint", &body)?
         }
@@ -90,14 +90,14 @@ pub(super) fn from_sts_response(response: &HttpResponse) -> Result<IssuedKey, Ht
     }
     let is_code = |code: &&str| code.len() <= 40 && code.bytes().all(|byte| byte.is_ascii_alphabetic());
     let code = element(&xml, "Code").filter(is_code).unwrap_or("no error code");
-    Err(HttpError {
-        message: format!(
+    Err(response.error(
+        format!(
             "AWS STS did not grant the role (status {}, {code}); check the role's ARN and trust policy, and \
              the credentials that assume it",
             response.status
         ),
-        is_transient: is_transient(response.status) || STS_TRANSIENT_CODES.contains(&code),
-    })
+        is_transient(response.status) || STS_TRANSIENT_CODES.contains(&code),
+    ))
 }
 
 /// Returns the text of the first element called `name`. No value that is read here can contain an XML entity.
@@ -119,13 +119,14 @@ async fn call_local(
     headers: Vec<(&'static str, Secret)>,
 ) -> Result<String, HttpError> {
     let request = HttpRequest { headers, allow_plain_http: true, ..HttpRequest::new(method, url) };
-    let HttpResponse { status, body } = http::request(dial, request).await?;
+    let response = http::request(dial, request).await?;
+    let status = response.status;
     if status != 200 {
         let message =
             format!("{service} responded with status {status}; check that this node has an IAM role");
-        return Err(HttpError { message, is_transient: is_transient(status) });
+        return Err(response.error(message, is_transient(status)));
     }
-    Ok(String::from_utf8_lossy(&body).trim().to_owned())
+    Ok(String::from_utf8_lossy(&response.body).trim().to_owned())
 }
 
 async fn from_instance(dial: &Arc<dyn Dial>, endpoint: &str) -> Result<IssuedKey, HttpError> {

@@ -4,6 +4,9 @@
 //! The broker receives the access key id, the session token and a signature that is valid for 15 minutes. It
 //! never receives the secret key. Temporary keys are cached for the whole node, and each login gets
 //! a new signature.
+//!
+//! While AWS cannot issue new keys, it may accept old ones beyond their stated expiry. A node therefore signs with
+//! its last key until it gets another, and the broker decides.
 
 mod fetch;
 mod profile;
@@ -24,7 +27,7 @@ use crate::config::secret::{Secret, SecretValue};
 use crate::net::dial::Dial;
 use crate::net::http::HttpError;
 use crate::net::machine::Machine;
-use crate::net::oauth::{Cache, FetchFuture, Token};
+use crate::net::oauth::{Cache, FetchFuture, Renewal, Token};
 use fetch::{IssuedKey, Sts};
 use sigv4::{AccessKey, Signer};
 use sources::{Chain, Origin, Role};
@@ -35,6 +38,9 @@ const USER_AGENT: &str = "lockstep";
 const SIGNATURE_LIFETIME: Duration = Duration::from_secs(900);
 /// The time for which a key without an expiry is cached.
 const KEY_LIFETIME_DEFAULT: Duration = Duration::from_secs(900);
+/// The time for which a key is cached that had already expired when it was issued. The service has no newer key,
+/// so asking again at each login would only add to its load.
+const EXPIRED_KEY_LIFETIME: Duration = Duration::from_secs(60);
 /// The value of `awsStsRegion` that selects the global endpoint.
 const GLOBAL: &str = "aws-global";
 
@@ -121,7 +127,9 @@ impl AwsLogin {
         let issued = self.key(dial, region).await?;
         let now = dial.now();
         let signature_expiry = now + SIGNATURE_LIFETIME;
-        let expires_at = issued.expires_at.map_or(signature_expiry, |expiry| expiry.min(signature_expiry));
+        // librdkafka refuses a token whose expiry has passed.
+        let key_expiry = issued.expires_at.filter(|expiry| *expiry > now);
+        let expires_at = key_expiry.map_or(signature_expiry, |expiry| expiry.min(signature_expiry));
         Ok(Token { value: token(&issued.key, region, now), expires_at })
     }
 
@@ -131,6 +139,19 @@ impl AwsLogin {
             && let Ok(region) = self.region(address)
         {
             dial.login_context().aws.report(&self.request(region), |_| true, is_accepted);
+        }
+    }
+
+    /// Returns the problem of the temporary key that the broker at `address` has refused, if one is known.
+    pub fn key_problem(&self, dial: &Arc<dyn Dial>, address: &str) -> Option<String> {
+        let region = self.region(address).ok().filter(|_| self.static_key().is_none())?;
+        let (issued, error) = dial.login_context().aws.last(&self.request(region));
+        let has_expired = issued?.expires_at.is_some_and(|expiry| expiry <= dial.now());
+        match (has_expired, error) {
+            (true, Some(error)) => Some(format!("the access key has expired and cannot be renewed: {error}")),
+            (false, Some(error)) => Some(format!("the access key cannot be renewed: {error}")),
+            (true, None) => Some("AWS issued an access key that has expired by this machine's clock".into()),
+            (false, None) => None,
         }
     }
 
@@ -175,7 +196,8 @@ impl AwsLogin {
         let request = self.request(region);
         let inputs = (dial.clone(), request.clone());
         let fetch = move || -> FetchFuture<IssuedKey> { Box::pin(issue(inputs.0.clone(), inputs.1.clone())) };
-        dial.login_context().aws.get(&request, Arc::new(fetch)).await
+        let renewal = Renewal { keeps_last_value: true, ..Renewal::new(Arc::new(fetch)) };
+        dial.login_context().aws.get(&request, renewal).await
     }
 }
 
@@ -184,9 +206,7 @@ async fn issue(dial: Arc<dyn Dial>, request: KeyRequest) -> Result<(IssuedKey, D
     let issued = fetch::fetch(&dial, &request.chain, &request.sts).await?;
     let lifetime = match issued.expires_at {
         None => KEY_LIFETIME_DEFAULT,
-        Some(expiry) => expiry.duration_since(dial.now()).map_err(|_| {
-            HttpError::permanent("AWS issued an access key that has expired by this machine's clock")
-        })?,
+        Some(expiry) => expiry.duration_since(dial.now()).unwrap_or(EXPIRED_KEY_LIFETIME),
     };
     Ok((issued, lifetime))
 }

@@ -34,9 +34,23 @@ pub(super) struct Chain {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Origin {
     Key(AccessKey),
-    WebIdentity { token: Secret, role: Role },
-    Container { url: String, authorization: Option<Secret> },
+    WebIdentity { token: PlatformToken, role: Role },
+    Container { url: String, authorization: Option<PlatformToken> },
     Instance { endpoint: String },
+}
+
+/// A token with which the node proves its identity. The platform rotates a token file, so all tokens of one file
+/// are equal, and the cached access key survives a rotation.
+#[derive(Clone, Debug, Eq)]
+pub(super) struct PlatformToken {
+    pub value: Secret,
+    file: Option<PathBuf>,
+}
+
+impl PartialEq for PlatformToken {
+    fn eq(&self, other: &Self) -> bool {
+        self.file == other.file && (self.file.is_some() || self.value == other.value)
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -120,11 +134,11 @@ fn required(machine: &dyn Machine, name: &str, miss: fn(String) -> Miss) -> Resu
     optional(machine, name)?.ok_or_else(|| miss(format!("{name} is not set")))
 }
 
-fn token_file(machine: &dyn Machine, setting: &str, path: &str) -> Result<Secret, Miss> {
+fn token_file(machine: &dyn Machine, setting: &str, path: &str) -> Result<PlatformToken, Miss> {
     let broken = |reason: &str| Miss::Broken(format!("cannot read the file that {setting} names: {reason}"));
     match machine.text(Path::new(path)).map_err(|reason| broken(&reason))?.trim() {
         "" => Err(broken("it is empty")),
-        token => Ok(token.into()),
+        token => Ok(PlatformToken { value: token.into(), file: Some(path.into()) }),
     }
 }
 
@@ -238,7 +252,8 @@ fn container(machine: &dyn Machine) -> Result<Chain, Miss> {
     }
     let authorization = match optional(machine, "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE")? {
         Some(path) => Some(token_file(machine, "AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", &path)?),
-        None => optional(machine, "AWS_CONTAINER_AUTHORIZATION_TOKEN")?.as_deref().map(Secret::from),
+        None => optional(machine, "AWS_CONTAINER_AUTHORIZATION_TOKEN")?
+            .map(|token| PlatformToken { value: token.as_str().into(), file: None }),
     };
     Ok(Origin::Container { url, authorization }.into())
 }

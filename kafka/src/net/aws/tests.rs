@@ -233,15 +233,62 @@ async fn a_temporary_key_is_cached_and_renewed_before_it_expires() {
     assert_eq!(signing_key(&login, &dial).await.unwrap(), "ASIANEXT");
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_key_that_is_issued_after_its_expiry_signs_until_a_newer_one_exists() {
+    let old = JSON_KEY.replace("ASIAJSON", "ASIAOLD").replace("14T23", "14T21");
+    let (_, dial) = FakeEndpoints::start(&[(200, old.as_str()), (200, JSON_KEY)]);
+    let login = read(&[], &[], &[LOCAL_CONTAINER]).unwrap();
+    assert_eq!(signing_key(&login, &dial).await.unwrap(), "ASIAOLD");
+    assert!(login.token(&dial, BROKER).await.unwrap().expires_at > dial.now());
+    assert!(login.key_problem(&dial, BROKER).unwrap().contains("this machine's clock"));
+    tokio::time::sleep(EXPIRED_KEY_LIFETIME).await;
+    assert_eq!(signing_key(&login, &dial).await.unwrap(), "ASIAJSON");
+    assert_eq!(login.key_problem(&dial, BROKER), None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_key_signs_during_an_outage_and_a_refusal_names_the_outage() {
+    let (endpoints, dial) = FakeEndpoints::start(&[(200, JSON_KEY)]);
+    let login = read(&[], &[], &[LOCAL_CONTAINER]).unwrap();
+    signing_key(&login, &dial).await.unwrap();
+    // Clusters share the key, so one broker's refusal must not withhold it from the others.
+    for is_accepted in [true, false] {
+        login.report(&dial, BROKER, is_accepted);
+        tokio::time::sleep(Duration::from_secs(2 * 3600)).await;
+        let attempts = endpoints.addresses.lock().len();
+        assert_eq!(signing_key(&login, &dial).await.unwrap(), "ASIAJSON");
+        assert!(endpoints.addresses.lock().len() > attempts, "the login tries to renew the key");
+    }
+    let problem = login.key_problem(&dial, BROKER).unwrap();
+    assert!(problem.contains("has expired") && problem.contains("is unreachable"), "{problem}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rotated_token_file_keeps_the_key_and_serves_the_next_renewal() {
+    for (variable, key) in
+        [("AWS_WEB_IDENTITY_TOKEN_FILE", STS_KEY), ("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE", JSON_KEY)]
+    {
+        let (endpoints, dial) = FakeEndpoints::start(&[(200, key), (200, key)]);
+        let sign = async |file: &str, token: &str| {
+            let machine =
+                [(variable, file), (file, token), ("AWS_ROLE_ARN", "r"), LOCAL_STS, LOCAL_CONTAINER];
+            signing_key(&read(&[], &[], &machine).unwrap(), &dial).await
+        };
+        sign("/token", "first").await.unwrap();
+        sign("/token", "second").await.unwrap();
+        assert_eq!(endpoints.requests.lock().len(), 1, "{variable}");
+        tokio::time::sleep(Duration::from_secs(40 * 60)).await;
+        assert!(endpoints.requests.lock()[1].contains("second"), "{variable}");
+        assert!(sign("/other", "third").await.is_err(), "another file is another identity");
+    }
+}
+
 #[tokio::test]
 async fn bad_responses_are_named_and_not_quoted() {
-    let expired = STS_KEY.replace("2023", "2022");
     let denied = "<Error><Code>AccessDenied</Code><Message>hidden</Message></Error>";
-    for (status, body, expected) in [
-        (403, denied, "status 403, AccessDenied"),
-        (200, "hidden", "without an access key"),
-        (200, expired.as_str(), "has expired"),
-    ] {
+    for (status, body, expected) in
+        [(403, denied, "status 403, AccessDenied"), (200, "hidden", "without an access key")]
+    {
         let (_, dial) = FakeEndpoints::start(&[(status, body)]);
         let login = read(STATIC, &[("awsRoleArn", "hidden")], &[LOCAL_STS]).unwrap();
         let error = signing_key(&login, &dial).await.unwrap_err();
@@ -277,7 +324,7 @@ proptest! {
     fn no_text_breaks_the_parsers(text in "(\\[a\\]|[\\[\\]= #;\\n<>]|<Code>|<Expiration>|\\PC){0,60}") {
         profile::parse(&text, &text);
         prop_assert!(region_in_name(&text).is_none_or(is_region));
-        let response = HttpResponse { status: 200, body: text.into() };
+        let response = HttpResponse { status: 200, body: text.into(), retry_after: Duration::ZERO };
         prop_assert!(fetch::from_sts_response(&response).is_err());
     }
 }

@@ -15,9 +15,9 @@ use serde_json::{Map, Value, json};
 
 use crate::config::secret::Secret;
 use crate::net::dial::Dial;
-use crate::net::http::{self, HttpError, HttpRequest, Method};
+use crate::net::http::{self, HttpError, HttpRequest, HttpResponse, Method};
 use crate::net::oauth::jwt::{self, Algorithm};
-use crate::net::oauth::{Cache, FetchFuture, Token};
+use crate::net::oauth::{Cache, FetchFuture, Renewal, Token};
 pub(crate) use account::GoogleLogin;
 
 const SCOPE: &str = "https://www.googleapis.com/auth/cloud-platform";
@@ -30,7 +30,7 @@ const ASSERTION_SECONDS: u64 = 3600;
 /// The access tokens of a node.
 pub(crate) type GrantCache = Cache<GoogleLogin, Grant>;
 
-/// An access token and the e-mail address of its account.
+/// An access token and the e-mail address of its account. A GKE pod has a principal identifier instead.
 #[derive(Clone)]
 pub(crate) struct Grant {
     access: Token,
@@ -45,7 +45,8 @@ impl GoogleLogin {
     pub async fn token(&self, dial: &Arc<dyn Dial>) -> Result<Token, HttpError> {
         let inputs = (dial.clone(), self.clone());
         let fetch = move || -> FetchFuture<Grant> { Box::pin(grant(inputs.0.clone(), inputs.1.clone())) };
-        let Grant { access, email } = dial.login_context().google.get(self, Arc::new(fetch)).await?;
+        let Grant { access, email } =
+            dial.login_context().google.get(self, Renewal::new(Arc::new(fetch))).await?;
         let (expiry, now) = (seconds(access.expires_at), seconds(dial.now()));
         let claims = json!({"exp": expiry, "iat": now, "scope": "kafka", "sub": email}).to_string();
         let parts = [HEADER.as_bytes(), claims.as_bytes(), access.value.reveal()];
@@ -93,17 +94,27 @@ async fn grant(dial: Arc<dyn Dial>, login: GoogleLogin) -> Result<(Grant, Durati
             let response = http::request(&dial, metadata_request(host, "token")).await?;
             let access = Token::from_response(METADATA_SERVER, &response, dial.now())?;
             let response = http::request(&dial, metadata_request(host, "email")).await?;
-            let email = String::from_utf8_lossy(&response.body).trim().to_owned();
-            if response.status != 200 || !email.contains('@') {
-                let status = response.status;
-                let message = format!("{METADATA_SERVER} did not name a service account (status {status})");
-                return Err(HttpError { message, is_transient: status >= 500 });
-            }
-            (access, email)
+            (access, account_name(&response)?)
         }
     };
     let lifetime = access.lifetime(dial.now());
     Ok((Grant { access, email }, lifetime))
+}
+
+/// Reads the name of the machine's or the pod's identity from the metadata server's response.
+fn account_name(response: &HttpResponse) -> Result<String, HttpError> {
+    let name = String::from_utf8_lossy(&response.body).trim().to_owned();
+    match response.status {
+        200 if name.contains('@') || name.starts_with("principal://") => Ok(name),
+        200 if name.ends_with(".svc.id.goog") => Err(HttpError::permanent(format!(
+            "{METADATA_SERVER} named the workload identity pool instead of the pod; give the pod's Kubernetes \
+             service account the annotation iam.gke.io/return-principal-id-as-email: \"true\""
+        ))),
+        status => {
+            let message = format!("{METADATA_SERVER} did not name a service account (status {status})");
+            Err(response.error(message, status == 429 || status >= 500))
+        }
+    }
 }
 
 fn metadata_request(host: &str, item: &str) -> HttpRequest {

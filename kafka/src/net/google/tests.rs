@@ -87,6 +87,21 @@ async fn the_metadata_server_is_asked_only_if_it_is_named_and_allowed() {
     assert!(endpoints.requests.lock().iter().all(|request| request.contains("Metadata-Flavor: Google\r\n")));
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_gke_pod_signs_in_as_its_principal_or_is_told_the_annotation() {
+    let login = read(&GoogleSettings::MetadataServer, &[LOCAL_METADATA]).unwrap();
+    let pod = "principal://iam.googleapis.com/projects/1/locations/global/workloadIdentityPools/\
+               demo.svc.id.goog/subject/ns/kafka/sa/lockstep";
+    let (_, dial) = FakeEndpoints::start(&[(200, ACCESS), (200, pod)]);
+    assert_eq!(account(&login, &dial).await, pod);
+    for (name, expected) in [("demo.svc.id.goog", "return-principal-id-as-email"), ("<html>", "did not name")]
+    {
+        let (_, dial) = FakeEndpoints::start(&[(200, ACCESS), (200, name)]);
+        let error = login.token(&dial).await.unwrap_err();
+        assert!(error.message.contains(expected), "{error}");
+    }
+}
+
 #[test]
 fn errors_name_the_field_and_no_value() {
     for (file, expected) in [

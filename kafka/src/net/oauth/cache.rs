@@ -12,7 +12,7 @@ use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-use crate::net::http::HttpError;
+use crate::net::http::{self, HttpError};
 
 /// The limit for the keys of one cache. The key that was used least recently is dropped first.
 const ENTRIES_MAX: usize = 1024;
@@ -28,8 +28,8 @@ const LIFETIME_MAX: Duration = Duration::from_secs(24 * 3600);
 /// The longest wait for a better value while one that is about to expire is still valid.
 const BETTER_VALUE_WAIT: Duration = Duration::from_secs(1);
 
-/// The deadline of one renewal, including its retries.
-const RENEWAL_TIMEOUT: Duration = Duration::from_secs(8);
+/// The time that a renewal may take beyond the limit of one request. It covers the retries.
+const RENEWAL_MARGIN: Duration = Duration::from_secs(3);
 /// The pauses between the attempts of one renewal.
 const RETRY_PAUSES: [Duration; 3] =
     [Duration::from_millis(100), Duration::from_millis(200), Duration::from_millis(400)];
@@ -46,9 +46,30 @@ pub type FetchFuture<V> = Pin<Box<dyn Future<Output = Result<(V, Duration), Http
 /// Starts one attempt to get a new value.
 pub type Fetch<V> = Arc<dyn Fn() -> FetchFuture<V> + Send + Sync>;
 
+/// The way in which the value of one key is renewed.
+#[derive(Clone)]
+pub struct Renewal<V> {
+    pub fetch: Fetch<V>,
+    /// The time limit of one request of `fetch`.
+    pub request_timeout: Duration,
+    /// True if the last value is served for as long as no other can be fetched, even if it has expired or a broker
+    /// has refused it.
+    pub keeps_last_value: bool,
+}
+
+impl<V> Renewal<V> {
+    pub fn new(fetch: Fetch<V>) -> Self {
+        Self { fetch, request_timeout: http::TIMEOUT_DEFAULT, keeps_last_value: false }
+    }
+
+    fn timeout(&self) -> Duration {
+        self.request_timeout + RENEWAL_MARGIN
+    }
+}
+
 type Entries<K, V> = Vec<(K, Arc<Slot<V>>)>;
 
-/// A cache whose clones share their entries. A key must contain every credential that its value was fetched
+/// A cache whose clones share their entries. A key must identify every credential that its value was fetched
 /// with, so that a config without these credentials cannot get the value.
 pub struct Cache<K, V> {
     /// The entries, with the most recently used one last.
@@ -87,6 +108,9 @@ struct State<V> {
     is_used: bool,
     is_renewing: bool,
     task: Option<AbortHandle>,
+    /// The task's renewal. Each caller replaces it, because the caller has read the newest credentials. The
+    /// reference is weak because a fetch holds the cache.
+    renewal: Weak<Mutex<Renewal<V>>>,
 }
 
 struct Held<V> {
@@ -98,11 +122,11 @@ struct Held<V> {
 }
 
 impl<K: PartialEq + Clone, V: Clone + Send + 'static> Cache<K, V> {
-    /// Returns a valid value for `key`. It calls `fetch` now or later to get a new value.
+    /// Returns a usable value for `key`. It runs `renewal` now or later to get a new value.
     ///
     /// # Errors
-    /// Returns the error of the last renewal if no valid value is left.
-    pub async fn get(&self, key: &K, fetch: Fetch<V>) -> Result<V, HttpError> {
+    /// Returns the error of the last renewal if no usable value is left.
+    pub async fn get(&self, key: &K, renewal: Renewal<V>) -> Result<V, HttpError> {
         let slot = self.slot(key);
         let mut renewed = slot.renewed.subscribe();
         let wait = {
@@ -112,12 +136,16 @@ impl<K: PartialEq + Clone, V: Clone + Send + 'static> Cache<K, V> {
             state.is_renewing &= state.task.as_ref().is_some_and(|task| !task.is_finished());
             if !state.is_renewing && state.next_renewal() <= now {
                 state.is_renewing = true;
-                let task = tokio::spawn(keep_fresh(Arc::downgrade(&slot), fetch));
+                let shared = Arc::new(Mutex::new(renewal.clone()));
+                state.renewal = Arc::downgrade(&shared);
+                let task = tokio::spawn(keep_fresh(Arc::downgrade(&slot), shared));
                 if let Some(sleeping) = state.task.replace(task.abort_handle()) {
                     sleeping.abort();
                 }
+            } else if let Some(shared) = state.renewal.upgrade() {
+                *shared.lock() = renewal.clone();
             }
-            state.wait(now)
+            state.wait(now, &renewal)
         };
         if let Some(wait) = wait {
             // After a timeout, the state decides between the old value and an error.
@@ -125,7 +153,17 @@ impl<K: PartialEq + Clone, V: Clone + Send + 'static> Cache<K, V> {
         }
         let mut state = slot.state.lock();
         state.is_used = true;
-        state.result(Instant::now())
+        match &state.held {
+            Some(held) if renewal.keeps_last_value => Ok(held.value.clone()),
+            _ => state.result(Instant::now()),
+        }
+    }
+
+    /// Returns the last value of `key`, and the error of the last renewal if that renewal failed.
+    pub fn last(&self, key: &K) -> (Option<V>, Option<HttpError>) {
+        let slot = self.slot(key);
+        let state = slot.state.lock();
+        (state.held.as_ref().map(|held| held.value.clone()), state.error.clone())
     }
 
     /// Records a broker's verdict on the value for which `is_same` returns true. A refused value is replaced
@@ -173,6 +211,7 @@ impl<V> Slot<V> {
             is_used: false,
             is_renewing: false,
             task: None,
+            renewal: Weak::new(),
         };
         Self { state: Mutex::new(state), renewed: watch::Sender::new(()) }
     }
@@ -193,12 +232,15 @@ impl<V: Clone> State<V> {
     }
 
     /// Returns how long a caller waits for the renewal in progress, or `None` if it does not wait.
-    fn wait(&self, now: Instant) -> Option<Duration> {
+    fn wait(&self, now: Instant, renewal: &Renewal<V>) -> Option<Duration> {
         match self.held.as_ref().filter(|held| !held.is_refused && now < held.expires_at) {
             _ if !self.is_renewing => None,
             Some(held) if now < held.spent_at || self.error.is_some() => None,
             Some(held) => Some(BETTER_VALUE_WAIT.min((held.expires_at - now) / 2)),
-            None => Some(RENEWAL_TIMEOUT + BETTER_VALUE_WAIT),
+            None if renewal.keeps_last_value && self.held.is_some() && self.error.is_some() => {
+                Some(BETTER_VALUE_WAIT)
+            }
+            None => Some(renewal.timeout() + BETTER_VALUE_WAIT),
         }
     }
 
@@ -227,10 +269,10 @@ impl<V: Clone> State<V> {
                 (self.error, self.failures, self.paused_until) = (None, 0, now + PAUSE_MIN);
             }
             Err(error) => {
-                if self.error.is_none() && self.held.as_ref().is_some_and(|held| now < held.expires_at) {
+                if self.error.is_none() && self.held.is_some() {
                     tracing::warn!(%error, "cannot renew the credentials for a cluster before they expire");
                 }
-                self.paused_until = now + pause_after(self.failures);
+                self.paused_until = now + pause_after(self.failures).max(error.retry_after);
                 (self.error, self.failures) = (Some(error), self.failures.saturating_add(1));
             }
         }
@@ -252,11 +294,13 @@ fn pause_after(failures: u32) -> Duration {
 }
 
 /// Renews the value now, and again whenever it is due, until it is no longer used.
-async fn keep_fresh<V: Clone>(slot: Weak<Slot<V>>, fetch: Fetch<V>) {
+async fn keep_fresh<V: Clone>(slot: Weak<Slot<V>>, shared: Arc<Mutex<Renewal<V>>>) {
     loop {
-        let result = tokio::time::timeout(RENEWAL_TIMEOUT, fetch_with_retries(&fetch)).await;
+        let renewal = shared.lock().clone();
+        let timeout = renewal.timeout();
+        let result = tokio::time::timeout(timeout, fetch_with_retries(&renewal.fetch)).await;
         let result = result.unwrap_or_else(|_| {
-            Err(HttpError::transient(format!("no credentials were received within {RENEWAL_TIMEOUT:?}")))
+            Err(HttpError::transient(format!("no credentials were received within {timeout:?}")))
         });
         let due = {
             let Some(slot) = slot.upgrade() else { return };
@@ -278,11 +322,13 @@ async fn keep_fresh<V: Clone>(slot: Weak<Slot<V>>, fetch: Fetch<V>) {
 async fn fetch_with_retries<V>(fetch: &Fetch<V>) -> Result<(V, Duration), HttpError> {
     let started = Instant::now();
     for pause in RETRY_PAUSES {
-        match fetch().await {
-            Err(error) if error.is_transient && started.elapsed() < RETRY_WINDOW => {}
+        let retry_after = match fetch().await {
+            Err(error) if error.is_transient && started.elapsed() + error.retry_after < RETRY_WINDOW => {
+                error.retry_after
+            }
             result => return result,
-        }
-        tokio::time::sleep(pause).await;
+        };
+        tokio::time::sleep(pause.max(retry_after)).await;
     }
     fetch().await
 }

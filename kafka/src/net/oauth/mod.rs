@@ -15,7 +15,7 @@ use crate::net::dial::Dial;
 use crate::net::http::{self, Endpoint, HttpError, HttpRequest};
 use crate::net::sasl::LoginScope;
 
-pub use cache::{Cache, Fetch, FetchFuture};
+pub use cache::{Cache, Fetch, FetchFuture, Renewal};
 pub use token::Token;
 
 /// The reason why a login has no token.
@@ -51,7 +51,8 @@ pub(crate) async fn token(source: &TokenSource, scope: &LoginScope) -> Result<To
             let (request, dial) = (key.1.clone(), dial.clone());
             let fetch =
                 move || -> FetchFuture<Token> { Box::pin(request_token(request.clone(), dial.clone())) };
-            scope.context.tokens.get(&key, Arc::new(fetch)).await.map_err(TokenError::Unavailable)
+            let renewal = Renewal { request_timeout: key.1.timeout, ..Renewal::new(Arc::new(fetch)) };
+            scope.context.tokens.get(&key, renewal).await.map_err(TokenError::Unavailable)
         }
     }
 }
@@ -77,6 +78,7 @@ fn cache_key(request: &TokenRequest, scope: &LoginScope) -> (Arc<str>, TokenRequ
 async fn request_token(request: TokenRequest, dial: Arc<dyn Dial>) -> Result<(Token, Duration), HttpError> {
     let endpoint = Endpoint::parse(&request.url, false).map_err(HttpError::permanent)?.to_string();
     let mut form = build_form(&request, &dial).await?;
+    form.timeout = request.timeout;
     form.trust = request.trust;
     form.headers.extend(request.authorization.map(|value| ("authorization", value)));
     let sent_at = dial.now();

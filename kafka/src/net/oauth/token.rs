@@ -13,9 +13,9 @@ const LIFETIME_DEFAULT: Duration = Duration::from_secs(300);
 /// A longer lifetime is cut to this, so that arithmetic on times cannot overflow.
 const LIFETIME_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
 
-/// The error codes of RFC 6749 and their fixes. No other text of a response is shown, because an endpoint may
+/// The error codes of OAuth and their fixes. No other text of a response is shown, because an endpoint may
 /// repeat the credentials that it was sent.
-const ERROR_CODES: [(&str, &str); 7] = [
+const ERROR_CODES: [(&str, &str); 9] = [
     ("invalid_client", "check the client id and its secret or assertion"),
     ("unauthorized_client", "check the client's credentials and that it may use this grant type"),
     ("invalid_grant", "check the assertion's key, claims and expiry"),
@@ -23,7 +23,17 @@ const ERROR_CODES: [(&str, &str); 7] = [
     ("invalid_request", "check the scope and the other settings that the provider requires"),
     ("unsupported_grant_type", "check the grant type"),
     ("access_denied", "check the client's permissions"),
+    (
+        "invalid_dpop_proof",
+        "turn off the client's DPoP requirement at the provider, because Kafka takes only bearer tokens",
+    ),
+    ("invalid_resource", "check the scope, and that its application exists in this tenant"),
 ];
+
+/// The number by which Microsoft Entra ID tells an expired client secret from a wrong one.
+const ENTRA_SECRET_EXPIRED: u64 = 7_000_222;
+/// The limit for the numbers of `error_codes` that a message shows. Entra sends one or two.
+const ENTRA_CODES_MAX: usize = 4;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Token {
@@ -73,17 +83,9 @@ impl Token {
         let text = |name: &str| field(name).and_then(Value::as_str).filter(|text| !text.is_empty());
         let status = response.status;
         if !(200..300).contains(&status) {
-            let known = ERROR_CODES.iter().find(|(code, _)| text("error") == Some(*code));
-            let detail = match (known, status) {
-                (Some((code, fix)), _) => format!(" ({code}); {fix}"),
-                (None, 401 | 403) => "; check the client's credentials".to_owned(),
-                (None, 404 | 405) => "; check the URL".to_owned(),
-                (None, _) => String::new(),
-            };
-            return Err(HttpError {
-                message: format!("{endpoint} responded with status {status}{detail}"),
-                is_transient: matches!(status, 408 | 429 | 500 | 502..=504),
-            });
+            let detail = describe_refusal(status, text("error"), field("error_codes"));
+            let message = format!("{endpoint} responded with status {status}{detail}");
+            return Err(response.error(message, matches!(status, 408 | 429 | 500 | 502..=504)));
         }
         let invalid = |what: &str| HttpError::permanent(format!("{endpoint} responded with {what}"));
         if json.is_none() {
@@ -106,6 +108,24 @@ impl Token {
     }
 }
 
+/// Returns the known codes of an error response and the fix, as the end of a message.
+fn describe_refusal(status: u16, error: Option<&str>, entra_codes: Option<&Value>) -> String {
+    let known = ERROR_CODES.iter().find(|(code, _)| error == Some(*code));
+    let numbers = entra_codes.and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_u64);
+    let numbers: Vec<u64> = numbers.take(ENTRA_CODES_MAX).collect();
+    let mut codes: Vec<String> = known.iter().map(|(code, _)| (*code).to_owned()).collect();
+    codes.extend(numbers.iter().map(|number| format!("AADSTS{number}")));
+    let codes = if codes.is_empty() { String::new() } else { format!(" ({})", codes.join(", ")) };
+    let fix = match (known, status) {
+        _ if numbers.contains(&ENTRA_SECRET_EXPIRED) => "the client secret has expired, so create a new one",
+        (Some((_, fix)), _) => fix,
+        (None, 401 | 403) => "check the client's credentials",
+        (None, 404 | 405) => "check the URL",
+        (None, _) => return codes,
+    };
+    format!("{codes}; {fix}")
+}
+
 /// Reads a number of seconds. Some providers send it as a string.
 fn seconds(value: &Value) -> Option<Duration> {
     let seconds: f64 = value.as_f64().or_else(|| value.as_str()?.parse().ok())?;
@@ -124,7 +144,11 @@ mod tests {
     }
 
     fn read(status: u16, body: &str) -> Result<Token, HttpError> {
-        Token::from_response("E", &HttpResponse { status, body: body.to_owned().into() }, now())
+        Token::from_response(
+            "E",
+            &HttpResponse { status, body: body.to_owned().into(), retry_after: Duration::ZERO },
+            now(),
+        )
     }
 
     #[test]
@@ -152,6 +176,19 @@ mod tests {
             (200, r#"{"access_token":"a","expires_in":-1}"#, "a token that has expired", false),
             (200, r#"{"access_token":"a\u0001b=c"}"#, "a token with spaces", false),
             (400, r#"{"error":"invalid_scope"}"#, "status 400 (invalid_scope); check the scope", false),
+            (400, r#"{"error":"invalid_dpop_proof"}"#, "status 400 (invalid_dpop_proof); turn off", false),
+            (
+                400,
+                r#"{"error":"invalid_resource","error_codes":[500011]}"#,
+                "status 400 (invalid_resource, AADSTS500011); check the scope",
+                false,
+            ),
+            (
+                401,
+                r#"{"error":"invalid_client","error_codes":["text",7000222]}"#,
+                "status 401 (invalid_client, AADSTS7000222); the client secret has expired",
+                false,
+            ),
             (503, "", "status 503", true),
         ] {
             let error = read(status, body).unwrap_err();

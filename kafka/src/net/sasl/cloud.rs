@@ -79,7 +79,7 @@ impl CloudProof {
         connection: &Connection,
         scope: &LoginScope,
     ) -> Result<Option<Session>, Error> {
-        let result = match &self.message {
+        let mut result = match &self.message {
             Message::Iam(payload) => send_iam(connection, payload).await,
             Message::Bearer(token) => {
                 Exchange::start(connection, Mechanism::OAuthBearer).await?.bearer(token, &[]).await
@@ -97,6 +97,12 @@ impl CloudProof {
                 CloudLogin::Google(google) => google.report(&scope.dial, result.is_ok()),
             },
             Err(_) => {}
+        }
+        if let (Err(Error::Authentication { address, reason }), CloudLogin::Aws(aws, _)) =
+            (&mut result, &self.login)
+            && let Some(problem) = aws.key_problem(&scope.dial, address)
+        {
+            *reason = format!("{reason}; {problem}");
         }
         result
     }

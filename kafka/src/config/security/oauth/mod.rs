@@ -12,6 +12,7 @@ use std::time::Duration;
 use super::{Keys, TlsSettings};
 use crate::config::ConfigError;
 use crate::config::secret::{Secret, SecretValue};
+use crate::net::http;
 
 pub use assertion::Algorithm;
 pub(crate) use assertion::Assertion;
@@ -29,6 +30,10 @@ const URLENCODE: &str = "sasl.oauthbearer.header.urlencode";
 const ASSERTION_FILE: &str = "sasl.oauthbearer.assertion.file";
 const CA_LOCATION: &str = "https.ca.location";
 const CA_PEM: &str = "https.ca.pem";
+const TIMEOUTS: [&str; 2] = ["sasl.login.connect.timeout.ms", "sasl.login.read.timeout.ms"];
+
+/// The longest time for a token request. No other request for that token starts in the meantime.
+const TIMEOUT_MAX: Duration = Duration::from_secs(120);
 
 const JWT_BEARER: &str = "urn:ietf:params:oauth:grant-type:jwt-bearer";
 
@@ -55,6 +60,7 @@ pub struct OAuthSettings {
     is_jwt_bearer: bool,
     /// True if the client id and the secret are URL-encoded before they are put into the header.
     encodes_header: bool,
+    request_timeout: Duration,
 }
 
 /// The OAUTHBEARER settings as they were resolved for one dial.
@@ -83,6 +89,7 @@ pub(crate) struct TokenRequest {
     pub trust: Option<TlsSettings>,
     pub authorization: Option<Secret>,
     pub form: Vec<(&'static str, Field)>,
+    pub timeout: Duration,
 }
 
 /// A text that is computed each time it is sent.
@@ -121,6 +128,7 @@ impl OAuthSettings {
             assertion: Assertion::from_keys(keys)?.map(Box::new),
             trust: endpoint_trust(keys)?.map(Box::new),
             encodes_header: flag(keys, URLENCODE)?,
+            request_timeout: request_timeout(keys)?,
         })
     }
 
@@ -231,6 +239,21 @@ fn file_url(key: &'static str, url: &str) -> Result<SecretValue, ConfigError> {
 /// Returns the file that a key names as a path or as a `file:` URL.
 fn location(keys: &Keys<'_>, key: &'static str) -> Result<Option<SecretValue>, ConfigError> {
     keys.get(key).map(|path| file_url(key, path.trim())).transpose()
+}
+
+/// Returns the time limit of a token request. Java limits the connect and the read separately, and takes 0 for no
+/// limit. Lockstep has one deadline, which also covers the name lookup, so the keys can only raise it.
+fn request_timeout(keys: &Keys<'_>) -> Result<Duration, ConfigError> {
+    let mut total = Duration::ZERO;
+    for key in TIMEOUTS {
+        total += match keys.keyword(key)?.map(str::parse::<u64>) {
+            None => Duration::ZERO,
+            Some(Ok(0)) => TIMEOUT_MAX,
+            Some(Ok(ms)) => Duration::from_millis(ms),
+            Some(Err(_)) => return Err(ConfigError::new(key, "must be a number of milliseconds")),
+        };
+    }
+    Ok(total.clamp(http::TIMEOUT_DEFAULT, TIMEOUT_MAX))
 }
 
 fn flag(keys: &Keys<'_>, key: &'static str) -> Result<bool, ConfigError> {

@@ -93,8 +93,13 @@ impl Resolved<'_> {
 
     fn request(&self, url: &str) -> Result<TokenRequest, ConfigError> {
         Endpoint::parse(url, false).map_err(|message| ConfigError::new(ENDPOINT, message))?;
-        let mut request =
-            TokenRequest { url: url.to_owned(), trust: self.trust()?, authorization: None, form: Vec::new() };
+        let mut request = TokenRequest {
+            url: url.to_owned(),
+            trust: self.trust()?,
+            authorization: None,
+            form: Vec::new(),
+            timeout: self.settings.request_timeout,
+        };
         let assertion = self.assertion()?;
         if self.settings.is_jwt_bearer {
             let assertion = assertion.ok_or_else(|| {

@@ -31,7 +31,7 @@ impl Fixture {
                 if is_down { Err(HttpError::transient("down")) } else { Ok((number, LIFETIME)) }
             })
         };
-        self.cache.get(&key, Arc::new(fetch)).await
+        self.cache.get(&key, Renewal::new(Arc::new(fetch))).await
     }
 
     async fn get(&self) -> Result<u32, HttpError> {
@@ -83,7 +83,7 @@ async fn the_old_value_serves_while_renewal_fails_and_never_after_it_expires() {
     sleep(Duration::from_secs(2)).await;
     assert_eq!(fixture.get().await, Err(HttpError::transient("down")));
     fixture.endpoint.is_down.store(false, Relaxed);
-    sleep(PAUSE_MAX + RENEWAL_TIMEOUT).await;
+    sleep(PAUSE_MAX + http::TIMEOUT_DEFAULT + RENEWAL_MARGIN).await;
     assert!(fixture.get().await.unwrap() > 1);
 }
 
