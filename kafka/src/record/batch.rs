@@ -153,6 +153,8 @@ impl RawBatch {
         head[0..8].copy_from_slice(&0i64.to_be_bytes());
         head[12..16].copy_from_slice(&(-1i32).to_be_bytes());
         head[21..23].copy_from_slice(&(self.header.attributes & !TRANSACTIONAL_BIT).to_be_bytes());
+        // This differs from the stored field only if the source left that field out.
+        head[35..43].copy_from_slice(&self.header.max_timestamp.to_be_bytes());
         head[43..51].copy_from_slice(&producer_id.to_be_bytes());
         head[51..53].copy_from_slice(&producer_epoch.to_be_bytes());
         head[53..57].copy_from_slice(&base_sequence.to_be_bytes());

@@ -10,6 +10,7 @@ pub mod filler;
 pub mod filler_timestamp;
 pub mod fingerprint;
 pub mod keyless;
+mod max_timestamp;
 mod pad;
 pub(crate) mod piece;
 pub mod records;

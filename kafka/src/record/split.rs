@@ -12,7 +12,7 @@ use crate::record::batch::{self, BatchHeader, CRC_START, HEADER_BYTES, RawBatch}
 use crate::record::pad::Padder;
 pub use crate::record::piece::{AppendPath, Gap, PaddedBatch, Piece};
 use crate::record::reencode::{PIECES_MAX, RecordFilter, reencode_without_keyless};
-use crate::record::{checksum, cleaner_filler, keyless};
+use crate::record::{checksum, cleaner_filler, keyless, max_timestamp};
 
 /// The limit for the gaps in one fetched partition. Filling a gap takes several sequential round trips to the
 /// destination, so more gaps would hold memory for seconds.
@@ -153,6 +153,7 @@ pub fn split_with(
             split.unmirrorable = Some(UnmirrorableBatch::Corrupt { offset: position, reason });
             break;
         }
+        let header = max_timestamp::complete(header, &bytes);
         previous_end = header.next_offset();
         let is_aborted = transactions.advance(&header, &bytes[HEADER_BYTES..]);
         let after_ms = split.newest_ms.replace(header.max_timestamp);
