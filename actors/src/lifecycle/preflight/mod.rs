@@ -14,6 +14,7 @@ pub mod fail_back;
 mod gap_fill;
 mod gap_sample;
 mod plan;
+mod schemas;
 mod tiered;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -162,7 +163,10 @@ pub async fn plan_mirror_with_clients(
     let at_destination = capabilities::Destination::read(destination, known, link).await?;
     let mut plan = MirrorPlan {
         weaker_guarantees: weaker_guarantees(&at_source, &at_destination.capabilities),
-        warnings: tiered::warning(&values(&found), &topic_configs).into_iter().collect(),
+        warnings: tiered::warning(&values(&found), &topic_configs)
+            .into_iter()
+            .chain(schemas::warning(&request.source_topic))
+            .collect(),
         source_topic: request.source_topic.clone(),
         source_topic_id: TopicId(*topic.topic_id.as_bytes()),
         mirror_topic: request.mirror_topic.clone(),

@@ -93,6 +93,9 @@ enum Verb {
     },
     /// Convert mirror topics to ordinary topics immediately, without catching up. Works when the source is
     /// down
+    ///
+    /// Afterwards, stop the clients, change their address, and start them again. A running client whose address
+    /// is moved can skip or double records.
     #[command(after_help = "Examples:\n  lockstep mirror failover orders --link east-west --wait\n  \
                             lockstep mirror failover --pattern '.*' --link east-west --yes --wait=5m")]
     Failover(Stop),
