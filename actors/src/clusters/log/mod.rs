@@ -2,6 +2,7 @@
 
 pub(crate) mod batch_compare;
 pub(crate) mod bisect;
+mod compacted_tail;
 pub(crate) mod error;
 pub(crate) mod idle_tail;
 pub(crate) mod invisible_tail;

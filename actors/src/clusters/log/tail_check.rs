@@ -7,6 +7,7 @@ use catalog::{Fill, MirrorError, ProducerIdentity};
 use kafka::api::fetch::{self, FetchPosition, FetchedPartition, TopicPartition};
 use kafka::api::offsets::LogEnds;
 use kafka::api::producers::ProducerState;
+use kafka::client::Client;
 use kafka::record::batch::{self, BatchHeader, RawBatch};
 use kafka::record::reencode::RecordMismatch;
 use kafka::{Connection, Error};
@@ -14,6 +15,7 @@ use uuid::Uuid;
 
 use crate::clusters::log::batch_compare::compare_batches;
 use crate::clusters::log::bisect::Bisection;
+use crate::clusters::log::compacted_tail;
 use crate::clusters::log::error::TailError;
 use crate::clusters::log::invisible_tail::{has_records, has_visible_record};
 use crate::clusters::sequences;
@@ -206,7 +208,7 @@ pub fn foreign_write(
 /// Checks that the mirror's last batch equals the source's data. A batch that ends below `first`, the first
 /// offset to mirror that the source still has, is not compared.
 pub async fn verify(
-    connection: &Connection,
+    (client, connection): (&Client, &Connection),
     partition: &TopicPartition,
     topic_id: Uuid,
     (source_ends, first): (LogEnds, i64),
@@ -231,13 +233,8 @@ pub async fn verify(
     // The source's log start may be inside a batch whose first records the mirror has. A fetch below the log
     // start fails, but a fetch at the log start returns the whole batch.
     let (start, is_visible) = (source_ends.start_offset, last >= source_ends.start_offset);
-    let records = read_first_batch(connection, partition, topic_id, last.max(start)).await;
-    let records = records.map_err(|e| TailError::Retriable(format!("source: {e}")))?;
-    let Some(source) = batch::at_or_after(&records, last) else {
-        return Err(TailError::Retriable(format!(
-            "source: no batch was returned for offset {last}, although the offset is within the log"
-        )));
-    };
+    let source = source_batch((client, connection), partition, topic_id, start, mirror).await?;
+    let Some(source) = source else { return Ok(()) };
     let found = match compare_batches(mirror, &source) {
         // Only the list of aborted transactions shows whether a transactional record is visible.
         Ok(())
@@ -278,6 +275,33 @@ pub async fn verify(
     );
     let offset = mirror.header.base_offset.max(source.header.base_offset);
     Err(TailError::Mismatch { error: MirrorError::DestinationLogDiverged, offset, message })
+}
+
+/// Reads the source batch with which `mirror` is compared. Returns `None` if compaction has left none.
+async fn source_batch(
+    (client, connection): (&Client, &Connection),
+    partition: &TopicPartition,
+    topic_id: Uuid,
+    log_start: i64,
+    mirror: &RawBatch,
+) -> Result<Option<RawBatch>, TailError> {
+    let failed = |error: Error| TailError::Retriable(format!("source: {error}"));
+    // The source may still have the first records of a batch whose last offset it has removed.
+    let first = has_records(mirror).then_some(mirror.header.base_offset);
+    for offset in std::iter::once(mirror.header.last_offset()).chain(first) {
+        let from = offset.max(log_start);
+        let records = read_first_batch(connection, partition, topic_id, from).await.map_err(failed)?;
+        if let Some(found) = batch::at_or_after(&records, offset) {
+            return Ok(Some(found));
+        }
+        let is_removed = compacted_tail::is_removed_from((client, connection), partition, topic_id, from);
+        if !is_removed.await.map_err(failed)? {
+            return Err(TailError::Retriable(format!(
+                "source: no batch was returned for offset {offset}, although the offset is within the log"
+            )));
+        }
+    }
+    Ok(None)
 }
 
 /// Returns true if the tail check failed on a mirror batch without records, which means that the source has a

@@ -211,7 +211,9 @@ async fn check_tail(
     let source_ends =
         offsets::log_ends(&connection, &at.topic, partition, source_partition.leader_epoch).await?;
     let compared = (source_ends, source_ends.start_offset);
-    let checked = tail_check::verify(&connection, &at, source.topic_id, compared, tail.as_ref()).await;
+    let checked =
+        tail_check::verify((clusters.source(), &connection), &at, source.topic_id, compared, tail.as_ref())
+            .await;
     if let (Err(failure), Some(tail)) = (&checked, &tail)
         && crate::config::topic::is_compacted(&mirror.configs)
         && keyless::explains(failure, &connection, (&at, source.topic_id), tail).await?

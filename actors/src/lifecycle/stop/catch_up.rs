@@ -12,6 +12,9 @@ use tokio::time::Instant;
 /// this time.
 pub const QUIET: Duration = Duration::from_secs(10);
 
+/// The time after which a lag that does not change is explained. It exceeds the waits of a handover.
+const STALLED_AFTER: Duration = Duration::from_secs(60);
+
 /// The maximum number of partitions that a message names.
 const NAMED_MAX: usize = 8;
 
@@ -50,6 +53,8 @@ impl CatchUpProgress {
 pub struct CatchUp {
     /// The source's log end offset of each partition, and the time at which that offset was first observed.
     source_ends: BTreeMap<u32, (i64, Instant)>,
+    /// The log ends of each partition that is behind, and the time at which both were first observed.
+    lagging: BTreeMap<u32, (LogEndPair, Instant)>,
 }
 
 impl CatchUp {
@@ -64,6 +69,7 @@ impl CatchUp {
         received_at: Instant,
         partitions: &BTreeMap<u32, Option<LogEndPair>>,
     ) -> CatchUpProgress {
+        self.record_lags(received_at, partitions);
         let mut unknown = Vec::new();
         let mut behind = Vec::new();
         let mut moving = Vec::new();
@@ -109,6 +115,31 @@ impl CatchUp {
             return CatchUpProgress::Waiting { message, partition };
         }
         CatchUpProgress::Done
+    }
+
+    fn record_lags(&mut self, now: Instant, partitions: &BTreeMap<u32, Option<LogEndPair>>) {
+        let lagging = partitions.iter().filter_map(|(partition, ends)| {
+            let ends = ends.filter(|ends| ends.mirror < ends.source)?;
+            let unchanged = self.lagging.get(partition).filter(|(known, _)| *known == ends);
+            Some((*partition, unchanged.copied().unwrap_or((ends, now))))
+        });
+        self.lagging = lagging.collect();
+    }
+
+    /// Returns the ways to end the promotion of a compacted topic whose lag no longer changes, as the end of a
+    /// message. The promotion cannot skip those offsets, because records that the source withholds look the same.
+    pub fn stall_advice(&self, now: Instant, is_compacted: bool) -> String {
+        let stalled = self.lagging.iter().filter(|(_, (_, since))| *since + STALLED_AFTER <= now);
+        let stalled: Vec<u32> = stalled.map(|(partition, _)| *partition).collect();
+        if stalled.is_empty() || !is_compacted {
+            return String::new();
+        }
+        format!(
+            "; the lag of {} does not change. If a consumer at the source gets no record from the mirror's log end \
+             on, compaction has removed the last offsets, as Redpanda does. In that case, write a tombstone for an \
+             unused key to each such source partition, or end the promotion with 'lockstep mirror failover'",
+            format_partitions(&stalled)
+        )
     }
 }
 
@@ -189,6 +220,21 @@ mod tests {
         update(&mut catch_up, start, &[Some((5, 5))]);
         waits_for(update(&mut catch_up, start + QUIET, &[None]), "partition 0 to be readable");
         waits_for(update(&mut catch_up, start + QUIET * 2, &[Some((5, 5))]), "10 s more");
+    }
+
+    #[test]
+    fn only_an_unchanged_lag_of_a_compacted_topic_gets_advice() {
+        let (start, mut catch_up) = (Instant::now(), CatchUp::default());
+        update(&mut catch_up, start, &[Some((4, 5)), Some((1, 5)), Some((5, 5)), Some((4, 5))]);
+        assert_eq!(catch_up.stall_advice(start + QUIET, true), "");
+        let later = start + STALLED_AFTER;
+        waits_for(
+            update(&mut catch_up, later, &[Some((4, 5)), Some((2, 5)), Some((5, 5)), Some((4, 6))]),
+            "to catch up",
+        );
+        let advice = catch_up.stall_advice(later, true);
+        assert!(advice.contains("of partition 0 does") && advice.contains("mirror failover"), "{advice}");
+        assert_eq!(catch_up.stall_advice(later, false), "");
     }
 
     #[test]

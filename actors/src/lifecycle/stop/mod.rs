@@ -119,7 +119,9 @@ impl StopJob {
                 Ok(reading) => match state.update(reading.requested_at, Instant::now(), &reading.ends) {
                     CatchUpProgress::Waiting { message, partition } => {
                         let writers = source_producers.describe(&self.clusters, &mirror, partition).await;
-                        CatchUpProgress::Waiting { message: message + writers, partition }
+                        let is_compacted = crate::config::topic::is_compacted(&mirror.configs);
+                        let advice = state.stall_advice(Instant::now(), is_compacted);
+                        CatchUpProgress::Waiting { message: message + writers + &advice, partition }
                     }
                     CatchUpProgress::Done => match self.confirm(&mirror, &reading, &mut state).await {
                         CatchUpProgress::Done => self.check_group_sync(),

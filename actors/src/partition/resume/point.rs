@@ -357,7 +357,7 @@ async fn compare(
         for batch in [tail, records.as_ref()].into_iter().flatten().filter(|_| !has_only_prefix) {
             let offsets = (source_ends, first_batch);
             let checked = tail_check::verify(
-                &source.connection,
+                (clusters.source(), &source.connection),
                 &context.source,
                 source.topic_id,
                 offsets,

@@ -174,7 +174,9 @@ impl FetcherTask {
         }
         let text = Arc::from(format!(
             "source broker {} returned none of the records that it has, so Lockstep has reduced its fetches to {} KiB; \
-             if the records are in remote storage, raise remote.fetch.max.wait.ms at the source",
+             if the records are in remote storage, raise remote.fetch.max.wait.ms at the source; if the topic is \
+             compacted, the source may have removed its last offsets, as Redpanda does, and the next record that is \
+             written to the source partition ends the wait",
             self.connection.address(),
             self.empty_reads.bytes_max().unwrap_or_default() / 1024
         ));

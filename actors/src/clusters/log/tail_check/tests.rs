@@ -101,7 +101,7 @@ async fn a_tail_below_the_log_start_is_compared_with_the_batch_that_spans_it() {
     let run_check = async |has_keys, high_watermark, end_offset| {
         let (mirror, ends) =
             (filler_batch(0, 2, has_keys), LogEnds { start_offset: 5, high_watermark, end_offset });
-        verify(&connection, &partition, topic_id, (ends, 0), Some(&mirror)).await
+        verify((&client, &connection), &partition, topic_id, (ends, 0), Some(&mirror)).await
     };
     run_check(false, 10, 10).await.expect("the batch's first two records");
     assert!(matches!(run_check(true, 10, 10).await, Err(TailError::Mismatch { offset: 0, .. })));
@@ -111,6 +111,62 @@ async fn a_tail_below_the_log_start_is_compared_with_the_batch_that_spans_it() {
     assert_eq!((error, offset), (MirrorError::UnexpectedTruncation, 1));
     let unreplicated = run_check(false, 1, 10).await;
     assert!(matches!(unreplicated, Err(TailError::Retriable(_))), "{unreplicated:?}");
+}
+
+/// Checks `mirror` against a source with the offsets 0 to 29, which returns nothing for a fetch at `hidden`.
+async fn verify_with_hidden(
+    policy: &str,
+    hidden: std::ops::Range<i64>,
+    mirror: RawBatch,
+) -> Result<(), TailError> {
+    use kafka_protocol::messages::{FetchRequest, FetchResponse};
+
+    let settings = |endpoints| broker::Settings::new("east", endpoints, 7);
+    let ip = std::net::Ipv4Addr::LOCALHOST.into();
+    let east = broker::TcpCluster::listen(ip, &[0], settings, broker::system_clock()).await.expect("ports");
+    let topic_id = east.cluster.with(|state| {
+        let mut configs = broker::TopicConfigs::default();
+        let rules = configs.rules();
+        configs.set("cleanup.policy", policy).expect("a policy");
+        state.create_topic("orders", 1, 1, configs);
+        let log = &mut state.partition_mut("orders", 0).expect("created").log;
+        for offset in [0, 10, 20] {
+            let ten = filler_batch(offset, 10, false).rewrite_header(-1, -1, -1);
+            log.append(&[ten.head, ten.payload].concat(), &rules, 0, 1).expect("appended");
+        }
+        state.topic("orders").expect("created").id
+    });
+    east.cluster.interceptors().add(move |_: &broker::Caller, request: &FetchRequest| {
+        if !hidden.contains(&request.topics[0].partitions[0].fetch_offset) {
+            return broker::Fault::Pass;
+        }
+        broker::Fault::ApplyThenAnswer(Box::new(|mut response: FetchResponse| {
+            response.responses[0].partitions[0].records = Some(Bytes::new());
+            response
+        }))
+    });
+    let configs = [("bootstrap.servers".to_owned(), east.bootstrap.clone())].into();
+    let client = Client::new(ClientConfig::from_configs(&configs).expect("configs"), Arc::new(TcpDial));
+    let connection = client.control(1).await.expect("a connection");
+    let partition = TopicPartition { topic: "orders".into(), partition: 0 };
+    let ends = LogEnds { start_offset: 0, high_watermark: 30, end_offset: 30 };
+    verify((&client, &connection), &partition, topic_id, (ends, 0), Some(&mirror)).await
+}
+
+#[tokio::test]
+async fn a_compacted_source_whose_last_offsets_are_gone_is_compared_as_far_as_it_has_records() {
+    verify_with_hidden("compact", 20..30, filler_batch(20, 10, false)).await.expect("nothing to compare");
+    verify_with_hidden("compact", 20..30, filler_batch(10, 20, false)).await.expect("equal first records");
+    let differs = verify_with_hidden("compact", 20..30, filler_batch(10, 20, true)).await;
+    assert!(matches!(differs, Err(TailError::Mismatch { offset: 10, .. })), "{differs:?}");
+}
+
+#[tokio::test]
+async fn an_empty_response_proves_nothing_without_compaction_or_before_a_later_batch() {
+    for (policy, hidden) in [("delete", 10..30), ("compact", 10..20)] {
+        let checked = verify_with_hidden(policy, hidden, filler_batch(10, 10, false)).await;
+        assert!(matches!(checked, Err(TailError::Retriable(_))), "{policy}: {checked:?}");
+    }
 }
 
 fn failure(first: i64, end_offset: i64, last_sequence: Option<i32>) -> (i64, String) {
