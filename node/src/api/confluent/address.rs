@@ -10,7 +10,7 @@ use axum::response::Response;
 use catalog::Cluster;
 use serde::Deserialize;
 
-use super::rows::Statuses;
+use super::rows::{PROVIDER_AGENT, Statuses};
 use crate::api::auth::Peer;
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::extract::ApiPath;
@@ -27,6 +27,7 @@ struct AddressPath {
 pub struct Address {
     pub cluster: Arc<Cluster>,
     pub statuses: Statuses,
+    pub is_terraform: bool,
     /// The scheme and the host. It is empty if the request names no host.
     origin: String,
     path: String,
@@ -43,9 +44,10 @@ impl<S: Send + Sync> FromRequestParts<S> for Address {
     async fn from_request_parts(parts: &mut Parts, state: &S) -> ApiResult<Self> {
         let applied = Api::from_request_parts(parts, state).await?.catalog();
         let ApiPath(path) = ApiPath::<AddressPath>::from_request_parts(parts, state).await?;
-        let cluster = find_cluster(&applied.catalog, &path.cluster)?.clone();
+        // Neither error is a 404, which Terraform takes for a deleted resource and removes from its state.
+        let cluster = find_cluster(&applied.catalog, &path.cluster);
+        let cluster = cluster.map_err(|error| ApiError::invalid("path", error.message))?.clone();
         if let Some(other) = path.cluster_id.filter(|id| *id != *cluster.cluster_id && *id != *cluster.name) {
-            // Terraform takes a 404 for a deleted resource, and would remove it from its state.
             let message = format!(
                 "path: this address serves cluster '{}', whose Kafka cluster id is '{}', not '{other}'; correct \
                  the id or the address",
@@ -56,9 +58,11 @@ impl<S: Send + Sync> FromRequestParts<S> for Address {
         let text = |name: header::HeaderName| parts.headers.get(name).and_then(|value| value.to_str().ok());
         let scheme =
             if parts.extensions.get::<Peer>().is_some_and(|peer| peer.tls) { "https" } else { "http" };
+        let user_agent = text(header::USER_AGENT).unwrap_or_default();
         Ok(Self {
             cluster,
-            statuses: Statuses::of_client(text(header::USER_AGENT).unwrap_or_default()),
+            statuses: Statuses::of_client(user_agent),
+            is_terraform: user_agent.contains(PROVIDER_AGENT),
             origin: text(header::HOST).map(|host| format!("{scheme}://{host}")).unwrap_or_default(),
             path: parts.uri.path().to_owned(),
         })

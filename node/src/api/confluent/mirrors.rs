@@ -1,27 +1,57 @@
 //! Mirror topics and the actions on them.
 
 use axum::Json;
-use axum::http::{StatusCode, Uri};
+use axum::http::{HeaderMap, StatusCode, Uri};
 use catalog::{Link, MirrorTopic};
 use serde::Deserialize;
 
 use super::address::Address;
 use super::rows::{ActionResult, Lag, Mirror};
-use crate::api::error::ApiResult;
+use crate::api::error::{ApiError, ApiResult};
 use crate::api::extract::{ApiJson, ApiPath, ApiQuery, LinkPath, MirrorPath};
 use crate::api::routes::fail_back::{self, FailBackQuery};
+use crate::api::routes::link_configs::warning_headers;
 use crate::api::routes::mirror_actions::{self, ActionQuery, PromoteQuery};
 use crate::api::routes::mirrors;
 use crate::api::types::{AlterMirrorRow, AlterMirrors, CreateMirror, Page, Resource};
-use crate::api::{Api, views};
+use crate::api::{Api, find_link, views};
 
 pub async fn create(
     api: Api,
-    path: ApiPath<LinkPath>,
-    query: ApiQuery<mirrors::CreateQuery>,
-    body: ApiJson<CreateMirror>,
-) -> ApiResult<StatusCode> {
-    mirrors::create(api, path, query, body).await.map(|_| StatusCode::NO_CONTENT)
+    address: Address,
+    ApiPath(path): ApiPath<LinkPath>,
+    ApiQuery(query): ApiQuery<mirrors::CreateQuery>,
+    ApiJson(body): ApiJson<CreateMirror>,
+) -> ApiResult<(StatusCode, HeaderMap)> {
+    if address.is_terraform {
+        require_prefixed_name(find_link(&api.catalog().catalog, &path.cluster, &path.link)?, &body)?;
+    }
+    let (_, warnings) = mirrors::create_mirror(api, path, query, body).await?;
+    Ok((StatusCode::NO_CONTENT, warning_headers(&warnings)))
+}
+
+/// Without `mirror_topic_name`, the provider reads the mirror back under the source's name. With a prefix, its
+/// apply would fail and leave the mirror behind.
+fn require_prefixed_name(link: &Link, body: &CreateMirror) -> ApiResult<()> {
+    if body.mirror_topic_name.is_some() || link.prefix().is_empty() {
+        return Ok(());
+    }
+    let (key, name) = (Link::PREFIX_KEY, link.mirror_name(&body.source_topic_name));
+    let message =
+        format!("Terraform needs this field, because link '{}' has a {key}; set it to '{name}'", link.name);
+    Err(ApiError::invalid("mirror_topic_name", message))
+}
+
+/// Turns the first refused topic into an error. The provider acts on one topic and ignores the rows, so it would poll
+/// for five minutes and name no cause. The status is never 404, which means a deleted resource to the provider.
+fn require_accepted(results: &[Resource<AlterMirrorRow>]) -> ApiResult<()> {
+    let Some((row, code)) = results.iter().find_map(|row| Some((&row.body, row.body.error_code?))) else {
+        return Ok(());
+    };
+    let mut error =
+        ApiError::invalid(&row.mirror_topic_name, row.error_message.as_deref().unwrap_or_default());
+    error.code = code;
+    Err(error)
 }
 
 #[derive(Deserialize)]
@@ -69,6 +99,9 @@ macro_rules! actions {
         ) -> ApiResult<Json<Page<ActionResult>>> {
             let link = path.0.link.clone();
             let Json(page) = $module::$name(api.clone(), uri, path, query, body).await?;
+            if address.is_terraform {
+                require_accepted(&page.data)?;
+            }
             Ok(Json(with_lags(&api, &address, &link, page.data).await))
         }
     )*};

@@ -14,8 +14,13 @@ use crate::api::types::{
 /// Confluent's clients read null as 0, and expect this value for a number that is not known.
 const UNKNOWN: i64 = -1;
 
-/// The parts of a `User-Agent` that indicate the Terraform provider, or a Go SDK of an unknown version.
-const GO_CLIENTS: [&str; 3] = ["terraform-provider-confluent", "OpenAPI-Generator", "Go-http-client"];
+/// The part of a `User-Agent` that indicates the Terraform provider.
+pub const PROVIDER_AGENT: &str = "terraform-provider-confluent";
+
+/// Returns true for the default `User-Agent` of the provider's SDK, `OpenAPI-Generator/VERSION/go`.
+fn is_go_sdk(user_agent: &str) -> bool {
+    user_agent.split(' ').any(|product| product.starts_with("OpenAPI-Generator/") && product.ends_with("/go"))
+}
 
 /// The mirror statuses that a client can decode. Any other word makes it reject the whole response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,7 +32,7 @@ pub enum Statuses {
 
 impl Statuses {
     pub fn of_client(user_agent: &str) -> Self {
-        if GO_CLIENTS.iter().any(|client| user_agent.contains(client)) { Self::Five } else { Self::All }
+        if user_agent.contains(PROVIDER_AGENT) || is_go_sdk(user_agent) { Self::Five } else { Self::All }
     }
 
     /// Returns the status to show. A mirror that resumes automatically counts as ACTIVE, also because Terraform
@@ -164,6 +169,16 @@ mod tests {
             "ACTIVE PAUSED PAUSED FAILED ACTIVE PENDING_STOPPED STOPPED FAILED ACTIVE ACTIVE ACTIVE ACTIVE";
         assert_eq!(shown, expected);
         assert_eq!(STATUSES.map(|status| Statuses::All.show(status)), STATUSES);
+    }
+
+    #[test]
+    fn only_the_provider_and_its_sdk_get_the_reduced_statuses() {
+        for agent in ["Terraform/1.9 terraform-provider-confluent/2.0", "OpenAPI-Generator/1.0.0/go"] {
+            assert_eq!(Statuses::of_client(agent), Statuses::Five, "{agent}");
+        }
+        for agent in ["Go-http-client/1.1", "OpenAPI-Generator/1.0.0/python", "curl/8", ""] {
+            assert_eq!(Statuses::of_client(agent), Statuses::All, "{agent}");
+        }
     }
 
     #[test]

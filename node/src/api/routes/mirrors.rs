@@ -57,10 +57,20 @@ pub struct CreateQuery {
 )]
 pub async fn create(
     api: Api,
-    ApiPath(LinkPath { cluster, link }): ApiPath<LinkPath>,
+    ApiPath(path): ApiPath<LinkPath>,
     ApiQuery(query): ApiQuery<CreateQuery>,
     ApiJson(body): ApiJson<CreateMirror>,
 ) -> ApiResult<Response> {
+    create_mirror(api, path, query, body).await.map(|(response, _)| response)
+}
+
+/// Creates or plans a mirror topic. Returns the response, and its warnings for a caller that sends no body.
+pub async fn create_mirror(
+    api: Api,
+    LinkPath { cluster, link }: LinkPath,
+    query: CreateQuery,
+    body: CreateMirror,
+) -> ApiResult<(Response, Vec<String>)> {
     let applied = api.catalog();
     let link = find_link(&applied.catalog, &cluster, &link)?;
     let request = read_request(link, body, query.validate_only)?;
@@ -69,24 +79,24 @@ pub async fn create(
     api.dry_run(&applied.catalog, Action::CreateMirror(draft(link, &request)))?;
     api.preflight.prepare_destination(&api.consensus, link, api.clock.now_ms()).await?;
     let plan = api.preflight.plan(&api.catalog().catalog, link, &request).await?;
+    let warnings = plan.warnings.clone();
     if query.validate_only {
         api.dry_run(&applied.catalog, plan.clone().into_action(link))?;
-        return Ok(Json(plan_body(link, plan)).into_response());
+        return Ok((Json(plan_body(link, plan)).into_response(), warnings));
     }
     let key = link.key(&plan.mirror_topic.as_str().into());
     let estimated_gaps = plan.gaps.map(|gaps| views::gaps::estimated(link, &plan.topic_configs, gaps));
-    let warnings = plan.warnings.clone();
     api.submit(plan.into_action(link), false).await?;
     let applied = api.catalog();
     match applied.catalog.links.get(&key.link).zip(applied.catalog.mirror(&key)) {
         Some((link, mirror)) => {
             let mut created = row(&api, &applied.catalog, link, mirror).await;
             created.body.estimated_gaps = estimated_gaps;
-            created.body.warnings = warnings;
-            Ok((StatusCode::CREATED, Json(created)).into_response())
+            created.body.warnings.clone_from(&warnings);
+            Ok(((StatusCode::CREATED, Json(created)).into_response(), warnings))
         }
         // Another request deleted the mirror right after it was created.
-        None => Ok(StatusCode::NO_CONTENT.into_response()),
+        None => Ok((StatusCode::NO_CONTENT.into_response(), warnings)),
     }
 }
 

@@ -20,6 +20,11 @@ impl TestNode {
         self.send(request.header("host", "node:7780").body(Body::empty())).await
     }
 
+    async fn post_as_terraform(&self, path: &str, body: &Value) -> Reply {
+        let request = Request::post(path).header("user-agent", "terraform-provider-confluent/2.0");
+        self.send(request.header("content-type", "application/json").body(body.to_string().into())).await
+    }
+
     /// Returns the value and the source of a config.
     async fn config(&self, link: &str, name: &str) -> (Value, Value) {
         let mut row = self.get(&format!("{link}/configs/{name}")).await.body;
@@ -40,7 +45,10 @@ async fn an_address_serves_only_its_cluster() {
         let reply = node.delete(&format!("/confluent/west/kafka/v3/clusters/{other}/topics/orders")).await;
         assert!(reply.status == 400 && reply.error().2.contains("serves cluster 'west'"), "{reply:?}");
     }
-    assert_eq!(node.get("/confluent/-/kafka/v3/clusters/-/links").await.status, 404);
+    for unknown in ["-", "north"] {
+        let reply = node.get(&format!("/confluent/{unknown}/kafka/v3/clusters/{unknown}/links")).await;
+        assert!(reply.status == 400 && reply.error().2.contains("is not registered"), "{reply:?}");
+    }
     assert_eq!(node.link().mirrors.len(), 1);
 }
 
@@ -192,4 +200,45 @@ async fn the_root_accepts_the_fields_of_their_requests() {
     let row = node.put(&format!("{LINKS}/east-west/configs:alter"), change).await.body["data"][0].take();
     assert_eq!((&row["value"], &row["is_default"]), (&json!("2000"), &json!(false)));
     assert!(node.link().configs.is_empty());
+}
+
+#[tokio::test]
+async fn the_warnings_about_a_new_mirror_are_headers() {
+    let node = TestNode::with_mirror().await;
+    for validate_only in [true, false] {
+        let path = format!("{WEST}/links/east-west/mirrors?validate_only={validate_only}");
+        let reply = node.post_as_terraform(&path, &json!({"source_topic_name": "tiered"})).await;
+        assert!(reply.status == 204 && reply.headers["warning"] == "299 - \"it is tiered\"", "{reply:?}");
+    }
+}
+
+#[tokio::test]
+async fn terraform_must_name_a_mirror_with_a_prefix() {
+    let node = TestNode::with_mirror().await;
+    let link =
+        json!({"source_cluster_id": "id-west", "configs": entries(&[("cluster.link.prefix", "west.")])});
+    assert_eq!(node.post(&format!("{EAST}/links?link_name=back"), link).await.status, 204);
+    let path = format!("{EAST}/links/back/mirrors");
+    let refused = node.post_as_terraform(&path, &json!({"source_topic_name": "a"})).await;
+    assert_eq!(refused.status, 400);
+    let message = refused.error().2;
+    assert!(message.starts_with("mirror_topic_name: ") && message.ends_with("'west.a'"), "{message}");
+    let named = json!({"source_topic_name": "a", "mirror_topic_name": "west.a"});
+    assert_eq!(node.post_as_terraform(&path, &named).await.status, 204);
+    assert_eq!(node.post(&path, json!({"source_topic_name": "b"})).await.status, 204, "another client");
+}
+
+#[tokio::test]
+async fn terraform_gets_a_refused_action_as_an_error_status() {
+    let node = TestNode::with_mirror().await;
+    let path = format!("{WEST}/links/east-west/mirrors:promote");
+    for topic in ["orders", "unknown"] {
+        let body = json!({"mirror_topic_names": [topic]});
+        let refused = node.post_as_terraform(&path, &body).await;
+        let row = node.post(&path, body).await.body["data"][0].take();
+        assert_eq!((refused.status, &refused.body["error_code"]), (400, &row["error_code"]));
+        assert!(refused.error().2.ends_with(row["error_message"].as_str().unwrap()), "{refused:?}");
+    }
+    node.add_running("running").await;
+    assert_eq!(node.post_as_terraform(&path, &json!({"mirror_topic_names": ["running"]})).await.status, 200);
 }

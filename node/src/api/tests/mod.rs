@@ -128,6 +128,9 @@ impl Preflight for FakeClusters {
                     topic_configs: BTreeMap::from([("compression.type".into(), "producer".into())]),
                     source_logs: [(0, 10, 0), (5, 25, 5)].map(log).into(),
                     markers_max: 1_000_000,
+                    warnings: Vec::from_iter(
+                        (request.source_topic == "tiered").then(|| "it is tiered".into()),
+                    ),
                     ..MirrorPlan::default()
                 }),
             }
