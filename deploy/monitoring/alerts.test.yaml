@@ -150,6 +150,26 @@ tests:
               runbook_url: docs/operations/runbook.md#locksteprecordslosttoretention
       - {alertname: LockstepRecordsLostToRetention, eval_time: 26m}
 
+  # A target with an old loss gets other labels after 30 minutes. After 60, a new node reports a smaller, new loss.
+  - interval: 1m
+    input_series:
+      - series: lockstep_retention_gap_records_total{job="old",instance="a",link="east-west",cluster="west",topic="orders"}
+        values: 7x29
+      - series: lockstep_retention_gap_records_total{job="lockstep",instance="renamed",link="east-west",cluster="west",topic="orders"}
+        values: _x30 7x60
+      - series: lockstep_retention_gap_records_total{job="lockstep",instance="b",link="east-west",cluster="west",topic="orders"}
+        values: _x60 3x30
+    alert_rule_test:
+      - {alertname: LockstepRecordsLostToRetention, eval_time: 31m}
+      - {alertname: LockstepRecordsLostToRetention, eval_time: 40m}
+      - alertname: LockstepRecordsLostToRetention
+        eval_time: 61m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: lockstep, link: east-west, cluster: west, topic: orders}
+            exp_annotations:
+              summary: The source of orders on link east-west deleted records before they were mirrored.
+              runbook_url: docs/operations/runbook.md#locksteprecordslosttoretention
+
   - interval: 1m
     input_series:
       - series: lockstep_mirror_deleted_early_offsets{job="lockstep",instance="a",link="east-west",cluster="west",topic="orders"}

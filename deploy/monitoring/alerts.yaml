@@ -84,12 +84,19 @@ groups:
           summary: A partition of {{ $labels.topic }} on link {{ $labels.link }} makes no progress.
           runbook_url: docs/operations/runbook.md#lockstepmirrorstalled
 
-      # The second term covers a counter that is above 0 at its first scrape.
+      # The second term covers a counter that is above 0 at its first scrape. A change of a target's labels also
+      # starts a new series, so a value that the same topic already had is not reported again.
       - alert: LockstepRecordsLostToRetention
         expr: |
           sum by (job, link, cluster, topic) (
             increase(lockstep_retention_gap_records_total[15m]) > 0
-            or (lockstep_retention_gap_records_total > 0 unless lockstep_retention_gap_records_total offset 15m)
+            or (
+              count_values by (job, link, cluster, topic) (
+                "lost", lockstep_retention_gap_records_total > 0 unless lockstep_retention_gap_records_total offset 15m
+              )
+              unless on (link, cluster, topic, lost)
+              count_values by (link, cluster, topic) ("lost", lockstep_retention_gap_records_total offset 15m)
+            )
           )
         labels:
           severity: critical
