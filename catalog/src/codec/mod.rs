@@ -17,7 +17,7 @@
 //! 1. Record a snapshot from the released commit in `tests/it/recorded`, with every field in use.
 //! 2. Copy the model types that gain fields into `released`, with conversions in both directions. Add the
 //!    format to `released::decode` and `released::encode`, and pin the other new types in `released::shared`.
-//! 3. Raise `released::VERSION`, which also raises [`CATALOG_VERSION`].
+//! 3. Raise `released::VERSION`, which also raises [`CATALOG_VERSION`], and set `released::LEVEL`.
 //!
 //! # Adding a field
 //!
@@ -90,8 +90,8 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     }
 }
 
-/// Encodes the catalog in the oldest format that can represent its contents, so that older builds can read it
-/// during a rolling upgrade.
+/// Encodes the catalog. While a member runs a released build, this uses the oldest format that can represent the
+/// contents, so that the member can read it. A fully upgraded fleet uses [`CATALOG_VERSION`].
 pub fn encode_catalog(catalog: &Catalog) -> Vec<u8> {
     released::encode(catalog).unwrap_or_else(|| encode_as(CATALOG_VERSION, catalog))
 }

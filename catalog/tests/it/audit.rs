@@ -128,12 +128,12 @@ fn a_note_is_recorded_only_if_its_action_is_accepted() {
 
 #[test]
 fn a_mirrors_own_history_has_the_key() {
-    let mut catalog = with_link(fleet::LEVEL);
+    let mut catalog = with_link(18);
     request(&mut catalog, None, Action::CreateMirror(new_mirror("orders", 1)));
     let history = &catalog.mirror(&key("orders")).expect("the mirror").history;
     assert!(matches!(&history[0].initiator, Initiator::Key { name, .. } if &**name == "ada"));
     let bytes = codec::encode_catalog(&catalog);
-    assert_eq!(bytes[0], codec::CATALOG_VERSION, "a released build must not try to read the key");
+    assert_eq!(bytes[0], 16, "a build of level 17 must not try to read the key");
     assert_eq!(codec::decode_catalog(&bytes).expect("readable"), catalog);
 }
 
@@ -187,7 +187,7 @@ fn a_fleet_with_an_older_member_records_only_what_that_member_records() {
     request(&mut catalog, None, Action::CreateMirror(new_mirror("orders", 1)));
     let newest = catalog.events.newest.back().expect("an event");
     assert_eq!(newest.initiator, Initiator::Operator { via_node: Some("n".into()) });
-    assert!(codec::encode_catalog(&catalog)[0] < codec::CATALOG_VERSION);
+    assert!(codec::encode_catalog(&catalog)[0] <= 15);
     for action in [refusals(None, "/a", 1), Action::RecordChange(Change::SecretKeyRotated)] {
         assert!(catalog.may_propose(&action).is_err(), "{action:?}");
     }

@@ -16,6 +16,7 @@ mod placement;
 mod positions;
 mod recorded;
 mod relays;
+mod risks;
 mod secret_keys;
 mod support;
 mod voters;

@@ -2,26 +2,31 @@
 //!
 //! - [`records`]: copies of the model types that gain fields, as formats 4 to 15 lay them out.
 //! - [`snapshot`]: formats 4 to 15, and their conversion from and to a [`Catalog`].
+//! - [`format_16`]: format 16, and its conversion from and to a [`Catalog`].
 //! - [`early`]: formats 1 to 3, which are only read.
 //! - [`shared`]: the types that released builds and this build have in common, with their fields pinned.
 //!
-//! No code here names a field that was added after the release. Decoding gives such a field its default
+//! No code here names a field that was added after the last release. Decoding gives such a field its default
 //! value, and [`encode`] detects that the field is in use.
 
 // A `..Default::default()` tail stands for the fields that a model type gains after the release.
 #![allow(clippy::needless_update)]
 
 mod early;
+pub(super) mod format_16;
 mod records;
 mod shared;
 pub(super) mod snapshot;
 
-use super::{CodecError, decode_body};
+use super::{CodecError, decode_body, encode_as};
 use crate::model::Catalog;
 use snapshot::Snapshot;
 
 /// The newest catalog format that a released build reads.
-pub(super) const VERSION: u8 = 15;
+pub(super) const VERSION: u8 = 16;
+
+/// The highest command level of a released build.
+pub(super) const LEVEL: u32 = 18;
 
 /// Decodes a catalog of a format from 1 to [`VERSION`].
 pub(super) fn decode(version: u8, body: &[u8]) -> Result<Catalog, CodecError> {
@@ -29,15 +34,34 @@ pub(super) fn decode(version: u8, body: &[u8]) -> Result<Catalog, CodecError> {
         1 => decode_body::<early::CatalogV1>(body)?.into(),
         2 => decode_body::<early::CatalogV2>(body)?.into(),
         3 => decode_body::<early::CatalogV3>(body)?.into(),
+        16 => return decode_body::<format_16::Catalog>(body).map(Catalog::from),
         _ => Snapshot::decode(version, body)?,
     };
     Ok(snapshot.into())
 }
 
 /// Encodes the catalog in the oldest released format that holds all of it. Returns `None` if converting the
-/// catalog to the released layout and back changes it.
+/// catalog to each released layout and back changes it, or if every member is newer than the last release.
+///
+/// The conversion cannot detect a new enum variant, because the released layouts share their enums with the
+/// model. Such a variant occurs only above [`LEVEL`], where the fleet admits no released build. That build must
+/// then report a newer format, and not a damaged snapshot.
 pub(super) fn encode(catalog: &Catalog) -> Option<Vec<u8>> {
+    // A catalog without members reports the level of this build.
+    if !catalog.nodes.is_empty() && catalog.level() > LEVEL {
+        return None;
+    }
+    encode_up_to_15(catalog).or_else(|| encode_16(catalog))
+}
+
+fn encode_up_to_15(catalog: &Catalog) -> Option<Vec<u8>> {
     let snapshot = Snapshot::from(catalog);
     let bytes = snapshot.encode(snapshot.oldest_version());
     (Catalog::from(snapshot) == *catalog).then_some(bytes)
+}
+
+fn encode_16(catalog: &Catalog) -> Option<Vec<u8>> {
+    let frozen = format_16::Catalog::from(catalog);
+    let bytes = encode_as(16, &frozen);
+    (Catalog::from(frozen) == *catalog).then_some(bytes)
 }

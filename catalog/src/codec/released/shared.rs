@@ -3,15 +3,18 @@
 //! If the compiler reports an error in this file, a change would alter released bytes. Do not edit the lists
 //! to match, except for a rename. [`crate::codec`] describes where the new field can go instead.
 //!
-//! The tests in `tests/it/recorded` pin the order of these fields, and the variants of every enum.
+//! The tests in `tests/it/recorded` pin the order of these fields, and the variants of every enum. They also
+//! pin the types of [`crate::positions`] that have private fields.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use crate::acls::{AclBinding, AclChange, AclRecord, AclState};
 use crate::adoption::ExistingTopicState;
+use crate::audit::{AuditTrail, ConfigNames, RefusedAttempts, RefusedRequest};
+use crate::capabilities::{Capabilities, Capability, Support};
 use crate::command::{
-    Action, Command, LagSamples, Move, NewLink, NewMirror, NodeDescription, ReleasedPartition,
+    Action, Command, LagSamples, Move, NewLink, NewMirror, NodeDescription, ObservedEnd, ReleasedPartition,
 };
 use crate::events::{
     Event, EventKind, Events, Initiator, LinkName, LinkReport, LinkState, StatusChange, Transition,
@@ -19,12 +22,19 @@ use crate::events::{
 };
 use crate::fail_back::{FailBack, FailbackMode};
 use crate::fill::{Fill, FillIdentity};
+use crate::fillers::Fillers;
 use crate::fleet::{Authority, FleetId, JoinToken, PartitionKey};
 use crate::model::{
-    Assignment, Divergence, Failure, LinkId, LostOffsets, MirrorError, MirrorKey, MirrorStatus,
-    MissedDeletions, NodeId, Prefix, ProducerIdentity, TopicId, WatermarkSample,
+    Assignment, Divergence, EarlyDeletion, Failure, KeylessRecords, LinkId, LostOffsets, MirrorError,
+    MirrorKey, MirrorStatus, MissedDeletions, NodeId, Prefix, ProducerIdentity, SourceObservation, TopicId,
+    WatermarkSample,
 };
+use crate::positions::{Fingerprint, PositionUpdate, SavedPosition};
+use crate::relays::{Relay, RelayKeys, Relays};
+use crate::replaced_configs::ReplacedConfig;
+use crate::secret_keys::SecretKey;
 use crate::stop::{StopKind, StoppedPartition};
+use crate::writers::{FenceDecision, StopAcknowledgement, Writer, Writers};
 
 /// Fails to compile unless each struct has exactly the listed fields, with the listed types.
 macro_rules! pin {
@@ -45,15 +55,26 @@ pin! {
     }
     AclChange { acl: AclBinding, expected: Option<AclState>, state: Option<AclState> }
     Authority { certificate: Arc<[u8]>, key: Arc<[u8]> }
+    Capabilities {
+        request_versions: BTreeMap<i16, (i16, i16)>, looks_like_apache_kafka: bool, tried_at_ms: Option<i64>,
+        support: BTreeMap<Capability, Support>, abandoned_trial: Option<String>
+    }
     Command { at_ms: i64, action: Action }
+    ConfigNames { names: Vec<Arc<str>>, more: u64 }
+    EarlyDeletion { from: i64, to: i64 }
     FailBack {
         stopped: MirrorKey, producer: Option<ProducerIdentity>, mode: FailbackMode, topic_id: TopicId,
         ends: Vec<i64>, mirror: NewMirror, is_paused: bool
     }
     Failure { error: MirrorError, offset: i64, message: String, at_ms: i64 }
     FillIdentity { producer_id: i64, producer_epoch: i16 }
+    Fillers {
+        from: i64, to: Option<i64>, leader: i32, leader_from: i64, since_ms: i64, cleaned_at_ms: Option<i64>,
+        obstacle: Option<Arc<str>>
+    }
     JoinToken { secret: Arc<[u8]>, expires_ms: i64, used_by: Option<NodeId> }
     LagSamples { key: PartitionKey, assignment_epoch: u64, samples: Arc<[WatermarkSample]> }
+    LinkName { name: Arc<str>, destination: Arc<str> }
     LinkReport { state: LinkState, error: Arc<str>, message: Arc<str> }
     MirrorKey { link: LinkId, topic: Arc<str> }
     MissedDeletions { offset: i64, behind_ms: i64, delete_retention_ms: i64, at_ms: i64 }
@@ -67,28 +88,48 @@ pin! {
         replication_factor: Option<i16>, configs: BTreeMap<String, String>
     }
     NodeDescription { name: Arc<str>, address: Option<Arc<str>>, level: u32, version: Arc<str> }
+    ObservedEnd { key: PartitionKey, assignment_epoch: u64, seen: Option<SourceObservation> }
     PartitionKey { mirror: MirrorKey, partition: u32 }
+    PositionUpdate {
+        topic: Arc<str>, producer: ProducerIdentity, assignment_epoch: Option<u64>, group: Arc<str>,
+        partition: i32, fingerprint: Fingerprint
+    }
     ProducerIdentity { producer_id: i64, producer_epoch: i16 }
+    RefusedAttempts { key: Option<Arc<str>>, request: Option<RefusedRequest>, count: u64 }
+    RefusedRequest { method: Arc<str>, path: Arc<str>, status: u16, peer: Option<Arc<str>> }
+    RelayKeys { relay_public_key: Arc<[u8]>, node_key: Arc<[u8]> }
     ReleasedPartition { key: PartitionKey, assignment_epoch: u64, in_doubt: bool }
+    ReplacedConfig { original: String, is_set_on_topic: bool, temporary: BTreeSet<String> }
+    SourceObservation { high_watermark: i64, at_ms: i64, mirror_end: i64, in_transaction: Option<bool> }
+    StopAcknowledgement { mirror: MirrorKey, producer: ProducerIdentity, in_doubt: bool }
     StoppedPartition { records_end: i64, log_end: i64, source_end: Option<i64> }
     WatermarkSample { end: i64, at_ms: i64 }
 }
 
-// These types occur only in snapshots. One of them can gain a field once `records` has a copy of it.
+// These types occur only in snapshots. One of them can gain a field once the formats have a copy of it.
 pin! {
     AclRecord {
         acls: BTreeMap<AclBinding, AclState>, stopped: BTreeMap<Arc<str>, StopKind>, stopped_unnamed: u64,
         as_of_ms: i64
     }
     Assignment { node: NodeId, epoch: u64, unclean: bool }
+    AuditTrail {
+        changes: VecDeque<Arc<Event>>, refusals: VecDeque<Arc<Event>>, anonymous_refusals: VecDeque<Arc<Event>>
+    }
     Divergence { error: MirrorError, offset: i64 }
     Event { number: u64, at_ms: i64, initiator: Initiator, kind: EventKind }
     Events { count: u64, newest: VecDeque<Arc<Event>> }
     ExistingTopicState { topic_id: TopicId, ends: Vec<i64>, round: u64 }
     Fill { producer_id: i64, next_epoch: i16, earlier: Vec<i64> }
-    LinkName { name: Arc<str>, destination: Arc<str> }
+    KeylessRecords { count: u64, last: i64 }
     LostOffsets { count: u64, last: i64, at_ms: i64 }
     Prefix { log_start: i64, settled: bool }
+    Relay { keys: RelayKeys, created_ms: i64 }
+    Relays { by_name: BTreeMap<Arc<str>, Relay>, node_addresses: BTreeMap<NodeId, Arc<str>> }
+    SavedPosition { fingerprint: Fingerprint, saved_at_ms: i64 }
+    SecretKey { id: u64, generation: u64, since_ms: i64 }
     StatusChange { from: Option<MirrorStatus>, to: Option<MirrorStatus>, cause: TransitionCause }
     Transition { number: u64, at_ms: i64, initiator: Initiator, change: StatusChange }
+    Writer { was_replaced: bool }
+    Writers { nodes: BTreeMap<NodeId, Writer>, acknowledged: BTreeSet<NodeId>, fence: FenceDecision }
 }

@@ -1,4 +1,4 @@
-//! Tests of the encoding. The bytes that the released commit produced are checked in `tests/it/recorded`.
+//! Tests of the encoding. The bytes that the released commits produced are checked in `tests/it/recorded`.
 
 mod arbitrary;
 mod formats;

@@ -7,6 +7,7 @@ use proptest::prelude::*;
 use super::arbitrary::arbitrary;
 use crate::codec::released::snapshot::Snapshot;
 use crate::codec::*;
+use crate::{Node, NodeId};
 
 proptest! {
     #[test]
@@ -23,7 +24,11 @@ proptest! {
         len_max in 0..4_u64,
         version in 4..=released::VERSION,
     ) {
-        let catalog = decode_catalog(&arbitrary::<Snapshot>(seed, len_max).encode(version))?;
+        let mut catalog = decode_catalog(&match version {
+            16 => encode_as(16, &arbitrary::<released::format_16::Catalog>(seed, len_max)),
+            _ => arbitrary::<Snapshot>(seed, len_max).encode(version),
+        })?;
+        catalog.nodes.insert(NodeId(0), Node { level: released::LEVEL, ..Node::default() });
         let bytes = encode_catalog(&catalog);
         prop_assert!(bytes[0] <= version, "format {} was rewritten as format {}", version, bytes[0]);
         prop_assert_eq!(decode_catalog(&bytes)?, catalog);
@@ -51,7 +56,9 @@ fn every_stored_type_uses_the_plain_derived_encoding() {
         }
         found
     }
-    let found = customisations(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"));
+    let mut found = customisations(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"));
+    // The encoding holds no names, so a renaming does not change it.
+    found.retain(|line| line != r#"#[serde(rename_all = "SCREAMING_SNAKE_CASE")]"#);
     assert_eq!(found, [r#"#[serde(deserialize_with = "unnested")]"#; 2]);
 }
 

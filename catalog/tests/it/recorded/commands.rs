@@ -14,6 +14,8 @@ use catalog::*;
 
 /// A command of each kind, in their order.
 const RECORDED: &str = include_str!("commands.txt");
+/// The number of kinds that commit e6761b88 has. It wrote that many lines of [`RECORDED`].
+const RELEASED_KINDS: usize = 65;
 
 fn mirror() -> MirrorKey {
     MirrorKey { link: LinkId("link-1".into()), topic: "orders".into() }
@@ -249,6 +251,14 @@ fn one_of_each_kind() -> Vec<Action> {
         Action::CreateRelay { name: "r".into(), keys: relays::RelayKeys { relay_public_key: [1].into(), node_key: [2].into() } },
         Action::DeleteRelay { name: "r".into() },
         Action::SetRelayAddress { node: NodeId(1), address: Some("a".into()) },
+        Action::RecordRisks {
+            link: LinkId("l".into()),
+            changes: vec![risks::RiskChange {
+                mirror: Some(("t".into(), Some(producer))),
+                kind: risks::RiskKind::TopicNotMirrored,
+                observed: Some(risks::ObservedRisk { detail: "d".into(), topics: ["a"].iter().collect(), groups: ["b"].iter().collect(), is_chosen: true }),
+            }],
+        },
     ]
 }
 
@@ -278,4 +288,11 @@ fn no_kind_is_left_out() {
     assert_eq!(bytes[2], 3);
     let error = codec::decode::<Command>(&[bytes[0], bytes[1], beyond]).expect_err("no such kind");
     assert!(format!("{error:?}").contains(&format!("< {kinds}")), "{error:?}");
+}
+
+#[test]
+fn only_the_released_kinds_have_a_released_level() {
+    for (index, action) in one_of_each_kind().iter().enumerate() {
+        assert_eq!(action.level() <= 18, index < RELEASED_KINDS, "{action:?}");
+    }
 }

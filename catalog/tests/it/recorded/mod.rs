@@ -4,6 +4,7 @@
 mod commands;
 mod snapshots;
 mod values;
+mod values_16;
 
 use catalog::{CommandError, Outcome, codec};
 

@@ -1,13 +1,15 @@
-//! Checks the snapshots of formats 4 to 15 that the released commit b033b91 wrote and read back.
+//! Checks the snapshots that the released commits wrote and read back: formats 4 to 15 by b033b91, and format 16
+//! by e6761b88.
 
 use std::sync::Arc;
 
 use catalog::codec::{CATALOG_VERSION, CodecError, decode_catalog, encode_catalog};
 use catalog::model::SourceObservation;
+use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::writers::Writers;
-use catalog::{EarlyDeletion, KeylessRecords, MirrorTopic};
+use catalog::{Catalog, EarlyDeletion, KeylessRecords, MirrorTopic};
 
-use super::{parse_hex, values};
+use super::{parse_hex, values, values_16};
 
 fn recorded() -> Vec<Vec<u8>> {
     let snapshots: Vec<_> = include_str!("snapshots.txt").lines().map(parse_hex).collect();
@@ -15,17 +17,21 @@ fn recorded() -> Vec<Vec<u8>> {
     snapshots
 }
 
+fn value_of(format: u8) -> Catalog {
+    if format == 16 { values_16::catalog() } else { values::catalog(format) }
+}
+
 #[test]
 fn every_released_snapshot_is_read_completely() {
     for bytes in recorded() {
-        assert_eq!(decode_catalog(&bytes).expect("readable"), values::catalog(bytes[0]));
+        assert_eq!(decode_catalog(&bytes).expect("readable"), value_of(bytes[0]));
     }
 }
 
 #[test]
 fn a_catalog_without_newer_fields_is_written_as_the_release_wrote_it() {
     for bytes in recorded() {
-        assert_eq!(encode_catalog(&values::catalog(bytes[0])), bytes);
+        assert_eq!(encode_catalog(&value_of(bytes[0])), bytes);
     }
 }
 
@@ -39,7 +45,7 @@ fn a_truncated_or_extended_snapshot_is_rejected() {
 }
 
 #[test]
-fn a_single_newer_field_selects_the_current_format() {
+fn a_single_field_of_format_16_selects_that_format() {
     let changes: [fn(&mut MirrorTopic); 4] = [
         |mirror| mirror.writers = Writers::tracked(),
         |mirror| mirror.partitions[0].keyless = Some(KeylessRecords { count: 1, last: 2 }),
@@ -54,7 +60,37 @@ fn a_single_newer_field_selects_the_current_format() {
         let link = Arc::make_mut(catalog.links.values_mut().next().expect("a link"));
         change(Arc::make_mut(link.mirrors.get_mut("refunds").expect("the mirror")));
         let bytes = encode_catalog(&catalog);
+        assert_eq!(bytes[0], 16);
+        assert_eq!(decode_catalog(&bytes).expect("readable"), catalog);
+    }
+}
+
+#[test]
+fn a_single_unreleased_field_selects_the_current_format() {
+    for is_of_link in [true, false] {
+        let mut catalog = value_of(16);
+        let link = Arc::make_mut(catalog.links.values_mut().next().expect("a link"));
+        let (kind, observed) = (RiskKind::SyncError, Some(ObservedRisk::new("a")));
+        let change = match is_of_link {
+            true => RiskChange::of_link(kind, observed),
+            false => RiskChange::of_mirror(&link.mirrors["orders"], kind, observed),
+        };
+        assert!(link.record_risks([change], 1));
+        let bytes = encode_catalog(&catalog);
         assert_eq!(bytes[0], CATALOG_VERSION);
         assert_eq!(decode_catalog(&bytes).expect("readable"), catalog);
+    }
+}
+
+/// An upgraded fleet may store new enum variants, which a released build would take for damage.
+#[test]
+fn the_upgrade_of_the_last_member_selects_the_current_format() {
+    for format in [15, 16] {
+        let mut catalog = value_of(format);
+        for id in catalog.nodes.clone().keys() {
+            assert_eq!(encode_catalog(&catalog)[0], format);
+            catalog.nodes.get_mut(id).expect("a member").level = catalog::fleet::LEVEL;
+        }
+        assert_eq!(encode_catalog(&catalog)[0], CATALOG_VERSION);
     }
 }

@@ -1,0 +1,297 @@
+//! Catalog format 16, which is the derived encoding of the model as commit e6761b88 had it.
+//!
+//! A nested struct is encoded as its fields alone. A type that only appended fields to its layout of format 4
+//! therefore starts with its copy in [`records`].
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::records;
+use crate::acls::AclRecord;
+use crate::adoption::ExistingTopicState;
+use crate::audit::AuditTrail;
+use crate::capabilities::Capabilities;
+use crate::events::{Events, History};
+use crate::fail_back::{self, FailBack};
+use crate::fill::Fill;
+use crate::fillers::Fillers;
+use crate::model::{
+    self, Divergence, EarlyDeletion, KeylessRecords, LinkId, LostOffsets, MirrorStatus, MissedDeletions,
+    NodeId, ProducerIdentity, SourceObservation, TopicId, WatermarkSample,
+};
+use crate::positions::SavedPositions;
+use crate::relays::Relays;
+use crate::replaced_configs::ReplacedConfig;
+use crate::secret_keys::SecretKey;
+use crate::stop;
+use crate::writers::Writers;
+
+#[derive(Serialize, Deserialize)]
+pub(in crate::codec) struct Catalog {
+    nodes: BTreeMap<NodeId, records::Node>,
+    clusters: BTreeMap<Arc<str>, records::Cluster>,
+    links: BTreeMap<LinkId, Link>,
+    fleet: records::Fleet,
+    deleted_mirrors: BTreeMap<LinkId, Arc<BTreeSet<Arc<str>>>>,
+    acls: BTreeMap<LinkId, Arc<AclRecord>>,
+    events: Arc<Events>,
+    positions: Arc<SavedPositions>,
+    audit: Arc<AuditTrail>,
+    secret_key: Option<SecretKey>,
+    capabilities: BTreeMap<Arc<str>, Arc<Capabilities>>,
+    relays: Arc<Relays>,
+}
+
+impl From<&model::Catalog> for Catalog {
+    fn from(new: &model::Catalog) -> Self {
+        Self {
+            nodes: new.nodes.iter().map(|(id, node)| (*id, node.into())).collect(),
+            clusters: from_model(&new.clusters),
+            links: from_model(&new.links),
+            fleet: (&new.fleet).into(),
+            deleted_mirrors: new.deleted_mirrors.clone(),
+            acls: new.acls.clone(),
+            events: new.events.clone(),
+            positions: new.positions.clone(),
+            audit: new.audit.clone(),
+            secret_key: new.secret_key,
+            capabilities: new.capabilities.clone(),
+            relays: new.relays.clone(),
+        }
+    }
+}
+
+impl From<Catalog> for model::Catalog {
+    fn from(old: Catalog) -> Self {
+        Self {
+            nodes: old.nodes.into_iter().map(|(id, node)| (id, node.into())).collect(),
+            clusters: into_model(old.clusters),
+            links: into_model(old.links),
+            fleet: old.fleet.into(),
+            deleted_mirrors: old.deleted_mirrors,
+            acls: old.acls,
+            events: old.events,
+            positions: old.positions,
+            audit: old.audit,
+            secret_key: old.secret_key,
+            capabilities: old.capabilities,
+            relays: old.relays,
+            ..Default::default()
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct Link {
+    id: LinkId,
+    name: Arc<str>,
+    destination: Arc<str>,
+    source: Option<Arc<str>>,
+    source_cluster_id: Arc<str>,
+    destination_cluster_id: Arc<str>,
+    configs: BTreeMap<String, String>,
+    mirrors: BTreeMap<Arc<str>, MirrorTopic>,
+    has_used_filler_records: bool,
+}
+
+impl From<&model::Link> for Link {
+    fn from(new: &model::Link) -> Self {
+        Self {
+            id: new.id.clone(),
+            name: new.name.clone(),
+            destination: new.destination.clone(),
+            source: new.source.clone(),
+            source_cluster_id: new.source_cluster_id.clone(),
+            destination_cluster_id: new.destination_cluster_id.clone(),
+            configs: new.configs.clone(),
+            mirrors: from_model(&new.mirrors),
+            has_used_filler_records: new.has_used_filler_records,
+        }
+    }
+}
+
+impl From<Link> for model::Link {
+    fn from(old: Link) -> Self {
+        Self {
+            id: old.id,
+            name: old.name,
+            destination: old.destination,
+            source: old.source,
+            source_cluster_id: old.source_cluster_id,
+            destination_cluster_id: old.destination_cluster_id,
+            configs: old.configs,
+            mirrors: into_model(old.mirrors),
+            has_used_filler_records: old.has_used_filler_records,
+            ..Default::default()
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct MirrorTopic {
+    name: Arc<str>,
+    source_topic: Arc<str>,
+    source_topic_id: TopicId,
+    destination_topic_id: TopicId,
+    replication_factor: Option<i16>,
+    configs: BTreeMap<String, String>,
+    status: MirrorStatus,
+    status_since_ms: i64,
+    producer: Option<ProducerIdentity>,
+    stop: Option<Stop>,
+    partitions: Vec<MirrorPartition>,
+    history: History,
+    former_source: Option<FormerSource>,
+    adopted: Option<Arc<ExistingTopicState>>,
+    overridden_source_configs: BTreeMap<String, String>,
+    writers: Writers,
+    replaced_configs: BTreeMap<String, ReplacedConfig>,
+}
+
+impl From<&model::MirrorTopic> for MirrorTopic {
+    fn from(new: &model::MirrorTopic) -> Self {
+        Self {
+            name: new.name.clone(),
+            source_topic: new.source_topic.clone(),
+            source_topic_id: new.source_topic_id,
+            destination_topic_id: new.destination_topic_id,
+            replication_factor: new.replication_factor,
+            configs: new.configs.clone(),
+            status: new.status,
+            status_since_ms: new.status_since_ms,
+            producer: new.producer,
+            stop: new.stop.as_ref().map(Stop::from),
+            partitions: new.partitions.iter().map(MirrorPartition::from).collect(),
+            history: new.history.clone(),
+            former_source: new.former_source.as_deref().map(FormerSource::from),
+            adopted: new.adopted.clone(),
+            overridden_source_configs: new.overridden_source_configs.clone(),
+            writers: new.writers.clone(),
+            replaced_configs: new.replaced_configs.clone(),
+        }
+    }
+}
+
+impl From<MirrorTopic> for model::MirrorTopic {
+    fn from(old: MirrorTopic) -> Self {
+        Self {
+            name: old.name,
+            source_topic: old.source_topic,
+            source_topic_id: old.source_topic_id,
+            destination_topic_id: old.destination_topic_id,
+            replication_factor: old.replication_factor,
+            configs: old.configs,
+            status: old.status,
+            status_since_ms: old.status_since_ms,
+            producer: old.producer,
+            stop: old.stop.map(Into::into),
+            partitions: old.partitions.into_iter().map(Into::into).collect(),
+            history: old.history,
+            former_source: old.former_source.map(|former| Arc::new(former.into())),
+            adopted: old.adopted,
+            overridden_source_configs: old.overridden_source_configs,
+            writers: old.writers,
+            replaced_configs: old.replaced_configs,
+            ..Default::default()
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct MirrorPartition {
+    first_fields: records::MirrorPartition,
+    fill: Option<Fill>,
+    missed_deletions: Option<MissedDeletions>,
+    lost: Option<LostOffsets>,
+    divergence: Option<Divergence>,
+    lag_history: Option<Arc<[WatermarkSample]>>,
+    last_seen: Option<SourceObservation>,
+    keyless: Option<KeylessRecords>,
+    deleted_early: Option<EarlyDeletion>,
+    fillers: Option<Fillers>,
+    fillers_revision: u64,
+}
+
+impl From<&model::MirrorPartition> for MirrorPartition {
+    fn from(new: &model::MirrorPartition) -> Self {
+        Self {
+            first_fields: new.into(),
+            fill: new.fill.clone(),
+            missed_deletions: new.missed_deletions,
+            lost: new.lost,
+            divergence: new.divergence,
+            lag_history: new.lag_history.clone(),
+            last_seen: new.last_seen,
+            keyless: new.keyless,
+            deleted_early: new.deleted_early,
+            fillers: new.fillers.clone(),
+            fillers_revision: new.fillers_revision,
+        }
+    }
+}
+
+impl From<MirrorPartition> for model::MirrorPartition {
+    fn from(old: MirrorPartition) -> Self {
+        Self {
+            fill: old.fill,
+            missed_deletions: old.missed_deletions,
+            lost: old.lost,
+            divergence: old.divergence,
+            lag_history: old.lag_history,
+            last_seen: old.last_seen,
+            keyless: old.keyless,
+            deleted_early: old.deleted_early,
+            fillers: old.fillers,
+            fillers_revision: old.fillers_revision,
+            ..old.first_fields.into()
+        }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct Stop {
+    first_fields: records::Stop,
+    reversal: Option<Arc<FailBack>>,
+}
+
+impl From<&stop::Stop> for Stop {
+    fn from(new: &stop::Stop) -> Self {
+        Self { first_fields: new.into(), reversal: new.reversal.clone() }
+    }
+}
+
+impl From<Stop> for stop::Stop {
+    fn from(old: Stop) -> Self {
+        Self { reversal: old.reversal, ..old.first_fields.into() }
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct FormerSource {
+    first_fields: records::FormerSource,
+    remarks: Vec<Arc<str>>,
+}
+
+impl From<&fail_back::FormerSource> for FormerSource {
+    fn from(new: &fail_back::FormerSource) -> Self {
+        Self { first_fields: new.into(), remarks: new.remarks.clone() }
+    }
+}
+
+impl From<FormerSource> for fail_back::FormerSource {
+    fn from(old: FormerSource) -> Self {
+        Self { remarks: old.remarks, ..old.first_fields.into() }
+    }
+}
+
+fn from_model<'a, K: Clone + Ord, New, Old: From<&'a New>>(
+    map: &'a BTreeMap<K, Arc<New>>,
+) -> BTreeMap<K, Old> {
+    map.iter().map(|(key, new)| (key.clone(), Old::from(new.as_ref()))).collect()
+}
+
+fn into_model<K: Ord, Old, New: From<Old>>(map: BTreeMap<K, Old>) -> BTreeMap<K, Arc<New>> {
+    map.into_iter().map(|(key, old)| (key, Arc::new(New::from(old)))).collect()
+}
