@@ -15,6 +15,8 @@
 
 pub mod agent;
 pub mod hub;
+#[cfg(test)]
+mod recorded;
 pub mod token;
 mod warning_limit;
 mod wire;
