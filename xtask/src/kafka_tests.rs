@@ -2,6 +2,7 @@
 //! process, because the tests spend most of their time waiting.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ffi::OsString;
 use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
@@ -40,7 +41,7 @@ const REASON_LINES: usize = 12;
 pub struct KafkaTests {
     binary: PathBuf,
     lockstep: PathBuf,
-    released: Option<PathBuf>,
+    released: Option<OsString>,
     seed: u64,
     /// The full names of the tests, by the name of their module within its folder.
     modules: BTreeMap<String, Vec<String>>,
@@ -75,8 +76,8 @@ impl KafkaTests {
         }
     }
 
-    /// Enables the upgrade tests, which start from this binary.
-    pub fn with_upgrade_from(mut self, released: PathBuf) -> KafkaTests {
+    /// Enables the upgrade tests, which start from each of these [`released::binaries`].
+    pub fn with_upgrade_from(mut self, released: OsString) -> KafkaTests {
         self.ignored.remove(released::UPGRADE_MODULE);
         KafkaTests { released: Some(released), ..self }
     }
@@ -108,8 +109,8 @@ impl KafkaTests {
             .current_dir(workspace_root().join("tests"))
             .env(SEED_VARIABLE, self.seed.to_string())
             .env(BINARY_VARIABLE, &self.lockstep);
-        if let (released::UPGRADE_MODULE, Some(binary)) = (module, &self.released) {
-            command.arg("--include-ignored").env(released::BINARY_VARIABLE, binary);
+        if let (released::UPGRADE_MODULE, Some(binaries)) = (module, &self.released) {
+            command.arg("--include-ignored").env(released::BINARY_VARIABLE, binaries);
         }
         Ok(command)
     }

@@ -68,9 +68,9 @@ enum Command {
         /// How often the kill test kills the node. A normal run has 20 kills
         #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
         kills: u32,
-        /// The commit from which the upgrade tests start
-        #[arg(long, value_name = "COMMIT", default_value = released::COMMIT)]
-        older: String,
+        /// A released commit from which the upgrade tests start (repeatable)
+        #[arg(long, value_name = "COMMIT", default_values = released::COMMITS)]
+        older: Vec<String>,
         /// Run only these modules, such as fleet_gaps [default: all, the container image and the simulation]
         modules: Vec<String>,
     },

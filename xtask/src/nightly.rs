@@ -26,18 +26,18 @@ const KEPT_BEFORE: usize = 100;
 const KEPT_AFTER: usize = 150;
 
 /// Runs `modules` on the test build, or everything on the release build if `modules` is empty.
-pub fn run(minutes: u64, kills: u32, older: &str, modules: &[String]) -> Result<()> {
+pub fn run(minutes: u64, kills: u32, older: &[String], modules: &[String]) -> Result<()> {
     prerequisites::ensure_all()?;
     let commit = checkouts::describe_head()?;
     let is_whole = modules.is_empty();
     let binaries = Binaries::build()?;
     let lockstep = if is_whole { release_lockstep()? } else { binaries.lockstep };
     let upgrades = is_whole || modules.iter().any(|module| module == released::UPGRADE_MODULE);
-    let older_binary = upgrades.then(|| released::binary(older)).transpose()?;
+    let older_binaries = upgrades.then(|| released::binaries(older)).transpose()?;
     let tests_with = |seed| -> Result<KafkaTests> {
         let tests = KafkaTests::new(binaries.kafka_tests.clone(), lockstep.clone(), seed)?;
-        Ok(match older_binary.clone() {
-            Some(binary) => tests.with_upgrade_from(binary),
+        Ok(match older_binaries.clone() {
+            Some(older) => tests.with_upgrade_from(older),
             None => tests,
         })
     };
@@ -46,7 +46,7 @@ pub fn run(minutes: u64, kills: u32, older: &str, modules: &[String]) -> Result<
     let log = reports::folder()?.join(format!("nightly-{}.log", utc("%Y%m%dT%H%MZ")?));
     append(&log, &format!("commit {commit}, {minutes} minutes, all variants, {kills} kills"))?;
     if upgrades {
-        append(&log, &format!("upgrades start from {older}"))?;
+        append(&log, &format!("upgrades start from {}", older.join(" and ")))?;
     }
     let image = match is_whole {
         true => {

@@ -1,33 +1,49 @@
-//! Builds the released version, from which the upgrade tests start.
+//! Builds the released versions, from which the upgrade tests start.
 
+use std::ffi::OsString;
+use std::fs;
 use std::path::PathBuf;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 
 use crate::build::PROFILE;
 use crate::{checkouts, exec};
 
-/// The commit of the last release.
-pub const COMMIT: &str = "b033b91";
-/// The test module that needs the released binary.
+/// The commits of all releases, oldest first.
+pub const COMMITS: [&str; 2] = ["b033b91", "e6761b88"];
+/// The test module that needs the released binaries.
 pub const UPGRADE_MODULE: &str = "fleet_upgrade";
-/// Names the released binary for that module. If it is already set, xtask builds nothing.
+/// Lists the released binaries for that module, separated as in `PATH`. If it is already set, xtask builds nothing.
 pub const BINARY_VARIABLE: &str = "LOCKSTEP_OLDER_BIN";
 
-/// Returns the `lockstep` binary of `revision`.
-pub fn binary(revision: &str) -> Result<PathBuf> {
-    if let Some(binary) = std::env::var_os(BINARY_VARIABLE).map(PathBuf::from) {
-        eprintln!("{BINARY_VARIABLE} is set: upgrading from {} instead of {revision}", binary.display());
-        return Ok(binary);
+/// Returns the value of [`BINARY_VARIABLE`] for these revisions.
+pub fn binaries(revisions: &[impl AsRef<str>]) -> Result<OsString> {
+    if let Some(binaries) = std::env::var_os(BINARY_VARIABLE) {
+        eprintln!("{BINARY_VARIABLE} is set: upgrading only from {}", binaries.display());
+        return Ok(binaries);
     }
+    let binaries = revisions.iter().map(|revision| binary(revision.as_ref())).collect::<Result<Vec<_>>>()?;
+    std::env::join_paths(binaries).with_context(|| format!("cannot list the binaries in {BINARY_VARIABLE}"))
+}
+
+/// Returns the `lockstep` binary of `revision`. All revisions share one target folder, so that they share the
+/// builds of their dependencies. Each binary is kept under the hash of its commit.
+fn binary(revision: &str) -> Result<PathBuf> {
     let folder = checkouts::folder("released");
     let checkout = checkouts::check_out(revision, &folder).with_context(|| {
         format!("cannot check out {revision}. A shallow clone needs `git fetch --unshallow`")
     })?;
+    let binary = folder.join(format!("lockstep-{}", checkouts::git(&checkout, &["rev-parse", "HEAD"])?));
+    if binary.is_file() {
+        return Ok(binary);
+    }
     let mut build = exec::cargo(&["build", "--profile", PROFILE, "-p", "lockstep"]);
     exec::run(build.current_dir(&checkout).env("CARGO_TARGET_DIR", &folder))
         .with_context(|| format!("cannot build {revision}"))?;
-    let binary = folder.join(PROFILE).join("lockstep");
-    ensure!(binary.is_file(), "the build did not produce {}", binary.display());
+    // The rename keeps an interrupted copy from passing for the binary.
+    let (built, unfinished) = (folder.join(PROFILE).join("lockstep"), binary.with_extension("new"));
+    fs::copy(&built, &unfinished)
+        .and_then(|_| fs::rename(&unfinished, &binary))
+        .with_context(|| format!("cannot copy {} to {}", built.display(), binary.display()))?;
     Ok(binary)
 }

@@ -22,7 +22,7 @@ const ROTATING_MODULES: usize = 3;
 
 #[derive(Debug, clap::Args)]
 pub struct Arguments {
-    /// Run every test, including the upgrade from the released version. This takes over an hour
+    /// Run every test, including the upgrade from each release. This takes over an hour
     #[arg(long)]
     full: bool,
     /// The seed of the tests [default: 1, or a random one with --full]
@@ -48,7 +48,7 @@ pub fn run_kafka_modules(names: &[String], seed: Option<u64>) -> Result<()> {
     let binaries = Binaries::build()?;
     let mut tests = KafkaTests::new(binaries.kafka_tests, binaries.lockstep, seed.unwrap_or(FIXED_SEED))?;
     if names.iter().any(|name| name == released::UPGRADE_MODULE) {
-        tests = tests.with_upgrade_from(released::binary(released::COMMIT)?);
+        tests = tests.with_upgrade_from(released::binaries(&released::COMMITS)?);
     }
     let names = if names.is_empty() { tests.names() } else { names.iter().map(String::as_str).collect() };
     let queue = Queue::new(&tests, names)?;
@@ -73,7 +73,7 @@ fn run_steps(full: bool, seed: u64, timings: &mut Timings) -> Result<()> {
 
     let mut tests = KafkaTests::new(binaries.kafka_tests, binaries.lockstep, seed)?;
     if full {
-        let released = timings.measure("released version", || released::binary(released::COMMIT))?;
+        let released = timings.measure("released versions", || released::binaries(&released::COMMITS))?;
         tests = tests.with_upgrade_from(released);
     }
     let names = if full { tests.names() } else { default_modules(tests.names(), &checkouts::head()?) };

@@ -1,0 +1,59 @@
+//! Upgrades a fleet node by node without stopping a mirror. During the upgrade, nodes of both builds own
+//! partitions and take part in Raft elections.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use tests::lockstep::fault_setup::TOPIC;
+use tests::lockstep::fleet::fixture::{FleetFixture, THREE_NODES};
+use tests::lockstep::node::find_binary;
+
+use super::from_each_release;
+
+/// One second is promised and measured by the bench; here processes wait for two cores.
+const HAND_OVER_MAX: Duration = Duration::from_secs(4);
+
+#[test]
+#[ignore = "needs the released binaries in LOCKSTEP_OLDER_BIN"]
+fn rolling_upgrade_keeps_mirroring() {
+    from_each_release("fleet-upgrade", |scenario, release| {
+        let newer = find_binary()?;
+        let mut fixture = FleetFixture::start_binary(scenario, THREE_NODES, release.binary.clone())?;
+        for name in fixture.fleet.names() {
+            upgrade(&mut fixture, &name, &newer)?;
+            // In whichever build, the Raft leadership and partitions go from one to the other.
+            let leader = fixture.fleet.raft_leader()?;
+            fixture.event("kill -9 of the Raft leader", &[&leader], |stage| {
+                stage.fleet.kill(&leader)?;
+                stage.fleet.restart(&leader)?;
+                stage.fleet.wait_settled(3).map(drop)
+            })?;
+        }
+        operate(&mut fixture)?;
+        let quiet = fixture.compare()?;
+        release.check_fleet_level(quiet.fleet.any()?, scenario.directory())?;
+        release.check_failover(quiet.fleet.any()?, TOPIC)?;
+        quiet.fleet.shut_down()
+    });
+}
+
+fn upgrade(fixture: &mut FleetFixture, name: &str, newer: &Path) -> Result<()> {
+    let paused = fixture.event(&format!("upgrade of {name}"), &[name], |stage| {
+        stage.fleet.stop(name)?;
+        stage.fleet.node(name)?.replace_binary(newer.to_path_buf());
+        stage.fleet.restart(name)?;
+        stage.fleet.wait_settled(3).map(drop)
+    })?;
+    ensure!(paused.touched_max <= HAND_OVER_MAX, "the upgrade of {name} stopped a mirror: {paused:?}");
+    Ok(())
+}
+
+/// Drains a node of the upgraded fleet.
+fn operate(fixture: &mut FleetFixture) -> Result<()> {
+    let name = fixture.fleet.follower()?;
+    fixture.event(&format!("drain of {name}"), &[&name], |stage| {
+        stage.fleet.any()?.cli(&["node", "drain", &name, "--wait=30s"]).map(drop)
+    })?;
+    Ok(())
+}
