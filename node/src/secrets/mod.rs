@@ -17,6 +17,8 @@ mod keeper;
 mod key_file;
 mod keyring;
 #[cfg(test)]
+mod recorded;
+#[cfg(test)]
 mod tests;
 mod wrapping;
 

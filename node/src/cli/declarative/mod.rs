@@ -8,6 +8,8 @@ pub mod file;
 mod fleet;
 mod model;
 mod plan;
+#[cfg(test)]
+mod recorded;
 mod step;
 #[cfg(test)]
 mod tests;

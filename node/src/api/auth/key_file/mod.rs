@@ -6,6 +6,8 @@
 //! An error never quotes a line, because someone may have pasted a secret into the file.
 
 #[cfg(test)]
+mod recorded;
+#[cfg(test)]
 mod tests;
 
 use std::collections::BTreeSet;
