@@ -58,6 +58,12 @@ pub struct UnparsedRecord<'a> {
     pub body: &'a [u8],
 }
 
+/// Returns true if a record's body has a value that is not null.
+pub fn has_value(body: &[u8]) -> bool {
+    let mut bytes = Reader(body);
+    bytes.nullable_bytes().is_ok() && bytes.nullable_bytes().is_ok_and(|value| value.is_some())
+}
+
 /// An iterator over the headers of a record in their original order, including duplicates. Their encoding has
 /// been validated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

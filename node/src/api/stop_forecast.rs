@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use actors::config::client::client_configs;
+use actors::lifecycle::auto_create::forecast::unseen_topics;
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::stop::StopKind;
 use catalog::{Catalog, Link, MirrorKey, MirrorStatus, MirrorTopic};
@@ -65,13 +66,17 @@ pub async fn observe(
     deadline: Instant,
 ) -> Observations {
     let unanswered = || compare_topics(link, mirrors, &Metadata::default());
-    let Ok((source, _destination)) = client_configs(catalog, link) else { return unanswered() };
+    let Ok((source, destination)) = client_configs(catalog, link) else { return unanswered() };
     let source = Client::for_cluster(source, api.preflight.dial(), link.source_cluster_id.clone());
     let names: Vec<&str> = mirrors.iter().map(|mirror| &*mirror.source_topic).collect();
     let Ok(Ok(metadata)) = timeout_at(deadline, source.metadata(Some(&names))).await else {
         return unanswered();
     };
-    compare_topics(link, mirrors, &metadata)
+    let destination =
+        Client::for_cluster(destination, api.preflight.dial(), link.destination_cluster_id.clone());
+    let mut observed = compare_topics(link, mirrors, &metadata);
+    observed.risks.extend(unseen_topics((&source, &destination), (catalog, link), deadline).await);
+    observed
 }
 
 /// Compares the mirrors with the source's metadata.

@@ -7,10 +7,17 @@
 //! mirror, and the catalog accepts it once. The task only submits the command. The normal set-up creates the
 //! topic.
 //!
-//! `plan` selects the topics without I/O.
+//! - `plan` selects the topics without I/O, and `topic_list` lists them.
+//! - `loop_check` skips a topic that comes from the destination. `sample` reads its records, and `origin` decides.
+//! - `unmirrored` tracks the selected topics that got no mirror, and [`forecast`] finds newer ones on request.
 
+pub mod forecast;
+mod loop_check;
+mod origin;
 pub(crate) mod plan;
+mod sample;
 mod topic_list;
+mod unmirrored;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,12 +25,14 @@ use std::time::Duration;
 
 use catalog::{Action, Catalog, CommandError, Link, LinkId, NodeId, NodeState};
 use consensus::SubmitError;
-use kafka::Client;
-use peers::backoff::ExponentialBackoff;
+use kafka::{Client, Metadata};
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
+use self::loop_check::{COMPARED_AT_ONCE, LoopCheck};
 use self::plan::{AutoCreatePlan, select_topics};
-use self::topic_list::TopicList;
+use self::topic_list::{CandidateList, TopicList};
+use self::unmirrored::{Attempt, Attempts, Obstacle};
 use crate::clusters::capabilities::prepare_destination;
 use crate::clusters::link_clusters::LinkClusters;
 use crate::config::link_keys::AUTO_CREATE_FILTERS;
@@ -44,18 +53,14 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// The target rate for listing partitions, about 100 KB of metadata per second. A source with more partitions
 /// is listed less often.
 const LISTED_PARTITIONS_PER_SECOND: f64 = 2_000.0;
-/// The first delay is short, because the partition leaders of a new topic may not know their role yet. The
-/// delay grows, so that an error that an operator must fix is not retried in every round.
-const RETRY: ExponentialBackoff =
-    ExponentialBackoff { first: Duration::from_millis(500), max: Duration::from_secs(30) };
+/// The time for which an empty topic waits for the records that would show it to be a copy, if nothing else suggests that.
+const FIRST_RECORDS_WAIT: Duration = Duration::from_secs(5);
 /// The time limit for one request to either cluster.
 const REQUEST_MAX: Duration = Duration::from_secs(10);
 /// The time limit for all requests about one topic.
 const PLAN_MAX: Duration = Duration::from_secs(30);
-/// The number of topics that are checked concurrently, and the number that one round checks. The rest wait
-/// for the next round.
+/// The number of topics that are checked concurrently.
 const AT_ONCE: usize = 100;
-const TOPICS_PER_ROUND: usize = 400;
 /// The maximum number of errors and of remarks that are reported. The rest are only counted.
 const REPORTED_MAX: usize = 200;
 /// Kafka's limit on the length of a topic name.
@@ -71,134 +76,204 @@ pub struct AutoCreate {
     pub node_status: Arc<StatusRegistry>,
 }
 
-/// The source topics that could not be mirrored, by name.
-type FailedTopics = BTreeMap<String, FailedTopic>;
-
-struct FailedTopic {
-    error: TaskError,
-    /// The delay before the next attempt. It doubles after each failure.
-    wait: Duration,
-    retry_at: Instant,
-}
-
-impl FailedTopic {
-    fn new(error: TaskError, before: Option<Self>, now: Instant) -> Self {
-        let wait = before.map_or(RETRY.first, |before| RETRY.after(before.wait));
-        Self { error, wait, retry_at: now + wait }
-    }
+/// The state that the task keeps between rounds.
+#[derive(Default)]
+struct RoundState {
+    attempts: Attempts,
+    source_topics: TopicList,
+    candidates: CandidateList,
+    interval: Duration,
 }
 
 impl AutoCreate {
     /// Runs until the task is aborted.
     pub async fn run(self) {
-        let (mut interval, mut list) = (self.clusters.metadata_max_age() / 2, TopicList::default());
-        let clients = Arc::new(AutoCreateClients {
+        let mut state =
+            RoundState { interval: self.clusters.metadata_max_age() / 2, ..RoundState::default() };
+        let clients = AutoCreateClients {
             source: self.clusters.source().with_own_connections(REQUEST_MAX),
             destination: self.clusters.destination().with_own_connections(REQUEST_MAX),
-        });
-        let (mut failures, mut last) = (FailedTopics::new(), None::<(Instant, Filters)>);
+        };
+        let mut last = None::<(Instant, Filters)>;
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;
-            let Some((link, filters)) = self.active_link() else {
-                (failures, last) = (FailedTopics::new(), None);
+            let link = self.owned_link();
+            let filters = link.as_deref().and_then(filters_of);
+            if link.is_some() && filters.as_ref().is_none_or(Filters::is_empty) {
+                self.record_risk(&Attempts::new(), &[]).await;
+            }
+            let Some((link, filters)) = link.filter(|link| !link.is_paused()).zip(filters) else {
+                (state.attempts, last) = (Attempts::new(), None);
                 self.node_status.clear_task(&self.link, TASK);
                 count_round(&self.catalog.applied().catalog, &self.link, TASK, RoundResult::Skipped);
                 continue;
             };
-            let pause = failures.values().map(|failed| failed.wait).fold(interval, Duration::min);
+            let pause =
+                state.attempts.values().map(|attempt| attempt.wait).fold(state.interval, Duration::min);
             match &last {
                 Some((at, known)) if *known == filters && at.elapsed() < pause => continue,
                 Some((_, known)) if *known == filters => {}
-                _ => failures.clear(),
+                _ => state.attempts.clear(),
             }
             last = Some((Instant::now(), filters.clone()));
-            let task = self.round(&clients, &link, &filters, &mut failures, &mut list, &mut interval).await;
-            self.node_status.set_task(&self.link, task);
+            let report = self.round(&clients, &link, &filters, &mut state).await;
+            let RoundReport { errors, remarks } = report.bounded(REPORTED_MAX);
+            self.node_status.set_task(&self.link, TaskView { name: TASK, errors, remarks });
             count_round(&self.catalog.applied().catalog, &self.link, TASK, RoundResult::Completed);
         }
     }
 
-    /// Returns the link and its filters if auto-create is enabled, the link is not paused, and this node runs
-    /// the task.
-    fn active_link(&self) -> Option<(Arc<Link>, Filters)> {
-        let applied = self.catalog.watch().borrow().clone();
+    /// Returns the link if this node runs its task.
+    fn owned_link(&self) -> Option<Arc<Link>> {
+        let applied = self.catalog.applied();
         let link = applied.catalog.links.get(&self.link)?;
-        let is_owner = task_owner(&applied.catalog, link, self.catalog.status().leader) == Some(self.node);
-        let filters =
-            || link.configs.get(AUTO_CREATE_FILTERS.name).and_then(|json| Filters::parse_topics(json).ok());
-        let can_create = is_owner && link.auto_creates_mirrors() && !link.is_paused();
-        can_create.then(|| (link.clone(), filters().unwrap_or_default()))
+        (task_owner(&applied.catalog, link, self.catalog.status().leader) == Some(self.node))
+            .then(|| link.clone())
+    }
+
+    async fn record_risk(&self, attempts: &Attempts, later: &[String]) {
+        // The task reports the same topics, and the next round records them again.
+        if let Err(error) =
+            self.catalog.record_risks(&self.link, vec![unmirrored::risk(attempts, later)]).await
+        {
+            tracing::debug!(%error, "{TASK}: the topics without a mirror are not recorded yet");
+        }
     }
 
     async fn round(
         &self,
-        clients: &Arc<AutoCreateClients>,
-        link: &Arc<Link>,
+        clients: &AutoCreateClients,
+        link: &Link,
         filters: &Filters,
-        failures: &mut FailedTopics,
-        list: &mut TopicList,
-        interval: &mut Duration,
-    ) -> TaskView {
-        let mut task = TaskView { name: TASK, errors: BTreeMap::new(), remarks: BTreeMap::new() };
+        state: &mut RoundState,
+    ) -> RoundReport {
+        let mut report = RoundReport::default();
         if filters.is_empty() {
-            task.remarks.insert(
-                "".into(),
-                format!("no topic is selected: set {AUTO_CREATE_FILTERS} to {EVERY_TOPIC}"),
-            );
-            return task;
+            report.add_general_remark(format!(
+                "no topic is selected: set {AUTO_CREATE_FILTERS} to {EVERY_TOPIC}"
+            ));
+            return report;
         }
-        let source = match list.read(&clients.source, filters).await {
+        let source = match state.source_topics.read(&clients.source, filters).await {
             Ok(source) => source,
             Err(error) => {
                 let message = format!("the source's topics cannot be listed: {error}");
                 let kind =
                     if error.is_beyond_limits() { TaskError::misconfiguration } else { TaskError::internal };
-                task.errors.insert("".into(), kind(message));
-                return task;
+                report.add_general_error(kind(message));
+                return report;
             }
         };
-        *interval = period(self.clusters.metadata_max_age(), list.partitions);
-        let applied = self.catalog.watch().borrow().clone();
-        let AutoCreatePlan { topics, remarks } = select_topics(&applied.catalog, link, filters, &source);
-        task.remarks = remarks;
-        failures.retain(|topic, _| topics.binary_search(topic).is_ok());
-        let now = Instant::now();
-        let (due, later) = due(topics, failures, now);
-        if later > 0 {
-            let remark = format!("{later} more topics will be checked in the next rounds");
-            task.remarks.insert("".into(), remark);
+        state.interval = period(self.clusters.metadata_max_age(), state.source_topics.partitions);
+        let AutoCreatePlan { topics, remarks } =
+            select_topics(&self.catalog.applied().catalog, link, filters, &source);
+        report.remarks = remarks;
+        let id_of = |topic: &str| Some(source.topics.get(topic)?.as_ref().ok()?.topic_id);
+        state
+            .attempts
+            .retain(|topic, attempt| topics.binary_search(topic).is_ok() && attempt.topic_id == id_of(topic));
+        let (due, later) = unmirrored::due(topics, &state.attempts, Instant::now());
+        if !later.is_empty() {
+            report.add_general_remark(format!(
+                "{} more topics will be checked in the next rounds",
+                later.len()
+            ));
         }
-        let prepared = match due.is_empty() {
-            true => Ok(()),
-            false => {
-                prepare_destination(&clients.destination, &*self.catalog, link, self.clusters.now_ms()).await
-            }
+        let outcomes = match self.try_topics(clients, (link, filters), &source, &due, state).await {
+            Ok(outcomes) => outcomes,
+            Err(error) => due.iter().map(|topic| (topic, Err(error.clone().into()))).collect(),
         };
-        let unprepared = &prepared.err().as_ref().map(on_preflight);
-        let attempts = due.into_iter().map(|topic| {
-            let (ends, link, catalog) = (clients.clone(), link.clone(), self.catalog.clone());
-            async move {
-                let outcome = match unprepared {
-                    Some(error) => Err(error.clone()),
-                    None => ends.create_mirror(&link, &topic, &*catalog).await,
+        for (topic, outcome) in outcomes {
+            let before = state.attempts.remove(topic);
+            let Err(mut obstacle) = outcome else { continue };
+            match (before.as_ref().map(|before| &before.obstacle), &obstacle) {
+                // A failed check does not turn a known copy into a topic at risk.
+                (Some(known @ Obstacle::Loop(_)), Obstacle::Error(_)) if self.clusters.has_outage() => {
+                    obstacle = known.clone()
+                }
+                (known, Obstacle::Error(error))
+                    if known != Some(&obstacle) && !self.clusters.has_outage() =>
+                {
+                    tracing::warn!(link = %link.name, topic, "{TASK}: {}", error.message);
+                }
+                _ => {}
+            }
+            state
+                .attempts
+                .insert(topic.clone(), Attempt::new(obstacle, id_of(topic), before, Instant::now()));
+        }
+        self.record_risk(&state.attempts, &later).await;
+        for (topic, attempt) in &state.attempts {
+            match attempt.obstacle.clone() {
+                Obstacle::Error(error) => drop(report.errors.insert(topic.as_str().into(), error)),
+                Obstacle::Loop(remark) | Obstacle::AwaitsRecords(remark) => {
+                    report.remarks.insert(topic.as_str().into(), remark);
+                }
+            }
+        }
+        report
+    }
+
+    /// Tries to mirror each topic, and returns the outcomes.
+    ///
+    /// # Errors
+    /// Fails if the destination is not ready for any mirror.
+    async fn try_topics<'a>(
+        &self,
+        clients: &AutoCreateClients,
+        (link, filters): (&Link, &Filters),
+        source: &Metadata,
+        topics: &'a [String],
+        state: &mut RoundState,
+    ) -> Result<Vec<(&'a String, Result<(), Obstacle>)>, TaskError> {
+        if topics.is_empty() {
+            return Ok(Vec::new());
+        }
+        let prepared =
+            prepare_destination(&clients.destination, &*self.catalog, link, self.clusters.now_ms()).await;
+        prepared.map_err(|error| on_preflight(&error))?;
+        let candidates = state.candidates.read(&clients.destination, topics).await;
+        let candidates = candidates.map_err(|error| {
+            TaskError::internal(format!("the destination's topics cannot be listed: {error}"))
+        })?;
+        let applied = self.catalog.applied();
+        let loops = &LoopCheck {
+            catalog: &applied.catalog,
+            link,
+            filters,
+            source: (&clients.source, source),
+            destination: (&clients.destination, &candidates),
+            comparisons: Semaphore::new(COMPARED_AT_ONCE),
+        };
+        let mut attempts = Vec::new();
+        for topic in topics {
+            let is_new =
+                state.attempts.get(topic).is_none_or(|known| known.first_at.elapsed() < FIRST_RECORDS_WAIT);
+            attempts.push(async move {
+                let outcome = match tokio::time::timeout(PLAN_MAX, Box::pin(loops.check(topic, is_new))).await
+                {
+                    Ok(Ok(())) => {
+                        clients.create_mirror(link, topic, &*self.catalog).await.map_err(Obstacle::from)
+                    }
+                    Ok(obstacle) => obstacle,
+                    Err(_) => Err(no_response().into()),
                 };
                 (topic, outcome)
-            }
-        });
-        for (topic, outcome) in join_unordered(AT_ONCE, attempts.collect()).await {
-            let before = failures.remove(&topic);
-            let Err(error) = outcome else { continue };
-            if before.as_ref().is_none_or(|before| before.error != error) && !self.clusters.has_outage() {
-                tracing::warn!(link = %link.name, topic, "{TASK}: {}", error.message);
-            }
-            failures.insert(topic, FailedTopic::new(error, before, Instant::now()));
+            });
         }
-        task.errors
-            .extend(failures.iter().map(|(topic, failed)| (topic.as_str().into(), failed.error.clone())));
-        let RoundReport { errors, remarks } =
-            RoundReport { errors: task.errors, remarks: task.remarks }.bounded(REPORTED_MAX);
-        TaskView { name: TASK, errors, remarks }
+        Ok(join_unordered(AT_ONCE, attempts).await)
     }
+}
+
+/// Returns the link's topic filters, or `None` if auto-create is disabled.
+fn filters_of(link: &Link) -> Option<Filters> {
+    let parse =
+        || link.configs.get(AUTO_CREATE_FILTERS.name).and_then(|json| Filters::parse_topics(json).ok());
+    link.auto_creates_mirrors().then(|| parse().unwrap_or_default())
+}
+
+fn no_response() -> TaskError {
+    TaskError::internal(format!("the clusters did not respond within {} s", PLAN_MAX.as_secs()))
 }
 
 /// Returns the node that runs auto-create for the link: the owner of its first assigned partition or, if none
@@ -222,25 +297,11 @@ fn period(max_age: Duration, partitions: usize) -> Duration {
     Duration::from_secs_f64(partitions as f64 / LISTED_PARTITIONS_PER_SECOND).clamp(max_age / 5, max_age / 2)
 }
 
-/// Returns the topics for this round, and the number of other topics that are due.
-///
-/// Topics that were never tried come first, followed by those that have waited longest. Thousands of failing
-/// topics therefore cannot starve another topic.
-fn due(topics: Vec<String>, failures: &FailedTopics, now: Instant) -> (Vec<String>, usize) {
-    let waits = topics.into_iter().map(|topic| (failures.get(&topic).map(|failed| failed.retry_at), topic));
-    let mut due: Vec<_> = waits.filter(|(at, _)| at.is_none_or(|at| at <= now)).collect();
-    due.sort();
-    let later = due.len().saturating_sub(TOPICS_PER_ROUND);
-    (due.into_iter().take(TOPICS_PER_ROUND).map(|(_, topic)| topic).collect(), later)
-}
-
 /// Returns true if the link should still mirror the topic. Its configs may have changed since the round
 /// started.
 fn is_still_wanted(catalog: &dyn CatalogPort, link: &LinkId, topic: &str) -> bool {
     let applied = catalog.watch().borrow().clone();
-    let link = applied.catalog.links.get(link).filter(|link| link.auto_creates_mirrors());
-    let filters =
-        link.and_then(|link| Filters::parse_topics(link.configs.get(AUTO_CREATE_FILTERS.name)?).ok());
+    let filters = applied.catalog.links.get(link).and_then(|link| filters_of(link));
     filters.is_some_and(|filters| filters.includes(topic))
 }
 
@@ -284,10 +345,7 @@ impl AutoCreateClients {
             // The topic was deleted after it was listed.
             Ok(Err(PreflightError::TopicNotFound { .. })) => return Ok(()),
             Ok(Err(error)) => return Err(on_preflight(&error)),
-            Err(_) => {
-                let message = format!("the clusters did not respond within {} s", PLAN_MAX.as_secs());
-                return Err(TaskError::internal(message));
-            }
+            Err(_) => return Err(no_response()),
         };
         if !is_still_wanted(catalog, &link.id, topic) {
             return Ok(());
@@ -357,40 +415,5 @@ mod tests {
         let periods =
             [0, 3_000, 1_000_000].map(|partitions| period(Duration::from_secs(5), partitions).as_millis());
         assert_eq!(periods, [1_000, 1_500, 2_500]);
-    }
-
-    #[test]
-    fn failing_topics_do_not_starve_other_topics() {
-        let now = Instant::now();
-        let name = |number: usize| format!("topic-{number:04}");
-        let failed =
-            |retry_at| FailedTopic { error: TaskError::internal("no".into()), wait: RETRY.max, retry_at };
-        let topics: Vec<String> = (0..TOPICS_PER_ROUND + 10).map(name).collect();
-        let mut failures: FailedTopics = (0..TOPICS_PER_ROUND + 5)
-            .map(|number| (name(number), failed(now - Duration::from_secs(1))))
-            .collect();
-        failures.insert(name(7), failed(now - Duration::from_secs(9)));
-        failures.insert(name(8), failed(now + RETRY.max));
-        let (first, later) = due(topics, &failures, now);
-        let untried: Vec<String> = (TOPICS_PER_ROUND + 5..TOPICS_PER_ROUND + 10).map(name).collect();
-        assert_eq!(first[..5], untried, "never tried");
-        assert_eq!(
-            (&first[5], first.len(), later),
-            (&name(7), TOPICS_PER_ROUND, 9),
-            "then the topic that has waited longest"
-        );
-        assert!(!first.contains(&name(8)), "not yet");
-    }
-
-    /// A topic that is checked while Kafka is still creating it must not wait half a minute for its retry.
-    #[test]
-    fn a_failed_topic_is_retried_with_exponential_backoff() {
-        let now = Instant::now();
-        let mut last = None;
-        let waits_ms = [(); 8].map(|()| {
-            let failed = FailedTopic::new(TaskError::internal("no".into()), last.take(), now);
-            last.insert(failed).wait.as_millis()
-        });
-        assert_eq!(waits_ms, [500, 1_000, 2_000, 4_000, 8_000, 16_000, 30_000, 30_000]);
     }
 }

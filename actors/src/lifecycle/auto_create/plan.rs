@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
-use kafka::Metadata;
+use kafka::{ErrorCode, Metadata};
 
 use crate::sync::filters::Filters;
 
@@ -27,9 +27,12 @@ pub fn select_topics(catalog: &Catalog, link: &Link, filters: &Filters, source: 
     let at_source = mirrors_at(catalog, &link.source_cluster_id);
     let mut plan = AutoCreatePlan::default();
     for (topic, found) in &source.topics {
-        // A topic that cannot be described now is checked again in the next round.
-        let Ok(found) = found else { continue };
-        if found.is_internal || mirrored.contains(&**topic) || !filters.includes(topic) {
+        // A topic that has no leader yet exists. The attempt to mirror it reports the cause.
+        let is_ordinary = match found {
+            Ok(found) => !found.is_internal,
+            Err(code) => *code == ErrorCode::LEADER_NOT_AVAILABLE,
+        };
+        if !is_ordinary || mirrored.contains(&**topic) || !filters.includes(topic) {
             continue;
         }
         let is_named = named.contains(&**topic);
@@ -162,7 +165,7 @@ mod tests {
             back_again.remarks["orders"].contains("mirrors it from this link's destination"),
             "{back_again:?}"
         );
-        // A stopped mirror is an ordinary topic.
+        // The loop check decides about a stopped mirror, because its original may be gone.
         Arc::make_mut(back.mirrors.get_mut("orders").expect("there")).status = MirrorStatus::Stopped;
         catalog.links.insert(back.id.clone(), Arc::new(back));
         assert_eq!(

@@ -1,0 +1,189 @@
+//! Keeps auto-create from mirroring a topic back to the cluster that its records came from.
+
+use catalog::{Catalog, Link, MirrorStatus};
+use kafka::api::topics::{self, ConfigSource};
+use kafka::{Client, Error, ErrorCode, Metadata};
+use tokio::sync::Semaphore;
+
+use super::origin::{Comparison, Origin, Signs, has_circled, is_mirror_maker_prefix, names_cluster, splits};
+use super::sample;
+use super::unmirrored::Obstacle;
+use crate::config::topic::{BOUND_BEFORE_3_6, held_keys};
+use crate::status::registry::TaskError;
+use crate::sync::filters::Filters;
+
+/// The number of topics whose records are compared concurrently. Each comparison holds a batch of both logs.
+pub const COMPARED_AT_ONCE: usize = 16;
+
+const OVERRIDE: &str = "to mirror it anyway, name it in a LITERAL filter or run 'lockstep mirror create'";
+
+pub struct LoopCheck<'a> {
+    pub catalog: &'a Catalog,
+    pub link: &'a Link,
+    pub filters: &'a Filters,
+    /// Each cluster's client and topics. The destination's topics include every candidate.
+    pub source: (&'a Client, &'a Metadata),
+    pub destination: (&'a Client, &'a Metadata),
+    pub comparisons: Semaphore,
+}
+
+impl LoopCheck<'_> {
+    /// Returns the destination topics that may be the topic's original, each with the prefix that the topic has.
+    ///
+    /// A list of names cannot form a loop. A topic that a filter names is only kept from replacing its original.
+    pub fn candidates<'t>(&self, topic: &'t str) -> Vec<(&'t str, &'t str)> {
+        let exists =
+            |name: &str| matches!(self.destination.1.topics.get(name), Some(Ok(found)) if !found.is_internal);
+        let mut found: Vec<_> = splits(topic).filter(|(_, name)| exists(name)).collect();
+        found.retain(|(_, name)| *name == self.link.mirror_name(topic) || !self.is_named(topic));
+        found
+    }
+
+    fn is_named(&self, topic: &str) -> bool {
+        self.filters.literal_names().any(|name| name == topic)
+    }
+
+    /// Checks that the topic does not come from the destination.
+    ///
+    /// # Errors
+    /// Returns the reason why the topic gets no mirror for now.
+    pub async fn check(&self, topic: &str, is_new: bool) -> Result<(), Obstacle> {
+        self.check_stopped_mirror(topic)?;
+        let mut undecided = Ok(());
+        for (prefix, candidate) in self.candidates(topic) {
+            let original = format!("topic '{candidate}' on cluster '{}'", self.link.destination);
+            let origin = self.origin(topic, (prefix, candidate), is_new).await.map_err(|why| {
+                TaskError::internal(format!("cannot check whether it is a copy of {original}: {why}"))
+            })?;
+            match origin {
+                Origin::Elsewhere => {}
+                Origin::Candidate => {
+                    return Err(Obstacle::Loop(format!(
+                        "is not mirrored back, which would form a loop: its records come from {original}"
+                    )));
+                }
+                Origin::AwaitsRecords => {
+                    undecided = undecided.and(Err(Obstacle::AwaitsRecords(format!(
+                        "is not mirrored yet: it may be a copy of {original}, which would form a loop, and it has \
+                         no record to compare; {OVERRIDE}"
+                    ))));
+                }
+                Origin::Unclear => {
+                    undecided = Err(Obstacle::Error(TaskError::misconfiguration(format!(
+                        "it may be a copy of {original}, which would form a loop, and the records do not settle \
+                         that; if it is a copy, exclude it in the filters; {OVERRIDE}"
+                    ))));
+                }
+            }
+        }
+        undecided
+    }
+
+    /// Checks that the topic is not a stopped mirror of this fleet whose original is still at the destination.
+    fn check_stopped_mirror(&self, topic: &str) -> Result<(), Obstacle> {
+        for other in
+            links_between(self.catalog, &self.link.destination_cluster_id, &self.link.source_cluster_id)
+        {
+            let Some(mirror) = other.mirrors.get(topic).filter(|m| m.status == MirrorStatus::Stopped) else {
+                continue;
+            };
+            let has = |topics: &Metadata, name: &str, id: catalog::TopicId| matches!(topics.topics.get(name), Some(Ok(found)) if id.may_match(found.topic_id.as_bytes()));
+            if !has(self.source.1, topic, mirror.destination_topic_id)
+                || !has(self.destination.1, &mirror.source_topic, mirror.source_topic_id)
+            {
+                continue;
+            }
+            let why = format!(
+                "it is the stopped mirror of topic '{}' on cluster '{}'; to fail back, run 'lockstep mirror \
+                 reverse-and-start {topic} --link {} --cluster {}', or 'truncate-and-restore' if the logs have diverged",
+                mirror.source_topic, self.link.destination, other.name, other.destination
+            );
+            if *mirror.source_topic == self.link.mirror_name(topic) {
+                return Err(TaskError::topic_exists(why).into());
+            } else if !self.is_named(topic) {
+                return Err(Obstacle::Loop(format!("is not mirrored back, which would form a loop: {why}")));
+            }
+        }
+        Ok(())
+    }
+
+    async fn origin(
+        &self,
+        topic: &str,
+        (prefix, candidate): (&str, &str),
+        is_new: bool,
+    ) -> Result<Origin, String> {
+        let Self { link, source: (source, source_topics), destination: (destination, _), .. } = *self;
+        let _permit = self.comparisons.acquire().await;
+        let is_mirror = has_held_configs(source, topic).await?;
+        let follows_source =
+            links_between(self.catalog, &link.source_cluster_id, &link.destination_cluster_id)
+                .find_map(|link| Some(*link.mirrors.get(candidate)?.source_topic == *candidate));
+        let names_destination = names_cluster(prefix, &link.destination);
+        let signs = Signs {
+            has_same_name: prefix.is_empty(),
+            is_mirror_name: link.mirror_name(topic) == candidate,
+            is_mirror,
+            has_cluster_prefix: names_destination || is_mirror_maker_prefix(prefix, source_topics),
+            candidate_follows_source: match follows_source {
+                Some(follows) => follows,
+                // The held configs do not show the direction between two mirrors.
+                None if is_mirror && link.mirror_name(topic) != candidate => false,
+                None => {
+                    source_topics.topics.contains_key(candidate)
+                        && has_held_configs(destination, candidate).await?
+                }
+            },
+            is_new,
+        };
+        let mut origin = Origin::Elsewhere;
+        if signs.needs_comparison() {
+            // A copy with LogAppendTime has its own timestamps. Only a name that points here makes up for them.
+            let compared =
+                sample::compare((source, topic), (destination, candidate), !names_destination).await;
+            origin = signs.origin(compared.map_err(|error| error.to_string())?);
+        }
+        if origin == Origin::Candidate
+            && signs.may_be_derived()
+            && matches!(source_topics.topics.get(candidate), Some(Ok(_)))
+        {
+            let compared = sample::compare((source, topic), (source, candidate), true).await;
+            if matches!(compared.map_err(|error| error.to_string())?, Comparison::Shared { .. }) {
+                origin = Origin::Elsewhere;
+            }
+        }
+        Ok(match origin {
+            Origin::Elsewhere if has_circled(topic, prefix, link.prefix()) => Origin::Unclear,
+            origin => origin,
+        })
+    }
+}
+
+fn links_between<'a>(
+    catalog: &'a Catalog,
+    source: &'a str,
+    destination: &'a str,
+) -> impl Iterator<Item = &'a Link> {
+    let links = catalog.links.values().map(|link| &**link);
+    links.filter(move |link| {
+        *link.source_cluster_id == *source && *link.destination_cluster_id == *destination
+    })
+}
+
+/// Returns true if the topic itself sets an unlimited timestamp bound and the producer's compression, as every
+/// fleet's running mirrors do. Configs that Lockstep may not read are no such sign.
+async fn has_held_configs(cluster: &Client, topic: &str) -> Result<bool, String> {
+    let configs = match topics::topic_configs(cluster, topic).await {
+        Ok(configs) => configs,
+        Err(
+            Error::Unsupported { .. } | Error::Broker { code: ErrorCode::TOPIC_AUTHORIZATION_FAILED, .. },
+        ) => {
+            return Ok(false);
+        }
+        Err(error) => return Err(error.to_string()),
+    };
+    let sets = |key: &str, value: &str| {
+        configs.get(key).is_some_and(|found| found.source == ConfigSource::Topic && found.value == value)
+    };
+    Ok(sets("compression.type", "producer") && held_keys().any(|key| sets(key, BOUND_BEFORE_3_6.1)))
+}

@@ -1,0 +1,163 @@
+//! The selected topics that have no mirror: why, when each is tried again, and the risk that they are to the link.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
+use peers::backoff::ExponentialBackoff;
+use tokio::time::Instant;
+use uuid::Uuid;
+
+use crate::status::registry::TaskError;
+
+/// The first delay is short, because the partition leaders of a new topic may not know their role yet. The
+/// delay grows, so that an error that an operator must fix is not retried in every round.
+const RETRY: ExponentialBackoff =
+    ExponentialBackoff { first: Duration::from_millis(500), max: Duration::from_secs(30) };
+/// A copy stays a copy until its original is deleted or their shared records expire.
+const LOOP_RECHECK: Duration = Duration::from_secs(300);
+/// The number of topics that one round checks. The rest wait for the next round.
+pub const TOPICS_PER_ROUND: usize = 400;
+
+pub const NOT_CREATED_YET: &str = "auto-create has not created the mirror yet";
+
+/// The reason why a selected topic got no mirror. Only an error is a risk to the link.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Obstacle {
+    Error(TaskError),
+    /// The topic comes from the destination.
+    Loop(String),
+    /// The topic may come from the destination, and has no record that could be lost.
+    AwaitsRecords(String),
+}
+
+impl From<TaskError> for Obstacle {
+    fn from(error: TaskError) -> Self {
+        Self::Error(error)
+    }
+}
+
+/// The source topics that were tried and got no mirror, by name.
+pub type Attempts = BTreeMap<String, Attempt>;
+
+pub struct Attempt {
+    pub obstacle: Obstacle,
+    /// The result does not hold for a later topic of the same name.
+    pub topic_id: Option<Uuid>,
+    pub first_at: Instant,
+    /// The delay before the next attempt. It doubles after each failure.
+    pub wait: Duration,
+    retry_at: Instant,
+}
+
+impl Attempt {
+    pub fn new(obstacle: Obstacle, topic_id: Option<Uuid>, before: Option<Self>, now: Instant) -> Self {
+        let wait = match obstacle {
+            Obstacle::Loop(_) => LOOP_RECHECK,
+            _ => before.as_ref().map_or(RETRY.first, |before| RETRY.after(before.wait)),
+        };
+        let first_at = before.map_or(now, |before| before.first_at);
+        Self { obstacle, topic_id, first_at, wait, retry_at: now + wait }
+    }
+}
+
+/// Returns the topics for this round, and the other topics that are due.
+///
+/// Topics that were never tried come first, followed by those that have waited longest. Thousands of failing
+/// topics therefore cannot starve another topic.
+pub fn due(topics: Vec<String>, attempts: &Attempts, now: Instant) -> (Vec<String>, Vec<String>) {
+    let waits = topics.into_iter().map(|topic| (attempts.get(&topic).map(|attempt| attempt.retry_at), topic));
+    let mut due: Vec<_> = waits.filter(|(at, _)| at.is_none_or(|at| at <= now)).collect();
+    due.sort();
+    let mut due = due.into_iter().map(|(_, topic)| topic);
+    (due.by_ref().take(TOPICS_PER_ROUND).collect(), due.collect())
+}
+
+/// Returns the link's risk after a round that has left `later` for the next rounds.
+pub fn risk(attempts: &Attempts, later: &[String]) -> RiskChange {
+    let failed = attempts.iter().filter_map(|(topic, attempt)| match &attempt.obstacle {
+        Obstacle::Error(error) => Some((topic, cause(error))),
+        Obstacle::Loop(_) | Obstacle::AwaitsRecords(_) => None,
+    });
+    let untried = later.iter().filter(|topic| !attempts.contains_key(*topic));
+    risk_of(failed.chain(untried.map(|topic| (topic, NOT_CREATED_YET))))
+}
+
+/// Returns the risk for these topics, each with its cause.
+pub fn risk_of<'a>(unmirrored: impl Iterator<Item = (&'a String, &'a str)>) -> RiskChange {
+    let (topics, causes): (Vec<_>, BTreeSet<_>) = unmirrored.unzip();
+    let observed = (!topics.is_empty()).then(|| {
+        let causes = causes.into_iter().collect::<Vec<_>>().join(", or ");
+        let detail = format!("the filters select the topic, but it has no mirror, because {causes}");
+        ObservedRisk { topics: topics.into_iter().collect(), ..ObservedRisk::new(detail) }
+    });
+    RiskChange::of_link(RiskKind::TopicNotMirrored, observed)
+}
+
+/// Returns a cause that stays the same from round to round, unlike the error's message.
+fn cause(error: &TaskError) -> &'static str {
+    match error.code {
+        "TOPIC_EXISTS_ERROR" => "a topic with the mirror's name exists at the destination",
+        "AUTHORIZATION_ERROR" => "a permission is missing",
+        _ if error.is_misconfiguration() => "the mirror was refused",
+        _ => "a request to a cluster or to the fleet failed",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn failure(before: Option<Attempt>, now: Instant) -> Attempt {
+        Attempt::new(TaskError::topic_exists("no".into()).into(), None, before, now)
+    }
+
+    #[test]
+    fn failures_and_the_backlog_are_a_risk_and_loops_are_not() {
+        let now = Instant::now();
+        let copy = Attempt::new(Obstacle::Loop("a copy".into()), None, None, now);
+        let mut attempts = Attempts::from([("copy".to_owned(), copy)]);
+        assert_eq!(risk(&attempts, &["copy".into()]).observed, None);
+        attempts.insert("ledger".into(), failure(None, now));
+        let observed = risk(&attempts, &["new".into()]).observed.expect("a risk");
+        assert_eq!(observed.topics, ["ledger", "new"].into_iter().collect());
+        assert!(
+            observed.detail.contains("exists at the destination, or auto-create has not"),
+            "{observed:?}"
+        );
+    }
+
+    #[test]
+    fn failing_topics_do_not_starve_other_topics() {
+        let now = Instant::now();
+        let name = |number: usize| format!("topic-{number:04}");
+        let failed = |retry_at| Attempt { retry_at, ..failure(None, now) };
+        let topics: Vec<String> = (0..TOPICS_PER_ROUND + 10).map(name).collect();
+        let mut failures: Attempts = (0..TOPICS_PER_ROUND + 5)
+            .map(|number| (name(number), failed(now - Duration::from_secs(1))))
+            .collect();
+        failures.insert(name(7), failed(now - Duration::from_secs(9)));
+        failures.insert(name(8), failed(now + RETRY.max));
+        let (first, later) = due(topics, &failures, now);
+        let untried: Vec<String> = (TOPICS_PER_ROUND + 5..TOPICS_PER_ROUND + 10).map(name).collect();
+        assert_eq!(first[..5], untried, "never tried");
+        assert_eq!(
+            (&first[5], first.len(), later.len()),
+            (&name(7), TOPICS_PER_ROUND, 9),
+            "then the topic that has waited longest"
+        );
+        assert!(!first.contains(&name(8)), "not yet");
+    }
+
+    /// A topic that is checked while Kafka is still creating it must not wait half a minute for its retry.
+    #[test]
+    fn a_failed_topic_is_retried_with_exponential_backoff() {
+        let now = Instant::now();
+        let mut last = None;
+        let waits_ms = [(); 8].map(|()| {
+            let failed = failure(last.take(), now);
+            last.insert(failed).wait.as_millis()
+        });
+        assert_eq!(waits_ms, [500, 1_000, 2_000, 4_000, 8_000, 16_000, 30_000, 30_000]);
+    }
+}
