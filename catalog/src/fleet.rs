@@ -35,7 +35,7 @@ use crate::model::{Catalog, MirrorKey, NodeId};
 /// - 18: stop acknowledgements, the last known end of a source, the count of skipped records without a key,
 ///   the group offsets that Lockstep committed, the audit trail, stored secrets, and the client configs of
 ///   OAUTHBEARER, hosted services and key stores, cleaner fillers, capabilities, and relays
-/// - 19: recorded risks
+/// - 19: recorded risks, and the committed offsets that a restore keeps
 pub const LEVEL: u32 = 19;
 
 /// A fleet's id: 22 characters of URL-safe base64, generated at random by its first node.

@@ -12,6 +12,7 @@
 //! - [`writers`]: the nodes that may write to a mirror topic, and whether its stop needs a fence.
 //! - [`fillers`]: the filler records that the destination's log cleaner has yet to remove.
 //! - [`replaced_configs`]: the topic configs to restore once those fillers are gone.
+//! - [`restored_offsets`]: the committed offsets that a restore has yet to put back.
 //! - [`risks`]: what tasks have observed that weakens a link's protection.
 //! - [`positions`]: the committed group offsets that count as Lockstep's own commits.
 //! - [`capabilities`]: what each Kafka cluster can do.
@@ -43,6 +44,7 @@ pub mod placement;
 pub mod positions;
 pub mod relays;
 pub mod replaced_configs;
+pub mod restored_offsets;
 pub mod risks;
 pub mod secret_keys;
 pub mod stop;

@@ -2,6 +2,7 @@
 //! supervisor starts them, and a stop runs their final rounds.
 //!
 //! - `topic_configs`, `group_offsets` and [`acls`] copy topic configs, committed offsets and ACLs.
+//! - `restored_offsets` puts back the committed offsets of a topic that a restore has deleted.
 //! - [`log_starts`] trims the records that the source has deleted.
 //! - `missed_tombstones` detects keys whose deletion a mirror may have missed.
 //! - `early_deletions` reports records that a mirror deleted while its source keeps them.
@@ -16,6 +17,7 @@ pub(crate) mod locks;
 pub mod log_starts;
 pub(crate) mod missed_tombstones;
 pub mod name_regex;
+pub mod restored_offsets;
 pub(crate) mod round_report;
 pub mod topic_configs;
 

@@ -136,7 +136,7 @@ impl Catalog {
             Action::FailBack(request) if self.promotes_first(request) => {
                 (&request.stopped, TransitionCause::PromoteRequested)
             }
-            Action::FailBack(requested) => {
+            Action::FailBack(requested) | Action::RestoreWithOffsets { request: requested, .. } => {
                 let cause = match requested.mode {
                     FailbackMode::Reverse => TransitionCause::ReverseRequested,
                     FailbackMode::Restore => TransitionCause::RestoreRequested,

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use super::ApplyResult;
 use crate::command::{Action, Command, CommandError, Outcome};
 use crate::fail_back::{FailBack, FailbackMode, FormerSource};
-use crate::model::{Catalog, MirrorKey, MirrorStatus, MirrorTopic};
+use crate::model::{Catalog, MirrorKey, MirrorStatus, MirrorTopic, ProducerIdentity};
+use crate::restored_offsets::{FLEET_BYTES_MAX, RestoredOffsets, group_bytes};
 use crate::stop::{Stop, StopKind};
 
 /// The first command level at which a completed failback clears the record of the failover.
@@ -35,6 +36,52 @@ impl Catalog {
         }
         *self = changed;
         Ok(Outcome::Done)
+    }
+
+    pub(super) fn restore_with_offsets(
+        &mut self,
+        request: FailBack,
+        offsets: RestoredOffsets,
+        at_ms: i64,
+    ) -> ApplyResult {
+        if request.mode != FailbackMode::Restore {
+            return Err(CommandError::Illegal("only a restore saves committed offsets".into()));
+        }
+        let all = self.restored_offsets.values().flat_map(|saved| saved.iter()).chain(&offsets);
+        if all.map(group_bytes).sum::<usize>() > FLEET_BYTES_MAX {
+            return Err(CommandError::Illegal(
+                "the fleet cannot save more committed offsets; repeat the request when the topics that are being \
+                 restored have caught up"
+                    .into(),
+            ));
+        }
+        let key = request.mirror.mirror.clone();
+        self.fail_back(request, at_ms)?;
+        self.restored_offsets.insert(key, Arc::new(offsets));
+        Ok(Outcome::Done)
+    }
+
+    pub(super) fn offsets_restored(
+        &mut self,
+        key: &MirrorKey,
+        producer: ProducerIdentity,
+        offsets: &[(String, i32)],
+    ) -> ApplyResult {
+        self.mirror_with_producer(key, producer)?;
+        let Some(saved) = self.restored_offsets.get_mut(key).map(Arc::make_mut) else {
+            return Ok(Outcome::Unchanged);
+        };
+        let mut outcome = Outcome::Unchanged;
+        for (group, partition) in offsets {
+            if saved.get_mut(group).and_then(|offsets| offsets.remove(partition)).is_some() {
+                outcome = Outcome::Done;
+            }
+        }
+        saved.retain(|_, offsets| !offsets.is_empty());
+        if saved.is_empty() {
+            self.restored_offsets.remove(key);
+        }
+        Ok(outcome)
     }
 
     pub(super) fn promotes_first(&self, request: &FailBack) -> bool {
@@ -127,6 +174,7 @@ impl Catalog {
         let key = new.mirror.clone();
         if self.mirror(&key).is_some_and(|before| is_failed_attempt(before, &of)) {
             self.unassign_all(&key)?;
+            self.restored_offsets.remove(&key);
             self.link_mut(&key.link)?.mirrors.remove(&key.topic);
         }
         self.record_deleted_mirror(&of.link, stopped.source_topic.clone())?;

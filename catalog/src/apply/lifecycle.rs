@@ -162,6 +162,7 @@ impl Catalog {
         self.record_deleted_mirror(&key.link, source_topic)?;
         self.unassign_all(key)?;
         self.link_mut(&key.link)?.mirrors.remove(&key.topic);
+        self.restored_offsets.remove(key);
         if let Some(kind) = stopped {
             self.remember_stopped(key, kind);
         }

@@ -55,6 +55,7 @@ impl Catalog {
             self.record_event(watched, &outcome, at_ms);
         }
         if let Some(mirror) = stopped_mirror {
+            self.restored_offsets.remove(&mirror);
             self.continue_reversal(&mirror, at_ms);
         }
         Ok(outcome)
@@ -177,6 +178,12 @@ impl Catalog {
             Action::RecordAcls { link, as_of_ms, changes } => self.record_acls(&link, as_of_ms, changes),
             Action::AutoCreateMirror(mirror) => self.auto_create_mirror(mirror, at_ms),
             Action::FailBack(request) => self.fail_back(request, at_ms),
+            Action::RestoreWithOffsets { request, offsets } => {
+                self.restore_with_offsets(request, offsets, at_ms)
+            }
+            Action::OffsetsRestored { mirror, producer, offsets } => {
+                self.offsets_restored(&mirror, producer, &offsets)
+            }
             Action::AdoptTopic { mirror, topic_id, ends } => self.adopt(mirror, topic_id, ends, at_ms),
             Action::AdoptionVerified { mirror, round, producer } => {
                 self.adoption_verified(&mirror, round, producer, at_ms)

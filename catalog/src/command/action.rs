@@ -406,6 +406,17 @@ pub enum Action {
         link: LinkId,
         changes: Vec<crate::risks::RiskChange>,
     },
+    /// Works like [`Action::FailBack`] for a restore, and saves the committed offsets of the topic that it deletes.
+    RestoreWithOffsets {
+        request: FailBack,
+        offsets: crate::restored_offsets::RestoredOffsets,
+    },
+    /// Drops the saved offsets of these groups and partitions, which have an offset in the restored topic.
+    OffsetsRestored {
+        mirror: MirrorKey,
+        producer: ProducerIdentity,
+        offsets: Vec<(String, i32)>,
+    },
 }
 
 impl Action {

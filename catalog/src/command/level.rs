@@ -74,6 +74,9 @@ impl Action {
             Self::RecordAcls { .. } => 5,
             Self::BeginFill { .. } => 7,
             Self::FailBack(_) => 8,
+            Self::RestoreWithOffsets { .. } | Self::OffsetsRestored { .. } => {
+                crate::restored_offsets::RESTORED_FROM_LEVEL
+            }
             Self::RecordMissedDeletions { .. } => 9,
             Self::ReportLink { .. }
             | Self::CreateBidirectionalLink { .. }

@@ -50,6 +50,7 @@ pub struct Catalog {
     /// The capabilities of registered clusters and of links' sources, by Kafka cluster id.
     pub capabilities: BTreeMap<Arc<str>, Arc<crate::Capabilities>>,
     pub relays: Arc<crate::relays::Relays>,
+    pub restored_offsets: crate::restored_offsets::PendingOffsets,
 }
 
 impl Catalog {

@@ -361,3 +361,30 @@ fn an_adoption_that_was_refused_is_not_resumed() {
             .contains("request the adoption again")
     );
 }
+
+#[test]
+fn saved_offsets_last_until_they_are_back_or_the_mirror_ends() {
+    let saved = restored_offsets::RestoredOffset { offset: 10, metadata: String::new(), former_offset: 12 };
+    let restore = |producer_id| Action::RestoreWithOffsets {
+        request: fail_back("east-west", producer_id, "west-east", FailbackMode::Restore, [12, 20]),
+        offsets: [("app".into(), [(0, saved.clone()), (1, saved.clone())].into())].into(),
+    };
+    let restored = |producer_id, partition| Action::OffsetsRestored {
+        mirror: key("west-east"),
+        producer: identity(producer_id),
+        offsets: vec![("app".into(), partition)],
+    };
+    let mut catalog = failed_over();
+    apply_rejected(&mut catalog, restore(4));
+    apply_ok(&mut catalog, restore(5));
+    runs(&mut catalog, "west-east", 6);
+    apply_rejected(&mut catalog, restored(5, 0));
+    apply_ok(&mut catalog, restored(6, 0));
+    assert_eq!(catalog.restored_offsets[&key("west-east")]["app"], [(1, saved.clone())].into());
+    let [mut done, mut deleted, mut stopped] = [catalog.clone(), catalog.clone(), catalog];
+    apply_ok(&mut done, restored(6, 1));
+    apply_ok(&mut deleted, Action::DeleteMirror { mirror: key("west-east") });
+    apply_ok(&mut stopped, Action::FailOverMirror { mirror: key("west-east") });
+    stops(&mut stopped, "west-east", 6, [5, 5], None);
+    assert_eq!([done, deleted, stopped].map(|catalog| catalog.restored_offsets.len()), [0; 3]);
+}

@@ -30,6 +30,8 @@ pub(crate) mod names;
 pub(crate) mod openapi;
 pub(crate) mod paging;
 pub mod preflight;
+mod rebuilt_cluster;
+mod reverse_syncs;
 pub(crate) mod routes;
 pub(crate) mod secrets;
 mod stop_forecast;

@@ -10,7 +10,7 @@ use actors::status::registry::GROUP_IN_USE;
 use actors::sync::acls::settings::AclSettings;
 use actors::sync::filters::Filters;
 use actors::sync::group_offsets::settings::OffsetSettings;
-use actors::sync::{acls, group_offsets, log_starts, topic_configs};
+use actors::sync::{acls, group_offsets, log_starts, restored_offsets, topic_configs};
 use catalog::risks::RiskKind::*;
 use catalog::risks::{Names, RISKS_FROM_LEVEL};
 use catalog::stop::StopKind;
@@ -66,7 +66,7 @@ fn task_errors(task: &str, errors: &BTreeMap<String, ErrorRow>) -> impl Iterator
         let mut finding = task_error(task, errors.first()?.1);
         let subjects = errors.iter().map(|(subject, _)| subject).filter(|subject| !subject.is_empty());
         match task {
-            group_offsets::TASK => finding.groups = subjects.collect(),
+            group_offsets::TASK | restored_offsets::TASK => finding.groups = subjects.collect(),
             acls::TASK => {}
             _ => finding.topics = subjects.collect(),
         }

@@ -1,19 +1,22 @@
 //! Plans a failback: checks a mirror and its source before they swap roles.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::command::NewMirror;
 use catalog::fail_back::{FailBack, FailbackMode};
+use catalog::restored_offsets::RESTORED_FROM_LEVEL;
 use catalog::{Capabilities, Catalog, Link, MirrorStatus, MirrorTopic, TopicId};
 use kafka::api::offsets::LogEnds;
 use kafka::api::topics::ConfigSource;
 use kafka::client::{Client, Dial};
 use kafka::{ConfigError, TopicMetadata};
+use tokio::sync::OnceCell;
 
 use super::capabilities::Destination;
+use super::deleted_offsets::{self, OffsetsPlan};
 use super::divergence_point::{ComparedPartition, PartitionPair};
 use super::{
     MirrorPlan, MirrorRequest, PreflightError, describe_configs, source_topic, topic_configs, unreachable,
@@ -22,8 +25,12 @@ use crate::clusters::log::topic_partition;
 use crate::clusters::partition_leaders;
 use crate::config::client::client_configs;
 use crate::config::link;
+use crate::config::link_keys::START_OFFSET;
 use crate::config::topic::{self, ALWAYS, held_keys};
+use crate::status::registry::TaskError;
 use crate::support::concurrency;
+use crate::sync::restored_offsets::Groups;
+use crate::sync::restored_offsets::plan::ResumeRange;
 
 /// A source that grows within this interval is rejected at once. The promotion's own quiet time detects
 /// slower producers.
@@ -82,6 +89,9 @@ pub struct FailbackClients {
     source: Client,
     destination: Client,
     destination_capabilities: Capabilities,
+    can_save_offsets: bool,
+    /// The former source's groups. The topics of a request share one read, because Kafka cannot list the groups of a topic.
+    groups: OnceCell<Result<Groups, TaskError>>,
 }
 
 impl FailbackClients {
@@ -94,7 +104,18 @@ impl FailbackClients {
         let source = Client::for_cluster(source, dial.clone(), back.source_cluster_id.clone());
         let destination = Client::for_cluster(destination, dial, back.destination_cluster_id.clone());
         let destination_capabilities = catalog.capabilities_of(&back.destination_cluster_id).clone();
-        Ok(Self { source, destination, destination_capabilities })
+        let can_save_offsets = catalog.level() >= RESTORED_FROM_LEVEL;
+        Ok(Self { source, destination, destination_capabilities, can_save_offsets, groups: OnceCell::new() })
+    }
+
+    /// Returns the groups with offsets in the source topics of `link`, which must be the same in all calls.
+    async fn groups(&self, link: &Link) -> &Result<Groups, TaskError> {
+        let read = || async {
+            let topics: BTreeSet<_> =
+                link.mirrors.values().map(|mirror| mirror.source_topic.clone()).collect();
+            deleted_offsets::read(&self.destination, &topics).await
+        };
+        self.groups.get_or_init(read).await
     }
 }
 
@@ -103,7 +124,7 @@ impl FailbackClients {
 pub struct FailbackOptions {
     pub mode: FailbackMode,
     /// For a restore: true if both logs are read to find where they diverge. Otherwise they are assumed to
-    /// diverge where mirroring ended.
+    /// diverge where mirroring ended, and committed offsets that cannot be read are given up.
     pub compare_logs: bool,
 }
 
@@ -113,6 +134,7 @@ pub struct FailbackPlan {
     pub command: FailBack,
     /// The overlap of each partition, indexed by partition. It is empty unless the failback is a restore.
     pub overlaps: Vec<Overlap>,
+    pub offsets: OffsetsPlan,
 }
 
 /// The part of a former source partition that the new source also has.
@@ -196,14 +218,25 @@ pub async fn plan(
         )
         .await?;
     }
-    let overlaps = match mode {
-        FailbackMode::Reverse => Vec::new(),
+    let (overlaps, offsets) = match mode {
+        FailbackMode::Reverse => Default::default(),
         FailbackMode::Restore => {
             let new_logs = self::logs(source, &source_name, &stopped.name, &new).await?;
             let has_prefix = new_logs.iter().any(|log| log.start_offset > 0);
             at_destination.check_restore(has_prefix, link::GapFill::from_configs(&back.configs))?;
             let found = [(&old, &logs[..]), (&new, &new_logs[..])];
-            overlaps(clusters, route, found, topic::is_compacted(&mirror.configs), compare_logs).await?
+            let compared =
+                overlaps(clusters, route, found, topic::is_compacted(&mirror.configs), compare_logs);
+            let (overlaps, groups) = tokio::join!(biased; compared, clusters.groups(link));
+            let overlaps = overlaps?;
+            let range = |((overlap, end), new): ((&Overlap, &i64), &LogEnds)| ResumeRange {
+                start: new.start_offset,
+                divergence: overlap.mirrored.end.min(*end),
+            };
+            let ranges: Vec<_> = overlaps.iter().zip(&ends).zip(&new_logs).map(range).collect();
+            let (names, rules) =
+                ((&*destination_name, &*stopped.source_topic), (clusters.can_save_offsets, compare_logs));
+            (overlaps, deleted_offsets::plan(groups, names, &ranges, rules)?)
         }
     };
     let command = FailBack {
@@ -215,7 +248,7 @@ pub async fn plan(
         mirror,
         is_paused: false,
     };
-    Ok(FailbackPlan { command, overlaps })
+    Ok(FailbackPlan { command, overlaps, offsets })
 }
 
 /// Returns the overlap of each partition of the former source with the new source.
@@ -226,6 +259,10 @@ async fn overlaps(
     is_compacted: bool,
     compare_logs: bool,
 ) -> Result<Vec<Overlap>, PreflightError> {
+    // Kafka Streams purges the records that it has processed, so the earlier records that the new source lacks are no
+    // loss. That does not hold for records that a start offset has left out.
+    let is_purged =
+        stopped.source_topic.ends_with("-repartition") && !stopped.configs.contains_key(START_OFFSET.name);
     let overlap = |(index, log): (usize, &LogEnds)| {
         let (log_start, log_end) = (log.start_offset, log.end_offset);
         let ended = stopped.stop.as_ref().and_then(|stop| stop.ends.get(index));
@@ -250,7 +287,8 @@ async fn overlaps(
             } else {
                 mirrored.end
             };
-            Ok(Overlap { log_start, mirrored: mirrored.start..end })
+            let start = if is_purged { mirrored.start.min(log_start) } else { mirrored.start };
+            Ok(Overlap { log_start, mirrored: start..end })
         }
     };
     let found =

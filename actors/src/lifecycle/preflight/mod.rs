@@ -7,6 +7,7 @@
 pub mod after_delete;
 mod capabilities;
 mod configs;
+pub mod deleted_offsets;
 mod divergence_point;
 pub mod divergent;
 mod existing;

@@ -330,6 +330,12 @@ impl StopJob {
                     acls = found;
                 }
                 ended.remarks.extend(self.locks.share_group_remark.lock().clone());
+                if !ended.is_gone {
+                    let (shared, of) = ((&*self.clusters, &*self.locks), (&self.key, &**mirror));
+                    let left =
+                        sync::restored_offsets::at_stop(shared, &*self.catalog, of, &ended.ends, gate).await;
+                    ended.remarks.extend(left);
+                }
                 fenced.insert((ended, acls))
             }
         };

@@ -19,6 +19,7 @@ use crate::sync::group_offsets::{self, OffsetSync};
 use crate::sync::locks::SyncLocks;
 use crate::sync::log_starts::{self, LogStartSync};
 use crate::sync::missed_tombstones::MissedTombstoneWatch;
+use crate::sync::restored_offsets::{self, OffsetRestore};
 use crate::sync::topic_configs::{self, ConfigSync};
 
 /// The values that each run of a link's task starts from.
@@ -47,7 +48,7 @@ impl LinkTaskContext {
     }
 
     /// Returns the tasks that keep the destination in step with the source.
-    pub fn syncs(&self) -> [TaskSpec; 8] {
+    pub fn syncs(&self) -> [TaskSpec; 9] {
         [
             self.listed(
                 topic_configs::TASK,
@@ -73,6 +74,12 @@ impl LinkTaskContext {
                 auto_create::TASK,
                 |Self { link, node, clusters, catalog, status_registry: node_status, .. }| {
                     AutoCreate { link, node, clusters, catalog, node_status }.run()
+                },
+            ),
+            self.listed(
+                restored_offsets::TASK,
+                |Self { link, node, clusters, locks, catalog, status_registry, .. }| {
+                    OffsetRestore { link, node, clusters, locks, catalog, registry: status_registry }.run()
                 },
             ),
             self.listed(

@@ -66,6 +66,8 @@ use crate::sync::SyncWriter;
 use crate::sync::locks::SyncLocks;
 use crate::sync::round_report::RoundReport;
 
+pub(super) use self::commit::IN_USE;
+
 /// The task name that users see.
 pub const TASK: &str = "ConsumerOffsetSync";
 

@@ -11,7 +11,7 @@ use kafka::api::acls::{Acl, Operation, ResourceType};
 use kafka::{ErrorCode, TopicMetadata};
 
 use super::needs::{Needs, Resource};
-use super::reach::Reach;
+use super::reach::{Cause, Reach};
 use crate::api::types::{MirrorRow, RelayRow};
 use crate::status::snapshot::{FleetSnapshot, ObservedLink};
 
@@ -87,6 +87,12 @@ pub struct ClusterFacts {
 impl ClusterFacts {
     pub fn label(&self) -> String {
         self.name.as_ref().map_or_else(|| "the source".to_owned(), |name| format!("cluster '{name}'"))
+    }
+
+    /// Returns true if a node finds another Kafka cluster at the bootstrap address.
+    pub fn is_another_cluster(&self) -> bool {
+        let mut problems = self.reach.values().flatten().flat_map(|reach| &reach.problems);
+        problems.any(|problem| problem.cause == Cause::WrongCluster && problem.broker.is_none())
     }
 
     pub fn is_allowed(&self, resource: &Resource, operation: Operation) -> Option<bool> {

@@ -147,7 +147,7 @@ pub async fn unmirrored(
     let more = names.len().saturating_sub(UNMIRRORED_MAX) as u64;
     let (filters, observed) = (Scope::new(catalog, link, None).topic_filters(), snapshot.link(link));
     let row = |name: String| UnmirroredTopic {
-        reason: doctor::why_unmirrored(filters.as_ref(), observed.as_ref(), &name),
+        reason: doctor::why_unmirrored(link, filters.as_ref(), observed.as_ref(), &name),
         source_topic_name: name,
     };
     Ok(Json(UnmirroredTopics { topics: names.into_iter().take(UNMIRRORED_MAX).map(row).collect(), more }))

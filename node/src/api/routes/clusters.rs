@@ -19,10 +19,10 @@ use crate::api::extract::{ApiJson, ApiPath, ApiQuery, ClusterPath, NoParameters}
 use crate::api::names::check_name;
 use crate::api::paging::{self, PageQuery};
 use crate::api::types::{ClusterRow, ConfigChange, CreateCluster, Page, Resource, UpdateCluster};
-use crate::api::{Api, alter, find_cluster, keys, views};
+use crate::api::{Api, alter, find_cluster, keys, rebuilt_cluster, views};
 
 /// A cluster that does not respond within this time is shown as `UNAVAILABLE`.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+pub const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum number of concurrent probes. Each probe opens one or two connections.
 const CONCURRENT_PROBES_MAX: usize = 32;
 
@@ -171,13 +171,7 @@ async fn probe_one(api: &Api, cluster: &Cluster, permits: &Semaphore) -> Resourc
             probed = Some(info.capabilities);
             ("ACTIVE", None)
         }
-        Ok(Ok(facts)) => (
-            "FAILED",
-            Some(format!(
-                "the brokers belong to Kafka cluster '{}', which is not the registered cluster",
-                facts.cluster_id
-            )),
-        ),
+        Ok(Ok(facts)) => ("FAILED", Some(rebuilt_cluster::explain(cluster, &facts.cluster_id))),
         Ok(Err(error)) => ("UNAVAILABLE", Some(error.to_string())),
         Err(_) => {
             let route = relay_of(&cluster.configs)
@@ -216,7 +210,12 @@ pub async fn update(
     if should_probe {
         let info =
             api.preflight.probe(&cluster.name, &checked.configs).await.map_err(ApiError::from_probe)?;
-        check_cluster_id("bootstrap.servers", Some(&cluster.cluster_id), &info.cluster_id)?;
+        if info.cluster_id != *cluster.cluster_id {
+            return Err(ApiError::invalid(
+                "bootstrap.servers",
+                rebuilt_cluster::explain(cluster, &info.cluster_id),
+            ));
+        }
         probed = Some(info.capabilities);
     }
     api.encrypt_secrets(&mut checked.configs, &cluster.configs, query.validate_only).await?;

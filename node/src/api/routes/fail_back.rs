@@ -10,7 +10,7 @@ use actors::lifecycle::preflight::fail_back::{FailbackOptions, FailbackPlan, Fai
 use axum::http::{StatusCode, Uri};
 use catalog::fail_back::{FailBack, FailbackMode};
 use catalog::relays::write_refused;
-use catalog::{Action, Catalog, Link, MirrorTopic};
+use catalog::{Action, Catalog, Link, LinkId, MirrorTopic};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
@@ -19,7 +19,7 @@ use crate::api::extract::{ApiJson, ApiPath, ApiQuery, LinkPath};
 use crate::api::routes::mirror_actions::{AlterMirrorsResult, LinkTarget, TopicResults, select_topics};
 use crate::api::types::{AlterMirrors, AlteredMirrors};
 use crate::api::views::mirror_path_by_key;
-use crate::api::{Api, find_link};
+use crate::api::{Api, find_link, reverse_syncs};
 
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields, default)]
@@ -91,17 +91,20 @@ async fn reverse(
     let topics = select_topics(link, body, false)?;
     let mut rows = TopicResults::new(api, (catalog, link), validate_only, topics.len());
     let options = FailbackOptions { mode: FailbackMode::Reverse, compare_logs: false };
+    let mut warnings = PlanWarnings::default();
     for (topic, plan) in plan_fail_back(api, catalog, link, topics, query.back_link.as_deref(), options).await
     {
         let new_mirror = plan
             .as_ref()
             .ok()
             .and_then(|planned| mirror_path_by_key(catalog, &planned.command.mirror.mirror));
+        let warnings = warnings.of(catalog, link, &plan);
         let action = plan.map(|FailbackPlan { command: requested, .. }| {
             Action::FailBack(FailBack { is_paused, ..requested })
         });
         rows.submit(topic, action).await?;
         if let Some(row) = rows.data.last_mut().filter(|row| row.body.error_code.is_none()) {
+            row.body.warnings = warnings;
             row.body.reversed_mirror = new_mirror;
         }
     }
@@ -145,6 +148,19 @@ pub(crate) async fn plan_fail_back(
     results
 }
 
+/// The warnings about each reverse link of one request. Comparing filters again for each topic would be slow.
+#[derive(Default)]
+pub(crate) struct PlanWarnings(BTreeMap<LinkId, Vec<String>>);
+
+impl PlanWarnings {
+    pub fn of(&mut self, catalog: &Catalog, link: &Link, plan: &ApiResult<FailbackPlan>) -> Vec<String> {
+        let Ok(FailbackPlan { command, offsets, .. }) = plan else { return Vec::new() };
+        let Some(back) = catalog.links.get(&command.mirror.mirror.link) else { return Vec::new() };
+        let of_link = self.0.entry(back.id.clone()).or_insert_with(|| reverse_syncs::warnings(link, back));
+        of_link.iter().chain(&offsets.warning).cloned().collect()
+    }
+}
+
 /// Returns the mirror topic and its reverse link. For a restore, the mirror must have stopped.
 pub(crate) fn find_sides<'a>(
     catalog: &'a Catalog,
@@ -183,13 +199,18 @@ fn find_reverse_link<'a>(
         (None, [only], _) => Ok(only),
         (None, [], Some(source)) => conflict(format!(
             "no reverse link can hold mirror topic '{}'; create one with: lockstep link create \
-             {source}-back --source {} --destination {source}",
-            stopped.source_topic, link.destination
+             {source}-back --source {} --destination {source}{}",
+            stopped.source_topic,
+            link.destination,
+            reverse_syncs::create_flags(link)
         )),
         (None, [], None) => conflict(format!(
             "the source of link '{}' is not a registered cluster, so it cannot become a destination; \
-             register it with 'lockstep cluster create', then create a link from '{}' to it",
-            link.name, link.destination
+             register it with 'lockstep cluster create', then create the reverse link with: lockstep link create \
+             NAME --source {} --destination CLUSTER{}",
+            link.name,
+            link.destination,
+            reverse_syncs::create_flags(link)
         )),
         (None, several, _) => named(&link.name).ok_or_else(|| {
             let mut names: Vec<&str> = several.iter().map(|back| &*back.name).collect();

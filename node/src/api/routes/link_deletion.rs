@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Json;
+use axum::http::StatusCode;
 use catalog::{Action, Catalog, Command, CommandError, Link, LinkId, MirrorStatus, MirrorTopic};
 use consensus::SubmitError;
 use serde::Deserialize;
@@ -19,7 +20,7 @@ use crate::api::error::{ApiError, ApiResult};
 use crate::api::extract::{ApiPath, ApiQuery, LinkPath};
 use crate::api::routes::links;
 use crate::api::types::{LinkRow, Resource};
-use crate::api::{Api, find_link, views};
+use crate::api::{Api, find_cluster, find_link, rebuilt_cluster, views};
 
 /// The time to wait for all mirror topics to stop. A failover takes seconds if the destination responds.
 /// Clients wait one minute for the response.
@@ -39,12 +40,15 @@ pub struct DeleteQuery {
     /// First fails over all of the link's mirror topics with the records that they have, and deletes the
     /// mirrors that are not set up yet. This cannot be undone.
     force: bool,
+    /// First deletes all of the link's mirrors without stopping them. This is for a destination that was rebuilt or is
+    /// permanently lost, and is refused while the destination responds.
+    abandon: bool,
     /// Validates the request without changing anything. With `force`, `warnings` describes what would happen
     /// to each mirror topic.
     validate_only: bool,
 }
 
-/// Deletes a link. All of its mirror topics must be STOPPED, unless `force` is set.
+/// Deletes a link. All of its mirror topics must be STOPPED, unless `force` or `abandon` is set.
 #[utoipa::path(
     delete,
     path = "/kafka/v3/clusters/{cluster}/links/{link}",
@@ -61,21 +65,68 @@ pub async fn delete(
 ) -> ApiResult<Json<Resource<LinkRow>>> {
     let applied = api.catalog();
     let link = find_link(&applied.catalog, &cluster, &link)?;
+    if unstopped_mirrors(link).next().is_some() {
+        check_destination(&api, &applied.catalog, link, query.abandon).await?;
+    }
     match query {
-        DeleteQuery { force: false, validate_only } => {
+        DeleteQuery { abandon: true, force: true, .. } => {
+            Err(ApiError::invalid("abandon", "excludes force; set one of them"))
+        }
+        DeleteQuery { abandon: true, validate_only, .. } => {
+            let row = links::row(&api, &applied.catalog, link, false).await;
+            if !validate_only {
+                stop_all(&api, link, abandon_steps, Instant::now() + STOP_TIMEOUT).await?;
+                if unstopped_mirrors(current_link(&api.catalog().catalog, link)?).next().is_some() {
+                    let message =
+                        format!("link '{}' still has mirrors to abandon; repeat the request", link.name);
+                    return Err(ApiError::still_stopping(message));
+                }
+                api.submit(Action::DeleteLink { link: link.id.clone() }, false).await?;
+            }
+            Ok(Json(row))
+        }
+        DeleteQuery { force: false, validate_only, .. } => {
             api.submit(Action::DeleteLink { link: link.id.clone() }, validate_only).await?;
             Ok(Json(links::row(&api, &applied.catalog, link, false).await))
         }
-        DeleteQuery { force: true, validate_only: true } => {
+        DeleteQuery { force: true, validate_only: true, .. } => {
             let warnings = preview_force_delete(&api, &applied.catalog, link)?;
             let mut row = links::row(&api, &applied.catalog, link, false).await;
             row.body.warnings = warnings;
             Ok(Json(row))
         }
-        DeleteQuery { force: true, validate_only: false } => {
+        DeleteQuery { force: true, validate_only: false, .. } => {
             force_delete(&api, link, STOP_TIMEOUT).await.map(Json)
         }
     }
+}
+
+/// Checks that the request fits the destination. A stop needs the destination, so it would never end after a rebuild.
+async fn check_destination(api: &Api, catalog: &Catalog, link: &Link, abandons: bool) -> ApiResult<()> {
+    let cluster = find_cluster(catalog, &link.destination)?;
+    let message = match rebuilt_cluster::reported_id(api, cluster).await {
+        Some(id) if abandons && id == *cluster.cluster_id => format!(
+            "cluster '{}' responds, so the mirrors of link '{}' can be stopped; use --failover-mirrors instead",
+            cluster.name, link.name
+        ),
+        Some(id) if !abandons && id != *cluster.cluster_id => format!(
+            "the mirrors of link '{}' cannot be stopped: {}",
+            link.name,
+            rebuilt_cluster::explain(cluster, &id)
+        ),
+        _ => return Ok(()),
+    };
+    Err(ApiError::new(StatusCode::CONFLICT, message))
+}
+
+/// Returns the next command that removes each mirror without a request to the destination.
+fn abandon_steps(link: &Link) -> Vec<Action> {
+    let step = |topic: &MirrorTopic| match (topic.status, link.key(&topic.name)) {
+        (_, mirror) if topic.is_fenced() => Action::AbandonMirror { mirror },
+        (MirrorStatus::PendingStopped, mirror) => Action::CancelPromotion { mirror },
+        (_, mirror) => Action::DeleteMirror { mirror },
+    };
+    unstopped_mirrors(link).map(step).collect()
 }
 
 /// Stops all mirror topics and deletes the link, retrying until `limit` has passed.
@@ -84,7 +135,7 @@ pub async fn delete(
 pub(crate) async fn force_delete(api: &Api, link: &Link, limit: Duration) -> ApiResult<Resource<LinkRow>> {
     let deadline = Instant::now() + limit;
     loop {
-        stop_all(api, link, deadline).await?;
+        stop_all(api, link, next_steps, deadline).await?;
         let in_time = timeout_at(deadline, wait_until_all_stopped(api, &link.id)).await.is_ok();
         let applied = api.catalog();
         let link = current_link(&applied.catalog, link)?;
@@ -102,7 +153,12 @@ pub(crate) async fn force_delete(api: &Api, link: &Link, limit: Duration) -> Api
 }
 
 /// Submits the commands that stop or delete each mirror topic, one at a time, until `deadline`.
-async fn stop_all(api: &Api, link: &Link, deadline: Instant) -> ApiResult<()> {
+async fn stop_all(
+    api: &Api,
+    link: &Link,
+    next_steps: fn(&Link) -> Vec<Action>,
+    deadline: Instant,
+) -> ApiResult<()> {
     for round in 1.. {
         let applied = api.catalog();
         let steps = next_steps(current_link(&applied.catalog, link)?);
@@ -172,7 +228,8 @@ fn still_stopping(link: &Link, limit: Duration) -> ApiError {
     ApiError::still_stopping(format!(
         "link '{}' was not deleted: these mirror topics did not stop within {} s: {}{more}. They continue \
          to stop in the background. Repeat the request to wait for them and delete the link. Run 'lockstep \
-         mirror describe' to see what each one is waiting for",
+         mirror describe' to see what each one is waiting for. If the destination is permanently lost, delete \
+         the link with --abandon-mirrors",
         link.name,
         limit.as_secs(),
         named.join(", ")

@@ -23,7 +23,7 @@ use crate::api::names::check_name;
 use crate::api::paging::{self, PageQuery};
 use crate::api::routes::clusters::check_cluster_id;
 use crate::api::types::{CreateLinkRequest, LinkRow, Page, Resource};
-use crate::api::{Api, find_cluster, find_link, keys, links_on, views};
+use crate::api::{Api, find_cluster, find_link, keys, links_on, rebuilt_cluster, views};
 use crate::status::FleetSnapshot;
 
 #[derive(Debug, Default, Deserialize, IntoParams)]
@@ -35,7 +35,7 @@ pub struct CreateQuery {
     link_name: Option<String>,
     /// Validates the request without changing anything.
     validate_only: bool,
-    /// Connects to the source to validate the configuration. The default is true.
+    /// Connects to the source to validate the configuration, and checks the destination's id. The default is true.
     validate_link: Option<bool>,
     /// Creates only this cluster's half of a BIDIRECTIONAL link. Each half can then have its own settings.
     half: bool,
@@ -105,6 +105,11 @@ pub async fn create_link(
             None => inline_source(api, &checked.configs, given, should_probe).await?,
         }
     };
+    if query.validate_link != Some(false)
+        && let Some(problem) = rebuilt_cluster::problem(api, destination).await
+    {
+        return Err(ApiError::invalid("destination", problem));
+    }
     let at_source = api.current_capabilities(&source_cluster_id, probed);
     preflight::check_link(
         &at_source,

@@ -11,6 +11,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use actors::lifecycle::preflight::{deleted_offsets, destination_client};
 use axum::Json;
 use axum::http::StatusCode;
 use catalog::audit::Change;
@@ -44,7 +45,7 @@ const STOP_POLL_INTERVAL: Duration = Duration::from_millis(50);
 #[serde(deny_unknown_fields, default)]
 #[into_params(parameter_in = Query)]
 pub struct DeleteQuery {
-    /// Also deletes the destination topic and all of its records.
+    /// Also deletes the destination topic with its records and committed offsets. `warnings` names the groups.
     pub delete_topic: bool,
     /// Deletes a stopping mirror without waiting for its fence. Use this only if the destination is
     /// permanently gone.
@@ -68,6 +69,11 @@ pub async fn delete(
     ApiPath(MirrorPath { cluster, link, topic }): ApiPath<MirrorPath>,
     ApiQuery(query): ApiQuery<DeleteQuery>,
 ) -> ApiResult<Json<Resource<DeletedMirror>>> {
+    let warnings = {
+        let applied = api.catalog();
+        let (link, mirror) = find_mirror(&applied.catalog, &cluster, &link, &topic)?;
+        Box::pin(lost_offsets(&api, &applied.catalog, (link, mirror), query.delete_topic)).await
+    };
     let applied = api.catalog();
     let (link, mirror) = find_mirror(&applied.catalog, &cluster, &link, &topic)?;
     if query.delete_topic && !has_topic(mirror) {
@@ -88,7 +94,11 @@ pub async fn delete(
         fencing.filter(|_| error.code != IN_DOUBT).inspect(JoinHandle::abort);
         return Err(error);
     }
-    let mirror_row = row(&api, &applied.catalog, link, mirror).await.body;
+    let mut mirror_row = row(&api, &applied.catalog, link, mirror).await.body;
+    if !query.validate_only && !warnings.is_empty() {
+        tracing::warn!(link = %link.name, topic, ?warnings, "the deletion of a mirror drops committed offsets");
+    }
+    mirror_row.warnings = warnings;
     let (mut topic_deleted, mut errors) = (false, Vec::new());
     if let Some(kept_out) = fencing {
         if query.delete_topic {
@@ -114,6 +124,31 @@ pub async fn delete(
             .reduce(|all, next| format!("{all}; {next}")),
     };
     Ok(Json(views::resource("KafkaMirrorData", views::mirror_path(link, &mirror.name), body)))
+}
+
+/// Returns warnings that name the groups whose committed offsets the deletion loses.
+async fn lost_offsets(
+    api: &Api,
+    catalog: &Catalog,
+    (link, mirror): (&Link, &MirrorTopic),
+    deletes_topic: bool,
+) -> Vec<String> {
+    let mut warnings = Vec::from_iter(catalog.restored_offsets.get(&link.key(&mirror.name)).map(|saved| {
+        format!(
+            "the restore may not have put back the committed offsets of {} yet, and deleting the mirror drops the \
+             saved offsets",
+            deleted_offsets::named_groups(saved.keys())
+        )
+    }));
+    // Without a client, the deletion of the topic fails too.
+    if deletes_topic
+        && has_topic(mirror)
+        && let Ok(destination) = destination_client(api.preflight.dial(), catalog, link)
+    {
+        let cluster = format!("cluster '{}'", link.destination);
+        warnings.extend(deleted_offsets::deletion_warning(&destination, &cluster, &mirror.name).await);
+    }
+    warnings
 }
 
 /// Returns true if the mirror has created or taken over its destination topic.

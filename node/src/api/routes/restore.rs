@@ -16,7 +16,7 @@ use utoipa::IntoParams;
 
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::extract::{ApiJson, ApiPath, ApiQuery, LinkPath, MirrorPath};
-use crate::api::routes::fail_back::{find_sides, plan_fail_back};
+use crate::api::routes::fail_back::{PlanWarnings, find_sides, plan_fail_back};
 use crate::api::routes::mirror_actions::{AlterMirrorsResult, LinkTarget, TopicResults, select_topics};
 use crate::api::types::{
     AlterMirrors, AlteredMirrors, DivergentPartition, DivergentRecords, RecordHeader, RecordRow,
@@ -40,7 +40,7 @@ pub struct RestoreQuery {
 
 /// Deletes the source topics of stopped mirrors and recreates them as mirror topics in the reverse direction.
 ///
-/// Records that exist only in the source topics are lost.
+/// Records that exist only in the source topics are lost. Committed offsets are saved and put back.
 #[utoipa::path(
     post,
     path = "/kafka/v3/clusters/{cluster}/links/{link}/mirrors:truncate-and-restore",
@@ -66,6 +66,7 @@ pub async fn truncate_and_restore(
     let topics = select_topics(link, &AlterMirrors { mirror_topic_names, mirror_topic_name_pattern }, false)?;
     let mut rows = TopicResults::new(&api, (catalog, link), validate_only, topics.len());
     let options = FailbackOptions { mode: FailbackMode::Restore, compare_logs: !skip_comparison };
+    let mut warnings = PlanWarnings::default();
     for (topic, plan) in
         plan_fail_back(&api, catalog, link, topics, query.back_link.as_deref(), options).await
     {
@@ -74,17 +75,25 @@ pub async fn truncate_and_restore(
             .as_ref()
             .ok()
             .and_then(|planned| mirror_path_by_key(catalog, &planned.command.mirror.mirror));
-        let command = plan.and_then(|FailbackPlan { command: requested, .. }| match source_log_ends.get(&topic) {
+        let warnings = warnings.of(catalog, link, &plan);
+        let groups: Vec<String> = plan.iter().flat_map(|plan| plan.offsets.kept.keys().cloned()).collect();
+        let command = plan.and_then(|FailbackPlan { command: requested, offsets, .. }| match source_log_ends
+            .get(&topic)
+        {
             Some(ends) if *ends != requested.ends => Err(ApiError::new(
                 StatusCode::CONFLICT,
-                format!("the source of mirror topic '{topic}' has changed since the preview; check again which \
-                     records would be deleted"),
+                format!(
+                    "the source of mirror topic '{topic}' has changed since the preview; check again which \
+                     records would be deleted"
+                ),
             )),
-            _ => Ok(requested),
+            _ if offsets.kept.is_empty() => Ok(Action::FailBack(requested)),
+            _ => Ok(Action::RestoreWithOffsets { request: requested, offsets: offsets.kept }),
         });
-        rows.submit(topic, command.map(Action::FailBack)).await?;
+        rows.submit(topic, command).await?;
         if let Some(row) = rows.data.last_mut() {
             if let Some(cut) = source_partitions.as_ref().filter(|_| row.body.error_code.is_none()) {
+                (row.body.warnings, row.body.restored_groups) = (warnings, groups);
                 row.body.messages_truncated = Some(cut.iter().map(DivergentPartition::offsets).sum());
                 if query.include_partition_level_truncation_data {
                     row.body.partition_level_truncation_data =
@@ -98,7 +107,7 @@ pub async fn truncate_and_restore(
     Ok(rows.into_page(&uri))
 }
 
-fn partitions(FailbackPlan { command: requested, overlaps }: &FailbackPlan) -> Vec<DivergentPartition> {
+fn partitions(FailbackPlan { command: requested, overlaps, .. }: &FailbackPlan) -> Vec<DivergentPartition> {
     let partition = |(partition, (overlap, end)): (u32, (&Overlap, &i64))| DivergentPartition {
         partition,
         log_start_offset: overlap.log_start,

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use axum::Json;
-use axum::http::StatusCode;
+use axum::http::{HeaderMap, StatusCode};
 use catalog::{Action, Catalog, Cluster, MirrorKey, MirrorStatus};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
@@ -12,6 +12,7 @@ use utoipa::{IntoParams, ToSchema};
 
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::extract::{ApiPath, ApiQuery, ClusterPath, MirrorPath, NoParameters};
+use crate::api::routes::link_configs::warning_headers;
 use crate::api::routes::mirror_deletion::{self, DeleteQuery};
 use crate::api::types::Resource;
 use crate::api::{Api, find_cluster, views};
@@ -56,21 +57,21 @@ pub struct TopicPath {
     topic: String,
 }
 
-/// Deletes a mirror together with its topic and all records, in any status, also STOPPED. A topic that is not a
-/// mirror is refused.
+/// Deletes a mirror together with its topic, records and committed offsets, in any status, also STOPPED. A topic
+/// that is not a mirror is refused.
 #[utoipa::path(
     delete,
     path = "/kafka/v3/clusters/{cluster}/topics/{topic}",
     operation_id = "deleteMirrorTopic",
     tag = "mirrors",
     params(TopicPath),
-    responses((status = 204, description = "The mirror and its topic were deleted."))
+    responses((status = 204, description = "The mirror and its topic were deleted. A Warning header names the groups that had offsets in it."))
 )]
 pub async fn delete(
     api: Api,
     ApiPath(TopicPath { cluster, topic }): ApiPath<TopicPath>,
     ApiQuery(NoParameters {}): ApiQuery<NoParameters>,
-) -> ApiResult<StatusCode> {
+) -> ApiResult<(StatusCode, HeaderMap)> {
     let (link, key) = find_link_of(&api.catalog().catalog, &cluster, &topic)?;
     settle_stop(&api, &key).await?;
     // A mirror that is not set up has no topic of its own. A topic with its name belongs to somebody else.
@@ -83,7 +84,7 @@ pub async fn delete(
         Some(cause) => {
             Err(ApiError::new(StatusCode::CONFLICT, format!("the mirror was deleted, but {cause}")))
         }
-        None => Ok(StatusCode::NO_CONTENT),
+        None => Ok((StatusCode::NO_CONTENT, warning_headers(&deleted.0.body.mirror.warnings))),
     }
 }
 

@@ -141,7 +141,9 @@ async fn a_cluster_is_probed_before_its_client_keys_change() {
     let before = node.catalog();
     let other = "bootstrap.servers: the brokers belong to Kafka cluster 'id-west', not 'id-east'";
     let refused = node.patch(EAST, set("bootstrap.servers", "west:9092")).await;
-    assert_eq!(refused.error(), (400, 40_002, other));
+    let (status, code, message) = refused.error();
+    assert_eq!((status, code), (400, 40_002));
+    assert!(message.starts_with(other) && message.contains("'lockstep cluster delete east'"), "{message}");
     let unreachable = "bootstrap.servers: cluster 'east' cannot be used: connection refused";
     assert_eq!(
         node.patch(EAST, set("bootstrap.servers", "away:1")).await.error(),

@@ -121,6 +121,33 @@ async fn a_failover_to_a_lost_destination_can_be_abandoned() {
 }
 
 #[tokio::test]
+async fn only_abandoning_its_mirrors_deletes_a_link_to_a_rebuilt_destination() {
+    let node = TestNode::with_mirror().await;
+    for (topic, action) in [("failing", "failover"), ("promoted", "promote"), ("paused", "pause")] {
+        node.add_running(topic).await;
+        node.post(&format!("{MIRRORS}:{action}"), json!({"mirror_topic_names": [topic]})).await;
+    }
+    let abandon = format!("{LINKS}/east-west?abandon=true");
+    assert!(node.delete(&abandon).await.error().2.contains("cluster 'west' responds"));
+    let expected = node.catalog().clusters["west"].configs.clone();
+    let configs = [("bootstrap.servers".to_owned(), "rebuilt:9092".to_owned())].into();
+    node.api
+        .consensus
+        .submit(Action::UpdateCluster { name: "west".into(), expected, configs })
+        .await
+        .expect("updated");
+    let from_east = json!({"configs": [{"name": "source.cluster", "value": "east"}]});
+    for refused in [node.delete(FORCED).await, node.post(&format!("{LINKS}?link_name=new"), from_east).await]
+    {
+        assert!(refused.error().2.contains("'id-rebuilt', not 'id-west'"), "{refused:?}");
+    }
+    assert_eq!(node.delete(&format!("{abandon}&validate_only=true")).await.status, 200);
+    assert_eq!(node.status("paused"), Some(MirrorStatus::Paused));
+    assert_eq!(node.delete(&abandon).await.status, 200);
+    assert!(node.catalog().links.is_empty());
+}
+
+#[tokio::test]
 async fn a_mirror_that_is_not_set_up_is_deleted_with_its_link() {
     let node = TestNode::with_mirror().await;
     let reply = node.delete(FORCED).await;

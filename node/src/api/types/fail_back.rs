@@ -19,7 +19,8 @@ pub struct RestoreMirrors {
     /// topic is rejected if any of its log ends has changed.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub source_log_ends: BTreeMap<String, Vec<i64>>,
-    /// Assumes that the logs are equal up to where mirroring ended. Use this if the logs cannot be read.
+    /// Assumes that the logs are equal up to where mirroring ended. Use this if the logs cannot be read. The restore
+    /// then also proceeds if the committed offsets cannot be read.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub skip_comparison: bool,
 }

@@ -232,7 +232,7 @@ pub struct MirrorRow {
     #[serde(default)]
     #[schema(required = true)]
     pub weaker_guarantees: Vec<String>,
-    /// The warnings of the plan. They are present only in the response that creates the mirror.
+    /// The warnings of the plan. They are present only in the response that creates or deletes the mirror.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
 }
@@ -370,6 +370,12 @@ pub struct AlterMirrorRow {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub source_partitions: Option<Vec<DivergentPartition>>,
+    /// For a restore, the groups whose committed offsets are saved and put back.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub restored_groups: Vec<String>,
+    /// For a reversal or a restore, the syncs that the reverse link lacks and the groups that lose their offsets.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// For an accepted restore, the number of offsets that only the former source has. Otherwise null.
     #[serde(default)]
     #[schema(required = true)]

@@ -51,7 +51,7 @@ pub struct Create {
     /// (repeatable)
     #[arg(long, visible_alias = "config-file", value_name = "K=V,…|FILE")]
     config: Vec<String>,
-    /// Do not connect to the source brokers to validate the configuration
+    /// Do not connect to the brokers to validate the configuration
     #[arg(long)]
     no_validate: bool,
     /// Validate the request without applying it

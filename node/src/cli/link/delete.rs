@@ -22,6 +22,10 @@ pub struct Delete {
     /// removed
     #[arg(long)]
     failover_mirrors: bool,
+    /// First remove the link's mirrors without stopping them, because the destination was rebuilt or is permanently
+    /// lost
+    #[arg(long, conflicts_with = "failover_mirrors")]
+    abandon_mirrors: bool,
     /// Skip the confirmation prompt (required without a terminal)
     #[arg(long, visible_alias = "force")]
     yes: bool,
@@ -32,8 +36,15 @@ pub struct Delete {
 
 impl Delete {
     pub fn run(self, remote: &Remote, client: &Client) -> Result<(), Failure> {
-        let Self { name, scope, failover_mirrors, yes, dry_run } = self;
+        let Self { name, scope, failover_mirrors, abandon_mirrors, yes, dry_run } = self;
         let path = find(client, &name, &scope)?;
+        if abandon_mirrors {
+            return abandon(remote, client, &path, yes, dry_run);
+        }
+        if failover_mirrors && !dry_run {
+            // The node refuses if the failovers could never finish.
+            client.delete(&format!("{path}?validate_only=true&force=true"))?;
+        }
         let rows: Vec<MirrorRow> = match failover_mirrors {
             true => typed_all(&client.list(&format!("{path}/mirrors"))?)?,
             false => vec![],
@@ -64,6 +75,20 @@ impl Delete {
         print_message(&format!("Deleted link '{name}'."));
         output::show(remote.output, &found, String::new)
     }
+}
+
+fn abandon(remote: &Remote, client: &Client, path: &str, yes: bool, dry_run: bool) -> Result<(), Failure> {
+    let mut found = client.delete(&format!("{path}?abandon=true&validate_only=true"))?;
+    let LinkRow { link_name, destination_cluster, topic_names, .. } = typed(&found)?;
+    let what =
+        format!("link '{link_name}' to cluster '{destination_cluster}' with {} mirror(s)", topic_names.len());
+    if !dry_run {
+        let effect = "Nothing is failed over. If the cluster returns, its topics have the configs and ACLs of mirrors.";
+        output::confirm(&format!("Delete {what}? {effect}"), yes)?;
+        found = client.delete(&format!("{path}?abandon=true"))?;
+    }
+    print_message(&format!("{} {what}.", if dry_run { "Would delete" } else { "Deleted" }));
+    output::show(remote.output, &found, String::new)
 }
 
 /// Returns true if the mirror is set up and can be failed over. The node decides what happens to the other

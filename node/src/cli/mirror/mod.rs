@@ -12,6 +12,7 @@ pub mod stop;
 mod stop_wait;
 mod watch;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
@@ -103,7 +104,7 @@ enum Verb {
     /// producers first
     #[command(
         after_help = "Example: produce to 'orders' in west and mirror it to east:\n  lockstep link create west-east \
-             --source west --destination east\n  lockstep mirror reverse-and-start orders --link east-west \
+             --source west --destination east --config syncs.properties\n  lockstep mirror reverse-and-start orders --link east-west \
              --wait"
     )]
     ReverseAndStart(Reverse),
@@ -131,7 +132,7 @@ enum Verb {
         topic: String,
         #[command(flatten)]
         of: LinkArgs,
-        /// Also delete the destination topic and all its records
+        /// Also delete the destination topic with its records and committed offsets
         #[arg(long)]
         delete_topic: bool,
         /// Abandon the stop of a mirror that is stuck in PENDING_STOPPED because its destination is
@@ -237,7 +238,16 @@ impl MirrorCommand {
             Verb::StateTransitionError { verb } => verb.run(&remote, &client),
             Verb::Delete { topic, of, delete_topic, abandon, yes, dry_run } => {
                 let path = of.topic_path(&client, &topic)?;
+                let send = |validate_only: bool| {
+                    let abandon = if abandon { "&abandon=true" } else { "" };
+                    client.delete(&format!(
+                        "{path}?validate_only={validate_only}&delete_topic={delete_topic}{abandon}"
+                    ))
+                };
+                let mut shown = Vec::new();
                 if !dry_run && !yes {
+                    shown = typed::<DeletedMirror>(&send(true)?)?.mirror.warnings;
+                    output::warn(&shown);
                     let cluster = of.link_row(&client)?.destination_cluster;
                     let prompt = format!("Remove the mirror of topic '{topic}' from link '{}'", of.link);
                     let more = match (delete_topic, abandon) {
@@ -252,10 +262,11 @@ impl MirrorCommand {
                     };
                     output::confirm(&format!("{prompt} {more}?"), yes)?;
                 }
-                let abandon = if abandon { "&abandon=true" } else { "" };
-                let query = format!("validate_only={dry_run}&delete_topic={delete_topic}{abandon}");
-                let found = client.delete(&format!("{path}?{query}"))?;
+                let found = send(dry_run)?;
                 let deleted: DeletedMirror = typed(&found)?;
+                if deleted.mirror.warnings != shown {
+                    output::warn(&deleted.mirror.warnings);
+                }
                 let did = if dry_run { "Would remove" } else { "Removed" };
                 print_message(&format!(
                     "{did} the mirror of topic '{topic}'; {}.",
@@ -266,6 +277,14 @@ impl MirrorCommand {
             }
         }
     }
+}
+
+/// Prints each warning of the rows once, unless it was `shown` before. Returns the printed warnings.
+fn print_warnings(rows: &[AlterMirrorRow], shown: &[String]) -> Vec<String> {
+    let all: BTreeSet<&String> = rows.iter().flat_map(|row| &row.warnings).collect();
+    let new: Vec<String> = all.into_iter().filter(|warning| !shown.contains(warning)).cloned().collect();
+    output::warn(&new);
+    new
 }
 
 fn topic_outcome(deleted: &DeletedMirror, delete_topic: bool, dry_run: bool) -> &'static str {

@@ -1,17 +1,20 @@
 //! `lockstep mirror truncate-and-restore`. Before anything is deleted, the command counts the records that
 //! would be lost, asks for confirmation and optionally exports them.
 
+use std::collections::BTreeSet;
 use std::fs::OpenOptions;
 use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use actors::lifecycle::preflight::deleted_offsets::named_groups;
 use clap::Args;
 use serde::Serialize;
 
 use super::stop::{abbreviated_list, print_rejected, started_stops, wait_for};
-use super::{Client, Failure, Remote, TopicSelection, escaped, output, print_message, typed};
+use super::{Client, Failure, Remote, TopicSelection, escaped, output, print_message, print_warnings, typed};
+use crate::api::doctor::shell::printable;
 use crate::api::types::{AlterMirrorRow, DivergentPartition, DivergentRecords, RecordRow, RestoreMirrors};
 
 #[derive(Debug, Args)]
@@ -26,7 +29,7 @@ pub struct Restore {
     #[arg(long, value_name = "LINK")]
     back_link: Option<String>,
     /// If the logs cannot be compared, count from the offset where mirroring ended. This misses records that
-    /// the source wrote in place of truncated ones
+    /// the source wrote in place of truncated ones. Also proceed if the committed offsets cannot be read
     #[arg(long)]
     skip_comparison: bool,
     /// Wait until the source topics are recreated as mirrors, but not until they catch up (60s if no time is
@@ -69,6 +72,8 @@ impl Restore {
         )?;
         several.require_match(remote, &rows)?;
         let (total, mut rejected) = (rows.len(), print_rejected(&rows));
+        let shown = print_warnings(&rows, &[]);
+        print_restored_groups(&rows);
         let accepted = rows.into_iter().filter(|row| row.error_code.is_none());
         let topics: Vec<(String, Vec<DivergentPartition>)> =
             accepted.map(|row| (row.mirror_topic_name, row.source_partitions.unwrap_or_default())).collect();
@@ -121,6 +126,7 @@ impl Restore {
             };
             let (reply, rows) = send(false, &body)?;
             rejected += print_rejected(&rows);
+            print_warnings(&rows, &shown);
             let started = started_stops(rows);
             started
                 .keys()
@@ -140,6 +146,17 @@ impl Restore {
             0 => Ok(()),
             _ => Err(Failure::new(format!("{rejected} of {total} mirror topics failed"))),
         }
+    }
+}
+
+fn print_restored_groups(rows: &[AlterMirrorRow]) {
+    let groups: BTreeSet<&String> = rows.iter().flat_map(|row| &row.restored_groups).collect();
+    if !groups.is_empty() {
+        print_message(&printable(&format!(
+            "The restore keeps the committed offsets of {}, capped where the logs diverge, unless the offset sync \
+             brings newer ones. Keep their consumers stopped on that cluster until the mirror has caught up.",
+            named_groups(groups.into_iter())
+        )));
     }
 }
 

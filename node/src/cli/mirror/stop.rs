@@ -105,6 +105,7 @@ impl Stop {
         };
         let (reply, rows) = send(true, &several.body())?;
         several.require_match(remote, &rows)?;
+        super::print_warnings(&rows, &[]);
         let mut rejected = print_rejected(&rows);
         let total = rows.len();
         let accepted = || rows.iter().filter(|row| row.error_code.is_none());

@@ -4,7 +4,7 @@ import { path, poll, request } from '../api.js';
 import { forecast, pollDoctor } from '../pages/doctor.js';
 import { h } from '../ui/dom.js';
 import { commandLine, count, sum } from '../ui/format.js';
-import { badge, change, lossSentence, notice, riskNotices, spinner } from '../ui/widgets.js';
+import { badge, change, lossSentence, notice, notices, riskNotices, spinner } from '../ui/widgets.js';
 import { openDialog } from './dialog.js';
 import { progress, refusals } from './progress.js';
 
@@ -73,7 +73,8 @@ function planFor(at, names, { verb, route = verb, query = '', flags, extra, revi
       // The assessment stays current while the dialog is open.
       const latest = isAssessed && poll(target(true), ASSESS_EVERY_MS, assess);
       const protection = latest && !latest.error && (latest.data ?? preview).protection;
-      return [refusals(preview.data, 'Will be left out'), isAssessed && assessment(protection), review?.(accepted(preview.data), protection)];
+      const warnings = notices('warn', [...new Set(preview.data.flatMap(row => row.warnings ?? []))]);
+      return [refusals(preview.data, 'Will be left out'), warnings, isAssessed && assessment(protection), review?.(accepted(preview.data), protection)];
     },
     async run({ data: preview }) {
       const rows = await send(target(false), accepted(preview).map(nameOf), extra?.(accepted(preview)));
@@ -172,6 +173,7 @@ export function deleteMirror(at, name) {
         about: `Mirroring ends. The topic ${name} ${deletesTopic ? 'and all its records are deleted' : 'stays'} on ${at.cluster}.`,
         command: commandLine('mirror', 'delete', name, at.flags, deletesTopic && '--delete-topic'),
         dryRun: () => remove(true),
+        review: mirror => notices('warn', mirror.warnings),
         confirm: name,
         button: deletesTopic ? 'Delete mirror and topic' : 'Delete mirror',
         async run() {

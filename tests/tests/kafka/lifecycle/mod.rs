@@ -15,3 +15,4 @@ mod stop_results;
 pub(crate) mod stops;
 pub(crate) mod topic_policies;
 pub(crate) mod topics_gone;
+pub(crate) mod way_back;

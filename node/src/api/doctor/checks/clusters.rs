@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 
 use actors::clusters::capabilities::weaker_guarantees;
 use actors::config::link_keys::{ACL_SYNC_ENABLE, LOG_START_SYNC_ENABLE, OFFSET_SYNC_ENABLE};
-use catalog::{Capabilities, Capability, Cluster};
+use catalog::{Capabilities, Capability, Catalog, Cluster};
 
 use super::{count, named, or_ok, relays};
 use crate::api::doctor::facts::{ClusterFacts, LinkFacts, SEND_BUFFER, Scope};
 use crate::api::doctor::reach::{Cause, Problem};
 use crate::api::doctor::shell::{self, flag, quote};
+use crate::api::rebuilt_cluster;
 use crate::api::types::Finding;
 use crate::api::types::Severity::{self, Error, NotChecked, Warning};
 
@@ -55,7 +56,7 @@ pub fn connection(cluster: &ClusterFacts, update: impl Fn(&str) -> String) -> Ve
                 [update(" --config client.properties")],
             ),
             (Cause::WrongCluster, None) => finding.fix(
-                "The address leads to another cluster. Put the right one in place of HOST:PORT.",
+                "The address leads to another cluster. If the cluster has only moved, put its address in place of HOST:PORT.",
                 [update(" --config bootstrap.servers=HOST:PORT")],
             ),
             (Cause::Network, _) if cluster.relay.is_some() => finding.fix(
@@ -78,6 +79,20 @@ pub fn connection(cluster: &ClusterFacts, update: impl Fn(&str) -> String) -> Ve
         findings.push(Severity::Ok.of(CONNECTION, message));
     }
     findings
+}
+
+/// Names the way out for a cluster that was rebuilt behind its address.
+pub fn rebuilt(catalog: &Catalog, cluster: &ClusterFacts) -> Vec<Finding> {
+    if !cluster.is_another_cluster() {
+        return Vec::new();
+    }
+    let message =
+        format!("{} may have been rebuilt, and no mirror can continue with a new cluster", cluster.label());
+    let name = cluster.name.as_ref().filter(|_| cluster.bootstrap.is_some());
+    vec![Error.of(CONNECTION, message).fix(
+        "If it was rebuilt, save the settings with 'lockstep export'. Delete each link from it with --failover-mirrors, each link to it with --abandon-mirrors, and then the cluster. Create the cluster, links and mirrors again.",
+        name.map(|name| rebuilt_cluster::removal_commands(catalog, name)).unwrap_or_default(),
+    )]
 }
 
 fn test_route(address: &str) -> Option<String> {

@@ -22,8 +22,14 @@ const PARTITIONS: &str = "partitions";
 const LIMITS: &str = "limits";
 
 /// Returns why a link has no mirror for a source topic. `filters` is `None` unless the link creates mirrors automatically.
-pub fn why_unmirrored(filters: Option<&Filters>, observed: Option<&ObservedLink>, topic: &str) -> String {
+pub fn why_unmirrored(
+    link: &catalog::Link,
+    filters: Option<&Filters>,
+    observed: Option<&ObservedLink>,
+    topic: &str,
+) -> String {
     let remark = observed.and_then(|link| link.remarks.get(auto_create::TASK)?.get(topic));
+    let errors = observed.and_then(|link| link.tasks.get(auto_create::TASK));
     match (filters, remark) {
         (None, _) => "the link does not create mirrors automatically".to_owned(),
         (Some(filters), _) if !filters.includes(topic) => {
@@ -35,13 +41,23 @@ pub fn why_unmirrored(filters: Option<&Filters>, observed: Option<&ObservedLink>
         {
             "only a LITERAL filter selects a name that starts with '__'".to_owned()
         }
-        _ => "the link's topic filters select it, but the link has not created it yet".to_owned(),
+        _ => {
+            let cause = match errors.map_or((None, None), |errors| (errors.get(topic), errors.get(""))) {
+                _ if link.is_paused() => "the link is paused".to_owned(),
+                (Some(error), _) => format!("its mirror cannot be created: {}", error.error_message),
+                (_, Some(_)) => {
+                    "auto-create has errors; run 'lockstep doctor' with the topic's name".to_owned()
+                }
+                _ => "the link has not created it yet".to_owned(),
+            };
+            format!("the link's topic filters select it, but {cause}")
+        }
     }
 }
 
 pub fn unmirrored(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
     let Some(topic) = scope.unmirrored() else { return Vec::new() };
-    let why = why_unmirrored(scope.topic_filters().as_ref(), facts.observed.as_ref(), topic);
+    let why = why_unmirrored(scope.link, scope.topic_filters().as_ref(), facts.observed.as_ref(), topic);
     let finding = |why: &str| Error.of(MIRRORS, format!("topic '{topic}' has no mirror: {why}"));
     let create = |flags| [scope.topic_command("mirror create", topic, flags)];
     let error = match &facts.dry_run {
@@ -120,6 +136,10 @@ pub fn progress(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
         0..0,
         alike.iter().rev().map(|((health, error), rows)| unhealthy(scope, *health, *error, rows)),
     );
+    if facts.source.is_another_cluster() || facts.destination.is_another_cluster() {
+        let advice = "Follow the findings about the connection first.";
+        return findings.into_iter().map(|finding| finding.fix(advice, [])).collect();
+    }
     // Owners need some seconds to notice an outage, so their silence proves nothing then.
     if !facts.source.is_reached || !facts.destination.is_reached {
         return findings;

@@ -38,6 +38,8 @@ pub fn link(scope: &Scope<'_>, facts: &LinkFacts) -> DoctorReport {
         relays::relay(source),
         clusters::connection(source, |flags| update(source, flags)),
         clusters::connection(destination, |flags| update(destination, flags)),
+        clusters::rebuilt(scope.catalog, source),
+        clusters::rebuilt(scope.catalog, destination),
         access::permissions(source),
         access::permissions(destination),
         clusters::link_capabilities(scope, facts),
@@ -81,6 +83,7 @@ pub fn cluster(
     let findings = [
         relays::relay(facts),
         clusters::connection(facts, |flags| shell::lockstep("cluster update", &cluster.name, flags)),
+        clusters::rebuilt(catalog, facts),
         access::permissions(facts),
         clusters::capabilities(facts, links_to > 0, trial),
         clusters::link_limit(cluster, links_to),

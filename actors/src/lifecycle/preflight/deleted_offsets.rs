@@ -1,0 +1,151 @@
+//! Finds the committed offsets that Kafka would delete with a topic, and says what becomes of them.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::restored_offsets::RestoredOffsets;
+use kafka::Client;
+
+use super::PreflightError;
+use crate::status::registry::TaskError;
+use crate::sync::restored_offsets::plan::{ResumeRange, offsets_to_keep};
+use crate::sync::restored_offsets::{Groups, groups_of_topics};
+
+/// The time limit for reading all groups. It is below the API's limit for planning a topic.
+const READ_TIMEOUT: Duration = Duration::from_secs(12);
+/// A cluster that has just returned needs a few seconds to load its groups.
+const READ_ATTEMPTS: u32 = 5;
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// The maximum number of groups that a message names.
+const NAMED_MAX: usize = 50;
+
+/// The effect of a restore on the committed offsets of the topic that it deletes.
+#[derive(Clone, Debug, Default)]
+pub struct OffsetsPlan {
+    pub kept: RestoredOffsets,
+    /// Names the groups that lose their offsets.
+    pub warning: Option<String>,
+}
+
+pub(super) async fn read(cluster: &Client, topics: &BTreeSet<Arc<str>>) -> Result<Groups, TaskError> {
+    let attempts = async {
+        for _ in 1..READ_ATTEMPTS {
+            match groups_of_topics(cluster, topics).await {
+                Err(error) if !error.is_misconfiguration() => tokio::time::sleep(RETRY_AFTER).await,
+                result => return result,
+            }
+        }
+        groups_of_topics(cluster, topics).await
+    };
+    tokio::time::timeout(READ_TIMEOUT, attempts).await.unwrap_or_else(|_| Err(timed_out()))
+}
+
+fn timed_out() -> TaskError {
+    TaskError::internal(format!("no response within {} s", READ_TIMEOUT.as_secs()))
+}
+
+/// Plans the offsets of a restore. `can_save` is false in a fleet with an older node.
+///
+/// # Errors
+/// Fails if the groups could not be read and a later attempt may succeed, unless `must_read` is false.
+pub(super) fn plan(
+    groups: &Result<Groups, TaskError>,
+    (cluster, topic): (&str, &str),
+    ranges: &[ResumeRange],
+    (can_save, must_read): (bool, bool),
+) -> Result<OffsetsPlan, PreflightError> {
+    let groups = match groups {
+        Ok(groups) => groups,
+        Err(error) if must_read && !error.is_misconfiguration() => {
+            let message = format!(
+                "the committed offsets of topic '{topic}' cannot be saved: {}. If this persists, use \
+                 --skip-comparison, which restores the topic without them",
+                error.message
+            );
+            return Err(PreflightError::Unreachable { cluster: cluster.to_owned(), message });
+        }
+        Err(error) => {
+            return Ok(OffsetsPlan { warning: Some(unread(cluster, topic, error)), kept: [].into() });
+        }
+    };
+    let (mut kept, mut lost) = offsets_to_keep(groups, topic, ranges);
+    let mut cause = "The topic has too many offsets to save them all";
+    if !can_save {
+        lost.extend(std::mem::take(&mut kept).into_keys());
+        cause = "Lockstep can save them only when every node is upgraded";
+    }
+    let warning = loss(cluster, topic, &lost).map(|loss| format!("{loss}. {cause}"));
+    Ok(OffsetsPlan { kept, warning })
+}
+
+/// Returns the warning for deleting a destination topic, unless no group has an offset in it.
+pub async fn deletion_warning(destination: &Client, cluster: &str, topic: &Arc<str>) -> Option<String> {
+    let topics = [topic.clone()].into();
+    let read = tokio::time::timeout(READ_TIMEOUT, groups_of_topics(destination, &topics)).await;
+    match read.unwrap_or_else(|_| Err(timed_out())) {
+        Ok(groups) => loss(cluster, topic, &groups.into_keys().collect::<Vec<_>>()),
+        Err(error) => Some(unread(cluster, topic, &error)),
+    }
+}
+
+fn loss(cluster: &str, topic: &str, groups: &[String]) -> Option<String> {
+    (!groups.is_empty()).then(|| {
+        format!(
+            "deleting topic '{topic}' on {cluster} also deletes the committed offsets of {}. A group that gets no \
+             offset from a sync starts at its auto.offset.reset, which by default skips all unread records",
+            named_groups(groups.iter())
+        )
+    })
+}
+
+fn unread(cluster: &str, topic: &str, error: &TaskError) -> String {
+    format!(
+        "deleting topic '{topic}' on {cluster} also deletes its committed offsets, and the groups that have any \
+         could not be read: {}",
+        error.message
+    )
+}
+
+/// Returns text such as `groups 'a', 'b' and 7 more`.
+pub fn named_groups<'a>(mut groups: impl Iterator<Item = &'a String>) -> String {
+    let named: Vec<String> = groups.by_ref().take(NAMED_MAX).map(|group| format!("'{group}'")).collect();
+    let more = Some(groups.count()).filter(|more| *more > 0).map(|more| format!(" and {more} more"));
+    format!(
+        "group{} {}{}",
+        if named.len() == 1 { "" } else { "s" },
+        named.join(", "),
+        more.unwrap_or_default()
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use kafka::api::groups::GroupOffset;
+
+    use super::*;
+    use crate::clusters::log::topic_partition;
+
+    #[test]
+    fn offsets_that_cannot_be_saved_are_named_or_refuse_the_restore() {
+        let of = |groups, flags| {
+            plan(groups, ("east", "orders"), &[ResumeRange { start: 0, divergence: 9 }], flags)
+        };
+        let offsets = [(topic_partition(&"orders".into(), 0), GroupOffset::new(7, ""))].into();
+        let (read, failed) = (Ok([("app".to_owned(), offsets)].into()), Err(timed_out()));
+        let saved = of(&read, (true, true)).expect("planned");
+        assert_eq!((saved.kept.len(), saved.warning), (1, None));
+        let with_old_node = of(&read, (false, true)).expect("planned");
+        assert!(
+            with_old_node.kept.is_empty() && with_old_node.warning.expect("lost").contains("group 'app'")
+        );
+        of(&failed, (true, true)).expect_err("a failed read must not lose offsets");
+        assert!(
+            of(&failed, (true, false))
+                .expect("accepted")
+                .warning
+                .expect("lost")
+                .contains("could not be read")
+        );
+    }
+}

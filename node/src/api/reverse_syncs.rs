@@ -1,0 +1,157 @@
+//! Compares the syncs of a link with those of its reverse link. A failback brings only what the reverse link syncs.
+
+use actors::config::key::Key;
+use actors::config::link::synced_topic_configs;
+use actors::config::link_keys::*;
+use actors::sync::filters::EVERY_GROUP;
+use catalog::Link;
+use serde_json::Value;
+
+use super::doctor::shell::{flag, lockstep};
+
+struct LinkSync {
+    subject: &'static str,
+    enable: &'static Key,
+    filters: Option<&'static Key>,
+    /// The other keys that the reverse link should share.
+    settings: &'static [&'static Key],
+    consequence: &'static str,
+}
+
+static SYNCS: [LinkSync; 3] = [
+    LinkSync {
+        subject: "consumer offsets",
+        enable: &OFFSET_SYNC_ENABLE,
+        filters: Some(&OFFSET_GROUP_FILTERS),
+        settings: &[&OFFSET_SYNC_MS, &OFFSET_SYNC_POLICY],
+        consequence: "consumers that return find an old offset or none",
+    },
+    LinkSync {
+        subject: "ACLs",
+        enable: &ACL_SYNC_ENABLE,
+        filters: Some(&ACL_FILTERS),
+        settings: &[&ACL_SYNC_MS, &ACL_SYNC_MODE, &ACL_WRITE_ON_MIRRORS, &ACL_OWN_PRINCIPALS],
+        consequence: "clients that return find old permissions",
+    },
+    LinkSync {
+        subject: "log start offsets",
+        enable: &LOG_START_SYNC_ENABLE,
+        filters: None,
+        settings: &[],
+        consequence: "deleted records stay in the new mirrors",
+    },
+];
+
+impl LinkSync {
+    fn flags(&self, link: &Link) -> String {
+        let keys = [self.enable].into_iter().chain(self.filters).chain(self.settings.iter().copied());
+        keys.filter_map(|key| config_flag(key, link)).collect()
+    }
+
+    /// Returns the entries of the link's filters.
+    fn filters_of(&self, link: &Link) -> Vec<Value> {
+        self.filters.and_then(|key| key.configured(&link.configs)).map(entries).unwrap_or_default()
+    }
+
+    fn runs_on(&self, link: &Link) -> bool {
+        self.enable.is_enabled(&link.configs) && (self.filters.is_none() || !self.filters_of(link).is_empty())
+    }
+}
+
+fn entries(filters: &str) -> Vec<Value> {
+    let lists: serde_json::Map<String, Value> = serde_json::from_str(filters).unwrap_or_default();
+    lists.values().filter_map(Value::as_array).flatten().cloned().collect()
+}
+
+/// Returns true if the entries of `back` alone show that it selects all that `forward` selects.
+fn covers(back: &[Value], forward: &[Value]) -> bool {
+    let excludes =
+        |entry: &Value| entry["filterType"].as_str().is_some_and(|t| t.eq_ignore_ascii_case("EXCLUDE"));
+    let includes_all = entries(EVERY_GROUP).iter().all(|every| back.contains(every));
+    forward.iter().all(|entry| includes_all || excludes(entry) || back.contains(entry))
+        && back.iter().all(|entry| !excludes(entry) || forward.contains(entry))
+}
+
+fn config_flag(key: &Key, link: &Link) -> Option<String> {
+    let value = key.configured(&link.configs)?;
+    // On the way back, this mode would delete the former source's own ACLs.
+    let deletes_acls = key.name == ACL_SYNC_MODE.name && ACL_SYNC_MODE.keyword(&link.configs) == "mirror";
+    (!deletes_acls).then(|| flag("config", &format!("{}={value}", key.name)))
+}
+
+/// Returns the flags that give a new reverse link the syncs of `link`.
+pub fn create_flags(link: &Link) -> String {
+    let syncs = SYNCS.iter().filter(|sync| sync.runs_on(link)).map(|sync| sync.flags(link));
+    syncs.chain(config_flag(&TOPIC_CONFIG_SYNC_INCLUDE, link)).collect()
+}
+
+/// Returns a warning for each sync of `link` that the reverse link `back` lacks.
+pub fn warnings(link: &Link, back: &Link) -> Vec<String> {
+    let (forward, reverse) = (format!("link '{}'", link.name), format!("the reverse link '{}'", back.name));
+    let mut warnings = Vec::new();
+    for sync in SYNCS.iter().filter(|sync| sync.runs_on(link)) {
+        let LinkSync { subject, consequence, .. } = sync;
+        if !sync.runs_on(back) {
+            let flags = flag("cluster", &back.destination) + &sync.flags(link);
+            warnings.push(format!(
+                "{forward} syncs {subject} and {reverse} does not, so {consequence}; turn the sync on with: {}",
+                lockstep("link update", &back.name, &flags)
+            ));
+        } else if let Some(key) =
+            sync.filters.filter(|_| !covers(&sync.filters_of(back), &sync.filters_of(link)))
+        {
+            warnings.push(format!(
+                "{reverse} may sync fewer {subject} than {forward}, in which case {consequence}; compare their {key}"
+            ));
+        }
+    }
+    let prefixes = [back, link].map(|link| Link::group_prefix(&link.configs)).concat();
+    if !prefixes.is_empty() && OFFSET_SYNC_ENABLE.is_enabled(&link.configs) {
+        warnings.push(format!(
+            "{reverse} removes no group prefix, so the offsets of a group return under the id '{prefixes}GROUP'; \
+             start its consumers with that id"
+        ));
+    }
+    let missing = &synced_topic_configs(&link.configs) - &synced_topic_configs(&back.configs);
+    if !missing.is_empty() {
+        warnings.push(format!(
+            "{forward} syncs the topic configs {} and {reverse} does not; add them to its {TOPIC_CONFIG_SYNC_INCLUDE}",
+            Vec::from_iter(missing).join(", ")
+        ));
+    }
+    warnings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn link(configs: &[(&Key, &str)]) -> Link {
+        let configs = configs.iter().map(|(key, value)| (key.name.to_owned(), (*value).to_owned())).collect();
+        Link { configs, ..Link::default() }
+    }
+
+    #[test]
+    fn a_reverse_link_that_syncs_less_gets_a_warning() {
+        let syncing =
+            |filters: &str| link(&[(&OFFSET_SYNC_ENABLE, "true"), (&OFFSET_GROUP_FILTERS, filters)]);
+        let (all, one) = (syncing(EVERY_GROUP), syncing(&EVERY_GROUP.replace('*', "app")));
+        for lacking in [link(&[]), link(&[(&OFFSET_SYNC_ENABLE, "true")])] {
+            assert!(warnings(&all, &lacking)[0].ends_with(&create_flags(&all)));
+            assert!(warnings(&lacking, &all).is_empty());
+        }
+        assert!(warnings(&all, &one)[0].contains("may sync fewer consumer offsets"));
+        assert!(warnings(&one, &all).is_empty() && warnings(&one, &one).is_empty());
+    }
+
+    #[test]
+    fn the_way_back_never_deletes_foreign_acls() {
+        let acls = [
+            (&ACL_SYNC_ENABLE, "true"),
+            (&ACL_FILTERS, r#"{"aclFilters":[{}]}"#),
+            (&ACL_SYNC_MODE, "mirror"),
+        ];
+        let flags = r#" --config acl.sync.enable=true --config 'acl.filters={"aclFilters":[{}]}'"#;
+        assert_eq!(create_flags(&link(&acls)), flags);
+    }
+}
