@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-/// The offsets of one partition that may hold fillers of `gap.fill=cleaner`.
+/// The offsets of one partition at which any replica may hold fillers of `gap.fill=cleaner`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FillersRow {
     pub partition: u32,

@@ -25,10 +25,9 @@ pub fn method(link: &Link, mirror: &MirrorTopic) -> GapFill {
 pub fn fillers(mirror: &MirrorTopic, now_ms: i64) -> (Vec<FillersRow>, Vec<FillersRow>) {
     let (mut on_leaders, mut on_followers) = (Vec::new(), Vec::new());
     for (index, fillers) in mirror.fillers() {
-        let (rows, from_offset) = match fillers.is_on_leader() {
-            true => (&mut on_leaders, fillers.leader_from),
-            false => (&mut on_followers, fillers.from),
-        };
+        let rows = if fillers.is_on_leader() { &mut on_leaders } else { &mut on_followers };
+        // Any replica may have become the leader since the last check, so the range covers them all.
+        let from_offset = fillers.from;
         let end = mirror.stop.as_ref().and_then(|stop| stop.ends.get(index));
         let message = match mirror.is_fenced() {
             true => {
@@ -138,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn each_partition_is_listed_for_its_leader_or_for_its_followers() {
+    fn each_partition_is_listed_once_with_the_range_of_all_its_replicas() {
         let partition = |leader_from| MirrorPartition {
             fillers: Some(Fillers { to: Some(9), leader_from, ..Fillers::begin(None, 2, 1, 0) }),
             ..Default::default()
@@ -148,7 +147,7 @@ mod tests {
             ..Default::default()
         };
         let (leaders, followers) = fillers(&mirror, 0);
-        assert!(matches!(leaders[..], [FillersRow { partition: 2, from_offset: 5, to_offset: Some(9), .. }]));
+        assert!(matches!(leaders[..], [FillersRow { partition: 2, from_offset: 2, to_offset: Some(9), .. }]));
         assert!(matches!(followers[..], [FillersRow { partition: 0, from_offset: 2, .. }]));
     }
 }
