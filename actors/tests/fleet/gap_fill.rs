@@ -73,6 +73,19 @@ async fn the_configs_follow_the_fillers_and_the_next_owner_restores_them() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_idle_partition_with_fillers_does_not_keep_a_busy_one_rolling() {
+    let world = start_limited().await;
+    for _ in 0..6 {
+        tokio::time::sleep(601 * SECOND).await;
+        assert_eq!(configs(&world), LIMITED);
+        world.write_once_to(0);
+    }
+    world.until("the topic's own segment.ms", 80 * SECOND, || configs(&world) == ["0", WEEK_MS]).await;
+    set(&world, Some(fillers_to(Some(9)).led_by(2)));
+    world.until("the limit for a new leader", SECOND, || configs(&world) == LIMITED).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_failover_restores_the_configs() {
     let world = start_limited().await;
     world.consensus.apply(Action::FailOverMirror { mirror: mirror() }).expect("accepted");

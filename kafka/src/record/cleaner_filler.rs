@@ -19,6 +19,8 @@ pub(super) const RECORD_OVERHEAD_BYTES: usize = 21;
 const REFUSED_EPOCH: i16 = -2;
 /// A timestamp that is more than any practical `segment.ms` ahead of every record.
 const FAR_FUTURE_MS: i64 = 1 << 62;
+/// The largest `segment.ms` under which [`roll_batch`] is sure to roll a segment.
+pub const ROLLED_SEGMENT_MS_MAX: i64 = FAR_FUTURE_MS / 2;
 
 /// Returns an upper bound for the uncompressed size of a filler with this key.
 pub(super) fn bytes_max(key: &[u8]) -> usize {

@@ -19,7 +19,7 @@ pub const KEYS: [&str; 2] = [DIRTY_RATIO, SEGMENT_MS];
 pub type Limits = BTreeMap<&'static str, i64>;
 type Configs = BTreeMap<String, ConfigValue>;
 
-/// Returns the limits that the mirror's fillers need now.
+/// Returns the limits that the mirror's fillers call for. The sync ends the one on `segment.ms` after a roll.
 pub fn limits(link: &Link, mirror: &MirrorTopic) -> Limits {
     let mut limits = Limits::new();
     if mirror.fillers().next().is_some() {

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use catalog::Fillers;
+use kafka::record::cleaner_filler::ROLLED_SEGMENT_MS_MAX;
 use peers::backoff::ExponentialBackoff;
 
 use crate::partition::gaps::{self, MirrorTopicConfigs};
@@ -55,6 +56,14 @@ pub fn after_scan(
         .fold(leader_from, i64::min);
     let cleaned_at_ms = if leader_from > known.leader_from { Some(now_ms) } else { known.cleaned_at_ms };
     known.to.is_none_or(|to| from < to).then(|| Fillers { from, leader_from, cleaned_at_ms, ..known.clone() })
+}
+
+/// Returns true if the topic's `segment.ms` is so large that the leader cannot be made to roll.
+pub fn prevents_roll(configs: &MirrorTopicConfigs) -> bool {
+    configs
+        .get("segment.ms")
+        .and_then(|ms| ms.parse::<i64>().ok())
+        .is_some_and(|ms| ms > ROLLED_SEGMENT_MS_MAX)
 }
 
 /// Returns the config of the mirror topic that keeps the cleaner from removing fillers, with the next step.

@@ -60,6 +60,8 @@ struct CleaningWatch {
     clean_to: BTreeMap<i32, i64>,
     roll_at: Instant,
     roll_refusal: Option<ErrorCode>,
+    /// True if the leader may still have a `segment.ms` that prevents the next roll. That roll is then repeated soon.
+    is_roll_in_doubt: bool,
 }
 
 /// Starts the task for a run, unless the partition cannot have fillers. `cleanings` counts the earlier runs that this
@@ -90,6 +92,7 @@ pub fn start(
         clean_to: BTreeMap::new(),
         roll_at: Instant::now(),
         roll_refusal: None,
+        is_roll_in_doubt: false,
     };
     let task = async move {
         match watch.start.fill_method {
@@ -227,8 +230,16 @@ impl CleaningWatch {
         if !found.is_on_leader() {
             return Ok(Some(Fillers { obstacle: None, ..found }));
         }
-        self.roll_if_due().await?;
-        let Ok(configs) = gaps::configs(clusters, &self.partition).await else { return Ok(Some(found)) };
+        let configs = gaps::configs(clusters, &self.partition).await;
+        match &configs {
+            // The roll stays due until the topic config sync has limited `segment.ms`.
+            Ok(configs) if decide::prevents_roll(configs) => self.is_roll_in_doubt = true,
+            _ => {
+                self.is_roll_in_doubt |= configs.is_err();
+                self.roll_if_due().await?;
+            }
+        }
+        let Ok(configs) = configs else { return Ok(Some(found)) };
         let refusal = self.roll_refusal.map(|code| {
             format!(
                 "the partition leader refused to roll its active segment ({code}), so the fillers in that segment stay \
@@ -246,8 +257,8 @@ impl CleaningWatch {
         let gate = lease.gate(lease.current_generation(), Duration::ZERO);
         let result = self.replica(self.leader).roll(self.start.producer.producer_id, gate).await?;
         self.roll_refusal = result.err().filter(|code| *code != ErrorCode::INVALID_PRODUCER_EPOCH);
-        self.roll_at =
-            Instant::now() + if self.roll_refusal.is_some() { ROLL_RETRY_WAIT } else { ROLL_INTERVAL };
+        let must_repeat = std::mem::take(&mut self.is_roll_in_doubt) || self.roll_refusal.is_some();
+        self.roll_at = Instant::now() + if must_repeat { ROLL_RETRY_WAIT } else { ROLL_INTERVAL };
         if let Ok(offset) = result {
             let message = format!(
                 "the destination appended a batch with an invalid producer epoch at offset {offset}, which Apache Kafka \

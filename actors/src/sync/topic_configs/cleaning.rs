@@ -11,12 +11,13 @@ use catalog::{Action, Link, MirrorKey, MirrorTopic};
 use tokio::time::Instant;
 
 use super::outcome::ConfigSyncOutcome;
+use super::rolls::TopicRolls;
 use super::{
     ConfigSync, ConfigSyncRound, Configs, DescribedTopics, Errors, TOPICS_PER_REQUEST, configs_of_topic,
     describe_topics,
 };
 use crate::clusters::topic_configs::alter::Altered;
-use crate::config::topic::cleaning::{self, CleaningPlan, Limits};
+use crate::config::topic::cleaning::{self, CleaningPlan, Limits, SEGMENT_MS};
 use crate::config::topic::{self, Changes};
 use crate::status::registry::TaskError;
 use crate::sync::is_synced_by;
@@ -31,13 +32,22 @@ impl ConfigSync {
     pub(super) async fn follow_fillers(&self, report: impl Fn(Errors)) {
         let mut applied = self.catalog.watch();
         let (mut checked, mut due) = (BTreeMap::new(), Instant::now());
+        let mut rolls = BTreeMap::new();
         loop {
             let link = applied.borrow_and_update().catalog.links.get(&self.link).cloned();
             let Some(link) = link else { return };
-            let wanted = self.wanted_limits(&link);
+            let mut wanted = self.wanted_limits(&link);
+            self.end_segment_limits(&link, &mut wanted, &mut rolls);
             if wanted != checked || (!wanted.is_empty() && Instant::now() >= due) {
                 let (include, writer) = (Default::default(), self.writer());
-                report(self.new_round(&include, &writer).apply_limits(&link, &wanted).await);
+                let errors = self.new_round(&include, &writer).apply_limits(&link, &wanted).await;
+                report(errors.clone());
+                for (name, rolls) in &mut rolls {
+                    let is_set = !errors.contains_key(name) && !errors.contains_key("");
+                    if let Some(limit_ms) = wanted[name].get(SEGMENT_MS).filter(|_| is_set) {
+                        rolls.read(&self.clusters, &link.mirrors[name], *limit_ms).await;
+                    }
+                }
                 (checked, due) = (wanted, Instant::now() + RECHECK_INTERVAL);
             }
             let changed = match checked.is_empty() {
@@ -48,6 +58,21 @@ impl ConfigSync {
                 return;
             }
             tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    /// Removes the limit on `segment.ms` from the topics whose fillers need no more rolls.
+    fn end_segment_limits(
+        &self,
+        link: &Link,
+        wanted: &mut BTreeMap<Arc<str>, Limits>,
+        rolls: &mut BTreeMap<Arc<str>, TopicRolls>,
+    ) {
+        rolls.retain(|name, _| wanted.get(name).is_some_and(|limits| limits.contains_key(SEGMENT_MS)));
+        for (name, limits) in wanted.iter_mut().filter(|(_, limits)| limits.contains_key(SEGMENT_MS)) {
+            if !rolls.entry(name.clone()).or_default().needs_limit(&self.clusters, &link.mirrors[name]) {
+                limits.remove(SEGMENT_MS);
+            }
         }
     }
 

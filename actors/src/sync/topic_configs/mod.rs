@@ -8,6 +8,7 @@
 mod cleaning;
 mod held_at_source;
 mod outcome;
+mod rolls;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
