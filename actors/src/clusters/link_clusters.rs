@@ -11,6 +11,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 use crate::clusters::broker_limits::{self, BrokerLimits};
+use crate::clusters::readers::SharedSurvey;
 use crate::clusters::source_reads::SourceReads;
 use crate::config::link::{FetchSettings, GapFill, LinkSettings};
 use crate::fleet::lease::NodeLease;
@@ -70,6 +71,7 @@ pub struct LinkClusters {
     group_source: Client,
     group_destination: Client,
     pub(crate) source_reads: SourceReads,
+    pub(crate) readers: SharedSurvey,
 }
 
 impl LinkClusters {
@@ -97,6 +99,7 @@ impl LinkClusters {
             topics: watch::Sender::default(),
             refresh: Notify::new(),
             source_reads: SourceReads::default(),
+            readers: SharedSurvey::default(),
         })
     }
 

@@ -8,6 +8,7 @@
 //! - `topic_configs` sets configs on a destination that may refuse some of them.
 //! - `temporary_cleanup_policy` lets a compacted mirror be trimmed.
 //! - `chained_source` handles a source topic that is itself a mirror.
+//! - `readers` finds the groups that subscribe to a topic.
 //! - `source_reads` limits the reads of mirrors that stop at the same time.
 //! - `preflight_error` is the error of the checks that the HTTP API runs against the clusters.
 
@@ -18,6 +19,7 @@ pub(crate) mod link_clusters;
 pub(crate) mod log;
 pub(crate) mod partition_leaders;
 pub(crate) mod preflight_error;
+pub(crate) mod readers;
 pub(crate) mod sequences;
 mod source_reads;
 pub mod temporary_cleanup_policy;

@@ -67,13 +67,17 @@ declare_keys! {
         /// see until the destination's log cleaner removes them, and means `control` on a topic that is not
         /// compacted. `fail` fails the partition at a gap.
         GAP_FILL = Key::one_of("gap.fill", &GAP_FILL_METHODS);
-        /// The upper limit of a mirror topic's `segment.ms` while the fillers of `gap.fill=cleaner` wait to be
-        /// removed. A follower cleans them only after it has rolled its active segment.
+        /// The upper limit of a mirror topic's `segment.ms` until a later record has rolled the segments that hold
+        /// fillers of `gap.fill=cleaner`. A follower cleans them only after that roll.
         GAP_FILL_CLEANER_SEGMENT_MS = Key::integer("gap.fill.cleaner.segment.ms", 600_000, (1_000, i64::MAX)).live();
         /// The maximum number of offsets before a partition's first record that are filled with markers, for a
-        /// topic that is only compacted. More offsets are filled with records, which are then deleted. Above
-        /// the default, that is faster than writing markers.
+        /// topic that is only compacted or to which a group at the destination subscribes. More offsets need
+        /// filler records, which are much faster and are deleted afterwards.
         GAP_FILL_MARKERS_MAX = Key::integer("gap.fill.markers.max", 1_000_000, (0, i64::MAX)).live();
+        /// The way to fill the offsets before a partition's first record while a group at the destination
+        /// subscribes to the topic. `auto` writes markers up to `gap.fill.markers.max`, and otherwise holds the
+        /// partition. `record` accepts that the group receives empty records with the header `__lockstep.filler`.
+        GAP_FILL_PREFIX = Key::one_of("gap.fill.prefix", &["auto", "record"]).live();
     }
 
     THROTTLE_KEYS: "Throttling" {

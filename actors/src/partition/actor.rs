@@ -22,7 +22,7 @@ use crate::partition::machine::{PartitionEffect, PartitionEvent, PartitionStateM
 use crate::partition::resume::context::ResumeContext;
 use crate::partition::resume::point::{Feed, ResumePoint};
 use crate::partition::resume::task::{self, Feeder, ResumeTask, Resumed};
-use crate::partition::{cleaning, leader, logging, prefix_trim, tasks};
+use crate::partition::{cleaning, leader, logging, prefix_trim, readers, tasks};
 use crate::pipeline::append_queue::{AppendQueue, LateWrites, QueueEnd, QueueStopReason};
 use crate::pipeline::appender::{Appender, AppenderCommand, OpenQueue, QueueKey, QueueOwner};
 use crate::pipeline::fetcher::{FetchAssignment, FetchOwner, FetchStopReason, FetcherCommand};
@@ -91,7 +91,8 @@ struct CurrentRun {
     run: u64,
     resume_point: ResumePoint,
     trim_task: Option<AbortOnDrop>,
-    cleaning_task: Option<AbortOnDrop>,
+    /// The task that follows cleaner fillers, or the readers of prefix fillers.
+    watch_task: Option<AbortOnDrop>,
     feeder: Feeder,
     appender: Appender,
     lease_generation: Option<LeaseGeneration>,
@@ -180,7 +181,7 @@ impl Actor for PartitionMirror {
                     appender,
                     lease_generation,
                     trim_task: None,
-                    cleaning_task: None,
+                    watch_task: None,
                 });
                 PartitionEvent::Resumed { run, in_flight_expires_at }
             }
@@ -195,6 +196,7 @@ impl Actor for PartitionMirror {
         if let PartitionEvent::Resumed { run, .. } | PartitionEvent::ResumeFailed { run, .. } = &event {
             state.resume_task.on_result(*run);
         }
+        state.arguments.context.readers.on_event(&mut event);
         if let PartitionEvent::QueueEnded { end, .. } = &mut event {
             state.arguments.context.keyless.on_queue_stop(&mut end.reason);
             state.arguments.context.on_queue_ended(end);
@@ -243,7 +245,7 @@ impl PartitionActorState {
         for effect in effects {
             match effect {
                 PartitionEffect::FindResumePoint { run, in_flight_expiry } => {
-                    self.current.iter_mut().for_each(|ended| ended.cleaning_task = None);
+                    self.current.iter_mut().for_each(|ended| ended.watch_task = None);
                     self.resume_task.begin(run, task::start(&self.arguments, myself, run, in_flight_expiry));
                 }
                 PartitionEffect::AbortResumeCheck => self.resume_task.stop(),
@@ -343,13 +345,7 @@ impl PartitionActorState {
     async fn begin(&mut self, myself: &ActorRef<PartitionMessage>, run: u64) {
         let queue_key = self.queue_key();
         let Some(CurrentRun {
-            resume_point,
-            feeder,
-            appender,
-            lease_generation,
-            trim_task,
-            cleaning_task,
-            ..
+            resume_point, feeder, appender, lease_generation, trim_task, watch_task, ..
         }) = &mut self.current
         else {
             return;
@@ -374,7 +370,7 @@ impl PartitionActorState {
                     ..metrics.raw.clone()
                 },
                 Feed::Source => metrics.raw.clone(),
-                Feed::Filler { .. } | Feed::Nothing => metrics.filler.clone(),
+                Feed::Filler { .. } | Feed::Markers { .. } | Feed::Nothing => metrics.filler.clone(),
             },
             lease_generation: *lease_generation,
             leader_epoch: resume_point.destination_leader_epoch,
@@ -384,13 +380,16 @@ impl PartitionActorState {
         let (appender, stats, key) = (appender.clone(), stats.clone(), queue_key);
         let fetcher = match (feeder, resume_point.feed) {
             (Feeder::Fetcher(fetcher), Feed::Source) => fetcher,
-            (Feeder::Filler(task), Feed::Filler { to }) => {
+            (Feeder::Filler(task), Feed::Filler { to } | Feed::Markers { to }) => {
+                let uses_markers = matches!(resume_point.feed, Feed::Markers { .. });
+                *watch_task = (!uses_markers).then(|| readers::watch(&self.arguments, myself, run));
                 let credit = pipeline.broker_credit(resume_point.destination_leader);
                 *task = Some(AbortOnDrop::new(filler::start(PrefixFill {
                     queue_key: key,
                     run,
                     from: position,
                     to,
+                    uses_markers,
                     batch_bytes_max: context.batch_bytes.max,
                     is_compacted: resume_point.is_compacted,
                     timestamp_ms: resume_point.filler_timestamp_ms,
@@ -412,7 +411,7 @@ impl PartitionActorState {
         };
         *trim_task = prefix_trim::maintain_trim(&self.arguments, resume_point)
             .map(|task| AbortOnDrop::new(tasks::spawn("PrefixCut", myself.clone(), task)));
-        *cleaning_task = cleaning::start(&self.arguments, myself, (run, resume_point), self.cleanings);
+        *watch_task = cleaning::start(&self.arguments, myself, (run, resume_point), self.cleanings);
         let assignment = FetchAssignment {
             source: resume_point.source.clone(),
             position: kafka::api::fetch::FetchPosition {
@@ -485,7 +484,7 @@ impl PartitionActorState {
             ReportedPhase::AmbiguityWait { until } => PartitionState::Quieting { until_ms: at_ms(until) },
             ReportedPhase::WaitingForLease => PartitionState::WaitingForLease,
             ReportedPhase::Running => match self.current.as_ref().map(|c| c.resume_point.feed) {
-                Some(Feed::Filler { to }) => PartitionState::Filling { to },
+                Some(Feed::Filler { to } | Feed::Markers { to }) => PartitionState::Filling { to },
                 Some(Feed::Nothing) => PartitionState::Filling { to: self.last_end },
                 _ => PartitionState::Running,
             },

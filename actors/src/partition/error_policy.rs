@@ -200,6 +200,12 @@ fn on_unmirrorable_batch(unmirrorable: &UnmirrorableBatch) -> ErrorAction {
         message: format!("{detail}; this version of Lockstep cannot mirror this batch exactly"),
     };
     match unmirrorable {
+        UnmirrorableBatch::PrefixFillers { offset } => ErrorAction::Retry {
+            message: format!(
+                "the source topic is itself a mirror and has prefix fillers at offset {offset}, so mirroring waits until \
+                 they are trimmed; if that mirror no longer runs, delete them with kafka-delete-records"
+            ),
+        },
         UnmirrorableBatch::Corrupt { offset, reason } => ErrorAction::Retry {
             message: format!("the source sent a corrupt batch at offset {offset}: {reason}"),
         },

@@ -42,6 +42,9 @@ pub fn log_event(topic: &str, partition: u32, event: &PartitionEvent) {
         PartitionEvent::ResumeFailed { error, .. } => {
             tracing::info!(%topic, partition, "cannot start mirroring yet: {error:?}")
         }
+        PartitionEvent::ReaderSuspected { .. } => {
+            tracing::info!(%topic, partition, "interrupting the prefix fill: a group may read the topic");
+        }
         PartitionEvent::LeaderMoved => tracing::info!(%topic, partition, "a partition leader moved"),
         PartitionEvent::LogEndMoved => {
             tracing::warn!(%topic, partition, "the mirror's log end changed unexpectedly, checking the log");

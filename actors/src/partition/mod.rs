@@ -17,6 +17,7 @@ pub mod machine;
 mod message_size;
 mod prefix;
 mod prefix_trim;
+pub(crate) mod readers;
 pub(crate) mod resume;
 mod tasks;
 

@@ -14,6 +14,7 @@ use crate::clusters::temporary_cleanup_policy;
 use crate::partition::actor::PartitionArguments;
 use crate::partition::gaps;
 use crate::partition::prefix::trim_offset;
+use crate::partition::readers::risks::ReaderRisks;
 use crate::partition::resume::context::ResumeContext;
 use crate::partition::resume::point::{Feed, ResumePoint};
 use crate::pipeline::fetcher::{FetchOwner, FetchStopReason};
@@ -27,15 +28,15 @@ const TRIM_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// (`log.flush.start.offset.checkpoint.interval.ms`), so a broker crash cannot undo an older trim.
 pub const TRIM_SETTLES_AFTER: Duration = Duration::from_secs(70);
 
-/// Keeps the mirror trimmed to its intended log start until the trim has held long enough, then submits
-/// `settle`. Errors are retried. The task is aborted when the run ends.
+/// Keeps the mirror trimmed to its intended log start until the trim has held long enough, then settles the
+/// prefix. Errors are retried. The task is aborted when the run ends.
 async fn trim_until_settled(
     clusters: Arc<LinkClusters>,
     mirror: TopicPartition,
     (leader, leader_epoch): (i32, i32),
     prefix: Prefix,
     catalog: Arc<dyn CatalogPort>,
-    settle: Action,
+    key: MirrorKey,
 ) {
     let TopicPartition { topic, partition } = &mirror;
     let mut trimmed_since = None;
@@ -55,7 +56,14 @@ async fn trim_until_settled(
         }
         if ends.start_offset >= prefix.log_start {
             let since = *trimmed_since.get_or_insert_with(Instant::now);
-            if since.elapsed() >= TRIM_SETTLES_AFTER + clusters.limits().checkpoint_excess {
+            if since.elapsed() >= TRIM_SETTLES_AFTER + clusters.limits().checkpoint_excess
+                && (ReaderRisks { catalog: &*catalog, mirror: &key }).trimmed().await.is_ok()
+            {
+                let settle = Action::SettlePrefix {
+                    mirror: key,
+                    partition: *partition as u32,
+                    log_start: prefix.log_start,
+                };
                 let _ = catalog.submit_with_retry(settle).await;
                 return;
             }
@@ -116,12 +124,10 @@ pub fn maintain_trim(
     resume_point: &ResumePoint,
 ) -> Option<impl Future<Output = ()> + Send + use<>> {
     let prefix = resume_point.prefix.filter(|p| !p.settled)?;
-    let PartitionArguments { clusters, context, mirror, partition, catalog, .. } = arguments;
-    let (mirror, partition, log_start) = (mirror.clone(), *partition, prefix.log_start);
-    let settle = Action::SettlePrefix { mirror, partition, log_start };
+    let PartitionArguments { clusters, context, mirror, catalog, .. } = arguments;
     let leader = (resume_point.destination_leader, resume_point.destination_leader_epoch);
     let (clusters, catalog) = (clusters.clone(), catalog.clone());
-    Some(trim_until_settled(clusters, context.mirror.clone(), leader, prefix, catalog, settle))
+    Some(trim_until_settled(clusters, context.mirror.clone(), leader, prefix, catalog, mirror.clone()))
 }
 
 /// Returns a task that keeps the mirror free of source records and ends the run once they may be appended.

@@ -1,4 +1,4 @@
-//! The filler task feeds an append queue with filler batches up to the mirror's first record.
+//! The filler task feeds an append queue with filler batches, or a gap, up to the mirror's first record.
 //!
 //! It takes the place of a fetcher. It is bounded by the same per-partition credit and reports its end in the
 //! same way. It does not decide whether a fill is needed, and it does not trim the fillers.
@@ -8,7 +8,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use kafka::record::filler::{prefix_filler_batch, records_max};
-use kafka::record::split::{AppendPath, Piece};
+use kafka::record::split::{AppendPath, Gap, Piece};
 use tokio::task::AbortHandle;
 
 use crate::pipeline::appender::{Appender, AppenderCommand, QueueKey};
@@ -18,6 +18,8 @@ use crate::status::registry::PartitionStats;
 
 /// The polling interval while the partition is out of credit.
 const CREDIT_WAIT: Duration = Duration::from_millis(5);
+/// The polling interval while markers are written, which takes seconds.
+const MARKERS_WAIT: Duration = Duration::from_millis(100);
 
 /// The range of offsets to fill, and the append queue that receives the fillers.
 pub struct PrefixFill {
@@ -26,6 +28,8 @@ pub struct PrefixFill {
     pub from: i64,
     /// The end of the range, exclusive.
     pub to: i64,
+    /// True if the range is queued as one gap, which the append queue fills with markers.
+    pub uses_markers: bool,
     /// The mirror topic's `max.message.bytes`.
     pub batch_bytes_max: usize,
     /// True if the mirror topic is compacted. Each filler then needs a key.
@@ -36,6 +40,20 @@ pub struct PrefixFill {
     pub credit: BrokerCredit,
     pub stats: Arc<PartitionStats>,
     pub owner: FetchOwner,
+}
+
+impl PrefixFill {
+    fn piece_at(&self, offset: i64) -> Piece {
+        if self.uses_markers {
+            return Piece::Gap(Gap::removed(offset, self.to, self.timestamp_ms));
+        }
+        let count =
+            (self.to - offset).min(i64::from(records_max(self.batch_bytes_max, self.is_compacted))) as i32;
+        Piece::Batch(
+            prefix_filler_batch(offset, count, self.timestamp_ms, self.is_compacted),
+            AppendPath::Filler,
+        )
+    }
 }
 
 /// Spawns the filler task. Aborting the task stops the fill.
@@ -51,23 +69,25 @@ async fn run(mut fill: PrefixFill) {
             tokio::time::sleep(CREDIT_WAIT).await;
             continue;
         }
-        let count =
-            (fill.to - next).min(i64::from(records_max(fill.batch_bytes_max, fill.is_compacted))) as i32;
-        let batch = prefix_filler_batch(next, count, fill.timestamp_ms, fill.is_compacted);
-        let bytes = batch.size_bytes();
+        let piece = fill.piece_at(next);
+        let bytes = piece.memory_bytes();
         let frame = fill.credit.reserve(bytes).await.fit(bytes);
         let credit = ChunkCredit::new(&frame, &fill.stats.outstanding_bytes, bytes);
-        next = batch.header.next_offset();
+        next = piece.next_offset();
         let command = AppenderCommand::Enqueue {
             key: fill.queue_key.clone(),
             run: fill.run,
-            pieces: vec![Piece::Batch(batch, AppendPath::Filler)],
+            pieces: vec![piece],
             credit,
         };
         if !fill.appender.send(command).await {
             // The append queue reports why it ended.
             return;
         }
+    }
+    // The partition shows FILLING until the report. If the queue ends early, the partition aborts this task.
+    while fill.uses_markers && fill.stats.mirror_end.load(Ordering::Relaxed) < fill.to {
+        tokio::time::sleep(MARKERS_WAIT).await;
     }
     fill.owner.report(&FetchStopReason::Filled);
 }

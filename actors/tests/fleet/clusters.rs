@@ -262,7 +262,7 @@ fn batch_of(timestamp_ms: i64, values: &[String]) -> Bytes {
     test_client::batch::write(&records, BatchIdentity::NONE)
 }
 
-fn append(cluster: &Cluster, partition: u32, batch: &Bytes, now_ms: i64) {
+pub fn append(cluster: &Cluster, partition: u32, batch: &Bytes, now_ms: i64) {
     cluster.with(|state| {
         let rules = state.topic(TOPIC).expect("a topic").configs.rules();
         let log = &mut state.partition_mut(TOPIC, partition as i32).expect("a partition").log;

@@ -9,6 +9,7 @@ mod high_latency;
 mod ignored_configs;
 mod large_clusters;
 mod panics;
+mod prefix_readers;
 mod slow_sources;
 mod supervision;
 mod trial;

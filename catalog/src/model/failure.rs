@@ -21,10 +21,12 @@ pub enum MirrorError {
     Unknown,
     /// This error only parks a partition. It is never stored, because released versions cannot decode it.
     MissingCapability,
+    /// A group would receive the fillers of a prefix. This error too only parks a partition, and is never stored.
+    HeldForReaders,
 }
 
 impl MirrorError {
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::SourceTopicMayBeDeleted,
         Self::SourceTopicIdChanged,
         Self::SourcePartitionsDecreased,
@@ -40,6 +42,7 @@ impl MirrorError {
         Self::IllegalState,
         Self::Unknown,
         Self::MissingCapability,
+        Self::HeldForReaders,
     ];
 
     pub fn name(self) -> &'static str {
@@ -59,6 +62,7 @@ impl MirrorError {
             Self::IllegalState => "ILLEGAL_STATE",
             Self::Unknown => "UNKNOWN",
             Self::MissingCapability => "MISSING_CAPABILITY",
+            Self::HeldForReaders => "HELD_FOR_READERS",
         }
     }
 }

@@ -13,6 +13,7 @@ pub mod metadata;
 pub mod offsets;
 pub mod produce;
 pub mod producers;
+pub mod subscriptions;
 pub mod topics;
 pub mod transactions;
 pub mod trial;

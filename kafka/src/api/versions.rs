@@ -7,7 +7,7 @@ pub use kafka_protocol::messages::ApiKey;
 
 use super::{
     acls, alter_configs, coordinator, create_topics, fetch, groups, log_dirs, metadata, offsets, produce,
-    producers, topics, transactions,
+    producers, subscriptions, topics, transactions,
 };
 use crate::net::connection::versions::API_VERSIONS;
 pub use crate::net::connection::versions::Offered;
@@ -44,6 +44,9 @@ static SPOKEN: &[&Api] = &[
     &topics::CREATE_PARTITIONS,
     &alter_configs::INCREMENTAL_ALTER_CONFIGS,
     &producers::DESCRIBE_PRODUCERS,
+    &subscriptions::DESCRIBE_GROUPS,
+    &subscriptions::CONSUMER_GROUP_DESCRIBE,
+    &subscriptions::SHARE_GROUP_DESCRIBE,
 ];
 
 /// Returns every request that Lockstep sends.

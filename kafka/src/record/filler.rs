@@ -1,22 +1,23 @@
 //! Builds filler batches, whose records only occupy offsets. They use as few bytes and as little broker time
 //! as possible.
 //!
-//! Prefix fillers lie below a mirror's log start offset and are deleted before any consumer reads them. Gap
-//! fillers stay in the log and have a header that identifies them.
+//! Every filler has the header [`GAP_KEY`]. Prefix fillers lie below a mirror's first record until they are
+//! trimmed, and their header has a null value. Gap fillers stay in the log, and their header has an empty value.
 
-use std::io::Write;
+use std::io::{Read, Write};
 use std::sync::OnceLock;
 
 use flate2::Compression;
+use flate2::bufread::GzDecoder;
 use flate2::write::GzEncoder;
 
 use crate::record::batch::{BatchHeader, RawBatch};
 use crate::record::cleaner_filler::HOLE_KEY;
-use crate::record::compression::{GZIP, NONE};
+use crate::record::compression::{CODEC_MASK, GZIP, NONE};
 use crate::record::filler_timestamp::EPOCH_MS;
 use crate::record::records::{self, Record, Records, build_batch, put_record, put_varint};
 
-/// The number of records in a full filler batch. The compressed batch takes about 0.4 MB, which is below the
+/// The number of records in a full filler batch. The compressed batch takes well under 1 MB, so it is below the
 /// smallest common `max.message.bytes` (1 MB). A broker validates it in a few dozen milliseconds.
 pub const RECORDS_MAX: i32 = 200_000;
 
@@ -25,10 +26,10 @@ const FULL_BYTES_MAX: usize = 900_000;
 
 /// An upper bound for the uncompressed size of a prefix filler without a key. The next constant includes the
 /// key.
-const RECORD_BYTES_MAX: usize = 11;
+const RECORD_BYTES_MAX: usize = 13 + GAP_KEY.len();
 const KEYED_BYTES_MAX: usize = RECORD_BYTES_MAX + GAP_KEY.len();
 
-/// The header key of every gap filler. In a compacted topic it is also the record key of every filler.
+/// The header key of every filler. In a compacted topic it is also the record key of every filler.
 pub const GAP_KEY: &str = "__lockstep.filler";
 
 /// An upper bound for the uncompressed size of a gap filler. Length, attributes and timestamp delta take 3
@@ -59,9 +60,13 @@ pub(super) fn records_that_fit(batch_bytes_max: usize, record_bytes_max: usize) 
     (batch_bytes_max.saturating_sub(100) / record_bytes_max).clamp(1, RECORDS_MAX as usize) as i32
 }
 
-/// Returns [`prefix_filler_batch`] with the timestamp [`EPOCH_MS`].
+/// Returns a batch of empty records without a header, as earlier versions wrote for a prefix. Nothing tells them from
+/// a source's records, so tests use them as such.
 pub fn filler_batch(base_offset: i64, count: i32, is_compacted: bool) -> RawBatch {
-    prefix_filler_batch(base_offset, count, EPOCH_MS, is_compacted)
+    build_batch(
+        &header(base_offset, count, EPOCH_MS, GZIP),
+        &gzip(&encode_fillers(count, 0, &body(is_compacted, 0))),
+    )
 }
 
 /// Returns a batch of `count` prefix fillers at `base_offset`, in the same form as a fetched batch. In a
@@ -72,7 +77,7 @@ pub fn filler_batch(base_offset: i64, count: i32, is_compacted: bool) -> RawBatc
 /// Panics if `count` is not in 1..=[`RECORDS_MAX`].
 pub fn prefix_filler_batch(base_offset: i64, count: i32, timestamp_ms: i64, is_compacted: bool) -> RawBatch {
     static FULL: [OnceLock<Vec<u8>>; 2] = [const { OnceLock::new() }; 2];
-    let build = || gzip(&encode_fillers(count, 0, &body(is_compacted, 0)));
+    let build = || gzip(&encode_fillers(count, 0, &prefix_body(is_compacted)));
     let header = header(base_offset, count, timestamp_ms, GZIP);
     match count {
         RECORDS_MAX => build_batch(&header, FULL[usize::from(is_compacted)].get_or_init(build)),
@@ -108,6 +113,22 @@ pub fn is_gap_filler(batch: &RawBatch) -> bool {
     is_filler(&first) && first.key.is_none_or(is_reserved_key)
 }
 
+/// Returns true if the batch consists of prefix fillers. The header rules out nearly every other batch, and only the
+/// first record is decompressed.
+pub(super) fn is_prefix_filler(header: &BatchHeader, payload: &[u8]) -> bool {
+    if header.max_timestamp > EPOCH_MS || header.attributes & CODEC_MASK != GZIP {
+        return false;
+    }
+    // The length of a filler is a zigzag varint of one byte.
+    let (mut decoder, mut length) = (GzDecoder::new(payload), [0]);
+    if decoder.read_exact(&mut length).is_err() || length[0] >= 0x80 {
+        return false;
+    }
+    let mut record = vec![0; usize::from(length[0] / 2)];
+    decoder.read_exact(&mut record).is_ok()
+        && [false, true].into_iter().any(|is_compacted| record.ends_with(&prefix_body(is_compacted)))
+}
+
 pub(super) fn is_reserved_key(key: &[u8]) -> bool {
     key == GAP_KEY.as_bytes() || key == HOLE_KEY.as_bytes()
 }
@@ -122,6 +143,14 @@ fn gap_body(is_compacted: bool) -> Vec<u8> {
     let mut body = body(is_compacted, 1);
     put_text(&mut body, GAP_KEY);
     put_text(&mut body, "");
+    body
+}
+
+/// Encodes the key, the value and the headers of a prefix filler.
+fn prefix_body(is_compacted: bool) -> Vec<u8> {
+    let mut body = body(is_compacted, 1);
+    put_text(&mut body, GAP_KEY);
+    put_varint(&mut body, -1);
     body
 }
 
@@ -183,7 +212,7 @@ mod tests {
     #[test]
     fn a_full_filler_batch_fits_the_smallest_common_message_limit() {
         for is_compacted in [false, true] {
-            let full = filler_batch(7_000_000_000, RECORDS_MAX, is_compacted);
+            let full = prefix_filler_batch(7_000_000_000, RECORDS_MAX, EPOCH_MS, is_compacted);
             assert!(full.size_bytes() < FULL_BYTES_MAX, "{} bytes", full.size_bytes());
             assert_eq!(full.header.base_offset, 7_000_000_000);
             assert_eq!(full.header.next_offset(), 7_000_000_000 + i64::from(RECORDS_MAX));
@@ -195,7 +224,8 @@ mod tests {
     fn a_topic_with_a_small_message_limit_is_filled_in_batches_that_fit() {
         for is_compacted in [false, true] {
             for limit in [200, 1_000, 50_000, 899_999, 900_000, 1_048_588] {
-                let batch = filler_batch(1 << 40, records_max(limit, is_compacted), is_compacted);
+                let batch =
+                    prefix_filler_batch(1 << 40, records_max(limit, is_compacted), EPOCH_MS, is_compacted);
                 assert!(batch.size_bytes() <= limit, "{} bytes of {limit}", batch.size_bytes());
             }
         }
@@ -204,7 +234,7 @@ mod tests {
 
     #[test]
     fn one_filler_is_a_batch_too() {
-        let one = filler_batch(3, 1, false);
+        let one = prefix_filler_batch(3, 1, EPOCH_MS, false);
         assert_eq!((one.header.base_offset, one.header.next_offset(), one.header.record_count), (3, 4, 1));
     }
 
@@ -229,12 +259,23 @@ mod tests {
     }
 
     #[test]
-    fn prefix_fillers_are_empty_except_for_the_key_in_a_compacted_topic() {
+    fn prefix_fillers_have_the_filler_header_and_differ_from_gap_fillers() {
         for is_compacted in [false, true] {
             let key = is_compacted.then(|| b"__lockstep.filler".to_vec());
-            let expected =
-                (7..10).map(|offset| TestRecord { offset, key: key.clone(), ..TestRecord::default() });
-            assert_eq!(decode_independently(&filler_batch(7, 3, is_compacted)), expected.collect::<Vec<_>>());
+            let filler = TestRecord {
+                key,
+                headers: vec![("__lockstep.filler".to_owned(), None)],
+                ..TestRecord::default()
+            };
+            let expected: Vec<_> = (7..10).map(|offset| TestRecord { offset, ..filler.clone() }).collect();
+            let prefix = prefix_filler_batch(7, 3, EPOCH_MS, is_compacted);
+            assert_eq!(decode_independently(&prefix), expected);
+            let batches =
+                [prefix, gap_filler_batch(7, 3_000, -1, is_compacted), filler_batch(7, 3, is_compacted)];
+            assert_eq!(
+                batches.map(|batch| is_prefix_filler(&batch.header, &batch.payload())),
+                [true, false, false]
+            );
         }
     }
 

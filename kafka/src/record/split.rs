@@ -12,7 +12,7 @@ use crate::record::batch::{self, BatchHeader, CRC_START, HEADER_BYTES, RawBatch}
 use crate::record::pad::Padder;
 pub use crate::record::piece::{AppendPath, Gap, PaddedBatch, Piece};
 use crate::record::reencode::{PIECES_MAX, RecordFilter, reencode_without_keyless};
-use crate::record::{checksum, cleaner_filler, keyless, max_timestamp};
+use crate::record::{checksum, cleaner_filler, filler, keyless, max_timestamp};
 
 /// The limit for the gaps in one fetched partition. Filling a gap takes several sequential round trips to the
 /// destination, so more gaps would hold memory for seconds.
@@ -31,6 +31,8 @@ pub enum UnmirrorableBatch {
     Corrupt { offset: i64, reason: String },
     /// The batch must be re-encoded, but its records cannot be read.
     Unreadable { offset: i64, reason: String },
+    /// The log is itself a mirror, and the batch holds fillers of its prefix that have not been trimmed yet.
+    PrefixFillers { offset: i64 },
 }
 
 /// The result of splitting the records of one partition in a fetch response.
@@ -111,6 +113,8 @@ pub struct SplitOptions {
     pub padded_bytes_max: Option<usize>,
     /// A limit for the gaps that is lower than the default.
     pub gaps_max: Option<usize>,
+    /// If this is set, splitting stops at the prefix fillers of an upstream mirror.
+    pub stops_at_prefix_fillers: bool,
 }
 
 /// Works like [`split`], with options.
@@ -159,6 +163,10 @@ pub fn split_with(
         let after_ms = split.newest_ms.replace(header.max_timestamp);
         if header.last_offset() < position {
             continue;
+        }
+        if options.stops_at_prefix_fillers && filler::is_prefix_filler(&header, &bytes[HEADER_BYTES..]) {
+            split.unmirrorable = Some(UnmirrorableBatch::PrefixFillers { offset: position });
+            break;
         }
         if header.is_transactional() && !is_aborted && header.record_count > 0 {
             let (producer_id, is_marker) = (header.producer_id, header.is_control());

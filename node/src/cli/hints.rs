@@ -37,6 +37,10 @@ fn hint_for(error: MirrorError) -> &'static str {
         MirrorError::RecordTooLarge | MirrorError::AuthorizationError | MirrorError::MissingCapability => {
             "fix the error above. Lockstep retries automatically. To retry now, run 'lockstep mirror resume'."
         }
+        MirrorError::HeldForReaders => {
+            "stop the named consumers until the mirror is ACTIVE, or run 'lockstep link update --config \
+             gap.fill.prefix=record' to let them receive the fillers. Lockstep retries automatically."
+        }
         MirrorError::IllegalState | MirrorError::Unknown => {
             "fix the error above, then run 'lockstep mirror resume'."
         }

@@ -240,8 +240,12 @@ fn describe_shows_gap_fill_and_its_effect_on_timestamp_lookups() {
     let row = MirrorRow { gap_offsets_filled: Some(filled), timestamp_lookups: Some(differ), ..a_mirror() };
     let text = mirror::describe(&row);
     let gaps = "Gaps               filled with control batches, which consumers do not see; offsets filled since \
-         the nodes started: 500 before the first record, 20 with control batches\n";
+         the nodes started: 20 with control batches\n";
     assert!(text.contains(gaps), "{text}");
+    assert!(
+        text.contains("500 written before the first record since the nodes started; consumers can read"),
+        "{text}"
+    );
     assert!(text.contains("Timestamp lookups  differ near gaps\n"), "{text}");
 }
 

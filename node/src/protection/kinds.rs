@@ -109,10 +109,13 @@ pub fn fix(kind: RiskKind) -> &'static str {
              its input, or check its results."
         }
         FillersReadable => {
-            "Start consumers after the fillers are gone, or let them skip fillers. 'lockstep mirror describe TOPIC \
-             --link LINK' shows the progress."
+            "Start consumers after the fillers are gone, or let them skip records with the header __lockstep.filler. \
+             Check the results of a group that may have received some."
         }
-        HeldForReaders => "Stop these consumers at the destination until the mirror is ACTIVE.",
+        HeldForReaders => {
+            "Stop these consumers at the destination until the mirror is ACTIVE, or let them receive fillers \
+             with 'lockstep link update LINK --config gap.fill.prefix=record'."
+        }
         LateStart => "To keep all records, create the mirror without this setting.",
         RepartitionPurged => "Nothing is lost once the application's other topics have caught up.",
         NotChecked => "Run 'lockstep doctor --link LINK' if this lasts.",

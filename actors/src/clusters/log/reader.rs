@@ -97,6 +97,7 @@ impl<'a> CommittedRecordReader<'a> {
             None => Err(retriable(&"no committed data is available yet; a transaction may be open")),
             Some(UnmirrorableBatch::Corrupt { reason, .. }) => Err(retriable(&reason)),
             Some(UnmirrorableBatch::Unreadable { reason, .. }) => Err(self.unreadable(reason)),
+            Some(UnmirrorableBatch::PrefixFillers { .. }) => Err(retriable(&"its prefix is not trimmed yet")),
             Some(UnmirrorableBatch::OldFormat { magic, .. }) => {
                 Err(self.unreadable(format!("message format {magic}")))
             }

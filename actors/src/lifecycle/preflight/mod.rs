@@ -15,6 +15,7 @@ pub mod fail_back;
 mod gap_fill;
 mod gap_sample;
 mod plan;
+mod readers;
 mod schemas;
 mod tiered;
 
@@ -117,6 +118,7 @@ pub async fn plan_mirror(
     if plan.gaps.is_none() && (request.estimates_gaps || is_compacted(&plan.topic_configs)) {
         plan.gaps = gap_sample::estimate(&source, &destination, &plan).await;
     }
+    readers::forecast(&destination, catalog, link, &mut plan).await;
     Ok(plan)
 }
 
@@ -176,6 +178,7 @@ pub async fn plan_mirror_with_clients(
         topic_configs,
         source_logs: logs.into_values().collect(),
         markers_max: temporary_cleanup_policy::markers_max(&link.configs),
+        has_marker_prefix: false,
         existing: None,
         left_out: Vec::new(),
         gaps: None,

@@ -29,6 +29,8 @@ pub struct MirrorPlan {
     pub source_logs: Vec<SourceLog>,
     /// The link's value of `gap.fill.markers.max`.
     pub markers_max: i64,
+    /// True if the prefix gets markers because the topic has readers.
+    pub has_marker_prefix: bool,
     /// The existing destination topic that the mirror would use, if there is one.
     pub existing: Option<ExistingTopic>,
     /// The synced and held configs that the destination refuses or ignores.
@@ -70,7 +72,7 @@ impl MirrorPlan {
 
     /// Returns an estimate of the time until the first record is mirrored.
     pub fn prefix_fill_time(&self) -> Duration {
-        match topic::can_trim(&self.topic_configs) {
+        match topic::can_trim(&self.topic_configs) && !self.has_marker_prefix {
             true => fill_rates::prefix_time(self.offsets_to_fill()),
             false if self.offsets_to_fill().any(|offsets| offsets > self.markers_max) => {
                 fill_rates::prefix_time(self.offsets_to_fill()) + TRIM_SETTLES_AFTER

@@ -39,6 +39,10 @@ pub enum PartitionEvent {
     FillersEnded {
         run: u64,
     },
+    /// A group subscribes to the topic, or may be about to. The run must send no more prefix fillers.
+    ReaderSuspected {
+        run: u64,
+    },
     Woken {
         token: u64,
     },

@@ -178,11 +178,17 @@ impl PartitionStateMachine {
             PartitionEvent::LogEndMoved if self.phase == PartitionPhase::Running => {
                 self.end_run("the mirror's log end changed unexpectedly")
             }
-            PartitionEvent::FillersEnded { run }
+            PartitionEvent::FillersEnded { run } | PartitionEvent::ReaderSuspected { run }
                 if run == self.run && self.phase == PartitionPhase::Running =>
             {
                 self.phase = PartitionPhase::Ending { action: Some(ErrorAction::Proceed) };
                 vec![PartitionEffect::StopFetch, PartitionEffect::CloseQueue]
+            }
+            // The queue may still hold millions of fillers after the last one was generated.
+            PartitionEvent::ReaderSuspected { run }
+                if run == self.run && matches!(self.phase, PartitionPhase::Ending { .. }) =>
+            {
+                vec![PartitionEffect::CloseQueue]
             }
             PartitionEvent::Woken { token } if token == self.token && self.is_waiting() => {
                 self.start_resume_check()

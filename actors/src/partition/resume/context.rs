@@ -14,6 +14,7 @@ use crate::clusters::log::tail_check::WriterIdentity;
 use crate::config::link::GapFill;
 use crate::partition::keyless::KeylessState;
 use crate::partition::machine::InFlightExpiry;
+use crate::partition::readers::ReaderHistory;
 use crate::partition::resume::point::ResumePoint;
 use crate::pipeline::append_queue::{BatchSizeLimits, GapFillMethod, LateWrites, QueueEnd, QueueStopReason};
 
@@ -77,12 +78,14 @@ pub struct ResumeContext {
     /// The log end offset at the time when the topic became a mirror.
     pub adopted_end: i64,
     pub keyless: KeylessState,
+    pub readers: ReaderHistory,
 }
 
 impl ResumeContext {
     /// Records the result of a successful resume check.
     pub(crate) fn on_resumed(&mut self, resume_point: &ResumePoint, had_lease: bool) {
         self.prefix = resume_point.prefix;
+        self.readers.on_resumed(resume_point.feed);
         self.over_limit = None;
         self.displaced_at = None;
         let (leader_epoch, end) = (resume_point.source_leader_epoch, resume_point.queue_start.position);
@@ -175,6 +178,7 @@ pub(crate) mod tests {
             batch_bytes: BatchSizeLimits { max: 1_048_588, coalesced_max: 512 * 1024 },
             over_limit: None,
             keyless: KeylessState::default(),
+            readers: ReaderHistory::default(),
             displaced_at: None,
         }
     }

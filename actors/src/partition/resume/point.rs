@@ -43,6 +43,10 @@ pub enum Feed {
     Filler {
         to: i64,
     },
+    /// Markers up to this offset, exclusive. They replace the fillers while the topic has readers.
+    Markers {
+        to: i64,
+    },
     /// No batches. The run waits until a compact-only topic has its own cleanup policy back.
     Nothing,
 }
@@ -80,6 +84,8 @@ pub struct ResumePoint {
     pub newest_ms: Option<i64>,
     /// True if the mirror has ever held source records, even if retention has deleted them since.
     pub has_mirrored: bool,
+    /// True if the log ended in prefix fillers, which the resume check has trimmed.
+    pub had_readable_fillers: bool,
 }
 
 impl ResumePoint {
@@ -105,7 +111,12 @@ impl ResumePoint {
             GapFillMethod::Cleaner { batch_bytes_max } => Some(batch_bytes_max.min(limits.max)),
             _ => None,
         };
-        SplitOptions { keyless_below: self.keyless_below, padded_bytes_max, gaps_max: None }
+        SplitOptions {
+            keyless_below: self.keyless_below,
+            padded_bytes_max,
+            gaps_max: None,
+            stops_at_prefix_fillers: true,
+        }
     }
 
     /// Returns the first offset at which the mirror may hold a record.
@@ -255,9 +266,15 @@ pub async fn find_resume_point(
     }
     let trim_to =
         prefix::trim_offset(feed, mirror_ends, prefix).filter(|_| prefix::is_trimmed(prefix, policy));
+    let had_readable_fillers = is_unsettled
+        && prefix::has_only_prefix(position, context.prefix)
+        && tail.as_ref().is_some_and(|tail| {
+            tail.header.has_data() && tail.header.producer_id == context.producer.producer_id
+        });
     // DeleteRecords at the current log start deletes nothing. It checks that trimming is allowed before the
-    // first filler becomes visible.
-    let begins_to_fill = feed != Feed::Source && position == mirror_ends.start_offset;
+    // first filler becomes visible. An interrupted fill loses its fillers, because a reader may have interrupted it.
+    let begins_to_fill =
+        feed != Feed::Source && (position == mirror_ends.start_offset || had_readable_fillers);
     if let Some(log_start) = trim_to.or(begins_to_fill.then_some(position)) {
         trim_prefix(&destination, &context.mirror, log_start, trim_to.is_some()).await?;
     }
@@ -308,6 +325,7 @@ pub async fn find_resume_point(
         source_high_watermark: source_ends.high_watermark,
         newest_ms: last_records.map(|batch| batch.header.max_timestamp),
         has_mirrored,
+        had_readable_fillers,
     })
 }
 

@@ -14,9 +14,10 @@ use crate::partition::actor::{PartitionArguments, PartitionMessage};
 use crate::partition::error_policy::ErrorAction;
 use crate::partition::gaps::{self, OwnedPartition};
 use crate::partition::machine::{InFlightExpiry, PartitionEvent, ResumeError};
+use crate::partition::readers::risks::ReaderRisks;
 use crate::partition::resume::context::ResumeContext;
 use crate::partition::resume::point::{self, Feed, ResumeFindings, ResumePoint};
-use crate::partition::{cleaning, keyless, message_size, tasks};
+use crate::partition::{cleaning, keyless, message_size, readers, tasks};
 use crate::pipeline::Pipeline;
 use crate::pipeline::appender::Appender;
 use crate::pipeline::fetch_group::FetchGroup;
@@ -132,6 +133,9 @@ pub(crate) fn start(
                 set_prefix,
             )
             .await?;
+            let risks = ReaderRisks { catalog: &*catalog, mirror };
+            resumed.resume_point.feed =
+                readers::permitted_feed(&clusters, risks, &context, &resumed.resume_point).await?;
             let ResumePoint { queue_start, source_log_start, .. } = &resumed.resume_point;
             if let Some(bytes) = context.oversized_batch_bytes(queue_start.position.max(*source_log_start)) {
                 message_size::raise_limit(&clusters, &locks, &catalog, &context.mirror, &owned, bytes)
@@ -203,7 +207,7 @@ async fn resume_and_connect(
                     .map_err(retry)?,
             )
         }
-        Feed::Filler { .. } | Feed::Nothing => Feeder::Filler(None),
+        Feed::Filler { .. } | Feed::Markers { .. } | Feed::Nothing => Feeder::Filler(None),
     };
     Ok(Resumed { resume_point, feeder, appender, lease_generation })
 }

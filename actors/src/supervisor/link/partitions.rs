@@ -69,6 +69,7 @@ impl LinkSupervisorState {
                     .unwrap_or(MESSAGE_BYTES_MAX_DEFAULT),
                 coalesced_max: if self.clusters.coalesces() { COALESCED_BYTES_MAX } else { 0 },
             },
+            readers: Default::default(),
             over_limit: None,
             keyless: Default::default(),
             displaced_at: None,

@@ -12,6 +12,9 @@ pub(super) fn subject(key: i16) -> Option<&'static str> {
         ApiKey::Metadata => Some("topics"),
         ApiKey::DescribeAcls => Some("ACLs"),
         ApiKey::ListGroups => Some("groups"),
+        ApiKey::DescribeGroups | ApiKey::ConsumerGroupDescribe | ApiKey::ShareGroupDescribe => {
+            Some("group members")
+        }
         ApiKey::OffsetFetch => Some("committed offsets"),
         ApiKey::DescribeLogDirs => Some("log sizes"),
         _ => None,

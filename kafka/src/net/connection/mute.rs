@@ -67,6 +67,8 @@ impl RequestKind {
                 | K::FindCoordinator
                 | K::ListGroups
                 | K::DescribeGroups
+                | K::ConsumerGroupDescribe
+                | K::ShareGroupDescribe
                 | K::OffsetFetch
                 | K::DescribeAcls
                 | K::DescribeCluster

@@ -49,6 +49,7 @@ fn codec(api: &Api) -> Recode {
         IncrementalAlterConfigsResponse, InitProducerIdResponse, ListGroupsResponse, ListOffsetsResponse,
         MetadataResponse, OffsetCommitResponse, OffsetFetchResponse, OffsetForLeaderEpochResponse,
         ProduceResponse, SaslAuthenticateResponse, SaslHandshakeResponse, WriteTxnMarkersResponse,
+        ConsumerGroupDescribeResponse, DescribeGroupsResponse, ShareGroupDescribeResponse,
     )
 }
 

@@ -42,6 +42,7 @@ fn effect(configs: &Configs) -> (String, ClientConfig) {
         (
             StartOffsetSpec::from_configs(configs),
             temporary_cleanup_policy::markers_max(configs),
+            link_keys::GAP_FILL_PREFIX.keyword(configs),
             link_keys::GAP_FILL_CLEANER_SEGMENT_MS.number(configs),
             log_starts::is_enabled(configs),
         ),

@@ -241,8 +241,8 @@ pub struct MirrorRow {
 /// method.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct FilledOffsets {
-    /// Offsets filled with filler records before the mirror's first record. These records are deleted
-    /// afterwards.
+    /// Offsets filled with filler records before the mirror's first record. Consumers can read these records
+    /// until they are deleted.
     pub prefix: u64,
     /// Offsets filled with control batches, which consumers do not see.
     pub control: u64,

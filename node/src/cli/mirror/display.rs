@@ -114,6 +114,7 @@ pub fn describe(row: &MirrorRow) -> String {
     let overrides = row.config_overrides.iter();
     fields.extend(overrides.map(|config| ("Config override", format!("{}={}", config.name, config.value))));
     fields.extend(row.weaker_guarantees.iter().map(|weaker| ("Weaker guarantee", weaker.clone())));
+    fields.extend(super::fillers::prefix(row));
     fields.push(("Gaps", gaps(row)));
     fields.extend(super::fillers::lines("Uncleaned fillers", &row.uncleaned_fillers));
     fields.extend(super::fillers::lines("Follower fillers", &row.follower_fillers));
@@ -153,11 +154,10 @@ fn gaps(row: &MirrorRow) -> String {
         "fail" => "not filled; a gap fails the mirror",
         other => other,
     };
-    let Some(FilledOffsets { prefix, control, record }) = row.gap_offsets_filled else {
+    let Some(FilledOffsets { control, record, .. }) = row.gap_offsets_filled else {
         return method.to_owned();
     };
     let counted = [
-        (prefix, "before the first record"),
         (control, "with control batches"),
         (record, if row.compacted_early { "with tombstones" } else { "with empty records" }),
     ];

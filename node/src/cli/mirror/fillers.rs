@@ -1,9 +1,19 @@
-//! The text about the fillers of `gap.fill=cleaner` in `lockstep mirror describe` and in the preview of a stop.
+//! The text about fillers in `lockstep mirror describe` and in the preview of a stop.
 
 use std::collections::BTreeMap;
 
 use super::omissions::list;
 use crate::api::types::{FillersRow, MirrorRow};
+
+/// Returns the line about the fillers before the first record, if the mirror has written any or may do so.
+pub fn prefix(row: &MirrorRow) -> Option<(&'static str, String)> {
+    let written = row.gap_offsets_filled.map_or(0, |filled| filled.prefix);
+    let text = format!(
+        "{written} written before the first record since the nodes started; consumers can read such records until they \
+         are deleted, and can skip them by the header __lockstep.filler"
+    );
+    (written > 0 || row.mirror_status == "PENDING_SYNCHRONIZE").then_some(("Prefix fillers", text))
+}
 
 /// Returns one line for each group of partitions that wait for the same thing.
 pub fn lines(label: &'static str, rows: &[FillersRow]) -> Vec<(&'static str, String)> {

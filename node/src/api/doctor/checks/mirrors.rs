@@ -173,6 +173,10 @@ fn unhealthy(scope: &Scope<'_>, health: Health, error: Option<MirrorError>, rows
             "Allow gaps to be filled. A mirror with its own gap.fill must be created again instead.",
             [vec![scope.set_command("gap.fill", "auto")], each("mirror resume")].concat(),
         ),
+        (_, Some(HeldForReaders)) => finding.fix(
+            "Stop the named consumers until the mirror is ACTIVE, or accept that they receive fillers.",
+            [scope.set_command("gap.fill.prefix", "record")],
+        ),
         (Health::Failed | Health::Parked, _) => finding.fix("Fix the cause, then retry.", each("mirror resume")),
         _ => finding.fix("See each partition.", each("mirror describe").into_iter().take(1)),
     }

@@ -1,0 +1,53 @@
+//! Adds to a mirror's plan what consumers at the destination would see of its prefix.
+
+use catalog::{Catalog, Link};
+use kafka::Client;
+use kafka::record::filler::GAP_KEY;
+
+use super::MirrorPlan;
+use crate::clusters::readers::GroupSurvey;
+use crate::config::link::GapFill;
+use crate::config::link_keys::GAP_FILL_PREFIX;
+use crate::config::topic;
+use crate::partition::readers::decide::{Choice, ReadPrefix, hold_reason, name_groups};
+
+/// Looks for the topic's readers and adds the warnings, if the plan has a prefix that needs filler records.
+pub(super) async fn forecast(destination: &Client, catalog: &Catalog, link: &Link, plan: &mut MirrorPlan) {
+    let offsets = plan.offsets_to_fill().max().unwrap_or(0);
+    if offsets == 0 || (!topic::can_trim(&plan.topic_configs) && offsets <= plan.markers_max) {
+        return;
+    }
+    let survey = GroupSurvey::take(destination, &GroupSurvey::default()).await;
+    let readers = survey.readers(&plan.mirror_topic);
+    let facts = ReadPrefix {
+        link_configs: &link.configs,
+        capabilities: catalog.capabilities_of(&link.destination_cluster_id),
+        gap_fill: GapFill::from_configs(&link.configs).overridden_by(&plan.topic_configs),
+        is_compacted: topic::is_compacted(&plan.topic_configs),
+        offsets,
+        are_markers_denied: false,
+    };
+    let choice = (!readers.is_empty()).then(|| facts.choose());
+    plan.has_marker_prefix = choice == Some(Choice::Markers);
+    let groups = name_groups(&readers);
+    plan.warnings.push(match choice {
+        None => format!(
+            "the offsets before the first record get filler records, which consumers can read until Lockstep deletes \
+             them; Lockstep found no group that subscribes to the topic, but it cannot see every consumer, so start \
+             consumers when the mirror is ACTIVE or let them skip records with the header {GAP_KEY}"
+        ),
+        Some(Choice::Fillers) => format!(
+            "{groups} at the destination will receive filler records with the header {GAP_KEY}, because the link has \
+             {GAP_FILL_PREFIX}=record"
+        ),
+        Some(Choice::Markers) => format!(
+            "{groups} at the destination would receive filler records, so the offsets before the first record get \
+             invisible markers, which are slower; the mirror is held if Lockstep may not write markers"
+        ),
+        Some(Choice::Hold(no_markers)) => format!("the mirror will be held: {}", hold_reason(&readers, &no_markers)),
+    });
+    let unchecked = survey.blind_spot.iter();
+    plan.warnings.extend(
+        unchecked.map(|reason| format!("Lockstep could not check every group for readers: {reason}")),
+    );
+}

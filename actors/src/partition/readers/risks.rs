@@ -1,0 +1,75 @@
+//! Records the risks that readers of a prefix cause. All partitions of a mirror share these risks.
+
+use catalog::MirrorKey;
+use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
+
+use super::decide::{accepts_fillers, name_groups};
+use crate::partition::machine::ResumeError;
+use crate::partition::resume::point::retry;
+use crate::support::catalog_port::CatalogPort;
+
+pub struct ReaderRisks<'a> {
+    pub catalog: &'a dyn CatalogPort,
+    pub mirror: &'a MirrorKey,
+}
+
+impl ReaderRisks<'_> {
+    /// Records the groups that hold the mirror, or that none does. A held partition repeats this at each retry.
+    pub async fn held_for(&self, readers: &[&str]) -> Result<(), ResumeError> {
+        let detail = "mirroring has not begun, because consumers at the destination would receive the fillers before \
+                      the first record";
+        let observed = ObservedRisk { groups: readers.iter().collect(), ..ObservedRisk::new(detail) };
+        self.record(RiskKind::HeldForReaders, (!readers.is_empty()).then_some(observed)).await
+    }
+
+    /// Adds groups to those that may have received fillers.
+    pub async fn exposed(&self, readers: &[&str]) -> Result<(), ResumeError> {
+        if readers.is_empty() {
+            return Ok(());
+        }
+        let detail = "consumers at the destination may have received the fillers before the first record";
+        let known = self.readable().unwrap_or_default();
+        let links = &self.catalog.applied().catalog.links;
+        let observed = ObservedRisk {
+            groups: known.groups.first.iter().map(|name| &**name).chain(readers.iter().copied()).collect(),
+            is_chosen: links.get(&self.mirror.link).is_some_and(|link| accepts_fillers(&link.configs)),
+            ..ObservedRisk::new(detail)
+        };
+        if observed.groups != known.groups {
+            tracing::warn!(topic = %self.mirror.topic, readers = name_groups(readers), "{detail}");
+        }
+        self.record(RiskKind::FillersReadable, Some(observed)).await
+    }
+
+    /// Records that fillers are written although the search for readers was incomplete.
+    pub async fn unchecked(&self, reason: &str) -> Result<(), ResumeError> {
+        if self.readable().is_some() {
+            return Ok(());
+        }
+        let detail =
+            "Lockstep could not check every group for readers of the fillers before the first record";
+        tracing::warn!(topic = %self.mirror.topic, reason, "{detail}");
+        self.record(RiskKind::FillersReadable, Some(ObservedRisk::new(format!("{detail}: {reason}")))).await
+    }
+
+    /// Withdraws [`Self::unchecked`] when a trim has become durable. The log keeps the warning.
+    pub async fn trimmed(&self) -> Result<(), ResumeError> {
+        match self.readable() {
+            Some(known) if known.groups.count == 0 => self.record(RiskKind::FillersReadable, None).await,
+            _ => Ok(()),
+        }
+    }
+
+    fn readable(&self) -> Option<ObservedRisk> {
+        let applied = self.catalog.applied();
+        Some(applied.catalog.mirror(self.mirror)?.risks.get(&RiskKind::FillersReadable)?.observed.clone())
+    }
+
+    async fn record(&self, kind: RiskKind, observed: Option<ObservedRisk>) -> Result<(), ResumeError> {
+        let applied = self.catalog.applied();
+        let change =
+            applied.catalog.mirror(self.mirror).map(|mirror| RiskChange::of_mirror(mirror, kind, observed));
+        let recorded = self.catalog.record_risks(&self.mirror.link, Vec::from_iter(change)).await;
+        recorded.map_err(|error| retry(format!("cannot record the readers of the mirror: {error}")))
+    }
+}
