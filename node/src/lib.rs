@@ -3,7 +3,7 @@
 //! The binary calls [`run`]. The other public modules are public so that the simulation can run them
 //! unchanged: [`api`] serves the REST API, [`status`] collects status from other nodes, [`peering`] handles
 //! requests from other nodes, [`relays`] keeps the relay hub current, and [`wiring`] connects the components.
-//! [`metrics`] lists the metrics.
+//! [`metrics`] lists the metrics, and [`protection`] assesses what a link protects.
 
 #![forbid(unsafe_code)]
 // The documentation of a public module may link to its private parts.
@@ -17,7 +17,7 @@ mod demo;
 mod https;
 pub mod metrics;
 pub mod peering;
-mod protection;
+pub mod protection;
 #[cfg(test)]
 mod reference;
 pub mod relays;

@@ -23,7 +23,7 @@ pub use self::finding::Finding;
 pub use self::kinds::Effect;
 pub use self::link::syncs_without_filters;
 pub use self::loss::{lags_without_foreign_records, last_known_lag};
-use crate::api::types::{Loss, Protection, ProtectionLevel, RiskSeverity};
+pub use crate::api::types::{Loss, Protection, ProtectionLevel, RiskSeverity};
 use crate::status::FleetSnapshot;
 
 /// A mirror counts as behind from the lag at which its health starts to report waits.

@@ -18,4 +18,4 @@ pub(crate) mod snapshot;
 
 pub use collector::StatusCollector;
 pub use history::History;
-pub(crate) use snapshot::FleetSnapshot;
+pub use snapshot::{FleetSnapshot, StatusRequest, StatusResponse};

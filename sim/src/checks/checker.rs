@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use actors::status::registry::PartitionView;
 use broker::{Batch, Partition, State as Cluster};
-use catalog::NodeId;
+use catalog::{Link, NodeId};
 use consensus::Applied;
+use lockstep::protection::Assessment;
 use parking_lot::{Mutex, MutexGuard};
 
 use crate::checks::invariants::{self, Invariant};
@@ -55,6 +56,8 @@ pub enum Observation<'a> {
     Logs(&'a ClusterLogs<'a>),
     /// What the node shows now.
     Status(&'a ReportedStatus<'a>),
+    /// Lockstep's assessment of a link after the quiet time.
+    Assessed(&'a ClusterLogs<'a>, &'a Link, &'a Assessment),
     /// After the quiet time.
     End(&'a ClusterLogs<'a>, &'a ReportedStatus<'a>),
 }

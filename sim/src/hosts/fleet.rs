@@ -8,6 +8,8 @@ use std::time::Duration;
 use actors::status::registry::PartitionView;
 use catalog::NodeId;
 use consensus::Applied;
+use lockstep::protection::{Assessment, Facts};
+use lockstep::status::{FleetSnapshot, StatusRequest, StatusResponse};
 use turmoil::Sim;
 
 use crate::checks::checker::{Checker, Observation};
@@ -362,6 +364,19 @@ impl SimFleet {
             slot.coverage_marks.observe_status(&shown);
             slot.coverage_marks.observe_stops(&applied, view.node);
         }
+    }
+
+    /// Assesses a link from the status responses of all nodes, as the API does.
+    pub fn assess(&self, catalog: &catalog::Catalog, link: &catalog::Link) -> Assessment {
+        let mirrors = link.mirrors.keys().map(|topic| link.key(topic)).collect();
+        let request =
+            StatusRequest { links: vec![link.id.clone()], mirrors, brief: true, ..Default::default() };
+        let mut snapshot = FleetSnapshot::default();
+        for view in self.slots.iter().filter_map(|slot| slot.node_host.view()) {
+            let Some(registry) = &view.registry else { continue };
+            snapshot.add(view.node, None, StatusResponse::from_registry(registry, &request));
+        }
+        Facts { catalog, link, snapshot: &snapshot }.of_link()
     }
 
     /// One Raft leader, all of them members that run and hold the same.

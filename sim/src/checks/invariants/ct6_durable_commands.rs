@@ -233,6 +233,7 @@ impl Invariant for CommandsAreDurable {
             | Observation::ClientLatency(_)
             | Observation::Relay(_)
             | Observation::Logs(_)
+            | Observation::Assessed(..)
             | Observation::Status(_)
             | Observation::OffsetRewound(_)
             | Observation::End(..) => {}

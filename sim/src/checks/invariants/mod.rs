@@ -11,6 +11,7 @@ mod ct5_safe_group_offsets;
 mod ct6_durable_commands;
 mod ct7_no_wrong_deletions;
 mod ct8_fillers_are_known;
+mod ct9_stated_loss_is_true;
 mod dp1_in_order_copy;
 mod dp2_no_duplicates;
 mod dp3_bytes_untouched;
@@ -68,6 +69,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<ct7_no_wrong_deletions::KeepsAcls>::default(),
         Box::<ct7_no_wrong_deletions::KeepsTopics>::default(),
         Box::<ct8_fillers_are_known::FillersAreKnown>::default(),
+        Box::<ct9_stated_loss_is_true::StatedLossIsTrue>::default(),
         Box::<follows_state_table::FollowsStateTable>::default(),
         Box::<PerPartition<dp1_in_order_copy::InOrderCopy>>::default(),
         Box::<dp1_in_order_copy::NoRecordsTrimmed>::default(),

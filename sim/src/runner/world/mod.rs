@@ -446,6 +446,13 @@ impl World<'_> {
         let mut comes_back = Ok(());
         with_logs(&self.injector, self.sim.elapsed(), |logs| {
             self.checker.observe(Observation::End(logs, &reported));
+            for link in applied.catalog.links.values() {
+                self.checker.observe(Observation::Assessed(
+                    logs,
+                    link,
+                    &self.fleet.assess(&applied.catalog, link),
+                ));
+            }
             comes_back = self.failback.check_converged((logs.source, logs.destination), &reported);
         });
         if let Some(violation) = self.checker.violation() {
