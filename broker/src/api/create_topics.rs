@@ -210,7 +210,7 @@ fn response_configs(profile: &Profile, configs: &TopicConfigs) -> Vec<CreatableT
         let own = configs.explicit(known.name).is_some();
         CreatableTopicConfigs::default()
             .with_name(StrBytes::from_static_str(known.name))
-            .with_value(Some(StrBytes::from_string(configs.get(known.name).to_owned())))
+            .with_value(Some(StrBytes::from_string(profile.described_value(configs, known.name).to_owned())))
             .with_config_source(if own { DYNAMIC_TOPIC_CONFIG } else { known.default_source() })
     };
     TOPIC_CONFIGS.iter().filter(|known| profile.describes_config(known.name)).map(one).collect()

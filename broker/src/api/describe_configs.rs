@@ -83,7 +83,7 @@ fn describe(
             check_legal(name)?;
             let topic = state.topic(name).ok_or(Code::UnknownTopicOrPartition)?;
             let described = TOPIC_CONFIGS.iter().filter(|known| state.profile.describes_config(known.name));
-            Ok(described.map(|known| describe_topic_config(&topic.configs, known)).collect())
+            Ok(described.map(|known| describe_topic_config(state, &topic.configs, known)).collect())
         }
         BROKER if state.profile.has(Quirk::HidesBrokerConfigs) => {
             Err(Code::ClusterAuthorizationFailed.into())
@@ -103,8 +103,12 @@ fn describe(
     }
 }
 
-fn describe_topic_config(configs: &TopicConfigs, known: &'static ConfigDef) -> DescribedConfig {
-    let value = Some(configs.get(known.name).to_owned());
+fn describe_topic_config(
+    state: &State,
+    configs: &TopicConfigs,
+    known: &'static ConfigDef,
+) -> DescribedConfig {
+    let value = Some(state.profile.described_value(configs, known.name).to_owned());
     let own = configs.explicit(known.name).map(|_| (known.name, value.clone(), DYNAMIC_TOPIC_CONFIG));
     let default =
         broker_synonym(known.name).map(|name| (name, Some(known.default.to_owned()), DEFAULT_CONFIG));

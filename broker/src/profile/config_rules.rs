@@ -30,6 +30,8 @@ pub enum ConfigRule {
     FixedAfterCreation(&'static str),
     /// Turning compaction on or off for an existing topic fails with `INVALID_CONFIG`.
     FixedCompaction,
+    /// A topic that does not set this config is described with this value. Its log still follows Kafka's default.
+    DescribedDefault { name: &'static str, value: &'static str },
 }
 
 impl Profile {
@@ -37,6 +39,15 @@ impl Profile {
     pub fn describes_config(&self, key: &str) -> bool {
         let hides = |rule: &ConfigRule| matches!(rule, ConfigRule::OnlyKnown(names) if !lists(names, key));
         !self.config_rules.iter().any(hides)
+    }
+
+    /// Returns the value that clients see for a topic's config.
+    pub(crate) fn described_value<'a>(&self, configs: &'a TopicConfigs, key: &str) -> &'a str {
+        let default = self.config_rules.iter().rev().find_map(|rule| match *rule {
+            ConfigRule::DescribedDefault { name, value } if name == key => Some(value),
+            _ => None,
+        });
+        configs.explicit(key).or(default).unwrap_or_else(|| configs.get(key))
     }
 
     /// Returns true if a topic that is created with this config has exactly this value.

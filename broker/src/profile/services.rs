@@ -28,9 +28,7 @@ impl Profile {
     pub fn named(name: &str) -> Option<Self> {
         Some(match name {
             "redpanda-24" => redpanda_24(),
-            "redpanda-26" => redpanda_24()
-                .with_versions(ApiKey::Metadata, 0..=12)
-                .with_versions(ApiKey::ListOffsets, 0..=6),
+            "redpanda-26" => redpanda_26(),
             "msk-express" => Self::default()
                 .with_config_rule(ConfigRule::Refused(EXPRESS_PROTECTED))
                 .with_config_rule(ConfigRule::Bounds { name: COMPACTION_LAG, min: WEEK_MS, max: i64::MAX }),
@@ -47,7 +45,7 @@ impl Profile {
     }
 }
 
-fn redpanda_24() -> Profile {
+fn redpanda() -> Profile {
     Profile::default()
         .without(&[ApiKey::WriteTxnMarkers])
         .with_versions(ApiKey::Produce, 0..=7)
@@ -59,16 +57,49 @@ fn redpanda_24() -> Profile {
         .with(Quirk::IgnoresDebuggingReplica)
         .with(Quirk::HoleBeforeTransactions)
         .with(Quirk::UnsortedAbortedTransactions)
+        .with_config_rule(ConfigRule::DescribedDefault { name: "delete.retention.ms", value: "-1" })
+        .with_config_rule(ConfigRule::DescribedDefault { name: "segment.ms", value: "1209600000" })
+}
+
+fn redpanda_26() -> Profile {
+    const BEFORE: &str = "message.timestamp.before.max.ms";
+    // Redpanda stores a duration as 64 bits of nanoseconds.
+    let clamped = |name| ConfigRule::Clamped { name, min: i64::MIN, max: i64::MAX / 1_000_000 };
+    let longest = |name| ConfigRule::DescribedDefault { name, value: "9223372036854" };
+    redpanda()
+        .with_versions(ApiKey::Metadata, 0..=12)
+        .with_versions(ApiKey::ListOffsets, 0..=6)
         .with_config_rule(ConfigRule::OnlyKnown(&[
             "cleanup.policy",
             "compression.type",
             "delete.retention.ms",
+            COMPACTION_LAG,
             "max.message.bytes",
-            "message.timestamp.type",
+            "message.timestamp.*",
+            "min.cleanable.dirty.ratio",
+            "min.compaction.lag.ms",
             "retention.*",
             "segment.bytes",
             "segment.ms",
         ]))
+        .with_config_rule(clamped(BEFORE))
+        .with_config_rule(clamped("message.timestamp.after.max.ms"))
+        .with_config_rule(clamped(COMPACTION_LAG))
+        .with_config_rule(longest(BEFORE))
+        .with_config_rule(longest(COMPACTION_LAG))
+}
+
+fn redpanda_24() -> Profile {
+    redpanda().with_config_rule(ConfigRule::OnlyKnown(&[
+        "cleanup.policy",
+        "compression.type",
+        "delete.retention.ms",
+        "max.message.bytes",
+        "message.timestamp.type",
+        "retention.*",
+        "segment.bytes",
+        "segment.ms",
+    ]))
 }
 
 fn msk_serverless() -> Profile {
