@@ -94,6 +94,11 @@ pub enum Change {
     TrialRequested {
         cluster: Arc<str>,
     },
+    /// An operator has ended the doubt that a foreign config left on a mirror topic.
+    ForeignConfigDismissed {
+        link: LinkName,
+        topic: Arc<str>,
+    },
 }
 
 impl Change {

@@ -14,6 +14,7 @@
 //! - [`replaced_configs`]: the topic configs to restore once those fillers are gone.
 //! - [`restored_offsets`]: the committed offsets that a restore has yet to put back.
 //! - [`risks`]: what tasks have observed that weakens a link's protection.
+//! - [`topic_checks`]: the last known partitions, replicas and config floors of a mirror topic.
 //! - [`positions`]: the committed group offsets that count as Lockstep's own commits.
 //! - [`capabilities`]: what each Kafka cluster can do.
 //! - [`relays`]: the relays through which nodes reach a source behind a firewall.
@@ -48,6 +49,7 @@ pub mod restored_offsets;
 pub mod risks;
 pub mod secret_keys;
 pub mod stop;
+pub mod topic_checks;
 pub mod voters;
 pub mod writers;
 

@@ -18,9 +18,3 @@ pub async fn has_changed(client: &Client, name: &str, id: TopicId) -> Result<boo
     let found = found.map_err(|code| Error::Broker { what: format!("Metadata of {name}"), code })?;
     Ok(!id.may_match(found.topic_id.as_bytes()))
 }
-
-/// Returns `read`, a value that was just read by topic name, if the topic is confirmed to still have the id
-/// `id`.
-pub async fn if_unchanged<T>(client: &Client, name: &str, id: TopicId, read: T) -> Option<T> {
-    matches!(has_changed(client, name, id).await, Ok(false)).then_some(read)
-}

@@ -55,6 +55,8 @@ pub enum ValueType {
     Principals,
     /// `earliest`, `latest` or a time.
     StartOffset,
+    /// A number of replicas, or `source`.
+    ReplicationFactor,
     /// A prefix for topic names.
     TopicPrefix,
     /// A secret, or a reference to one. The API encrypts a literal secret before it is stored.

@@ -43,6 +43,10 @@ declare_keys! {
         /// first record at or after a time. A change does not affect existing mirrors.
         START_OFFSET =
             Key::new("mirror.start.offset.spec", ValueType::StartOffset).with_default_text("earliest").live();
+        /// The replication factor of the topics that the link creates or restores. `source` takes the source topic's,
+        /// as far as the destination has brokers, and never less than the destination's default. Without this key, a
+        /// new topic gets that default. A number also accepts existing mirrors that have at least as many replicas.
+        REPLICATION_FACTOR = Key::new("mirror.replication.factor", ValueType::ReplicationFactor).live();
     }
 
     DATA_KEYS: "Fetching and appending" {

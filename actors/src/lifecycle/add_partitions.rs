@@ -153,6 +153,7 @@ mod tests {
             overridden_source_configs: Default::default(),
             replaced_configs: Default::default(),
             risks: Default::default(),
+            facts: Default::default(),
             writers: Default::default(),
         };
         Link {

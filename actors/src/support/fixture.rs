@@ -38,6 +38,7 @@ pub fn link(topics: &[(&str, Vec<MirrorPartition>)]) -> Link {
         overridden_source_configs: BTreeMap::new(),
         replaced_configs: Default::default(),
         risks: Default::default(),
+        facts: Default::default(),
         writers: Default::default(),
     };
     Link {

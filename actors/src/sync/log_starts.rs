@@ -395,6 +395,7 @@ mod tests {
             overridden_source_configs: BTreeMap::new(),
             replaced_configs: Default::default(),
             risks: Default::default(),
+            facts: Default::default(),
             writers: Default::default(),
         }
     }

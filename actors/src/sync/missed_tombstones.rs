@@ -94,7 +94,8 @@ fn earliest_known_ms(mirror: &MirrorTopic) -> i64 {
 fn missed(gap: LateGap, created_ms: i64, source: &Configs) -> Option<MissedDeletions> {
     let value = |key: &str| source.get(key).map(|config| config.value.as_str());
     let is_compacted = value(KEYS[0]).is_some_and(|policy| policy.contains("compact"));
-    let kept_ms: i64 = value(KEYS[1])?.parse().ok().filter(|_| is_compacted)?;
+    // Redpanda describes -1 if it never removes a tombstone.
+    let kept_ms: i64 = value(KEYS[1])?.parse().ok().filter(|kept_ms| is_compacted && *kept_ms >= 0)?;
     let behind_ms = gap.at_ms.saturating_sub(gap.after_ms.max(created_ms));
     (behind_ms > kept_ms).then_some(MissedDeletions {
         offset: gap.offset,
@@ -116,6 +117,13 @@ mod tests {
             source: kafka::api::topics::ConfigSource::Topic,
         };
         KEYS.into_iter().map(str::to_owned).zip([value(policy), value("100")]).collect()
+    }
+
+    #[test]
+    fn a_source_that_keeps_every_tombstone_has_no_missed_deletions() {
+        let mut source = configs("compact");
+        source.get_mut(KEYS[1]).expect("a config").value = "-1".into();
+        assert_eq!(missed(LateGap { offset: 7, after_ms: 0, at_ms: 1_000 }, 0, &source), None);
     }
 
     #[test]

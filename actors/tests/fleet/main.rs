@@ -4,12 +4,14 @@
 mod balancing;
 mod clusters;
 mod fake_consensus;
+mod foreign_configs;
 mod gap_fill;
 mod high_latency;
 mod ignored_configs;
 mod large_clusters;
 mod panics;
 mod prefix_readers;
+mod redpanda_configs;
 mod slow_sources;
 mod supervision;
 mod trial;

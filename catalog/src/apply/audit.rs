@@ -38,6 +38,10 @@ impl Catalog {
             }
             Action::CreateRelay { name, .. } => Change::RelayCreated { relay: name.clone() },
             Action::DeleteRelay { name } => Change::RelayDeleted { relay: name.clone() },
+            Action::DismissForeignConfig { mirror } => Change::ForeignConfigDismissed {
+                link: LinkName::of(self.links.get(&mirror.link)?),
+                topic: mirror.topic.clone(),
+            },
             Action::RecordChange(change) => change.clone().bounded(),
             _ => return None,
         })

@@ -61,6 +61,16 @@ impl Catalog {
         Ok(outcome)
     }
 
+    fn dismiss_foreign_config(&mut self, key: &MirrorKey) -> ApplyResult {
+        let mirror = self.mirror_mut(key)?;
+        let kind = crate::risks::RiskKind::ForeignConfig;
+        if mirror.is_fenced() && mirror.risks.contains_key(&kind) {
+            let message = format!("the stop of '{}' is final, and its result keeps its risks", key.topic);
+            return Err(CommandError::Invalid { field: "mirror_topic_names".into(), message });
+        }
+        Ok(mirror.risks.remove(&kind).map_or(Outcome::Unchanged, |_| Outcome::Done))
+    }
+
     fn apply_action(&mut self, action: Action, at_ms: i64) -> ApplyResult {
         self.check_secret_keys(&action)?;
         match action {
@@ -152,6 +162,11 @@ impl Catalog {
                 let has_changed = self.link_mut(&link)?.record_risks(changes, at_ms);
                 Ok(if has_changed { Outcome::Done } else { Outcome::Unchanged })
             }
+            Action::RecordTopicChecks { link, checks } => {
+                let has_changed = self.link_mut(&link)?.record_topic_checks(checks, at_ms);
+                Ok(if has_changed { Outcome::Done } else { Outcome::Unchanged })
+            }
+            Action::DismissForeignConfig { mirror } => self.dismiss_foreign_config(&mirror),
             Action::RecordLags { node, lags } => Ok(self.record_lags(node, lags)),
             Action::ReportLink { link, report, .. } => self.report_link(&link, report.state),
             Action::CreateFleet { fleet, authority } => self.create_fleet(fleet, authority),
@@ -396,6 +411,7 @@ impl Catalog {
             overridden_source_configs: Default::default(),
             replaced_configs: Default::default(),
             risks: Default::default(),
+            facts: Default::default(),
             writers: self.new_writers(),
         };
         self.link_mut(&new.mirror.link)?.mirrors.insert(topic, Arc::new(mirror));

@@ -417,6 +417,15 @@ pub enum Action {
         producer: ProducerIdentity,
         offsets: Vec<(String, i32)>,
     },
+    /// Records what checks of mirror topics have found. An outdated check is skipped.
+    RecordTopicChecks {
+        link: LinkId,
+        checks: Vec<crate::topic_checks::TopicCheck>,
+    },
+    /// Removes a mirror's risk of a foreign config, at an operator's request.
+    DismissForeignConfig {
+        mirror: MirrorKey,
+    },
 }
 
 impl Action {

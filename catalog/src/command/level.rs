@@ -98,6 +98,9 @@ impl Action {
                 RELAYS_FROM_LEVEL
             }
             Self::RecordRisks { .. } => crate::risks::RISKS_FROM_LEVEL,
+            Self::RecordTopicChecks { .. } | Self::DismissForeignConfig { .. } => {
+                crate::risks::RISKS_FROM_LEVEL
+            }
             Self::OperatorRequest { action, .. } => action.level().max(EVENTS_FROM_LEVEL),
             Self::AuditedRequest { action, .. } => action.level().max(AUDIT_FROM_LEVEL),
             Self::RecordChange(Change::TrialRequested { .. }) => CAPABILITIES_FROM_LEVEL,

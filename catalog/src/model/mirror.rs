@@ -90,6 +90,8 @@ pub struct MirrorTopic {
     pub replaced_configs: ReplacedConfigs,
     /// The observed risks. They no longer change once the mirror has stopped.
     pub risks: crate::risks::Risks,
+    /// What the last check of the topic and its source has found.
+    pub facts: Arc<crate::topic_checks::TopicFacts>,
 }
 
 impl MirrorTopic {

@@ -73,6 +73,8 @@ pub struct CreatedTopic {
     /// The topic's effective configs as the controller computes them (KIP-525). The map is empty without the
     /// DESCRIBE_CONFIGS permission, before version 5, and for a validation while the mutation quota is used up.
     pub configs: BTreeMap<String, String>,
+    /// The number of replicas. It is `None` in the cases in which `configs` is empty.
+    pub replication_factor: Option<i16>,
 }
 
 /// Creates a topic and returns its id. With `validate_only`, it only checks that the topic could be created.
@@ -197,7 +199,12 @@ async fn send_queued(client: Client) {
             let configs = topic_result.configs.iter().flatten();
             let configs = configs
                 .filter_map(|config| Some((config.name.to_string(), config.value.as_ref()?.to_string())));
-            Ok(CreatedTopic { topic_id: topic_result.topic_id, configs: configs.collect() })
+            let replication_factor = Some(topic_result.replication_factor).filter(|factor| *factor > 0);
+            Ok(CreatedTopic {
+                topic_id: topic_result.topic_id,
+                configs: configs.collect(),
+                replication_factor,
+            })
         });
         let _ = reply.send(outcome);
     }
@@ -211,18 +218,28 @@ fn effective_code(code: i16, validate_only: bool) -> i16 {
 
 /// Dials the connection for mutations, and returns the replication factor to send for a topic that sets none.
 async fn default_replication_factor(client: &Client) -> Result<i16, Error> {
-    const KEY: &str = "default.replication.factor";
     if client.mutation_connection().await?.version(&CREATE_TOPICS)?.0 >= BROKER_DEFAULT_VERSION {
         return Ok(BROKER_DEFAULT);
     }
+    match described_default_factor(client).await? {
+        Some(factor) => Ok(factor),
+        None => Ok(client.metadata(Some(&[])).await?.brokers.len().min(USUAL_REPLICATION_FACTOR) as i16),
+    }
+}
+
+/// Returns one broker's `default.replication.factor`, or `None` if the broker does not describe it.
+///
+/// # Errors
+/// Returns an error if a request gets no response.
+pub async fn described_default_factor(client: &Client) -> Result<Option<i16>, Error> {
+    const KEY: &str = "default.replication.factor";
     let brokers = client.metadata(Some(&[])).await?.brokers;
     let broker = *brokers.keys().next().ok_or(Error::UnknownBroker(-1))?;
-    let reported = match topics::broker_configs(client, broker, &[KEY]).await {
-        Ok(configs) => configs.get(KEY).and_then(|config| config.value.parse().ok()),
-        Err(Error::Broker { .. } | Error::Unsupported { .. }) => None,
-        Err(error) => return Err(error),
-    };
-    Ok(reported.unwrap_or(brokers.len().min(USUAL_REPLICATION_FACTOR) as i16))
+    match topics::broker_configs(client, broker, &[KEY]).await {
+        Ok(configs) => Ok(configs.get(KEY).and_then(|config| config.value.parse().ok())),
+        Err(Error::Broker { .. } | Error::Unsupported { .. }) => Ok(None),
+        Err(error) => Err(error),
+    }
 }
 
 /// Removes and returns the topics for the next request, which always include the first one. Topics whose

@@ -204,6 +204,8 @@ pub(super) fn a_mirror() -> MirrorRow {
         configs_left_out: None,
         config_overrides: Vec::new(),
         replication_factor: None,
+        source_layout: None,
+        mirror_layout: None,
         creation_configs: Vec::new(),
     }
 }

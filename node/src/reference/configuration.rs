@@ -147,6 +147,7 @@ fn values(key: &Key) -> String {
         ValueType::TopicFilters => format("topic filters"),
         ValueType::Principals => "`User:NAME`, separated by `;`".to_owned(),
         ValueType::StartOffset => "`earliest`, `latest`, or a time such as `2026-01-31T09:30:00Z`".to_owned(),
+        ValueType::ReplicationFactor => format!("1 to {}, or `source`", i16::MAX),
         ValueType::TopicPrefix => "characters of a topic name".to_owned(),
         ValueType::SecretReference => format("secret"),
     }

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use kafka::api::topics::{self, ConfigSource, ConfigValue};
 use kafka::{Client, Error};
 
+use crate::config::topic;
+
 /// Returns the configs that stand in for those of a source that cannot describe them. They delete no record.
 pub fn assumed() -> BTreeMap<String, ConfigValue> {
     let config = |(key, value): (&str, &str)| {
@@ -13,10 +15,10 @@ pub fn assumed() -> BTreeMap<String, ConfigValue> {
     [("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")].map(config).into()
 }
 
-/// Works like [`topics::topic_configs`], and returns [`assumed`] if the source lacks the request.
+/// Returns a topic's [portable](topic::portable) configs, or [`assumed`] if the source lacks the request.
 pub async fn read(source: &Client, topic: &str) -> Result<BTreeMap<String, ConfigValue>, Error> {
     match topics::topic_configs(source, topic).await {
         Err(Error::Unsupported { .. }) => Ok(assumed()),
-        read => read,
+        read => read.map(topic::portable),
     }
 }

@@ -4,11 +4,15 @@
 //! - [`left_out`] describes a config that a destination has refused or ignored.
 //! - [`retention`] decides whether one set of configs deletes records that another set keeps.
 //! - [`overrides`] holds the retention that a user has set for one mirror.
+//! - [`foreign`], [`durability`] and [`unwritable`] find the values that put a mirror at risk.
 
 pub mod cleaning;
+pub mod durability;
+pub mod foreign;
 pub mod left_out;
 pub mod overrides;
 pub mod retention;
+pub mod unwritable;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,6 +39,11 @@ pub const SYNCED: [&str; 9] = [
 ];
 
 const MAX_TIMESTAMP_BOUND: &str = "9223372036854775807";
+
+/// Durations from 200 years on count as equal, because some brokers lower them without an error.
+const UNLIMITED_FROM_MS: i64 = 200 * 365 * 86_400_000;
+/// The longest duration that Redpanda stores, about 292 years. Kafka's log cleaner can add it to the current time.
+const PORTABLE_UNLIMITED_MS: &str = "9223372036854";
 
 /// The held configs: the values that a mirror topic needs while it is mirrored, so that brokers store the
 /// same bytes. These are the keys of Kafka 3.6 and later.
@@ -73,9 +82,37 @@ pub fn held_difference(actual: &Values) -> Changes {
         // Newer brokers still report the old timestamp bound next to the two bounds that replace it.
         let is_replaced = *key == BOUND_BEFORE_3_6.0 && actual.contains_key("message.timestamp.after.max.ms");
         let has = actual.get(*key).filter(|_| !is_replaced)?;
-        (has != value).then(|| ((*key).to_owned(), Some((*value).to_owned())))
+        (!same(key, has, value)).then(|| ((*key).to_owned(), Some((*value).to_owned())))
     };
     HELD.iter().chain([&BOUND_BEFORE_3_6]).filter_map(change).collect()
+}
+
+/// Returns the changes that raise timestamp bounds of centuries to the maximum. Kafka needs that for records that
+/// are dated in microseconds or nanoseconds. Other brokers lower the value again, so only the set-up tries it.
+pub fn widen_bounds(actual: &Values) -> Changes {
+    let is_narrower =
+        |key: &str, value: &str| actual.get(key).is_some_and(|has| has != value && same(key, has, value));
+    let narrower = HELD.into_iter().filter(|(key, value)| is_narrower(key, value));
+    narrower.map(|(key, value)| (key.to_owned(), Some(value.to_owned()))).collect()
+}
+
+/// Returns true for a time limit that Redpanda describes as turned off. Kafka refuses a negative value for these keys.
+fn is_disabled(key: &str, value: &str) -> bool {
+    ["delete.retention.ms", "segment.ms"].contains(&key) && value.trim() == "-1"
+}
+
+/// Returns true for a duration of centuries, and for a limit that Redpanda has turned off.
+pub fn is_unlimited(key: &str, value: &str) -> bool {
+    is_disabled(key, value)
+        || (key.ends_with(".ms") && value.trim().parse::<i64>().is_ok_and(|ms| ms >= UNLIMITED_FROM_MS))
+}
+
+/// Returns a source's configs with values that have the same effect and that every destination accepts.
+pub fn portable(mut configs: BTreeMap<String, ConfigValue>) -> BTreeMap<String, ConfigValue> {
+    for (_, config) in configs.iter_mut().filter(|(key, config)| is_disabled(key, &config.value)) {
+        PORTABLE_UNLIMITED_MS.clone_into(&mut config.value);
+    }
+    configs
 }
 
 /// Returns `values` with `changes` applied. A key that is reset is removed, because its default is not known.
@@ -109,6 +146,7 @@ pub fn same(key: &str, one: &str, other: &str) -> bool {
     let number = |value: &str| value.trim().parse::<i64>().ok();
     let ratio = |value: &str| value.trim().parse::<f64>().ok();
     one == other
+        || (is_unlimited(key, one) && is_unlimited(key, other))
         || (key == cleaning::DIRTY_RATIO && ratio(one).is_some_and(|one| Some(one) == ratio(other)))
         || (key == POLICY && set(one) == set(other))
         || number(one).is_some_and(|one| Some(one) == number(other))

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{Changes, POLICY, Values, changed};
+use super::{Changes, POLICY, Values, changed, is_unlimited};
 
 /// The configs that limit how long a topic keeps records. `cleanup.policy` decides which of them apply.
 pub const LIMITS: [&str; 4] =
@@ -18,9 +18,16 @@ fn applies(key: &str, configs: &Values) -> bool {
     policy.split(',').any(|item| item.trim() == applies_under(key))
 }
 
+/// Returns true if `key` is known to have no effect under the cleanup policy in `configs`.
+pub fn is_unused(key: &str, configs: &Values) -> bool {
+    let depends_on_policy =
+        LIMITS.contains(&key) || ["max.compaction.lag.ms", "min.cleanable.dirty.ratio"].contains(&key);
+    depends_on_policy && configs.contains_key(POLICY) && !applies(key, configs)
+}
+
 /// Returns the limit `key` in milliseconds or bytes: `i64::MAX` if nothing is deleted by it, `None` if it is not known.
 fn limit(key: &str, configs: &Values) -> Option<i64> {
-    if !applies(key, configs) {
+    if !applies(key, configs) || configs.get(key).is_some_and(|value| is_unlimited(key, value)) {
         return Some(i64::MAX);
     }
     let value: i64 = configs.get(key)?.trim().parse().ok()?;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use catalog::{MirrorKey, MirrorTopic};
-use kafka::api::create_topics;
+use kafka::api::create_topics::{self, CreatedTopic};
 use kafka::api::topics::{self, TopicAdminError};
 use kafka::net::connection::Gate;
 use kafka::{Client, ErrorCode};
@@ -37,7 +37,7 @@ pub(crate) async fn create(
     mirror: &MirrorTopic,
     include: &BTreeSet<String>,
     validate_only: bool,
-) -> Result<(Reasons, Values), TopicAdminError> {
+) -> Result<(Reasons, CreatedTopic), TopicAdminError> {
     let refusal = match request(destination, mirror, BTreeSet::new(), validate_only).await {
         Err(TopicAdminError::Refused {
             code: code @ (INVALID_CONFIG | ErrorCode::POLICY_VIOLATION),
@@ -63,7 +63,7 @@ async fn request(
     mirror: &MirrorTopic,
     left_out: BTreeSet<String>,
     validate_only: bool,
-) -> Result<Values, TopicAdminError> {
+) -> Result<CreatedTopic, TopicAdminError> {
     let (name, partitions, factor) =
         (&mirror.name, mirror.partitions.len() as i32, mirror.replication_factor);
     let mut configs = mirror.configs.clone();
@@ -77,7 +77,7 @@ async fn request(
         configs.insert(BOUND_BEFORE_3_6.0.into(), BOUND_BEFORE_3_6.1.into());
         created = create_topics::create(destination, name, partitions, factor, &configs, validate_only).await;
     }
-    created.map(|created| created.configs)
+    created
 }
 
 /// Returns the keys that the mirror's link syncs in addition to those that are always synced.
@@ -119,7 +119,8 @@ impl ConfigureStep<'_> {
         }
         let mut wanted = self.mirror.configs.clone();
         wanted.extend(required.clone());
-        let changes = topic::difference(&wanted, &before);
+        let mut changes = topic::difference(&wanted, &before);
+        changes.extend(topic::widen_bounds(&before));
         let altered = alter::apply(destination, name, before, changes, Some(gate)).await?;
         let has_changed = !altered.accepted().is_empty();
         let altered = BTreeMap::from([(name.to_owned(), altered)]);

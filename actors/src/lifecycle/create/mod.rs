@@ -6,6 +6,7 @@
 
 pub(crate) mod adoption_check;
 pub(crate) mod configs;
+pub(crate) mod replicas;
 mod take_over;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,6 +26,7 @@ use crate::clusters::link_clusters::LinkClusters;
 use crate::clusters::log::error::{ReadError, TailError};
 use crate::clusters::temporary_cleanup_policy;
 use crate::clusters::{partition_leaders, topic_id};
+use crate::config::topic::durability::LinkFactor;
 use crate::config::topic::left_out::{INVALID_CONFIG, INVALID_REQUEST};
 use crate::lifecycle::start_offset;
 use crate::status::registry::StatusRegistry;
@@ -232,7 +234,10 @@ async fn prepare(
             take_over::remove(destination, mirror, &restored.topic, &gate).await?;
             create_empty_topic(destination, mirror, &include, policy_mode).await?
         }
-        (None, None) => create_empty_topic(destination, mirror, &include, policy_mode).await?,
+        (None, None) => {
+            let mirror = with_link_factor(clusters, catalog, key, mirror).await?;
+            create_empty_topic(destination, &mirror, &include, policy_mode).await?
+        }
     };
     configure.run(synced, policy_mode, &gate).await?;
     let (producer_id, producer_epoch) = match catalog.destination_capabilities(key).unguarded_because() {
@@ -241,6 +246,26 @@ async fn prepare(
         None => producers::init_producer_id(destination, &transactional_id(key, mirror), None).await?,
     };
     Ok((TopicId(*topic.topic_id.as_bytes()), ProducerIdentity { producer_id, producer_epoch }))
+}
+
+/// Returns a copy of the mirror that has the link's replication factor, unless the mirror has its own.
+async fn with_link_factor(
+    clusters: &LinkClusters,
+    catalog: &dyn CatalogPort,
+    key: &MirrorKey,
+    mirror: &MirrorTopic,
+) -> Result<MirrorTopic, Error> {
+    let of_link = catalog
+        .applied()
+        .catalog
+        .links
+        .get(&key.link)
+        .and_then(|link| LinkFactor::from_configs(&link.configs));
+    let factor = mirror.replication_factor.map(LinkFactor::Fixed).or(of_link);
+    let source = (clusters.source(), &*mirror.source_topic);
+    let replication_factor =
+        replicas::resolve(factor, source, (clusters.destination(), &mirror.name)).await?;
+    Ok(MirrorTopic { replication_factor, ..mirror.clone() })
 }
 
 /// Creates the mirror's topic if it does not exist, and checks that the topic is empty.

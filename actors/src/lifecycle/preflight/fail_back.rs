@@ -205,8 +205,14 @@ pub async fn plan(
             FailbackMode::Reverse => ends.len() as u32,
             FailbackMode::Restore => new.partitions.len() as u32,
         },
-        replication_factor: request.replication_factor,
-        configs: topic_configs(&found, &request, &include)?,
+        replication_factor: match mode {
+            FailbackMode::Reverse => request.replication_factor,
+            FailbackMode::Restore => {
+                let (new, old) = ((source, &*stopped.name), (destination, &*stopped.source_topic));
+                super::replicas::factor_of_restore(back, request.replication_factor, new, old).await?
+            }
+        },
+        configs: topic_configs(&topic::portable(found), &request, &include)?,
     };
     if mode == FailbackMode::Reverse {
         at_destination.check_reversal()?;

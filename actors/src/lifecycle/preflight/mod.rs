@@ -16,13 +16,15 @@ mod gap_fill;
 mod gap_sample;
 mod plan;
 mod readers;
+mod replicas;
 mod schemas;
 mod tiered;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use catalog::{Capabilities, Catalog, Link, TopicId};
+use catalog::topic_checks::TopicLayout;
+use catalog::{Capabilities, Catalog, Link, MirrorTopic, TopicId};
 use kafka::api::topics::{self, ConfigValue, TopicAdminError};
 use kafka::client::{Client, Dial};
 use kafka::{ClientConfig, Error, ErrorCode, TopicMetadata};
@@ -32,9 +34,9 @@ use crate::clusters::partition_leaders;
 use crate::clusters::temporary_cleanup_policy;
 use crate::config::client::client_configs;
 use crate::config::link;
-use crate::config::link_keys::START_OFFSET;
+use crate::config::link_keys::{REPLICATION_FACTOR, START_OFFSET};
 use crate::config::topic::left_out::LeftOut;
-use crate::config::topic::{ALWAYS, HELD, is_compacted, overrides, retention, values};
+use crate::config::topic::{ALWAYS, HELD, durability, is_compacted, overrides, retention, values};
 use crate::lifecycle::create;
 use crate::lifecycle::start_offset::{self, StartOffsetSpec};
 
@@ -43,6 +45,8 @@ pub use capabilities::check_link;
 pub use existing::{Adoption, ExistingTopic};
 pub use plan::MirrorPlan;
 use plan::draft;
+
+const INVALID_REPLICATION_FACTOR: ErrorCode = ErrorCode(38);
 
 #[derive(Clone, Debug)]
 pub struct MirrorRequest {
@@ -175,6 +179,8 @@ pub async fn plan_mirror_with_clients(
         mirror_topic: request.mirror_topic.clone(),
         partitions: topic.partitions.len() as u32,
         replication_factor: request.replication_factor,
+        source_layout: durability::layout(&topic, &values(&found)),
+        layout: None,
         topic_configs,
         source_logs: logs.into_values().collect(),
         markers_max: temporary_cleanup_policy::markers_max(&link.configs),
@@ -183,8 +189,15 @@ pub async fn plan_mirror_with_clients(
         left_out: Vec::new(),
         gaps: None,
     };
+    let factor = replicas::factor(
+        link,
+        request.replication_factor,
+        (source, &request.source_topic),
+        (destination, &request.mirror_topic),
+    )
+    .await?;
     let left_out = if let Some(left_out) =
-        validate_creation(destination, &destination_name, request, &plan, &synced).await?
+        validate_creation(destination, &destination_name, request, &mut plan, factor, &synced).await?
     {
         left_out
     } else {
@@ -196,6 +209,8 @@ pub async fn plan_mirror_with_clients(
         plan.set_existing(
             existing::inspect(destination, (&destination_name, &next_step), request, &plan).await?,
         );
+        plan.layout =
+            Some(replicas::existing_layout(destination, &destination_name, &plan.mirror_topic).await?);
         configs::left_out_of_existing_topic(
             destination,
             &destination_name,
@@ -208,6 +223,7 @@ pub async fn plan_mirror_with_clients(
         plan.gaps = gap_sample::estimate(source, destination, &plan).await;
     }
     at_destination.check_plan(&plan, link::GapFill::from_configs(&link.configs).for_mirror(&draft(&plan)))?;
+    plan.warnings.extend(replicas::warning(link, &plan));
     configs::accept(&mut plan, request, &destination_name, left_out)?;
     Ok(plan)
 }
@@ -317,17 +333,30 @@ fn topic_configs(
 }
 
 /// Asks the destination whether it would create the topic. Returns the configs that the topic would not get, or `None` if a
-/// topic of that name exists.
+/// topic of that name exists. It also sets the plan's layout.
 async fn validate_creation(
     destination: &Client,
     name: &str,
     request: &MirrorRequest,
-    plan: &MirrorPlan,
+    plan: &mut MirrorPlan,
+    factor: Option<i16>,
     include: &BTreeSet<String>,
 ) -> Result<Option<Vec<LeftOut>>, PreflightError> {
-    match create::configs::create(destination, &draft(plan), include, true).await {
-        Ok((refused, effective)) => {
-            Ok(Some(configs::left_out_of_new_topic(&plan.topic_configs, include, refused, &effective)))
+    let mirror = MirrorTopic { replication_factor: factor, ..draft(plan) };
+    match create::configs::create(destination, &mirror, include, true).await {
+        Ok((refused, created)) => {
+            plan.layout = created.replication_factor.or(factor).map(|replicas| TopicLayout {
+                partitions: plan.partitions,
+                replicas: replicas as u32,
+                min_in_sync: durability::min_in_sync(&created.configs),
+            });
+            Ok(Some(configs::left_out_of_new_topic(&plan.topic_configs, include, refused, &created.configs)))
+        }
+        Err(TopicAdminError::Refused { code: INVALID_REPLICATION_FACTOR, message })
+            if factor != request.replication_factor =>
+        {
+            let message = format!("{name} refuses the link's factor, so set another number: {message}");
+            Err(PreflightError::Invalid { field: REPLICATION_FACTOR.name.into(), message })
         }
         Err(TopicAdminError::Refused { code: ErrorCode::TOPIC_ALREADY_EXISTS, .. }) => Ok(None),
         Err(TopicAdminError::Refused { code, message }) => {

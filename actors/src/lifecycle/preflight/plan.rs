@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use catalog::command::NewMirror;
+use catalog::topic_checks::TopicLayout;
 use catalog::{Action, Link, MirrorStatus, MirrorTopic, TopicId};
 
 use super::{Adoption, ExistingTopic};
@@ -22,7 +23,11 @@ pub struct MirrorPlan {
     pub source_topic_id: TopicId,
     pub mirror_topic: String,
     pub partitions: u32,
+    /// The factor that was requested for this mirror. The set-up applies the link's factor otherwise.
     pub replication_factor: Option<i16>,
+    pub source_layout: TopicLayout,
+    /// The layout that the mirror topic would have. `None` if the destination does not report its default factor.
+    pub layout: Option<TopicLayout>,
     /// Configs the destination topic is created with.
     pub topic_configs: BTreeMap<String, String>,
     /// The source log of each partition, indexed by partition.
@@ -138,6 +143,7 @@ pub(super) fn draft(plan: &MirrorPlan) -> MirrorTopic {
         overridden_source_configs: BTreeMap::new(),
         replaced_configs: Default::default(),
         risks: Default::default(),
+        facts: Default::default(),
         writers: Default::default(),
     }
 }

@@ -12,20 +12,8 @@ use kafka::{Client, Error, ErrorCode};
 
 use crate::clusters::temporary_cleanup_policy;
 use crate::clusters::topic_configs::alter::{self, Altered};
-use crate::clusters::topic_id;
 use crate::config::topic::left_out::Reason;
-use crate::config::topic::{self, HELD, explicit_held_values, held_keys, held_values};
-
-/// Reads the source's values of the held configs. Returns `None` if the source does not respond or the topic
-/// was deleted or recreated.
-pub async fn read_held_at_source(source: &Client, mirror: &MirrorTopic) -> Option<BTreeMap<String, String>> {
-    if mirror.may_have_recreated_source() {
-        return None;
-    }
-    let found = topics::topic_configs(source, &mirror.source_topic).await.ok()?;
-    topic_id::if_unchanged(source, &mirror.source_topic, mirror.source_topic_id, explicit_held_values(&found))
-        .await
-}
+use crate::config::topic::{self, HELD, held_keys, held_values};
 
 /// Returns the changes that give a topic with `destination_configs` the held configs of `source`.
 fn changes(
@@ -34,7 +22,9 @@ fn changes(
 ) -> BTreeMap<String, Option<String>> {
     let own = held_values(destination_configs, |source| source == ConfigSource::Topic);
     let change = |key: &'static str| {
-        (source.get(key) != own.get(key)).then(|| (key.to_owned(), source.get(key).cloned()))
+        let (wanted, has) = (source.get(key), own.get(key));
+        let is_same = wanted.zip(has).map_or(wanted == has, |(wanted, has)| topic::same(key, wanted, has));
+        (!is_same).then(|| (key.to_owned(), wanted.cloned()))
     };
     // One key that the destination does not know would make it reject the whole request.
     held_keys().filter(|key| destination_configs.contains_key(*key)).filter_map(change).collect()
@@ -124,6 +114,7 @@ fn still_held(altered: &Altered) -> Vec<String> {
 mod tests {
     use super::ConfigSource::{Brokers, Default, Topic};
     use super::*;
+    use crate::config::topic::explicit_held_values;
 
     fn configs(of: &[(&str, &str, ConfigSource)]) -> BTreeMap<String, ConfigValue> {
         let value = |value: &str, source| ConfigValue { value: value.to_owned(), source };

@@ -39,7 +39,6 @@ use kafka::{Client, Metadata, TopicMetadata};
 use peers::backoff::ExponentialBackoff;
 use tokio::time::Instant;
 
-use crate::clusters::chained_source;
 use crate::clusters::link_clusters::LinkClusters;
 use crate::clusters::log::topic_partition;
 use crate::config::link;
@@ -51,6 +50,7 @@ use crate::sync;
 use crate::sync::acls::at_stop::{self, StopAclWriter};
 use crate::sync::group_offsets::settings::OffsetSettings;
 use crate::sync::locks::SyncLocks;
+use crate::sync::topic_configs::check::TopicChecker;
 use catch_up::{CatchUp, CatchUpProgress, LogEndPair};
 use confirm::{LogEndReading, NEXT_STEP};
 use reports::StopReports;
@@ -341,15 +341,9 @@ impl StopJob {
         };
         let mut remarks = result.remarks.clone();
         if !result.is_gone {
-            // The upstream mirror is checked first, because it may stop while the source's configs are read.
-            let applied = self.catalog.applied();
-            let link = applied.catalog.links.get(&self.key.link);
-            let upstream = link.and_then(|link| {
-                chained_source::held_configs_after_stop(&applied.catalog, link, &mirror.source_topic)
-            });
-            let source = configs::read_held_at_source(self.clusters.source(), mirror);
-            let source = self.clusters.source_reads.run(SOURCE_LIMIT, source).await;
-            let source = source.map(|source| upstream.unwrap_or(source));
+            let checker =
+                TopicChecker { clusters: &self.clusters, catalog: &*self.catalog, link: &self.key.link };
+            let source = checker.check_at_stop(mirror, SOURCE_LIMIT).await?;
             self.set_waiting("its ACLs and topic configs to be written".into());
             let _writes = self.locks.sync_writes().write().await;
             let Self { clusters, catalog, key, .. } = self;

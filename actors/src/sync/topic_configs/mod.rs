@@ -4,32 +4,40 @@
 //! The owner of a mirror's partition 0 runs the sync. A change is sent only while that node holds its lease
 //! and the topic is still mirrored. The gate checks both when the request is sent. Nothing is changed if the
 //! source could not be read, except for the configs that `cleaning` sets while a mirror holds fillers.
+//!
+//! The task also checks each topic for risks. `check` records the findings before any value is set back.
 
+mod between_rounds;
+pub(crate) mod check;
 mod cleaning;
+mod findings;
 mod held_at_source;
 mod outcome;
+mod read;
 mod rolls;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Link, LinkId, MirrorKey, MirrorTopic, NodeId, TopicId};
+use catalog::{Link, LinkId, MirrorKey, MirrorTopic, NodeId};
 use consensus::Applied;
-use kafka::api::topics::{self, ConfigValue};
+use kafka::Error;
+use kafka::api::topics::ConfigValue;
 use kafka::net::connection::Gate;
-use kafka::{Client, Error, ErrorCode, Metadata};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
+use self::check::TopicChecker;
+use self::findings::NextStep;
 use self::outcome::ConfigSyncOutcome;
+use self::read::{DescribedTopics, TopicResult, configs_of_topic, describe_topics};
 use crate::clusters::link_clusters::LinkClusters;
+use crate::clusters::temporary_cleanup_policy;
 use crate::clusters::topic_configs::alter::{self, Altered};
-use crate::clusters::topic_configs::source;
-use crate::clusters::{chained_source, temporary_cleanup_policy};
 use crate::config::link::{self, LinkSettings};
 use crate::config::link_keys;
-use crate::config::topic::{self, ALWAYS, Changes, POLICY, held_keys, left_out, overrides, same};
+use crate::config::topic::{self, ALWAYS, Changes, POLICY, left_out, overrides, same};
 use crate::status::registry::{StatusRegistry, TOPIC_CONFIGS_TASK, TaskError, TaskView};
 use crate::status::task_rounds::{RoundResult, count_round};
 use crate::support::catalog_port::CatalogPort;
@@ -63,7 +71,7 @@ pub struct ConfigSync {
 impl ConfigSync {
     /// Runs until the task is aborted or the link is deleted.
     pub async fn run(self) {
-        // The two loops share one row of the task list.
+        // The two loops that write share one row of the task list.
         let latest = parking_lot::Mutex::new([Errors::new(), Errors::new()]);
         let report = |part: usize, errors: Errors| {
             for (topic, error) in errors.iter().filter(|_| !self.clusters.has_outage()) {
@@ -74,8 +82,13 @@ impl ConfigSync {
             let errors = outcome::merge_errors(&*latest);
             self.node_status.set_task(&self.link, TaskView { name: TASK, errors, remarks: BTreeMap::new() });
         };
+        let last_round = parking_lot::Mutex::new(Instant::now());
         tokio::join!(
-            self.follow_source(|errors| report(0, errors)),
+            self.follow_source(|errors| {
+                *last_round.lock() = Instant::now();
+                report(0, errors);
+            }),
+            self.check_between_rounds(&last_round),
             self.follow_fillers(|errors| report(1, errors))
         );
     }
@@ -125,6 +138,9 @@ impl ConfigSync {
     async fn sync(&self, link: &Link, mirrors: &[&Arc<MirrorTopic>]) -> ConfigSyncOutcome {
         let include = link::synced_topic_configs(&link.configs);
         let outcome = self.new_round(&include, &self.writer()).run(mirrors).await;
+        if !outcome.postponed.is_empty() {
+            self.locks.config_sync_requests().notify_one();
+        }
         for (topic, left_out) in &outcome.left_out {
             self.node_status.set_left_out(&link.key(topic), left_out.clone());
         }
@@ -145,7 +161,7 @@ impl ConfigSync {
         let Some((link, mirror)) = found.filter(|(link, mirror)| self.syncs(link, mirror)) else {
             return Ok(());
         };
-        let ConfigSyncOutcome { errors, left_out } = self.sync(link, &[mirror]).await;
+        let ConfigSyncOutcome { errors, left_out, .. } = self.sync(link, &[mirror]).await;
         let waits = |config: &left_out::LeftOut| config.blocks_first_record() && config.reason.is_retriable();
         if left_out.get(&key.topic).is_some_and(|left_out| !left_out.iter().any(waits)) {
             return Ok(());
@@ -184,7 +200,7 @@ async fn wait_for_next_round(
     }
 }
 
-/// Runs the final sync for a mirror that is being stopped, and returns its error messages.
+/// Runs the final sync for a mirror that is being stopped, and returns its error messages. The caller limits the time.
 pub async fn final_sync(
     clusters: &LinkClusters,
     locks: &SyncLocks,
@@ -196,7 +212,13 @@ pub async fn final_sync(
 ) -> Vec<String> {
     let round =
         ConfigSyncRound { clusters, locks, catalog, link, include, writer: &SyncWriter::Stop(gate.clone()) };
-    round.run(&[mirror]).await.errors.into_values().map(|error| error.message).collect()
+    loop {
+        let outcome = round.run(&[mirror]).await;
+        if outcome.postponed.is_empty() {
+            return outcome.errors.into_values().map(|error| error.message).collect();
+        }
+        tokio::time::sleep(REQUESTED_ROUND_INTERVAL_MIN).await;
+    }
 }
 
 /// One round of the sync: it reads the configs of some mirrors and applies the differences.
@@ -212,9 +234,15 @@ struct ConfigSyncRound<'a> {
 impl ConfigSyncRound<'_> {
     async fn run(&self, mirrors: &[&Arc<MirrorTopic>]) -> ConfigSyncOutcome {
         let mut outcome = ConfigSyncOutcome::default();
+        let checker = TopicChecker { clusters: self.clusters, catalog: self.catalog, link: self.link };
+        let mut mirrors = checker.current(mirrors);
+        mirrors.retain(|mirror| mirror.is_fenced() == matches!(self.writer, SyncWriter::Stop(_)));
+        if mirrors.is_empty() {
+            return outcome;
+        }
         let errors = &mut outcome.errors;
         let (mut altered, mut by_default) = (BTreeMap::new(), BTreeMap::new());
-        match self.read_configs(mirrors).await {
+        match self.read_and_check(checker, &mirrors, &mut outcome.postponed).await {
             Ok(found) => {
                 let one = found.iter().find_map(|(_, found)| found.as_ref().ok());
                 let unknown =
@@ -245,59 +273,34 @@ impl ConfigSyncRound<'_> {
         outcome
     }
 
-    /// Reads each mirror's configs at the source and at the destination. A mirror that cannot be read has an
-    /// error in place of its configs.
-    async fn read_configs<'a>(
+    /// Reads and checks each mirror's topics. A mirror that cannot be read has an error in place of its configs. A
+    /// mirror whose check is not recorded yet goes to `postponed` instead.
+    async fn read_and_check<'a>(
         &self,
-        mirrors: &[&'a Arc<MirrorTopic>],
+        checker: TopicChecker<'_>,
+        mirrors: &'a [Arc<MirrorTopic>],
+        postponed: &mut BTreeSet<Arc<str>>,
     ) -> Result<Vec<(&'a MirrorTopic, Result<ConfigPair, TaskError>)>, String> {
-        let mut keys: Vec<&str> = self.synced().collect();
-        for key in held_keys().chain(temporary_cleanup_policy::CONFIGS.map(|(key, _)| key)) {
-            if !keys.contains(&key) {
-                keys.push(key);
-            }
-        }
-        let at_source: Vec<&str> = mirrors.iter().map(|mirror| &*mirror.source_topic).collect();
-        let at_destination: Vec<&str> = mirrors.iter().map(|mirror| &*mirror.name).collect();
-        let (source, destination) = tokio::join!(
-            describe_topics(self.clusters.source(), &at_source, &keys),
-            describe_topics(self.clusters.destination(), &at_destination, &keys)
+        let keys = read::keys(self.include);
+        let (sources, destinations) =
+            tokio::join!(checker.read_sources(mirrors, &keys), checker.read_mirrors(mirrors, &keys));
+        let topics = read::pair(
+            mirrors,
+            sources.as_deref().unwrap_or_default(),
+            destinations.as_deref().unwrap_or_default(),
         );
-        let source = source.map_err(|error| format!("the source: {error}"))?;
-        let destination = destination.map_err(|error| format!("the destination: {error}"))?;
-        let both = |mirror: &'a Arc<MirrorTopic>| {
-            let source_configs =
-                configs_of_topic(&source, &mirror.source_topic, mirror.source_topic_id, "source");
-            let source_values = source_configs.map(|(source_values, partitions)| {
-                (self.without_temporary_configs(mirror, source_values), partitions)
-            });
-            let at_mirror =
-                configs_of_topic(&destination, &mirror.name, mirror.destination_topic_id, "destination");
-            let found = source_values.and_then(|(source_values, at_source)| {
-                let (destination_configs, at_destination) = at_mirror?;
-                Ok(ConfigPair {
-                    source: source_values,
-                    destination: destination_configs,
-                    partitions: [at_source, at_destination],
-                })
-            });
-            (&**mirror, found)
+        *postponed = checker.record(&topics, self.include, NextStep::Sync).await;
+        let both = |(source, destination): (TopicResult, TopicResult)| {
+            let ((source, at_source), (destination, at_destination)) = (source?, destination?);
+            Ok(ConfigPair {
+                source,
+                destination,
+                partitions: [at_source.partitions, at_destination.partitions],
+            })
         };
-        Ok(mirrors.iter().map(|mirror| both(mirror)).collect())
-    }
-
-    /// Removes the temporary configs of a source that is itself a mirror, so that they are not copied.
-    fn without_temporary_configs(&self, mirror: &MirrorTopic, mut source_configs: Configs) -> Configs {
-        let applied = self.catalog.applied();
-        if let Some(link) = applied.catalog.links.get(self.link) {
-            chained_source::undo_temporary_configs(
-                &applied.catalog,
-                link,
-                &mirror.source_topic,
-                &mut source_configs,
-            );
-        }
-        source_configs
+        let found =
+            mirrors.iter().map(|mirror| &**mirror).zip(sources?.into_iter().zip(destinations?).map(both));
+        Ok(found.filter(|(mirror, _)| !postponed.contains(&mirror.name)).collect())
     }
 
     /// Returns the keys that follow the source.
@@ -362,66 +365,18 @@ struct ConfigPair {
     source: Configs,
     destination: Configs,
     /// The partition counts at the source and at the destination.
-    partitions: [usize; 2],
+    partitions: [u32; 2],
 }
 
 /// Returns an error if a user has added partitions to the mirror topic. Nothing is mirrored to them, and
 /// after the stop, producers would map keys to different partitions than at the source.
-fn extra_partitions_error([at_source, at_destination]: [usize; 2]) -> Option<TaskError> {
+fn extra_partitions_error([at_source, at_destination]: [u32; 2]) -> Option<TaskError> {
     (at_destination > at_source).then(|| {
         TaskError::misconfiguration(format!(
             "the mirror topic has {at_destination} partitions and its source has {at_source}: add the same \
              number to the source, or delete the mirror topic and mirror it again"
         ))
     })
-}
-
-/// The metadata and configs of some topics of one cluster.
-struct DescribedTopics {
-    metadata: Metadata,
-    configs: BTreeMap<String, Result<Configs, ErrorCode>>,
-}
-
-/// Reads the configs first and the topic ids last, so that a topic that is recreated in between is detected.
-async fn describe_topics(client: &Client, topics: &[&str], keys: &[&str]) -> Result<DescribedTopics, Error> {
-    let configs = match topics::topics_configs(client, topics, keys).await {
-        // Only a source can lack the request.
-        Err(Error::Unsupported { .. }) => {
-            topics.iter().map(|topic| ((*topic).to_owned(), Ok(source::assumed()))).collect()
-        }
-        configs => configs?,
-    };
-    Ok(DescribedTopics { configs, metadata: client.metadata(Some(topics)).await? })
-}
-
-/// Returns a topic's configs and partition count. Configs are read by name, so the function fails if the
-/// topic does not have the expected `id`.
-fn configs_of_topic(
-    all: &DescribedTopics,
-    topic: &str,
-    id: TopicId,
-    side: &str,
-) -> Result<(Configs, usize), TaskError> {
-    let internal = |message| Err(TaskError::internal(message));
-    let partitions = match all.metadata.topics.get(topic) {
-        Some(Ok(found)) if id.is_none() || *found.topic_id.as_bytes() == id.0 => found.partitions.len(),
-        Some(Ok(_)) => {
-            return internal(format!(
-                "topic '{topic}' at the {side} was recreated: its topic id has changed"
-            ));
-        }
-        Some(Err(code)) => return internal(format!("topic '{topic}' at the {side}: {code}")),
-        None => return internal(format!("topic '{topic}': the {side} returned no metadata for it")),
-    };
-    match all.configs.get(topic) {
-        Some(Ok(configs)) => Ok((configs.clone(), partitions)),
-        Some(Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED)) => {
-            let message = format!("topic '{topic}' at the {side}: grant DESCRIBE_CONFIGS on it");
-            Err(TaskError::authorization(message))
-        }
-        Some(Err(code)) => internal(format!("topic '{topic}' at the {side}: {code}")),
-        None => internal(format!("topic '{topic}': the {side} returned no configs for it")),
-    }
 }
 
 /// Returns an error that names the included keys that one of the clusters does not know. Such keys are not

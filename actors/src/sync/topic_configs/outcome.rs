@@ -1,6 +1,6 @@
 //! Reads back what a round of the topic config sync has changed, and reports the configs that a mirror topic did not get.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use catalog::MirrorTopic;
@@ -9,7 +9,7 @@ use kafka::api::topics::ConfigSource;
 use super::{ConfigSyncRound, Configs, Errors};
 use crate::clusters::topic_configs::alter::{self, Altered};
 use crate::config::topic::left_out::{Effect, LeftOut, Reason};
-use crate::config::topic::{self, HELD};
+use crate::config::topic::{self, HELD, retention};
 use crate::status::registry::TaskError;
 
 /// The result of a round.
@@ -19,6 +19,8 @@ pub(super) struct ConfigSyncOutcome {
     pub errors: BTreeMap<Arc<str>, TaskError>,
     /// An entry for each mirror topic whose configs could be read.
     pub left_out: BTreeMap<Arc<str>, Vec<LeftOut>>,
+    /// The mirror topics that were not synced, because the catalog does not have their check yet.
+    pub postponed: BTreeSet<Arc<str>>,
 }
 
 impl ConfigSyncRound<'_> {
@@ -40,7 +42,12 @@ impl ConfigSyncRound<'_> {
         };
         for (topic, actual) in actual {
             let mut left_out = altered[&topic].left_out(&actual);
-            outcome.errors.extend(error(&left_out).map(|error| (topic.as_str().into(), error)));
+            let wanted = topic::changed(&actual, &altered[&topic].changes);
+            let mut used = left_out.clone();
+            used.retain(|LeftOut { key, .. }| {
+                !(retention::is_unused(key, &actual) && retention::is_unused(key, &wanted))
+            });
+            outcome.errors.extend(error(&used).map(|error| (topic.as_str().into(), error)));
             let by_default = by_default.remove(&topic).into_iter().flatten();
             left_out.extend(by_default.filter(|config| !altered[&topic].changes.contains_key(&config.key)));
             outcome.left_out.insert(topic.into(), left_out);

@@ -17,6 +17,7 @@ pub(crate) fn change_kind(change: &Change) -> &'static str {
         Change::LinkConfigsChanged { .. } => "LINK_CONFIGS_CHANGED",
         Change::GroupReset { .. } => "GROUP_OFFSETS_RESET",
         Change::TopicDeletionRequested { .. } => "TOPIC_DELETION_ASKED",
+        Change::ForeignConfigDismissed { .. } => "FOREIGN_CONFIG_DISMISSED",
         Change::JoinTokenCreated { .. } => "JOIN_TOKEN_CREATED",
         Change::AuthorityAdded { .. } => "AUTHORITY_ADDED",
         Change::AuthorityRemoved { .. } => "AUTHORITY_REMOVED",
@@ -40,7 +41,7 @@ pub(crate) fn with_change(row: EventRow, change: &Change) -> EventRow {
         Change::GroupReset { link, group } => {
             with_message(with_link(row, link), format!("consumer group '{}'", group.escape_debug()))
         }
-        Change::TopicDeletionRequested { link, topic } => {
+        Change::TopicDeletionRequested { link, topic } | Change::ForeignConfigDismissed { link, topic } => {
             EventRow { topic: Some(topic.to_string()), ..with_link(row, link) }
         }
         Change::JoinTokenCreated { id, expires_ms } => {

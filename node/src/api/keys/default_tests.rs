@@ -41,6 +41,7 @@ fn effect(configs: &Configs) -> (String, ClientConfig) {
         (LinkSettings::from_configs(configs), synced, OffsetSettings::of(configs), AclSettings::of(configs)),
         (
             StartOffsetSpec::from_configs(configs),
+            actors::config::topic::durability::LinkFactor::from_configs(configs),
             temporary_cleanup_policy::markers_max(configs),
             link_keys::GAP_FILL_PREFIX.keyword(configs),
             link_keys::GAP_FILL_CLEANER_SEGMENT_MS.number(configs),

@@ -2,13 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use actors::config::link_keys::{AUTO_CREATE_FILTERS, OFFSET_GROUP_FILTERS};
+use actors::config::link_keys::{AUTO_CREATE_FILTERS, OFFSET_GROUP_FILTERS, REPLICATION_FACTOR};
+use actors::config::topic::durability::FACTOR_FROM_LEVEL;
 use actors::sync::filters::{Filters, REGEX_FROM_LEVEL};
 
 use crate::api::error::{ApiError, ApiResult};
 
 /// Checks a link's validated configs against the command level of the fleet.
 pub fn check_level(configs: &BTreeMap<String, String>, level: u32) -> ApiResult<()> {
+    if level < FACTOR_FROM_LEVEL && configs.contains_key(REPLICATION_FACTOR.name) {
+        let message = "a node runs a version of lockstep that does not know this key; finish the upgrade of all nodes first";
+        return Err(ApiError::invalid(REPLICATION_FACTOR.name, message));
+    }
     if level >= REGEX_FROM_LEVEL {
         return Ok(());
     }
@@ -31,6 +36,12 @@ mod tests {
     use actors::sync::filters::{EVERY_GROUP, EVERY_TOPIC};
 
     use super::*;
+
+    #[test]
+    fn a_replication_factor_needs_an_upgraded_fleet() {
+        let configs = BTreeMap::from([(REPLICATION_FACTOR.name.to_owned(), "source".to_owned())]);
+        assert_eq!([18, 19].map(|level| check_level(&configs, level).is_ok()), [false, true]);
+    }
 
     #[test]
     fn a_regex_filter_needs_an_upgraded_fleet() {

@@ -104,6 +104,9 @@ pub fn check_value(key: &Key, value: &str) -> Result<Vec<String>, String> {
         ValueType::TopicFilters => return Ok(Filters::parse_topics(value)?.warnings()),
         ValueType::Principals => principals(value).err(),
         ValueType::StartOffset => StartOffsetSpec::parse(value).err(),
+        ValueType::ReplicationFactor => topic::durability::LinkFactor::parse(value)
+            .is_none()
+            .then(|| format!("must be an integer from 1 to {}, or source", i16::MAX)),
         ValueType::TopicPrefix => check_prefix(key.name, value)
             .err()
             .map(|error| error.message.replacen(&format!("{key}: "), "", 1)),

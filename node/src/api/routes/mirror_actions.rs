@@ -145,7 +145,7 @@ pub async fn failover(
     .await
 }
 
-async fn alter(
+pub(super) async fn alter(
     api: &Api,
     uri: &Uri,
     ApiPath(LinkPath { cluster, link }): LinkTarget,

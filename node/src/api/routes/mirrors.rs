@@ -162,6 +162,8 @@ fn plan_body(link: &Link, mut plan: MirrorPlan) -> MirrorPlanBody {
         mirror_topic_name: plan.mirror_topic,
         num_partitions: plan.partitions,
         replication_factor: plan.replication_factor,
+        source_layout: Some(plan.source_layout.into()),
+        mirror_layout: plan.layout.map(Into::into),
         configs: views::redacted_configs(&plan.topic_configs),
         configs_left_out: plan.left_out.iter().map(Into::into).collect(),
         weaker_guarantees: plan.weaker_guarantees,

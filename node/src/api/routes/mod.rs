@@ -9,6 +9,7 @@ pub(crate) mod doctor;
 pub(crate) mod events;
 pub(crate) mod fail_back;
 pub(crate) mod fleet;
+pub(crate) mod foreign_configs;
 pub(crate) mod group_offsets;
 pub(crate) mod health;
 pub(crate) mod link_configs;

@@ -72,6 +72,7 @@ fn mirror_row_with(link: Option<ObservedLink>, mut snapshot: FleetSnapshot) -> M
         overridden_source_configs: BTreeMap::new(),
         replaced_configs: Default::default(),
         risks: Default::default(),
+        facts: Default::default(),
         writers: Default::default(),
     };
     let parent = Link {

@@ -18,7 +18,7 @@ pub struct CreateMirror {
     /// it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub mirror_topic_name: Option<String>,
-    /// The replication factor. The default is that of the destination cluster.
+    /// The replication factor. The default is the link's `mirror.replication.factor`, or else the destination's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(minimum = 1, maximum = 32767)]
     pub replication_factor: Option<i16>,
@@ -45,6 +45,14 @@ pub struct MirrorPlanBody {
     #[schema(required = true)]
     pub replication_factor: Option<i16>,
     pub configs: Vec<ConfigEntry>,
+    /// The source topic's partitions and replicas.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub source_layout: Option<TopicLayout>,
+    /// What the mirror topic would have. Null if the destination does not report its default factor.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub mirror_layout: Option<TopicLayout>,
     /// The synced and held configs that the destination refuses or ignores.
     #[serde(default)]
     #[schema(required = true)]
@@ -81,6 +89,27 @@ pub struct MirrorPlanBody {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub adoption: Option<PlannedAdoption>,
+}
+
+/// The partitions and replicas that a topic has at its cluster.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, ToSchema)]
+pub struct TopicLayout {
+    pub partitions: u32,
+    /// The lowest number of replicas of any partition.
+    pub replicas: u32,
+    /// Null if the brokers do not describe `min.insync.replicas`.
+    #[schema(required = true)]
+    pub min_insync_replicas: Option<u32>,
+}
+
+impl From<catalog::topic_checks::TopicLayout> for TopicLayout {
+    fn from(layout: catalog::topic_checks::TopicLayout) -> Self {
+        Self {
+            partitions: layout.partitions,
+            replicas: layout.replicas,
+            min_insync_replicas: layout.min_in_sync,
+        }
+    }
 }
 
 /// The offset counts for adopting an existing topic, summed over all partitions.
@@ -172,6 +201,14 @@ pub struct MirrorRow {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(nullable = false)]
     pub replication_factor: Option<i16>,
+    /// The source topic's last known partitions and replicas. Null before the first check.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub source_layout: Option<TopicLayout>,
+    /// The mirror topic's partitions and replicas at the last check, or at the stop. Null before the first check.
+    #[serde(default)]
+    #[schema(required = true)]
+    pub mirror_layout: Option<TopicLayout>,
     /// The configs that were chosen when the mirror was created, and that do not come from the source.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub creation_configs: Vec<ConfigEntry>,

@@ -41,7 +41,7 @@ pub use group_offsets::{GroupOffsetRow, GroupOffsets, ResetGroup};
 pub use link_requests::{AlterConfigsRequest, CreateLinkRequest};
 pub use mirrors::{
     AlterMirrorRow, AlterMirrors, AlteredMirrors, CreateMirror, DeletedMirror, FilledOffsets, LagRow,
-    MirrorPlanBody, MirrorRow, PlannedAdoption, PlannedPartition,
+    MirrorPlanBody, MirrorRow, PlannedAdoption, PlannedPartition, TopicLayout,
 };
 pub use omissions::{DeletedEarlyRow, KeylessRecordsRow};
 pub use protection::{Loss, Protection, ProtectionLevel, Risk, RiskSeverity};

@@ -278,6 +278,8 @@ pub fn mirror(
         configs_left_out: snapshot.configs_left_out(link, mirror),
         config_overrides: redacted_configs(&actors::config::topic::overrides::values(&mirror.configs)),
         replication_factor: mirror.replication_factor,
+        source_layout: mirror.facts.source.map(Into::into),
+        mirror_layout: mirror.facts.destination.map(Into::into),
         creation_configs: creation::configs(link, mirror),
         gap_fill: gaps::method(link, mirror).name().to_owned(),
         uncleaned_fillers,

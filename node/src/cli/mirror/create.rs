@@ -25,7 +25,7 @@ pub struct Create {
     /// Name of the source topic, if it differs. The TOPIC argument is then the full name of the mirror topic
     #[arg(long, value_name = "TOPIC")]
     source_topic: Option<String>,
-    /// Replication factor of the mirror topic (default: the destination's default)
+    /// Replication factor of the mirror topic (default: the link's mirror.replication.factor, or else the destination's default)
     #[arg(long, value_name = "N")]
     replication_factor: Option<i16>,
     /// Additional topic configs, retention overrides, gap.fill and mirror.start.offset.spec: key=value pairs or a
@@ -123,11 +123,12 @@ fn show_plan(plan: &MirrorPlanBody) -> String {
         false => format!("{} on {}", plan.mirror_topic_name, plan.destination_cluster),
     };
     let replicas = if plan.adopts_existing { "unchanged" } else { "the destination's default" };
+    let replicas = plan.replication_factor.map_or(replicas.to_owned(), |n| n.to_string());
     let mut fields = vec![
         ("Source topic", plan.source_topic_name.clone()),
         ("Mirror topic", destination),
         ("Partitions", plan.num_partitions.to_string()),
-        ("Replication factor", plan.replication_factor.map_or(replicas.to_owned(), |n| n.to_string())),
+        ("Replication factor", super::layout::replicas(plan.mirror_layout, plan.source_layout, &replicas)),
         ("Offsets to fill", to_fill(plan)),
         ("Offsets to mirror", plan.offsets_to_mirror.to_string()),
     ];

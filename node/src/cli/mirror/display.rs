@@ -57,7 +57,7 @@ pub fn table(rows: &[MirrorRow]) -> String {
             row.link_name.clone(),
             row.destination_cluster.clone(),
             row.mirror_status.clone(),
-            row.num_partitions.to_string(),
+            super::layout::partitions(row),
             or_unknown(total_lag(&row.mirror_lags)),
             or_dash(error),
             output::health(row.health.as_ref(), row.health_reason.as_ref()),
@@ -110,6 +110,10 @@ pub fn describe(row: &MirrorRow) -> String {
             .map(|_| ("After the stop", "the source topic becomes a mirror of this topic".to_owned())),
     );
     fields.extend(row.stop_result.as_ref().map(|_| ("Result", super::stop::stop_summary(row))));
+    if row.mirror_layout.is_some() {
+        fields.push(("Partitions", super::layout::partitions(row)));
+        fields.push(("Replicas", super::layout::replicas(row.mirror_layout, row.source_layout, "unknown")));
+    }
     fields.extend(row.configs_left_out.iter().flatten().map(|config| config.line()));
     let overrides = row.config_overrides.iter();
     fields.extend(overrides.map(|config| ("Config override", format!("{}={}", config.name, config.value))));

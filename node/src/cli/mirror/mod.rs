@@ -6,6 +6,7 @@ mod display;
 pub mod errors;
 mod fillers;
 mod first_copy;
+mod layout;
 mod omissions;
 pub mod restore;
 pub mod stop;
@@ -118,6 +119,9 @@ enum Verb {
                             lockstep mirror truncate-and-restore orders --link east-west --export lost.jsonl --wait"
     )]
     TruncateAndRestore(Restore),
+    /// Remove the risk FOREIGN_CONFIG from mirror topics, after you have compared their records or accepted the loss
+    #[command(after_help = "Example:\n  lockstep mirror dismiss-foreign-config orders --link east-west")]
+    DismissForeignConfig(TopicSelection),
     /// Show the error history of a mirror topic
     #[command(after_help = "Example:\n  lockstep mirror state-transition-error list orders --link east-west")]
     StateTransitionError {
@@ -235,6 +239,10 @@ impl MirrorCommand {
             Verb::ReverseAndStart(reverse) => reverse.run(&remote, &client, &stop::REVERSE_AND_START),
             Verb::ReverseAndPause(reverse) => reverse.run(&remote, &client, &stop::REVERSE_AND_PAUSE),
             Verb::TruncateAndRestore(restore) => restore.run(&remote, &client),
+            Verb::DismissForeignConfig(several) => {
+                let did = ["Would dismiss any foreign config of", "Dismissed any foreign config of"];
+                several.run(&remote, &client, ("dismiss-foreign-config", ""), did)
+            }
             Verb::StateTransitionError { verb } => verb.run(&remote, &client),
             Verb::Delete { topic, of, delete_topic, abandon, yes, dry_run } => {
                 let path = of.topic_path(&client, &topic)?;

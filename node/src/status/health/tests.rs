@@ -142,6 +142,7 @@ impl TestFleet {
             overridden_source_configs: BTreeMap::new(),
             replaced_configs: Default::default(),
             risks: Default::default(),
+            facts: Default::default(),
             writers: Default::default(),
         };
         let link = Link {

@@ -8,3 +8,4 @@ pub(crate) mod missed_deletions;
 pub(crate) mod offset_metadata;
 pub(crate) mod offset_sync;
 pub(crate) mod offsets_kept;
+mod topic_risks;

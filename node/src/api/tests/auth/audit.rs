@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::command::NodeDescription;
+use catalog::risks::{RiskChange, RiskKind};
 use catalog::{Action, FleetId, NodeId};
 use parking_lot::Mutex;
 use peers::pki::authority::{create, fingerprint};
@@ -162,6 +163,14 @@ impl AuditedNode {
             let delete = format!("DELETE {cluster}/topics/{topic}");
             self.change(&delete, Value::Null, &["TOPIC_DELETION_ASKED", "MIRROR_DELETED"]).await;
         }
+        let catalog = self.keyed.node.catalog();
+        let link = catalog.links.values().find(|link| &*link.name == "east-west").unwrap();
+        let risk =
+            RiskChange::of_mirror(&link.mirrors["orders"], RiskKind::ForeignConfig, Some(Default::default()));
+        let record = Action::RecordRisks { link: link.id.clone(), changes: vec![risk] };
+        self.keyed.node.api.consensus.submit(record).await.unwrap();
+        let dismiss = format!("POST {MIRRORS}:dismiss-foreign-config");
+        self.change(&dismiss, json!({"mirror_topic_names": ["orders"]}), &["FOREIGN_CONFIG_DISMISSED"]).await;
         for (action, topic) in [
             ("pause", "orders"),
             ("resume", "orders"),

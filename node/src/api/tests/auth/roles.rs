@@ -17,7 +17,7 @@ const VIEWER: &str = "showSession showFleet listAssignments listEvents listNodes
 const OPERATOR: &str = "createLink deleteLink alterLinkConfigs setLinkConfig deleteLinkConfig \
      resetConsumerOffsets createMirror deleteMirror pauseMirrors resumeMirrors promoteMirrors \
      failOverMirrors reverseAndStartMirrors reverseAndPauseMirrors truncateAndRestoreMirrors \
-     listDivergentRecords tryCluster deleteMirrorTopic";
+     listDivergentRecords tryCluster deleteMirrorTopic dismissForeignConfigs";
 const ADMIN: &str = "createCluster updateCluster deleteCluster changeNode removeNode createJoinToken \
      rotateAuthority removeAuthority listSecretKeys rotateSecretKey createRelay deleteRelay";
 

@@ -1,0 +1,198 @@
+//! Checks mirror topics against their sources and records the findings, before a sync or a stop changes a config.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::risks::{RISKS_FROM_LEVEL, RiskKind};
+use catalog::topic_checks::TopicCheck;
+use catalog::{Action, LinkId, MirrorTopic};
+
+use super::findings::{self, NextStep, Reading};
+use super::read::{self, TopicState};
+use crate::clusters::chained_source;
+use crate::clusters::link_clusters::LinkClusters;
+use crate::clusters::log::topic_partition;
+use crate::clusters::topic_configs::source::assumed;
+use crate::config::link;
+use crate::config::topic::{self, Values, explicit_held_values, overrides};
+use crate::support::catalog_port::CatalogPort;
+use crate::sync::log_starts::{ListedOffset, list_offsets};
+
+/// The time limit for reading log starts. A failover can wait for it, and a later check tries again.
+const LOG_STARTS_LIMIT: Duration = Duration::from_secs(2);
+
+/// The topics of one mirror, as they were read.
+pub(super) struct ReadTopics<'a> {
+    /// The catalog's entry from before the topics were read.
+    pub mirror: &'a MirrorTopic,
+    pub source: Option<&'a TopicState>,
+    pub destination: &'a TopicState,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct TopicChecker<'a> {
+    pub clusters: &'a LinkClusters,
+    pub catalog: &'a dyn CatalogPort,
+    pub link: &'a LinkId,
+}
+
+impl TopicChecker<'_> {
+    /// Returns the catalog's current entries of these mirrors.
+    pub(super) fn current(&self, mirrors: &[&Arc<MirrorTopic>]) -> Vec<Arc<MirrorTopic>> {
+        let applied = self.catalog.applied();
+        let Some(link) = applied.catalog.links.get(self.link) else { return Vec::new() };
+        let current =
+            |old: &&Arc<MirrorTopic>| link.mirrors.get(&old.name).filter(|new| new.producer == old.producer);
+        mirrors.iter().filter_map(current).cloned().collect()
+    }
+
+    /// Records what follows from the topics. Returns the mirrors whose findings the catalog lacks, because it is
+    /// unavailable or another check came first. Their configs must not be changed yet.
+    pub(super) async fn record(
+        &self,
+        topics: &[ReadTopics<'_>],
+        include: &BTreeSet<String>,
+        next: NextStep,
+    ) -> BTreeSet<Arc<str>> {
+        let intact =
+            tokio::time::timeout(LOG_STARTS_LIMIT, self.intact_starts(topics)).await.unwrap_or_default();
+        let (mut checks, mut unrecorded) = (Vec::new(), BTreeSet::new());
+        let applied = self.catalog.applied();
+        let link =
+            applied.catalog.links.get(self.link).filter(|_| applied.catalog.level() >= RISKS_FROM_LEVEL);
+        let Some(link) = link else { return unrecorded };
+        for read in topics {
+            let version = |mirror: &MirrorTopic| (mirror.producer, mirror.facts.revision, mirror.is_fenced());
+            let name = &read.mirror.name;
+            match link.mirrors.get(name).filter(|current| version(current) == version(read.mirror)) {
+                Some(mirror) => {
+                    let reading = self.reading(read, intact.contains(name));
+                    checks.extend(findings::check((link, mirror), include, &reading, next));
+                }
+                None => drop(unrecorded.insert(name.clone())),
+            }
+        }
+        if !checks.is_empty() {
+            unrecorded.extend(self.submit(checks).await);
+        }
+        unrecorded
+    }
+
+    /// Returns the topics whose checks the catalog has not applied.
+    async fn submit(&self, checks: Vec<TopicCheck>) -> Vec<Arc<str>> {
+        let action = Action::RecordTopicChecks { link: self.link.clone(), checks: checks.clone() };
+        if let Err(error) = self.catalog.submit(action).await {
+            tracing::info!(%error, "cannot record the checks of mirror topics yet");
+        }
+        let applied = self.catalog.applied();
+        let mut unrecorded = Vec::new();
+        for TopicCheck { topic, facts, risks, .. } in checks {
+            let link = applied.catalog.links.get(self.link).filter(|link| {
+                link.mirrors.get(&topic).is_some_and(|mirror| *mirror.facts == facts)
+                    && !risks.iter().any(|change| change.changes(link))
+            });
+            let Some(link) = link else {
+                unrecorded.push(topic);
+                continue;
+            };
+            for risk in risks.into_iter().filter_map(|change| change.observed).filter(|risk| !risk.is_chosen)
+            {
+                tracing::warn!(link = %link.name, %topic, risk = %risk.detail, "a mirror topic is at risk");
+            }
+        }
+        unrecorded
+    }
+
+    fn reading(&self, read: &ReadTopics<'_>, has_intact_starts: bool) -> Reading {
+        let ReadTopics { mirror, source, destination: (actual, layout) } = *read;
+        let wanted = |(configs, layout): &TopicState| {
+            let mut values = topic::values(configs);
+            values.extend(overrides::values(&mirror.configs));
+            (values, *layout)
+        };
+        let held_after_stop = match source {
+            Some((configs, _)) => self.upstream_held(mirror).unwrap_or_else(|| explicit_held_values(configs)),
+            None => mirror.overridden_source_configs.clone(),
+        };
+        Reading {
+            source: source.map(wanted),
+            destination: (topic::values(actual), *layout),
+            held_after_stop,
+            has_intact_starts,
+            at_ms: self.clusters.now_ms(),
+        }
+    }
+
+    fn upstream_held(&self, mirror: &MirrorTopic) -> Option<Values> {
+        let applied = self.catalog.applied();
+        let link = applied.catalog.links.get(self.link)?;
+        chained_source::held_configs_after_stop(&applied.catalog, link, &mirror.source_topic)
+    }
+
+    /// Returns the mirrors that had a foreign retention, and that have deleted no offset that their source has.
+    async fn intact_starts(&self, topics: &[ReadTopics<'_>]) -> BTreeSet<Arc<str>> {
+        let (mut intact, mut partitions) = (BTreeSet::new(), Vec::new());
+        for ReadTopics { mirror, source, .. } in topics {
+            if mirror.facts.is_foreign_retention_only && mirror.risks.contains_key(&RiskKind::ForeignConfig) {
+                intact.insert(mirror.name.clone());
+                for index in 0..mirror.partitions.len() {
+                    let at_source = source.map(|_| topic_partition(&mirror.source_topic, index as u32));
+                    partitions.push((
+                        topic_partition(&mirror.name, index as u32),
+                        at_source,
+                        mirror.start_offset(index),
+                    ));
+                }
+            }
+        }
+        let (clusters, metadata) = (self.clusters, self.clusters.metadata());
+        // The mirrors are read first. If both clusters delete a segment meanwhile, the source's start is the later one.
+        let mirrors = partitions.iter().map(|(at, ..)| at).collect();
+        let (starts, _) =
+            list_offsets(clusters.destination(), &metadata.destination, &mirrors, ListedOffset::Start).await;
+        let sources = partitions.iter().filter_map(|(_, at, _)| at.as_ref()).collect();
+        let (source_starts, _) =
+            list_offsets(clusters.source(), &metadata.source, &sources, ListedOffset::Start).await;
+        for (at, at_source, first_wanted) in &partitions {
+            let source_start =
+                at_source.as_ref().and_then(|at| source_starts.get(at)).unwrap_or(first_wanted);
+            if starts.get(at).is_none_or(|start| start > source_start.max(first_wanted)) {
+                intact.remove(&at.topic);
+            }
+        }
+        intact
+    }
+
+    /// Checks a mirror for the last time. Returns the source's values of the held configs, or `None` if the source
+    /// topic was not read within `source_limit`.
+    ///
+    /// # Errors
+    /// Returns what the stop waits for if the destination or the catalog does not respond.
+    pub async fn check_at_stop(
+        &self,
+        mirror: &Arc<MirrorTopic>,
+        source_limit: Duration,
+    ) -> Result<Option<Values>, String> {
+        const UNRECORDED: &str = "the last check of the topic to be recorded";
+        let link = self.catalog.applied().catalog.links.get(self.link).cloned().ok_or(UNRECORDED)?;
+        let include = link::synced_topic_configs(&link.configs);
+        let (mirrors, keys) = (self.current(&[mirror]), read::keys(&include));
+        let mirror = mirrors.first().ok_or(UNRECORDED)?;
+        // The upstream mirror is checked first, because it may stop while the source's configs are read.
+        let upstream = self.upstream_held(mirror);
+        let source = async { self.read_sources(&mirrors, &keys).await.ok()?.pop()?.ok() };
+        let source = self.clusters.source_reads.run(source_limit, source).await;
+        let source = source.filter(|_| !mirror.may_have_recreated_source());
+        // The release of the held configs reports a topic that cannot be described.
+        if let Some(Ok(destination)) = self.read_mirrors(&mirrors, &keys).await?.first() {
+            let read = ReadTopics { mirror, source: source.as_ref(), destination };
+            if !self.record(&[read], &include, NextStep::Stop).await.is_empty() {
+                return Err(UNRECORDED.into());
+            }
+        }
+        // The configs that stand in for those of a source without DescribeConfigs say nothing about the held configs.
+        let source = source.filter(|(configs, _)| *configs != assumed());
+        Ok(source.map(|(configs, _)| upstream.unwrap_or_else(|| explicit_held_values(&configs))))
+    }
+}

@@ -1,0 +1,127 @@
+//! Reads the configs, partitions and replicas of mirror topics and their sources.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use catalog::topic_checks::TopicLayout;
+use catalog::{MirrorTopic, TopicId};
+use kafka::api::topics;
+use kafka::{Client, Error, ErrorCode, Metadata};
+
+use super::Configs;
+use super::check::{ReadTopics, TopicChecker};
+use crate::clusters::topic_configs::source;
+use crate::clusters::{chained_source, temporary_cleanup_policy};
+use crate::config::topic::{ALWAYS, durability, held_keys, portable, values};
+use crate::status::registry::TaskError;
+
+pub(super) type TopicState = (Configs, TopicLayout);
+pub(super) type TopicResult = Result<TopicState, TaskError>;
+
+/// Returns the keys to read for a link that syncs `include`.
+pub(super) fn keys(include: &BTreeSet<String>) -> Vec<&str> {
+    let temporary = temporary_cleanup_policy::CONFIGS.map(|(key, _)| key);
+    let mut keys: BTreeSet<&str> =
+        held_keys().chain(ALWAYS).chain(temporary).chain([durability::MIN_IN_SYNC]).collect();
+    keys.extend(include.iter().map(String::as_str));
+    keys.into_iter().collect()
+}
+
+impl TopicChecker<'_> {
+    /// Returns the source topic of each mirror. A source that is itself a mirror appears without its temporary configs.
+    pub(super) async fn read_sources(
+        &self,
+        mirrors: &[Arc<MirrorTopic>],
+        keys: &[&str],
+    ) -> Result<Vec<TopicResult>, String> {
+        let names: Vec<&str> = mirrors.iter().map(|mirror| &*mirror.source_topic).collect();
+        let all = describe_topics(self.clusters.source(), &names, keys).await;
+        let all = all.map_err(|error| format!("the source: {error}"))?;
+        let applied = self.catalog.applied();
+        let one = |mirror: &Arc<MirrorTopic>| {
+            let name = &mirror.source_topic;
+            let (mut configs, layout) = configs_of_topic(&all, name, mirror.source_topic_id, "source")?;
+            if let Some(link) = applied.catalog.links.get(self.link) {
+                chained_source::undo_temporary_configs(&applied.catalog, link, name, &mut configs);
+            }
+            Ok((portable(configs), layout))
+        };
+        Ok(mirrors.iter().map(one).collect())
+    }
+
+    /// Returns the destination topic of each mirror.
+    pub(super) async fn read_mirrors(
+        &self,
+        mirrors: &[Arc<MirrorTopic>],
+        keys: &[&str],
+    ) -> Result<Vec<TopicResult>, String> {
+        let names: Vec<&str> = mirrors.iter().map(|mirror| &*mirror.name).collect();
+        let all = describe_topics(self.clusters.destination(), &names, keys).await;
+        let all = all.map_err(|error| format!("the destination: {error}"))?;
+        let one = |mirror: &Arc<MirrorTopic>| {
+            configs_of_topic(&all, &mirror.name, mirror.destination_topic_id, "destination")
+        };
+        Ok(mirrors.iter().map(one).collect())
+    }
+}
+
+/// Returns the topics of the mirrors whose destination topic was read. `sources` is empty if the source did not respond.
+pub(super) fn pair<'a>(
+    mirrors: &'a [Arc<MirrorTopic>],
+    sources: &'a [TopicResult],
+    destinations: &'a [TopicResult],
+) -> Vec<ReadTopics<'a>> {
+    let one = |(index, mirror): (usize, &'a Arc<MirrorTopic>)| {
+        let source = sources.get(index).filter(|_| !mirror.may_have_recreated_source());
+        let source = source.and_then(|source| source.as_ref().ok());
+        Some(ReadTopics { mirror, source, destination: destinations.get(index)?.as_ref().ok()? })
+    };
+    mirrors.iter().enumerate().filter_map(one).collect()
+}
+
+/// The metadata and configs of some topics of one cluster.
+pub(super) struct DescribedTopics {
+    metadata: Metadata,
+    configs: BTreeMap<String, Result<Configs, ErrorCode>>,
+}
+
+/// Reads the configs first and the topic ids last, so that a topic that is recreated in between is detected.
+pub(super) async fn describe_topics(
+    client: &Client,
+    topics: &[&str],
+    keys: &[&str],
+) -> Result<DescribedTopics, Error> {
+    let configs = match topics::topics_configs(client, topics, keys).await {
+        // Only a source can lack the request.
+        Err(Error::Unsupported { .. }) => {
+            topics.iter().map(|topic| ((*topic).to_owned(), Ok(source::assumed()))).collect()
+        }
+        configs => configs?,
+    };
+    Ok(DescribedTopics { configs, metadata: client.metadata(Some(topics)).await? })
+}
+
+/// Returns a topic's configs and layout. Configs are read by name, so the function fails if the
+/// topic does not have the expected `id`.
+pub(super) fn configs_of_topic(all: &DescribedTopics, topic: &str, id: TopicId, side: &str) -> TopicResult {
+    let internal = |message| Err(TaskError::internal(message));
+    let found = match all.metadata.topics.get(topic) {
+        Some(Ok(found)) if id.is_none() || *found.topic_id.as_bytes() == id.0 => found,
+        Some(Ok(_)) => {
+            return internal(format!(
+                "topic '{topic}' at the {side} was recreated: its topic id has changed"
+            ));
+        }
+        Some(Err(code)) => return internal(format!("topic '{topic}' at the {side}: {code}")),
+        None => return internal(format!("topic '{topic}': the {side} returned no metadata for it")),
+    };
+    match all.configs.get(topic) {
+        Some(Ok(configs)) => Ok((configs.clone(), durability::layout(found, &values(configs)))),
+        Some(Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED)) => {
+            let message = format!("topic '{topic}' at the {side}: grant DESCRIBE_CONFIGS on it");
+            Err(TaskError::authorization(message))
+        }
+        Some(Err(code)) => internal(format!("topic '{topic}' at the {side}: {code}")),
+        None => internal(format!("topic '{topic}': the {side} returned no configs for it")),
+    }
+}
