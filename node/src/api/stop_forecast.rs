@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use actors::config::client::client_configs;
 use actors::lifecycle::auto_create::forecast::unseen_topics;
+use actors::sync::topic_configs;
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::stop::StopKind;
 use catalog::{Catalog, Link, MirrorKey, MirrorStatus, MirrorTopic};
@@ -56,13 +57,13 @@ pub async fn gather(
     (observed.add_to(link, &mut snapshot, api.clock.now_ms()), snapshot)
 }
 
-/// Asks the clusters about these running mirrors, and changes nothing. `_stop` is `None` for `doctor`.
+/// Asks the clusters about these running mirrors, and changes nothing. `stop` is `None` for `doctor`.
 pub async fn observe(
     api: &Api,
     catalog: &Catalog,
     link: &Link,
     mirrors: &[&MirrorTopic],
-    _stop: Option<StopKind>,
+    stop: Option<StopKind>,
     deadline: Instant,
 ) -> Observations {
     let unanswered = || compare_topics(link, mirrors, &Metadata::default());
@@ -75,6 +76,12 @@ pub async fn observe(
     let destination =
         Client::for_cluster(destination, api.preflight.dial(), link.destination_cluster_id.clone());
     let mut observed = compare_topics(link, mirrors, &metadata);
+    // The recorded risks of the topics apply if this check fails. It leaves half of the time to the other checks.
+    let topics =
+        topic_configs::forecast((&source, &destination), (catalog, link), mirrors, stop, api.clock.now_ms());
+    if let Ok(Ok(risks)) = tokio::time::timeout((deadline - Instant::now()) / 2, topics).await {
+        observed.risks.extend(risks);
+    }
     observed.risks.extend(unseen_topics((&source, &destination), (catalog, link), deadline).await);
     observed
 }

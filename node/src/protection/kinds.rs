@@ -67,8 +67,9 @@ pub fn fix(kind: RiskKind) -> &'static str {
              what the source still has."
         }
         ForeignConfig => {
-            "Stop whatever changes the mirror topic's configs, and compare the topics with 'lockstep verify'. For \
-             an exact copy, delete the mirror with its topic and create it again."
+            "Stop whatever changes the mirror topic's configs, and run 'lockstep verify TOPIC --link LINK --all'. If \
+             records are missing, delete the mirror with its topic and create it again. Otherwise run 'lockstep \
+             mirror dismiss-foreign-config TOPIC --link LINK' before the mirror stops."
         }
         RefusedConfig => "Allow the config at the destination.",
         MissedDeletions => "For an exact copy, delete the mirror with its topic and create it again.",
@@ -80,8 +81,8 @@ pub fn fix(kind: RiskKind) -> &'static str {
             "A running mirror adds them if it has ALTER on its topic. Resume it, or see 'lockstep link task list LINK'."
         }
         FewerReplicas => {
-            "Add replicas with kafka-reassign-partitions.sh. For new mirrors, set mirror.replication.factor=source \
-             on the link."
+            "Add replicas with kafka-reassign-partitions.sh, and set min.insync.replicas with kafka-configs.sh. Set \
+             the link's mirror.replication.factor to source for new mirrors, or to a number of replicas that you accept."
         }
         WritesDenied => "Remove the DENY at the destination after the stop, before producers move.",
         UnwritableConfig => "Change the config at the destination after the stop, before producers move.",

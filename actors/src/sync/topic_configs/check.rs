@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use catalog::risks::{RISKS_FROM_LEVEL, RiskKind};
 use catalog::topic_checks::TopicCheck;
-use catalog::{Action, LinkId, MirrorTopic};
+use catalog::{Action, Catalog, Link, LinkId, MirrorTopic};
 
 use super::findings::{self, NextStep, Reading};
 use super::read::{self, TopicState};
@@ -28,6 +28,36 @@ pub(super) struct ReadTopics<'a> {
     pub mirror: &'a MirrorTopic,
     pub source: Option<&'a TopicState>,
     pub destination: &'a TopicState,
+}
+
+impl ReadTopics<'_> {
+    pub(super) fn reading(
+        &self,
+        (catalog, link): (&Catalog, &Link),
+        has_intact_starts: bool,
+        at_ms: i64,
+    ) -> Reading {
+        let ReadTopics { mirror, source, destination: (actual, layout) } = *self;
+        let wanted = |(configs, layout): &TopicState| {
+            let mut values = topic::values(configs);
+            values.extend(overrides::values(&mirror.configs));
+            (values, *layout)
+        };
+        let held_after_stop = match source {
+            Some((configs, _)) => {
+                chained_source::held_configs_after_stop(catalog, link, &mirror.source_topic)
+                    .unwrap_or_else(|| explicit_held_values(configs))
+            }
+            None => mirror.overridden_source_configs.clone(),
+        };
+        Reading {
+            source: source.map(wanted),
+            destination: (topic::values(actual), *layout),
+            held_after_stop,
+            has_intact_starts,
+            at_ms,
+        }
+    }
 }
 
 #[derive(Clone, Copy)]
@@ -67,7 +97,8 @@ impl TopicChecker<'_> {
             let name = &read.mirror.name;
             match link.mirrors.get(name).filter(|current| version(current) == version(read.mirror)) {
                 Some(mirror) => {
-                    let reading = self.reading(read, intact.contains(name));
+                    let reading =
+                        read.reading((&applied.catalog, link), intact.contains(name), self.clusters.now_ms());
                     checks.extend(findings::check((link, mirror), include, &reading, next));
                 }
                 None => drop(unrecorded.insert(name.clone())),
@@ -102,32 +133,6 @@ impl TopicChecker<'_> {
             }
         }
         unrecorded
-    }
-
-    fn reading(&self, read: &ReadTopics<'_>, has_intact_starts: bool) -> Reading {
-        let ReadTopics { mirror, source, destination: (actual, layout) } = *read;
-        let wanted = |(configs, layout): &TopicState| {
-            let mut values = topic::values(configs);
-            values.extend(overrides::values(&mirror.configs));
-            (values, *layout)
-        };
-        let held_after_stop = match source {
-            Some((configs, _)) => self.upstream_held(mirror).unwrap_or_else(|| explicit_held_values(configs)),
-            None => mirror.overridden_source_configs.clone(),
-        };
-        Reading {
-            source: source.map(wanted),
-            destination: (topic::values(actual), *layout),
-            held_after_stop,
-            has_intact_starts,
-            at_ms: self.clusters.now_ms(),
-        }
-    }
-
-    fn upstream_held(&self, mirror: &MirrorTopic) -> Option<Values> {
-        let applied = self.catalog.applied();
-        let link = applied.catalog.links.get(self.link)?;
-        chained_source::held_configs_after_stop(&applied.catalog, link, &mirror.source_topic)
     }
 
     /// Returns the mirrors that had a foreign retention, and that have deleted no offset that their source has.
@@ -180,7 +185,11 @@ impl TopicChecker<'_> {
         let (mirrors, keys) = (self.current(&[mirror]), read::keys(&include));
         let mirror = mirrors.first().ok_or(UNRECORDED)?;
         // The upstream mirror is checked first, because it may stop while the source's configs are read.
-        let upstream = self.upstream_held(mirror);
+        let upstream = chained_source::held_configs_after_stop(
+            &self.catalog.applied().catalog,
+            &link,
+            &mirror.source_topic,
+        );
         let source = async { self.read_sources(&mirrors, &keys).await.ok()?.pop()?.ok() };
         let source = self.clusters.source_reads.run(source_limit, source).await;
         let source = source.filter(|_| !mirror.may_have_recreated_source());

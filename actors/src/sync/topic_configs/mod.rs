@@ -11,6 +11,7 @@ mod between_rounds;
 pub(crate) mod check;
 mod cleaning;
 mod findings;
+mod forecast;
 mod held_at_source;
 mod outcome;
 mod read;
@@ -30,6 +31,7 @@ use tokio::time::Instant;
 
 use self::check::TopicChecker;
 use self::findings::NextStep;
+pub use self::forecast::forecast;
 use self::outcome::ConfigSyncOutcome;
 use self::read::{DescribedTopics, TopicResult, configs_of_topic, describe_topics};
 use crate::clusters::link_clusters::LinkClusters;

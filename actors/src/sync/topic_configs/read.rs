@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use catalog::topic_checks::TopicLayout;
-use catalog::{MirrorTopic, TopicId};
+use catalog::{Catalog, LinkId, MirrorTopic, TopicId};
 use kafka::api::topics;
 use kafka::{Client, Error, ErrorCode, Metadata};
 
@@ -28,7 +28,7 @@ pub(super) fn keys(include: &BTreeSet<String>) -> Vec<&str> {
 }
 
 impl TopicChecker<'_> {
-    /// Returns the source topic of each mirror. A source that is itself a mirror appears without its temporary configs.
+    /// Returns the source topic of each mirror.
     pub(super) async fn read_sources(
         &self,
         mirrors: &[Arc<MirrorTopic>],
@@ -38,15 +38,7 @@ impl TopicChecker<'_> {
         let all = describe_topics(self.clusters.source(), &names, keys).await;
         let all = all.map_err(|error| format!("the source: {error}"))?;
         let applied = self.catalog.applied();
-        let one = |mirror: &Arc<MirrorTopic>| {
-            let name = &mirror.source_topic;
-            let (mut configs, layout) = configs_of_topic(&all, name, mirror.source_topic_id, "source")?;
-            if let Some(link) = applied.catalog.links.get(self.link) {
-                chained_source::undo_temporary_configs(&applied.catalog, link, name, &mut configs);
-            }
-            Ok((portable(configs), layout))
-        };
-        Ok(mirrors.iter().map(one).collect())
+        Ok(mirrors.iter().map(|mirror| source_topic(&all, &applied.catalog, self.link, mirror)).collect())
     }
 
     /// Returns the destination topic of each mirror.
@@ -63,6 +55,21 @@ impl TopicChecker<'_> {
         };
         Ok(mirrors.iter().map(one).collect())
     }
+}
+
+/// Returns a mirror's source topic. A source that is itself a mirror appears without its temporary configs.
+pub(super) fn source_topic(
+    all: &DescribedTopics,
+    catalog: &Catalog,
+    link: &LinkId,
+    mirror: &MirrorTopic,
+) -> TopicResult {
+    let name = &mirror.source_topic;
+    let (mut configs, layout) = configs_of_topic(all, name, mirror.source_topic_id, "source")?;
+    if let Some(link) = catalog.links.get(link) {
+        chained_source::undo_temporary_configs(catalog, link, name, &mut configs);
+    }
+    Ok((portable(configs), layout))
 }
 
 /// Returns the topics of the mirrors whose destination topic was read. `sources` is empty if the source did not respond.

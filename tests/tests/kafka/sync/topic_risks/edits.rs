@@ -143,6 +143,8 @@ fn without_the_sync(fixture: &mut LinkFixture) -> Result<()> {
     set_topic_config(&west, "sudden", POLICY, "compact")?;
     let is_set = || (own_topic_configs(&west, "sudden").ok()?[POLICY] == "compact").then_some(());
     poll_until(LIMIT, POLL, is_set).context("the policy was not set")?;
+    let forecast = mirror_command(node, &["failover", "sudden", "--dry-run", "-o", "json"])?;
+    ensure!(forecast.contains(FOREIGN), "{forecast}");
     stop(node, "failover", &[("sudden", Some(FOREIGN))])?;
     fixture.east.kill(1)?;
     set_topic_config(&west, "orphan", POLICY, "compact")?;

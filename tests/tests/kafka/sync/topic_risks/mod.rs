@@ -36,7 +36,7 @@ fn mirror_command(node: &Node, arguments: &[&str]) -> Result<String> {
     node.cli(&[&["mirror"], arguments, &["--link", LINK]].concat())
 }
 
-/// Stops the topics. Each result must be complete, or incomplete with the given kind of risk.
+/// Stops the topics. Each result must have the given kind of risk, or be complete.
 fn stop(node: &Node, verb: &str, expected: &[(&str, Option<&str>)]) -> Result<()> {
     for (topic, _) in expected {
         mirror_command(node, &[verb, topic, "--yes"])?;

@@ -64,7 +64,10 @@ fn default_factor(node: &Node) -> Result<()> {
     ensure!(described.contains(BOTH), "{described}");
     let chosen = wait_healthy(node, "chosen")?;
     ensure!(has_risk(&chosen, FEWER), "{chosen:#}");
-    stop(node, "promote", &[("thin", Some(FEWER)), ("chosen", None)])
+    stop(node, "promote", &[("thin", None)])?;
+    let stopped = node.mirror_json(WEST, LINK, "thin")?;
+    ensure!(stopped["stop_result"]["summary"].to_string().contains("replication factor is 1"), "{stopped:#}");
+    Ok(())
 }
 
 fn link_factor(node: &Node, (east, west): (&str, &str), directory: &Path) -> Result<()> {
