@@ -8,9 +8,9 @@ use super::fleet::CLUSTERS;
 use super::model::LinkName;
 use super::plan::{REPLICATION_FACTOR, SOURCE_TOPIC};
 use super::step::{Object, Step, Verb};
-use crate::cli::client::{Client, escaped};
+use crate::cli::client::{Client, escaped, typed};
 use crate::cli::failure::Failure;
-use crate::cli::output;
+use crate::cli::{output, protection};
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Outcome {
@@ -88,6 +88,11 @@ pub fn send(client: &Client, step: &Step, dry_run: bool) -> Result<(), Failure> 
     let lists = ["warnings", "weaker_guarantees"].map(|field| response[field].as_array());
     for warning in lists.into_iter().flatten().flatten().filter_map(Value::as_str) {
         output::warn(&[format!("{}: {warning}", step.object)]);
+    }
+    // Only the dry run of a stop is assessed.
+    if step.verb.is_stop() && response["protection"].is_object() {
+        output::print_message(&format!("{step}:"));
+        protection::print(Some(&typed(&response["protection"])?));
     }
     response["error_message"].as_str().map_or(Ok(()), |message| Err(Failure::new(message)))
 }

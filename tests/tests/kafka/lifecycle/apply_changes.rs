@@ -162,7 +162,7 @@ links:
         }
         let preview = self.try_apply(&file, "--prune --stop-mirrors --dry-run", "")?;
         let valid = ["promote mirror valid", "failover mirror valid", "delete mirror valid"];
-        ensure!(preview.changes == valid, "{preview:?}");
+        ensure!(preview.changes == valid && preview.messages.contains("Protection"), "{preview:?}");
         self.wait_for_mirrors("west", LINK, &["audit ACTIVE", "orders ACTIVE", "pay ACTIVE"])?;
 
         let misspelled = self.try_apply(&file.replace("pay", "pya"), "--prune --stop-mirrors --yes", "")?;
