@@ -92,8 +92,8 @@ impl Draft {
         self.configs.insert(keys::AUTO_CREATE_ENABLE.name.into(), json!(true));
         self.configs
             .insert(keys::AUTO_CREATE_FILTERS.name.into(), written.ok_or_else(|| too_long("topics"))?);
-        if self.replication_factor.is_some() && named.is_none() {
-            self.warn("replication.factor: mirrors that a pattern selects get the destination's default");
+        if let Some(factor) = self.replication_factor.filter(|_| named.is_none()) {
+            self.configs.insert(keys::REPLICATION_FACTOR.name.into(), json!(factor));
         }
         if !self.refreshes_topics {
             self.warn("refresh.topics.enabled: the link always mirrors new topics that match a pattern");

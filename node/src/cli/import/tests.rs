@@ -108,7 +108,6 @@ fn an_alternative_inside_a_group_stays_a_regular_expression() {
 fn each_difference_from_the_flow_gets_a_warning() {
     let identity = "B->A.enabled=true\nreplication.policy.class=org.apache.kafka.connect.mirror.IdentityReplicationPolicy";
     for (line, warning) in [
-        ("replication.factor=3", "get the destination's default"),
         ("refresh.topics.enabled=false", "always mirrors new topics"),
         ("sync.topic.configs.enabled=false", "always syncs the configs"),
         ("A.consumer.isolation.level=read_uncommitted", "aborted"),
@@ -205,6 +204,7 @@ fn keys_have_the_effect_that_they_have_in_mirrormaker() {
             start,
             json!("latest"),
         ),
+        ("replication.factor=3", "mirror.replication.factor", json!(3)),
         ("sync.topic.acls.interval.seconds=-5", "acl.sync.enable", Value::Null),
         ("refresh.topics.interval.seconds=604800", "metadata.max.age.ms", json!(3_600_000)),
     ] {
