@@ -3,6 +3,9 @@
 //! Kafka does not record who committed an offset. The offset sync rewinds only its own commits, so it saves
 //! the positions that have stopped changing here, and the next owner of the mirror recognises them. A missing
 //! record is safe, because a position of unknown origin is never rewound.
+//!
+//! A record with a negative offset describes another client's commit: see [`Fingerprint::FOREIGN`] and
+//! [`Fingerprint::synced_back`]. It equals no committed offset, so it never counts as Lockstep's own.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,6 +32,20 @@ pub struct Fingerprint {
 }
 
 impl Fingerprint {
+    /// Records that another client commits in this partition, at whichever offset.
+    pub const FOREIGN: Self = Self { offset: -1, metadata_hash: 0 };
+
+    /// Returns the record for another client's commit that the source has received too.
+    #[must_use]
+    pub fn synced_back(self) -> Self {
+        Self { offset: (-2_i64).saturating_sub(self.offset), ..self }
+    }
+
+    /// Returns true if this record describes a commit of Lockstep.
+    pub fn is_own(self) -> bool {
+        self.offset >= 0
+    }
+
     /// The hash is 64-bit FNV-1a. It is stored, so it must never change.
     pub fn new(offset: i64, metadata: &str) -> Self {
         let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x0000_0100_0000_01b3);
@@ -99,6 +116,17 @@ impl Catalog {
         let saved = self.positions.0.get(key)?;
         let position = saved.groups.get(group)?.get(&partition)?;
         is_current(self.mirror(key)?, saved.producer).then_some(*position)
+    }
+
+    /// Returns each group and partition of a mirror whose record describes a commit of Lockstep.
+    pub fn own_positions(&self, key: &MirrorKey) -> impl Iterator<Item = (&Arc<str>, i32)> + use<'_> {
+        let saved = self.positions.0.get(key);
+        let saved =
+            saved.filter(|saved| self.mirror(key).is_some_and(|mirror| is_current(mirror, saved.producer)));
+        saved.into_iter().flat_map(|saved| &saved.groups).flat_map(|(group, partitions)| {
+            let own = partitions.iter().filter(|(_, position)| position.fingerprint.is_own());
+            own.map(move |(partition, _)| (group, *partition))
+        })
     }
 
     /// Skips updates for a mirror that has stopped, was deleted or has changed owner, and drops the records of

@@ -124,8 +124,13 @@ declare_keys! {
         /// The interval between two rounds of the offset sync.
         OFFSET_SYNC_MS = Key::integer("consumer.offset.sync.ms", 1_000, ONE_SECOND_TO_ONE_DAY).live();
         /// `no-rewind` keeps a destination offset that is ahead of the source's, unless Lockstep committed it.
-        /// `source` overwrites it with the source's offset.
-        OFFSET_SYNC_POLICY = Key::one_of("consumer.offset.sync.policy", &["no-rewind", "source"]).live();
+        /// `source` overwrites it with the source's offset. `keep-destination` is like `no-rewind`, and also keeps
+        /// another client's commit that is behind the source's.
+        OFFSET_SYNC_POLICY =
+            Key::one_of("consumer.offset.sync.policy", &["no-rewind", "source", "keep-destination"]).live();
+        /// Also copies the offsets that the synced groups commit on a mirror to its source topic. It needs READ on
+        /// the groups at the source, and a source without a relay.
+        OFFSET_SYNC_BACK_ENABLE = Key::boolean("consumer.offset.sync.back.enable", false).live();
         /// Adds `cluster.link.prefix` to group ids at the destination. It requires that key.
         GROUP_PREFIX_ENABLE = Key::boolean(Link::GROUP_PREFIX_KEY, false).immutable();
     }

@@ -6,6 +6,7 @@
 pub(crate) mod causes;
 pub mod fillers;
 pub mod flow;
+pub mod group_states;
 pub(crate) mod lag;
 pub mod link_metrics;
 pub(crate) mod metrics;

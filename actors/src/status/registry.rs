@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 
 use crate::config::topic::left_out::LeftOut;
 use crate::status::flow::{CreditStatus, LeaseStatus, PacerStatus};
+use crate::status::group_states::GroupStates;
 use crate::status::outages;
 use crate::status::outages::Outage;
 use crate::status::progress;
@@ -121,6 +122,7 @@ pub(super) struct Inner {
     pipelines: BTreeMap<LinkId, PipelineStatus>,
     waiting: BTreeMap<MirrorKey, String>,
     tasks: BTreeMap<LinkId, BTreeMap<&'static str, TaskView>>,
+    group_states: BTreeMap<LinkId, GroupStates>,
     /// The reason why the source's new partitions cannot be added to a mirror topic.
     add_partition_errors: BTreeMap<MirrorKey, TaskError>,
     left_out: BTreeMap<MirrorKey, Vec<LeftOut>>,
@@ -245,6 +247,7 @@ impl StatusRegistry {
             }
             None => {
                 inner.tasks.remove(link);
+                inner.group_states.remove(link);
                 inner.links.remove(link)
             }
         };
@@ -318,6 +321,15 @@ impl StatusRegistry {
 
     pub(crate) fn set_task(&self, link: &LinkId, task: TaskView) {
         self.inner.lock().tasks.entry(link.clone()).or_default().insert(task.name, task);
+    }
+
+    /// Returns what the last round of the link's offset sync found on this node.
+    pub fn group_states(&self, link: &LinkId) -> GroupStates {
+        self.inner.lock().group_states.get(link).cloned().unwrap_or_default()
+    }
+
+    pub(crate) fn set_group_states(&self, link: &LinkId, states: GroupStates) {
+        self.inner.lock().group_states.insert(link.clone(), states.bounded());
     }
 
     /// Removes the status of a task that no longer runs on this node.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, RwLock, Semaphore, watch};
 
+use crate::sync::group_offsets::at_stop::SourceConsumers;
 use crate::sync::group_offsets::ledger::Ledger;
 use crate::sync::group_offsets::survey::Survey;
 
@@ -24,6 +25,7 @@ pub struct SyncLocks {
     commit_ledger: Mutex<Ledger>,
     pub(crate) source_groups: Survey,
     pub(crate) destination_groups: Survey,
+    pub(crate) source_consumers: SourceConsumers,
     /// The remark about the share groups that the source last listed. A failover cannot ask the source.
     pub(crate) share_group_remark: Mutex<Option<String>>,
 }
@@ -39,6 +41,7 @@ impl SyncLocks {
             commit_ledger: Mutex::default(),
             source_groups: Survey::default(),
             destination_groups: Survey::default(),
+            source_consumers: SourceConsumers::default(),
             share_group_remark: Mutex::default(),
         })
     }

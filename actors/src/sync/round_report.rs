@@ -41,7 +41,7 @@ impl RoundReport {
             self.add_general_error(TaskError::internal(format!("and {more} more errors")));
         }
         if let Some(more) = truncate(&mut self.remarks, max_entries) {
-            // The API matches this suffix, also in the reports of released nodes.
+            // The API of released nodes matches this suffix.
             self.add_general_remark(format!("and {more} remarks more"));
         }
         self

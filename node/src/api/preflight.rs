@@ -12,6 +12,7 @@ use actors::lifecycle::preflight::after_delete;
 use actors::lifecycle::preflight::divergent::{self, ExportedRecordPage};
 use actors::lifecycle::preflight::fail_back::{self, FailbackOptions, FailbackPlan, FailbackRoute};
 use actors::lifecycle::preflight::{self, MirrorPlan, MirrorRequest, PreflightError, ProbedCluster};
+use actors::status::group_states::GroupStates;
 use actors::support::catalog_port::CatalogPort;
 use actors::sync::acls::preview::preview;
 use actors::sync::group_offsets::report::{self, OffsetReport};
@@ -126,6 +127,8 @@ pub trait Preflight: Send + Sync {
         &'a self,
         catalog: &'a Catalog,
         link: &'a Link,
+        owners: &'a GroupStates,
+        now_ms: i64,
     ) -> PreflightFuture<'a, OffsetReport>;
 
     /// Returns the offset updates to save in the catalog, so that a group that is ahead follows the source
@@ -280,9 +283,14 @@ impl Preflight for LivePreflight {
         &'a self,
         catalog: &'a Catalog,
         link: &'a Link,
+        owners: &'a GroupStates,
+        now_ms: i64,
     ) -> PreflightFuture<'a, OffsetReport> {
         let clusters = format!("source or destination of link '{}'", link.name);
-        Box::pin(with_default_timeout(clusters, report::compare(self.0.clone(), catalog, link)))
+        Box::pin(with_default_timeout(
+            clusters,
+            report::compare(self.0.clone(), catalog, link, owners, now_ms),
+        ))
     }
 
     fn reset_group<'a>(

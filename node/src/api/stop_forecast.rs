@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use actors::config::client::client_configs;
 use actors::lifecycle::auto_create::forecast::unseen_topics;
-use actors::sync::topic_configs;
+use actors::sync::{group_offsets, topic_configs};
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::stop::StopKind;
 use catalog::{Catalog, Link, MirrorKey, MirrorStatus, MirrorTopic};
@@ -83,6 +83,11 @@ pub async fn observe(
         observed.risks.extend(risks);
     }
     observed.risks.extend(unseen_topics((&source, &destination), (catalog, link), deadline).await);
+    if let Some(kind) = stop {
+        observed.risks.extend(
+            group_offsets::at_stop::forecast((&source, &destination), link, mirrors, kind, deadline).await,
+        );
+    }
     observed
 }
 

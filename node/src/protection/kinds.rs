@@ -97,14 +97,21 @@ pub fn fix(kind: RiskKind) -> &'static str {
             "Stop these consumers before the mirror stops. Their later commits are not synced."
         }
         GroupWithoutOffset => {
-            "Stop the group's members at the destination and run 'lockstep link sync-offsets LINK'. After a stop, \
-             set the offsets with kafka-consumer-groups.sh."
+            "Select the group for the offset sync, stop its members at the destination, and run 'lockstep link \
+             sync-offsets LINK'. After a stop, set the offsets with kafka-consumer-groups.sh."
         }
         GroupMovedForward => {
-            "If the group runs in both clusters, exclude it in consumer.offset.group.filters."
+            "If the group runs in both clusters, exclude it or set consumer.offset.sync.policy=keep-destination, and \
+             rewind it. To accept the move, run 'lockstep link sync-offsets LINK --reset GROUP'."
         }
-        GroupOffsetObsolete => "Run 'lockstep link sync-offsets LINK --reset GROUP'.",
-        GroupNotSyncedBack => "Run 'lockstep link sync-offsets LINK' to see the positions.",
+        GroupOffsetObsolete => {
+            "Run 'lockstep link sync-offsets LINK --reset GROUP'. After a stop, delete the offsets with \
+             kafka-consumer-groups.sh."
+        }
+        GroupNotSyncedBack => {
+            "Run 'lockstep link sync-offsets LINK' to see the positions. Sync them back, set them with \
+             kafka-consumer-groups.sh, or exclude a group that never moves."
+        }
         StatefulApplication => {
             "While the source responds, stop the application and promote. After a failover, rebuild its state from \
              its input, or check its results."

@@ -3,7 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use actors::status::group_states::GroupStates;
 use actors::status::registry::{LinkView, StatusRegistry, TaskError, TaskView};
+use actors::sync::group_offsets::{self, kept};
 use catalog::{Catalog, Link, LinkId, MirrorKey, MirrorTopic, NodeId};
 use peers::tls::Trust;
 use relay::hub::HubStatus;
@@ -85,6 +87,9 @@ pub struct ObservedLink {
     /// The notices of the link's background tasks that are not errors, by task name and then by subject.
     #[serde(default)]
     pub remarks: BTreeMap<String, BTreeMap<String, String>>,
+    /// The findings of the offset sync. An older node does not send them.
+    #[serde(default)]
+    pub group_states: Option<GroupStates>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -131,6 +136,7 @@ impl StatusResponse {
     pub fn from_registry(registry: &StatusRegistry, request: &StatusRequest) -> Self {
         let link = |id: &LinkId| {
             let mut observed = ObservedLink::from(registry.link(id)?);
+            observed.group_states = Some(registry.group_states(id));
             let errors = |task: TaskView| {
                 task.errors.into_iter().map(|(topic, error)| (topic.to_string(), error.into())).collect()
             };
@@ -186,8 +192,25 @@ impl From<TaskError> for ErrorRow {
 fn add_error(all: &mut BTreeMap<String, ErrorRow>, subject: String, error: ErrorRow) {
     match all.get_mut(&subject) {
         None => drop(all.insert(subject, error)),
-        Some(known) if known.error_message.contains(&error.error_message) => {}
-        Some(known) => known.error_message.push_str(&format!("; {}", error.error_message)),
+        Some(known) => join(&mut known.error_message, &error.error_message),
+    }
+}
+
+fn join(known: &mut String, message: &str) {
+    if !known.contains(message) {
+        known.push_str(if known.is_empty() { "" } else { "; " });
+        known.push_str(message);
+    }
+}
+
+/// Reads the states of groups from the remarks of a released node, which reports them in no other way.
+fn released_group_states(link: &ObservedLink) -> GroupStates {
+    let Some(remarks) = link.remarks.get(group_offsets::TASK) else { return GroupStates::default() };
+    let ahead = remarks.iter().filter(|(_, remark)| remark.starts_with(kept::AHEAD));
+    GroupStates {
+        ahead: ahead.map(|(group, _)| group.clone()).collect(),
+        has_more_ahead: remarks.get("").is_some_and(|remark| remark.ends_with("remarks more")),
+        ..GroupStates::default()
     }
 }
 
@@ -204,6 +227,7 @@ impl From<LinkView> for ObservedLink {
             since_ms,
             tasks: BTreeMap::new(),
             remarks: BTreeMap::new(),
+            group_states: None,
         }
     }
 }
@@ -225,6 +249,7 @@ impl FleetSnapshot {
     /// fleet.
     pub fn add(&mut self, node: NodeId, name: Option<&str>, response: StatusResponse) {
         for (id, mut link) in response.links {
+            let mut groups = link.group_states.take().unwrap_or_else(|| released_group_states(&link));
             let (node_tasks, node_remarks) =
                 (std::mem::take(&mut link.tasks), std::mem::take(&mut link.remarks));
             self.link_views.entry(id.clone()).or_default().insert(node, link.clone());
@@ -232,7 +257,7 @@ impl FleetSnapshot {
                 message.push_str(&format!(" (seen by node {name})"));
             }
             let merged = self.links.entry(id).or_default();
-            // Each node runs its own part of a task, so the errors of all nodes are merged.
+            // Each node runs its own part of a task, so the errors and remarks of all nodes are merged.
             let mut tasks = std::mem::take(&mut merged.tasks);
             for (name, errors) in node_tasks {
                 let all = tasks.entry(name).or_default();
@@ -240,12 +265,16 @@ impl FleetSnapshot {
             }
             let mut remarks = std::mem::take(&mut merged.remarks);
             for (name, new_remarks) in node_remarks {
-                remarks.entry(name).or_default().extend(new_remarks);
+                let all = remarks.entry(name).or_default();
+                new_remarks
+                    .into_iter()
+                    .for_each(|(subject, new)| join(all.entry(subject).or_default(), &new));
             }
+            groups.merge(merged.group_states.take().unwrap_or_default());
             if link.severity() > merged.severity() {
                 *merged = link;
             }
-            (merged.tasks, merged.remarks) = (tasks, remarks);
+            (merged.tasks, merged.remarks, merged.group_states) = (tasks, remarks, Some(groups));
         }
         for (key, mirror) in response.mirrors {
             self.mirrors.entry(key).or_default().insert(node, mirror);
@@ -260,8 +289,9 @@ impl FleetSnapshot {
     /// [`link_view`](Self::link_view).
     pub fn link(&self, link: &Link) -> Option<ObservedLink> {
         let (_, view) = self.link_view(link)?;
-        let ObservedLink { error, error_message, tasks, remarks, .. } = self.links.get(&link.id)?.clone();
-        Some(ObservedLink { error, error_message, tasks, remarks, ..view.clone() })
+        let ObservedLink { error, error_message, tasks, remarks, group_states, .. } =
+            self.links.get(&link.id)?.clone();
+        Some(ObservedLink { error, error_message, tasks, remarks, group_states, ..view.clone() })
     }
 
     pub fn node_view(&self, id: &LinkId, node: NodeId) -> Option<&ObservedLink> {

@@ -11,6 +11,7 @@
 //! - `fence_decision` waits for the catalog to decide whether a fence is needed.
 //! - [`fence`] keeps late writes out.
 //! - `log_starts` checks whether the topic lacks records at its start, and `last_records` whether it ends in others.
+//! - `groups` records the risks for consumer groups.
 //! - [`configs`] restores the configs that were held while mirroring.
 //! - [`reports`] ensures that a result reaches the catalog before a restarted job fences again.
 
@@ -19,6 +20,7 @@ pub mod configs;
 mod confirm;
 pub mod fence;
 mod fence_decision;
+mod groups;
 mod last_records;
 mod log_starts;
 pub mod reports;
@@ -323,6 +325,11 @@ impl StopJob {
                             .extend(last_records::difference(&self.clusters, mirror, &ended.ends).await);
                     }
                 }
+                // A failover must not wait a second time for a source that has not responded. The consumers are read
+                // before the final sync, which then copies the last commit of each group that had left.
+                if is_promotion || !ends.is_empty() {
+                    Box::pin(self.record_source_consumers(mirror)).await;
+                }
                 let mut acls = None;
                 if is_promotion && !ended.is_gone {
                     let (left, found) = self.final_sync(mirror, gate).await;
@@ -390,7 +397,7 @@ impl StopJob {
             configs.into_iter().map(|why| format!("the last sync of topic configs: {why}")).collect();
         if let Some(settings) = OffsetSettings::of(&link.configs) {
             self.set_waiting("the final sync of its consumer group offsets".into());
-            let offsets = sync::group_offsets::final_sync(
+            let (offsets, risks) = sync::group_offsets::final_sync(
                 &self.clusters,
                 &self.locks,
                 &*self.catalog,
@@ -400,6 +407,7 @@ impl StopJob {
                 gate,
             )
             .await;
+            self.record_group_risks(risks).await;
             remarks.extend(offsets.into_iter().map(|why| format!("the last sync of group offsets: {why}")));
         }
         self.set_waiting("the final read of the source's ACLs".into());

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::obsolete::ObsoleteOffsets;
 use super::plan::{KeptOffset, Targets};
-use super::scan::GroupScan;
+use super::scan::{GroupScan, Topics};
 
 /// A group that is in sync is not read from the destination again for this long, unless its source offsets
 /// change.
@@ -27,6 +28,7 @@ pub struct GroupCache {
     pub groups: BTreeMap<String, CachedGroup>,
     pub coordinators: BTreeMap<String, i32>,
     pub scan: GroupScan,
+    pub obsolete: ObsoleteOffsets,
 }
 
 #[derive(Default)]
@@ -41,6 +43,10 @@ pub struct CachedGroup {
     pub in_use_at: Option<Instant>,
     /// The destination positions that differ from the source's and are not overwritten.
     pub kept: Vec<KeptOffset>,
+    /// The commits of other clients that the policy keeps behind the source.
+    pub behind: Vec<KeptOffset>,
+    /// The mirror topics in which the group lacks a position, because it has members at the destination.
+    pub missing: Topics,
 }
 
 impl GroupCache {
@@ -59,6 +65,7 @@ impl CachedGroup {
         if targets.is_empty() {
             // The group has no offsets left that this node syncs.
             (self.in_use_at, self.kept) = (None, Vec::new());
+            (self.behind, self.missing) = Default::default();
             return false;
         }
         if self.in_use_at.is_some_and(|at| now - at < IN_USE_WAIT) {

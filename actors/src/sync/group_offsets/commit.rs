@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use catalog::MirrorKey;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{self, GroupOffset, GroupOffsets, OffsetQuery};
 use kafka::net::connection::Gate;
@@ -13,7 +12,7 @@ use tokio::time::Instant;
 
 use super::OffsetSyncContext;
 use super::ledger::CommitResult;
-use super::plan::{self, CommitPlan, KeptOffset, Rules, Targets};
+use super::plan::{self, Author, CommitPlan, OffsetSyncPolicy, Rules, Targets};
 use super::read::{
     self, GROUP_ID_NOT_FOUND, GROUPS_PER_REQUEST, REQUESTS_MAX, Side, cluster_error, group_error,
 };
@@ -61,7 +60,8 @@ pub enum GroupWork {
 /// The result for one group.
 pub struct GroupResult {
     pub group: String,
-    pub kept: Vec<KeptOffset>,
+    /// `None` if the group's positions could not be read.
+    pub plan: Option<CommitPlan>,
     /// True if the coordinator does not let a commit set its retention time.
     pub expires_early: bool,
     pub outcome: Result<(), GroupCommitError>,
@@ -82,7 +82,8 @@ pub async fn run_all(
     coordinators: &mut BTreeMap<String, i32>,
 ) -> (Vec<GroupResult>, Errors) {
     let names: Vec<&str> = groups.iter().map(|job| job.group.as_str()).collect();
-    let errors = read::find_coordinators(context.clusters.group_destination(), &names, coordinators).await;
+    let destination = (Side::Destination, context.clusters.group_destination());
+    let errors = read::find_coordinators(destination, &names, coordinators).await;
     let mut by_coordinator: BTreeMap<i32, Vec<GroupJob>> = BTreeMap::new();
     for wanted in groups {
         if let Some(coordinator) = coordinators.get(&wanted.group) {
@@ -137,18 +138,19 @@ impl GroupBatch {
                 outcome => outcome,
             };
             let expires_early = !groups::commits_set_retention(&connection);
-            results.push(GroupResult { kept: plan.kept, expires_early, ..wanted.result(outcome) });
+            results.push(GroupResult { plan: Some(plan), expires_early, ..wanted.result(outcome) });
         }
         results
     }
 
     fn plan(&self, GroupJob { group, work }: &GroupJob, current: &GroupOffsets) -> CommitPlan {
         let GroupWork::Follow(targets, rules) = work else { return plan::replace_marks(current) };
-        let OffsetSyncContext { locks, applied, link, .. } = &self.context;
-        let (mut ledger, now) = (locks.commit_ledger(), Instant::now());
         plan::plan(targets, current, *rules, |at, found| {
-            let key = MirrorKey { link: link.clone(), topic: at.topic.clone() };
-            ledger.observe(group, at, found, applied.catalog.saved_position(&key, group, at.partition), now)
+            let author = self.context.author(group, at, found);
+            if author == Author::Other && rules.policy == OffsetSyncPolicy::KeepDestination {
+                self.context.locks.commit_ledger().set_foreign(group, at, Instant::now());
+            }
+            author
         })
     }
 
@@ -219,9 +221,7 @@ impl GroupBatch {
     }
 
     fn gate_for(&self, offsets: &GroupOffsets) -> Gate {
-        let link = self.context.applied.catalog.links.get(&self.context.link);
-        let producer = |topic: &str| link?.mirrors.get(topic)?.producer;
-        (self.gate)(offsets.keys().map(|at| (at.topic.clone(), producer(&at.topic))).collect())
+        (self.gate)(self.context.producers(offsets.keys()))
     }
 }
 
@@ -235,7 +235,7 @@ impl GroupJob {
     }
 
     fn result(&self, outcome: Result<(), GroupCommitError>) -> GroupResult {
-        GroupResult { group: self.group.clone(), kept: Vec::new(), expires_early: false, outcome }
+        GroupResult { group: self.group.clone(), plan: None, expires_early: false, outcome }
     }
 }
 

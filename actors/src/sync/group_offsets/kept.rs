@@ -2,8 +2,9 @@
 //! reason.
 
 use super::plan::{Author, KeptOffset};
+use super::settings::KEEP_DESTINATION;
 
-/// Every remark about kept positions starts with this word.
+/// Every remark about positions that are ahead starts with this word. Released nodes rely on that.
 pub const AHEAD: &str = "AHEAD";
 
 /// The largest number of partitions that are named for one cause.
@@ -22,6 +23,16 @@ pub fn remark(kept: &[KeptOffset]) -> Option<String> {
     })
 }
 
+/// Returns the remark about the positions that the policy does not move forward.
+pub fn behind(kept: &[KeptOffset]) -> Option<String> {
+    named(kept, Author::Other).map(|named| {
+        format!(
+            "BEHIND the source. Another client committed {named}, and the policy is {KEEP_DESTINATION}. The group \
+             follows the source again after 'lockstep link sync-offsets LINK --reset GROUP'"
+        )
+    })
+}
+
 /// Returns the remark for a promoted mirror, which can no longer be reset. A position of unknown origin may be
 /// Lockstep's own from before a reset at the source, and consumers would then skip records.
 pub fn after_promotion(kept: &[KeptOffset]) -> Option<String> {
@@ -34,17 +45,29 @@ pub fn after_promotion(kept: &[KeptOffset]) -> Option<String> {
 }
 
 fn named(kept: &[KeptOffset], author: Author) -> Option<String> {
-    let all: Vec<&KeptOffset> = kept.iter().filter(|kept| kept.author == author).collect();
+    // Lockstep's own positions are never kept, so every known author is another client.
+    let is_named = |kept: &&KeptOffset| (kept.author == Author::Unknown) == (author == Author::Unknown);
+    let all: Vec<&KeptOffset> = kept.iter().filter(is_named).collect();
     let name = |kept: &&KeptOffset| {
         let detail = if kept.is_metadata_only { " (same offset, other metadata)" } else { "" };
         format!("{}[{}] at {}{detail}", kept.partition.topic, kept.partition.partition, kept.offset)
     };
-    let names: Vec<String> = all.iter().take(NAMED_MAX).map(name).collect();
-    let more = match all.len() - names.len() {
+    list(all.iter().map(name))
+}
+
+/// Joins the first few items and counts the rest. Returns `None` if there are no items.
+pub(super) fn list(mut items: impl Iterator<Item = String>) -> Option<String> {
+    let named: Vec<String> = items.by_ref().take(NAMED_MAX).collect();
+    let more = match items.count() {
         0 => String::new(),
         more => format!(" and {more} more"),
     };
-    (!names.is_empty()).then(|| format!("{}{more}", names.join(", ")))
+    (!named.is_empty()).then(|| format!("{}{more}", named.join(", ")))
+}
+
+/// Lists names in quotes.
+pub(super) fn quoted(names: impl IntoIterator<Item = impl std::fmt::Display>) -> Option<String> {
+    list(names.into_iter().map(|name| format!("'{name}'")))
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@
 //! catalog ([`catalog::positions`]) for the next owner.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,6 +15,7 @@ use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::GroupOffset;
 use tokio::time::Instant;
 
+use super::moved::ForwardMoves;
 use super::plan::{Author, is_marked};
 
 /// A position is saved once it has not moved for this long. Consumers commit every five seconds by default, so
@@ -44,25 +46,42 @@ pub struct Ledger {
     mirrors: BTreeMap<Arc<str>, MirrorEntries>,
     /// A rewind has made a record in the catalog wrong, so the next save must not wait.
     has_urgent_update: bool,
+    has_new_mirror: bool,
 }
 
 struct MirrorEntries {
     ownership: Ownership,
+    /// True if the topic had clients before it became a mirror.
+    has_history: bool,
+    /// True once a round has read all synced positions. A position that appears later is not an earlier owner's.
+    is_watched: bool,
+    moves: ForwardMoves,
     groups: BTreeMap<Arc<str>, BTreeMap<i32, Entry>>,
 }
 
 /// The state of one group in one partition.
 struct Entry {
-    /// Lockstep's commit that the destination holds, as far as this node knows.
+    /// The record for the catalog. It is usually Lockstep's commit that the destination holds.
     own: Option<Own>,
     /// The commits that were sent and have no response, oldest first.
     in_doubt: Vec<(Fingerprint, Instant)>,
     /// The catalog's record at the last read. A record counts once, because the position may move on afterwards.
     used_record: Option<SavedPosition>,
-    /// True if the position has been Lockstep's during this ownership, so that any other value comes from
-    /// another client.
-    was_own: bool,
+    inherited: Inherited,
+    /// The offset of another client's commit, if the last read found one.
+    foreign_offset: Option<i64>,
+    /// The last position that was synced back, unless Lockstep has committed at the destination since.
+    synced_back: Option<Fingerprint>,
     used_at: Instant,
+}
+
+/// The position that the destination had when this node became the owner. An earlier owner may have committed it.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Inherited {
+    NotRead,
+    Position(Fingerprint),
+    /// The position has changed or its author is known, so any value that this node did not send is another client's.
+    None,
 }
 
 struct Own {
@@ -85,12 +104,15 @@ pub fn fingerprint(position: &GroupOffset) -> Fingerprint {
 
 /// Returns the author of a position as far as the position and the catalog's record show it.
 pub fn recorded_author(found: &GroupOffset, record: Option<SavedPosition>) -> Author {
+    let record = record.map(|record| record.fingerprint);
     if is_marked(found) {
         Author::Lockstep
-    } else if found.has_leader_epoch {
+    } else if record == Some(fingerprint(found).synced_back()) {
+        Author::SyncedBack
+    } else if found.has_leader_epoch || record == Some(Fingerprint::FOREIGN) {
         // Lockstep never commits a leader epoch.
         Author::Other
-    } else if record.is_some_and(|record| record.fingerprint == fingerprint(found)) {
+    } else if record == Some(fingerprint(found)) {
         Author::Lockstep
     } else {
         Author::Unknown
@@ -98,19 +120,39 @@ pub fn recorded_author(found: &GroupOffset, record: Option<SavedPosition>) -> Au
 }
 
 impl Entry {
-    fn set_own(&mut self, fingerprint: Fingerprint, now: Instant) {
-        self.was_own = true;
-        if self.own.as_ref().is_none_or(|own| own.fingerprint != fingerprint) {
+    /// Returns the offsets that the commit has skipped, if it replaces another client's commit.
+    fn set_own(&mut self, fingerprint: Fingerprint, now: Instant) -> Option<Range<i64>> {
+        self.set_record(fingerprint, now);
+        self.synced_back = None;
+        self.foreign_offset.take().map(|from| from..fingerprint.offset).filter(|skipped| !skipped.is_empty())
+    }
+
+    fn set_synced_back(&mut self, fingerprint: Fingerprint, now: Instant) {
+        self.set_record(fingerprint.synced_back(), now);
+        (self.synced_back, self.foreign_offset) = (Some(fingerprint), None);
+    }
+
+    fn has_record(&self, fingerprint: Fingerprint) -> bool {
+        self.own.as_ref().is_some_and(|own| own.fingerprint == fingerprint)
+    }
+
+    fn set_record(&mut self, fingerprint: Fingerprint, now: Instant) {
+        self.inherited = Inherited::None;
+        if !self.has_record(fingerprint) {
             let is_saved = self.used_record.is_some_and(|record| record.fingerprint == fingerprint);
             self.own = Some(Own { fingerprint, since: now, is_saved });
         }
     }
 
-    /// A consumer that starts from the rewound position can reach the saved offset. The next owner would then take
-    /// the consumer's commit for Lockstep's.
-    fn is_below_record(&self) -> bool {
-        let both = self.own.as_ref().zip(self.used_record);
-        both.is_some_and(|(own, record)| !own.is_saved && own.fingerprint.offset < record.fingerprint.offset)
+    /// Returns true if the catalog's record would mislead the next owner.
+    ///
+    /// A consumer that starts from a rewound position can reach the saved offset, and its commit would count as
+    /// Lockstep's. After [`Fingerprint::FOREIGN`], Lockstep's commit would count as a consumer's.
+    fn is_record_wrong(&self) -> bool {
+        let own = self.own.as_ref().filter(|own| !own.is_saved && own.fingerprint.is_own());
+        own.zip(self.used_record).is_some_and(|(own, SavedPosition { fingerprint: saved, .. })| {
+            own.fingerprint.offset < saved.offset || saved == Fingerprint::FOREIGN
+        })
     }
 }
 
@@ -121,10 +163,74 @@ impl Ledger {
         for mirror in mirrors {
             let Some(ownership) = Ownership::of(mirror) else { continue };
             if self.mirrors.get(&mirror.name).is_none_or(|known| known.ownership != ownership) {
-                self.mirrors
-                    .insert(mirror.name.clone(), MirrorEntries { ownership, groups: BTreeMap::new() });
+                let entries = MirrorEntries {
+                    ownership,
+                    has_history: mirror.former_source.is_some() || mirror.adopted.is_some(),
+                    is_watched: false,
+                    moves: ForwardMoves::default(),
+                    groups: BTreeMap::new(),
+                };
+                self.mirrors.insert(mirror.name.clone(), entries);
+                self.has_new_mirror = true;
             }
         }
+    }
+
+    /// Returns true if a ledger was started since the last call. The next round must then read every position.
+    pub fn take_new_mirror(&mut self) -> bool {
+        std::mem::take(&mut self.has_new_mirror)
+    }
+
+    /// Records that a round has read all synced positions of the mirror.
+    pub fn set_watched(&mut self, topic: &str) {
+        if let Some(mirror) = self.mirrors.get_mut(topic) {
+            mirror.is_watched = true;
+        }
+    }
+
+    pub(super) fn moves(&mut self, topic: &str) -> Option<&mut ForwardMoves> {
+        self.mirrors.get_mut(topic).map(|mirror| &mut mirror.moves)
+    }
+
+    fn add_move(&mut self, group: &str, at: &TopicPartition, skipped: Option<Range<i64>>) {
+        if let Some((skipped, moves)) = skipped.zip(self.moves(&at.topic)) {
+            moves.add(group, at.partition, skipped);
+        }
+    }
+
+    /// Returns each group and partition of a mirror whose last known position is Lockstep's.
+    pub fn own_positions(&self, topic: &str) -> impl Iterator<Item = (&Arc<str>, i32)> + use<'_> {
+        self.mirrors.get(topic).into_iter().flat_map(|mirror| &mirror.groups).flat_map(|(group, entries)| {
+            let is_own = |entry: &Entry| entry.own.as_ref().is_some_and(|own| own.fingerprint.is_own());
+            entries
+                .iter()
+                .filter(move |(_, entry)| is_own(entry))
+                .map(move |(partition, _)| (group, *partition))
+        })
+    }
+
+    /// Makes the next owner recognise that another client commits in this partition.
+    pub fn set_foreign(&mut self, group: &str, at: &TopicPartition, now: Instant) {
+        if let Some(entry) = self.entry(group, at, now) {
+            entry.set_record(Fingerprint::FOREIGN, now);
+        }
+    }
+
+    /// Records that the source has another client's commit too.
+    pub fn set_synced_back(
+        &mut self,
+        group: &str,
+        at: &TopicPartition,
+        position: &GroupOffset,
+        now: Instant,
+    ) {
+        if let Some(entry) = self.entry(group, at, now) {
+            entry.set_synced_back(fingerprint(position), now);
+        }
+    }
+
+    pub fn last_synced_back(&self, group: &str, at: &TopicPartition) -> Option<Fingerprint> {
+        self.mirrors.get(&at.topic)?.groups.get(group)?.get(&at.partition)?.synced_back
     }
 
     /// Drops the mirrors for which `is_owned` is false, and entries that are no longer used.
@@ -132,16 +238,26 @@ impl Ledger {
         self.mirrors.retain(|topic, _| is_owned(topic));
         for mirror in self.mirrors.values_mut() {
             mirror.groups.retain(|_, entries| {
+                let before = entries.len();
                 entries.retain(|_, entry| now - entry.used_at < UNUSED_FOR);
+                mirror.is_watched &= entries.len() == before;
                 !entries.is_empty()
             });
         }
     }
 
     fn entry(&mut self, group: &str, at: &TopicPartition, now: Instant) -> Option<&mut Entry> {
-        let entries = self.mirrors.get_mut(&at.topic)?.groups.entry(group.into()).or_default();
-        let new = Entry { own: None, in_doubt: Vec::new(), used_record: None, was_own: false, used_at: now };
-        let entry = entries.entry(at.partition).or_insert(new);
+        let mirror = self.mirrors.get_mut(&at.topic)?;
+        let new = Entry {
+            own: None,
+            in_doubt: Vec::new(),
+            used_record: None,
+            inherited: if mirror.is_watched { Inherited::None } else { Inherited::NotRead },
+            foreign_offset: None,
+            synced_back: None,
+            used_at: now,
+        };
+        let entry = mirror.groups.entry(group.into()).or_default().entry(at.partition).or_insert(new);
         entry.used_at = now;
         Some(entry)
     }
@@ -155,23 +271,35 @@ impl Ledger {
         record: Option<SavedPosition>,
         now: Instant,
     ) -> Author {
+        let has_history = self.mirrors.get(&at.topic).is_some_and(|mirror| mirror.has_history);
         let Some(entry) = self.entry(group, at, now) else { return recorded_author(found, record) };
         let seen = fingerprint(found);
-        let is_sent = entry.own.as_ref().is_some_and(|own| own.fingerprint == seen)
-            || entry.in_doubt.iter().any(|(sent, _)| *sent == seen);
+        let is_sent = entry.has_record(seen) || entry.in_doubt.iter().any(|(sent, _)| *sent == seen);
+        let is_inherited = [Inherited::NotRead, Inherited::Position(seen)].contains(&entry.inherited);
         let author = match recorded_author(found, record.filter(|_| record != entry.used_record)) {
-            Author::Unknown if is_sent => Author::Lockstep,
-            Author::Unknown if entry.was_own => Author::Other,
+            Author::Lockstep => Author::Lockstep,
+            _ if is_sent && !found.has_leader_epoch => Author::Lockstep,
+            _ if entry.has_record(seen.synced_back()) => Author::SyncedBack,
+            Author::Unknown if !is_inherited => Author::Other,
+            Author::Other if is_inherited && has_history && record.is_none() => Author::BeforeMirror,
             author => author,
         };
         entry.used_record = record;
         entry.in_doubt.retain(|(sent, at)| *sent != seen && now - *at < IN_DOUBT_FOR);
-        if author == Author::Lockstep && !is_marked(found) {
-            entry.set_own(seen, now);
-        } else {
-            entry.own = None;
+        let is_other = author == Author::Other;
+        entry.inherited = if is_inherited && !is_other { Inherited::Position(seen) } else { Inherited::None };
+        let mut skipped = None;
+        match author {
+            // A position that an operator's reset has claimed was not moved by Lockstep.
+            Author::Lockstep if !is_marked(found) => skipped = entry.set_own(seen, now).filter(|_| is_sent),
+            Author::SyncedBack => entry.set_synced_back(seen, now),
+            _ => {
+                entry.own.take_if(|own| own.fingerprint != Fingerprint::FOREIGN);
+                entry.foreign_offset = is_other.then_some(found.offset);
+            }
         }
-        let is_urgent = entry.is_below_record();
+        let is_urgent = entry.is_record_wrong();
+        self.add_move(group, at, skipped);
         self.has_urgent_update |= is_urgent;
         author
     }
@@ -199,10 +327,9 @@ impl Ledger {
         if let Some(index) = entry.in_doubt.iter().rposition(|(known, _)| *known == sent) {
             entry.in_doubt.remove(index);
         }
-        if result == CommitResult::Committed {
-            entry.set_own(sent, now);
-        }
-        let is_urgent = entry.is_below_record();
+        let skipped = if result == CommitResult::Committed { entry.set_own(sent, now) } else { None };
+        let is_urgent = entry.is_record_wrong();
+        self.add_move(group, at, skipped);
         self.has_urgent_update |= is_urgent;
     }
 
@@ -213,11 +340,11 @@ impl Ledger {
     /// Returns the positions for one save: rewinds first, then those that have not moved for the longest time.
     pub fn updates(&mut self, now: Instant) -> Vec<PositionUpdate> {
         let mut due = Vec::new();
-        for (topic, MirrorEntries { ownership, groups }) in &self.mirrors {
+        for (topic, MirrorEntries { ownership, groups, .. }) in &self.mirrors {
             for (group, entries) in groups.iter().filter(|(group, _)| group.len() <= GROUP_ID_BYTES_MAX) {
                 for (partition, entry) in entries {
                     let Some(own) = entry.own.as_ref().filter(|own| !own.is_saved) else { continue };
-                    if entry.is_below_record() || now - own.since >= SAVE_AFTER {
+                    if entry.is_record_wrong() || now - own.since >= SAVE_AFTER {
                         let update = PositionUpdate {
                             topic: topic.clone(),
                             producer: ownership.producer,
@@ -226,7 +353,7 @@ impl Ledger {
                             partition: *partition,
                             fingerprint: own.fingerprint,
                         };
-                        due.push(((!entry.is_below_record(), own.since), update));
+                        due.push(((!entry.is_record_wrong(), own.since), update));
                     }
                 }
             }

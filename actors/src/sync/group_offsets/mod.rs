@@ -20,18 +20,30 @@
 //! - `cache`: the state of groups between rounds.
 //! - `ledger`: tracks who committed a position.
 //! - [`kept`]: the remark about positions that are not overwritten.
+//! - [`moved`]: reports positions that were moved forward over another client's commit.
+//! - `obsolete`: finds synced positions that the source no longer has.
+//! - `back`: copies clients' commits on a mirror to its source topic.
+//! - `opposite`: finds positions on an opposite link's mirrors that do not reach the original.
+//! - `findings`: the remarks and risks of a round.
+//! - [`at_stop`]: the groups that a stop affects.
 //! - `maintenance`: the work between rounds.
 //! - `legacy_marks`: replaces the commit metadata of earlier versions.
 //! - [`report`]: compares the offsets of both clusters on request.
 //! - [`reset`]: makes a group that is ahead follow the source again.
 
+pub mod at_stop;
+mod back;
 mod cache;
 mod commit;
 pub(crate) mod coordinators;
+mod findings;
 pub mod kept;
 pub(crate) mod ledger;
 mod legacy_marks;
 mod maintenance;
+pub mod moved;
+mod obsolete;
+mod opposite;
 pub(crate) mod plan;
 pub(in crate::sync) mod read;
 pub mod report;
@@ -46,25 +58,34 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::positions::SAVED_FROM_LEVEL;
-use catalog::{Link, LinkId, MirrorStatus, MirrorTopic, NodeId};
+use catalog::positions::{SAVED_FROM_LEVEL, SavedPosition};
+use catalog::risks::RiskChange;
+use catalog::{Link, LinkId, MirrorKey, MirrorStatus, MirrorTopic, NodeId};
 use consensus::Applied;
+use kafka::api::fetch::TopicPartition;
+use kafka::api::groups::GroupOffset;
 use kafka::net::connection::Gate;
 use tokio::time::Instant;
 
+use self::back::BackSync;
 use self::cache::{GroupCache, RENEW_INTERVAL};
+use self::commit::MakeGate;
+use self::findings::Findings;
 use self::maintenance::Maintenance;
+use self::opposite::OppositeWatch;
+use self::plan::Author;
 use self::read::Side;
 use self::round::{RoundOutcome, round};
 use self::scan::{GroupScan, Topics};
 use self::settings::OffsetSettings;
 use crate::clusters::link_clusters::LinkClusters;
+use crate::status::group_states::GroupStates;
 use crate::status::registry::{StatusRegistry, TaskError, TaskView};
 use crate::status::task_rounds::{RoundResult, count_round};
 use crate::support::catalog_port::CatalogPort;
-use crate::sync::SyncWriter;
 use crate::sync::locks::SyncLocks;
 use crate::sync::round_report::RoundReport;
+use crate::sync::{ExpectedProducers, SyncWriter};
 
 pub(super) use self::commit::IN_USE;
 
@@ -108,6 +129,33 @@ struct OffsetSyncContext {
 }
 
 impl OffsetSyncContext {
+    fn record(&self, group: &str, at: &TopicPartition) -> Option<SavedPosition> {
+        let key = MirrorKey { link: self.link.clone(), topic: at.topic.clone() };
+        self.applied.catalog.saved_position(&key, group, at.partition)
+    }
+
+    /// Returns the author of a position that was just read at the destination.
+    fn author(&self, group: &str, at: &TopicPartition, found: &GroupOffset) -> Author {
+        self.locks.commit_ledger().observe(group, at, found, self.record(group, at), Instant::now())
+    }
+
+    fn producers<'a>(&self, partitions: impl Iterator<Item = &'a TopicPartition>) -> ExpectedProducers {
+        let link = self.applied.catalog.links.get(&self.link);
+        let producer = |topic: &str| link?.mirrors.get(topic)?.producer;
+        partitions.map(|at| (at.topic.clone(), producer(&at.topic))).collect()
+    }
+
+    /// Returns a factory for gates that also close when the settings change. A group that was just excluded
+    /// belongs to its consumers at the destination.
+    fn gate(&self, settings: &OffsetSettings) -> MakeGate {
+        let (Self { clusters, writer, .. }, settings) = (self.clone(), settings.clone());
+        Arc::new(move |mirrors| {
+            let settings = settings.clone();
+            let is_wanted = move |link: &Link| OffsetSettings::of(&link.configs).as_ref() == Some(&settings);
+            writer.gate(&clusters, mirrors, is_wanted)
+        })
+    }
+
     /// Returns one topic name for each of the link's mirrors.
     fn topics(&self, name: fn(&MirrorTopic) -> &Arc<str>) -> Topics {
         let mirrors =
@@ -132,6 +180,7 @@ impl OffsetSync {
     /// Runs sync rounds until the task is aborted.
     pub async fn run(self) {
         let mut cache = GroupCache::default();
+        let mut reverse = <(BackSync, OppositeWatch)>::default();
         let mut last: Option<(Instant, OffsetSettings)> = None;
         let mut logged = BTreeMap::new();
         let mut took = Duration::ZERO;
@@ -155,7 +204,13 @@ impl OffsetSync {
             let link = context.applied.catalog.links.get(&self.link).cloned();
             let enabled =
                 link.and_then(|link| OffsetSettings::of(&link.configs).map(|settings| (link, settings)));
+            if enabled.as_ref().is_none_or(|(_, settings)| settings.filters.is_empty())
+                && let Some(link) = context.applied.catalog.links.get(&self.link)
+            {
+                self.record(findings::clear_risks(link)).await;
+            }
             let Some((link, settings)) = enabled else {
+                self.registry.set_group_states(&self.link, GroupStates::default());
                 (cache, last) = (GroupCache::default(), None);
                 self.locks.group_sync_error().send_replace(None);
                 self.locks.share_group_remark.lock().take();
@@ -165,7 +220,7 @@ impl OffsetSync {
             };
             let is_changed = is_new_rule || last.as_ref().is_none_or(|(_, known)| *known != settings);
             if is_changed {
-                cache.scan = GroupScan::default();
+                (cache.scan, reverse) = (GroupScan::default(), Default::default());
                 cache.invalidate();
             } else if last.as_ref().is_some_and(|(at, _)| {
                 at.elapsed() < round_period(effective_interval(settings.interval, &link), took)
@@ -173,11 +228,10 @@ impl OffsetSync {
                 continue;
             }
             last = Some((Instant::now(), settings.clone()));
-            let owned = link.mirrors.values().filter(|m| super::is_synced_by(&link, m, self.node));
-            let own_mirrors: Vec<Arc<MirrorTopic>> = owned.cloned().collect();
             let begun = Instant::now();
-            let RoundOutcome { mut found, blocker } =
-                round(&context, &own_mirrors, &settings, &mut cache, keeps_marks).await;
+            let RoundOutcome { found: Findings { report: mut found, states, risks }, blocker } = self
+                .both_directions(&context, (&link, &settings), &mut cache, &mut reverse, keeps_marks)
+                .await;
             for (group, cause) in &upkeep.remaining_marks {
                 found.remarks.entry(group.clone()).or_insert_with(|| cause.clone());
             }
@@ -190,7 +244,52 @@ impl OffsetSync {
             }
             logged = errors.clone();
             self.registry.set_task(&self.link, TaskView { name: TASK, errors, remarks });
+            self.registry.set_group_states(&self.link, states);
+            self.record(risks).await;
             count_round(&self.catalog.applied().catalog, &self.link, TASK, RoundResult::Completed);
+        }
+    }
+
+    /// Runs one round for this node's mirrors. Positions are synced back first, so that the round finds them at the
+    /// source. An error in that direction does not delay a promotion.
+    async fn both_directions(
+        &self,
+        context: &OffsetSyncContext,
+        (link, settings): (&Link, &OffsetSettings),
+        cache: &mut GroupCache,
+        (back, opposite): &mut (BackSync, OppositeWatch),
+        keeps_marks: bool,
+    ) -> RoundOutcome {
+        let owned = link.mirrors.values().filter(|m| super::is_synced_by(link, m, self.node));
+        let mirrors: Vec<Arc<MirrorTopic>> = owned.cloned().collect();
+        self.locks.commit_ledger().open(&mirrors);
+        if self.locks.commit_ledger().take_new_mirror() {
+            cache.invalidate();
+        }
+        let sent_back = back.run(self, context, (link, settings), &mirrors).await;
+        let RoundOutcome { mut found, blocker } =
+            round(context, &mirrors, settings, cache, keeps_marks).await;
+        if blocker.is_none() && sent_back.is_complete() && !found.report.errors.contains_key("") {
+            for mirror in mirrors.iter().filter(|mirror| !found.report.errors.contains_key(&mirror.name)) {
+                self.locks.commit_ledger().set_watched(&mirror.name);
+            }
+        }
+        found.merge(sent_back);
+        if !link.is_paused() && super::link_task_owner(&context.applied.catalog, link) == Some(self.node) {
+            opposite.run(context, (link, settings), &mut found).await;
+        }
+        RoundOutcome { found, blocker }
+    }
+
+    /// Records the risks of a round. A later round finds them again if that fails.
+    async fn record(&self, mut risks: Vec<RiskChange>) {
+        let applied = self.catalog.applied();
+        let Some(link) = applied.catalog.links.get(&self.link) else { return };
+        // The stop of a mirror that was fenced during the round has newer observations.
+        let is_fenced = |topic: &str| link.mirrors.get(topic).is_some_and(|mirror| mirror.is_fenced());
+        risks.retain(|change| change.mirror.as_ref().is_none_or(|(topic, _)| !is_fenced(topic)));
+        if let Err(error) = self.catalog.record_risks(&self.link, risks).await {
+            tracing::info!(%error, "{TASK}: cannot record the risks of groups in the catalog yet");
         }
     }
 }
@@ -210,7 +309,7 @@ fn effective_interval(wanted: Duration, link: &Link) -> Duration {
 }
 
 /// Runs the final sync of a stopping mirror, for a limited time. Returns remarks about anything that was not
-/// synced.
+/// synced, and the mirror's risks.
 pub async fn final_sync(
     clusters: &Arc<LinkClusters>,
     locks: &Arc<SyncLocks>,
@@ -219,7 +318,7 @@ pub async fn final_sync(
     mirror: &Arc<MirrorTopic>,
     settings: &OffsetSettings,
     gate: &Gate,
-) -> Vec<String> {
+) -> (Vec<String>, Vec<RiskChange>) {
     let since = Instant::now();
     let _permit = tokio::time::timeout(FINAL_SYNC_PERMIT_TIMEOUT, locks.final_syncs().acquire()).await;
     let writer = SyncWriter::Stop(gate.clone());
@@ -232,13 +331,14 @@ pub async fn final_sync(
     };
     let mirrors = std::slice::from_ref(mirror);
     let was_surveyed = locks.source_groups.is_needed();
-    let mut left = final_rounds(&context, mirrors, settings, since).await;
+    let mut risks = Vec::new();
+    let mut left = final_rounds(&context, mirrors, settings, since, &mut risks).await;
     // A node that has just taken over learns the size of the cluster only from this attempt.
     if !left.is_empty() && !was_surveyed && locks.source_groups.is_needed() {
-        left = final_rounds(&context, mirrors, settings, since).await;
+        left = final_rounds(&context, mirrors, settings, since, &mut risks).await;
     }
     left.extend(final_sweeps(&context, mirrors, since).await);
-    left
+    (left, risks)
 }
 
 async fn final_rounds(
@@ -246,6 +346,7 @@ async fn final_rounds(
     mirrors: &[Arc<MirrorTopic>],
     settings: &OffsetSettings,
     since: Instant,
+    risks: &mut Vec<RiskChange>,
 ) -> Vec<String> {
     let (survey, source) = (&context.locks.source_groups, (Side::Source, context.clusters.group_source()));
     let topics = || context.topics(|mirror| &mirror.source_topic);
@@ -254,8 +355,10 @@ async fn final_rounds(
     let attempts = async {
         loop {
             let RoundOutcome { found, .. } = round(context, mirrors, settings, &mut cache, false).await;
-            let is_done = found.errors.values().all(TaskError::is_group_in_use);
-            left = Some(found.bounded(REPORTED_MAX).errors);
+            let is_done = found.is_complete();
+            risks.retain(|earlier| found.risks.iter().all(|change| change.kind != earlier.kind));
+            risks.extend(found.risks);
+            left = Some(found.report.bounded(REPORTED_MAX).errors);
             if is_done {
                 return;
             }

@@ -4,6 +4,7 @@
 //! [`Author`] of each position, and only Lockstep's own positions are rewound under `no-rewind`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{GroupOffset, GroupOffsets};
@@ -17,6 +18,8 @@ pub enum OffsetSyncPolicy {
     NoRewind,
     /// Always overwrites the destination offset with the source's.
     Source,
+    /// Works like `NoRewind`, and also keeps another client's commit that is behind the source.
+    KeepDestination,
 }
 
 /// The client that committed a position at the destination.
@@ -25,6 +28,10 @@ pub enum Author {
     Lockstep,
     /// A consumer or a tool at the destination.
     Other,
+    /// Another client, probably before the topic became a mirror, as after a reversal.
+    BeforeMirror,
+    /// Another client, and the source has received the position too.
+    SyncedBack,
     Unknown,
 }
 
@@ -96,6 +103,10 @@ pub struct CommitPlan {
     /// The commits that only renew a position which is not known to be Lockstep's. Renewing does not change that.
     pub unclaimed: BTreeSet<TopicPartition>,
     pub kept: Vec<KeptOffset>,
+    /// The commits of other clients that the policy keeps behind the source.
+    pub behind: Vec<KeptOffset>,
+    /// The mirror topics with a partition in which the group has no position yet.
+    pub missing: BTreeSet<Arc<str>>,
 }
 
 /// Plans the commits of one group. `author` is called once for each target that has a position at the destination.
@@ -108,6 +119,7 @@ pub fn plan(
     let mut plan = CommitPlan::default();
     for (mirror, target) in targets {
         let Some(found) = at_destination.get(mirror) else {
+            plan.missing.insert(mirror.topic.clone());
             plan.commits.insert(mirror.clone(), target.clone());
             continue;
         };
@@ -120,7 +132,14 @@ pub fn plan(
             if rules.renews && author == Author::Unknown {
                 plan.unclaimed.insert(mirror.clone());
             }
-            rules.renews && author != Author::Other
+            rules.renews && matches!(author, Author::Lockstep | Author::Unknown)
+        } else if found.offset < target.offset
+            && author == Author::Other
+            && rules.policy == OffsetSyncPolicy::KeepDestination
+        {
+            let (partition, offset) = (mirror.clone(), found.offset);
+            plan.behind.push(KeptOffset { partition, offset, author, is_metadata_only: false });
+            false
         } else if found.offset < target.offset
             || author == Author::Lockstep
             || rules.policy == OffsetSyncPolicy::Source

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use catalog::{MirrorTopic, TopicId};
+use catalog::{Link, MirrorTopic, TopicId};
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{self, GroupOffsets, OffsetQuery};
 use kafka::api::{coordinator, offsets};
@@ -185,26 +185,81 @@ pub fn keep_mirrored(positions: &mut BTreeMap<String, GroupOffsets>, mirrors: &[
 
 /// Looks up the coordinator of each group that is not in `known` yet, and adds it.
 pub async fn find_coordinators(
-    destination: &Client,
+    (side, client): (Side, &Client),
     groups: &[&str],
     known: &mut BTreeMap<String, i32>,
 ) -> Errors {
     let mut errors = Errors::new();
     let unknown: Vec<&str> = groups.iter().copied().filter(|group| !known.contains_key(*group)).collect();
     for chunk in unknown.chunks(COORDINATORS_PER_REQUEST) {
-        match coordinator::find_for_groups(destination, chunk).await {
+        match coordinator::find_for_groups(client, chunk).await {
             Ok(found) => {
                 for (group, coordinator) in found {
                     match coordinator {
                         Ok(broker) => drop(known.insert(group, broker)),
-                        Err(code) => drop(errors.insert(group.into(), group_error(Side::Destination, code))),
+                        Err(code) => drop(errors.insert(group.into(), group_error(side, code))),
                     }
                 }
             }
-            Err(error) => add_general_error(&mut errors, cluster_error(Side::Destination, &error)),
+            Err(error) => add_general_error(&mut errors, cluster_error(side, &error)),
         }
     }
     errors
+}
+
+/// The partitions to read, by group.
+pub type Wanted = BTreeMap<String, BTreeSet<TopicPartition>>;
+
+/// Reads the wanted positions from the groups' coordinators. A group that could not be read is left out. Unlike a
+/// listing, this read fails for a group or topic that Lockstep may not describe.
+pub async fn named_groups(
+    (side, client): (Side, &Client),
+    wanted: &Wanted,
+    coordinators: &mut BTreeMap<String, i32>,
+) -> (BTreeMap<String, GroupOffsets>, Errors) {
+    let names: Vec<&str> = wanted.keys().map(String::as_str).collect();
+    let mut errors = find_coordinators((side, client), &names, coordinators).await;
+    let mut by_coordinator: BTreeMap<i32, Vec<OffsetQuery<'_>>> = BTreeMap::new();
+    for (group, partitions) in wanted {
+        if let Some(coordinator) = coordinators.get(group) {
+            let query = OffsetQuery { group, partitions: Some(partitions.iter().collect()) };
+            by_coordinator.entry(*coordinator).or_default().push(query);
+        }
+    }
+    let mut requests = Vec::new();
+    for (broker, queries) in &by_coordinator {
+        for queries in queries.chunks(GROUPS_PER_REQUEST) {
+            requests.push(async move {
+                let mut found = groups::offsets(&client.control(*broker).await?, queries, false).await?;
+                for query in queries {
+                    found.entry(query.group.to_owned()).or_insert(Err(GROUP_ID_NOT_FOUND));
+                }
+                Ok::<_, Error>(found)
+            });
+        }
+    }
+    let mut found = BTreeMap::new();
+    for response in join_unordered(REQUESTS_MAX, requests).await {
+        let response =
+            response.inspect_err(|error| add_general_error(&mut errors, cluster_error(side, error)));
+        for (group, offsets) in response.unwrap_or_default() {
+            match offsets {
+                Ok(offsets) => drop(found.insert(group, offsets)),
+                Err(GROUP_ID_NOT_FOUND) => drop(found.insert(group, GroupOffsets::new())),
+                Err(code) => drop(errors.insert(group.into(), group_error(side, code))),
+            }
+        }
+    }
+    // After an error a group may have another coordinator.
+    coordinators.retain(|group, _| found.contains_key(group));
+    (found, errors)
+}
+
+/// Returns the source partition of a partition of one of the link's mirrors.
+pub fn original(link: &Link, at: &TopicPartition) -> Option<TopicPartition> {
+    let mirror =
+        link.mirrors.get(&at.topic).filter(|mirror| (at.partition as usize) < mirror.partitions.len())?;
+    Some(TopicPartition { topic: mirror.source_topic.clone(), partition: at.partition })
 }
 
 /// Returns the mirror partitions of the wanted source partitions, with their high watermarks. Failed

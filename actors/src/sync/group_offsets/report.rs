@@ -1,29 +1,27 @@
 //! Compares the committed offsets of a link's groups in both clusters, on request. The comparison commits
 //! nothing, and a sync round may remove a reported difference a moment later.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use catalog::positions::SAVED_FROM_LEVEL;
+use catalog::positions::{SAVED_FROM_LEVEL, SavedPosition};
+use catalog::risks::RiskKind;
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
 use kafka::api::fetch::TopicPartition;
-use kafka::api::groups::{self, GroupOffset, GroupOffsets, OffsetQuery};
+use kafka::api::groups::{GroupOffset, GroupOffsets};
 use kafka::client::{Client, Dial};
-use kafka::{Error, ErrorCode};
 
 use super::ledger::recorded_author;
-use super::plan::{self, Author, CommitPlan, Rules, Targets};
-use super::read::{
-    self, GROUP_ID_NOT_FOUND, GROUPS_PER_REQUEST, REQUESTS_MAX, Side, cluster_error, group_error,
-};
+use super::plan::{self, Author, Rules, Targets};
+use super::read::{self, Side, Wanted};
 use super::scan::GroupScan;
 use super::settings::OffsetSettings;
-use super::{REPORTED_MAX, format_error, share_groups};
+use super::{REPORTED_MAX, format_error, kept, obsolete, opposite, share_groups};
 use crate::clusters::preflight_error::PreflightError;
 use crate::config::client::client_configs;
-use crate::config::link_keys::OFFSET_SYNC_ENABLE;
-use crate::support::concurrency::join_unordered;
-use crate::sync::round_report::{Errors, RoundReport};
+use crate::config::link_keys::{OFFSET_SYNC_BACK_ENABLE, OFFSET_SYNC_ENABLE};
+use crate::status::group_states::GroupStates;
+use crate::sync::round_report::RoundReport;
 
 /// The maximum number of out-of-sync partitions that a report lists.
 const ROWS_MAX: usize = 1_000;
@@ -48,18 +46,44 @@ pub struct OutOfSyncOffset {
     pub group: String,
     pub mirror: TopicPartition,
     /// The source's offset, raised to the mirror's start offset if necessary. The sync commits no further
-    /// than the mirror's end.
-    pub wanted: i64,
+    /// than the mirror's end. `None` if the group has no offset at the source.
+    pub wanted: Option<i64>,
     /// The destination's offset, or `None` if the group has none there.
     pub found: Option<i64>,
-    /// True if the sync keeps the destination's position, because it is not known to be Lockstep's commit.
-    pub is_ahead: bool,
-    /// True if only the mirror's owner can decide whether the position is ahead, because it may be a recent
-    /// commit of that node.
-    pub needs_owner: bool,
+    pub state: OffsetState,
 }
 
-/// Compares every group that the link syncs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum OffsetState {
+    /// The sync keeps the destination's position, because it is not known to be Lockstep's commit.
+    Ahead,
+    /// The policy keeps another client's commit, although the source has passed it.
+    Behind,
+    /// Lockstep committed the position, and the source no longer has one.
+    Obsolete,
+    /// The position is on an opposite link's mirror, and that link does not copy it to the original.
+    NotSyncedBack,
+    /// The destination is to get the source's position.
+    Pending,
+    /// The source is to get the destination's position.
+    PendingBack,
+}
+
+impl OffsetState {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Ahead => "AHEAD",
+            Self::Behind => "BEHIND",
+            Self::Obsolete => "OBSOLETE",
+            Self::NotSyncedBack => "NOT_SYNCED_BACK",
+            Self::Pending => "PENDING",
+            Self::PendingBack => "PENDING_BACK",
+        }
+    }
+}
+
+/// Compares every group that the link syncs. `owners` decides about the positions whose author the catalog does
+/// not show, because they may be recent commits of Lockstep.
 ///
 /// # Errors
 /// Returns an error if a cluster does not respond, or if the link does not sync offsets.
@@ -67,68 +91,160 @@ pub async fn compare(
     dial: Arc<dyn Dial>,
     catalog: &Catalog,
     link: &Link,
+    owners: &GroupStates,
+    now_ms: i64,
 ) -> Result<OffsetReport, PreflightError> {
     let settings = settings(link)?;
     let (source, destination) = clients(dial, catalog, link)?;
     let mirrors = mirrors(link);
     let verified = read::verify_topics(&source, &destination, &mirrors).await;
-    let (at_source, _, mirrors, errors) = verified.map_err(|error| PreflightError::Unreachable {
-        cluster: format!("source or destination of link '{}'", link.name),
-        message: error.message,
-    })?;
+    let (source_brokers, brokers, mirrors, errors) =
+        verified.map_err(|error| unreachable(link, error.message))?;
     let mut found = RoundReport { errors, ..RoundReport::default() };
-    let is_selected = |group: &str| settings.filters.includes(group);
-    let topics = mirrors.iter().map(|mirror| mirror.source_topic.clone()).collect();
-    let groups = GroupScan::default().read(Side::Source, (&source, &at_source), is_selected, topics).await;
-    found.add(groups.errors);
-    let positions = groups.positions;
+    let source_topics = mirrors.iter().map(|mirror| mirror.source_topic.clone()).collect();
+    let topics = mirrors.iter().map(|mirror| mirror.name.clone()).collect();
+    let [mut source_scan, mut scan, mut opposite_scan] = <[GroupScan; 3]>::default();
+    let (groups, listed, opposite) = tokio::join!(
+        source_scan.read(
+            Side::Source,
+            (&source, &source_brokers),
+            |id| settings.filters.includes(id),
+            source_topics
+        ),
+        scan.read(Side::Destination, (&destination, &brokers), |id| settings.at_source(id).is_some(), topics),
+        opposite::compare((&source, &destination), catalog, (link, &settings), &mut opposite_scan),
+    );
     let by_source = by_source(&mirrors);
-    let wanted = positions
-        .iter()
-        .map(|(group, offsets)| (settings.at_destination(group), source_targets(offsets, &by_source)));
-    let (current, errors) = read_destination(&destination, wanted.collect()).await;
-    found.add(errors);
-    let mut report = OffsetReport { groups: positions.len(), ..OffsetReport::default() };
-    report.remarks.extend(share_groups::remark(&groups.share_groups));
+    let (mut targets, mut wanted) = (BTreeMap::new(), Wanted::new());
+    for (group, offsets) in &groups.positions {
+        let of_group = source_targets(offsets, &by_source);
+        wanted.insert(settings.at_destination(group), of_group.keys().cloned().collect());
+        targets.insert(settings.at_destination(group), of_group);
+    }
+    // After a failed read, it is not known which positions the source lacks.
+    if groups.errors.is_empty() {
+        for (group, offsets) in listed.positions {
+            wanted.entry(group).or_default().extend(offsets.into_keys());
+        }
+    }
+    let (current, errors) =
+        read::named_groups((Side::Destination, &destination), &wanted, &mut BTreeMap::new()).await;
     let rules =
         Rules { policy: settings.policy, renews: false, keeps_marks: catalog.level() < SAVED_FROM_LEVEL };
-    let is_synced = |topic: &str| link.mirrors.get(topic).is_some_and(|mirror| link.is_mirroring(mirror));
-    for (group, targets, there) in current {
-        let plan = plan::plan(&targets, &there, rules, |at, found| {
-            recorded_author(found, catalog.saved_position(&link.key(&at.topic), &group, at.partition))
-        });
-        report.add(&group, &targets, &there, &plan, is_synced);
+    let comparison = Comparison { link, rules, syncs_back: settings.syncs_back, owners, now_ms };
+    let mut differences = Differences::default();
+    for (group, current) in &current {
+        let record = |at: &TopicPartition| catalog.saved_position(&link.key(&at.topic), group, at.partition);
+        comparison.add(group, &targets.remove(group).unwrap_or_default(), current, record, &mut differences);
     }
-    report.out_of_sync.sort_by(|a, b| (&a.group, &a.mirror).cmp(&(&b.group, &b.mirror)));
-    report.more = report.out_of_sync.len().saturating_sub(ROWS_MAX);
-    report.out_of_sync.truncate(ROWS_MAX);
-    report.errors = found.bounded(REPORTED_MAX).errors.into_iter().map(format_error).collect();
-    Ok(report)
+    let remarks = [
+        share_groups::remark(&groups.share_groups),
+        moved_remark(&mirrors),
+        opposite.remark(),
+        kept::quoted(&differences.abandoned).map(obsolete::abandoned_remark),
+        kept::quoted(&differences.only_at_destination).map(|groups| {
+            format!(
+                "some offsets of {groups} exist only at the destination, so they were not compared; \
+                 {OFFSET_SYNC_BACK_ENABLE} copies clients' commits to the source"
+            )
+        }),
+        // The sync itself does not need a destination that lists its groups.
+        listed.errors.into_iter().next().map(|error| {
+            format!("not all offsets that only the destination has were checked: {}", format_error(error))
+        }),
+    ];
+    [groups.errors, errors, opposite.errors].into_iter().for_each(|errors| found.add(errors));
+    let mut rows = differences.rows;
+    rows.extend(opposite.rows);
+    rows.sort_by(|a, b| (&a.group, &a.mirror).cmp(&(&b.group, &b.mirror)));
+    let more = rows.len().saturating_sub(ROWS_MAX);
+    rows.truncate(ROWS_MAX);
+    Ok(OffsetReport {
+        groups: groups.positions.len(),
+        out_of_sync: rows,
+        more,
+        errors: found.bounded(REPORTED_MAX).errors.into_iter().map(format_error).collect(),
+        remarks: remarks.into_iter().flatten().collect(),
+    })
 }
 
-impl OffsetReport {
+fn moved_remark(mirrors: &[&Arc<MirrorTopic>]) -> Option<String> {
+    let risks = mirrors.iter().filter_map(|mirror| mirror.risks.get(&RiskKind::GroupMovedForward));
+    let groups: BTreeSet<_> = risks.flat_map(|risk| &risk.observed.groups.first).collect();
+    kept::quoted(groups).map(|groups| {
+        format!(
+            "the sync has moved {groups} forward over another client's commits, so consumers may skip records"
+        )
+    })
+}
+
+struct Comparison<'a> {
+    link: &'a Link,
+    rules: Rules,
+    syncs_back: bool,
+    owners: &'a GroupStates,
+    now_ms: i64,
+}
+
+#[derive(Default)]
+struct Differences {
+    rows: Vec<OutOfSyncOffset>,
+    abandoned: BTreeSet<String>,
+    only_at_destination: BTreeSet<String>,
+}
+
+impl Comparison<'_> {
     fn add(
-        &mut self,
+        &self,
         group: &str,
         targets: &Targets,
         current: &GroupOffsets,
-        plan: &CommitPlan,
-        is_synced: impl Fn(&str) -> bool,
+        record: impl Fn(&TopicPartition) -> Option<SavedPosition>,
+        differences: &mut Differences,
     ) {
-        let row = |mirror: &TopicPartition, is_ahead| OutOfSyncOffset {
-            group: group.to_owned(),
-            mirror: mirror.clone(),
-            wanted: targets[mirror].offset,
-            found: current.get(mirror).map(|found| found.offset),
-            is_ahead,
-            needs_owner: false,
+        let Self { link, owners, .. } = *self;
+        let mut add = |mirror: &TopicPartition, state| {
+            let (wanted, found) =
+                (targets.get(mirror).map(|at| at.offset), current.get(mirror).map(|at| at.offset));
+            let (group, mirror) = (group.to_owned(), mirror.clone());
+            differences.rows.push(OutOfSyncOffset { group, mirror, wanted, found, state });
         };
-        self.out_of_sync.extend(plan.commits.keys().map(|mirror| row(mirror, false)));
-        self.out_of_sync.extend(plan.kept.iter().map(|kept| OutOfSyncOffset {
-            needs_owner: kept.author == Author::Unknown && is_synced(&kept.partition.topic),
-            ..row(&kept.partition, true)
-        }));
+        let plan = plan::plan(targets, current, self.rules, |at, found| recorded_author(found, record(at)));
+        for at in plan.commits.keys() {
+            let is_kept = current.get(at).is_some_and(|found| {
+                owners.behind.contains(group) && recorded_author(found, record(at)) == Author::Unknown
+            });
+            add(at, if is_kept { OffsetState::Behind } else { OffsetState::Pending });
+        }
+        plan.behind.iter().for_each(|kept| add(&kept.partition, OffsetState::Behind));
+        for kept in &plan.kept {
+            let is_synced = link.mirrors.get(&kept.partition.topic).is_some_and(|m| link.is_mirroring(m));
+            let state = match kept.author {
+                _ if !is_synced || owners.is_ahead(group) => OffsetState::Ahead,
+                Author::Other | Author::Unknown if self.syncs_back => OffsetState::PendingBack,
+                Author::Unknown => OffsetState::Pending,
+                _ => OffsetState::Ahead,
+            };
+            add(&kept.partition, state);
+        }
+        for (at, found) in current.iter().filter(|(at, _)| !targets.contains_key(*at)) {
+            match recorded_author(found, record(at)) {
+                Author::Lockstep
+                    if plan::is_marked(found) || obsolete::is_abandoned(found, record(at), self.now_ms) =>
+                {
+                    differences.abandoned.insert(group.to_owned());
+                }
+                Author::Lockstep => add(at, OffsetState::Obsolete),
+                Author::Unknown if owners.obsolete.contains(group) => add(at, OffsetState::Obsolete),
+                Author::Other | Author::Unknown if self.syncs_back => add(at, OffsetState::PendingBack),
+                _ => drop(differences.only_at_destination.insert(group.to_owned())),
+            }
+        }
     }
+}
+
+pub(super) fn unreachable(link: &Link, message: String) -> PreflightError {
+    PreflightError::Unreachable { cluster: format!("source or destination of link '{}'", link.name), message }
 }
 
 pub(super) fn settings(link: &Link) -> Result<OffsetSettings, PreflightError> {
@@ -182,68 +298,6 @@ fn source_targets(offsets: &GroupOffsets, mirrors: &BySource<'_>) -> Targets {
     offsets.iter().flat_map(of).collect()
 }
 
-type DestinationOffsets = Vec<(String, Targets, GroupOffsets)>;
-
-/// Reads each group's destination offsets for the partitions in its targets.
-async fn read_destination(
-    client: &Client,
-    targets: BTreeMap<String, Targets>,
-) -> (DestinationOffsets, Errors) {
-    let names: Vec<&str> = targets.keys().map(String::as_str).collect();
-    let mut coordinators = BTreeMap::new();
-    let mut found = RoundReport {
-        errors: read::find_coordinators(client, &names, &mut coordinators).await,
-        ..RoundReport::default()
-    };
-    let mut by_coordinator: BTreeMap<i32, Vec<(String, Targets)>> = BTreeMap::new();
-    for (group, targets) in targets {
-        if let Some(coordinator) = coordinators.get(&group) {
-            by_coordinator.entry(*coordinator).or_default().push((group, targets));
-        }
-    }
-    let requests = by_coordinator.into_iter().flat_map(|(coordinator, groups)| {
-        let chunks: Vec<_> = groups.chunks(GROUPS_PER_REQUEST).map(<[_]>::to_vec).collect();
-        chunks.into_iter().map(move |chunk| positions(client.clone(), coordinator, chunk))
-    });
-    let mut current = DestinationOffsets::new();
-    for response in join_unordered(REQUESTS_MAX, requests.collect()).await {
-        let groups = match response {
-            Ok(groups) => groups,
-            Err(error) => {
-                found.add_general_error(cluster_error(Side::Destination, &error));
-                continue;
-            }
-        };
-        for (group, targets, offsets) in groups {
-            match offsets {
-                Ok(offsets) => current.push((group, targets, offsets)),
-                Err(GROUP_ID_NOT_FOUND) => current.push((group, targets, GroupOffsets::new())),
-                Err(code) => drop(found.errors.insert(group.into(), group_error(Side::Destination, code))),
-            }
-        }
-    }
-    (current, found.errors)
-}
-
-type FetchedOffsets = Vec<(String, Targets, Result<GroupOffsets, ErrorCode>)>;
-
-async fn positions(
-    client: Client,
-    coordinator: i32,
-    groups: Vec<(String, Targets)>,
-) -> Result<FetchedOffsets, Error> {
-    let queries = groups
-        .iter()
-        .map(|(group, targets)| OffsetQuery { group, partitions: Some(targets.keys().collect()) });
-    let questions: Vec<OffsetQuery<'_>> = queries.collect();
-    let mut found = groups::offsets(&client.control(coordinator).await?, &questions, false).await?;
-    let results = groups.into_iter().map(|(group, targets)| {
-        let offsets = found.remove(&group).unwrap_or(Err(GROUP_ID_NOT_FOUND));
-        (group, targets, offsets)
-    });
-    Ok(results.collect())
-}
-
 #[cfg(test)]
 mod tests {
     use catalog::Prefix;
@@ -268,29 +322,47 @@ mod tests {
         );
     }
 
+    fn at(partition: i32) -> TopicPartition {
+        TopicPartition { topic: "orders".into(), partition }
+    }
+
     #[test]
     fn an_out_of_sync_partition_is_reported_with_both_offsets() {
-        let at = |partition| TopicPartition { topic: "orders".into(), partition };
-        let offset = GroupOffset::new;
+        use OffsetState::{Ahead, Pending};
+        let (offset, link) = (GroupOffset::new, fixture::link(&[("orders", vec![])]));
         let targets: Targets = (0..).zip([40, 50, 60, 70]).map(|(p, to)| (at(p), offset(to, ""))).collect();
         let current =
             [(at(0), offset(40, "")), (at(1), offset(90, "")), (at(2), offset(61, LEGACY_MARK))].into();
-        let rows = |policy| {
-            let mut report = OffsetReport::default();
-            let rules = Rules { policy, renews: false, keeps_marks: false };
-            let plan = plan::plan(&targets, &current, rules, |_, found| recorded_author(found, None));
-            report.add("app", &targets, &current, &plan, |_| true);
-            assert!(report.out_of_sync.iter().all(|row| row.needs_owner == row.is_ahead));
-            let row = |row: &OutOfSyncOffset| (row.mirror.partition, row.wanted, row.found, row.is_ahead);
-            report.out_of_sync.iter().map(row).collect::<Vec<_>>()
+        let rows = |policy, ahead: &str| {
+            let owners = GroupStates { ahead: [ahead.to_owned()].into(), ..GroupStates::default() };
+            let (rules, mut found) =
+                (Rules { policy, renews: false, keeps_marks: false }, Differences::default());
+            let comparison = Comparison { link: &link, rules, syncs_back: false, owners: &owners, now_ms: 0 };
+            comparison.add("app", &targets, &current, |_| None, &mut found);
+            found.rows.iter().map(|row| (row.wanted, row.found, row.state)).collect::<Vec<_>>()
         };
-        assert_eq!(
-            rows(OffsetSyncPolicy::NoRewind),
-            [(2, 60, Some(61), false), (3, 70, None, false), (1, 50, Some(90), true)]
-        );
-        assert_eq!(
-            rows(OffsetSyncPolicy::Source),
-            [(1, 50, Some(90), false), (2, 60, Some(61), false), (3, 70, None, false)]
-        );
+        let (marked, missing) = ((Some(60), Some(61), Pending), (Some(70), None, Pending));
+        let unknown = |state| (Some(50), Some(90), state);
+        assert_eq!(rows(OffsetSyncPolicy::NoRewind, "app"), [marked, missing, unknown(Ahead)]);
+        assert_eq!(rows(OffsetSyncPolicy::NoRewind, "other"), [marked, missing, unknown(Pending)]);
+        assert_eq!(rows(OffsetSyncPolicy::Source, "app"), [unknown(Pending), marked, missing]);
+    }
+
+    #[test]
+    fn a_position_that_the_source_lacks_differs_only_if_lockstep_synced_it_recently() {
+        let (link, owners) = (fixture::link(&[("orders", vec![])]), GroupStates::default());
+        let rules = Rules { policy: OffsetSyncPolicy::NoRewind, renews: false, keeps_marks: false };
+        let now_ms = 7 * 24 * 3_600_000;
+        let comparison = Comparison { link: &link, rules, syncs_back: false, owners: &owners, now_ms };
+        let (current, mut found) = ([(at(0), GroupOffset::new(900, ""))].into(), Differences::default());
+        for (group, saved_at_ms) in [("deleted", Some(now_ms)), ("expired", Some(0)), ("local", None)] {
+            let fingerprint = catalog::positions::Fingerprint::new(900, "");
+            let record = saved_at_ms.map(|saved_at_ms| SavedPosition { fingerprint, saved_at_ms });
+            comparison.add(group, &Targets::new(), &current, |_| record, &mut found);
+        }
+        let rows: Vec<_> = found.rows.iter().map(|row| (row.group.as_str(), row.state)).collect();
+        assert_eq!(rows, [("deleted", OffsetState::Obsolete)]);
+        assert_eq!(Vec::from_iter(found.abandoned), ["expired"]);
+        assert_eq!(Vec::from_iter(found.only_at_destination), ["local"]);
     }
 }

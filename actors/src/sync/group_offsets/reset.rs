@@ -1,26 +1,32 @@
-//! `link sync-offsets --reset`: makes a group that is ahead at the destination follow the source again (ADR 9).
+//! `link sync-offsets --reset`: makes a group at the destination follow the source again (ADR 9).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use catalog::positions::{PositionUpdate, SAVED_FROM_LEVEL};
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
 use kafka::api::coordinator;
 use kafka::api::fetch::TopicPartition;
-use kafka::api::groups::{self, GroupOffsets, OffsetQuery};
+use kafka::api::groups::{self, GroupOffset, GroupOffsets, OffsetQuery};
 use kafka::client::{Client, Dial};
 use kafka::{Connection, Error, ErrorCode};
 
 use super::commit::IN_USE;
-use super::ledger::fingerprint;
-use super::plan::{self, Targets};
-use super::read::{self, GROUP_ID_NOT_FOUND};
-use super::report::{clients, mirrors, settings};
+use super::ledger::{fingerprint, recorded_author};
+use super::plan::{self, Author, Targets};
+use super::read::{self, GROUP_ID_NOT_FOUND, Side, Wanted};
+use super::report::{clients, mirrors, settings, unreachable};
 use crate::clusters::log::topic_partition;
 use crate::clusters::preflight_error::PreflightError;
 use crate::config::link_keys::OFFSET_GROUP_FILTERS;
 
+/// The offset that brokers return for a partition without a commit. Committing it removes a position, and needs
+/// neither the DELETE permission nor a broker with OffsetDelete.
+pub const NO_OFFSET: i64 = -1;
+
 /// Returns the group's positions in the link's mirrors. Once the caller has saved them in the catalog, they
-/// count as Lockstep's own, and the owners of the mirrors rewind them.
+/// count as Lockstep's own, and the owners of the mirrors rewind them. A position that the source does not have is
+/// removed, unless it is known to be another client's.
 ///
 /// The catalog cannot hold positions before all nodes are upgraded. Until then this function commits the
 /// source's positions itself and returns none.
@@ -51,11 +57,9 @@ pub async fn reset(
     if catalog.level() < SAVED_FROM_LEVEL {
         // No gate guards this commit, so it leaves out mirrors that are about to stop.
         mirrors.retain(|mirror| link.is_mirroring(mirror) && mirror.status != MirrorStatus::PendingStopped);
-        let mut targets =
-            targets(&source, &destination, &mirrors, source_group).await.map_err(|message| {
-                let cluster = format!("source or destination of link '{}'", link.name);
-                PreflightError::Unreachable { cluster, message }
-            })?;
+        let mut targets = targets(&source, &destination, &mirrors, source_group)
+            .await
+            .map_err(|message| unreachable(link, message))?;
         let requested = Some(targets.keys().collect());
         let (connection, current) = fetch(&destination, group, requested).await.map_err(failed)?;
         // The owners move the positions that are missing or behind.
@@ -70,9 +74,18 @@ pub async fn reset(
     let partitions: Vec<TopicPartition> = mirrors.iter().flat_map(partitions).collect();
     let original = Some(partitions.iter().collect());
     let (connection, mut there) = fetch(&destination, group, original).await.map_err(failed)?;
+    let absent = absent_at_source((&source, &destination), link, &mirrors, source_group, &there).await;
+    let mut commits = GroupOffsets::new();
+    for at in absent.map_err(|message| unreachable(link, message))? {
+        let record = catalog.saved_position(&link.key(&at.topic), group, at.partition);
+        if there.remove(&at).is_some_and(|found| recorded_author(&found, record) != Author::Other) {
+            commits.insert(at, GroupOffset::new(NO_OFFSET, ""));
+        }
+    }
     there.retain(|_, position| !plan::is_marked(position));
-    // This commit moves no offset. It fails if the group has members, and it clears the consumers' leader epochs.
-    groups::commit(&connection, group, &there, None).await.map_err(failed)?;
+    // The other offsets do not move, but lose the consumers' leader epochs. The commit fails if the group has members.
+    commits.extend(there.clone());
+    groups::commit(&connection, group, &commits, None).await.map_err(failed)?;
     let updates = there.iter().filter_map(|(at, position)| {
         Some(PositionUpdate {
             topic: at.topic.clone(),
@@ -84,6 +97,31 @@ pub async fn reset(
         })
     });
     Ok(updates.collect())
+}
+
+/// Returns the partitions of `positions` in which the group certainly has no position at the source.
+async fn absent_at_source(
+    (source, destination): (&Client, &Client),
+    link: &Link,
+    mirrors: &[Arc<MirrorTopic>],
+    group: &str,
+    positions: &GroupOffsets,
+) -> Result<Vec<TopicPartition>, String> {
+    let originals = positions.keys().filter_map(|at| read::original(link, at)).collect();
+    let wanted = Wanted::from([(group.to_owned(), originals)]);
+    let (mut found, errors) = read::named_groups((Side::Source, source), &wanted, &mut BTreeMap::new()).await;
+    let Some(at_source) = found.remove(group) else {
+        let causes: Vec<String> = errors.into_values().map(|error| error.message).collect();
+        return Err(format!("cannot read group '{group}', so nothing was reset: {}", causes.join("; ")));
+    };
+    // The offsets of a deleted source topic went with it, and its mirror may be the only copy.
+    let (.., changed) =
+        read::verify_topics(source, destination, mirrors).await.map_err(|error| error.message)?;
+    let is_absent = |at: &&TopicPartition| {
+        !changed.contains_key(&at.topic)
+            && read::original(link, at).is_some_and(|at| !at_source.contains_key(&at))
+    };
+    Ok(positions.keys().filter(is_absent).cloned().collect())
 }
 
 /// Returns the group's positions at the source, clamped to the mirrors.

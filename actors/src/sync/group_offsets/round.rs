@@ -8,18 +8,19 @@ use catalog::MirrorTopic;
 use tokio::time::Instant;
 
 use super::cache::GroupCache;
-use super::commit::{self, GroupCommitError, GroupJob, GroupWork, MakeGate};
-use super::plan::{self, Rules, Targets};
+use super::commit::{self, GroupCommitError, GroupJob, GroupWork};
+use super::findings::Findings;
+use super::plan::{self, Author, OffsetSyncPolicy, Rules, Targets};
 use super::read::{self, Side};
 use super::settings::OffsetSettings;
-use super::{OffsetSyncContext, kept, share_groups};
+use super::{OffsetSyncContext, share_groups};
 use crate::config::link_keys;
 use crate::status::registry::TaskError;
 use crate::sync::round_report::RoundReport;
 use crate::sync::{SyncWriter, filters};
 
 pub struct RoundOutcome {
-    pub found: RoundReport,
+    pub found: Findings,
     /// An error that kept a group from being synced, which makes promotions wait. Errors of a single topic
     /// are excluded, because that topic's own promotion detects them and other promotions need not wait.
     pub blocker: Option<String>,
@@ -37,8 +38,9 @@ pub async fn round(
     context.locks.commit_ledger().open(mirrors);
     let mut found = all_groups(context, mirrors, settings, cache, keeps_marks, &mut topic_errors).await;
     // Without filters, no group is meant to be synced.
-    let blocker = promotion_blocker(&found).filter(|_| !settings.filters.is_empty());
-    found.add(topic_errors.errors);
+    let blocker = promotion_blocker(&found.report).filter(|_| !settings.filters.is_empty());
+    found.report.add(topic_errors.errors);
+    found.add_moves(context, mirrors, settings.policy == OffsetSyncPolicy::Source);
     RoundOutcome { found, blocker }
 }
 
@@ -56,16 +58,16 @@ async fn all_groups(
     cache: &mut GroupCache,
     keeps_marks: bool,
     topic_errors: &mut RoundReport,
-) -> RoundReport {
+) -> Findings {
     let clusters = &context.clusters;
-    let mut found = RoundReport::default();
+    let mut found = Findings::default();
     if settings.filters.is_empty() {
         let message = format!(
             "no group filter is configured: set {} to, for example, {}",
             link_keys::OFFSET_GROUP_FILTERS,
             filters::EVERY_GROUP
         );
-        found.errors.insert("".into(), TaskError::misconfiguration(message));
+        found.report.errors.insert("".into(), TaskError::misconfiguration(message));
         return found;
     }
     if mirrors.is_empty() {
@@ -86,14 +88,15 @@ async fn all_groups(
     let (at_source, (_, destination, mirrors, errors)) = match read.await {
         Ok(read) => read,
         Err(error) => {
-            found.errors.insert("".into(), error);
+            found.report.errors.insert("".into(), error);
             return found;
         }
     };
     // A fenced broker may still respond as the coordinator.
     cache.coordinators.retain(|_, broker| destination.brokers.contains_key(broker));
     topic_errors.add(errors);
-    found.add(at_source.errors);
+    let is_source_read = at_source.is_complete && at_source.errors.is_empty();
+    found.report.add(at_source.errors);
     let mut positions = at_source.positions;
     read::keep_mirrored(&mut positions, &mirrors);
     let positions: BTreeMap<_, _> =
@@ -109,14 +112,14 @@ async fn all_groups(
         context.locks.source_groups.note_size(&cache.scan);
         let remark = share_groups::remark(&at_source.share_groups);
         context.locks.share_group_remark.lock().clone_from(&remark);
-        found.remarks.extend(remark.map(|remark| ("".into(), remark)));
+        found.report.remarks.extend(remark.map(|remark| ("".into(), remark)));
         let is_listed =
             |group: &str| at_source.listed.contains(group) || at_source.share_groups.contains(group);
         // Brokers silently omit the groups that Lockstep may not describe.
         for group in settings.filters.literal_names().filter(|group| !is_listed(group)) {
             let remark = "is not listed by the source: either it does not exist yet, or Lockstep needs DESCRIBE on \
                  it there";
-            found.remarks.insert(group.into(), remark.into());
+            found.report.remarks.insert(group.into(), remark.into());
         }
     }
     let wanted = positions.values().flat_map(|offsets| offsets.keys()).collect();
@@ -133,16 +136,13 @@ async fn all_groups(
         }
     }
     let round = Round { context, settings, now };
-    round.sync_groups(groups, cache, &mut found).await;
-    for (group, known) in cache.groups.iter().filter(|(group, _)| positions.contains_key(*group)) {
-        if let Some(remark) = kept::remark(&known.kept) {
-            found.remarks.insert(group.as_str().into(), remark);
-        }
-        if known.in_use_at.is_some() {
-            let message = "has members at the destination, so its offsets are not synced: stop those consumers, or \
-                 exclude the group to let it continue from its current offsets";
-            found.errors.insert(group.as_str().into(), TaskError::group_in_use(message.into()));
-        }
+    round.sync_groups(groups, cache, &mut found.report).await;
+    let checked: Vec<_> =
+        mirrors.iter().copied().filter(|m| !topic_errors.errors.contains_key(&m.name)).collect();
+    found.add_groups(cache.groups.iter().filter(|(group, _)| positions.contains_key(*group)), &checked);
+    if is_source_read {
+        cache.obsolete.update(context, settings, &mirrors, &positions).await;
+        found.add_obsolete(&cache.obsolete, &mirrors);
     }
     found
 }
@@ -166,12 +166,21 @@ impl Round<'_> {
         });
         let wanted: Vec<GroupJob> = wanted.collect();
         let (results, errors) =
-            commit::run_all(self.context, self.gate(), wanted, &mut cache.coordinators).await;
+            commit::run_all(self.context, self.context.gate(self.settings), wanted, &mut cache.coordinators)
+                .await;
         found.add(errors);
         for result in results {
             let Some((targets, _)) = groups.remove(&result.group) else { continue };
             let cached = cache.groups.entry(result.group.clone()).or_default();
-            cached.kept = result.kept;
+            if let Some(mut plan) = result.plan {
+                // A client's commit is ahead only until the next round has synced it back.
+                plan.kept.retain(|kept| {
+                    !self.settings.syncs_back || kept.author != Author::Other || kept.is_metadata_only
+                });
+                (cached.kept, cached.behind) = (plan.kept, plan.behind);
+                let is_in_use = matches!(result.outcome, Err(GroupCommitError::InUse));
+                cached.missing = if is_in_use { plan.missing } else { Default::default() };
+            }
             match result.outcome {
                 Ok(()) => {
                     cached.mark_in_sync(targets, self.now);
@@ -190,19 +199,6 @@ impl Round<'_> {
                 }
             }
         }
-    }
-
-    /// Returns a factory for gates that also close when the settings change. A group that was just excluded
-    /// belongs to its consumers at the destination.
-    fn gate(&self) -> MakeGate {
-        let (OffsetSyncContext { clusters, writer, .. }, settings) =
-            (self.context.clone(), self.settings.clone());
-        Arc::new(move |mirrors| {
-            let settings = settings.clone();
-            let is_wanted =
-                move |link: &catalog::Link| OffsetSettings::of(&link.configs).as_ref() == Some(&settings);
-            writer.gate(&clusters, mirrors, is_wanted)
-        })
     }
 }
 

@@ -10,11 +10,17 @@ use super::plan::OffsetSyncPolicy;
 use crate::config::link_keys;
 use crate::sync::filters::Filters;
 
+/// The first command level at which every node knows [`KEEP_DESTINATION`] and can sync offsets back.
+pub const OTHER_CLIENTS_FROM_LEVEL: u32 = 19;
+/// The policy that leaves the destination's own commits alone.
+pub const KEEP_DESTINATION: &str = "keep-destination";
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OffsetSettings {
     pub interval: Duration,
     pub filters: Filters,
     pub policy: OffsetSyncPolicy,
+    pub syncs_back: bool,
     /// The prefix of group ids at the destination. The filters match the ids at the source.
     prefix: String,
 }
@@ -30,8 +36,10 @@ impl OffsetSettings {
                 .unwrap_or_default(),
             policy: match link_keys::OFFSET_SYNC_POLICY.keyword(configs) {
                 "source" => OffsetSyncPolicy::Source,
+                KEEP_DESTINATION => OffsetSyncPolicy::KeepDestination,
                 _ => OffsetSyncPolicy::NoRewind,
             },
+            syncs_back: link_keys::OFFSET_SYNC_BACK_ENABLE.is_enabled(configs),
             prefix: Link::group_prefix(configs).to_owned(),
         })
     }
@@ -70,7 +78,7 @@ mod tests {
                 .iter()
                 .map(|policy| of(*policy).policy)
                 .collect::<Vec<_>>(),
-            [OffsetSyncPolicy::NoRewind, OffsetSyncPolicy::Source]
+            [OffsetSyncPolicy::NoRewind, OffsetSyncPolicy::Source, OffsetSyncPolicy::KeepDestination]
         );
         assert_eq!(of("Source").policy, OffsetSyncPolicy::Source);
         assert_eq!(of("source").interval, Duration::from_secs(1));

@@ -271,7 +271,7 @@ async fn read_groups(
 /// Commits the offsets, and returns the error of each group that did not get them.
 async fn commit(destination: &Client, commits: &Groups, gate: &Gate) -> Errors {
     let (ids, mut brokers): (Vec<&str>, _) = (commits.keys().map(String::as_str).collect(), BTreeMap::new());
-    let lookup_errors = read::find_coordinators(destination, &ids, &mut brokers).await;
+    let lookup_errors = read::find_coordinators((Side::Destination, destination), &ids, &mut brokers).await;
     let mut requests = Vec::new();
     for (group, offsets) in commits {
         let (broker, lookup_error) =

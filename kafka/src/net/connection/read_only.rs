@@ -11,10 +11,12 @@ use crate::config::{ConfigError, RELAY_KEY};
 use crate::error::Error;
 
 /// The list names reads, so that a request that is added later is refused until someone has considered it.
-const READS: [ApiKey; 14] = [
+const READS: [ApiKey; 17] = [
     ApiKey::ApiVersions,
+    ApiKey::ConsumerGroupDescribe,
     ApiKey::DescribeAcls,
     ApiKey::DescribeConfigs,
+    ApiKey::DescribeGroups,
     ApiKey::DescribeLogDirs,
     ApiKey::DescribeProducers,
     ApiKey::Fetch,
@@ -26,6 +28,7 @@ const READS: [ApiKey; 14] = [
     ApiKey::OffsetForLeaderEpoch,
     ApiKey::SaslAuthenticate,
     ApiKey::SaslHandshake,
+    ApiKey::ShareGroupDescribe,
 ];
 
 impl Connection {

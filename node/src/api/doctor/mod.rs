@@ -135,7 +135,8 @@ async fn ask_clusters(
     };
     let offsets = async {
         if reaches_both && syncs_groups {
-            facts.offsets = Some(within(deadline, api.preflight.compare_group_offsets(catalog, link)).await);
+            let report = super::routes::group_offsets::compare(api, catalog, link);
+            facts.offsets = Some(within(deadline, report).await);
         }
     };
     let acls = async {

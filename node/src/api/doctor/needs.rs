@@ -116,8 +116,12 @@ pub fn at_source(scope: &Scope<'_>, groups: &[String]) -> Needs {
     for (topic, severity) in mirrored.chain(future_topics(scope, "")) {
         add(&mut needs, &topic, &[Read, Describe, DescribeConfigs], severity, MIRROR);
     }
+    let syncs_back = OffsetSettings::of(&scope.link.configs).is_some_and(|settings| settings.syncs_back);
     for (group, severity) in synced_groups(scope.link, groups, "") {
         add(&mut needs, &group, &[Describe], severity, SYNC_OFFSETS);
+        if syncs_back {
+            add(&mut needs, &group, &[Read], severity, "sync consumer offsets back");
+        }
     }
     if AclSettings::of(&scope.link.configs).is_some() {
         add(&mut needs, &Resource::cluster(), &[Describe], Error, SYNC_ACLS);

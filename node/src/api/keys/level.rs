@@ -2,9 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use actors::config::link_keys::{AUTO_CREATE_FILTERS, OFFSET_GROUP_FILTERS, REPLICATION_FACTOR};
+use actors::config::link_keys::{
+    AUTO_CREATE_FILTERS, OFFSET_GROUP_FILTERS, OFFSET_SYNC_BACK_ENABLE, OFFSET_SYNC_POLICY,
+    REPLICATION_FACTOR,
+};
 use actors::config::topic::durability::FACTOR_FROM_LEVEL;
 use actors::sync::filters::{Filters, REGEX_FROM_LEVEL};
+use actors::sync::group_offsets::settings::{KEEP_DESTINATION, OTHER_CLIENTS_FROM_LEVEL};
 
 use crate::api::error::{ApiError, ApiResult};
 
@@ -14,6 +18,7 @@ pub fn check_level(configs: &BTreeMap<String, String>, level: u32) -> ApiResult<
         let message = "a node runs a version of lockstep that does not know this key; finish the upgrade of all nodes first";
         return Err(ApiError::invalid(REPLICATION_FACTOR.name, message));
     }
+    check_offset_keys(configs, level)?;
     if level >= REGEX_FROM_LEVEL {
         return Ok(());
     }
@@ -25,6 +30,20 @@ pub fn check_level(configs: &BTreeMap<String, String>, level: u32) -> ApiResult<
         if filters.and_then(Result::ok).is_some_and(|filters| filters.has_regex()) {
             let message = "a node runs a version of lockstep that does not know REGEX filters; finish the upgrade \
                  of all nodes first, or use LITERAL and PREFIXED";
+            return Err(ApiError::invalid(key, message));
+        }
+    }
+    Ok(())
+}
+
+fn check_offset_keys(configs: &BTreeMap<String, String>, level: u32) -> ApiResult<()> {
+    for (key, is_new) in [
+        (OFFSET_SYNC_BACK_ENABLE.name, configs.contains_key(OFFSET_SYNC_BACK_ENABLE.name)),
+        (OFFSET_SYNC_POLICY.name, OFFSET_SYNC_POLICY.keyword(configs) == KEEP_DESTINATION),
+    ] {
+        if is_new && level < OTHER_CLIENTS_FROM_LEVEL {
+            let message = "a node runs a version of lockstep that does not know this setting; finish the upgrade \
+                 of all nodes first";
             return Err(ApiError::invalid(key, message));
         }
     }
@@ -54,6 +73,16 @@ mod tests {
             assert!(error.message.starts_with(key), "{}", error.message);
             assert!(check_level(&regex, catalog::fleet::LEVEL).is_ok());
             assert!(check_level(&configs(every), REGEX_FROM_LEVEL - 1).is_ok());
+        }
+    }
+
+    #[test]
+    fn syncing_back_and_keeping_the_destination_need_an_upgraded_fleet() {
+        for (key, value) in
+            [(OFFSET_SYNC_BACK_ENABLE.name, "true"), (OFFSET_SYNC_POLICY.name, KEEP_DESTINATION)]
+        {
+            let configs = BTreeMap::from([(key.to_owned(), value.to_owned())]);
+            assert_eq!([18, 19].map(|level| check_level(&configs, level).is_ok()), [false, true]);
         }
     }
 }

@@ -130,6 +130,13 @@ pub fn finish_link(mut draft: Draft) -> ApiResult<(ValidatedConfigs, Option<Stri
         let message = "is required; set it to a registered cluster, or set bootstrap.servers";
         draft.problems.add(SOURCE_CLUSTER, message);
     }
+    if link_keys::OFFSET_SYNC_BACK_ENABLE.is_enabled(&draft.configs)
+        && link_keys::OFFSET_SYNC_POLICY.keyword(&draft.configs) == "source"
+    {
+        let policy = link_keys::OFFSET_SYNC_POLICY.name;
+        let message = format!("{policy}=source would overwrite the commits to sync back; use no-rewind");
+        draft.problems.add(link_keys::OFFSET_SYNC_BACK_ENABLE.name, message);
+    }
     let has_prefix = draft.configs.contains_key(Link::PREFIX_KEY);
     if link_keys::GROUP_PREFIX_ENABLE.is_enabled(&draft.configs)
         && !has_prefix

@@ -4,16 +4,17 @@
 //! The link's offset sync task copies the offsets. It leaves a group alone that is ahead because of its own
 //! commits at the destination. A reset makes the task sync that group again.
 
-use std::collections::BTreeMap;
-
+use actors::lifecycle::preflight::PreflightError;
+use actors::sync::group_offsets::moved;
 use actors::sync::group_offsets::report::{OffsetReport, OutOfSyncOffset};
-use actors::sync::group_offsets::{TASK, kept};
+use actors::sync::group_offsets::reset::NO_OFFSET;
 use axum::Json;
 use axum::http::StatusCode;
-use catalog::Action;
 use catalog::audit::Change;
 use catalog::events::LinkName;
 use catalog::positions::UPDATES_MAX;
+use catalog::risks::RISK_CHANGES_MAX;
+use catalog::{Action, Catalog, Link};
 
 use crate::api::error::ApiResult;
 use crate::api::extract::{ApiJson, ApiPath, LinkPath};
@@ -35,15 +36,8 @@ pub async fn show(
 ) -> ApiResult<Json<GroupOffsets>> {
     let applied = api.catalog();
     let link = find_link(&applied.catalog, &cluster, &link)?;
-    let OffsetReport { groups, out_of_sync: mut out_of_step, more, errors, remarks } =
-        api.preflight.compare_group_offsets(&applied.catalog, link).await?;
-    if out_of_step.iter().any(|row| row.needs_owner) {
-        let snapshot = api.fleet.links(&applied.catalog, std::iter::once(link)).await;
-        let remarks = snapshot.links.get(&link.id).and_then(|link| link.remarks.get(TASK));
-        for row in out_of_step.iter_mut().filter(|row| row.needs_owner) {
-            row.is_ahead = remarks.is_some_and(|remarks| is_reported_ahead(remarks, &row.group));
-        }
-    }
+    let OffsetReport { groups, out_of_sync: out_of_step, more, errors, remarks } =
+        compare(&api, &applied.catalog, link).await?;
     Ok(Json(GroupOffsets {
         consumer_groups: groups,
         out_of_step: out_of_step.into_iter().map(row).collect(),
@@ -53,8 +47,9 @@ pub async fn show(
     }))
 }
 
-/// Makes a group follow the source again after its own commits at the destination put it ahead.
+/// Makes a group follow the source again after its own commits at the destination.
 ///
+/// It also removes synced offsets that the source no longer has, and ends the report that the group was moved forward.
 /// The group must have no members at the destination.
 #[utoipa::path(
     post,
@@ -73,6 +68,9 @@ pub async fn reset(
     let applied = api.catalog();
     let link = find_link(&applied.catalog, &cluster, &link)?;
     let positions = api.preflight.reset_group(&applied.catalog, link, &body.consumer_group_id).await?;
+    for changes in moved::acknowledge(link, &body.consumer_group_id).chunks(RISK_CHANGES_MAX) {
+        api.submit(Action::RecordRisks { link: link.id.clone(), changes: changes.to_vec() }, false).await?;
+    }
     let mut note =
         Some(Change::GroupReset { link: LinkName::of(link), group: body.consumer_group_id.into() });
     for updates in positions.chunks(UPDATES_MAX) {
@@ -85,20 +83,24 @@ pub async fn reset(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// Returns true if a partition owner reports that the group is ahead, or if an owner's list of remarks was
-/// truncated.
-fn is_reported_ahead(remarks: &BTreeMap<String, String>, group: &str) -> bool {
-    remarks.get(group).is_some_and(|remark| remark.starts_with(kept::AHEAD))
-        || remarks.get("").is_some_and(|remark| remark.ends_with("remarks more"))
+/// Compares the offsets of both clusters, with the help of the nodes that sync them.
+pub(crate) async fn compare(
+    api: &Api,
+    catalog: &Catalog,
+    link: &Link,
+) -> Result<OffsetReport, PreflightError> {
+    let mut snapshot = api.fleet.links(catalog, catalog.links.get(&link.id).into_iter()).await;
+    let owners = snapshot.links.remove(&link.id).and_then(|link| link.group_states).unwrap_or_default();
+    api.preflight.compare_group_offsets(catalog, link, &owners, api.clock.now_ms()).await
 }
 
-fn row(OutOfSyncOffset { group, mirror, wanted, found, is_ahead, .. }: OutOfSyncOffset) -> GroupOffsetRow {
+fn row(OutOfSyncOffset { group, mirror, wanted, found, state }: OutOfSyncOffset) -> GroupOffsetRow {
     GroupOffsetRow {
         consumer_group_id: group,
         mirror_topic_name: mirror.topic.to_string(),
         partition: mirror.partition,
-        source_offset: wanted,
+        source_offset: wanted.unwrap_or(NO_OFFSET),
         destination_offset: found,
-        state: if is_ahead { "AHEAD" } else { "PENDING" }.to_owned(),
+        state: state.name().to_owned(),
     }
 }

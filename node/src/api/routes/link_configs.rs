@@ -223,6 +223,12 @@ pub async fn change(
     let link = find_link(&applied.catalog, cluster, link)?;
     let mut checked = alter::link(link, changes)?;
     keys::check_level(&checked.configs, applied.catalog.level())?;
+    // The filters decide which groups receive commits at the source.
+    if changes.iter().any(|change| link_keys::OFFSET_SYNC_KEYS.contains(&change.name))
+        && super::links::check_sync_back(&applied.catalog, link.source.as_deref(), &checked.configs)?
+    {
+        api.caller.require_source(&applied.catalog, link)?;
+    }
     api.check_secrets(&checked.configs, &link.configs).await?;
     let changes_client_keys = changes.iter().any(|change| keys::is_client_key(&change.name));
     if changes_client_keys && query.validate_link.unwrap_or(true) {

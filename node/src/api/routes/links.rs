@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use actors::config::link_keys::CONNECTION_MODE;
+use actors::config::link_keys::{CONNECTION_MODE, OFFSET_SYNC_BACK_ENABLE};
 use actors::lifecycle::preflight;
 use axum::Json;
 use axum::http::{StatusCode, Uri};
@@ -91,8 +91,9 @@ pub async fn create_link(
         checked.warnings.push("cluster_link_id: was ignored, because Lockstep chooses the id".to_owned());
     }
     keys::check_level(&checked.configs, applied.catalog.level())?;
-    if let Some(source) = source.as_deref().filter(|_| creates_both_halves) {
-        // The source is the destination of the second link.
+    let syncs_back = check_sync_back(&applied.catalog, source.as_deref(), &checked.configs)?;
+    if let Some(source) = source.as_deref().filter(|_| creates_both_halves || syncs_back) {
+        // The source is the destination of the second link, or receives commits.
         api.caller.require_cluster(&applied.catalog, source)?;
     }
     check_route(&applied.catalog, destination, source.as_deref(), &checked.configs, is_half)?;
@@ -211,6 +212,22 @@ fn check_route(
         return Err(ApiError::invalid(CONNECTION_MODE.name, message));
     }
     Ok(())
+}
+
+/// Returns true if a link with these configs commits offsets at its source, which needs a direct route.
+pub(super) fn check_sync_back(
+    catalog: &Catalog,
+    source: Option<&str>,
+    configs: &BTreeMap<String, String>,
+) -> ApiResult<bool> {
+    let syncs_back = OFFSET_SYNC_BACK_ENABLE.is_enabled(configs);
+    let source_configs =
+        source.and_then(|name| catalog.cluster(name)).map_or(configs, |source| &source.configs);
+    if syncs_back && relay_of(source_configs).is_some() {
+        let message = "Lockstep never writes through a relay; give the nodes a direct route to the source, or omit the key";
+        return Err(ApiError::invalid(OFFSET_SYNC_BACK_ENABLE.name, message));
+    }
+    Ok(syncs_back)
 }
 
 /// The source of a new link.

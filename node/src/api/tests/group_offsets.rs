@@ -1,8 +1,12 @@
 //! Tests the comparison of committed offsets and the reset of a consumer group.
 
+use actors::status::group_states::GroupStates;
+use actors::sync::group_offsets::TASK;
+use catalog::{LinkId, NodeId};
 use serde_json::json;
 
 use super::TestNode;
+use crate::status::snapshot::{FleetSnapshot, ObservedLink, StatusResponse};
 
 const OFFSETS: &str = "/lockstep/v1/clusters/west/links/east-west/consumer-offsets";
 
@@ -39,4 +43,26 @@ async fn a_group_with_members_at_the_destination_is_not_reset() {
     assert_eq!(reset("app").await.status, 204);
     let refused = reset("live").await;
     assert_eq!(refused.error(), (409, 409, "group 'live' has members on cluster 'west': stop them first"));
+}
+
+#[test]
+fn the_remarks_and_group_states_of_all_nodes_are_merged() {
+    let (id, mut snapshot) = (LinkId("id".into()), FleetSnapshot::default());
+    let current = GroupStates { ahead: ["new".to_owned()].into(), ..GroupStates::default() };
+    let nodes = [
+        (None, [("", "and 3 remarks more"), ("old", "AHEAD of the source")]),
+        (Some(current), [("", "share groups"), ("old", "is not listed")]),
+        (Some(GroupStates::default()), [("", "share groups"), ("text", "AHEAD in a remark alone")]),
+    ];
+    for (node, (group_states, remarks)) in (1..).zip(nodes) {
+        let remarks = remarks.map(|(subject, remark)| (subject.to_owned(), remark.to_owned()));
+        let remarks = [(TASK.to_owned(), remarks.into())].into();
+        let links = vec![(id.clone(), ObservedLink { remarks, group_states, ..ObservedLink::default() })];
+        snapshot.add(NodeId(node), None, StatusResponse { links, ..StatusResponse::default() });
+    }
+    let ObservedLink { remarks, group_states, .. } = &snapshot.links[&id];
+    assert_eq!(remarks[TASK][""], "and 3 remarks more; share groups");
+    assert_eq!(remarks[TASK]["old"], "AHEAD of the source; is not listed");
+    let ahead = ["new".to_owned(), "old".to_owned()].into();
+    assert_eq!(*group_states, Some(GroupStates { ahead, has_more_ahead: true, ..GroupStates::default() }));
 }

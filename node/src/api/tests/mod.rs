@@ -26,7 +26,7 @@ use actors::lifecycle::preflight::fail_back::{FailbackOptions, FailbackPlan, Fai
 use actors::lifecycle::preflight::{MirrorPlan, MirrorRequest, PreflightError, ProbedCluster};
 use actors::lifecycle::start_offset::SourceLog;
 use actors::support::clock::WallClock;
-use actors::sync::group_offsets::report::{OffsetReport, OutOfSyncOffset};
+use actors::sync::group_offsets::report::{OffsetReport, OffsetState, OutOfSyncOffset};
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::{HeaderMap, Request};
@@ -209,17 +209,18 @@ impl Preflight for FakeClusters {
         &'a self,
         _: &'a Catalog,
         link: &'a Link,
+        _: &'a actors::status::group_states::GroupStates,
+        _: i64,
     ) -> PreflightFuture<'a, OffsetReport> {
-        let row = |partition, found, is_ahead| OutOfSyncOffset {
+        let row = |partition, found, state| OutOfSyncOffset {
             group: "app".into(),
             mirror: TopicPartition { topic: "orders".into(), partition },
-            wanted: 5,
+            wanted: Some(5),
             found,
-            is_ahead,
-            needs_owner: false,
+            state,
         };
         let errors = vec![format!("link {}", link.name)];
-        let out_of_step = vec![row(0, Some(9), true), row(1, None, false)];
+        let out_of_step = vec![row(0, Some(9), OffsetState::Ahead), row(1, None, OffsetState::Pending)];
         let report = OffsetReport { groups: 3, out_of_sync: out_of_step, errors, ..OffsetReport::default() };
         Box::pin(async move { Ok(report) })
     }

@@ -39,6 +39,18 @@ async fn a_token_is_shown_once_and_a_deleted_relay_stays_listed_while_it_is_used
 }
 
 #[tokio::test]
+async fn offsets_are_synced_back_neither_through_a_relay_nor_under_the_source_policy() {
+    let node = TestNode::with_mirror().await;
+    assert_eq!(give_relay(&node, "east").await.status, 200);
+    for (policy, cause) in [("no-rewind", "through a relay"), ("source", "would overwrite")] {
+        let back = ("consumer.offset.sync.back.enable", "true");
+        let body = configs(&[("source.cluster", "east"), ("consumer.offset.sync.policy", policy), back]);
+        let reply = node.post(&format!("{LINKS}?link_name=back"), body).await;
+        assert!(reply.error().2.contains(cause), "{reply:?}");
+    }
+}
+
+#[tokio::test]
 async fn nothing_that_would_write_through_a_relay_is_accepted() {
     let node = TestNode::with_mirror().await;
     assert_eq!(give_relay(&node, "east").await.status, 200);

@@ -25,14 +25,16 @@ pub struct GroupOffsetRow {
     pub consumer_group_id: String,
     pub mirror_topic_name: String,
     pub partition: i32,
-    /// The group's committed offset at the source.
+    /// The group's committed offset at the source, or -1 if it has none.
     pub source_offset: i64,
     /// The group's committed offset at the destination. Null if it has none yet.
     #[schema(required = true)]
     pub destination_offset: Option<i64>,
     /// `PENDING` if the offset will be synced once the mirror has reached it. `AHEAD` if the group committed
     /// its own offset at the destination, which the sync keeps. If both offsets are equal, the commit
-    /// metadata differs.
+    /// metadata differs. `BEHIND` if the policy keeps the group's own, lower offset. `OBSOLETE` if the source no longer
+    /// has the synced offset. `PENDING_BACK` if the destination's offset will be synced to the source.
+    /// `NOT_SYNCED_BACK` if the topic is an opposite link's mirror, and that link does not copy the offset.
     #[schema(value_type = vocabulary::GroupOffsetState)]
     pub state: String,
 }

@@ -39,7 +39,7 @@ vocabularies! {
         "ACTIVE", "IN_ERROR", "NOT_CONFIGURED", "LINK_FAILED", "LINK_UNAVAILABLE", "LINK_PAUSED", "UNKNOWN",
     ];
     ConfigSource = ["DYNAMIC_CLUSTER_LINK_CONFIG", "DEFAULT_CONFIG"];
-    GroupOffsetState = ["PENDING", "AHEAD"];
+    GroupOffsetState = ["PENDING", "AHEAD", "BEHIND", "OBSOLETE", "NOT_SYNCED_BACK", "PENDING_BACK"];
 
     MirrorStatus = STATUSES;
     MirrorTopicError = std::iter::once("NO_ERROR").chain(MirrorError::ALL.map(MirrorError::name));

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use actors::config::link_keys::OFFSET_SYNC_BACK_ENABLE;
+use actors::sync::group_offsets::report::OffsetState;
 use clap::Args;
 use serde_json::json;
 
@@ -24,8 +26,8 @@ pub struct SyncOffsets {
     name: String,
     #[command(flatten)]
     scope: Scope,
-    /// Reset this group's destination offsets to the source's, even if that rewinds them. The group must have
-    /// no members at the destination
+    /// Reset this group's destination offsets to the source's, even if that rewinds them, and remove synced
+    /// offsets that the source no longer has. The group must have no members at the destination
     #[arg(long, value_name = "GROUP")]
     reset: Option<String>,
 }
@@ -48,7 +50,7 @@ impl SyncOffsets {
             let mut reported: GroupOffsets = typed(&client.get(&offsets)?)?;
             metadata.update(&reported.out_of_step);
             reported.out_of_step.retain(|row| !targets.is_reached(row) || metadata.contains(row));
-            let is_settled = reported.errors.is_empty() && reported.out_of_step.iter().all(is_ahead);
+            let is_settled = reported.errors.is_empty() && reported.out_of_step.iter().all(stays);
             if is_settled || Instant::now() >= deadline {
                 break reported;
             }
@@ -64,16 +66,20 @@ impl SyncOffsets {
     }
 }
 
-/// The first source offset that this command saw for each group and partition. The command waits for these
-/// offsets, because the sync always trails a group that is still consuming at the source.
+/// The first offset to copy that this command saw for each group, partition and state. The command waits for these
+/// offsets, because the sync always trails a group that is still consuming.
 #[derive(Default)]
-struct TargetOffsets(BTreeMap<GroupPartition, i64>);
+struct TargetOffsets(BTreeMap<(GroupPartition, String), i64>);
 
 impl TargetOffsets {
     fn is_reached(&mut self, row: &GroupOffsetRow) -> bool {
-        let target = *self.0.entry(group_partition(row)).or_insert(row.source_offset);
-        let between = target.min(row.source_offset)..=target.max(row.source_offset);
-        !is_ahead(row) && row.destination_offset.is_some_and(|offset| between.contains(&offset))
+        let (leading, following) = match row.destination_offset {
+            Some(offset) if row.state == OffsetState::PendingBack.name() => (offset, Some(row.source_offset)),
+            offset => (row.source_offset, offset),
+        };
+        let target = *self.0.entry((group_partition(row), row.state.clone())).or_insert(leading);
+        let between = target.min(leading)..=target.max(leading);
+        !stays(row) && following.is_some_and(|offset| between.contains(&offset))
     }
 }
 
@@ -101,8 +107,32 @@ impl MetadataWaits {
     }
 }
 
-fn is_ahead(row: &GroupOffsetRow) -> bool {
-    row.state == "AHEAD"
+/// The states that waiting does not change, each with its description.
+const LASTING: [(OffsetState, &str); 4] = [
+    (OffsetState::Ahead, "committed offsets ahead of the source, left unchanged"),
+    (OffsetState::Behind, "committed offsets that the policy keeps behind the source"),
+    (OffsetState::Obsolete, "synced offsets that the source no longer has"),
+    (
+        OffsetState::NotSyncedBack,
+        "committed offsets on the opposite link's mirrors that do not reach the originals",
+    ),
+];
+
+fn stays(row: &GroupOffsetRow) -> bool {
+    LASTING.iter().any(|(state, _)| row.state == state.name())
+}
+
+fn hint(link: &str, state: OffsetState, group: &str) -> String {
+    let reset = format!("run 'lockstep link sync-offsets {link} --reset {}'", quote(group));
+    match state {
+        OffsetState::NotSyncedBack => format!(
+            "to copy the offsets of '{}', set {OFFSET_SYNC_BACK_ENABLE}=true on the opposite link",
+            printable(group)
+        ),
+        OffsetState::Obsolete => format!("to remove a group's obsolete offsets, {reset}"),
+        OffsetState::Behind => format!("to let a group skip to the source's offsets, {reset}"),
+        _ => format!("to rewind a group to the source's offsets, {reset}"),
+    }
 }
 
 fn table(rows: &[GroupOffsetRow]) -> String {
@@ -114,7 +144,7 @@ fn table(rows: &[GroupOffsetRow]) -> String {
             row.consumer_group_id.clone(),
             row.mirror_topic_name.clone(),
             row.partition.to_string(),
-            row.source_offset.to_string(),
+            output::or_dash(Some(row.source_offset).filter(|offset| *offset >= 0)),
             output::or_dash(row.destination_offset),
             row.state.clone(),
         ]
@@ -125,7 +155,7 @@ fn table(rows: &[GroupOffsetRow]) -> String {
 fn outcome(link: &str, status: &GroupOffsets) -> Result<(), Failure> {
     let GroupOffsets { consumer_groups, out_of_step, more_out_of_step, errors, remarks } = status;
     output::warn(remarks);
-    let (ahead, pending): (Vec<_>, Vec<_>) = out_of_step.iter().partition(|row| is_ahead(row));
+    let (lasting, pending): (Vec<_>, Vec<_>) = out_of_step.iter().partition(|row| stays(row));
     if !errors.is_empty() || !pending.is_empty() || *more_out_of_step > 0 {
         let count = pending.len() + more_out_of_step;
         let errors: String = errors.iter().map(|error| format!("; {}", printable(error))).collect();
@@ -139,16 +169,20 @@ fn outcome(link: &str, status: &GroupOffsets) -> Result<(), Failure> {
         );
         return Err(Failure::new(message).hint(hint));
     }
-    if let Some(first) = ahead.first() {
-        let group = quote(&first.consumer_group_id);
-        let message = format!("committed offsets ahead of the source, left unchanged: {}", ahead.len());
-        let hint = format!(
-            "to rewind a group to the source's offsets, run 'lockstep link sync-offsets {link} --reset \
-             {group}'"
-        );
-        return Err(Failure::new(message).hint(hint));
+    let describe = |(state, description): &(OffsetState, &str)| {
+        let mut rows = lasting.iter().filter(|row| row.state == state.name());
+        let hint = hint(link, *state, &rows.next()?.consumer_group_id);
+        Some((format!("{description}: {}", 1 + rows.count()), hint))
+    };
+    let (messages, hints): (Vec<_>, Vec<_>) = LASTING.iter().filter_map(describe).unzip();
+    if !messages.is_empty() {
+        return Err(Failure::new(messages.join("; ")).hint(hints.join("; ")));
     }
     print_message(&match consumer_groups {
+        _ if !remarks.is_empty() => format!(
+            "Apart from the warnings, the consumer groups of link '{link}' have the source's offsets \
+             ({consumer_groups} in total)."
+        ),
         0 => {
             format!("No consumer group that link '{link}' syncs has committed offsets for its mirror topics.")
         }
@@ -182,6 +216,14 @@ mod tests {
         assert!(targets.is_reached(&row(70, Some(55), "PENDING")));
         assert!(!targets.is_reached(&row(70, Some(90), "PENDING")), "the offset must be rewound");
         assert!(!targets.is_reached(&row(70, Some(60), "AHEAD")));
+    }
+
+    #[test]
+    fn a_group_on_the_mirror_is_in_sync_once_the_source_has_its_first_observed_offset() {
+        let mut targets = TargetOffsets::default();
+        assert!(!targets.is_reached(&row(-1, Some(50), "PENDING_BACK")));
+        assert!(!targets.is_reached(&row(49, Some(60), "PENDING_BACK")));
+        assert!(targets.is_reached(&row(55, Some(70), "PENDING_BACK")));
     }
 
     #[test]

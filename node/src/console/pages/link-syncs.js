@@ -57,7 +57,7 @@ function offsetTable({ consumer_groups, out_of_step, more_out_of_step }) {
       { title: 'Group', style: 'main', cell: row => row.consumer_group_id, sort: row => row.consumer_group_id },
       { title: 'Topic', cell: row => row.mirror_topic_name, sort: row => row.mirror_topic_name },
       { title: 'Partition', style: 'number', cell: row => row.partition },
-      { title: 'At the source', style: 'number', cell: row => number(row.source_offset) },
+      { title: 'At the source', style: 'number', cell: row => (row.source_offset < 0 ? muted('none') : number(row.source_offset)) },
       { title: 'At the destination', style: 'number', cell: row => (row.destination_offset == null ? muted('none') : number(row.destination_offset)) },
       { title: 'State', cell: row => badge(row.state), sort: row => row.state },
     ],

@@ -2,7 +2,8 @@
 
 pub(crate) mod acl_sync;
 pub(crate) mod config_sync;
-pub(crate) mod large_clusters;
+pub(crate) mod group_risks;
+mod large_clusters;
 pub(crate) mod log_starts;
 pub(crate) mod missed_deletions;
 pub(crate) mod offset_metadata;

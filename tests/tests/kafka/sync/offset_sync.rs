@@ -1,6 +1,6 @@
 //! Tests consumer offset sync. Committed offsets follow the source forwards and backwards, never pass the
 //! mirror's end, and never override the destination's own consumers. A group that is removed from the filters
-//! is no longer synced. A group that the source deletes stays at the destination. A promotion performs one
+//! is no longer synced. A group that the source deletes stays at the destination until a reset. A promotion performs one
 //! last sync.
 
 use std::path::Path;
@@ -163,9 +163,11 @@ impl Fixture {
         wait_rounds(&self.node, LINK, Task::GroupOffsets, QUIET_ROUNDS)?;
         self.wait_committed_offsets("deleted", &[(0, 60), (1, 70)])?;
         let tasks = self.tasks()?;
-        ensure!(!tasks.contains("'deleted'") && !tasks.contains("IN_ERROR"), "{tasks}");
+        ensure!(tasks.contains("'deleted': OBSOLETE") && !tasks.contains("IN_ERROR"), "{tasks}");
         self.commit_at_source("deleted", &[(0, 20)])?;
-        self.wait_committed_offsets("deleted", &[(0, 20), (1, 70)]).context("made anew")
+        self.wait_committed_offsets("deleted", &[(0, 20), (1, 70)]).context("made anew")?;
+        self.node.cli(&["link", "sync-offsets", LINK, "--reset", "deleted"])?;
+        self.wait_committed_offsets("deleted", &[(0, 20)])
     }
 
     fn keeps_commits_made_at_the_destination(&self) -> Result<()> {

@@ -138,3 +138,57 @@ async fn unused_entries_and_mirrors_of_other_nodes_are_dropped() {
     world.ledger.prune(|_| false, world.now);
     assert!(world.ledger.mirrors.is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_position_that_changes_or_appears_under_this_owner_is_another_clients() {
+    let mut world = World::new();
+    assert_eq!([60, 60, 70].map(|offset| world.author(offset)), [Unknown, Unknown, Other]);
+    world.assign(2);
+    world.ledger.set_watched("orders");
+    assert_eq!(world.author(70), Other);
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_commit_over_another_clients_is_a_forward_move() {
+    let mut world = World::new();
+    let moves = |world: &mut World| std::mem::take(world.ledger.moves("orders").expect("open"));
+    assert_eq!(world.author(10), Unknown);
+    world.commit(100, Some(CommitResult::Committed));
+    assert_eq!(world.author(200), Other);
+    world.commit(800, Some(CommitResult::Rejected));
+    assert_eq!(moves(&mut world), ForwardMoves::default());
+    let mut expected = ForwardMoves::default();
+    expected.add(GROUP, 0, 200..800);
+    for response in [Some(CommitResult::Committed), None] {
+        assert_eq!(world.author(200), Other);
+        world.commit(800, response);
+        assert_eq!(world.author(800), Lockstep);
+        assert_eq!(moves(&mut world), expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_commit_from_before_a_reversal_is_told_from_a_later_one() {
+    let mut world = World::new();
+    world.ledger.mirrors.get_mut("orders").expect("open").has_history = true;
+    let authors = [5, 5, 6].map(|at| world.observe(&GroupOffset { has_leader_epoch: true, ..position(at) }));
+    assert_eq!(authors, [Author::BeforeMirror, Author::BeforeMirror, Other]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_next_owner_knows_foreign_positions_and_those_that_were_synced_back() {
+    let mut world = World::new();
+    world.ledger.set_synced_back(GROUP, &at(), &position(70), world.now);
+    world.now += SAVE_AFTER;
+    world.save();
+    world.assign(2);
+    assert_eq!([70, 70, 80].map(|at| world.author(at)), [Author::SyncedBack, Author::SyncedBack, Other]);
+    world.ledger.set_foreign(GROUP, &at(), world.now);
+    world.now += SAVE_AFTER;
+    assert_eq!(world.author(85), Other);
+    world.save();
+    world.assign(3);
+    assert_eq!([90, 90].map(|at| world.author(at)), [Other; 2]);
+    world.commit(95, Some(CommitResult::Committed));
+    assert_eq!(world.save(), Some(95), "the record of another client is replaced at once");
+}

@@ -110,3 +110,20 @@ fn a_group_without_positions_at_the_source_is_left_alone() {
     let targets = targets(&GroupOffsets::new(), &mirrors());
     assert_eq!(plan(&targets, &at_destination, SOURCE_WINS, |_, _| Lockstep), CommitPlan::default());
 }
+
+#[test]
+fn keep_destination_leaves_only_another_clients_commit_behind() {
+    let rules = Rules { policy: OffsetSyncPolicy::KeepDestination, ..RENEWS };
+    let plan = planned((80, ""), Some((30, "", Other)), rules);
+    assert_eq!((committed(&plan), plan.behind.len()), (None, 1));
+    for author in [Lockstep, Unknown, Author::BeforeMirror, Author::SyncedBack] {
+        assert_eq!(committed(&planned((80, ""), Some((30, "", author)), rules)), Some((80, "")));
+    }
+}
+
+#[test]
+fn a_position_that_was_synced_back_is_neither_renewed_nor_rewound() {
+    for source in [30, 60] {
+        assert_eq!(committed(&planned((source, ""), Some((60, "", Author::SyncedBack)), RENEWS)), None);
+    }
+}

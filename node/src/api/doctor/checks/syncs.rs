@@ -1,13 +1,14 @@
 //! Checks a link's filters and background tasks, and whether groups and ACLs are in step.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use actors::config::link_keys::{ACL_FILTERS, AUTO_CREATE_FILTERS, OFFSET_GROUP_FILTERS};
+use actors::config::link_keys::{
+    ACL_FILTERS, AUTO_CREATE_FILTERS, OFFSET_GROUP_FILTERS, OFFSET_SYNC_BACK_ENABLE,
+};
 use actors::sync::acls::settings::AclSettings;
 use actors::sync::filters::{EVERY_GROUP, EVERY_TOPIC, Filters};
-use actors::sync::group_offsets::report::{OffsetReport, OutOfSyncOffset};
+use actors::sync::group_offsets::report::{OffsetReport, OffsetState, OutOfSyncOffset};
 use actors::sync::group_offsets::settings::OffsetSettings;
-use actors::sync::group_offsets::{self, kept};
 use kafka::api::acls::{Operation, ResourceType};
 
 use super::{count, named, or_ok};
@@ -123,6 +124,44 @@ pub fn differing<'a>(scope: &Scope<'_>, report: &'a OffsetReport) -> Vec<&'a Out
     report.out_of_sync.iter().filter(is_in_scope).collect()
 }
 
+fn difference(scope: &Scope<'_>, state: OffsetState, groups: &BTreeSet<&String>) -> Finding {
+    let resets = groups.iter().map(|group| scope.link_command("sync-offsets", &flag("reset", group)));
+    let (compare, groups) = ([scope.link_command("sync-offsets", "")], named("group", groups));
+    match state {
+        OffsetState::Ahead | OffsetState::Behind => {
+            let place = if state == OffsetState::Ahead { "ahead" } else { "kept behind" };
+            let message =
+                format!("the destination is {place} for {groups}, so the sync leaves these offsets alone");
+            Warning.of(GROUPS, message).fix(
+                "That is right for consumers that have moved. Reset only a group that should follow the source again.",
+                resets,
+            )
+        }
+        OffsetState::Obsolete => Warning
+            .of(
+                GROUPS,
+                format!("the destination has synced offsets of {groups} that the source no longer has"),
+            )
+            .fix("Remove the offsets of a group that was deleted so that it starts again.", resets),
+        OffsetState::NotSyncedBack => Warning
+            .of(
+                GROUPS,
+                format!("the offsets of {groups} on the opposite link's mirrors do not reach the originals"),
+            )
+            .fix(
+                format!("Set {OFFSET_SYNC_BACK_ENABLE}=true on the opposite link, and compare again."),
+                compare,
+            ),
+        OffsetState::Pending | OffsetState::PendingBack => {
+            let side = if state == OffsetState::Pending { "destination" } else { "source" };
+            Warning.of(GROUPS, format!("the {side} does not have the latest offsets of {groups}")).fix(
+                "An active group is usually one round behind. Wait for the sync, and see what remains.",
+                compare,
+            )
+        }
+    }
+}
+
 pub fn groups(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
     let report = match &facts.offsets {
         _ if OffsetSettings::of(&scope.link.configs).is_none() => return Vec::new(),
@@ -130,38 +169,12 @@ pub fn groups(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<Finding> {
         Some(Err(why)) => return vec![NotChecked.of(GROUPS, why)],
         Some(Ok(report)) => report,
     };
-    let remarks = facts.observed.as_ref().and_then(|link| link.remarks.get(group_offsets::TASK));
-    let (mut ahead, mut behind) = (BTreeSet::new(), BTreeSet::new());
+    let mut by_state: BTreeMap<OffsetState, BTreeSet<&String>> = BTreeMap::new();
     for row in differing(scope, report) {
-        let is_ahead = match row.needs_owner {
-            true => remarks
-                .and_then(|remarks| remarks.get(&row.group))
-                .is_some_and(|remark| remark.starts_with(kept::AHEAD)),
-            false => row.is_ahead,
-        };
-        let groups = if is_ahead { &mut ahead } else { &mut behind };
-        groups.insert(&row.group);
+        by_state.entry(row.state).or_default().insert(&row.group);
     }
-    let mut findings = Vec::new();
-    if !ahead.is_empty() {
-        findings.push(Warning.of(GROUPS, format!("the destination is ahead for {}, so the sync leaves these offsets alone", named("group", &ahead))).fix(
-            "That is right for consumers that have moved. Reset only a group that should follow the source again.",
-            ahead.iter().map(|group| scope.link_command("sync-offsets", &flag("reset", group))),
-        ));
-    }
-    if !behind.is_empty() {
-        findings.push(
-            Warning
-                .of(
-                    GROUPS,
-                    format!("the destination does not have the latest offsets of {}", named("group", behind)),
-                )
-                .fix(
-                    "An active group is usually one round behind. Wait for the sync, and see what remains.",
-                    [scope.link_command("sync-offsets", "")],
-                ),
-        );
-    }
+    let mut findings: Vec<_> =
+        by_state.iter().map(|(state, groups)| difference(scope, *state, groups)).collect();
     findings.extend(
         report
             .errors

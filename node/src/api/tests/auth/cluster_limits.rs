@@ -73,6 +73,9 @@ async fn writing_to_the_source_or_reading_its_records_needs_both_clusters() {
     let topics = json!({"mirror_topic_names": ["orders"]});
     let both_ways =
         json!({"configs": entries(&[("source.cluster", "east"), ("link.mode", "bidirectional")])});
+    let back = ("consumer.offset.sync.back.enable", "true");
+    let (syncs_back, enable) =
+        (json!({"configs": entries(&[("source.cluster", "east"), back])}), json!({"value": back.1}));
     let records = "/lockstep/v1/clusters/west/links/east-west/mirrors/orders/divergent-records";
     for (route, body) in [
         (format!("POST {MIRRORS}:reverse-and-start-mirror"), &topics),
@@ -80,6 +83,8 @@ async fn writing_to_the_source_or_reading_its_records_needs_both_clusters() {
         (format!("POST {MIRRORS}:truncate-and-restore?validate_only=true"), &topics),
         (format!("GET {records}?partition=0&offset=0"), &Value::Null),
         (format!("POST {LINKS}?link_name=both-ways"), &both_ways),
+        (format!("POST {LINKS}?link_name=syncs-back"), &syncs_back),
+        (format!("PUT {LINKS}/east-west/configs/{}", back.0), &enable),
     ] {
         assert_eq!(node.call("west-admin", &route, body.clone()).await.status, 403, "{route}");
         assert_ne!(node.call("both-operator", &route, body.clone()).await.status, 403, "{route}");

@@ -1,0 +1,257 @@
+//! Finds the groups that a stop affects: those that still consume at the source, and those that would have no offset
+//! at the destination. The module only reads, and its number of requests does not depend on the number of topics.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
+use catalog::stop::StopKind;
+use catalog::{Link, MirrorTopic};
+use kafka::Client;
+use kafka::api::fetch::TopicPartition;
+use kafka::api::subscriptions::{self, Subscription};
+use tokio::time::{Instant, timeout_at};
+
+use super::findings::{GroupsByTopic, WITHOUT_OFFSET};
+use super::read::{self, REQUESTS_MAX, Side, Wanted, cluster_error};
+use super::scan::GroupScan;
+use super::settings::OffsetSettings;
+use super::{coordinators, format_error};
+use crate::support::concurrency::try_join_ordered;
+use crate::sync::round_report::Errors;
+
+/// A read serves other stops for this many times its own duration, so that many stops spend little time on reads.
+const REUSE_FACTOR: u32 = 10;
+const REUSE_MIN: Duration = Duration::from_secs(1);
+
+/// The synced groups that consume each source topic, or the reason why they are not known.
+type Consumers = Result<GroupsByTopic, String>;
+
+/// The latest read of the source's consumers and the end of its use. The stops of a link share it.
+#[derive(Default)]
+pub struct SourceConsumers(tokio::sync::Mutex<Option<(Consumers, Instant)>>);
+
+impl SourceConsumers {
+    /// Returns the risk of a stopping mirror within `limit`.
+    pub(crate) async fn risk(
+        &self,
+        source: &Client,
+        settings: &OffsetSettings,
+        mirror: &MirrorTopic,
+        limit: Duration,
+    ) -> RiskChange {
+        self.shared(mirror, limit, consumers(source, settings)).await
+    }
+
+    async fn shared(
+        &self,
+        mirror: &MirrorTopic,
+        limit: Duration,
+        read: impl Future<Output = Consumers>,
+    ) -> RiskChange {
+        let mut latest = self.0.lock().await;
+        let started = Instant::now();
+        if let Some((found, _)) = latest.as_ref().filter(|(_, until)| started < *until) {
+            return active_at_source(mirror, found);
+        }
+        let found = within(started + limit, read).await;
+        let until = Instant::now() + REUSE_MIN.max(started.elapsed() * REUSE_FACTOR);
+        active_at_source(mirror, &latest.insert((found, until)).0)
+    }
+}
+
+/// Returns the risks that a stop of these mirrors would have for groups. It ends at `deadline`.
+///
+/// A failover is urgent, so its dry run relies on the missing offsets that the sync has recorded.
+pub async fn forecast(
+    (source, destination): (&Client, &Client),
+    link: &Link,
+    mirrors: &[&MirrorTopic],
+    kind: StopKind,
+    deadline: Instant,
+) -> Vec<RiskChange> {
+    let settings = OffsetSettings::of(&link.configs);
+    let active = async {
+        let Some(settings) = &settings else { return Vec::new() };
+        let found = within(deadline, consumers(source, settings)).await;
+        mirrors.iter().map(|mirror| active_at_source(mirror, &found)).collect()
+    };
+    let missing = async {
+        if kind == StopKind::FailOver {
+            return Vec::new();
+        }
+        let found =
+            within(deadline, missing_offsets((source, destination), settings.as_ref(), mirrors)).await;
+        let change = |mirror: &&MirrorTopic| match &found {
+            Ok(found) => {
+                Some(RiskChange::of_mirror(mirror, RiskKind::GroupWithoutOffset, found.risk(&mirror.name)))
+            }
+            // The assessment already says that a link without the sync copies no offsets.
+            Err(why) => settings.as_ref().map(|_| not_checked(mirror, "would have no offset", why)),
+        };
+        mirrors.iter().filter_map(change).collect()
+    };
+    let (active, missing) = tokio::join!(active, missing);
+    [active, missing].concat()
+}
+
+async fn within<T>(deadline: Instant, read: impl Future<Output = Result<T, String>>) -> Result<T, String> {
+    timeout_at(deadline, read).await.unwrap_or_else(|_| Err("the brokers did not respond in time".into()))
+}
+
+fn not_checked(mirror: &MirrorTopic, question: &str, why: &str) -> RiskChange {
+    let risk = ObservedRisk::new(format!("it is not known which groups {question}: {why}"));
+    RiskChange::of_mirror(mirror, RiskKind::NotChecked, Some(risk))
+}
+
+fn active_at_source(mirror: &MirrorTopic, consumers: &Consumers) -> RiskChange {
+    let risk = |groups: &BTreeSet<String>| ObservedRisk {
+        groups: groups.iter().collect(),
+        ..ObservedRisk::new(
+            "groups still consume at the source, and their commits after the stop are not synced",
+        )
+    };
+    match consumers {
+        Ok(found) => RiskChange::of_mirror(
+            mirror,
+            RiskKind::GroupActiveAtSource,
+            found.get(&mirror.source_topic).map(risk),
+        ),
+        Err(why) => not_checked(mirror, "still consume at the source", why),
+    }
+}
+
+fn first_error(errors: Errors) -> Result<(), String> {
+    errors.into_iter().next().map(format_error).map_or(Ok(()), Err)
+}
+
+/// Returns a cluster's brokers, and its groups that have members.
+async fn members(
+    side: Side,
+    client: &Client,
+) -> Result<(kafka::Metadata, BTreeMap<String, Subscription>), String> {
+    let failed = |error| cluster_error(side, &error).message;
+    let brokers = client.metadata(Some(&[])).await.map_err(failed)?;
+    let read = |broker| async move { subscriptions::of_broker(&client.control(broker).await?).await };
+    let reads = brokers.brokers.keys().copied().map(read).collect();
+    let found = try_join_ordered(REQUESTS_MAX, reads).await.map_err(failed)?;
+    let nothing = Subscription::Known { topics: BTreeSet::new(), patterns: BTreeSet::new() };
+    Ok((brokers, found.into_iter().flatten().filter(|(_, subscription)| *subscription != nothing).collect()))
+}
+
+async fn consumers(source: &Client, settings: &OffsetSettings) -> Consumers {
+    let (brokers, mut active) = members(Side::Source, source).await?;
+    active.retain(|group, _| settings.filters.includes(group));
+    let mut found = GroupsByTopic::new();
+    if active.is_empty() {
+        return Ok(found);
+    }
+    // If a subscription cannot be read, as during a rebalance, the group's offsets show its topics.
+    let listing = coordinators::list(source, &brokers, |group| active.contains_key(group)).await;
+    let is_unknown = |group: &str| !matches!(active.get(group), Some(Subscription::Known { .. }));
+    let groups = read::listed_groups(Side::Source, source, &listing, is_unknown, None).await;
+    first_error(groups.errors)?;
+    for (group, subscription) in active.iter().filter(|(group, _)| !listing.share_groups.contains(*group)) {
+        let topics: Vec<Arc<str>> = match subscription {
+            Subscription::Known { topics, .. } => topics.iter().map(|topic| topic.as_str().into()).collect(),
+            _ => groups.positions.get(group).into_iter().flatten().map(|(at, _)| at.topic.clone()).collect(),
+        };
+        for topic in topics {
+            found.entry(topic).or_default().insert(group.clone());
+        }
+    }
+    Ok(found)
+}
+
+/// The groups that have an offset at the source and would not get it, by mirror topic.
+#[derive(Default)]
+struct MissingOffsets {
+    with_members: GroupsByTopic,
+    not_synced: GroupsByTopic,
+}
+
+impl MissingOffsets {
+    fn risk(&self, topic: &str) -> Option<ObservedRisk> {
+        let (with_members, not_synced) = (self.with_members.get(topic), self.not_synced.get(topic));
+        let detail = match (with_members, not_synced) {
+            (None, None) => return None,
+            (Some(_), None) => WITHOUT_OFFSET.to_owned(),
+            (Some(_), Some(_)) => format!("{WITHOUT_OFFSET}, or the link does not sync them"),
+            (None, Some(_)) => "groups have offsets at the source that the link does not sync".to_owned(),
+        };
+        let groups = with_members.into_iter().chain(not_synced).flatten().collect();
+        Some(ObservedRisk { groups, is_chosen: with_members.is_none(), ..ObservedRisk::new(detail) })
+    }
+}
+
+async fn missing_offsets(
+    (source, destination): (&Client, &Client),
+    settings: Option<&OffsetSettings>,
+    mirrors: &[&MirrorTopic],
+) -> Result<MissingOffsets, String> {
+    let mut names: BTreeMap<Arc<str>, Vec<&Arc<str>>> = BTreeMap::new();
+    for mirror in mirrors {
+        names.entry(mirror.source_topic.clone()).or_default().push(&mirror.name);
+    }
+    let brokers =
+        source.metadata(Some(&[])).await.map_err(|error| cluster_error(Side::Source, &error).message)?;
+    let topics = names.keys().cloned().collect();
+    let mut at_source = GroupScan::default().read(Side::Source, (source, &brokers), |_| true, topics).await;
+    // Lockstep needs no permission for a group that it does not sync.
+    at_source
+        .errors
+        .retain(|id, _| id.is_empty() || settings.is_some_and(|settings| settings.filters.includes(id)));
+    first_error(at_source.errors)?;
+    let mut wanted = Wanted::new();
+    for (id, offsets) in at_source.positions {
+        let group = settings.map_or_else(|| id.clone(), |settings| settings.at_destination(&id));
+        let partitions = wanted.entry(group).or_default();
+        for TopicPartition { topic, partition } in offsets.into_keys() {
+            let mirrors = names.get(&topic).into_iter().flatten();
+            partitions.extend(mirrors.map(|name| TopicPartition { topic: Arc::clone(name), partition }));
+        }
+    }
+    let is_synced = |group: &str| settings.is_some_and(|settings| settings.at_source(group).is_some());
+    let (found, mut errors) =
+        read::named_groups((Side::Destination, destination), &wanted, &mut BTreeMap::new()).await;
+    errors.retain(|group, _| group.is_empty() || is_synced(group));
+    first_error(errors)?;
+    wanted.retain(|group, partitions| {
+        partitions.retain(|at| found.get(group).is_none_or(|offsets| !offsets.contains_key(at)));
+        !partitions.is_empty()
+    });
+    if wanted.keys().any(|group| is_synced(group)) {
+        // The final sync commits for a group without members.
+        let (_, active) = members(Side::Destination, destination).await?;
+        wanted.retain(|group, _| !is_synced(group) || active.contains_key(group));
+    }
+    let mut missing = MissingOffsets::default();
+    for (group, partitions) in wanted {
+        let groups = if is_synced(&group) { &mut missing.with_members } else { &mut missing.not_synced };
+        for at in partitions {
+            groups.entry(at.topic).or_default().insert(group.clone());
+        }
+    }
+    Ok(missing)
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::future::join_all;
+
+    use super::*;
+    use crate::support::fixture;
+
+    #[tokio::test(start_paused = true)]
+    async fn many_stops_wait_for_a_silent_coordinator_once_and_say_that_groups_were_not_checked() {
+        let (link, shared) = (fixture::link(&[("orders", vec![])]), SourceConsumers::default());
+        let (mirror, limit, started) = (&link.mirrors["orders"], Duration::from_secs(2), Instant::now());
+        let risks = join_all((0..5_000).map(|_| shared.shared(mirror, limit, std::future::pending()))).await;
+        assert_eq!(started.elapsed(), limit);
+        assert!(risks.iter().all(|risk| risk.kind == RiskKind::NotChecked));
+        tokio::time::sleep(limit * REUSE_FACTOR).await;
+        let later = shared.shared(mirror, limit, async { Ok(GroupsByTopic::new()) }).await;
+        assert_eq!((later.kind, later.observed), (RiskKind::GroupActiveAtSource, None));
+    }
+}

@@ -1,0 +1,331 @@
+//! Copies the commits that clients make on a mirror to its source topic (`consumer.offset.sync.back.enable`).
+//!
+//! This step runs before each round and shares its ledger, so Lockstep's own commits are never sent back.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use catalog::positions::Fingerprint;
+use catalog::risks::RiskKind;
+use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
+use kafka::api::fetch::TopicPartition;
+use kafka::api::groups::{self, GroupOffset, GroupOffsets};
+use kafka::net::connection::Gate;
+use kafka::{Error, ErrorCode};
+use tokio::time::Instant;
+
+use super::cache::RENEW_INTERVAL;
+use super::commit::IN_USE;
+use super::findings::{Findings, GroupsByTopic};
+use super::kept::list;
+use super::ledger::fingerprint;
+use super::plan::Author;
+use super::read::{self, REQUESTS_MAX, Side, Wanted};
+use super::scan::GroupScan;
+use super::settings::OffsetSettings;
+use super::{OffsetSync, OffsetSyncContext};
+use crate::status::registry::TaskError;
+use crate::support::concurrency::join_unordered;
+
+const DETAIL: &str =
+    "the offset sync cannot copy the positions of these groups from the mirror to the source topic";
+
+/// Returns true if Lockstep may commit offsets for the mirror's source topic. It may not if that topic is itself a
+/// mirror that has stopped.
+pub fn may_write_source(catalog: &Catalog, link: &Link, mirror: &MirrorTopic) -> bool {
+    let upstream =
+        catalog.links.values().filter(|other| other.destination_cluster_id == link.source_cluster_id);
+    let mut upstream = upstream.filter_map(|other| other.mirrors.get(&mirror.source_topic));
+    !upstream.any(|topic| topic.is_fenced() || topic.status == MirrorStatus::Stopped)
+}
+
+/// A position on a mirror that is not known to be Lockstep's.
+struct Position {
+    mirror: TopicPartition,
+    original: TopicPartition,
+    found: GroupOffset,
+    author: Author,
+    last_synced_back: Option<Fingerprint>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Step {
+    Nothing,
+    /// The source has the position already.
+    Confirm,
+    Commit,
+    /// The source lacks the position, and must not get it for this reason.
+    Refuse(&'static str),
+}
+
+impl Position {
+    /// `offsets` are the mirror's start offset and high watermark.
+    fn step(&self, at_source: Option<&GroupOffset>, (start, end): (i64, i64)) -> Step {
+        let is_equal = at_source.map(fingerprint) == Some(fingerprint(&self.found));
+        let is_ahead = at_source.is_none_or(|source| source.offset < self.found.offset);
+        let is_source_own = at_source.is_some_and(|source| {
+            !source.has_leader_epoch && Some(fingerprint(source)) == self.last_synced_back
+        });
+        match self.author {
+            Author::Other if is_equal => Step::Confirm,
+            Author::Other if is_ahead && self.found.offset > end => {
+                Step::Refuse("it is beyond the mirror's end")
+            }
+            Author::Other if is_ahead || is_source_own => Step::Commit,
+            // This commit renews Lockstep's own position at the source.
+            Author::SyncedBack if is_equal && is_source_own => Step::Commit,
+            // The group may have been reset at the source since this position was committed.
+            Author::Unknown | Author::BeforeMirror if is_ahead && self.found.offset > start => {
+                Step::Refuse("it is not known to be a client's commit on the mirror")
+            }
+            _ => Step::Nothing,
+        }
+    }
+}
+
+/// The state between rounds.
+#[derive(Default)]
+pub struct BackSync {
+    scan: GroupScan,
+    coordinators: BTreeMap<String, i32>,
+    renewed_at: Option<Instant>,
+}
+
+impl BackSync {
+    pub(super) async fn run(
+        &mut self,
+        sync: &OffsetSync,
+        context: &OffsetSyncContext,
+        (link, settings): (&Link, &OffsetSettings),
+        mirrors: &[Arc<MirrorTopic>],
+    ) -> Findings {
+        let mut findings = Findings::default();
+        if !settings.syncs_back || mirrors.is_empty() {
+            findings.set_risk(mirrors, RiskKind::GroupNotSyncedBack, DETAIL, &GroupsByTopic::new());
+            return findings;
+        }
+        let round = BackRound { sync, context, link, settings };
+        match round.run(self, mirrors, &mut findings).await {
+            Ok(left) if findings.is_complete() => {
+                findings.set_risk(mirrors, RiskKind::GroupNotSyncedBack, DETAIL, &left);
+            }
+            Ok(_) => {}
+            Err(error) => findings.report.add_general_error(error),
+        }
+        findings
+    }
+}
+
+struct BackRound<'a> {
+    sync: &'a OffsetSync,
+    context: &'a OffsetSyncContext,
+    link: &'a Link,
+    settings: &'a OffsetSettings,
+}
+
+impl BackRound<'_> {
+    /// Returns the groups whose positions were refused.
+    async fn run(
+        &self,
+        state: &mut BackSync,
+        mirrors: &[Arc<MirrorTopic>],
+        findings: &mut Findings,
+    ) -> Result<GroupsByTopic, TaskError> {
+        let Self { context, link, settings, .. } = *self;
+        let (source, destination) = (context.clusters.group_source(), context.clusters.group_destination());
+        let positions = self.read_mirrors(state, mirrors, findings).await?;
+        let mut left = GroupsByTopic::new();
+        if positions.is_empty() {
+            return Ok(left);
+        }
+        let mut wanted = Wanted::new();
+        for (group, positions) in &positions {
+            wanted
+                .insert(group.clone(), positions.iter().map(|position| position.original.clone()).collect());
+        }
+        // The round that follows reports the errors of topics.
+        let (brokers, metadata, verified, _) = read::verify_topics(source, destination, mirrors).await?;
+        let partitions: BTreeSet<&TopicPartition> = wanted.values().flatten().collect();
+        let (ranges, _) = read::log_ends(destination, &metadata, &verified, &partitions).await;
+        state.coordinators.retain(|_, broker| brokers.brokers.contains_key(broker));
+        let (at_source, errors) =
+            read::named_groups((Side::Source, source), &wanted, &mut state.coordinators).await;
+        findings.report.add(errors);
+        let mut commits = Vec::new();
+        for (id, positions) in &positions {
+            let Some((at_source, broker)) = at_source.get(id).zip(state.coordinators.get(id)) else {
+                continue;
+            };
+            let (group, mut due, mut refused) = (settings.at_destination(id), Vec::new(), Vec::new());
+            for position in positions {
+                let Position { mirror, original, found, .. } = position;
+                let range = ranges.get(original).into_iter().flatten().find(|range| range.mirror == *mirror);
+                let Some(offsets) = range.and_then(|of| Some((of.start_offset, of.log_end?))) else {
+                    continue;
+                };
+                let may_write =
+                    || may_write_source(&context.applied.catalog, link, &link.mirrors[&mirror.topic]);
+                let step = match position.step(at_source.get(original), offsets) {
+                    Step::Commit if !may_write() => Step::Refuse("the source topic is a STOPPED mirror"),
+                    step => step,
+                };
+                match step {
+                    Step::Nothing => {}
+                    Step::Confirm => self.confirm(&group, position),
+                    Step::Commit => due.push(position),
+                    Step::Refuse(why) => {
+                        left.entry(mirror.topic.clone()).or_default().insert(group.clone());
+                        refused.push(format!(
+                            "{}[{}] at {} ({why})",
+                            mirror.topic, mirror.partition, found.offset
+                        ));
+                    }
+                }
+            }
+            if let Some(refused) = list(refused.into_iter()) {
+                findings.add_remark(&group, format!("not synced back: {refused}"));
+            }
+            if !due.is_empty() {
+                commits.push(self.commit(id, *broker, due));
+            }
+        }
+        findings.report.errors.extend(join_unordered(REQUESTS_MAX, commits).await.into_iter().flatten());
+        Ok(left)
+    }
+
+    /// Returns the positions that may need a commit, by the groups' ids at the source.
+    async fn read_mirrors(
+        &self,
+        state: &mut BackSync,
+        mirrors: &[Arc<MirrorTopic>],
+        findings: &mut Findings,
+    ) -> Result<BTreeMap<String, Vec<Position>>, TaskError> {
+        let Self { context, link, settings, .. } = *self;
+        let client = context.clusters.group_destination();
+        let brokers = client.metadata(Some(&[])).await;
+        let brokers = brokers.map_err(|error| read::cluster_error(Side::Destination, &error))?;
+        let topics = mirrors.iter().map(|mirror| mirror.name.clone()).collect();
+        let is_selected = |group: &str| settings.at_source(group).is_some();
+        let groups = state.scan.read(Side::Destination, (client, &brokers), is_selected, topics).await;
+        findings.report.add(groups.errors);
+        let renews = state.renewed_at.is_none_or(|at| at.elapsed() >= RENEW_INTERVAL);
+        if renews {
+            state.renewed_at = Some(Instant::now());
+        }
+        let mut positions: BTreeMap<String, Vec<Position>> = BTreeMap::new();
+        for (group, offsets) in groups.positions {
+            let Some(id) = settings.at_source(&group) else { continue };
+            for (mirror, found) in offsets {
+                let Some(original) = read::original(link, &mirror) else { continue };
+                let author = context.author(&group, &mirror, &found);
+                if author != Author::Lockstep && (renews || author != Author::SyncedBack) {
+                    let last_synced_back = context.locks.commit_ledger().last_synced_back(&group, &mirror);
+                    let position = Position { mirror, original, found, author, last_synced_back };
+                    positions.entry(id.to_owned()).or_default().push(position);
+                }
+            }
+        }
+        Ok(positions)
+    }
+
+    fn confirm(&self, group: &str, Position { mirror, found, .. }: &Position) {
+        self.context.locks.commit_ledger().set_synced_back(group, mirror, found, Instant::now());
+    }
+
+    /// Commits one group's positions at the source, and returns its error. The next round repeats a failed commit.
+    async fn commit(&self, id: &str, broker: i32, due: Vec<&Position>) -> Option<(Arc<str>, TaskError)> {
+        let offsets: GroupOffsets = due.iter().map(|due| (due.original.clone(), due.found.clone())).collect();
+        let sent = async {
+            let connection = self.context.clusters.group_source().control(broker).await?;
+            // This commit holds no write guard, because a failover must not wait for a lost source.
+            groups::commit(&connection, id, &offsets, Some(self.gate(&due))).await
+        };
+        let group = self.settings.at_destination(id);
+        let error = match sent.await {
+            Ok(()) => {
+                due.iter().for_each(|position| self.confirm(&group, position));
+                return None;
+            }
+            Err(Error::NotSent { .. }) => return None,
+            Err(error) => error,
+        };
+        let message = format!("its offsets are not synced back to the source: {error}");
+        let error = match error.code() {
+            // Members keep a position from expiring, so a refused renewal is no error.
+            Some(code) if IN_USE.contains(&code) && due.iter().all(|due| due.author == Author::SyncedBack) => {
+                return None;
+            }
+            Some(code) if IN_USE.contains(&code) => TaskError::group_in_use(
+                "has members at the source, so its offsets are not synced back: stop those consumers, or exclude \
+                 the group"
+                    .into(),
+            ),
+            Some(ErrorCode::GROUP_AUTHORIZATION_FAILED) => {
+                TaskError::authorization(format!("{message}; grant READ on the group at the source"))
+            }
+            _ => TaskError::internal(message),
+        };
+        Some((group.into(), error))
+    }
+
+    /// Returns the gate of the sync, which also closes when a source topic stops as a mirror.
+    fn gate(&self, due: &[&Position]) -> Gate {
+        let mirrors = self.context.producers(due.iter().map(|position| &position.mirror));
+        let may_sync = self.context.gate(self.settings)(mirrors.clone());
+        let (applied, id) = (self.sync.catalog.watch(), self.link.id.clone());
+        Arc::new(move || {
+            let applied = applied.borrow().clone();
+            may_sync()
+                && applied.catalog.links.get(&id).is_some_and(|link| {
+                    let mut mirrors = mirrors.keys().filter_map(|topic| link.mirrors.get(topic));
+                    mirrors.all(|mirror| may_write_source(&applied.catalog, link, mirror))
+                })
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::support::fixture;
+
+    /// The mirror holds the offsets 100 to 1,000, and Lockstep last synced 500 back.
+    fn step(author: Author, offset: i64, at_source: Option<i64>) -> Step {
+        let at = TopicPartition { topic: "orders".into(), partition: 0 };
+        let (found, last_synced_back) = (GroupOffset::new(offset, ""), Some(Fingerprint::new(500, "")));
+        let position = Position { mirror: at.clone(), original: at, found, author, last_synced_back };
+        position.step(at_source.map(|offset| GroupOffset::new(offset, "")).as_ref(), (100, 1_000))
+    }
+
+    #[test]
+    fn a_clients_commit_moves_the_source_forward_and_rewinds_only_locksteps_commit() {
+        let steps = [None, Some(200), Some(300), Some(400), Some(500)].map(|at| step(Author::Other, 300, at));
+        assert_eq!(steps, [Step::Commit, Step::Commit, Step::Confirm, Step::Nothing, Step::Commit]);
+        assert!(matches!(step(Author::Other, 1_001, None), Step::Refuse(_)));
+    }
+
+    #[test]
+    fn a_reset_or_deletion_at_the_source_is_not_undone() {
+        for at_source in [None, Some(0)] {
+            assert_eq!(step(Author::Lockstep, 500, at_source), Step::Nothing);
+            assert_eq!(step(Author::SyncedBack, 500, at_source), Step::Nothing);
+            assert!(matches!(step(Author::Unknown, 500, at_source), Step::Refuse(_)));
+            assert_eq!(step(Author::Unknown, 100, at_source), Step::Nothing, "raised to the mirror's start");
+        }
+        assert_eq!(step(Author::SyncedBack, 500, Some(500)), Step::Commit, "a renewal");
+    }
+
+    #[test]
+    fn a_source_topic_that_is_a_stopped_mirror_gets_no_commit() {
+        let link = fixture::link(&[("orders", vec![])]);
+        let may_write = |status| {
+            let mut upstream =
+                Link { destination_cluster_id: link.source_cluster_id.clone(), ..link.clone() };
+            upstream.mirrors.values_mut().for_each(|mirror| Arc::make_mut(mirror).status = status);
+            let mut catalog = Catalog::default();
+            catalog.links.insert(upstream.id.clone(), Arc::new(upstream));
+            may_write_source(&catalog, &link, &link.mirrors["orders"])
+        };
+        assert_eq!([MirrorStatus::Active, MirrorStatus::Stopped].map(may_write), [true, false]);
+    }
+}

@@ -1,0 +1,150 @@
+//! Turns the state after a round into the task's remarks, the groups' states and the mirrors' risks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
+use catalog::{Link, MirrorTopic};
+
+use super::cache::CachedGroup;
+use super::obsolete::{self, ObsoleteOffsets};
+use super::{OffsetSyncContext, kept, moved};
+use crate::status::group_states::GroupStates;
+use crate::status::registry::TaskError;
+use crate::sync::round_report::RoundReport;
+
+pub type GroupsByTopic = BTreeMap<Arc<str>, BTreeSet<String>>;
+
+#[derive(Default)]
+pub struct Findings {
+    pub report: RoundReport,
+    pub states: GroupStates,
+    pub risks: Vec<RiskChange>,
+}
+
+impl Findings {
+    /// Returns true if no request failed, other than a commit for a group that has members.
+    pub fn is_complete(&self) -> bool {
+        self.report.errors.values().all(TaskError::is_group_in_use)
+    }
+
+    pub fn add_remark(&mut self, group: &str, remark: String) {
+        let known = self.report.remarks.entry(group.into()).or_default();
+        *known = if known.is_empty() { remark } else { format!("{known}; {remark}") };
+    }
+
+    pub fn merge(&mut self, other: Self) {
+        self.report.add(other.report.errors);
+        other.report.remarks.into_iter().for_each(|(group, remark)| self.add_remark(&group, remark));
+        self.states.merge(other.states);
+        self.risks.extend(other.risks);
+    }
+
+    /// Sets the risk of each mirror that has groups, and clears that of the others.
+    pub fn set_risk<'a>(
+        &mut self,
+        mirrors: impl IntoIterator<Item = &'a Arc<MirrorTopic>>,
+        kind: RiskKind,
+        detail: &str,
+        groups: &GroupsByTopic,
+    ) {
+        self.risks.extend(mirrors.into_iter().map(|mirror| {
+            let risk = |groups: &BTreeSet<String>| ObservedRisk {
+                groups: groups.iter().collect(),
+                ..ObservedRisk::new(detail)
+            };
+            RiskChange::of_mirror(mirror, kind, groups.get(&mirror.name).map(risk))
+        }));
+    }
+
+    /// Adds the groups that the source has. `mirrors` are those that were read, and may therefore lose their risk.
+    pub fn add_groups<'a>(
+        &mut self,
+        groups: impl Iterator<Item = (&'a String, &'a CachedGroup)>,
+        mirrors: &[&Arc<MirrorTopic>],
+    ) {
+        let mut missing = GroupsByTopic::new();
+        for (group, known) in groups {
+            if let Some(remark) = kept::remark(&known.kept) {
+                self.add_remark(group, remark);
+                self.states.ahead.insert(group.clone());
+            }
+            if let Some(remark) = kept::behind(&known.behind) {
+                self.add_remark(group, remark);
+                self.states.behind.insert(group.clone());
+            }
+            if known.in_use_at.is_some() {
+                let message = "has members at the destination, so its offsets are not synced: stop those consumers, or \
+                     exclude the group to let it continue from its current offsets";
+                self.report.errors.insert(group.as_str().into(), TaskError::group_in_use(message.into()));
+            }
+            for topic in &known.missing {
+                missing.entry(topic.clone()).or_default().insert(group.clone());
+            }
+        }
+        let is_complete = self.is_complete();
+        let known =
+            mirrors.iter().copied().filter(|mirror| is_complete || missing.contains_key(&mirror.name));
+        self.set_risk(known, RiskKind::GroupWithoutOffset, WITHOUT_OFFSET, &missing);
+    }
+
+    pub fn add_obsolete(&mut self, found: &ObsoleteOffsets, mirrors: &[&Arc<MirrorTopic>]) {
+        let mut groups = GroupsByTopic::new();
+        for (group, offsets) in &found.deleted {
+            self.add_remark(group, obsolete::remark(offsets));
+            self.states.obsolete.insert(group.clone());
+            for at in offsets.keys() {
+                groups.entry(at.topic.clone()).or_default().insert(group.clone());
+            }
+        }
+        if let Some(groups) = kept::quoted(found.abandoned.keys()) {
+            self.add_remark("", obsolete::abandoned_remark(groups));
+        }
+        for (group, TaskError { message, .. }) in &found.errors {
+            self.add_remark(
+                group,
+                format!("cannot check the synced offsets that the source does not list: {message}"),
+            );
+        }
+        // A failed read ends no risk that it concerns.
+        let has_failed = |mirror: &MirrorTopic| {
+            let risk = mirror.risks.get(&RiskKind::GroupOffsetObsolete);
+            let mut named = risk.into_iter().flat_map(|risk| &risk.observed.groups.first);
+            found.errors.contains_key("") || named.any(|group| found.errors.contains_key(group))
+        };
+        let known = mirrors.iter().copied().filter(|mirror| !has_failed(mirror));
+        self.set_risk(known, RiskKind::GroupOffsetObsolete, obsolete::DETAIL, &groups);
+    }
+
+    pub(super) fn add_moves(
+        &mut self,
+        context: &OffsetSyncContext,
+        mirrors: &[Arc<MirrorTopic>],
+        is_chosen: bool,
+    ) {
+        let (mut ledger, now_ms) = (context.locks.commit_ledger(), context.clusters.now_ms());
+        let mut by_group: BTreeMap<Arc<str>, Vec<String>> = BTreeMap::new();
+        for mirror in mirrors {
+            let Some(moves) = ledger.moves(&mirror.name) else { continue };
+            self.risks.extend(moves.report(mirror, is_chosen, now_ms));
+            for (group, skipped) in moves.skipped() {
+                by_group.entry(group.clone()).or_default().push(format!("{skipped} of {}", mirror.name));
+            }
+        }
+        by_group.into_iter().for_each(|(group, moves)| self.add_remark(&group, moved::remark(moves)));
+    }
+}
+
+pub const WITHOUT_OFFSET: &str =
+    "groups lack offsets that they have at the source, because they have members at the destination";
+
+/// Returns the changes that end the risks of a sync that selects no group.
+pub fn clear_risks(link: &Link) -> Vec<RiskChange> {
+    use RiskKind::{GroupMovedForward, GroupNotSyncedBack, GroupOffsetObsolete, GroupWithoutOffset};
+    let mut changes = vec![RiskChange::of_link(GroupNotSyncedBack, None)];
+    for mirror in link.mirrors.values().filter(|mirror| !mirror.risks.is_empty() && !mirror.is_fenced()) {
+        let kinds = [GroupMovedForward, GroupNotSyncedBack, GroupOffsetObsolete, GroupWithoutOffset];
+        changes.extend(kinds.map(|kind| RiskChange::of_mirror(mirror, kind, None)));
+    }
+    changes
+}

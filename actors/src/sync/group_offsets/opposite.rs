@@ -1,0 +1,167 @@
+//! Finds the positions that a link's groups have on the mirrors of an opposite link, and lack in the original topics.
+//!
+//! A group that moves along a link reads the original topics afterwards. Only the opposite link can copy these
+//! positions, because only its ledger tells a client's commit from Lockstep's.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
+use catalog::{Catalog, Link};
+use kafka::Client;
+use tokio::time::Instant;
+
+use super::findings::Findings;
+use super::ledger::recorded_author;
+use super::plan::Author;
+use super::read::{self, Side, Wanted};
+use super::report::{self, OffsetState, OutOfSyncOffset};
+use super::scan::GroupScan;
+use super::settings::OffsetSettings;
+use super::{OffsetSyncContext, back, kept};
+use crate::config::link_keys::OFFSET_SYNC_BACK_ENABLE;
+use crate::sync::round_report::Errors;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+
+#[derive(Default)]
+pub struct Differences {
+    pub rows: Vec<OutOfSyncOffset>,
+    /// The opposite links that do not sync some of the rows back.
+    links: BTreeSet<Arc<str>>,
+    pub errors: Errors,
+}
+
+impl Differences {
+    pub fn remark(&self) -> Option<String> {
+        kept::quoted(&self.links).map(|links| {
+            format!(
+                "groups have positions on mirrors of the opposite link {links} that do not reach the original \
+                 topics. That link copies them if it syncs these groups and has {OFFSET_SYNC_BACK_ENABLE}=true"
+            )
+        })
+    }
+}
+
+pub async fn compare(
+    (source, destination): (&Client, &Client),
+    catalog: &Catalog,
+    (link, settings): (&Link, &OffsetSettings),
+    scan: &mut GroupScan,
+) -> Differences {
+    let mut mirrors = BTreeMap::new();
+    for other in catalog.links.values() {
+        let clusters = (&other.destination_cluster_id, &other.source_cluster_id);
+        if other.id != link.id && clusters == (&link.source_cluster_id, &link.destination_cluster_id) {
+            let theirs = OffsetSettings::of(&other.configs).map(Arc::new);
+            for mirror in report::mirrors(other).into_iter().filter(|mirror| mirror.producer.is_some()) {
+                mirrors.insert(mirror.name.clone(), (other, theirs.clone(), mirror));
+            }
+        }
+    }
+    let mut found = Differences::default();
+    if mirrors.is_empty() || settings.filters.is_empty() {
+        return found;
+    }
+    let brokers = match source.metadata(Some(&[])).await {
+        Ok(brokers) => brokers,
+        Err(error) => {
+            found.errors.insert("".into(), read::cluster_error(Side::Source, &error));
+            return found;
+        }
+    };
+    // The mirrors are read first, so that a position that follows the original is never ahead of it.
+    let (is_selected, topics) =
+        (|group: &str| settings.filters.includes(group), mirrors.keys().cloned().collect());
+    let groups = scan.read(Side::Source, (source, &brokers), is_selected, topics).await;
+    let (mut wanted, mut candidates) = (Wanted::new(), Vec::new());
+    for (group, offsets) in &groups.positions {
+        for (at, position) in offsets {
+            let Some((other, theirs, mirror)) = mirrors.get(&at.topic) else { continue };
+            let Some(original) = read::original(other, at) else { continue };
+            let record = catalog.saved_position(&other.key(&at.topic), group, at.partition);
+            if matches!(recorded_author(position, record), Author::Lockstep | Author::SyncedBack) {
+                continue;
+            }
+            let synced_from = theirs.as_ref().and_then(|theirs| theirs.at_source(group));
+            let is_synced_back = synced_from.is_some()
+                && theirs.as_ref().is_some_and(|theirs| theirs.syncs_back)
+                && back::may_write_source(catalog, other, mirror);
+            let row = OutOfSyncOffset {
+                group: synced_from.map_or_else(|| settings.at_destination(group), str::to_owned),
+                mirror: at.clone(),
+                wanted: Some(position.offset),
+                found: None,
+                state: if is_synced_back { OffsetState::Pending } else { OffsetState::NotSyncedBack },
+            };
+            wanted.entry(row.group.clone()).or_default().insert(original.clone());
+            candidates.push((row, original, mirror.start_offset(at.partition as usize), &other.name));
+        }
+    }
+    let (originals, errors) =
+        read::named_groups((Side::Destination, destination), &wanted, &mut BTreeMap::new()).await;
+    found.errors = groups.errors.into_iter().chain(errors).collect();
+    for (mut row, original, start_offset, other) in candidates {
+        let Some(offsets) = originals.get(&row.group) else { continue };
+        row.found = offsets.get(&original).map(|position| position.offset);
+        if row.found.map(|offset| offset.max(start_offset)) < row.wanted {
+            found.links.extend((row.state == OffsetState::NotSyncedBack).then(|| other.clone()));
+            found.rows.push(row);
+        }
+    }
+    found
+}
+
+/// Repeats the comparison for the link's risk. One node of a link runs it.
+#[derive(Default)]
+pub struct OppositeWatch {
+    scan: GroupScan,
+    checked_at: Option<Instant>,
+    /// The groups of the previous check.
+    suspects: Option<BTreeSet<String>>,
+    /// The first error of the latest check.
+    error: Option<String>,
+}
+
+impl OppositeWatch {
+    pub(super) async fn run(
+        &mut self,
+        context: &OffsetSyncContext,
+        link: (&Link, &OffsetSettings),
+        findings: &mut Findings,
+    ) {
+        if self.checked_at.is_none_or(|at| at.elapsed() >= CHECK_INTERVAL) {
+            let clients = (context.clusters.group_source(), context.clusters.group_destination());
+            let mut found = compare(clients, &context.applied.catalog, link, &mut self.scan).await;
+            self.checked_at = Some(Instant::now());
+            self.error = found.errors.pop_first().map(super::format_error);
+            if self.error.is_none() {
+                findings.risks.extend(self.risk(&found));
+            }
+        }
+        if let Some(error) = &self.error {
+            findings.add_remark(
+                "",
+                format!("cannot compare the offsets on the opposite link's mirrors: {error}"),
+            );
+        }
+    }
+
+    /// Names a group after two checks in a row, because Lockstep's own commit is ahead for a moment after a reset.
+    fn risk(&mut self, found: &Differences) -> Option<RiskChange> {
+        let rows = || found.rows.iter().filter(|row| row.state == OffsetState::NotSyncedBack);
+        let before = self.suspects.replace(rows().map(|row| row.group.clone()).collect());
+        let Some(detail) = found.remark() else {
+            return Some(RiskChange::of_link(RiskKind::GroupNotSyncedBack, None));
+        };
+        let before = before?;
+        let confirmed = || rows().filter(|row| before.contains(&row.group));
+        let risk = confirmed().next().map(|_| ObservedRisk {
+            topics: confirmed().map(|row| &row.mirror.topic).collect(),
+            groups: confirmed().map(|row| &row.group).collect(),
+            ..ObservedRisk::new(detail)
+        });
+        Some(RiskChange::of_link(RiskKind::GroupNotSyncedBack, risk))
+    }
+}
