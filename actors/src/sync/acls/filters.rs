@@ -1,11 +1,18 @@
 //! Selects the ACLs to sync, using Confluent's JSON format for ACL filters. An ACL is selected if at least
-//! one filter matches it. A field that is omitted, `any` or `*` matches every value.
+//! one filter matches it. A field that is omitted, `any` or `*` matches every value. The additional field
+//! `exactName` names a resource that is itself called `any` or `*`.
 
 use kafka::api::acls::{Acl, AclQuery, Operation, PatternType, Permission, ResourceType};
 use serde::Deserialize;
 
 /// The maximum number of filters in the config value.
 pub const FILTERS_MAX: usize = 1_000;
+
+/// The first command level at which every node knows the field `exactName`.
+pub const EXACT_NAME_FROM_LEVEL: u32 = 19;
+
+pub(super) const NAME_ANY_WARNING: &str = "has the name 'any', which matches every name; write '*' for every name, \
+     or use the field exactName instead of name for the resource that is called 'any'";
 
 /// An example of the format, for error messages. It matches every ACL.
 pub const EXAMPLE: &str = r#"{"aclFilters":[{"resourceFilter":{"resourceType":"any","patternType":"any","name":"*"},"accessFilter":{"principal":"*","host":"*","operation":"any","permissionType":"any"}}]}"#;
@@ -19,6 +26,7 @@ struct Filter {
     resource_type: Option<ResourceType>,
     pattern: Pattern,
     name: Option<String>,
+    name_form: NameForm,
     principal: Option<String>,
     host: Option<String>,
     operation: Option<Operation>,
@@ -32,6 +40,16 @@ enum Pattern {
     /// Matches every literal, wildcard or prefixed ACL that applies to the name.
     Match,
     Exact(PatternType),
+}
+
+/// The way in which a filter gives its resource name.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum NameForm {
+    #[default]
+    Plain,
+    /// The word `any`, which is also a valid name of a topic or group.
+    AnyWord,
+    Exact,
 }
 
 #[derive(Deserialize)]
@@ -53,6 +71,7 @@ struct ResourceFilterJson {
     resource_type: Option<String>,
     pattern_type: Option<String>,
     name: Option<String>,
+    exact_name: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -86,7 +105,15 @@ impl AclFilters {
         self.0.is_empty()
     }
 
-    /// Returns a warning for each field that probably matches fewer ACLs than its author intended.
+    pub fn has_exact_name(&self) -> bool {
+        self.0.iter().any(|filter| filter.name_form == NameForm::Exact)
+    }
+
+    pub(super) fn has_name_any(&self) -> bool {
+        self.0.iter().any(|filter| filter.name_form == NameForm::AnyWord)
+    }
+
+    /// Returns a warning for each field that probably matches other ACLs than its author intended.
     pub fn warnings(&self) -> Vec<String> {
         let numbered = |(filter, number): (&Filter, usize)| {
             filter.warnings().into_iter().map(move |warning| format!("filter {number} {warning}"))
@@ -111,7 +138,18 @@ impl AclFilters {
 
 impl Filter {
     fn of(FilterJson { resource_filter, access_filter }: FilterJson) -> Result<Self, String> {
-        let ResourceFilterJson { resource_type, pattern_type, name } = resource_filter;
+        let ResourceFilterJson { resource_type, pattern_type, name, exact_name } = resource_filter;
+        let (name, name_form) = match (name, exact_name) {
+            (Some(_), Some(_)) => {
+                return Err("a filter has both name and exactName; remove one of them".into());
+            }
+            (None, Some(name)) if name.is_empty() => {
+                return Err("exactName is empty; omit it to match every name".into());
+            }
+            (None, Some(name)) => (Some(name), NameForm::Exact),
+            (Some(name), None) if name.eq_ignore_ascii_case("any") => (None, NameForm::AnyWord),
+            (name, None) => (unless_wildcard(name), NameForm::Plain),
+        };
         let AccessFilterJson { principal, host, operation, permission_type } = access_filter;
         let names = |of: &mut dyn Iterator<Item = &'static str>| of.collect::<Vec<_>>().join(", ");
         let pattern = match unless_wildcard(pattern_type).as_deref() {
@@ -132,7 +170,8 @@ impl Filter {
                 &names(&mut ResourceType::EVERY.iter().map(|kind| kind.name())),
             )?,
             pattern,
-            name: unless_wildcard(name),
+            name,
+            name_form,
             principal: unless_wildcard(principal),
             host: unless_wildcard(host),
             operation: parse_enum(
@@ -154,8 +193,9 @@ impl Filter {
         let name = self.name.as_deref().unwrap_or_default();
         let principal = self.principal.as_deref().map(|principal| principal.split_once(':'));
         let checks = [
+            (self.name_form == NameForm::AnyWord, NAME_ANY_WARNING),
             (
-                name.contains('*'),
+                self.name_form == NameForm::Plain && name.contains('*'),
                 "has a '*' in its name, which matches only a star; use '*' alone to match all names",
             ),
             (
@@ -273,9 +313,21 @@ mod tests {
     }
 
     #[test]
-    fn the_name_any_matches_every_name() {
-        let acls = ["ALLOW User:a READ TOPIC LITERAL any *", SOME[0]];
-        assert_eq!(included(&one(r#""name":"any""#, ""), &acls), [true, true]);
+    fn the_name_any_matches_every_name_with_a_warning_and_an_exact_name_matches_one() {
+        let acls = ["ALLOW User:a READ TOPIC LITERAL any *", SOME[0], SOME[2]];
+        for (resource, expected, warnings) in [
+            (r#""name":"any""#, [true, true, true], 1),
+            (r#""name":"ANY""#, [true, true, true], 1),
+            (r#""exactName":"any""#, [true, false, false], 0),
+            (r#""exactName":"*""#, [false, false, true], 0),
+        ] {
+            let json = one(resource, "");
+            assert_eq!(included(&json, &acls), expected, "{resource}");
+            assert_eq!(AclFilters::parse(&json).expect("valid").warnings().len(), warnings, "{resource}");
+        }
+        for wrong in [r#""name":"a","exactName":"a""#, r#""exactName":"""#] {
+            assert!(AclFilters::parse(&one(wrong, "")).expect_err(wrong).contains("exactName"));
+        }
     }
 
     #[test]
@@ -284,7 +336,7 @@ mod tests {
             (r#""name":"*""#, r#""principal":"*""#, 0),
             (r#""name":"pay""#, r#""principal":"User:alice""#, 0),
             (r#""name":"pay*""#, r#""principal":"alice""#, 2),
-            (r#""name":"any""#, r#""principal":"user:app*""#, 2),
+            (r#""name":"*""#, r#""principal":"user:app*""#, 2),
         ] {
             let warnings = AclFilters::parse(&one(resource, access)).expect("valid").warnings();
             assert_eq!(warnings.len(), count, "{warnings:?}");

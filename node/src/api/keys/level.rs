@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 
 use actors::config::link_keys::{
-    AUTO_CREATE_FILTERS, OFFSET_GROUP_FILTERS, OFFSET_SYNC_BACK_ENABLE, OFFSET_SYNC_POLICY,
+    ACL_FILTERS, AUTO_CREATE_FILTERS, OFFSET_GROUP_FILTERS, OFFSET_SYNC_BACK_ENABLE, OFFSET_SYNC_POLICY,
     REPLICATION_FACTOR,
 };
 use actors::config::topic::durability::FACTOR_FROM_LEVEL;
+use actors::sync::acls::filters::{AclFilters, EXACT_NAME_FROM_LEVEL};
 use actors::sync::filters::{Filters, REGEX_FROM_LEVEL};
 use actors::sync::group_offsets::settings::{KEEP_DESTINATION, OTHER_CLIENTS_FROM_LEVEL};
 
@@ -19,6 +20,7 @@ pub fn check_level(configs: &BTreeMap<String, String>, level: u32) -> ApiResult<
         return Err(ApiError::invalid(REPLICATION_FACTOR.name, message));
     }
     check_offset_keys(configs, level)?;
+    check_acl_filters(configs, level)?;
     if level >= REGEX_FROM_LEVEL {
         return Ok(());
     }
@@ -50,6 +52,16 @@ fn check_offset_keys(configs: &BTreeMap<String, String>, level: u32) -> ApiResul
     Ok(())
 }
 
+fn check_acl_filters(configs: &BTreeMap<String, String>, level: u32) -> ApiResult<()> {
+    let has_exact_name =
+        |json: &String| AclFilters::parse(json).is_ok_and(|filters| filters.has_exact_name());
+    if level < EXACT_NAME_FROM_LEVEL && configs.get(ACL_FILTERS.name).is_some_and(has_exact_name) {
+        let message = "a node runs a version of lockstep that does not know exactName; finish the upgrade of all nodes first";
+        return Err(ApiError::invalid(ACL_FILTERS.name, message));
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
     use actors::sync::filters::{EVERY_GROUP, EVERY_TOPIC};
@@ -59,6 +71,13 @@ mod tests {
     #[test]
     fn a_replication_factor_needs_an_upgraded_fleet() {
         let configs = BTreeMap::from([(REPLICATION_FACTOR.name.to_owned(), "source".to_owned())]);
+        assert_eq!([18, 19].map(|level| check_level(&configs, level).is_ok()), [false, true]);
+    }
+
+    #[test]
+    fn an_exact_name_in_an_acl_filter_needs_an_upgraded_fleet() {
+        let json = r#"{"aclFilters":[{"resourceFilter":{"exactName":"any"},"accessFilter":{}}]}"#;
+        let configs = BTreeMap::from([(ACL_FILTERS.name.to_owned(), json.to_owned())]);
         assert_eq!([18, 19].map(|level| check_level(&configs, level).is_ok()), [false, true]);
     }
 
