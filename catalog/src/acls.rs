@@ -90,6 +90,19 @@ impl AclRecord {
         self.acls.iter().filter(|(_, state)| **state != AclState::Withheld).map(|(acl, _)| acl)
     }
 
+    /// Forgets as many ACLs of stopped and deleted mirrors as exceed [`ACLS_MAX`], so that they never keep a
+    /// running mirror from getting its ACLs.
+    pub(crate) fn make_room(&mut self) {
+        let excess = self.acls.len().saturating_sub(ACLS_MAX);
+        let is_of_stopped = |acl: &&AclBinding| {
+            acl.is_literal_for(&acl.resource_name) && self.stopped.contains_key(&acl.resource_name)
+        };
+        let forgotten: Vec<AclBinding> = self.written().filter(is_of_stopped).take(excess).cloned().collect();
+        for acl in &forgotten {
+            self.acls.remove(acl);
+        }
+    }
+
     pub fn is_empty(&self) -> bool {
         self.acls.is_empty() && self.stopped.is_empty() && self.stopped_unnamed == 0
     }

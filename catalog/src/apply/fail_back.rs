@@ -16,6 +16,11 @@ const FAILOVER_CLEARED_FROM_LEVEL: u32 = 15;
 const PROMOTES_FROM_LEVEL: u32 = 16;
 
 impl MirrorTopic {
+    /// Returns true if a failback created the mirror and has not taken over the former source topic yet.
+    pub fn is_pending_failback(&self) -> bool {
+        self.former_source.is_some() && self.producer.is_none()
+    }
+
     /// Returns the details of the completed stop.
     ///
     /// # Errors

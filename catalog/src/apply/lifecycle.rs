@@ -158,6 +158,7 @@ impl Catalog {
     fn remove_mirror(&mut self, key: &MirrorKey) -> ApplyResult {
         let mirror = self.mirror_mut(key)?;
         let stopped = mirror.stop.as_ref().map(|stop| stop.kind);
+        let is_pending_failback = mirror.is_pending_failback();
         let source_topic = mirror.source_topic.clone();
         self.record_deleted_mirror(&key.link, source_topic)?;
         self.unassign_all(key)?;
@@ -165,6 +166,8 @@ impl Catalog {
         self.restored_offsets.remove(key);
         if let Some(kind) = stopped {
             self.remember_stopped(key, kind);
+        } else if is_pending_failback {
+            self.remember_abandoned_failback(key);
         }
         Ok(Outcome::Done)
     }

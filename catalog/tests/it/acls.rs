@@ -187,8 +187,25 @@ fn time_of_the_source_read_is_recorded() {
 }
 
 #[test]
-fn deleted_stopped_mirror_stays_recorded_and_its_acls_belong_to_the_destination() {
+fn written_acls_of_a_deleted_stopped_mirror_stay_recorded_until_the_record_is_full() {
     let mut catalog = with_a_link();
+    stop(&mut catalog, "orders", StopKind::FailOver);
+    let withheld = AclBinding { operation: 4, ..acl("orders") };
+    let changes = vec![change(&acl("orders"), None, Some(Written)), change(&withheld, None, Some(Withheld))];
+    record(&mut catalog, changes).expect("taken");
+    delete(&mut catalog, "orders");
+    assert_eq!(recorded(&catalog).acls, [(acl("orders"), Written)].into());
+    let others: Vec<_> = (0..ACLS_MAX).map(|i| change(&acl(&i.to_string()), None, Some(Written))).collect();
+    for chunk in others.chunks(ACL_CHANGES_MAX) {
+        assert!(recorded(&catalog).acls.contains_key(&acl("orders")));
+        record(&mut catalog, chunk.to_vec()).expect("taken");
+    }
+    assert!(!recorded(&catalog).acls.contains_key(&acl("orders")));
+}
+
+#[test]
+fn a_fleet_at_level_18_records_a_deleted_stopped_mirror_and_forgets_its_acls() {
+    let mut catalog = with_a_link_at_level(18);
     stop(&mut catalog, "promoted", StopKind::Promote);
     stop(&mut catalog, "failed", StopKind::FailOver);
     create(&mut catalog, "mirrored");

@@ -16,9 +16,10 @@ use kafka::net::connection::Gate;
 use kafka::{Connection, Error, ErrorCode};
 use tokio::time::Instant;
 
-use super::mirrors::narrowed;
+use super::denied_writes::{BlanketDenies, has_risk, is_blanket_deny};
+use super::mirrors::{grants_write, narrowed};
 use super::plan::RecordedAcls;
-use super::read::{acls_from_destination, own_principals, read};
+use super::read::{acls_from_destination, is_former_source, own_principals, read};
 use super::scope::Scope;
 use super::settings::AclSettings;
 use super::stop_plan::StopPlanInput;
@@ -157,6 +158,13 @@ impl StopAclWriter<'_> {
     pub async fn write(&self) -> Result<Vec<String>, String> {
         let catalog = self.catalog.applied();
         if link_and_settings(&catalog.catalog, self.key).is_none() {
+            if self.may_be_denied(&RecordedAcls::new())
+                && tokio::time::timeout(BROKER_LIMIT, self.recheck_denied_writes()).await != Ok(true)
+            {
+                tracing::warn!(
+                    "cannot check whether a DENY still refuses writes; the mirror keeps that risk"
+                );
+            }
             return Ok(self.left_withheld(&catalog.catalog).into_iter().collect());
         }
         let (started, mut in_doubt) = (Instant::now(), false);
@@ -183,6 +191,25 @@ impl StopAclWriter<'_> {
             }
         }
         Ok(Vec::new())
+    }
+
+    /// Returns true if a round has found or written a DENY that refuses all writes to the topic.
+    fn may_be_denied(&self, recorded: &RecordedAcls) -> bool {
+        self.catalog.applied().catalog.mirror(self.key).is_some_and(|mirror| has_risk(mirror))
+            || recorded.keys().any(|acl| is_blanket_deny(acl) && acl.covers(&self.key.topic))
+    }
+
+    /// Updates the risk on a link whose sync is off, and returns true if that succeeded.
+    async fn recheck_denied_writes(&self) -> bool {
+        let Ok(denies) = BlanketDenies::read(self.clusters.destination()).await else { return false };
+        self.record_denied_writes(&denies).await.is_ok()
+    }
+
+    async fn record_denied_writes(&self, denies: &BlanketDenies) -> Result<(), SubmitError> {
+        // A DENY that kept the mirror read-only has no such purpose after the stop.
+        let change =
+            self.catalog.applied().catalog.mirror(self.key).map(|mirror| denies.risk(mirror, |_| false));
+        self.catalog.record_risks(&self.key.link, change.into_iter().collect()).await
     }
 
     /// Returns a remark that lists the topic's withheld ACLs, which are not written because the sync has been
@@ -230,8 +257,12 @@ impl StopAclWriter<'_> {
             settings: &settings,
             own_principals: &own,
             from_destination: &acls_from_destination(&applied.catalog, &link),
+            is_former_source: is_former_source(&applied.catalog, &link, &self.key.topic),
         };
-        if facts.wanted(&BTreeSet::new()).is_empty() && self.at_source.is_none() {
+        if facts.wanted(&BTreeSet::new()).is_empty()
+            && self.at_source.is_none()
+            && !self.may_be_denied(&recorded)
+        {
             return Ok(Vec::new());
         }
         let scope = Scope::of_topic(&self.key.topic);
@@ -251,6 +282,11 @@ impl StopAclWriter<'_> {
         let (allows, held) = facts.allows(&at_destination);
         writes.create(allows, &mut left).await?;
         *writes.in_doubt = false;
+        let blocking = held.keys().any(grants_write).then(|| facts.missing_denies(&at_destination));
+        let denies = BlanketDenies::new(&at_destination, blocking.iter().flatten());
+        self.record_denied_writes(&denies)
+            .await
+            .map_err(|error| AttemptError::Retriable(error.to_string()))?;
         left.extend(
             held.iter().map(|(acl, why)| format!("{acl} was not written: {why}; create both manually")),
         );
@@ -264,6 +300,12 @@ impl StopAclWriter<'_> {
         left.extend(
             withdrawn.iter().map(|acl| format!("{acl} was not written: the source no longer has it")),
         );
+        left.extend(facts.not_copied_back(&at_destination).iter().map(|acl| {
+            format!(
+                "{acl} was not copied back, because this cluster has revoked the ACL that it came from; create it \
+                 manually if clients need it"
+            )
+        }));
         let more = left.len().saturating_sub(NAMED_MAX);
         left.truncate(NAMED_MAX);
         left.extend((more > 0).then(|| format!("and {more} more ACLs")));
@@ -274,14 +316,15 @@ impl StopAclWriter<'_> {
     /// is STOPPED.
     fn manual_action_remark(&self, why: &str, in_doubt: bool) -> Option<String> {
         let applied = self.catalog.applied();
-        let (_, settings) = link_and_settings(&applied.catalog, self.key)?;
+        let (link, settings) = link_and_settings(&applied.catalog, self.key)?;
         let facts = StopPlanInput {
             topic: &self.key.topic,
             at_source: self.at_source,
             recorded: &record::recorded(&applied.catalog, &self.key.link),
             settings: &settings,
             own_principals: &settings.own_principals,
-            from_destination: &BTreeSet::new(),
+            from_destination: &acls_from_destination(&applied.catalog, &link),
+            is_former_source: false,
         };
         let wanted = facts.wanted(&BTreeSet::new());
         if wanted.is_empty() && !in_doubt {

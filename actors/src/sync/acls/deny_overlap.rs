@@ -11,9 +11,9 @@ use kafka::api::acls::{Acl, Operation, PatternType, ResourceType};
 use super::mirrors::EVERY_NAME;
 
 /// The principal that matches every user.
-const EVERY_PRINCIPAL: &str = "User:*";
+pub const EVERY_PRINCIPAL: &str = "User:*";
 /// The host that matches every address.
-const EVERY_HOST: &str = "*";
+pub const EVERY_HOST: &str = "*";
 
 /// The DENY ACLs that the source has and the destination lacks, by resource type and principal.
 #[derive(Debug, Default)]
@@ -72,7 +72,7 @@ pub fn overlap(allow: &Acl, deny: &Acl) -> bool {
 
 /// Returns the operations whose denial restricts an ALLOW of `operation`. They include the operations that it
 /// implies.
-fn conflicting_operations(operation: Operation) -> &'static [Operation] {
+pub fn conflicting_operations(operation: Operation) -> &'static [Operation] {
     use Operation::{All, Alter, AlterConfigs, Delete, Describe, DescribeConfigs, Read, Write};
     match operation {
         All => Operation::EVERY,

@@ -41,6 +41,11 @@ impl DestinationMirrors {
         for mirror in
             links().flat_map(|link| link.mirrors.values()).filter(|mirror| !mirror.is_unverified_adoption())
         {
+            // The failback may still fail, so the topic's clients keep their permissions.
+            if mirror.is_pending_failback() {
+                all.stopped.insert(mirror.name.clone());
+                continue;
+            }
             if mirror.status != MirrorStatus::Stopped {
                 all.mirrored.insert(mirror.name.clone());
             }
@@ -70,10 +75,19 @@ impl DestinationMirrors {
         first_matching(&self.stopped, acl)
     }
 
+    /// Returns true if the ACL is a literal ACL for a fenced or stopped mirror.
+    pub fn is_for_stopped_mirror(&self, acl: &Acl) -> bool {
+        is_literal_for(acl, &acl.resource_name) && self.stopped.contains(&acl.resource_name)
+    }
+
+    /// Returns true if the ACL allows writes to one running mirror and applies to no other topic.
+    pub fn opens_one_mirror(&self, acl: &Acl) -> bool {
+        is_literal_for(acl, &acl.resource_name) && self.writable_mirror(acl).is_some()
+    }
+
     /// Returns true if the ACL is a literal ACL for a mirror that is fenced but not STOPPED yet.
     pub fn is_for_stopping_mirror(&self, acl: &Acl) -> bool {
-        let name = &acl.resource_name;
-        is_literal_for(acl, name) && self.mirrored.contains(name) && self.stopped.contains(name)
+        self.is_for_stopped_mirror(acl) && self.mirrored.contains(&acl.resource_name)
     }
 }
 
@@ -97,7 +111,7 @@ pub fn grants_write_by_pattern(acl: &Acl) -> bool {
     grants_write(acl) && !is_literal_for(acl, &acl.resource_name)
 }
 
-fn grants_write(acl: &Acl) -> bool {
+pub fn grants_write(acl: &Acl) -> bool {
     acl.resource_type == ResourceType::Topic
         && acl.permission == Permission::Allow
         && matches!(acl.operation, Operation::Write | Operation::All)
@@ -136,7 +150,7 @@ pub fn is_responsible_for_any(catalog: &Catalog, link: &Link, node: NodeId) -> b
         || link.mirrors.values().any(|mirror| owner(mirror) == Some(node))
 }
 
-fn owner(mirror: &MirrorTopic) -> Option<NodeId> {
+pub fn owner(mirror: &MirrorTopic) -> Option<NodeId> {
     mirror.first_assignment().map(|assignment| assignment.node)
 }
 

@@ -14,6 +14,7 @@
 //!
 //! - `plan`: decides what to create, delete and record, without I/O.
 //! - `deny_overlap`: finds the ALLOW ACLs that must wait for a DENY.
+//! - `denied_writes`: records the mirrors that a DENY leaves unwritable after their stop.
 //! - `mirrors`: relates ACLs to mirror topics and to the nodes that sync them.
 //! - [`filters`], [`settings`]: the link's configuration.
 //! - `prefix`: translates resource names between the clusters.
@@ -25,6 +26,7 @@
 //! - [`preview`]: describes what the sync would do.
 
 pub(crate) mod at_stop;
+mod denied_writes;
 pub(crate) mod deny_overlap;
 #[cfg(test)]
 mod fake_kafka;
@@ -70,6 +72,10 @@ pub const TASK: &str = "AclSync";
 /// The interval at which the task rereads the link's configs and checks whether a round is due.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
+/// The interval at which a DENY that refuses all writes is read again while the sync is off. An operator who has
+/// deleted the ACL waits this long for the risk to disappear.
+const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
+
 /// The maximum number of ACLs in one request. The controller writes one record per ACL, and writes all
 /// records of a request at once.
 const ACLS_PER_REQUEST: usize = 200;
@@ -93,14 +99,21 @@ impl AclSync {
         let mut state = AclSyncState::default();
         let mut last: Option<Instant> = None;
         let mut logged = BTreeMap::new();
+        let mut rechecked_at = Instant::now();
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
             let link = self.catalog.watch().borrow().catalog.links.get(&self.link).cloned();
             let link = link.filter(|link| !link.is_paused());
-            let Some(settings) = link.and_then(|link| AclSettings::of(&link.configs)) else {
+            let Some(settings) = link.as_ref().and_then(|link| AclSettings::of(&link.configs)) else {
                 (state, last) = (AclSyncState::default(), None);
                 self.registry.clear_task(&self.link, TASK);
                 count_round(&self.catalog.applied().catalog, &self.link, TASK, RoundResult::Skipped);
+                if link.is_some() && rechecked_at.elapsed() >= RECHECK_INTERVAL {
+                    if let Err(error) = self.recheck_denied_writes().await {
+                        tracing::debug!(error = %error.message, "cannot check whether a DENY still refuses writes");
+                    }
+                    rechecked_at = Instant::now();
+                }
                 continue;
             };
             if last.is_some_and(|at| at.elapsed() < settings.interval) {

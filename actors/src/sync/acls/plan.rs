@@ -87,7 +87,8 @@ pub fn plan(input: AclPlanInput<'_>) -> AclPlan {
         }
     }
     let deletable = at_destination.iter().filter(|acl| input.is_deletable_in_mirror_mode(acl));
-    plan.total = recorded.len() + deletable.filter(|acl| !recorded.contains_key(*acl)).count();
+    let synced = recorded.keys().filter(|acl| !input.is_left_from_stop(acl));
+    plan.total = synced.count() + deletable.filter(|acl| !recorded.contains_key(*acl)).count();
     plan.missing_denies = missing;
     plan
 }
@@ -110,6 +111,22 @@ impl AclPlanInput<'_> {
         self.settings.mode == AclSyncMode::Mirror
             && self.is_selected(acl)
             && !self.written_by_others.contains(acl)
+    }
+
+    /// Returns true if the ACL must be withheld from the one mirror that it names, whatever the source has.
+    fn opens_one_mirror(&self, acl: &Acl) -> bool {
+        self.exposed_mirror(acl).is_some() && self.mirrors.opens_one_mirror(acl)
+    }
+
+    /// Returns true if Lockstep wrote the ACL for a topic that has stopped, or for the writers of a topic that is a
+    /// mirror again. A stop derives such ACLs from patterns, so their absence at the source is no sign of a wrong list.
+    fn is_left_from_stop(&self, acl: &Acl) -> bool {
+        self.recorded.get(acl) == Some(&AclState::Written)
+            && (self.mirrors.is_for_stopped_mirror(acl) || self.opens_one_mirror(acl))
+    }
+
+    fn is_gone(&self, acl: &Acl) -> bool {
+        !self.at_source.contains(acl) && !self.is_left_from_stop(acl)
     }
 
     fn missing_denies(&self) -> BTreeSet<Acl> {
@@ -214,6 +231,10 @@ impl AclPlan {
             Some(AclState::Intended) if !is_present && !input.mirrors.is_for_stopping_mirror(acl) => {
                 self.record(acl, None)
             }
+            // The destination has revoked the ACL. If the ACL appears again, it is not Lockstep's.
+            Some(AclState::Written) if !is_present && input.mirrors.is_for_stopped_mirror(acl) => {
+                self.record(acl, None)
+            }
             _ => {}
         }
         if !is_present {
@@ -226,12 +247,20 @@ impl AclPlan {
         match (state, input.at_destination.contains(acl)) {
             (Some(AclState::Withheld), _) | (Some(_), false) => {
                 self.record(acl, None);
-                if !input.at_source.contains(acl) {
+                if input.is_gone(acl) {
                     self.gone.insert(acl.clone());
                 }
             }
             (Some(AclState::Written), true) if input.settings.is_outside_prefix(acl) => {
                 self.delete(input, acl, "it applies to no topic of the link");
+            }
+            // A stop derived the ACL from a pattern, and the filters may select only that pattern.
+            (Some(AclState::Written), true)
+                if input.opens_one_mirror(acl)
+                    && input.is_syncable(acl)
+                    && !input.at_source.contains(acl) =>
+            {
+                self.delete(input, acl, "its topic is a mirror");
             }
             // An ACL that no longer matches the filters is left unchanged.
             (_, true) if !input.is_selected(acl) => {}
@@ -250,7 +279,9 @@ impl AclPlan {
     }
 
     fn delete(&mut self, input: AclPlanInput<'_>, acl: &Acl, why: &str) {
-        let (stopped_topic, failed_over) = (input.mirrors.stopped_mirror(acl), input.mirrors.has_failed_over);
+        let stopped_topic = input.mirrors.stopped_mirror(acl);
+        // No client of a topic that was failed over depends on an ACL that opens another mirror.
+        let failed_over = input.mirrors.has_failed_over && !input.is_left_from_stop(acl);
         let kept = match (stopped_topic, input.settings.mode, failed_over) {
             (Some(topic), ..) => format!("it applies to mirror topic '{topic}', which has stopped"),
             (_, AclSyncMode::Additive, _) => "acl.sync.mode is additive".to_owned(),
@@ -265,7 +296,7 @@ impl AclPlan {
                 } else {
                     self.delete.insert(acl.clone());
                 }
-                if !input.at_source.contains(acl) {
+                if input.is_gone(acl) {
                     self.gone.insert(acl.clone());
                 }
                 return;

@@ -108,13 +108,26 @@ pub fn plan_link(catalog: &Catalog, link: &Link, settings: &AclSettings, lists: 
 /// Returns the ACLs that links in the opposite direction have written or withheld at the source, in their
 /// destination form. These ACLs originate from the destination.
 pub fn acls_from_destination(catalog: &Catalog, link: &Link) -> BTreeSet<kafka::api::acls::Acl> {
-    let is_reverse = |other: &&Arc<Link>| {
+    let known = reverse_links(catalog, link)
+        .flat_map(|other| record::recorded(catalog, &other.id).into_keys())
+        .collect();
+    ResourcePrefixes::of(&link.configs).at_destination(&known)
+}
+
+/// Returns true if the mirror's source topic was once mirrored from this destination.
+pub fn is_former_source(catalog: &Catalog, link: &Link, topic: &str) -> bool {
+    let mut records = reverse_links(catalog, link).filter_map(|other| catalog.acls.get(&other.id));
+    link.mirrors.get(topic).is_some_and(|mirror| {
+        mirror.former_source.is_some()
+            || records.any(|record| record.stopped.contains_key(&mirror.source_topic))
+    })
+}
+
+fn reverse_links<'a>(catalog: &'a Catalog, link: &'a Link) -> impl Iterator<Item = &'a Arc<Link>> {
+    catalog.links.values().filter(|other| {
         other.source_cluster_id == link.destination_cluster_id
             && other.destination_cluster_id == link.source_cluster_id
-    };
-    let reverse_links = catalog.links.values().filter(is_reverse);
-    let known = reverse_links.flat_map(|other| record::recorded(catalog, &other.id).into_keys()).collect();
-    ResourcePrefixes::of(&link.configs).at_destination(&known)
+    })
 }
 
 /// Returns the ACLs that other links wrote at the destination.

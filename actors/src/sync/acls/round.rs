@@ -13,6 +13,7 @@ use kafka::net::connection::Gate;
 use kafka::{Connection, Error, ErrorCode};
 use tokio::time::Instant;
 
+use super::denied_writes::BlanketDenies;
 use super::mirrors::{self, DestinationMirrors};
 use super::plan::{AclPlan, RecordedAcls};
 use super::read::{
@@ -68,6 +69,13 @@ impl AclSync {
             sync_state.clear_pending_removals();
             return Ok(());
         }
+        if settings.filters.has_name_any() {
+            found.add_general_remark(format!(
+                "a filter of {} {}",
+                link_keys::ACL_FILTERS,
+                filters::NAME_ANY_WARNING
+            ));
+        }
         // Read and write under the same lease generation. A node that has stalled may have very stale data.
         let lease_generation = self.clusters.lease().current_generation();
         let as_of_ms = self.clusters.now_ms();
@@ -83,6 +91,13 @@ impl AclSync {
             }
         }
         let Some((mut plan, recorded)) = self.plan(settings, &snapshot.lists) else { return Ok(()) };
+        // A DENY outside the filters is recorded if it holds back a withheld ACL.
+        let coming =
+            plan.missing_denies.iter().filter(|acl| settings.selects(acl) || recorded.contains_key(*acl));
+        let denies = BlanketDenies::new(&snapshot.lists.destination.acls, coming);
+        if let Err(error) = self.record_denied_writes(&denies).await {
+            found.add_general_error(error);
+        }
         let removals = plan.removals();
         self.confirm(&mut plan, &snapshot, settings, sync_state, found).await;
         let too_many = plan.guard_mass_deletion(settings.delete_max_percent);
@@ -237,7 +252,7 @@ impl AclSync {
                     && mirrors.writable_mirror(acl).is_some();
                 let is_safe = match write {
                     AclWrite::Create => !withheld,
-                    AclWrite::Delete => !mirrors.has_failed_over,
+                    AclWrite::Delete => !mirrors.has_failed_over || mirrors.opens_one_mirror(acl),
                 };
                 is_safe
                     && mirrors.stopped_mirror(acl).is_none()

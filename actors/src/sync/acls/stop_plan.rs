@@ -23,6 +23,8 @@ pub struct StopPlanInput<'a> {
     pub settings: &'a AclSettings,
     pub own_principals: &'a BTreeSet<String>,
     pub from_destination: &'a BTreeSet<Acl>,
+    /// True if the topic was the source of its own source topic before a failback.
+    pub is_former_source: bool,
 }
 
 impl StopPlanInput<'_> {
@@ -94,12 +96,32 @@ impl StopPlanInput<'_> {
         gone.cloned().collect()
     }
 
+    /// Returns the write access that these ACLs grant to the topic, as literal ACLs.
+    fn writers(&self, acls: &BTreeSet<Acl>) -> BTreeSet<Acl> {
+        acls.iter().filter_map(|acl| narrowed(acl, self.topic)).collect()
+    }
+
+    /// Returns the source's ALLOW ACLs for the topic that came from this destination, which no longer grants them.
+    /// Their clients lose access when they move.
+    pub fn not_copied_back(&self, at_destination: &BTreeSet<Acl>) -> Vec<Acl> {
+        let granted = &self.writers(at_destination) | &self.wanted(at_destination);
+        let copies = self.at_source.into_iter().flatten().filter(|acl| self.from_destination.contains(*acl));
+        let allows =
+            copies.filter(|acl| acl.permission == Permission::Allow && is_literal_for(acl, self.topic));
+        allows.filter(|acl| !at_destination.contains(*acl) && !granted.contains(*acl)).cloned().collect()
+    }
+
     /// Splits the missing ALLOW ACLs into those that may be written and those that a missing DENY blocks,
     /// each with a remark.
     pub fn allows(&self, at_destination: &BTreeSet<Acl>) -> (BTreeSet<Acl>, BTreeMap<Acl, String>) {
         let missing = self.missing_denies(at_destination);
         let mut allows = self.wanted(at_destination);
         allows.retain(|acl| acl.permission == Permission::Allow && !at_destination.contains(acl));
+        if self.is_former_source {
+            // An earlier stop may have derived the ACL from a pattern of this cluster, on a link that no longer
+            // records it. A copy would outlast the revocation of that pattern.
+            allows = &allows - &self.writers(at_destination);
+        }
         let (writable, blocked) = missing.iter().collect::<MissingDenies<'_>>().split_blocked(&allows);
         (writable, blocked.into_iter().map(|(acl, deny)| (acl, deny_overlap::blocked_remark(deny))).collect())
     }
@@ -155,6 +177,7 @@ mod tests {
                 settings,
                 own_principals: &own,
                 from_destination: &BTreeSet::new(),
+                is_former_source: false,
             })
         }
 

@@ -27,6 +27,8 @@ use crate::support::fixture::{FakeCatalog, HERE};
 
 use AclState::{Intended, Withheld, Written};
 
+mod denied_writes;
+mod failbacks;
 mod rounds;
 mod scopes;
 mod stops;
@@ -64,7 +66,10 @@ fn world(brokers: i32, configs: &[(&str, &str)]) -> World {
     link.configs = configs.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect();
     let key = link.key(&"orders".into());
     let mut catalog = Catalog::default();
-    catalog.nodes.insert(HERE, catalog::Node::of_level_1("n".into(), 1));
+    catalog.nodes.insert(
+        HERE,
+        catalog::Node { level: catalog::fleet::LEVEL, ..catalog::Node::of_level_1("n".into(), 1) },
+    );
     catalog.links.insert(link.id.clone(), Arc::new(link.clone()));
     let applied = watch::Sender::new(Arc::new(Applied { index: 1, catalog }));
     let (source, destination) = (FakeKafka::new("east", brokers), FakeKafka::new("west", brokers));
@@ -92,7 +97,22 @@ fn world(brokers: i32, configs: &[(&str, &str)]) -> World {
     World { source, destination, sync, catalog, applied, state: AclSyncState::default(), key }
 }
 
+fn open() -> Gate {
+    Arc::new(|| true)
+}
+
 impl World {
+    /// Runs enough rounds to delete an ACL and to forget it. No round may report an error.
+    async fn settle(&mut self) {
+        for _ in 0..4 {
+            assert_eq!(self.round().await.errors, BTreeMap::new());
+        }
+    }
+
+    fn change_link(&self, change: impl FnOnce(&mut Link)) {
+        self.change(|catalog| change(Arc::make_mut(catalog.links.get_mut(&self.key.link).expect("a link"))));
+    }
+
     async fn round(&mut self) -> RoundReport {
         let configs = self.applied.borrow().catalog.links[&self.sync.link].configs.clone();
         let settings = AclSettings::of(&configs).expect("enabled");

@@ -2,10 +2,6 @@
 
 use super::*;
 
-fn open() -> Gate {
-    Arc::new(|| true)
-}
-
 #[tokio::test(start_paused = true)]
 async fn a_failover_writes_withheld_acls_and_reports_their_age() {
     let world = world(1, &[]);

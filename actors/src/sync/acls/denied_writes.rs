@@ -1,0 +1,118 @@
+//! Finds the DENY ACLs that leave a topic unwritable after its stop, and records them as a risk of the mirror.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
+use catalog::{MirrorStatus, MirrorTopic};
+use kafka::api::acls::{Acl, Operation, PatternType, Permission, ResourceType};
+use kafka::{Client, Error, ErrorCode};
+
+use super::deny_overlap::{EVERY_HOST, EVERY_PRINCIPAL, conflicting_operations};
+use super::mirrors::{self, EVERY_NAME};
+use super::read::{read, request_error};
+use super::scope::Scope;
+use super::{AclSync, record};
+use crate::status::registry::TaskError;
+use crate::sync::link_task_owner;
+
+/// The DENY ACLs that refuse every producer except super users.
+#[derive(Default)]
+pub struct BlanketDenies {
+    at_destination: Vec<Acl>,
+    /// The source's ACLs that will be copied, or that keep a stop from granting write access.
+    coming: Vec<Acl>,
+}
+
+/// Returns true if the ACL refuses the writes of every principal from every host.
+pub fn is_blanket_deny(acl: &Acl) -> bool {
+    (acl.resource_type, acl.permission) == (ResourceType::Topic, Permission::Deny)
+        && (&*acl.principal, &*acl.host) == (EVERY_PRINCIPAL, EVERY_HOST)
+        && conflicting_operations(Operation::Write).contains(&acl.operation)
+}
+
+pub fn has_risk(mirror: &MirrorTopic) -> bool {
+    mirror.risks.contains_key(&RiskKind::WritesDenied)
+}
+
+impl BlanketDenies {
+    pub fn new<'a>(at_destination: &BTreeSet<Acl>, coming: impl IntoIterator<Item = &'a Acl>) -> Self {
+        Self {
+            at_destination: at_destination.iter().filter(|acl| is_blanket_deny(acl)).cloned().collect(),
+            coming: coming.into_iter().filter(|acl| is_blanket_deny(acl)).cloned().collect(),
+        }
+    }
+
+    /// Reads the destination's ACLs for a link whose sync is off, so that no further DENY is coming.
+    pub async fn read(destination: &Client) -> Result<Self, Error> {
+        match read(destination, &Scope::DeniesAnd(BTreeSet::new()), 0).await {
+            Ok(response) => Ok(Self::new(&response.described.acls, [])),
+            Err(error) if error.code() == Some(ErrorCode::SECURITY_DISABLED) => Ok(Self::default()),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Returns the change that sets or clears the mirror's risk. `is_guard` accepts the ACLs with which an operator
+    /// keeps a mirror read-only on purpose.
+    pub fn risk(&self, mirror: &MirrorTopic, is_guard: impl Fn(&Acl) -> bool) -> RiskChange {
+        let present = self.at_destination.iter().map(|acl| (acl, "destination", is_guard(acl)));
+        let all = present.chain(self.coming.iter().map(|acl| (acl, "source", false)));
+        let worst = all.filter(|(acl, ..)| acl.covers(&mirror.name)).min_by_key(|(.., is_guard)| *is_guard);
+        let observed = worst.map(|(acl, side, is_chosen)| ObservedRisk {
+            is_chosen,
+            ..ObservedRisk::new(describe(acl, side))
+        });
+        RiskChange::of_mirror(mirror, RiskKind::WritesDenied, observed)
+    }
+}
+
+fn describe(acl: &Acl, side: &str) -> String {
+    let resource = match (acl.pattern_type, &*acl.resource_name) {
+        (PatternType::Literal, EVERY_NAME) => "all topics".to_owned(),
+        (PatternType::Literal, _) => "the topic".to_owned(),
+        (PatternType::Prefixed, prefix) => format!("the prefix '{prefix}'"),
+    };
+    format!(
+        "the {side} has the ACL DENY {EVERY_PRINCIPAL} {} on {resource}, so producers are refused after a promotion \
+         or failover",
+        acl.operation.name()
+    )
+}
+
+impl AclSync {
+    /// Returns the mirrors whose risk this node records. The stop records the risk of a fenced mirror.
+    fn own_mirrors(&self) -> Vec<Arc<MirrorTopic>> {
+        let applied = self.catalog.applied();
+        let Some(link) = applied.catalog.links.get(&self.link) else { return Vec::new() };
+        let task_owner = link_task_owner(&applied.catalog, link);
+        let running = link
+            .mirrors
+            .values()
+            .filter(|mirror| mirror.status != MirrorStatus::Stopped && !mirror.is_fenced());
+        running.filter(|mirror| mirrors::owner(mirror).or(task_owner) == Some(self.node)).cloned().collect()
+    }
+
+    pub(super) async fn record_denied_writes(&self, denies: &BlanketDenies) -> Result<(), TaskError> {
+        let applied = self.catalog.applied();
+        // A DENY that a link has recorded came from a source, so nobody set it to guard this mirror.
+        let is_guard = |acl: &Acl| {
+            let binding = record::binding(acl);
+            !applied.catalog.acls.values().any(|record| record.acls.contains_key(&binding))
+        };
+        let guards: BTreeSet<&Acl> = denies.at_destination.iter().filter(|acl| is_guard(acl)).collect();
+        let changes =
+            self.own_mirrors().iter().map(|mirror| denies.risk(mirror, |acl| guards.contains(acl))).collect();
+        self.catalog.record_risks(&self.link, changes).await.map_err(|error| {
+            TaskError::internal(format!("cannot record which mirrors a DENY leaves unwritable: {error}"))
+        })
+    }
+
+    /// Updates recorded risks while the sync is off, because a copied DENY stays until an operator deletes it.
+    pub(super) async fn recheck_denied_writes(&self) -> Result<(), TaskError> {
+        if !self.own_mirrors().iter().any(|mirror| has_risk(mirror)) {
+            return Ok(());
+        }
+        let denies = BlanketDenies::read(self.clusters.destination()).await;
+        self.record_denied_writes(&denies.map_err(|error| request_error("destination", &error))?).await
+    }
+}

@@ -1,0 +1,98 @@
+//! Tests of the ACLs of a topic that becomes a mirror again.
+
+use catalog::Action;
+use catalog::adoption::ExistingTopicState;
+use catalog::fail_back::{FailbackMode, FormerSource};
+
+use super::*;
+
+fn fail_back(world: &World, is_set_up: bool) {
+    world.change_link(|link| {
+        let mirror = Arc::make_mut(link.mirrors.get_mut("orders").expect("a mirror"));
+        let topic = ExistingTopicState { topic_id: mirror.destination_topic_id, ends: vec![], round: 0 };
+        let (mode, stopped_mirror) = (FailbackMode::Reverse, world.key.clone());
+        mirror.former_source = Some(Arc::new(FormerSource { mode, stopped_mirror, topic, remarks: vec![] }));
+        mirror.producer.take_if(|_| !is_set_up);
+    });
+}
+
+fn remember_stopped(world: &World, topic: &str, kind: StopKind) {
+    world.change(|catalog| {
+        let record = catalog.acls.get_mut(&world.key.link).expect("a record");
+        Arc::make_mut(record).stopped.insert(topic.into(), kind);
+    });
+}
+
+#[tokio::test(start_paused = true)]
+async fn derived_acls_go_despite_their_number_the_filters_and_another_failover() {
+    let prefixed = r#"{"aclFilters":[{"resourceFilter":{"patternType":"PREFIXED"},"accessFilter":{}}]}"#;
+    let derived: Vec<_> = (0..12).map(|i| format!("ALLOW User:u{i} WRITE TOPIC LITERAL orders *")).collect();
+    let derived: Vec<&str> = derived.iter().map(String::as_str).collect();
+    for (filters, other) in [
+        (filters::EXAMPLE, StopKind::Promote),
+        (filters::EXAMPLE, StopKind::FailOver),
+        (prefixed, StopKind::Promote),
+    ] {
+        let mut world = world(1, &[(link_keys::ACL_FILTERS.name, filters)]);
+        world.record(&derived.iter().map(|text| (*text, Written)).collect::<Vec<_>>());
+        remember_stopped(&world, "other", other);
+        world.destination.set(&[&derived[..], &[WRITE]].concat());
+        world.settle().await;
+        assert_eq!((world.destination.acls(), world.recorded()), (acls(&[WRITE]), vec![]), "{other:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_topic_keeps_its_acls_if_the_failback_never_takes_it_over() {
+    let mut world = world(1, &[]);
+    world.record(&[(EVERY_NARROWED, Written), (READ, Written)]);
+    world.destination.set(&[EVERY_NARROWED, READ]);
+    fail_back(&world, false);
+    world.settle().await;
+    world.catalog.submit(Action::DeleteMirror { mirror: world.key.clone() }).await.expect("deleted");
+    world.settle().await;
+    assert_eq!(world.destination.acls(), acls(&[EVERY_NARROWED, READ]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_acl_that_an_operator_deletes_from_a_stopped_topic_is_forgotten() {
+    let mut world = world(1, &[]);
+    world.record(&[(READ, Written)]);
+    world.source.set(&[READ]);
+    world.change_link(|link| link.mirrors.clear());
+    remember_stopped(&world, "orders", StopKind::Promote);
+    world.settle().await;
+    assert_eq!((world.destination.acls(), world.recorded()), (acls(&[]), vec![]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_derived_acl_is_not_copied_back_even_if_no_link_records_it() {
+    let world = world(1, &[]);
+    fail_back(&world, true);
+    world.destination.set(&[EVERY]);
+    world.begin_stop(StopKind::Promote);
+    assert_eq!(world.stop(Some(&[EVERY_NARROWED, WRITE]), &open()).await, Ok(vec![]));
+    assert_eq!(world.destination.acls(), acls(&[EVERY, WRITE]));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_promotion_names_the_copies_whose_original_is_revoked() {
+    let world = world(1, &[]);
+    world.record(&[(EVERY_NARROWED, Written), (READ, Written), (WRITE, Written)]);
+    world.change(|catalog| {
+        let (id, source_cluster_id, destination_cluster_id) =
+            (LinkId("back".into()), "west".into(), "east".into());
+        let record = catalog.acls.remove(&world.key.link).expect("a record");
+        catalog.acls.insert(id.clone(), record);
+        let back = Link { id: id.clone(), source_cluster_id, destination_cluster_id, ..fixture::link(&[]) };
+        catalog.links.insert(id, back.into());
+    });
+    world.destination.set(&[EVERY, READ]);
+    world.begin_stop(StopKind::Promote);
+    let remarks = world.stop(Some(&[EVERY_NARROWED, READ, WRITE]), &open()).await.expect("sent");
+    assert!(
+        remarks.len() == 1 && remarks[0].starts_with(&format!("{} was not copied back", acl(WRITE))),
+        "{remarks:?}"
+    );
+    assert_eq!(world.destination.acls(), acls(&[EVERY, READ]));
+}
