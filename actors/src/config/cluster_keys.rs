@@ -105,7 +105,7 @@ declare_keys! {
         /// The milliseconds that are added to `sasl.login.read.timeout.ms` for connecting to the token endpoint.
         SASL_LOGIN_CONNECT_TIMEOUT = Key::new("sasl.login.connect.timeout.ms", Text);
         /// The URL of the OAuth token endpoint, or `file:PATH` for a file that holds the token. `http` is
-        /// accepted only on loopback.
+        /// accepted only on loopback. A URL with a query is stored and hidden like a secret.
         OAUTH_TOKEN_ENDPOINT_URL = Key::new("sasl.oauthbearer.token.endpoint.url", Text);
         /// The OAuth client id, or a reference to it.
         OAUTH_CLIENT_ID = Key::new("sasl.oauthbearer.client.id", Text);

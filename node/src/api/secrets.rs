@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use actors::config::cluster_keys::{CLIENT_KEYS, SASL_JAAS_CONFIG, SASL_LOGIN_HANDLER, SASL_MECHANISM};
-use actors::config::key::ValueType;
 use axum::http::StatusCode;
 use catalog::secret_keys::SECRETS_FROM_LEVEL;
 use kafka::ConfigError;
@@ -16,12 +15,11 @@ use kafka::config::secret::{SecretValue, is_reference, is_stored};
 
 use super::Api;
 use super::error::{ApiError, ApiResult};
+use crate::secrets::plain::{has_private_key, is_secret_key, is_url_with_query, needs_encryption};
 use crate::secrets::{FleetKeys, KeyError};
 
 pub const HIDDEN: &str = "[hidden]";
 
-/// These keys are public, but a pasted PEM bundle may also contain the private key.
-const CERTIFICATE_KEYS: [&str; 2] = ["ssl.keystore.certificate.chain", "ssl.truststore.certificates"];
 const CA_KEY: &str = "https.ca.pem";
 /// The keys whose file must be PEM for a member below [`SECRETS_FROM_LEVEL`].
 const STORE_KEYS: [&str; 5] = [
@@ -34,17 +32,6 @@ const STORE_KEYS: [&str; 5] = [
 
 type Configs = BTreeMap<String, String>;
 
-fn is_secret_key(name: &str) -> bool {
-    CLIENT_KEYS
-        .keys
-        .iter()
-        .any(|key| key.name == name && matches!(key.value_type, ValueType::SecretReference))
-}
-
-fn has_private_key(value: &str) -> bool {
-    value.contains("PRIVATE KEY-----")
-}
-
 pub fn is_sensitive(key: &str) -> bool {
     let key = key.to_ascii_lowercase();
     key.contains("secret") || key.contains("password") || is_secret_key(&key)
@@ -52,7 +39,8 @@ pub fn is_sensitive(key: &str) -> bool {
 
 /// Returns [`HIDDEN`] if the value is a secret, and the value otherwise.
 pub fn redact(key: &str, value: &str) -> String {
-    let is_secret = is_sensitive(key) || is_stored(value) || has_private_key(value);
+    let is_secret =
+        is_sensitive(key) || is_stored(value) || has_private_key(value) || is_url_with_query(key, value);
     if is_secret && !is_reference(value) { HIDDEN.to_owned() } else { value.to_owned() }
 }
 
@@ -83,7 +71,7 @@ impl Api {
             }
             let Some(key) = CLIENT_KEYS.keys.iter().find(|key| key.name == name.as_str()) else { continue };
             if value == HIDDEN
-                && (is_secret_key(name) || previous.get(name).is_some_and(|old| is_stored(old)))
+                && (is_secret_key(name) || previous.get(name).is_some_and(|old| redact(name, old) == HIDDEN))
             {
                 let message =
                     format!("{HIDDEN} only stands for a secret; send the secret, or omit the key to keep it");
@@ -116,13 +104,10 @@ impl Api {
         previous: &Configs,
         validate_only: bool,
     ) -> ApiResult<()> {
-        // An older member accepts a private key among certificates, and could not read its ciphertext.
-        let is_upgraded = self.catalog().catalog.level() >= SECRETS_FROM_LEVEL;
+        let level = self.catalog().catalog.level();
         let mut plain = Vec::new();
         for (name, value) in configs.iter_mut() {
-            let is_secret = is_secret_key(name)
-                || (is_upgraded && CERTIFICATE_KEYS.contains(&name.as_str()) && has_private_key(value));
-            if !is_secret || value.is_empty() || is_reference(value) || is_stored(value) {
+            if !needs_encryption(name, value, level) {
                 continue;
             }
             match previous.get(name).filter(|stored| self.secrets.holds(name, stored, value)) {
@@ -151,7 +136,7 @@ fn check_reference(
     let invalid = |message: &str| ConfigError { key: name.into(), message: message.into() };
     let is_url = ["http://", "https://"].iter().any(|scheme| value.to_ascii_lowercase().starts_with(scheme));
     if is_url && name.ends_with(".url") {
-        // A URL is stored and shown as it is.
+        // A URL without a query is stored and shown as it is.
         if value.split('/').nth(2).is_some_and(|authority| authority.contains('@')) {
             return Err(invalid("must not contain a user name or password; set the client's id and secret"));
         }

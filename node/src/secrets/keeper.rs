@@ -1,7 +1,7 @@
 //! The task that keeps this node's keys in step with the catalog.
 //!
 //! It fetches the keys that the node lacks, and deletes the retired ones. On the Raft leader, it also finishes
-//! a rotation that was interrupted.
+//! a rotation that was interrupted, and encrypts secrets that an older version stored as plain text.
 
 use std::time::Duration;
 
@@ -47,6 +47,14 @@ impl FleetKeys {
     }
 
     pub(crate) async fn follow_catalog(&self) -> Result<(), String> {
+        let followed = self.follow_keys().await;
+        if self.consensus.status().is_leader {
+            self.encrypt_plain_secrets().await.map_err(|error| error.to_string())?;
+        }
+        followed
+    }
+
+    async fn follow_keys(&self) -> Result<(), String> {
         let applied = self.applied();
         if applied.catalog.secret_key.is_none() {
             return Ok(());

@@ -8,7 +8,8 @@
 //! - A node deletes a key only when its own catalog shows that the key is replaced and unused.
 //!
 //! `cipher` encrypts, `key_file` and `wrapping` store the keys, and `keyring` holds them. `exchange` passes keys
-//! between members, `fleet_keys` creates and replaces them, and `keeper` follows the catalog.
+//! between members, `fleet_keys` creates and replaces them, and `keeper` follows the catalog. `plain` decides
+//! which values are encrypted.
 
 mod cipher;
 mod exchange;
@@ -16,6 +17,7 @@ mod fleet_keys;
 mod keeper;
 mod key_file;
 mod keyring;
+pub(crate) mod plain;
 #[cfg(test)]
 mod recorded;
 #[cfg(test)]

@@ -82,12 +82,13 @@ pub fn config_rows(link: &Link) -> Vec<Resource<LinkConfigRow>> {
 }
 
 pub fn config_row(link: &Link, name: &str, value: &str, was_set: bool) -> Resource<LinkConfigRow> {
-    let (read_only, sensitive) = (link_keys::is_immutable(name), secrets::is_sensitive(name));
+    let (read_only, value) = (link_keys::is_immutable(name), secrets::redact(name, value));
+    let sensitive = secrets::is_sensitive(name) || value == secrets::HIDDEN;
     let row = LinkConfigRow {
         cluster_id: link.destination_cluster_id.to_string(),
         link_name: link.name.to_string(),
         name: name.to_owned(),
-        value: secrets::redact(name, value),
+        value,
         read_only,
         sensitive,
         is_default: !was_set,

@@ -68,6 +68,92 @@ async fn an_inline_secret_is_encrypted_and_never_returned() {
     assert_eq!(secrets, ["hunter2", "hunter2-new"]);
 }
 
+const URL_KEY: &str = "sasl.oauthbearer.token.endpoint.url";
+const SECRET_URL: &str = "https://login.invalid/token?code=hunter2";
+
+/// Creates the cluster `west` and its link `l`, which both get their tokens from `url`.
+async fn use_token_url(node: &TestNode, url: &str) {
+    let configs = |name: &str| {
+        json!([
+            {"name": "bootstrap.servers", "value": format!("{name}:9092")},
+            {"name": "security.protocol", "value": "SASL_SSL"},
+            {"name": "sasl.mechanism", "value": "OAUTHBEARER"},
+            {"name": "sasl.oauthbearer.client.id", "value": "mirror"},
+            {"name": "sasl.oauthbearer.client.secret", "value": "env:SECRET"},
+            {"name": URL_KEY, "value": url},
+        ])
+    };
+    for reply in [
+        node.post(CLUSTERS, json!({"name": "west", "configs": configs("west")})).await,
+        node.post(&format!("{LINKS}?link_name=l"), json!({"configs": configs("east")})).await,
+    ] {
+        assert!(reply.status == 201 && !reply.body.to_string().contains("hunter2"), "{reply:?}");
+    }
+}
+
+async fn assert_url_is_hidden(node: &TestNode) {
+    let confluent = "/confluent/west/kafka/v3/clusters/id-west/links/l/configs";
+    for path in [CLUSTERS, &format!("{LINKS}/l/configs"), confluent, "/lockstep/v1/events"] {
+        let reply = node.get(path).await;
+        assert!(reply.status == 200 && !reply.body.to_string().contains("hunter2"), "{reply:?}");
+    }
+    let path = format!("{LINKS}/l/configs/{URL_KEY}");
+    assert_eq!(node.get(&path).await.body["sensitive"], true);
+    assert_eq!(node.put(&path, json!({"value": "[hidden]"})).await.status, 400);
+}
+
+fn assert_url_is_encrypted(node: &TestNode) {
+    let catalog = node.catalog();
+    assert!(!format!("{catalog:?}").contains("hunter2"));
+    let urls =
+        catalog.stored_secrets().filter(|value| node.api.secrets.holds(URL_KEY, value.text, SECRET_URL));
+    assert_eq!(urls.count(), 2);
+}
+
+#[tokio::test]
+async fn a_token_url_with_a_query_is_a_secret() {
+    let node = TestNode::start().await;
+    use_token_url(&node, SECRET_URL).await;
+    let changed = node.put(&format!("{LINKS}/l/configs/client.id"), json!({"value": "x"})).await;
+    assert_eq!(changed.status, 204, "{changed:?}");
+    assert_url_is_hidden(&node).await;
+    assert_url_is_encrypted(&node);
+}
+
+#[tokio::test]
+async fn a_token_url_that_an_older_version_stored_is_hidden_at_once_and_encrypted_after_the_upgrade() {
+    for level in [18, 19] {
+        let node = TestNode::start_at_level(level).await;
+        use_token_url(&node, "https://login.invalid/token").await;
+        assert!(node.get(CLUSTERS).await.body.to_string().contains("https://login.invalid/token"));
+        let catalog = node.catalog();
+        let (cluster, link) = (&catalog.clusters["west"], catalog.link_on("west", "l").unwrap());
+        let [of_cluster, of_link] = [&cluster.configs, &link.configs].map(|configs| {
+            configs.clone().into_iter().chain([(URL_KEY.to_owned(), SECRET_URL.to_owned())]).collect()
+        });
+        for action in [
+            Action::UpdateCluster {
+                name: "west".into(),
+                expected: cluster.configs.clone(),
+                configs: of_cluster,
+            },
+            Action::AlterLinkConfigs {
+                link: link.id.clone(),
+                expected: link.configs.clone(),
+                configs: of_link,
+            },
+        ] {
+            node.api.consensus.submit(action).await.unwrap();
+        }
+        assert_url_is_hidden(&node).await;
+        node.api.fleet_keys().follow_catalog().await.unwrap();
+        match level {
+            18 => assert_eq!(node.catalog().stored_secrets().count(), 0),
+            _ => assert_url_is_encrypted(&node),
+        }
+    }
+}
+
 #[tokio::test]
 async fn only_another_secret_changes_the_ciphertext() {
     let node = TestNode::start().await;

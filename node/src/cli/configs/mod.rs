@@ -24,6 +24,7 @@ use crate::api::keys::lookup::{self, Lookup, Owner, canonical_name, has_key_form
 use crate::api::keys::providers::Providers;
 use crate::api::keys::{self, ignored_warning};
 use crate::api::types::{ConfigChange, ConfigEntry, ConfigOperation};
+use crate::secrets::plain::is_url_with_query;
 
 /// Flags that change an existing configuration.
 #[derive(Debug, Args)]
@@ -183,7 +184,8 @@ impl Input {
                 owner.map(|owner| owner.lookup(&name)),
                 Some(Lookup::Declared(key)) if key.value_type == ValueType::SecretReference
             );
-            if is_secret_key && !value.is_empty() && !is_reference(&value) && !value.contains("${") {
+            let is_secret = is_secret_key || is_url_with_query(&name, &value);
+            if is_secret && !value.is_empty() && !is_reference(&value) && !value.contains("${") {
                 self.warnings.push(secret_warning(&name));
             }
             self.set(&name, value);

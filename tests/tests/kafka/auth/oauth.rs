@@ -52,6 +52,7 @@ fn every_token_source_is_accepted_and_short_sessions_leave_no_request_in_doubt()
             register(&node, directory, "east", &east, &keys).with_context(|| keys.clone())?;
             node.cli(&["cluster", "delete", "east"])?;
         }
+        keeps_the_query_secret(&node, directory, &east, &server)?;
         register_documented_examples(&node, directory, &east, &server)?;
         scenario.note("every token source was accepted");
 
@@ -117,6 +118,21 @@ fn write(directory: &Path, name: &str, content: &str) -> Result<String> {
 fn register(node: &Node, directory: &Path, name: &str, kafka: &OAuthKafka, keys: &str) -> Result<()> {
     let path = write(directory, &format!("{name}.properties"), &(kafka.properties() + keys))?;
     node.cli(&["cluster", "create", name, "--config", &path]).map(drop)
+}
+
+fn keeps_the_query_secret(
+    node: &Node,
+    directory: &Path,
+    east: &OAuthKafka,
+    server: &TokenServer,
+) -> Result<()> {
+    let url = format!("{}?code={SECRET}", server.endpoint());
+    register(node, directory, "east", east, &client_credentials(&url, SECRET, AUDIENCE))?;
+    // The update logs in with the stored URL.
+    node.cli(&["cluster", "update", "east", "--config", "sasl.oauthbearer.client.id=other"])?;
+    let shown = node.cli(&["cluster", "describe", "east"])? + &node.cli(&["export"])?;
+    ensure!(shown.contains("token.endpoint.url") && !shown.contains(SECRET), "{shown}");
+    node.cli(&["cluster", "delete", "east"]).map(drop)
 }
 
 /// Returns librdkafka's keys for the client credentials grant.

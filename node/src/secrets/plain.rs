@@ -1,0 +1,91 @@
+//! Decides which config values are stored encrypted, and encrypts those that an older version stored as plain text.
+
+use std::collections::BTreeMap;
+
+use actors::config::cluster_keys::{CLIENT_KEYS, OAUTH_TOKEN_ENDPOINT_URL};
+use actors::config::key::ValueType;
+use catalog::Action;
+use catalog::secret_keys::SECRETS_FROM_LEVEL;
+use kafka::config::secret::{is_reference, is_stored};
+
+use super::{FleetKeys, KeyError};
+
+/// The first command level at which stored plain text is replaced. The change restarts links, so it waits for the
+/// end of an upgrade.
+const REPLACED_FROM_LEVEL: u32 = 19;
+
+/// These keys are public, but a pasted PEM bundle may also contain the private key.
+const CERTIFICATE_KEYS: [&str; 2] = ["ssl.keystore.certificate.chain", "ssl.truststore.certificates"];
+
+const ENCRYPTED: &str = "encrypted a token URL or private key that an older version stored as plain text; replace \
+     the credential in it, because the Raft log and backups still hold the text";
+
+type Configs = BTreeMap<String, String>;
+
+pub fn is_secret_key(name: &str) -> bool {
+    CLIENT_KEYS
+        .keys
+        .iter()
+        .any(|key| key.name == name && matches!(key.value_type, ValueType::SecretReference))
+}
+
+pub fn has_private_key(value: &str) -> bool {
+    value.contains("PRIVATE KEY-----")
+}
+
+/// Returns true for a token URL with a query. A parameter of any name can hold a credential.
+pub fn is_url_with_query(name: &str, value: &str) -> bool {
+    name.eq_ignore_ascii_case(OAUTH_TOKEN_ENDPOINT_URL.name) && value.contains('?')
+}
+
+/// Returns true if the value is a secret in plain text, which a fleet at this command level stores encrypted.
+pub fn needs_encryption(name: &str, value: &str, level: u32) -> bool {
+    // An older member accepts a private key among certificates, and could not read its ciphertext.
+    let is_bundle = level >= SECRETS_FROM_LEVEL && CERTIFICATE_KEYS.contains(&name) && has_private_key(value);
+    let is_secret = is_secret_key(name) || is_bundle || is_url_with_query(name, value);
+    is_secret && !value.is_empty() && !is_reference(value) && !is_stored(value)
+}
+
+impl FleetKeys {
+    /// Encrypts the plain secrets of all clusters and links. The catalog rejects a command if the configs have
+    /// changed in the meantime, and the caller then tries again.
+    pub(super) async fn encrypt_plain_secrets(&self) -> Result<(), KeyError> {
+        let applied = self.applied();
+        let level = applied.catalog.level();
+        if level < REPLACED_FROM_LEVEL {
+            return Ok(());
+        }
+        for cluster in applied.catalog.clusters.values() {
+            if let Some(configs) = self.encrypted(&cluster.configs, level).await? {
+                let (name, expected) = (cluster.name.clone(), cluster.configs.clone());
+                self.consensus.submit(Action::UpdateCluster { name, expected, configs }).await?;
+                tracing::warn!(cluster = %cluster.name, "{ENCRYPTED}");
+            }
+        }
+        for link in applied.catalog.links.values() {
+            if let Some(configs) = self.encrypted(&link.configs, level).await? {
+                let expected = link.configs.clone();
+                self.consensus
+                    .submit(Action::AlterLinkConfigs { link: link.id.clone(), expected, configs })
+                    .await?;
+                tracing::warn!(link = %link.name, "{ENCRYPTED}");
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the configs with their plain secrets encrypted, or `None` if they have no such secret.
+    async fn encrypted(&self, configs: &Configs, level: u32) -> Result<Option<Configs>, KeyError> {
+        let plain: Vec<_> =
+            configs.iter().filter(|(name, value)| needs_encryption(name, value, level)).collect();
+        if plain.is_empty() {
+            return Ok(None);
+        }
+        let (key, mut encrypted) = (self.key_for_new_secrets().await?, configs.clone());
+        for (name, value) in plain {
+            let stored = key.encrypt(name, value.as_bytes()).map_err(KeyError::Unavailable)?;
+            encrypted.insert(name.clone(), stored.to_text());
+        }
+        Ok(Some(encrypted))
+    }
+}
