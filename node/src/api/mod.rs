@@ -159,12 +159,12 @@ fn links_on<'a>(catalog: &'a Catalog, caller: &Caller, cluster: &str) -> ApiResu
     }
     caller.require_cluster(catalog, cluster)?;
     let cluster = find_cluster(catalog, cluster)?;
-    Ok(catalog.links.values().filter(|link| link.destination == cluster.name).collect())
+    Ok(visible_links(catalog, caller).into_iter().filter(|link| link.destination == cluster.name).collect())
 }
 
-/// Returns the links whose destination the caller has access to.
+/// Returns the links that the caller has access to.
 fn visible_links<'a>(catalog: &'a Catalog, caller: &Caller) -> Vec<&'a Arc<Link>> {
-    catalog.links.values().filter(|link| caller.has_cluster(catalog, &link.destination)).collect()
+    catalog.links.values().filter(|link| caller.has_link(catalog, link)).collect()
 }
 
 /// Returns a router with only the probe and metrics endpoints. It is safe to expose on networks that must not
@@ -175,6 +175,7 @@ pub(crate) fn probes(api: Api) -> Router {
 
 pub fn router(api: Api) -> Router {
     let routes = Router::from(documented_routes()).merge(confluent::routes());
+    let routes = routes.route_layer(middleware::from_fn(auth::middleware::authorize_link));
     finish(routes.route_layer(middleware::from_fn(read_barrier)).merge(crate::console::routes()), api)
 }
 

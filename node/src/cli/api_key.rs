@@ -23,7 +23,7 @@ Examples:
 const CREATE_EXAMPLE: &str = "\
 Examples:
   lockstep api-key create alice --role admin --file api-keys > alice.key
-  lockstep api-key create team-west --role operator --cluster west --file api-keys";
+  lockstep api-key create team-west --role operator --cluster west --source east --file api-keys";
 
 /// The mode of a new file. Only its owner can read and write it.
 const NEW_FILE_MODE: u32 = 0o600;
@@ -49,10 +49,14 @@ enum Operation {
         /// repeated (default: all clusters)
         #[arg(long = "cluster", value_name = "CLUSTER", value_delimiter = ',')]
         clusters: Vec<String>,
+        /// Also limit the key to links from this source cluster, given by registered name or Kafka cluster id.
+        /// Needs --cluster. Can be repeated (default: all sources)
+        #[arg(long = "source", value_name = "CLUSTER", value_delimiter = ',', requires = "clusters")]
+        sources: Vec<String>,
         #[command(flatten)]
         target: Target,
     },
-    /// List the keys with their roles and clusters
+    /// List the keys with their roles, clusters and sources
     #[command(after_help = "Example:\n  lockstep api-key list --file api-keys")]
     List {
         #[command(flatten)]
@@ -81,9 +85,10 @@ struct Target {
 impl ApiKeyCommand {
     pub fn run(self) -> Result<(), Failure> {
         match self.operation {
-            Operation::Create { name, role, clusters, target } => {
+            Operation::Create { name, role, clusters, sources, target } => {
                 let generated = ApiKey::generate(&name, role, &clusters, Entropy::system().bytes());
                 let (key, secret) = generated.map_err(Failure::usage)?;
+                let key = key.with_sources(&sources).map_err(Failure::usage)?;
                 add(&target.file, &key)?;
                 let (mut data, credentials) = (describe(&key), format!("{name}:{secret}"));
                 data["key"] = json!(credentials);
@@ -99,7 +104,7 @@ impl ApiKeyCommand {
                 let keys = parse(&target.file, &text)?;
                 let data = Value::Array(keys.iter().map(describe).collect());
                 output::show(target.output, &data, || {
-                    output::table(&["NAME", "ROLE", "CLUSTERS"], keys.iter().map(table_row))
+                    output::table(&["NAME", "ROLE", "CLUSTERS", "SOURCES"], keys.iter().map(table_row))
                 })
             }
             Operation::Delete { name, target } => {
@@ -112,12 +117,21 @@ impl ApiKeyCommand {
 }
 
 fn describe(key: &ApiKey) -> Value {
-    json!({"name": &*key.name, "role": key.role, "clusters": key.clusters.as_deref()})
+    let mut data = json!({"name": &*key.name, "role": key.role, "clusters": key.clusters.as_deref()});
+    if let Some(sources) = key.sources.as_deref() {
+        data["sources"] = json!(sources);
+    }
+    data
 }
 
 fn table_row(key: &ApiKey) -> Vec<String> {
-    let clusters = key.clusters.as_ref().map_or_else(|| "(all)".to_owned(), |clusters| clusters.join(","));
-    vec![key.name.to_string(), key.role.to_string(), clusters]
+    let list = |names: Option<&[String]>| names.map_or_else(|| "(all)".to_owned(), |names| names.join(","));
+    vec![
+        key.name.to_string(),
+        key.role.to_string(),
+        list(key.clusters.as_deref()),
+        list(key.sources.as_deref()),
+    ]
 }
 
 fn add(path: &Path, key: &ApiKey) -> Result<(), Failure> {

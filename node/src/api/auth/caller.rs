@@ -59,21 +59,29 @@ pub struct Caller {
     /// The destination clusters to which the caller is limited, by registered name or Kafka cluster id. `None`
     /// means all clusters.
     pub clusters: Option<Arc<[String]>>,
+    /// The clusters from which the caller's links may read, in the same form. `None` means all sources. A caller
+    /// with this limit is also limited to `clusters`.
+    pub sources: Option<Arc<[String]>>,
 }
 
 impl Caller {
     /// Returns the caller of a node that has no API keys.
     pub fn unrestricted() -> Self {
-        Self { name: None, role: Role::Admin, clusters: None }
+        Self { name: None, role: Role::Admin, clusters: None, sources: None }
     }
 
     /// Returns the caller of a route that needs no key. It has access to no cluster.
     pub(super) fn anonymous() -> Self {
-        Self { name: None, role: Role::Viewer, clusters: Some(Vec::<String>::new().into()) }
+        Self { name: None, role: Role::Viewer, clusters: Some(Vec::<String>::new().into()), sources: None }
     }
 
     pub(super) fn for_key(key: &ApiKey) -> Self {
-        Self { name: Some(key.name.clone()), role: key.role, clusters: key.clusters.clone() }
+        Self {
+            name: Some(key.name.clone()),
+            role: key.role,
+            clusters: key.clusters.clone(),
+            sources: key.sources.clone(),
+        }
     }
 
     /// Checks that the caller is an admin. `what` completes the phrase "is required to".
@@ -108,8 +116,46 @@ impl Caller {
         Err(self.outside_limit(&format!("access cluster '{}'", name_or_id.escape_debug())))
     }
 
-    /// Checks access to a link's source, for operations that write to the source or return its records.
+    /// Returns true if the caller has access to the link's destination and may read from its source.
+    pub(crate) fn has_link(&self, catalog: &Catalog, link: &Link) -> bool {
+        self.has_cluster(catalog, &link.destination) && self.may_read_from(catalog, &link.source_cluster_id)
+    }
+
+    fn may_read_from(&self, catalog: &Catalog, id: &str) -> bool {
+        self.sources
+            .as_ref()
+            .is_none_or(|sources| sources.iter().any(|entry| cluster_id(catalog, entry) == id))
+    }
+
+    /// Checks that the caller may read from a cluster that a request names. The error does not reveal whether the
+    /// cluster exists.
+    pub(crate) fn require_readable(&self, catalog: &Catalog, name_or_id: &str) -> ApiResult<()> {
+        let what = format!("read from cluster '{}'", name_or_id.escape_debug());
+        self.require_readable_id(catalog, cluster_id(catalog, name_or_id), &what)
+    }
+
+    /// Checks that the caller may read from the link's source.
+    pub(crate) fn require_link(&self, catalog: &Catalog, link: &Link) -> ApiResult<()> {
+        let what = format!("use link '{}', which has another source", link.name);
+        self.require_readable_id(catalog, &link.source_cluster_id, &what)
+    }
+
+    /// Checks that the caller may read from the Kafka cluster with this id. `what` completes the phrase "cannot".
+    pub(crate) fn require_readable_id(&self, catalog: &Catalog, id: &str, what: &str) -> ApiResult<()> {
+        if self.may_read_from(catalog, id) {
+            return Ok(());
+        }
+        let (key, sources) = (self.describe(), self.sources.as_deref().unwrap_or_default().join(", "));
+        Err(ApiError::forbidden(format!(
+            "{key} is limited to the sources [{sources}], so it cannot {what}; use a key with wider access"
+        )))
+    }
+
+    /// Checks access to a link's source, for operations that write to the source or return its records. These
+    /// operations also read from the link's destination.
     pub(crate) fn require_source(&self, catalog: &Catalog, link: &Link) -> ApiResult<()> {
+        self.require_link(catalog, link)?;
+        self.require_readable(catalog, &link.destination)?;
         let source = catalog.clusters.values().find(|cluster| cluster.cluster_id == link.source_cluster_id);
         if self.clusters.is_none() || source.is_some_and(|source| self.has_cluster(catalog, &source.name)) {
             return Ok(());
@@ -172,6 +218,11 @@ impl Caller {
 /// Returns the registered name of a cluster, or the given text if no such cluster is registered.
 fn registered_name<'a>(catalog: &'a Catalog, name_or_id: &'a str) -> &'a str {
     catalog.cluster(name_or_id).map_or(name_or_id, |cluster| &*cluster.name)
+}
+
+/// Returns the Kafka cluster id of a cluster, or the given text if no such cluster is registered.
+fn cluster_id<'a>(catalog: &'a Catalog, name_or_id: &'a str) -> &'a str {
+    catalog.cluster(name_or_id).map_or(name_or_id, |cluster| &*cluster.cluster_id)
 }
 
 /// Returns true if setting a config can make a node use its own files, variables, relays or cloud identity. An empty

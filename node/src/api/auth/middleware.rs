@@ -1,4 +1,4 @@
-//! The two layers that every request passes, and the extractor that gives a handler its caller.
+//! The layers that every request passes, and the extractor that gives a handler its caller.
 
 use axum::extract::{FromRequestParts, MatchedPath, RawPathParams, Request, State};
 use axum::http::request::Parts;
@@ -8,9 +8,9 @@ use axum::response::{IntoResponse, Response};
 
 use super::permissions::{self, Permission};
 use super::{Caller, Peer};
-use crate::api::Api;
 use crate::api::audit::{self, Refusal};
 use crate::api::error::{ApiError, ApiResult};
+use crate::api::{ALL, Api, find_link};
 use crate::metrics::table;
 
 /// The statuses of refused requests, each with its label in the metric.
@@ -80,6 +80,23 @@ pub async fn authorize(api: Api, path: MatchedPath, request: Request, next: Next
     let parameters = RawPathParams::from_request_parts(&mut parts, &()).await.ok();
     let cluster = parameters.iter().flatten().find(|(name, _)| *name == "cluster").map(|(_, value)| value);
     permissions::check(&api.caller, &api.catalog().catalog, (&parts.method, path.as_str()), cluster)?;
+    Ok(next.run(Request::from_parts(parts, body)).await)
+}
+
+/// Checks the source of the `{link}` in the path, for a key that is limited to sources. This layer follows the read
+/// barrier and refuses an unknown link itself, because the link may exist by the time that the handler looks for it.
+pub async fn authorize_link(api: Api, request: Request, next: Next) -> ApiResult<Response> {
+    let (mut parts, body) = request.into_parts();
+    if api.caller.sources.is_some() {
+        let parameters = RawPathParams::from_request_parts(&mut parts, &()).await;
+        let parameters = parameters.map_err(|error| ApiError::bad_request(format!("path: {error}")))?;
+        let value =
+            |wanted: &str| parameters.iter().find(|(name, _)| *name == wanted).map(|(_, value)| value);
+        if let Some(link) = value("link").filter(|link| *link != ALL) {
+            let catalog = &api.catalog().catalog;
+            api.caller.require_link(catalog, find_link(catalog, value("cluster").unwrap_or(ALL), link)?)?;
+        }
+    }
     Ok(next.run(Request::from_parts(parts, body)).await)
 }
 

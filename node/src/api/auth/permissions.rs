@@ -34,7 +34,8 @@ pub enum Scope {
 /// The method, the path and the permission of each route.
 ///
 /// Handlers add the checks that need the body or the catalog. Only an admin may change client keys. A
-/// bidirectional link, a failback and divergent records need access to the source too.
+/// bidirectional link, a failback and divergent records need access to the source too. A layer checks the source
+/// of every `{link}` against the sources of the key.
 #[rustfmt::skip]
 const ROUTES: &[(&str, &str, Permission)] = &[
     ("GET", "/healthz", Public),

@@ -73,6 +73,16 @@ pub async fn list(
         Some(cluster) => api.caller.has_cluster(&applied.catalog, cluster),
         None => api.caller.clusters.is_none(),
     });
+    if api.caller.sources.is_some() {
+        // The source of a deleted link is unknown, so its events are left out too.
+        let catalog = &applied.catalog;
+        rows.retain(|_, row| match (&row.cluster, &row.link) {
+            (Some(cluster), Some(link)) => {
+                catalog.link_on(cluster, link).is_some_and(|link| api.caller.has_link(catalog, link))
+            }
+            _ => true,
+        });
+    }
     // The newest event has the lowest key, so events that arrive during paging sort before the pages already
     // read.
     let keyed = rows.into_iter().map(|(number, row)| (format!("{:020}", u64::MAX - number), row));

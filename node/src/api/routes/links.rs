@@ -95,6 +95,10 @@ pub async fn create_link(
     if let Some(source) = source.as_deref().filter(|_| creates_both_halves || syncs_back) {
         // The source is the destination of the second link, or receives commits.
         api.caller.require_cluster(&applied.catalog, source)?;
+        api.caller.require_readable(&applied.catalog, &destination.name)?;
+    }
+    if let Some(source) = &source {
+        api.caller.require_readable(&applied.catalog, source)?;
     }
     check_route(&applied.catalog, destination, source.as_deref(), &checked.configs, is_half)?;
     api.check_secrets(&checked.configs, &BTreeMap::new()).await?;
@@ -106,6 +110,11 @@ pub async fn create_link(
             None => inline_source(api, &checked.configs, given, should_probe).await?,
         }
     };
+    api.caller.require_readable_id(
+        &applied.catalog,
+        &source_cluster_id,
+        "read from the cluster at bootstrap.servers",
+    )?;
     if query.validate_link != Some(false)
         && let Some(problem) = rebuilt_cluster::problem(api, destination).await
     {

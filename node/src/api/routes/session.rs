@@ -18,6 +18,9 @@ pub struct SessionBody {
     /// The destination clusters to which the key is limited. Null if the key is valid for all clusters.
     #[schema(required = true)]
     clusters: Option<Vec<String>>,
+    /// The source clusters to which the key is limited. Absent if the key may read from every source.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    sources: Option<Vec<String>>,
 }
 
 /// Returns the name, role and clusters of the caller's API key.
@@ -33,5 +36,6 @@ pub async fn show(api: Api, ApiQuery(NoParameters {}): ApiQuery<NoParameters>) -
         name: api.caller.name.as_deref().map(str::to_owned),
         role: api.caller.role,
         clusters: api.caller.clusters.as_deref().map(<[String]>::to_vec),
+        sources: api.caller.sources.as_deref().map(<[String]>::to_vec),
     })
 }

@@ -72,7 +72,7 @@ pub async fn delete(
     ApiPath(TopicPath { cluster, topic }): ApiPath<TopicPath>,
     ApiQuery(NoParameters {}): ApiQuery<NoParameters>,
 ) -> ApiResult<(StatusCode, HeaderMap)> {
-    let (link, key) = find_link_of(&api.catalog().catalog, &cluster, &topic)?;
+    let (link, key) = find_link_of(&api, &cluster, &topic)?;
     settle_stop(&api, &key).await?;
     // A mirror that is not set up has no topic of its own. A topic with its name belongs to somebody else.
     let applied = api.catalog();
@@ -89,7 +89,8 @@ pub async fn delete(
 }
 
 /// Returns the name of the link that has the mirror topic, and the mirror's key.
-fn find_link_of(catalog: &Catalog, cluster: &str, topic: &str) -> ApiResult<(String, MirrorKey)> {
+fn find_link_of(api: &Api, cluster: &str, topic: &str) -> ApiResult<(String, MirrorKey)> {
+    let catalog = &api.catalog().catalog;
     let cluster = find_cluster(catalog, cluster)?;
     let mut links = catalog.links.values().filter(|link| link.destination == cluster.name);
     let link = links.find(|link| link.mirrors.contains_key(topic)).ok_or_else(|| {
@@ -99,6 +100,7 @@ fn find_link_of(catalog: &Catalog, cluster: &str, topic: &str) -> ApiResult<(Str
             cluster.name
         ))
     })?;
+    api.caller.require_link(catalog, link)?;
     Ok((link.name.to_string(), link.key(&topic.into())))
 }
 

@@ -21,7 +21,7 @@ pub fn registered(catalog: &Catalog, caller: &Caller) -> Vec<RelayRow> {
             rows.entry(relay).or_default().clusters.push(cluster.name.to_string());
         }
     }
-    for link in catalog.links.values().filter(|link| caller.has_cluster(catalog, &link.destination)) {
+    for link in catalog.links.values().filter(|link| caller.has_link(catalog, link)) {
         if let Some(relay) = catalog.source_relay(link) {
             rows.entry(relay).or_default().links.push(link.name.to_string());
         }

@@ -28,6 +28,11 @@ fn keys_are_created_used_and_deleted_without_a_restart() {
         node.cli(&["node", "list", "--api-key", &viewer])?;
         let refused = node.cli_output(&["node", "token", "--api-key", &viewer])?;
         ensure!(refused.status.code() == Some(1) && refused.stderr.contains("role admin"), "{refused:?}");
+        let limited =
+            ["api-key", "create", "team", "--role", "operator", "--source", "east", "--file", &file];
+        ensure!(node.cli_output(&limited)?.status.code() == Some(2), "--source needs --cluster");
+        node.cli(&[&limited[..], &["--cluster", "west"]].concat())?;
+        ensure!(fs::read_to_string(&file)?.ends_with(" west sources=east\n"));
         let listed = node.cli(&["api-key", "list", "--file", &file])?;
         ensure!(listed.contains("alice") && listed.contains("viewer"), "{listed}");
 

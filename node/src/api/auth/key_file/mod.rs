@@ -1,7 +1,8 @@
 //! The format of the API keys file.
 //!
-//! Each line is empty, a comment that starts with `#`, or a key: `NAME ROLE sha256:HASH [CLUSTER,...]`. A
-//! secret has 256 random bits, so a salt or a slow hash would add no protection.
+//! Each line is empty, a comment that starts with `#`, or a key:
+//! `NAME ROLE sha256:HASH [CLUSTER,... [sources=CLUSTER,...]]`.
+//! A secret has 256 random bits, so a salt or a slow hash would add no protection.
 //!
 //! An error never quotes a line, because someone may have pasted a secret into the file.
 
@@ -26,6 +27,7 @@ use crate::api::names::check_name;
 pub const FILE_BYTES_MAX: usize = 1024 * 1024;
 
 const HASH_PREFIX: &str = "sha256:";
+const SOURCES_PREFIX: &str = "sources=";
 const HASH_DIGITS: usize = 64;
 /// The prefix of every secret. It lets secret scanners recognize a leaked key.
 const SECRET_PREFIX: &str = "lks_";
@@ -37,6 +39,8 @@ pub struct ApiKey {
     pub role: Role,
     /// The destination clusters to which the key is limited. `None` means all clusters.
     pub clusters: Option<Arc<[String]>>,
+    /// The source clusters to which the key is limited. `None` means all sources.
+    pub sources: Option<Arc<[String]>>,
     /// The SHA-256 hash of the secret, in lowercase hexadecimal.
     hash: String,
 }
@@ -62,32 +66,48 @@ impl ApiKey {
             check_name("cluster", cluster).map_err(|error| error.message)?;
         }
         let clusters = (!clusters.is_empty()).then(|| Arc::from(clusters));
-        Ok(Self { name: name.into(), role, clusters, hash })
+        Ok(Self { name: name.into(), role, clusters, sources: None, hash })
+    }
+
+    /// Limits the key to links from these sources. An empty list means all sources.
+    ///
+    /// # Errors
+    /// Fails if a name is invalid, or if the key is not limited to clusters and so has access to every source.
+    pub fn with_sources(self, sources: &[String]) -> Result<Self, String> {
+        if self.clusters.is_none() && !sources.is_empty() {
+            return Err("a key that is limited to sources must also name its destination clusters".to_owned());
+        }
+        for source in sources {
+            check_name("source", source).map_err(|error| error.message)?;
+        }
+        Ok(Self { sources: (!sources.is_empty()).then(|| Arc::from(sources)), ..self })
     }
 
     /// Returns the key's line, without a line break.
     pub fn line(&self) -> String {
-        let line = format!("{} {} {HASH_PREFIX}{}", self.name, self.role, self.hash);
-        match &self.clusters {
-            Some(clusters) => format!("{line} {}", clusters.join(",")),
-            None => line,
-        }
+        let mut fields = vec![format!("{} {} {HASH_PREFIX}{}", self.name, self.role, self.hash)];
+        fields.extend(self.clusters.as_ref().map(|clusters| clusters.join(",")));
+        fields.extend(self.sources.as_ref().map(|sources| format!("{SOURCES_PREFIX}{}", sources.join(","))));
+        fields.join(" ")
     }
 
     /// Parses one line. Returns `None` for an empty line or a comment.
     fn parse(line: &str) -> Result<Option<Self>, String> {
-        let fields: Vec<&str> = fields(line).collect();
+        let list = |names: &str| names.split(',').map(String::from).collect::<Vec<_>>();
+        let all: Vec<&str> = fields(line).collect();
+        let (fields, sources) = match all.last().and_then(|last| last.strip_prefix(SOURCES_PREFIX)) {
+            Some(sources) if all.len() > 1 => (&all[..all.len() - 1], list(sources)),
+            _ => (&all[..], Vec::new()),
+        };
         let (name, role, hash, clusters) = match fields[..] {
             [] => return Ok(None),
             [first, ..] if first.starts_with('#') => return Ok(None),
             [name, role, hash] => (name, role, hash, Vec::new()),
-            [name, role, hash, clusters] => {
-                (name, role, hash, clusters.split(',').map(String::from).collect())
-            }
+            [name, role, hash, clusters] => (name, role, hash, list(clusters)),
             _ => {
                 return Err(
-                    "must be NAME ROLE sha256:HASH, optionally followed by CLUSTER,...; add keys with \
-                            'lockstep api-key create'"
+                    "must be NAME ROLE sha256:HASH, optionally followed by CLUSTER,... and sources=CLUSTER,...; \
+                     add keys with 'lockstep api-key create'"
                         .to_owned(),
                 );
             }
@@ -98,7 +118,7 @@ impl ApiKey {
             |digits: &&str| digits.len() == HASH_DIGITS && digits.bytes().all(|b| b.is_ascii_hexdigit());
         let hash = hash.strip_prefix(HASH_PREFIX).filter(is_hash);
         let hash = hash.ok_or("the hash must be sha256: followed by 64 hexadecimal digits")?;
-        Self::new(name, role, &clusters, hash.to_ascii_lowercase()).map(Some)
+        Self::new(name, role, &clusters, hash.to_ascii_lowercase())?.with_sources(&sources).map(Some)
     }
 }
 

@@ -29,6 +29,9 @@ fn an_error_names_the_line_and_does_not_quote_it() {
         (format!("b:hunter2 admin {other}"), "key name: must be"),
         (format!("b admin {other} west,"), "cluster: must be"),
         (format!("b admin {other} -"), "cluster: '-' is reserved"),
+        (format!("b admin {other} west sources="), "source: must be"),
+        (format!("b admin {other} sources=east"), "a key that is limited to sources must"),
+        ("sources=east".to_owned(), "must be NAME ROLE"),
         (format!("a admin {other}"), "an earlier key has the same name"),
         (format!("b admin {ABC}"), "an earlier key has the same secret"),
     ] {

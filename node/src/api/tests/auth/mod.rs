@@ -7,6 +7,7 @@ mod confluent;
 mod console;
 mod credentials;
 mod roles;
+mod source_limits;
 
 use std::fs;
 use std::net::SocketAddr;
