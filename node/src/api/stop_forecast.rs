@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use actors::config::client::client_configs;
 use actors::lifecycle::auto_create::forecast::unseen_topics;
+use actors::sync::acls::denied_writes;
 use actors::sync::{group_offsets, topic_configs};
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::stop::StopKind;
@@ -80,6 +81,10 @@ pub async fn observe(
     let topics =
         topic_configs::forecast((&source, &destination), (catalog, link), mirrors, stop, api.clock.now_ms());
     if let Ok(Ok(risks)) = tokio::time::timeout((deadline - Instant::now()) / 2, topics).await {
+        observed.risks.extend(risks);
+    }
+    let denies = denied_writes::forecast((&source, &destination), catalog, link, mirrors, stop.is_some());
+    if let Ok(risks) = tokio::time::timeout((deadline - Instant::now()) / 2, denies).await {
         observed.risks.extend(risks);
     }
     observed.risks.extend(unseen_topics((&source, &destination), (catalog, link), deadline).await);

@@ -84,7 +84,10 @@ pub fn fix(kind: RiskKind) -> &'static str {
             "Add replicas with kafka-reassign-partitions.sh, and set min.insync.replicas with kafka-configs.sh. Set \
              the link's mirror.replication.factor to source for new mirrors, or to a number of replicas that you accept."
         }
-        WritesDenied => "Remove the DENY at the destination after the stop, before producers move.",
+        WritesDenied => {
+            "After the stop and before producers move, remove the DENY at the destination with 'kafka-acls --remove', \
+             and create any ACL that the stop lists as not written."
+        }
         UnwritableConfig => "Change the config at the destination after the stop, before producers move.",
         SyncError => "Run 'lockstep link task list LINK' for all errors. The task retries automatically.",
         SyncWithoutFilters => {

@@ -4,34 +4,35 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
-use catalog::{MirrorStatus, MirrorTopic};
+use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
 use kafka::api::acls::{Acl, Operation, PatternType, Permission, ResourceType};
 use kafka::{Client, Error, ErrorCode};
 
 use super::deny_overlap::{EVERY_HOST, EVERY_PRINCIPAL, conflicting_operations};
 use super::mirrors::{self, EVERY_NAME};
-use super::read::{read, request_error};
-use super::scope::Scope;
+use super::read::{acls_from_destination, read, read_both, request_error};
+use super::scope::{Scope, Scopes};
+use super::settings::AclSettings;
 use super::{AclSync, record};
 use crate::status::registry::TaskError;
 use crate::sync::link_task_owner;
 
 /// The DENY ACLs that refuse every producer except super users.
 #[derive(Default)]
-pub struct BlanketDenies {
+pub(super) struct BlanketDenies {
     at_destination: Vec<Acl>,
     /// The source's ACLs that will be copied, or that keep a stop from granting write access.
     coming: Vec<Acl>,
 }
 
 /// Returns true if the ACL refuses the writes of every principal from every host.
-pub fn is_blanket_deny(acl: &Acl) -> bool {
+pub(super) fn is_blanket_deny(acl: &Acl) -> bool {
     (acl.resource_type, acl.permission) == (ResourceType::Topic, Permission::Deny)
         && (&*acl.principal, &*acl.host) == (EVERY_PRINCIPAL, EVERY_HOST)
         && conflicting_operations(Operation::Write).contains(&acl.operation)
 }
 
-pub fn has_risk(mirror: &MirrorTopic) -> bool {
+pub(super) fn has_risk(mirror: &MirrorTopic) -> bool {
     mirror.risks.contains_key(&RiskKind::WritesDenied)
 }
 
@@ -52,6 +53,15 @@ impl BlanketDenies {
         }
     }
 
+    /// Returns the ACLs that an operator created at the destination. A DENY that a link has recorded came from a source.
+    fn guards(&self, catalog: &Catalog) -> BTreeSet<&Acl> {
+        let is_guard = |acl: &&Acl| {
+            let binding = record::binding(acl);
+            !catalog.acls.values().any(|record| record.acls.contains_key(&binding))
+        };
+        self.at_destination.iter().filter(is_guard).collect()
+    }
+
     /// Returns the change that sets or clears the mirror's risk. `is_guard` accepts the ACLs with which an operator
     /// keeps a mirror read-only on purpose.
     pub fn risk(&self, mirror: &MirrorTopic, is_guard: impl Fn(&Acl) -> bool) -> RiskChange {
@@ -64,6 +74,33 @@ impl BlanketDenies {
         });
         RiskChange::of_mirror(mirror, RiskKind::WritesDenied, observed)
     }
+}
+
+/// Reads the DENY ACLs of both clusters, and returns the risks that the next round would record. With `is_stop`, an
+/// operator's own DENY counts as it does at a stop. If the sync is off or a read fails, the recorded risks stand.
+pub async fn forecast(
+    (source, destination): (&Client, &Client),
+    catalog: &Catalog,
+    link: &Link,
+    mirrors: &[&MirrorTopic],
+    is_stop: bool,
+) -> Vec<RiskChange> {
+    let Some(settings) = AclSettings::of(&link.configs) else { return Vec::new() };
+    let scope = Scope::DeniesAnd(BTreeSet::new());
+    let scopes = Scopes { source: scope.clone(), destination: scope };
+    let Ok(snapshot) = read_both(source, destination, &scopes, &BTreeSet::new(), 0).await else {
+        return Vec::new();
+    };
+    let at_destination = &snapshot.lists.destination.acls;
+    let at_source =
+        &settings.prefix.at_destination(&snapshot.lists.source.acls) - &acls_from_destination(catalog, link);
+    let recorded = record::recorded(catalog, &link.id);
+    let coming = at_source
+        .difference(at_destination)
+        .filter(|acl| settings.selects(acl) || recorded.contains_key(*acl));
+    let denies = BlanketDenies::new(at_destination, coming);
+    let guards = denies.guards(catalog);
+    mirrors.iter().map(|mirror| denies.risk(mirror, |acl| !is_stop && guards.contains(acl))).collect()
 }
 
 fn describe(acl: &Acl, side: &str) -> String {
@@ -93,13 +130,7 @@ impl AclSync {
     }
 
     pub(super) async fn record_denied_writes(&self, denies: &BlanketDenies) -> Result<(), TaskError> {
-        let applied = self.catalog.applied();
-        // A DENY that a link has recorded came from a source, so nobody set it to guard this mirror.
-        let is_guard = |acl: &Acl| {
-            let binding = record::binding(acl);
-            !applied.catalog.acls.values().any(|record| record.acls.contains_key(&binding))
-        };
-        let guards: BTreeSet<&Acl> = denies.at_destination.iter().filter(|acl| is_guard(acl)).collect();
+        let guards = denies.guards(&self.catalog.applied().catalog);
         let changes =
             self.own_mirrors().iter().map(|mirror| denies.risk(mirror, |acl| guards.contains(acl))).collect();
         self.catalog.record_risks(&self.link, changes).await.map_err(|error| {

@@ -26,7 +26,7 @@
 //! - [`preview`]: describes what the sync would do.
 
 pub(crate) mod at_stop;
-mod denied_writes;
+pub mod denied_writes;
 pub(crate) mod deny_overlap;
 #[cfg(test)]
 mod fake_kafka;

@@ -104,7 +104,16 @@ impl Fixture {
     }
 
     fn reports_a_copied_deny(&self) -> Result<()> {
+        // No round runs before the dry run, so the dry run must read the ACLs itself.
+        self.node.cli(&["link", "update", FORWARD, "--config", "acl.sync.ms=300000"])?;
         create(&self.east.cluster.bootstrap(), &[DENIES_ALL, DENIES_ONE])?;
+        let dry_run =
+            || self.node.cli_output(&["mirror", "promote", "orders", "--link", FORWARD, "--dry-run"]);
+        poll_until(LIMIT, POLL, || {
+            dry_run().ok().filter(|output| format!("{output:?}").contains("DENY User:* WRITE"))
+        })
+        .with_context(|| format!("the dry run names no DENY: {:?}", dry_run()))?;
+        self.node.cli(&["link", "update", FORWARD, "--config", "acl.sync.ms=1000"])?;
         let all = [WRITES, DENIES_ALL, DENIES_ONE];
         self.expect(&all, &all[1..])?;
         self.expect_only_orders_denied().context("before the promotion")?;
