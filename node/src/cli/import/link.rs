@@ -105,7 +105,8 @@ impl Draft {
     /// selects all topics.
     fn write_acls(&mut self, named: Option<&[String]>) {
         let filter = |name: &String| {
-            let resource = json!({ "resourceType": "topic", "patternType": "LITERAL", "name": name });
+            let field = if name.eq_ignore_ascii_case("any") { "exactName" } else { "name" };
+            let resource = json!({ "resourceType": "topic", "patternType": "LITERAL", field: name });
             json!({ "resourceFilter": resource, "accessFilter": {} })
         };
         let value = |names: &[String]| json!({ "aclFilters": names.iter().map(filter).collect::<Value>() });
