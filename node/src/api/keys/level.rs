@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use actors::config::link_keys::{
-    ACL_FILTERS, AUTO_CREATE_FILTERS, OFFSET_GROUP_FILTERS, OFFSET_SYNC_BACK_ENABLE, OFFSET_SYNC_POLICY,
-    REPLICATION_FACTOR,
+    ACL_FILTERS, AUTO_CREATE_FILTERS, GAP_FILL_PREFIX, OFFSET_GROUP_FILTERS, OFFSET_SYNC_BACK_ENABLE,
+    OFFSET_SYNC_POLICY, REPLICATION_FACTOR,
 };
 use actors::config::topic::durability::FACTOR_FROM_LEVEL;
 use actors::sync::acls::filters::{AclFilters, EXACT_NAME_FROM_LEVEL};
@@ -13,11 +13,15 @@ use actors::sync::group_offsets::settings::{KEEP_DESTINATION, OTHER_CLIENTS_FROM
 
 use crate::api::error::{ApiError, ApiResult};
 
+/// The first command level at which every node knows `gap.fill.prefix`.
+const PREFIX_FILL_FROM_LEVEL: u32 = 19;
+
 /// Checks a link's validated configs against the command level of the fleet.
 pub fn check_level(configs: &BTreeMap<String, String>, level: u32) -> ApiResult<()> {
-    if level < FACTOR_FROM_LEVEL && configs.contains_key(REPLICATION_FACTOR.name) {
+    let keys = [(REPLICATION_FACTOR.name, FACTOR_FROM_LEVEL), (GAP_FILL_PREFIX.name, PREFIX_FILL_FROM_LEVEL)];
+    if let Some((key, _)) = keys.into_iter().find(|(key, from)| level < *from && configs.contains_key(*key)) {
         let message = "a node runs a version of lockstep that does not know this key; finish the upgrade of all nodes first";
-        return Err(ApiError::invalid(REPLICATION_FACTOR.name, message));
+        return Err(ApiError::invalid(key, message));
     }
     check_offset_keys(configs, level)?;
     check_acl_filters(configs, level)?;
@@ -67,6 +71,12 @@ mod tests {
     use actors::sync::filters::{EVERY_GROUP, EVERY_TOPIC};
 
     use super::*;
+
+    #[test]
+    fn accepting_prefix_fillers_needs_an_upgraded_fleet() {
+        let configs = BTreeMap::from([(GAP_FILL_PREFIX.name.to_owned(), "record".to_owned())]);
+        assert_eq!([18, 19].map(|level| check_level(&configs, level).is_ok()), [false, true]);
+    }
 
     #[test]
     fn a_replication_factor_needs_an_upgraded_fleet() {
