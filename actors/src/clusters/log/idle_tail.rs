@@ -79,8 +79,8 @@ pub async fn matches_source(
     let is_compacted = mirror.configs.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"));
     let offsets = (source.ends, source.ends.start_offset.max(start_offset));
     for batch in tail.iter().chain(&records) {
-        match tail_check::verify(&source.connection, &source.at, source.topic_id, offsets, Some(batch)).await
-        {
+        let leader = (clusters.source(), &source.connection);
+        match tail_check::verify(leader, &source.at, source.topic_id, offsets, Some(batch)).await {
             Ok(()) => {}
             Err(failure) if is_compacted && tail_check::lacks_a_record(batch, &failure) => {}
             Err(TailError::Mismatch { .. }) => return Some(false),
