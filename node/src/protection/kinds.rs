@@ -31,10 +31,11 @@ pub fn weight(kind: RiskKind) -> (RiskSeverity, Effect) {
         RecordsMissing | ExtraPartitions | WritesDenied | UnwritableConfig => (Error, Effect::Incomplete),
         FewerReplicas | SyncError | SyncWithoutFilters | HeldForReaders => (Error, Effect::None),
         MirrorNotReady | StopProblem => (Warning, Effect::HidesLoss),
-        MissedDeletions | GroupActiveAtSource | GroupWithoutOffset | GroupMovedForward
+        NotChecked | MissedDeletions | GroupActiveAtSource | GroupWithoutOffset | GroupMovedForward
         | GroupOffsetObsolete => (Warning, Effect::Incomplete),
-        Stopped | Paused | Behind | GroupNotSyncedBack | StatefulApplication | FillersReadable
-        | NotChecked => (Warning, Effect::None),
+        Stopped | Paused | Behind | GroupNotSyncedBack | StatefulApplication | FillersReadable => {
+            (Warning, Effect::None)
+        }
         LateStart => (Notice, Effect::LeavesOut),
         SyncOff | RepartitionPurged => (Notice, Effect::None),
     }

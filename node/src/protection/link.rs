@@ -29,6 +29,10 @@ pub(super) fn risks(facts: Facts<'_>) -> Vec<Finding> {
     let link = facts.link;
     let recorded = link.risks.iter().filter(|(kind, _)| **kind != TopicNotMirrored);
     let mut found: Vec<Finding> = recorded.map(|(kind, risk)| Finding::recorded(*kind, risk)).collect();
+    // A link has this risk if its source's topics could not be listed.
+    for finding in found.iter_mut().filter(|finding| finding.kind == NotChecked) {
+        finding.effect = Effect::HidesLoss;
+    }
     found.extend(unmirrored(facts));
     let without_filters = syncs_without_filters(&link.configs);
     found.extend(without_filters.values().map(|warning| Finding::new(SyncWithoutFilters, warning)));

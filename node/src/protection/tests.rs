@@ -5,6 +5,7 @@ use std::sync::Arc;
 use catalog::model::{MirrorPartition, SourceObservation};
 use catalog::risks::{ObservedRisk, RiskChange};
 use catalog::stop::StoppedPartition;
+use catalog::topic_checks::TopicFacts;
 use catalog::writers::{FenceDecision, Writers};
 use catalog::{Assignment, EarlyDeletion, Failure, LostOffsets, MirrorError, Node, NodeId, ProducerIdentity};
 use serde_json::{Value, json};
@@ -37,6 +38,7 @@ impl Case {
                 status: MirrorStatus::Active,
                 producer: Some(ProducerIdentity { producer_id: 1, producer_epoch: 0 }),
                 partitions: vec![MirrorPartition { assignment, ..Default::default() }],
+                facts: Arc::new(TopicFacts { destination: Some(Default::default()), ..Default::default() }),
                 writers: Writers { fence: FenceDecision::NotNeeded, ..Default::default() },
                 ..Default::default()
             };
@@ -164,6 +166,11 @@ fn what_was_not_checked_is_unknown() {
     let mut case = Case::new(&["a"], &AUTO_CREATE);
     case.view["tasks"] = json!({});
     case.check(Unknown, "OK", None);
+    let mut case = Case::new(&["a"], &[]);
+    case.first().facts = Arc::default();
+    case.check(Unknown, "OK", Some(0));
+    case.record(RiskKind::NotChecked, false);
+    assert!(!case.stop(StopKind::Promote));
     let mut case = Case::new(&["a"], &[]);
     case.catalog.nodes.insert(NODE, Node::of_level_1("old".into(), 1));
     case.check(Unknown, "OK", Some(0));

@@ -180,7 +180,7 @@ impl Desk {
         self.write_east(REPARTITION, 5)?;
         delete_records(&self.0.east.bootstrap(), REPARTITION, &[(0, 40)])?;
         self.0.node.cli(&["mirror", "resume", REPARTITION, "--link", LINK])?;
-        self.0.settle(REPARTITION, LIMIT)?;
+        self.wait_for_partition(REPARTITION, "mirror_end_offset", json!(45))?;
         ensure!(!self.0.node.log_text()?.contains("they are lost"), "the purge was logged as a loss");
         ensure!(self.0.node.metric("lockstep_retention_gap_records_total")? == 0.0);
         self.expect_everywhere(&[
