@@ -51,6 +51,7 @@ fn signs_in_with_the_logins_of_aws_google_and_event_hubs() {
         check_google(&logins, &url)?;
         check_event_hubs(&logins)?;
         check_documented_examples(&logins, &url)?;
+        check_expired_aws_key(&logins)?;
         let log = node.log_text()?;
         for secret in [SECRET, "dummy/session", "ya29.dummy", "dummy+key/0"] {
             ensure!(!log.contains(secret), "the log contains {secret}");
@@ -97,6 +98,18 @@ fn check_aws_sources(logins: &Logins<'_>) -> Result<()> {
     let profile = format!("[mirror]\naws_access_key_id = AKIDDUMMY\naws_secret_access_key = {SECRET}\n");
     fs::write(logins.secrets.join(".aws/credentials"), profile)?;
     logins.accepted(&IAM.replace("required;", "required awsProfileName=\"mirror\";"), &[])
+}
+
+/// The key of this role has passed its stated expiry. It is renewed in the background, so this check runs last.
+fn check_expired_aws_key(logins: &Logins<'_>) -> Result<()> {
+    for mechanism in [IAM, IAM_BEARER] {
+        let role = mechanism.replace("required;", "required awsRoleArn=\"arn:aws:iam::1:role/stale\";");
+        if let Some(error) = logins.register(&role)? {
+            bail!("the broker was not left to decide about an expired key: {error}");
+        }
+        logins.refused(&format!("{role}sasl.aws.region=us-east-2"), "has expired by this machine's clock")?;
+    }
+    Ok(())
 }
 
 /// Writes the key file of a Google service account, and returns its path.
@@ -250,7 +263,9 @@ fn respond(mut stream: &TcpStream, requests: &Sender<String>) -> Result<()> {
     let mut words = head.first().context("an empty request")?.split(' ');
     let (method, path) = words.next().zip(words.next()).context("an invalid request line")?;
     requests.send(format!("{method} {path} {}", String::from_utf8_lossy(&body)))?;
-    let (session, expiry) = ("dummy/session+token==", "2999-01-01T00:00:00Z");
+    let is_stale = String::from_utf8_lossy(&body).contains("stale");
+    let expiry = if is_stale { "2020-01-01T00:00:00Z" } else { "2999-01-01T00:00:00Z" };
+    let session = "dummy/session+token==";
     let response = match path.rsplit('/').next().unwrap_or_default() {
         "" if method == "POST" => format!(
             "<Credentials><AccessKeyId>ASIADUMMY</AccessKeyId><SecretAccessKey>{SECRET}</SecretAccessKey>\
