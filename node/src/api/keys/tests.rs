@@ -67,7 +67,7 @@ fn an_invalid_config_is_rejected_with_its_key_and_a_next_step() {
         ),
         (
             vec![source, ("consumer.offset.sync.policy", "newest")],
-            "consumer.offset.sync.policy: must be one of: no-rewind, source",
+            "consumer.offset.sync.policy: must be one of: no-rewind, source, keep-destination",
         ),
         (
             vec![source, ("consumer.offset.group.filters", r#"{"groupFilters":[{"name":"a"}]}"#)],

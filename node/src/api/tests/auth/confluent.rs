@@ -15,6 +15,10 @@ async fn every_route_refuses_the_callers_that_the_root_refuses() {
         vec![("GET /kafka/v3/clusters/west".to_owned(), "GET /confluent/west/kafka/v3/clusters".to_owned())];
     for (path, item) in description["paths"].as_object().unwrap() {
         let Some(rest) = path.strip_prefix("/kafka/v3/clusters/{cluster}") else { continue };
+        // Confluent's API has no such action.
+        if rest.ends_with(":dismiss-foreign-config") {
+            continue;
+        }
         let rest = rest.replace("{name}", "acl.sync.ms").replace(['{', '}'], "");
         for method in item.as_object().unwrap().keys().map(|method| method.to_uppercase()) {
             // Confluent's API deletes a mirror through its topic.
