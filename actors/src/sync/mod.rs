@@ -88,6 +88,12 @@ pub(crate) fn is_synced_by(link: &Link, mirror: &MirrorTopic, node: NodeId) -> b
     link.is_mirroring(mirror) && mirror.is_managed_by(node)
 }
 
+/// Returns true if `node` runs the checks of the topic that only read. They go on during a pause.
+pub(crate) fn is_checked_by(mirror: &MirrorTopic, node: NodeId) -> bool {
+    let is_paused = mirror.status == catalog::MirrorStatus::Paused && mirror.producer.is_some();
+    (mirror.is_mirrored() || is_paused) && mirror.is_managed_by(node)
+}
+
 /// Returns the node that runs link-wide tasks: the owner of the link's first assigned partition or, if none
 /// is assigned, the first active node.
 pub(crate) fn link_task_owner(catalog: &Catalog, link: &Link) -> Option<NodeId> {

@@ -1,15 +1,18 @@
 //! Gathers fresh facts for the dry run of a stop and for `doctor`. Tasks and owners need some seconds to notice a
 //! change, and a person who is about to stop a mirror should not decide on that older state.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use actors::config::client::client_configs;
 use actors::lifecycle::auto_create::forecast::unseen_topics;
+use actors::supervisor::link::paused_lag;
 use actors::sync::acls::denied_writes;
 use actors::sync::{group_offsets, topic_configs};
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::stop::StopKind;
 use catalog::{Catalog, Link, MirrorKey, MirrorStatus, MirrorTopic};
+use kafka::api::fetch::TopicPartition;
 use kafka::{Client, Metadata};
 use tokio::time::{Instant, timeout_at};
 
@@ -26,12 +29,27 @@ pub struct Observations {
     pub risks: Vec<RiskChange>,
     /// The mirrors whose source topic could not be read.
     pub unreadable_sources: Vec<MirrorKey>,
+    /// The high watermarks of the sources of paused and failed mirrors, which their owners read only every few seconds.
+    pub source_ends: BTreeMap<TopicPartition, i64>,
 }
 
 impl Observations {
     /// Adds the observations to the snapshot, and returns a copy of the link that has the observed risks.
     pub fn add_to(self, link: &Link, snapshot: &mut FleetSnapshot, now_ms: i64) -> Link {
         snapshot.unreadable_sources.extend(self.unreadable_sources);
+        for (key, by_node) in &mut snapshot.mirrors {
+            let Some(mirror) = link.mirrors.get(&key.topic) else { continue };
+            let rows = by_node.values_mut().flat_map(|report| &mut report.partitions);
+            for row in rows.filter(|row| row.state == "STOPPED") {
+                let at =
+                    TopicPartition { topic: mirror.source_topic.clone(), partition: row.partition as i32 };
+                if let Some((end, known)) =
+                    self.source_ends.get(&at).zip(row.source_end_offset).filter(|(end, known)| *end > known)
+                {
+                    (row.lag, row.source_end_offset) = (row.lag.map(|lag| lag + end - known), Some(*end));
+                }
+            }
+        }
         let mut link = link.clone();
         link.record_risks(self.risks, now_ms);
         link
@@ -77,6 +95,21 @@ pub async fn observe(
     let destination =
         Client::for_cluster(destination, api.preflight.dial(), link.destination_cluster_id.clone());
     let mut observed = compare_topics(link, mirrors, &metadata);
+    let mut idle = Vec::new();
+    for mirror in
+        mirrors.iter().filter(|mirror| !link.is_mirroring(mirror) || mirror.first_failure().is_some())
+    {
+        for partition in 0..mirror.partitions.len() as i32 {
+            idle.push((
+                TopicPartition { topic: mirror.source_topic.clone(), partition },
+                mirror.source_topic_id,
+            ));
+        }
+    }
+    match timeout_at(deadline, paused_lag::high_watermarks(&source, &metadata, idle.iter())).await {
+        Ok(ends) => observed.source_ends = ends,
+        Err(_) => return unanswered(),
+    }
     // The recorded risks of the topics apply if this check fails. It leaves half of the time to the other checks.
     let topics =
         topic_configs::forecast((&source, &destination), (catalog, link), mirrors, stop, api.clock.now_ms());

@@ -146,7 +146,8 @@ pub async fn check(
     concurrency::join_unordered(idle_tail::CONCURRENT_COMPARISONS_MAX, each).await;
 }
 
-async fn high_watermarks(
+/// Returns the high watermarks of the partitions whose topic has the given id and whose leader responds.
+pub async fn high_watermarks(
     client: &Client,
     metadata: &Metadata,
     partitions: impl Iterator<Item = &(TopicPartition, TopicId)>,

@@ -23,7 +23,7 @@ use crate::clusters::link_clusters::{LinkClusters, LinkMetadata};
 use crate::clusters::log::topic_partition;
 use crate::support::catalog_port::CatalogPort;
 use crate::sync::group_offsets::read;
-use crate::sync::is_synced_by;
+use crate::sync::is_checked_by;
 use crate::sync::log_starts::{ListedOffset, list_offsets};
 use crate::sync::topic_configs::TOPICS_PER_REQUEST;
 
@@ -79,7 +79,7 @@ impl EarlyDeletionWatch {
     /// Compares log starts. A partition whose leader does not respond is left for the next round.
     async fn suspects(&self, link: &Link, metadata: &LinkMetadata) -> Vec<Suspect> {
         let mut watched = Vec::new();
-        for topic in link.mirrors.values().filter(|mirror| is_synced_by(link, mirror, self.node)) {
+        for topic in link.mirrors.values().filter(|mirror| is_checked_by(mirror, self.node)) {
             let healthy = (0..).zip(&topic.partitions).filter(|(_, partition)| partition.failure.is_none());
             watched.extend(healthy.map(|(index, partition)| {
                 // The log of an adopted or reversed topic may have started anywhere below its end at that time.

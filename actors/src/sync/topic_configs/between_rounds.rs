@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::risks::RISKS_FROM_LEVEL;
-use catalog::{Link, MirrorStatus, MirrorTopic};
+use catalog::{Link, MirrorTopic};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -14,6 +14,7 @@ use super::check::TopicChecker;
 use super::findings::NextStep;
 use super::{ConfigSync, TOPICS_PER_REQUEST, read};
 use crate::config::link;
+use crate::sync::is_checked_by;
 
 /// The interval between two checks. It equals the default interval of the sync.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
@@ -34,7 +35,7 @@ impl ConfigSync {
             let is_due = Instant::now() >= due;
             let is_sync_late = last_round.lock().elapsed() >= 2 * CHECK_INTERVAL;
             let mut mirrors = Vec::new();
-            for mirror in link.mirrors.values().filter(|mirror| self.checks(mirror)) {
+            for mirror in link.mirrors.values().filter(|mirror| is_checked_by(mirror, self.node)) {
                 let is_new = mirror.facts.destination.is_none() && tried.insert(mirror.name.clone());
                 if is_new || (is_due && (is_sync_late || !self.syncs(link, mirror))) {
                     mirrors.push(mirror);
@@ -55,16 +56,11 @@ impl ConfigSync {
         }
     }
 
-    fn checks(&self, mirror: &MirrorTopic) -> bool {
-        let is_paused = mirror.status == MirrorStatus::Paused && mirror.producer.is_some();
-        (mirror.is_mirrored() || is_paused) && mirror.is_managed_by(self.node)
-    }
-
     async fn check(&self, link: &Link, mirrors: &[&Arc<MirrorTopic>]) {
         let checker = TopicChecker { clusters: &self.clusters, catalog: &*self.catalog, link: &self.link };
         let include = link::synced_topic_configs(&link.configs);
         let (mut mirrors, keys) = (checker.current(mirrors), read::keys(&include));
-        mirrors.retain(|mirror| self.checks(mirror));
+        mirrors.retain(|mirror| is_checked_by(mirror, self.node));
         if mirrors.is_empty() {
             return;
         }

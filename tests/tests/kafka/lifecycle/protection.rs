@@ -169,9 +169,15 @@ impl Desk {
     fn trimmed_and_behind(&mut self) -> Result<()> {
         self.mirror_and_pause("trimmed")?;
         delete_records(&self.0.west.bootstrap(), "trimmed", &[(0, 4)])?;
+        wait_until("the paused mirror's deletion is noticed", LIMIT, || {
+            self.expect(
+                &format!("mirror describe trimmed --link {LINK}"),
+                &["a failover now loses 4 records"],
+            )
+        })?;
+        // The dry run does not wait for the owner's next look at the source.
         self.write_east("trimmed", 3)?;
-        let result = ["at least 3 offsets of the source are missing", "partition 0 offsets 0 to 3"];
-        self.expect(&format!("mirror failover trimmed --link {LINK} --yes --wait=90s"), &result)
+        self.expect_failover("trimmed", &["(7 offsets will be lost"], "partition 0 offsets 0 to 3")
     }
 
     fn purge(&mut self) -> Result<()> {
