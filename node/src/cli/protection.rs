@@ -1,10 +1,26 @@
 //! Formats a node's assessment of a link, a mirror topic or a stop. A node of an older version sends none.
 
 use super::output::{self, or_unknown};
+use super::terminal;
 use crate::api::types::{LinkRow, Protection, Risk, RiskSeverity};
 
-pub fn level(protection: Option<&Protection>) -> String {
+fn level(protection: Option<&Protection>) -> String {
     or_unknown(protection.map(|protection| protection.level.name()))
+}
+
+/// Returns a table that has each row's level after its name. In a pipe, the table keeps the columns that scripts
+/// count on.
+pub fn table<'a>(
+    mut header: Vec<&str>,
+    mut rows: Vec<Vec<String>>,
+    assessments: impl Iterator<Item = Option<&'a Protection>>,
+) -> String {
+    let levels = assessments.map(level);
+    if terminal::stdout_size().is_some() {
+        header.insert(1, "PROTECTION");
+        rows.iter_mut().zip(levels).for_each(|(row, level)| row.insert(1, level));
+    }
+    output::table(&header, rows)
 }
 
 pub fn headline(protection: &Protection) -> String {

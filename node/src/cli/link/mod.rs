@@ -295,7 +295,6 @@ fn list(rows: &[LinkRow], include_topics: bool) -> String {
     let cells = rows.iter().map(|row| {
         vec![
             row.link_name.clone(),
-            super::protection::level(row.protection.as_ref()),
             source(row).to_owned(),
             row.destination_cluster.clone(),
             row.link_state.clone(),
@@ -307,10 +306,8 @@ fn list(rows: &[LinkRow], include_topics: bool) -> String {
             output::health(row.health.as_ref(), row.health_reason.as_ref()),
         ]
     });
-    output::table(
-        &["NAME", "PROTECTION", "SOURCE", "DESTINATION", "STATE", "MIRROR TOPICS", "ERROR", "HEALTH"],
-        cells,
-    )
+    let header = vec!["NAME", "SOURCE", "DESTINATION", "STATE", "MIRROR TOPICS", "ERROR", "HEALTH"];
+    super::protection::table(header, cells.collect(), rows.iter().map(|row| row.protection.as_ref()))
 }
 
 fn describe(remote: &Remote, client: &Client, name: &str, scope: &Scope) -> Result<(), Failure> {

@@ -38,7 +38,6 @@ pub fn list(
 pub fn table(rows: &[MirrorRow]) -> String {
     let mut header = vec![
         "MIRROR TOPIC",
-        "PROTECTION",
         "SOURCE TOPIC",
         "LINK",
         "CLUSTER",
@@ -52,7 +51,6 @@ pub fn table(rows: &[MirrorRow]) -> String {
         let error = Some(&row.mirror_topic_error).filter(|error| *error != "NO_ERROR");
         vec![
             row.mirror_topic_name.clone(),
-            protection::level(row.protection.as_ref()),
             row.source_topic_name.clone(),
             row.link_name.clone(),
             row.destination_cluster.clone(),
@@ -65,13 +63,13 @@ pub fn table(rows: &[MirrorRow]) -> String {
     });
     let mut cells: Vec<Vec<String>> = cells.collect();
     // A terminal has no room for a column that only repeats the first one.
-    if terminal::stdout_size().is_some() && cells.iter().all(|row| row[0] == row[2]) {
-        header.remove(2);
+    if terminal::stdout_size().is_some() && cells.iter().all(|row| row[0] == row[1]) {
+        header.remove(1);
         for row in &mut cells {
-            row.remove(2);
+            row.remove(1);
         }
     }
-    output::table(&header, cells)
+    protection::table(header, cells, rows.iter().map(|row| row.protection.as_ref()))
 }
 
 /// Returns the total lag of all partitions, or `None` if any partition's lag is unknown.

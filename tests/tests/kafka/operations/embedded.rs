@@ -34,7 +34,8 @@ impl Clusters {
             Ok(cluster)
         };
         let (east, west) = (start("east", 1)?, start(WEST, 2)?);
-        node.cli(&["link", "create", LINK, "--source", "east", "--destination", WEST])?;
+        let replicas = "--config=mirror.replication.factor=source";
+        node.cli(&["link", "create", LINK, "--source", "east", "--destination", WEST, replicas])?;
         Ok(Clusters { east, west, _runtime: runtime })
     }
 

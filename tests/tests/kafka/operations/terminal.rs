@@ -98,6 +98,10 @@ fn check_tables(shell: &Shell<'_>) -> Result<()> {
         ensure!(code == Some(0) && text.lines().count() > 1, "{command}: {text}");
         ensure!(text.lines().all(|line| line.chars().count() <= COLUMNS), "{command} is too wide:\n{text}");
     }
+    for command in ["lockstep link list", "lockstep mirror list"] {
+        let (_, text) = shell.on_terminal(command)?;
+        ensure!(text.contains("PROTECTION"), "{command}: {text}");
+    }
     let (_, text) = shell.on_terminal("lockstep mirror list | cat")?;
     let lines: Vec<&str> = text.lines().collect();
     ensure!(
