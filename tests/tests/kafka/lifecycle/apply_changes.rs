@@ -201,14 +201,18 @@ links:
     /// These are MirrorMaker 2's defaults. No topic may return to the cluster that it came from.
     fn import_opposite_flows(&self) -> Result<()> {
         let (east, west) = (self.east.cluster.bootstrap(), self.west.bootstrap());
+        for cluster in [&east, &west] {
+            create_topic(cluster, "news", 1, &[])?;
+            write_records(cluster, "news", 0, 10, Batching::Large)?;
+        }
         let path = self.directory.join("mm2.properties");
-        let flows = "clusters=east,west\neast->west.enabled=true\nwest->east.enabled=true\ntopics=.*pay";
+        let flows = "clusters=east,west\neast->west.enabled=true\nwest->east.enabled=true\ntopics=.*news";
         fs::write(&path, format!("{flows}\neast.bootstrap.servers={east}\nwest.bootstrap.servers={west}"))?;
         let file = self.node.cli(&["import", "mm2", &path.display().to_string()])?;
         self.apply(&file, "", &["create link", "create link"])?;
         let check = || {
-            self.wait_for_mirrors("west", "east-west", &["east.pay ACTIVE"])?;
-            self.wait_for_mirrors("east", "west-east", &["west.pay ACTIVE"])
+            self.wait_for_mirrors("west", "east-west", &["east.news ACTIVE"])?;
+            self.wait_for_mirrors("east", "west-east", &["west.news ACTIVE"])
         };
         check()?;
         for link in ["east-west", "west-east"] {
