@@ -39,6 +39,13 @@ pub(super) fn read_bytes(path: &Path) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
+/// Returns the end of a syntax error for a text with a no-break space, which looks like an ordinary space.
+pub fn invisible_space_hint(text: &str) -> String {
+    let index = text.lines().position(|line| line.contains('\u{a0}'));
+    let hint = |index: usize| format!("; line {} has a no-break space, so type its spaces again", index + 1);
+    index.map(hint).unwrap_or_default()
+}
+
 /// Returns the settings of `above`, completed by those in the file.
 pub(super) fn merge_under(above: Layer, path: &Path) -> Result<Layer, ConfigError> {
     let text = read_text(path).map_err(|source| ConfigError::Read { file: path.to_owned(), source })?;
@@ -58,10 +65,11 @@ fn merge(above: Layer, text: &str) -> Result<Layer, BTreeMap<usize, String>> {
     };
 
     let (table, errors) = DeTable::parse_recoverable(text);
+    let hint = invisible_space_hint(text);
     for error in errors {
         // The parser's message describes the grammar. Only its `Display` output quotes the line.
         let line = line_at(error.span().map_or(0, |span| span.start));
-        report(line, format!("invalid TOML: {}", error.message()));
+        report(line, format!("invalid TOML: {}{hint}", error.message()));
     }
     let mut values: BTreeMap<&str, (usize, &DeValue<'_>)> = BTreeMap::new();
     for (key, value) in table.get_ref() {
@@ -134,6 +142,12 @@ mod tests {
     fn windows_line_ends_and_latin_1_comments_are_accepted() {
         let text = decode(b"# Z\xFCrich\r\nnode_name = 'n'\r\n");
         assert_eq!(merge(Layer::default(), &text).expect("valid").node_name.as_deref(), Some("n"));
+    }
+
+    #[test]
+    fn a_no_break_space_is_named() {
+        let problems = merge(Layer::default(), "\nnode_name =\u{a0}'n'\n").err().unwrap_or_default();
+        assert!(problems[&2].contains("line 2 has a no-break space"), "{problems:?}");
     }
 
     proptest! {

@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use serde_saphyr::budget::BudgetBreach;
 
 use crate::cli::failure::Failure;
+use crate::config::file::invisible_space_hint;
 
 const FILE_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// The limit on keys, values, lists and mappings, in which an alias counts as what it repeats. It bounds the memory
@@ -151,8 +152,9 @@ pub fn parse_yaml<T: DeserializeOwned>(text: &str) -> Result<Vec<T>, String> {
         leading_zero_numbers_as_strings: true,
         underscored_numbers_as_strings: true,
     };
-    serde_saphyr::from_multiple_with_options(text, options)
-        .map_err(|error| exceeded_limit(&error).unwrap_or_else(|| error.to_string()))
+    serde_saphyr::from_multiple_with_options(text, options).map_err(|error| {
+        exceeded_limit(&error).unwrap_or_else(|| format!("{error}{}", invisible_space_hint(text)))
+    })
 }
 
 /// Explains an error that is due to the size of a file.
