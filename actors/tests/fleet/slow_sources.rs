@@ -92,17 +92,20 @@ async fn a_promotion_that_waits_for_a_removed_tail_names_the_write_that_ends_it(
         });
     };
     write();
-    // No fetch returns the batch at offset 0.
+    // No fetch returns the batch at offset 0. The mute stands in for the wait of a broker that has nothing to return.
     world.east.interceptors().add(|_: &Caller, _: &FetchRequest| {
-        Fault::ApplyThenAnswer(Box::new(|mut response: FetchResponse| {
-            let partitions = response.responses.iter_mut().flat_map(|topic| &mut topic.partitions);
-            for records in partitions.filter_map(|partition| partition.records.as_mut()) {
-                if let Some(first) = kafka::record::batch::containing(records, 0) {
-                    *records = records.slice(first.size_bytes()..);
+        Fault::Throttle(
+            SECOND / 2,
+            Box::new(|mut response: FetchResponse| {
+                let partitions = response.responses.iter_mut().flat_map(|topic| &mut topic.partitions);
+                for records in partitions.filter_map(|partition| partition.records.as_mut()) {
+                    if let Some(first) = kafka::record::batch::containing(records, 0) {
+                        *records = records.slice(first.size_bytes()..);
+                    }
                 }
-            }
-            response
-        }))
+                response
+            }),
+        )
     });
     let request = MirrorRequest {
         source_topic: TOPIC.into(),
