@@ -40,6 +40,7 @@ async fn listen(name: &str, first: Option<u16>) -> Result<TcpCluster, Failure> {
     let ports: Vec<u16> = (0..BROKERS).map(|index| first.map_or(0, |first| first + index)).collect();
     let settings = |brokers| Settings {
         retention_check_ms: RETENTION_CHECK_MS,
+        default_replication: BROKERS as i16,
         ..Settings::new(&format!("demo-{name}"), brokers, rand::random())
     };
     TcpCluster::listen(LOOPBACK, &ports, settings, system_clock()).await.map_err(|error| {
