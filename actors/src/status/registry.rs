@@ -71,12 +71,13 @@ pub struct TaskError {
 
 /// The code of the task error for a group that has members at the destination.
 pub const GROUP_IN_USE: &str = "CONSUMER_GROUP_IN_USE_ERROR";
+const AUTHORIZATION: &str = "AUTHORIZATION_ERROR";
 const MISCONFIGURATION: &str = "MISCONFIGURATION_ERROR";
 
 impl TaskError {
     /// Creates an error for a missing permission. The message names the permission.
     pub fn authorization(message: String) -> Self {
-        Self { code: "AUTHORIZATION_ERROR", message }
+        Self { code: AUTHORIZATION, message }
     }
 
     pub fn misconfiguration(message: String) -> Self {
@@ -94,6 +95,10 @@ impl TaskError {
     /// Returns true for a configuration error, which only an operator can fix.
     pub fn is_misconfiguration(&self) -> bool {
         self.code == MISCONFIGURATION
+    }
+
+    pub fn is_authorization(&self) -> bool {
+        self.code == AUTHORIZATION
     }
 
     pub fn is_group_in_use(&self) -> bool {

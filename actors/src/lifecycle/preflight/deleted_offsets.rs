@@ -32,13 +32,18 @@ pub(super) async fn read(cluster: &Client, topics: &BTreeSet<Arc<str>>) -> Resul
     let attempts = async {
         for _ in 1..READ_ATTEMPTS {
             match groups_of_topics(cluster, topics).await {
-                Err(error) if !error.is_misconfiguration() => tokio::time::sleep(RETRY_AFTER).await,
+                Err(error) if may_pass(&error) => tokio::time::sleep(RETRY_AFTER).await,
                 result => return result,
             }
         }
         groups_of_topics(cluster, topics).await
     };
     tokio::time::timeout(READ_TIMEOUT, attempts).await.unwrap_or_else(|_| Err(timed_out()))
+}
+
+/// A missing permission only gives a warning, because a restore itself needs none on groups.
+fn may_pass(error: &TaskError) -> bool {
+    !error.is_misconfiguration() && !error.is_authorization()
 }
 
 fn timed_out() -> TaskError {
@@ -57,7 +62,7 @@ pub(super) fn plan(
 ) -> Result<OffsetsPlan, PreflightError> {
     let groups = match groups {
         Ok(groups) => groups,
-        Err(error) if must_read && !error.is_misconfiguration() => {
+        Err(error) if must_read && may_pass(error) => {
             let message = format!(
                 "the committed offsets of topic '{topic}' cannot be saved: {}. If this persists, use \
                  --skip-comparison, which restores the topic without them",
@@ -76,7 +81,7 @@ pub(super) fn plan(
         cause = "Lockstep can save them only when every node is upgraded";
     }
     let warning = loss(cluster, topic, &lost).map(|loss| format!("{loss}. {cause}"));
-    Ok(OffsetsPlan { kept, warning })
+    Ok(OffsetsPlan { kept, warning: with_denied(warning, cluster, topic, groups) })
 }
 
 /// Returns the warning for deleting a destination topic, unless no group has an offset in it.
@@ -84,9 +89,25 @@ pub async fn deletion_warning(destination: &Client, cluster: &str, topic: &Arc<s
     let topics = [topic.clone()].into();
     let read = tokio::time::timeout(READ_TIMEOUT, groups_of_topics(destination, &topics)).await;
     match read.unwrap_or_else(|_| Err(timed_out())) {
-        Ok(groups) => loss(cluster, topic, &groups.into_keys().collect::<Vec<_>>()),
+        Ok(groups) => {
+            let read =
+                groups.iter().filter(|(_, offsets)| !offsets.is_empty()).map(|(group, _)| group.clone());
+            with_denied(loss(cluster, topic, &read.collect::<Vec<_>>()), cluster, topic, &groups)
+        }
         Err(error) => Some(unread(cluster, topic, &error)),
     }
+}
+
+/// Adds the groups that Lockstep may not describe to a warning.
+fn with_denied(warning: Option<String>, cluster: &str, topic: &str, groups: &Groups) -> Option<String> {
+    let denied = || groups.iter().filter(|(_, offsets)| offsets.is_empty()).map(|(group, _)| group);
+    let more = denied().next().map(|_| {
+        format!(
+            "deleting topic '{topic}' on {cluster} also deletes any offsets in it of {}, on which Lockstep lacks DESCRIBE",
+            named_groups(denied())
+        )
+    });
+    warning.into_iter().chain(more).reduce(|first, second| format!("{first}; {second}"))
 }
 
 fn loss(cluster: &str, topic: &str, groups: &[String]) -> Option<String> {
@@ -133,6 +154,11 @@ mod tests {
         };
         let offsets = [(topic_partition(&"orders".into(), 0), GroupOffset::new(7, ""))].into();
         let (read, failed) = (Ok([("app".to_owned(), offsets)].into()), Err(timed_out()));
+        let denied = Ok([("hidden".to_owned(), [].into())].into());
+        let refused = Err(TaskError::authorization("grant it".into()));
+        for (groups, text) in [(&denied, "group 'hidden'"), (&refused, "grant it")] {
+            assert!(of(groups, (true, true)).expect("planned").warning.expect("named").contains(text));
+        }
         let saved = of(&read, (true, true)).expect("planned");
         assert_eq!((saved.kept.len(), saved.warning), (1, None));
         let with_old_node = of(&read, (false, true)).expect("planned");

@@ -244,10 +244,11 @@ async fn high_watermarks(
     Ok(ranges.into_values().flatten().filter_map(|range| Some((range.mirror, range.log_end?))).collect())
 }
 
-/// Returns every group that has a committed offset in these topics of a destination.
+/// Returns every group that has a committed offset in these topics of a destination. A group that Lockstep may not
+/// describe is returned without offsets.
 ///
 /// # Errors
-/// Fails if any broker or group cannot be read, because a partial result would hide groups.
+/// Fails if any broker or other group cannot be read, because a partial result would hide groups.
 pub(crate) async fn groups_of_topics(
     destination: &Client,
     topics: &BTreeSet<Arc<str>>,
@@ -265,6 +266,12 @@ async fn read_groups(
     let listing = coordinators::list(client, &brokers, |id| wanted.is_none_or(|ids| ids.contains(id))).await;
     let mut found = read::listed_groups(side, client, &listing, |_| true, Some(topics)).await;
     found.positions.retain(|_, offsets| !offsets.is_empty());
+    let is_denied = |group: &Arc<str>, error: &mut TaskError| {
+        wanted.is_none() && !group.is_empty() && error.is_authorization()
+    };
+    found.positions.extend(
+        found.errors.extract_if(.., is_denied).map(|(group, _)| (group.to_string(), GroupOffsets::new())),
+    );
     found.errors.into_values().next().map_or(Ok(found.positions), Err)
 }
 
