@@ -26,6 +26,9 @@ const ONE_BY_ONE_MAX: usize = 3;
 /// A confirmation prompt names at most this many topics.
 const NAMED_MAX: usize = 20;
 
+const MOVE_CLIENTS: &str = "To move clients, stop them, change their address, and then start them. A running client \
+     whose address is moved can skip or double records.";
+
 #[derive(Debug, Args)]
 pub struct Stop {
     #[command(flatten)]
@@ -138,6 +141,9 @@ impl Stop {
             output::show(remote.output, &Value::Array(reply), String::new)?;
             if let Some(limit) = wait {
                 wait_for(client, &path, &started, limit)?;
+            }
+            if !started.is_empty() {
+                print_message(MOVE_CLIENTS);
             }
         }
         match rejected {

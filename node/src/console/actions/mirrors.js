@@ -105,7 +105,8 @@ export function promote(at, names, isWholeLink) {
 export function failOver(at, names, isWholeLink) {
   open(at, names, {
     verb: 'failover', button: 'Fail over', isFinal: true, isAssessed: true, isWholeLink,
-    about: `Each mirror becomes an ordinary topic on ${at.cluster} at once, with the records that it has. The source need not be reachable.`,
+    about: `Each mirror becomes an ordinary topic on ${at.cluster} at once, with the records that it has. The source need not be reachable. `
+      + 'Stop the clients before you change their address, or they can skip or double records.',
     review(_rows, protection) {
       // The check can take long during an outage, so the failover does not wait for it.
       const { data, error } = pollDoctor(`${at.own}/doctor${names.length === 1 ? path`?topic=${names[0]}` : ''}`);
