@@ -51,8 +51,7 @@ async fn assert_gets_all_configs(world: &TestFleet) {
 
 #[tokio::test(start_paused = true)]
 async fn a_destination_may_lower_durations_of_centuries() {
-    let world = TestFleet::start(1, 1).await;
-    world.west.set_profile(redpanda());
+    let (world, _) = crate::trial::prepare([redpanda()]).await;
     assert_gets_all_configs(&world).await;
     assert_eq!(mirror_config(&world, "message.timestamp.after.max.ms"), CENTURIES);
 }

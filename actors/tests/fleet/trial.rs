@@ -58,7 +58,7 @@ async fn a_denied_request_gives_no_result_and_names_the_grant() {
 }
 
 /// Prepares the destination of a new fleet's link, once for each profile.
-async fn prepare(profiles: impl IntoIterator<Item = Profile>) -> (TestFleet, Client) {
+pub async fn prepare(profiles: impl IntoIterator<Item = Profile>) -> (TestFleet, Client) {
     let world = TestFleet::start(1, 1).await;
     let port = FakeCatalogPort { group: world.consensus.clone(), node: node(1) };
     let link = world.consensus.catalog().links[&mirror().link].clone();

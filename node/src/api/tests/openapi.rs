@@ -10,7 +10,7 @@ use super::TestNode;
 
 /// The method and path of every route. This list is written separately, and must agree with the router and
 /// the description.
-const ROUTES: [&str; 58] = [
+const ROUTES: [&str; 59] = [
     "GET /kafka/v3/clusters/{cluster}",
     "DELETE /kafka/v3/clusters/{cluster}/topics/{topic}",
     "DELETE /kafka/v3/clusters/{cluster}/links/{link}",
@@ -49,6 +49,7 @@ const ROUTES: [&str; 58] = [
     "POST /kafka/v3/clusters/{cluster}/links",
     "POST /kafka/v3/clusters/{cluster}/links/{link}/mirrors",
     "POST /kafka/v3/clusters/{cluster}/links/{link}/mirrors:failover",
+    "POST /kafka/v3/clusters/{cluster}/links/{link}/mirrors:dismiss-foreign-config",
     "POST /kafka/v3/clusters/{cluster}/links/{link}/mirrors:pause",
     "POST /kafka/v3/clusters/{cluster}/links/{link}/mirrors:promote",
     "POST /kafka/v3/clusters/{cluster}/links/{link}/mirrors:resume",
