@@ -1,18 +1,21 @@
 //! Tests what returns to a former source: no copy of its own records, and the committed offsets of a restored topic.
 //! The last part rebuilds the destination and follows the advice.
 
+use std::net::Ipv4Addr;
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, ensure};
+use broker::{Settings, TcpCluster, system_clock};
 use tests::kafka::client::{delete_records, delete_topic, write_keyed, write_values};
 use tests::kafka::cluster::KafkaCluster;
 use tests::kafka::groups::{commit_offsets, committed_offsets};
 use tests::load::create_topic;
 use tests::lockstep::link_fixture::{LINK, LinkFixture};
-use tests::lockstep::mirror::create_link;
+use tests::lockstep::mirror::{create_link, mirrored};
 use tests::lockstep::node::Node;
 use tests::support::scenario::Scenario;
 use tests::verify::stopped;
+use tests::verify::wire::RawReader;
 use tests::wait_until;
 
 const ALL_TOPICS: &str = r#"auto.create.mirror.topics.enable=true,auto.create.mirror.topics.filters={"topicFilters":[{"name":"*","patternType":"LITERAL","filterType":"INCLUDE"}]}"#;
@@ -105,6 +108,47 @@ fn two_fleets_do_not_mirror_records_back() {
     });
 }
 
+/// Each link has its own fleet. Without a prefix, only the held configs show which topic is the original.
+#[test]
+fn a_ring_is_mirrored_as_far_as_the_last_cluster() {
+    Scenario::share("ring", |scenario| {
+        scenario.sampled_versions(|_, parent| {
+            let runtime =
+                tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
+            let start = |name: &str, seed| {
+                let settings = |brokers| Settings::new(name, brokers, seed);
+                runtime.block_on(TcpCluster::listen(
+                    Ipv4Addr::LOCALHOST.into(),
+                    &[0],
+                    settings,
+                    system_clock(),
+                ))
+            };
+            let ring = [start("a", 1)?, start("b", 2)?, start("c", 3)?];
+            for (topic, records) in [("orders", 10), ("empty", 0)] {
+                create_topic(&ring[0].bootstrap, topic, 1, &[])?;
+                write_keyed(&ring[0].bootstrap, topic, 0, records)?;
+            }
+            let mut fleets = Vec::new();
+            for from in 0..ring.len() {
+                let node = Node::bootstrap(&format!("fleet-{from}"), parent)?;
+                for (name, cluster) in [("from", &ring[from]), ("to", &ring[(from + 1) % ring.len()])] {
+                    run(&node, &format!("cluster create {name} --bootstrap-server {}", cluster.bootstrap))?;
+                }
+                run(
+                    &node,
+                    &format!("link create ring --source from --destination to --config {ALL_TOPICS}"),
+                )?;
+                fleets.push(node);
+            }
+            wait_until("the last link skips both topics", LIMIT, || {
+                let skipped = ["'orders': is not mirrored back", "'empty': is not mirrored yet"];
+                has(&run(&fleets[2], "link task list ring")?, &skipped)
+            })
+        })
+    });
+}
+
 #[test]
 fn a_restore_keeps_committed_offsets_and_a_rebuilt_destination_has_a_way_out() {
     Scenario::share("way-back", |scenario| {
@@ -112,7 +156,7 @@ fn a_restore_keeps_committed_offsets_and_a_rebuilt_destination_has_a_way_out() {
             let mut fixture = LinkFixture::start(scenario, version, parent, &[])?;
             restore(&mut fixture)?;
             fail_over_during_restore(&mut fixture)?;
-            rebuild(&mut fixture)
+            rebuild(&mut fixture, &parent.join("links.yaml"))
         })
     });
 }
@@ -194,7 +238,7 @@ fn fail_over_during_restore(fixture: &mut LinkFixture) -> Result<()> {
     Ok(())
 }
 
-fn rebuild(LinkFixture { east, node, .. }: &mut LinkFixture) -> Result<()> {
+fn rebuild(LinkFixture { east, node, .. }: &mut LinkFixture, file: &std::path::Path) -> Result<()> {
     east.kill(1)?;
     east.start_as_other_cluster(1)?;
     for command in [
@@ -210,9 +254,13 @@ fn rebuild(LinkFixture { east, node, .. }: &mut LinkFixture) -> Result<()> {
     has(&report, &steps)?;
     ensure!(!report.contains("mirror resume"), "{report}");
     run(node, &format!("link delete {LINK} --failover-mirrors --yes"))?;
+    std::fs::write(file, node.cli_output(&["export"])?.stdout)?;
     run(node, &format!("{} --yes", steps[0]))?;
     run(node, steps[1])?;
-    run(node, &format!("cluster create east --bootstrap-server {}", east.bootstrap()))?;
-    run(node, "link create east-back --source west --destination east")?;
-    run(node, "mirror create orders --link east-back").map(drop)
+    node.cli(&["apply", "-f", file.to_str().context("a path")?])?;
+    wait_until("the topic is mirrored again", LIMIT, || {
+        let offsets = mirrored(&mut RawReader::new(&east.bootstrap())?, "orders")?;
+        ensure!(offsets >= 1_200, "{offsets}");
+        Ok(())
+    })
 }
