@@ -6,8 +6,8 @@ use std::borrow::Cow;
 const MARK: char = '\u{feff}';
 const MARK_UTF8: &[u8] = b"\xef\xbb\xbf";
 
-/// Returns the text of a file, with `\n` for every line end. A byte order mark is removed from the start of each
-/// line, because files such as certificates are often concatenated.
+/// Returns the text of a file, with `\n` for every line end. A byte order mark is removed from the start, and
+/// before each PEM section, because certificate files are often concatenated.
 ///
 /// The encoding is UTF-16 if a byte order mark or a zero byte in the first character shows it. Otherwise it
 /// is UTF-8 if the bytes are valid UTF-8, and ISO 8859-1 if they are not.
@@ -22,7 +22,10 @@ pub fn decode(bytes: &[u8]) -> String {
             }
         }
     };
-    text.trim_start_matches(MARK).replace("\r\n", "\n").replace('\r', "\n").replace("\n\u{feff}", "\n")
+    text.trim_start_matches(MARK)
+        .replace("\r\n", "\n")
+        .replace('\r', "\n")
+        .replace("\u{feff}-----BEGIN", "-----BEGIN")
 }
 
 /// Removes a byte order mark and converts UTF-16 to UTF-8, for content such as a password, in which every
@@ -68,8 +71,8 @@ mod tests {
     use crate::net::machine::Machine;
 
     #[test]
-    fn concatenated_files_lose_each_mark() {
-        assert_eq!(decode("\u{feff}a\r\n\u{feff}b\r".as_bytes()), "a\nb\n");
+    fn concatenated_pem_files_lose_each_mark() {
+        assert_eq!(decode("\u{feff}a\r\n\u{feff}-----BEGIN\r".as_bytes()), "a\n-----BEGIN\n");
     }
 
     #[test]

@@ -47,7 +47,7 @@ impl Wrapping {
         if str::from_utf8(&to_utf8(bytes)).is_err() && !text.lines().all(is_portable) {
             return Err(format!("a key is not UTF-8 text; {CREATE}"));
         }
-        // Earlier versions read a lone CR or a later byte order mark as part of a key. Such a key still unwraps.
+        // Earlier versions read a lone CR as part of a key. Such a key still unwraps.
         let undecoded =
             str::from_utf8(bytes).ok().filter(|raw| *raw != text).and_then(|raw| Self::parse(raw).ok());
         match Self::parse(&text) {
