@@ -41,19 +41,26 @@ const MARKERS_RETRY_WAIT: Duration = Duration::from_secs(30);
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ReaderHistory {
     fills_with_markers: bool,
+    /// The offset from which the last run wrote fillers. A resume check may trim them and fail before it names readers.
+    fillers_from: Option<i64>,
     markers_denied_at: Option<Instant>,
     interruptions: u32,
 }
 
 impl ReaderHistory {
-    pub(super) fn on_resumed(&mut self, feed: Feed) {
-        self.fills_with_markers = matches!(feed, Feed::Markers { .. });
+    pub(super) fn on_resumed(&mut self, point: &ResumePoint) {
+        self.fillers_from = matches!(point.feed, Feed::Filler { .. }).then_some(point.queue_start.position);
+        self.fills_with_markers = matches!(point.feed, Feed::Markers { .. });
     }
 
     /// Notes an event. Denied markers of a prefix lead straight to the next resume check, which names the readers.
     pub(super) fn on_event(&mut self, event: &mut PartitionEvent) {
         match event {
             PartitionEvent::ReaderSuspected { .. } => self.interruptions += 1,
+            PartitionEvent::ResumeFailed {
+                error: ResumeError::Action(ErrorAction::Park { error: MirrorError::HeldForReaders, .. }),
+                ..
+            } => self.fillers_from = None,
             PartitionEvent::QueueEnded { end, .. }
                 if self.fills_with_markers
                     && matches!(end.reason, QueueStopReason::GapFillRefused { .. }) =>
@@ -77,7 +84,7 @@ pub(super) async fn permitted_feed(
     point: &ResumePoint,
 ) -> Result<Feed, ResumeError> {
     let (topic, position) = (&*context.mirror.topic, point.queue_start.position);
-    if point.had_readable_fillers {
+    if point.had_readable_fillers || context.readers.fillers_from.is_some_and(|from| from < position) {
         risks.exposed(&clusters.readers.fresh(clusters.group_destination()).await.readers(topic)).await?;
     }
     let Feed::Filler { to } = point.feed else {

@@ -85,7 +85,7 @@ impl ResumeContext {
     /// Records the result of a successful resume check.
     pub(crate) fn on_resumed(&mut self, resume_point: &ResumePoint, had_lease: bool) {
         self.prefix = resume_point.prefix;
-        self.readers.on_resumed(resume_point.feed);
+        self.readers.on_resumed(resume_point);
         self.over_limit = None;
         self.displaced_at = None;
         let (leader_epoch, end) = (resume_point.source_leader_epoch, resume_point.queue_start.position);

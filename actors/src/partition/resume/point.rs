@@ -287,6 +287,7 @@ pub async fn find_resume_point(
     let last_records = records.or(tail).filter(|_| !prefix::has_only_prefix(position, prefix));
     let has_mirrored = has_mirrored(mirror_ends, last_records.as_ref())
         || (source_ends.start_offset > position
+            && !had_readable_fillers
             && begins_with_records(&destination, context, mirror_ends).await?);
     let filler_timestamp_ms = match feed {
         Feed::Filler { .. } if first_offset < source_ends.high_watermark => {
