@@ -80,7 +80,7 @@ pub enum RiskKind {
     Behind,
     /// The destination refuses a config that a mirror needs to keep its records.
     RefusedConfig,
-    /// A stop has reported a problem.
+    /// A stop has reported a problem. It is recorded only if more may be missing than the log ends show.
     StopProblem,
 }
 

@@ -69,11 +69,16 @@ pub(super) fn of_stopped(mirror: &MirrorTopic, stop: &Stop) -> Vec<Finding> {
     let is_failover = stop.kind == StopKind::FailOver;
     let mut found = missing_records(mirror);
     found.extend(unverified(mirror, stop));
-    found.extend(recorded(mirror, |kind| kind != HeldForReaders && (kind != LogsDiverged || is_failover)));
+    found.extend(recorded(mirror, |kind| {
+        !matches!(kind, HeldForReaders | StopProblem) && (kind != LogsDiverged || is_failover)
+    }));
     found.extend(fillers(mirror));
     found.extend(stateful_application(mirror).filter(|_| is_failover));
     let problems = stop.remarks.iter().filter(|remark| !share_groups::is_remark(remark));
-    found.extend(problems.map(|remark| Finding::new(StopProblem, &**remark)));
+    // An older version neither checks a mirror's layout nor records whether a problem concerns the records.
+    let hides_loss = mirror.risks.contains_key(&StopProblem) || mirror.facts.destination.is_none();
+    let effect = if hides_loss { Effect::HidesLoss } else { Effect::Incomplete };
+    found.extend(problems.map(|remark| Finding::new(StopProblem, &**remark).with_effect(effect)));
     found
 }
 

@@ -228,6 +228,20 @@ fn health_the_forecast_and_the_stop_agree_on_an_observed_risk() {
 }
 
 #[test]
+fn only_a_problem_with_the_records_makes_the_loss_of_a_stop_inexact() {
+    for (concerns_records, offsets) in [(false, Some(0)), (true, None)] {
+        let mut case = Case::new(&["a"], &[]);
+        if concerns_records {
+            case.record(RiskKind::StopProblem, false);
+        }
+        case.stop(StopKind::FailOver);
+        case.first().stop.as_mut().unwrap().remarks.push("a problem".into());
+        let assessed = of_stopped(case.first()).unwrap();
+        assert_eq!((assessed.loss.offsets, assessed.is_complete()), (offsets, false));
+    }
+}
+
+#[test]
 fn a_chosen_risk_does_not_lower_the_health() {
     let mut case = Case::new(&["a"], &[]);
     case.record(RiskKind::FewerReplicas, true);

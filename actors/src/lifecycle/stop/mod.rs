@@ -11,7 +11,7 @@
 //! - `fence_decision` waits for the catalog to decide whether a fence is needed.
 //! - [`fence`] keeps late writes out.
 //! - `log_starts` checks whether the topic lacks records at its start, and `last_records` whether it ends in others.
-//! - `groups` records the risks for consumer groups.
+//! - `risks` records what the stop has observed.
 //! - [`configs`] restores the configs that were held while mirroring.
 //! - [`reports`] ensures that a result reaches the catalog before a restarted job fences again.
 
@@ -20,16 +20,17 @@ pub mod configs;
 mod confirm;
 pub mod fence;
 mod fence_decision;
-mod groups;
 mod last_records;
 mod log_starts;
 pub mod reports;
+mod risks;
 mod source_producers;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 use catalog::stop::{StopKind, StoppedPartition, total_lost};
 use catalog::writers::FenceDecision;
 use catalog::{Action, MirrorKey, MirrorStatus, MirrorTopic, NodeId, ProducerIdentity};
@@ -313,6 +314,7 @@ impl StopJob {
                 for (partition, end) in (0..).zip(&mut ended.ends) {
                     end.source_end = ends.get(&partition).copied();
                 }
+                let fence_remarks = ended.remarks.len();
                 ended.remarks.extend(never_mirrored(mirror.partitions.len(), &ends));
                 let is_promotion = mirror.stop.as_ref().is_some_and(|stop| stop.kind == StopKind::Promote);
                 // The log ends give an exact loss only if the topic has the source's records below them.
@@ -325,6 +327,7 @@ impl StopJob {
                             .extend(last_records::difference(&self.clusters, mirror, &ended.ends).await);
                     }
                 }
+                ended.uncounted_loss = ended.remarks.get(fence_remarks).cloned();
                 // A failover must not wait a second time for a source that has not responded. The consumers are read
                 // before the final sync, which then copies the last commit of each group that had left.
                 if is_promotion || !ends.is_empty() {
@@ -360,6 +363,8 @@ impl StopJob {
             let destination = clusters.destination();
             remarks.extend(configs::release_held(destination, mirror, source.as_ref(), gate).await?);
         }
+        let uncounted = result.uncounted_loss.as_ref().map(ObservedRisk::new);
+        self.record_risks(vec![RiskChange::of_mirror(mirror, RiskKind::StopProblem, uncounted)]).await;
         Ok((result.ends.clone(), remarks))
     }
 
@@ -407,7 +412,7 @@ impl StopJob {
                 gate,
             )
             .await;
-            self.record_group_risks(risks).await;
+            self.record_risks(risks).await;
             remarks.extend(offsets.into_iter().map(|why| format!("the last sync of group offsets: {why}")));
         }
         self.set_waiting("the final read of the source's ACLs".into());

@@ -177,7 +177,11 @@ impl Desk {
         })?;
         // The dry run does not wait for the owner's next look at the source.
         self.write_east("trimmed", 3)?;
-        self.expect_failover("trimmed", &["(7 offsets will be lost"], "partition 0 offsets 0 to 3")
+        self.expect_failover(
+            "trimmed",
+            &["(7 offsets will be lost"],
+            "at least 7 offsets of the source are missing",
+        )
     }
 
     fn purge(&mut self) -> Result<()> {

@@ -51,6 +51,8 @@ pub struct FenceResult {
     pub remarks: Vec<String>,
     /// True if the topic was deleted or recreated, so that there is nothing to fence or reconfigure.
     pub is_gone: bool,
+    /// The first remark that says that more may be missing than `ends` shows. The stop sets it.
+    pub uncounted_loss: Option<String>,
 }
 
 /// The state that is kept between attempts to fence a topic.
@@ -136,13 +138,13 @@ pub async fn end_mirror(
         let remark = "the topic was deleted or recreated at the destination, so nothing was fenced";
         let ends =
             vec![StoppedPartition { records_end: 0, log_end: 0, source_end: None }; mirror.partitions.len()];
-        return Ok(FenceResult { ends, remarks: vec![remark.into()], is_gone: true });
+        return Ok(FenceResult { ends, remarks: vec![remark.into()], is_gone: true, uncounted_loss: None });
     };
     let ends = attempt.targets.iter().map(|target| attempt.partition_end(&topic, mirror, target));
     let (ends, trim_remarks): (Vec<_>, Vec<_>) =
         concurrency::try_join_ordered(CONCURRENT_REQUESTS_MAX, ends.collect()).await?.into_iter().unzip();
     remarks.extend(trim_remarks.into_iter().flatten());
-    Ok(FenceResult { ends, remarks, is_gone: false })
+    Ok(FenceResult { ends, remarks, is_gone: false, uncounted_loss: None })
 }
 
 /// Makes one attempt to fence the mirror's producer. Requests are sent only while `gate` is open. Returns

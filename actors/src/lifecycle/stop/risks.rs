@@ -1,4 +1,4 @@
-//! Records the risks that a stop has for consumer groups.
+//! Records the risks that a stop observes.
 
 use catalog::risks::{RISKS_FROM_LEVEL, RiskChange, RiskKind};
 use catalog::{Action, MirrorTopic};
@@ -14,15 +14,12 @@ impl StopJob {
         let source = self.clusters.group_source();
         let risk = self.locks.source_consumers.risk(source, &settings, mirror, SOURCE_LIMIT).await;
         // Positions on a stopped topic are not meant to reach the source.
-        self.record_group_risks(vec![
-            risk,
-            RiskChange::of_mirror(mirror, RiskKind::GroupNotSyncedBack, None),
-        ])
-        .await;
+        self.record_risks(vec![risk, RiskChange::of_mirror(mirror, RiskKind::GroupNotSyncedBack, None)])
+            .await;
     }
 
     /// Waits until the catalog has the changes. The stop could not end without the catalog either.
-    pub(super) async fn record_group_risks(&self, mut changes: Vec<RiskChange>) {
+    pub(super) async fn record_risks(&self, mut changes: Vec<RiskChange>) {
         let applied = self.catalog.applied();
         let link =
             applied.catalog.links.get(&self.key.link).filter(|_| applied.catalog.level() >= RISKS_FROM_LEVEL);
@@ -33,7 +30,7 @@ impl StopJob {
         }
         let action = Action::RecordRisks { link: self.key.link.clone(), changes };
         if let Err(refusal) = self.catalog.submit_with_retry(action).await {
-            tracing::info!(topic = %self.key.topic, %refusal, "the catalog rejected the risks of the mirror's groups");
+            tracing::info!(topic = %self.key.topic, %refusal, "the catalog rejected the risks of the stop");
         }
     }
 }
