@@ -13,6 +13,7 @@ use anyhow::{Context, Result, ensure};
 use tests::lockstep::link_fixture::LINK;
 use tests::lockstep::node::Node;
 use tests::support::scenario::Scenario;
+use tests::wait_until;
 
 /// Lists the released binaries, separated as in `PATH`.
 const OLDER_VARIABLE: &str = "LOCKSTEP_OLDER_BIN";
@@ -49,12 +50,14 @@ impl Release {
     fn check_fleet_level(&self, member: &Node, parent: &Path) -> Result<()> {
         let (token, address) = (member.cli(&["node", "token"])?, member.peer_address().to_string());
         let mut node = Node::prepare(self.binary.clone(), "outdated", parent)?;
+        // A node is ready before it has joined, so the start may succeed although the fleet refuses the node.
         let started = node.start(&["--node-name=outdated", "--join", &address, "--join-token", token.trim()]);
-        ensure!(started.is_err(), "the upgraded fleet admitted a node of level {}", self.level);
-        let (log, reason) =
-            (node.log_text()?, format!("command level {}, the fleet requires {LEVEL}", self.level));
-        ensure!(log.contains(&reason), "the log lacks '{reason}':\n{log}");
-        Ok(())
+        let reason = format!("command level {}, the fleet requires {LEVEL}", self.level);
+        wait_until("the fleet refuses a node of the release", LIMIT, || {
+            let log = node.log_text()?;
+            ensure!(log.contains(&reason), "the log lacks '{reason}' (start: {started:?}):\n{log}");
+            Ok(())
+        })
     }
 
     /// Fails over a mirror that this release created. Builds below level 18 did not record the owners of their
