@@ -83,6 +83,15 @@ fn one_of_each_kind() -> Vec<Action> {
     let producer = ProducerIdentity { producer_id: 4_000, producer_epoch: 1 };
     let identity = FillIdentity { producer_id: 5_000, producer_epoch: 2 };
     let mirror = || mirror.clone();
+    let fail_back = FailBack {
+        stopped: mirror(),
+        producer: Some(producer),
+        mode: FailbackMode::Reverse,
+        topic_id: TopicId([7; 16]),
+        ends: vec![10, 0],
+        mirror: new_mirror(),
+        is_paused: true,
+    };
     vec![
         Action::StartNode { node, name: "n1".into() },
         Action::CreateCluster { name: "east".into(), cluster_id: "id".into(), configs: configs() },
@@ -140,15 +149,7 @@ fn one_of_each_kind() -> Vec<Action> {
         Action::RecordAcls { link, as_of_ms: Some(3), changes: vec![acl_change()] },
         Action::OperatorRequest { via_node: node, action: Box::new(Action::PauseMirror { mirror: mirror() }) },
         Action::BeginFill { mirror: mirror(), partition, assignment_epoch, identity },
-        Action::FailBack(FailBack {
-            stopped: mirror(),
-            producer: Some(producer),
-            mode: FailbackMode::Reverse,
-            topic_id: TopicId([7; 16]),
-            ends: vec![10, 0],
-            mirror: new_mirror(),
-            is_paused: true,
-        }),
+        Action::FailBack(fail_back.clone()),
         Action::RecordMissedDeletions {
             mirror: mirror(),
             partition,
@@ -259,6 +260,28 @@ fn one_of_each_kind() -> Vec<Action> {
                 observed: Some(risks::ObservedRisk { detail: "d".into(), topics: ["a"].iter().collect(), groups: ["b"].iter().collect(), is_chosen: true }),
             }],
         },
+        Action::RestoreWithOffsets {
+            request: fail_back,
+            offsets: [("g".into(), [(1, restored_offsets::RestoredOffset { offset: 2, metadata: "m".into(), former_offset: 3 })].into())].into(),
+        },
+        Action::OffsetsRestored { mirror: mirror(), producer, offsets: vec![("g".into(), 1)] },
+        Action::RecordTopicChecks {
+            link: LinkId("l".into()),
+            checks: vec![topic_checks::TopicCheck {
+                topic: "t".into(),
+                producer: Some(producer),
+                facts: topic_checks::TopicFacts {
+                    revision: 2,
+                    source: Some(topic_checks::TopicLayout { partitions: 3, replicas: 4, min_in_sync: Some(5) }),
+                    destination: None,
+                    config_floors: [("k".into(), "v".into())].into(),
+                    is_foreign_retention_only: true,
+                    lacks_partitions_since_ms: Some(6),
+                },
+                risks: Vec::new(),
+            }],
+        },
+        Action::DismissForeignConfig { mirror: mirror() },
     ]
 }
 
