@@ -14,7 +14,7 @@ use actors::sync::{acls, group_offsets, log_starts, restored_offsets, topic_conf
 use catalog::risks::RiskKind::*;
 use catalog::risks::{Names, RISKS_FROM_LEVEL};
 use catalog::stop::StopKind;
-use catalog::{Link, MirrorTopic};
+use catalog::{Link, MirrorStatus, MirrorTopic};
 
 use super::Facts;
 use super::finding::Finding;
@@ -157,6 +157,20 @@ fn unmirrored(Facts { catalog, link, .. }: Facts<'_>) -> Vec<Finding> {
     found.push(Finding {
         topics: deleted.filter(|topic| lacks_mirror(topic)).collect(),
         ..by_choice.with_severity(Notice).with_effect(Effect::LeavesOut)
+    });
+    let from_third_cluster = catalog.links.values().filter(|other| {
+        other.destination_cluster_id == link.source_cluster_id
+            && other.source_cluster_id != link.destination_cluster_id
+    });
+    let upstream = from_third_cluster.flat_map(|other| other.mirrors.values());
+    let upstream =
+        upstream.filter(|mirror| mirror.status != MirrorStatus::Stopped).map(|mirror| &mirror.name);
+    let detail = "the topic is itself a mirror, and only a LITERAL filter mirrors it onwards";
+    found.push(Finding {
+        topics: upstream
+            .filter(|topic| lacks_mirror(topic) && !catalog.was_mirror_deleted(&link.id, topic))
+            .collect(),
+        ..Finding::new(TopicNotMirrored, detail).with_severity(Warning)
     });
     found.retain(|finding| finding.topics.count > 0);
     if link.is_paused() {

@@ -138,6 +138,17 @@ fn a_selected_topic_without_a_mirror_makes_the_loss_of_the_whole_link_unknown() 
 }
 
 #[test]
+fn a_selected_mirror_of_a_third_cluster_is_named() {
+    let mut case = Case::new(&["a"], &AUTO_CREATE);
+    case.link.destination_cluster_id = "west".into();
+    for (origin, level, offsets) in [("west", Protected, Some(0)), ("north", Unknown, None)] {
+        let upstream = Link { source_cluster_id: origin.into(), ..Case::new(&["chained"], &[]).link };
+        case.catalog.links.insert(catalog::LinkId("upstream".into()), Arc::new(upstream));
+        case.check(level, "OK", offsets);
+    }
+}
+
+#[test]
 fn a_task_in_error_lowers_the_health_unless_its_group_has_moved() {
     let mut case = Case::new(&["a"], &AUTO_CREATE);
     let error = |code| json!({"app": {"error_code": code, "error_message": "no"}});

@@ -267,8 +267,7 @@ async fn overlaps(
 ) -> Result<Vec<Overlap>, PreflightError> {
     // Kafka Streams purges the records that it has processed, so the earlier records that the new source lacks are no
     // loss. That does not hold for records that a start offset has left out.
-    let is_purged =
-        stopped.source_topic.ends_with("-repartition") && !stopped.configs.contains_key(START_OFFSET.name);
+    let is_purged = stopped.is_repartition_topic() && !stopped.configs.contains_key(START_OFFSET.name);
     let overlap = |(index, log): (usize, &LogEnds)| {
         let (log_start, log_end) = (log.start_offset, log.end_offset);
         let ended = stopped.stop.as_ref().and_then(|stop| stop.ends.get(index));
