@@ -110,16 +110,15 @@ pub async fn observe(
         Ok(ends) => observed.source_ends = ends,
         Err(_) => return unanswered(),
     }
-    // The recorded risks of the topics apply if this check fails. It leaves half of the time to the other checks.
+    // Each of the next two checks leaves half of the time to those that follow.
     let topics =
         topic_configs::forecast((&source, &destination), (catalog, link), mirrors, stop, api.clock.now_ms());
-    if let Ok(Ok(risks)) = tokio::time::timeout((deadline - Instant::now()) / 2, topics).await {
-        observed.risks.extend(risks);
-    }
+    let topics =
+        tokio::time::timeout((deadline - Instant::now()) / 2, topics).await.ok().and_then(Result::ok);
+    observed.risks.extend(topics.unwrap_or_else(|| not_checked(mirrors, "topic configs")));
     let denies = denied_writes::forecast((&source, &destination), catalog, link, mirrors, stop.is_some());
-    if let Ok(risks) = tokio::time::timeout((deadline - Instant::now()) / 2, denies).await {
-        observed.risks.extend(risks);
-    }
+    let denies = tokio::time::timeout((deadline - Instant::now()) / 2, denies).await;
+    observed.risks.extend(denies.unwrap_or_else(|_| not_checked(mirrors, "ACLs")));
     observed.risks.extend(unseen_topics((&source, &destination), (catalog, link), deadline).await);
     if let Some(kind) = stop {
         observed.risks.extend(
@@ -127,6 +126,16 @@ pub async fn observe(
         );
     }
     observed
+}
+
+fn not_checked(mirrors: &[&MirrorTopic], subject: &str) -> Vec<RiskChange> {
+    let risk = ObservedRisk::new(format!(
+        "the {subject} could not be read just now, so their risks are the last known"
+    ));
+    mirrors
+        .iter()
+        .map(|mirror| RiskChange::of_mirror(mirror, RiskKind::NotChecked, Some(risk.clone())))
+        .collect()
 }
 
 /// Compares the mirrors with the source's metadata.

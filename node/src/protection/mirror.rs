@@ -45,7 +45,8 @@ pub(super) fn of_running(link: &Link, mirror: &MirrorTopic, snapshot: &FleetSnap
         found.push(Finding::new(Paused, "mirroring is paused"));
     }
     if mirror.partitions.iter().any(|p| p.prefix.is_some_and(|prefix| !prefix.settled)) {
-        let detail = "consumers may read the fillers below the first record until their deletion is durable";
+        let detail =
+            "consumers may read any filler records below the first record until their deletion is durable";
         found.push(Finding::new(FillersReadable, detail));
     }
     let own_limits = overrides::values(&mirror.configs);
