@@ -139,6 +139,7 @@ def call_every_operation():
     call("pauseMirrors", payments)
     wait_for_status("PAUSED", topic="payments")
     call("resumeMirrors", payments)
+    call("dismissForeignConfigs", payments)
     call("promoteMirrors", payments, {"validate_only": "true"})
     call("failOverMirrors", payments)
     wait_for_status("STOPPED", topic="payments")

@@ -179,10 +179,10 @@ pub struct MirrorRow {
     /// notice that its source has grown.
     #[schema(required = true)]
     pub waiting_for: Option<String>,
-    /// True while a promotion catches up, so that it can be canceled or turned into a failover. It is present only
-    /// for a PENDING_STOPPED mirror.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schema(nullable = false)]
+    /// True while a promotion catches up, so that it can be canceled or turned into a failover. It is null unless
+    /// the mirror is PENDING_STOPPED.
+    #[serde(default)]
+    #[schema(required = true)]
     pub promotion_waits: Option<bool>,
     /// The path of the mirror topic that the source will become. It is present if the mirror is promoted in
     /// order to be reversed.

@@ -165,7 +165,9 @@ fn restore(fixture: &mut LinkFixture) -> Result<()> {
     let (east, west) = (fixture.east.bootstrap(), fixture.west.bootstrap());
     run(&fixture.node, &format!("link update {LINK} --config {SOME_GROUPS}"))?;
     for topic in ["orders", PURGED] {
-        new_topic(&fixture.east, topic, 1_000)?;
+        // Kafka Streams creates a repartition topic without a retention limit.
+        create_topic(&east, topic, 1, &[("retention.ms", "-1")])?;
+        write_keyed(&east, topic, 0, 1_000)?;
         fixture.mirror(&[topic])?;
         fixture.settle(topic, LIMIT)?;
     }
