@@ -15,7 +15,7 @@ use crate::state::State;
 pub(crate) enum Operation {
     Set,
     Delete,
-    /// To a list.
+    /// Appends to a list-valued config.
     Append,
     Subtract,
 }
@@ -32,7 +32,7 @@ impl Operation {
     }
 }
 
-/// One config of one resource is to change; no operation when its id doesn't exist.
+/// A change to one config of one resource. `operation` is `None` if the request has an unknown operation id.
 #[derive(Debug, Clone)]
 pub(crate) struct ConfigChange {
     pub name: String,
@@ -46,12 +46,12 @@ pub(crate) struct Alteration {
     pub kind: i8,
     pub name: String,
     pub changes: Vec<ConfigChange>,
-    /// What isn't named goes back to its default (`AlterConfigs`).
+    /// True if omitted configs are reset to their defaults, as in `AlterConfigs`.
     pub replaces: bool,
 }
 
 impl State {
-    /// What becomes of each of a request's alterations, in its order.
+    /// Applies or validates the alterations of a request, and returns their results in request order.
     pub(crate) fn alter(
         &mut self,
         broker: i32,
@@ -130,7 +130,7 @@ impl State {
     }
 }
 
-/// The value that a change leads to; None: the default.
+/// Returns the config's value after the change, or `None` for the default.
 fn resulting_value(
     configs: &TopicConfigs,
     change: &ConfigChange,
@@ -159,7 +159,7 @@ fn resulting_value(
     Ok(Some(parts.join(",")))
 }
 
-/// Brokers' configs stay as they are: whatever is to change is one that can't while a broker runs.
+/// Rejects every change to a broker config as one that cannot be made dynamically.
 fn reject_broker_config_change(broker: i32, alteration: &Alteration) -> Result<(), ApiError> {
     let name = alteration.name.as_str();
     if !name.is_empty() && name.parse() != Ok(broker) {

@@ -5,13 +5,13 @@ use kafka_protocol::error::ResponseError as Code;
 use crate::api::ApiError;
 use crate::state::State;
 
-/// Of all topics together (`ReplicationControlManager.MAX_PARTITIONS_PER_BATCH`).
+/// The limit for all topics of a request together (`ReplicationControlManager.MAX_PARTITIONS_PER_BATCH`).
 const PARTITIONS_PER_REQUEST_MAX: i64 = 10_000;
 
-/// Whether one request may bring so many partitions, topic by topic: if not, nothing of it is done.
+/// Checks the sum of a request's partition counts. A request over the limit is rejected as a whole.
 ///
 /// # Errors
-/// `POLICY_VIOLATION`.
+/// Returns `POLICY_VIOLATION`.
 pub(crate) fn check_total(partitions: impl Iterator<Item = i64>, of_what: &str) -> Result<(), ApiError> {
     if partitions.map(|count| count.max(0)).sum::<i64>() <= PARTITIONS_PER_REQUEST_MAX {
         return Ok(());
@@ -21,10 +21,10 @@ pub(crate) fn check_total(partitions: impl Iterator<Item = i64>, of_what: &str) 
 }
 
 impl State {
-    /// Replicas for `count` partitions from `first` on, spread over the brokers.
+    /// Returns replicas for `count` partitions, starting at `first` and spread over the brokers.
     ///
     /// # Errors
-    /// `INVALID_REPLICATION_FACTOR`.
+    /// Returns `INVALID_REPLICATION_FACTOR`.
     pub(crate) fn place(
         &self,
         first: usize,
@@ -49,10 +49,10 @@ impl State {
         Ok(turns.map(|turn| self.replicas_for(turn, replication)).collect())
     }
 
-    /// Whether a client may choose these replicas for a partition; `replication`: of those before it.
+    /// Validates a partition's manual assignment. `replication` is the replica count of the preceding partitions.
     ///
     /// # Errors
-    /// `INVALID_REPLICA_ASSIGNMENT`.
+    /// Returns `INVALID_REPLICA_ASSIGNMENT`.
     pub(crate) fn check_replicas(
         &self,
         partition: i32,

@@ -4,7 +4,7 @@
 use crate::configs::{ConfigDef, Kind, config_def};
 use crate::state::Settings;
 
-/// By name.
+/// The modelled broker configs, sorted by name.
 pub const BROKER_CONFIGS: &[ConfigDef] = &[
     config_def("auto.create.topics.enable", "true", Kind::Boolean),
     config_def("compression.type", "producer", Kind::String),
@@ -49,8 +49,8 @@ pub fn value(settings: &Settings, broker: i32, config: &ConfigDef) -> String {
     }
 }
 
-/// The broker config that a topic config falls back to (`ServerTopicConfigSynonyms`). Some have none, or
-/// one of another unit, which isn't told.
+/// Returns the broker config that a topic config falls back to (`ServerTopicConfigSynonyms`). Returns `None` if there
+/// is no synonym, or only one with another unit.
 pub fn broker_synonym(topic_config: &str) -> Option<&'static str> {
     Some(match topic_config {
         "cleanup.policy" => "log.cleanup.policy",

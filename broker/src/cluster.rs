@@ -25,9 +25,9 @@ struct Inner {
     state: Mutex<State>,
     /// Follows [`State::changes`].
     changes: watch::Sender<u64>,
-    /// Rises with each stop of a broker: connections older than that end.
+    /// The number of broker stops. A change wakes the connections, so that those of a stopped broker close.
     stops: watch::Sender<u64>,
-    /// So many connections were taken.
+    /// The number of connections accepted so far.
     connections: AtomicU64,
     clock: Clock,
     interceptors: Interceptors,
@@ -134,12 +134,12 @@ impl Cluster {
         &self.inner.interceptors
     }
 
-    /// How often a broker has stopped.
+    /// Returns the number of broker stops so far.
     pub(crate) fn stops(&self) -> u64 {
         *self.inner.stops.borrow()
     }
 
-    /// The number of one that has just been made.
+    /// Allocates the id of a new connection.
     pub(crate) fn next_connection_id(&self) -> u64 {
         self.inner.connections.fetch_add(1, Ordering::Relaxed)
     }

@@ -24,10 +24,10 @@ pub struct ConfigDef {
 }
 
 impl ConfigDef {
-    /// Where the value of a topic that wasn't given one comes from.
+    /// Returns the config source that is reported when a topic does not set this config.
     pub fn default_source(&self) -> i8 {
         match self.name {
-            // A new cluster of Kafka 4.1 and later has it set for all brokers (KIP-966).
+            // Since Kafka 4.1, a new cluster sets this config as a default for all brokers (KIP-966).
             "min.insync.replicas" => DYNAMIC_DEFAULT_BROKER_CONFIG,
             _ => DEFAULT_CONFIG,
         }
@@ -38,7 +38,7 @@ pub const fn config_def(name: &'static str, default: &'static str, kind: Kind) -
     ConfigDef { name, default, kind }
 }
 
-/// Where a value comes from (`DescribeConfigsResponse.ConfigSource`).
+/// The codes of config sources (`DescribeConfigsResponse.ConfigSource`).
 pub const DYNAMIC_TOPIC_CONFIG: i8 = 1;
 pub const DYNAMIC_DEFAULT_BROKER_CONFIG: i8 = 3;
 pub const STATIC_BROKER_CONFIG: i8 = 4;
@@ -46,7 +46,7 @@ pub const DEFAULT_CONFIG: i8 = 5;
 
 const FOREVER: &str = "9223372036854775807";
 
-/// By name.
+/// The topic configs, sorted by name.
 pub const TOPIC_CONFIGS: &[ConfigDef] = &[
     config_def("cleanup.policy", "delete", Kind::List),
     config_def("compression.gzip.level", "-1", Kind::Int),
@@ -99,7 +99,7 @@ pub struct TopicConfigs {
 
 impl TopicConfigs {
     /// # Errors
-    /// What Kafka answers to it with `INVALID_CONFIG`: an unknown name, a value of another type.
+    /// Returns the message of Kafka's `INVALID_CONFIG` error for an unknown name or an invalid value.
     pub fn set(&mut self, name: &str, value: &str) -> Result<(), String> {
         let definition = topic_config(name).ok_or_else(|| format!("Unknown topic config name: {name}"))?;
         check(definition, value)?;
@@ -111,10 +111,10 @@ impl TopicConfigs {
         self.set.remove(name);
     }
 
-    /// What can be wrong with values that are right each by itself (`LogConfig.validateValues`).
+    /// Checks for conflicts among values that are valid individually (`LogConfig.validateValues`).
     ///
     /// # Errors
-    /// As [`TopicConfigs::set`].
+    /// Returns a message, as [`TopicConfigs::set`] does.
     pub fn check_together(&self) -> Result<(), String> {
         let (least, most) = (self.number("min.compaction.lag.ms"), self.number("max.compaction.lag.ms"));
         if least > most {
@@ -147,7 +147,7 @@ impl TopicConfigs {
         self.get(name).parse().unwrap_or_default()
     }
 
-    /// How many of `replicas` must be in sync for `acks=all`: more than there are is never asked for.
+    /// Returns the number of in-sync replicas that `acks=all` requires, which is at most `replicas`.
     pub fn in_sync_min(&self, replicas: usize) -> usize {
         usize::try_from(self.number("min.insync.replicas")).unwrap_or(usize::MAX).min(replicas)
     }
@@ -173,7 +173,7 @@ impl TopicConfigs {
         }
     }
 
-    /// None when the topic isn't one that is compacted.
+    /// Returns the compaction settings, or `None` if the topic is not compacted.
     pub fn compaction(&self) -> Option<Compaction> {
         self.is_compacted().then(|| Compaction {
             dirty_ratio_min: self.get("min.cleanable.dirty.ratio").trim().parse().unwrap_or_default(),
@@ -182,7 +182,7 @@ impl TopicConfigs {
         })
     }
 
-    /// None when the topic isn't one that deletes.
+    /// Returns the retention limits, or `None` if `cleanup.policy` does not include `delete`.
     pub fn retention(&self) -> Option<Retention> {
         let deletes = self.get("cleanup.policy").split(',').any(|policy| policy.trim() == "delete");
         let at_least_zero = |name: &str| Some(self.number(name)).filter(|value| *value >= 0);
@@ -221,7 +221,7 @@ fn check(definition: &ConfigDef, value: &str) -> Result<(), String> {
 fn allowed(name: &str) -> Option<&'static [&'static str]> {
     match name {
         "cleanup.policy" => Some(&["compact", "delete"]),
-        // The log stores what it is sent, so a codec of the broker's own can't be promised.
+        // The log stores batches as it receives them, so it cannot support a broker-side codec.
         "compression.type" => Some(&["producer"]),
         "message.timestamp.type" => Some(&["CreateTime", "LogAppendTime"]),
         _ => None,

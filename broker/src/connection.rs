@@ -14,9 +14,9 @@ use crate::fault::Caller;
 use crate::path::{Delivery, NetworkPath};
 use crate::profile::Profile;
 
-/// Key, version, correlation id: what must be there before a request can be named.
+/// The size of the API key, version and correlation id, which identify a request.
 const HEADER_BYTES_MIN: usize = 8;
-/// `connections.max.idle.ms`: so long nothing comes and nothing goes.
+/// The time without traffic after which a connection closes (`connections.max.idle.ms`).
 const IDLE_MAX: Duration = Duration::from_secs(600);
 
 /// The reason why the broker closes a connection.
@@ -82,13 +82,13 @@ pub(crate) async fn serve(
     }
 }
 
-/// What takes longer than Kafka keeps a connection for is over.
+/// Runs `step`, and fails if it takes longer than Kafka's idle timeout.
 async fn with_idle_timeout<T>(step: impl Future<Output = T>) -> Result<T, ConnectionError> {
     let waited = tokio::time::timeout(IDLE_MAX, step).await;
     waited.map_err(|_| ConnectionError(format!("idle for {IDLE_MAX:?}")))
 }
 
-/// None when the client has gone.
+/// Reads one request frame. Returns `None` if the client has disconnected.
 async fn read_frame(
     stream: &mut (impl AsyncRead + Unpin),
     bytes_max: usize,
@@ -105,7 +105,7 @@ async fn read_frame(
             "a frame claims {claimed} bytes, allowed are {HEADER_BYTES_MIN} to {bytes_max}"
         )));
     };
-    // Grown as bytes come, not by what the frame claims.
+    // The buffer grows as bytes arrive, because the claimed length is not trusted.
     let mut frame = Vec::new();
     match stream.take(length as u64).read_to_end(&mut frame).await {
         Ok(read) if read == length => Ok(Some(frame.into())),

@@ -11,7 +11,7 @@ use crate::state::State;
 const COORDINATOR_PARTITIONS: usize = 50;
 
 impl State {
-    /// None when all brokers are down.
+    /// Returns the broker that coordinates `key`, or `None` if all brokers are down.
     pub fn coordinator(&self, key: &str) -> Option<i32> {
         let brokers = &self.settings.brokers;
         let first = coordinator_partition(key);
@@ -29,7 +29,7 @@ impl State {
         self.groups.iter().map(|(id, _)| (id.to_owned(), self.coordinator(id))).collect()
     }
 
-    /// Groups that `before` were coordinated by other brokers are read anew by their new ones.
+    /// Reloads every group whose coordinator differs from the one in `before`.
     pub(crate) fn hand_groups_over(&mut self, before: BTreeMap<String, Option<i32>>) {
         for (id, coordinator) in before {
             if self.coordinator(&id) != coordinator {
@@ -42,7 +42,7 @@ impl State {
 pub(crate) fn coordinator_partition(key: &str) -> usize {
     // Java's `String.hashCode`.
     let hash = key.encode_utf16().fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(unit.into()));
-    // Kafka's `Utils.abs`: the one number without a positive counterpart counts as 0.
+    // Kafka's `Utils.abs` maps `i32::MIN` to 0.
     let hash = hash.checked_abs().unwrap_or(0);
     usize::try_from(hash).unwrap_or(0) % COORDINATOR_PARTITIONS
 }

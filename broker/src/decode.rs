@@ -11,7 +11,7 @@ use kafka_protocol::protocol::buf::ByteBuf;
 /// Reads one message from the beginning of `bytes`.
 ///
 /// # Errors
-/// What isn't as it should be.
+/// Returns the codec's error text if the message is malformed.
 pub(crate) fn decode<T: Decodable>(bytes: &mut Bytes, version: i16) -> Result<T, String> {
     let mut clamping = ClampingBuf { bytes: bytes.clone(), clamped: false };
     let decoded = T::decode(&mut clamping, version).map_err(|error| format!("{error:#}"))?;
@@ -19,15 +19,15 @@ pub(crate) fn decode<T: Decodable>(bytes: &mut Bytes, version: i16) -> Result<T,
         *bytes = clamping.bytes;
         return Ok(decoded);
     }
-    // What was doubted is no count: a message with a doubtful count has ended above.
+    // No clamped number was an array length, or decoding would have failed above. The real values are safe to read.
     T::decode(bytes, version).map_err(|error| format!("{error:#}"))
 }
 
-/// Believes no count. Any 32-bit number may be one, so each is told as at most one more than the bytes
-/// behind it: with that many elements, of a byte at least, no array can be read.
+/// A buffer that clamps every 32-bit number to the number of remaining bytes plus one, because any such number may be
+/// an array length. An element takes at least one byte, so an array with a clamped length fails to decode.
 struct ClampingBuf {
     bytes: Bytes,
-    /// A number was told as less than it is.
+    /// True if any number was clamped.
     clamped: bool,
 }
 
@@ -51,7 +51,7 @@ impl Buf for ClampingBuf {
         Ok(reported)
     }
 
-    /// Of varints, which are counts and lengths, and of booleans, which are one byte.
+    /// Reads one byte. The codec calls this for varints, which are counts and lengths, and for booleans.
     fn try_get_u8(&mut self) -> Result<u8, TryGetError> {
         let (requested, available) = (varint(&self.bytes), self.bytes.len());
         if requested > available {
@@ -71,7 +71,7 @@ impl ByteBuf for ClampingBuf {
     }
 }
 
-/// The number that begins here, if it is of several bytes (of one, it is small whatever it counts).
+/// Returns the varint at the start of `bytes`. Returns 0 for a one-byte varint, which is too small to matter.
 fn varint(bytes: &[u8]) -> usize {
     const BYTES_MAX: usize = 5;
     let continues = bytes.iter().take(BYTES_MAX).take_while(|byte| **byte >= 0x80).count();

@@ -24,7 +24,7 @@ pub struct Key {
     pub topic: String,
 }
 
-/// What is asked of one partition.
+/// The fetch parameters of one partition.
 #[derive(Debug, Clone)]
 pub struct RequestedPartition {
     pub key: Key,
@@ -32,7 +32,7 @@ pub struct RequestedPartition {
     pub offset: i64,
     pub last_fetched_epoch: i32,
     pub bytes_max: i32,
-    /// The topic of this id was there when the session's fetcher was last answered.
+    /// True if the topic with this id existed at an earlier response in the session.
     pub known: bool,
 }
 
@@ -50,7 +50,7 @@ struct Session {
     next_epoch: i32,
     by_id: bool,
     partitions: BTreeMap<Key, CachedPartition>,
-    /// Behind those of all partitions.
+    /// A turn that is greater than the turn of every partition.
     next_turn: u64,
 }
 
@@ -60,7 +60,7 @@ pub struct Sessions {
     open: BTreeMap<i32, Session>,
 }
 
-/// What one request asks for, and how it is to be answered.
+/// The partitions that a request fetches, and its session mode.
 #[derive(Debug)]
 pub struct ResolvedFetch {
     pub partitions: Vec<RequestedPartition>,
@@ -70,16 +70,16 @@ pub struct ResolvedFetch {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum SessionMode {
     Sessionless,
-    /// In full, and a session is opened.
+    /// A full fetch that opens a session.
     NewSession,
     Incremental(i32),
 }
 
 impl Sessions {
-    /// What a request asks for, its session included.
+    /// Returns the partitions that a request fetches, including those of its session.
     ///
     /// # Errors
-    /// `FETCH_SESSION_ID_NOT_FOUND`, `INVALID_FETCH_SESSION_EPOCH`, `FETCH_SESSION_TOPIC_ID_ERROR`.
+    /// Returns `FETCH_SESSION_ID_NOT_FOUND`, `INVALID_FETCH_SESSION_EPOCH` or `FETCH_SESSION_TOPIC_ID_ERROR`.
     pub fn resolve(&mut self, request: &FetchRequest, by_id: bool) -> Result<ResolvedFetch, Code> {
         let (id, epoch) = (request.session_id, request.session_epoch);
         if epoch == FIRST_EPOCH || epoch == FINAL_EPOCH {
@@ -109,7 +109,7 @@ impl Sessions {
         Ok(ResolvedFetch { partitions, mode: SessionMode::Incremental(id) })
     }
 
-    /// Keeps of the answers those that the session's fetcher wasn't told yet; the session's id.
+    /// Returns the session id and the results that are new to the session's fetcher.
     pub fn filter_response(
         &mut self,
         resolved: &ResolvedFetch,
@@ -137,7 +137,7 @@ impl Sessions {
 }
 
 impl Session {
-    /// In the order of the answers.
+    /// Opens a session whose partitions have the order of `results`.
     fn open(resolved: &ResolvedFetch, by_id: bool, results: &[(Key, PartitionData)]) -> Self {
         let asked: BTreeMap<&Key, &RequestedPartition> =
             resolved.partitions.iter().map(|wanted| (&wanted.key, wanted)).collect();
@@ -181,8 +181,8 @@ impl Session {
         }
     }
 
-    /// Whether an answer says anything new. A partition with records goes to the end, so that each gets its
-    /// turn at a full response.
+    /// Returns true if the partition's result is new to the fetcher. A partition with records moves to the end of the
+    /// read order, so that full responses do not starve the other partitions.
     fn must_send(&mut self, key: &Key, data: &PartitionData) -> bool {
         let Some(cached) = self.partitions.get_mut(key) else { return true };
         let with_records = data.records.as_ref().is_some_and(|records| !records.is_empty());

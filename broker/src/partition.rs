@@ -14,10 +14,10 @@ pub struct Partition {
     pub log: Log,
     /// The rules by which the leader handles Produce requests while it has not applied a change of the topic's configs.
     pub stale_rules: Option<Rules>,
-    /// Followers stand still here (the high watermark with them), though they count as in sync: what a
-    /// broker shows until `replica.lag.time.max.ms` is over.
+    /// The offset at which the followers, and so the high watermark, are stalled. The followers still count as in sync,
+    /// as they do in Kafka until `replica.lag.time.max.ms` has passed.
     held_at: Option<i64>,
-    /// No replica is up; whether the last one crashed.
+    /// The way in which the last leader stopped. It is set while no replica can lead.
     down: Option<Stop>,
 }
 
@@ -37,7 +37,7 @@ impl Partition {
         Self { replicas, in_sync, leader, leader_epoch: 0, log, stale_rules: None, held_at: None, down: None }
     }
 
-    /// What consumers may read up to.
+    /// Returns the offset up to which consumers may read.
     pub fn high_watermark(&self) -> i64 {
         self.held_at.map_or(self.log.end(), |held| held.min(self.log.end()))
     }
@@ -46,12 +46,12 @@ impl Partition {
         self.log.last_stable_offset(self.high_watermark())
     }
 
-    /// From now on followers replicate nothing. Without followers there is nothing to hold.
+    /// Stalls replication at the current log end. This has no effect without in-sync followers.
     pub fn hold_followers(&mut self) {
         self.hold_followers_after(0);
     }
 
-    /// As [`Partition::hold_followers`], once they have replicated so many offsets more.
+    /// Works like [`Partition::hold_followers`], but first lets the followers replicate `offsets` more offsets.
     pub fn hold_followers_after(&mut self, offsets: i64) {
         if self.in_sync.len() > 1 {
             self.held_at.get_or_insert(self.log.end() + offsets);
@@ -62,7 +62,7 @@ impl Partition {
         self.held_at = None;
     }
 
-    /// Leadership goes to a replica in sync; what it doesn't hold is cut. Returns whether it could.
+    /// Makes `broker` the leader and truncates the records that it lacks. Returns false if it is not in sync.
     pub fn lead(&mut self, broker: i32) -> bool {
         if !self.in_sync.contains(&broker) {
             return false;
@@ -72,8 +72,8 @@ impl Partition {
         true
     }
 
-    /// Leadership goes to a replica that was not in sync and holds the log only up to `end`: records that
-    /// were acknowledged are gone (`unclean.leader.election.enable`).
+    /// Elects an out-of-sync replica whose log ends at `end`, which loses acknowledged records
+    /// (`unclean.leader.election.enable`). Returns false if `broker` is not a replica.
     pub fn lead_unclean(&mut self, broker: i32, end: i64) -> bool {
         if !self.replicas.contains(&broker) {
             return false;
@@ -92,7 +92,7 @@ impl Partition {
         self.log.begin_epoch(self.leader_epoch);
     }
 
-    /// A broker went; `live` are those that are left.
+    /// Handles the stop of `broker`. `live` lists the remaining brokers.
     pub fn lose(&mut self, broker: i32, stop: Stop, live: &[i32]) {
         if !self.replicas.contains(&broker) {
             return;
@@ -120,7 +120,8 @@ impl Partition {
         }
     }
 
-    /// A broker came back: it catches up, or leads again what nobody else could, and those that are `live` catch up with it.
+    /// Handles the restart of `broker`, which catches up with the leader. If there is no leader and the broker is in
+    /// sync, it becomes the leader and the `live` replicas catch up with it.
     pub fn regain(&mut self, broker: i32, live: &[i32], now_ms: i64, producer_expiration_ms: i64) {
         if !self.replicas.contains(&broker) {
             return;

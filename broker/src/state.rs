@@ -95,14 +95,14 @@ pub struct State {
     pub transactions: Transactions,
     pub(crate) coordinator_timers: CoordinatorTimers,
     pub groups: Groups,
-    /// None: there is no authorizer.
+    /// The ACLs, or `None` if the cluster has no authorizer.
     pub acls: Option<BTreeSet<Acl>>,
     pub(crate) profile: Arc<Profile>,
     /// The time at which the mutation quota has paid for all partitions created so far.
     pub(crate) mutations_paid_ms: i64,
     down: Vec<i32>,
     random: SmallRng,
-    /// Rises with whatever could be waited for.
+    /// A counter of the state changes that a request could be waiting for.
     changes: u64,
     timers: Timers,
 }
@@ -141,8 +141,7 @@ impl State {
         }
     }
 
-    /// Brings the cluster to `now_ms`: what falls due by then happens in its order and at its time, however
-    /// seldom anybody asks.
+    /// Advances the cluster to `now_ms`. Timers fire in order and as of their deadlines, however rarely this is called.
     pub(crate) fn advance(&mut self, now_ms: i64) {
         let until_ms = self.now_ms.max(now_ms);
         self.run_timers();
@@ -177,7 +176,7 @@ impl State {
         self.run_coordinators();
     }
 
-    /// When something falls due next, whether or not a request comes.
+    /// Returns the deadline of the next timer.
     pub(crate) fn next_timer_ms(&self) -> i64 {
         let Timers { retention_ms, compaction_ms, log_start_ms, producers_ms } = self.timers;
         let is_compacted = |topic: &Topic| topic.configs.is_compacted();
@@ -198,7 +197,7 @@ impl State {
         self.changed();
     }
 
-    /// Compacts what may be, as is done every `compaction_check_ms`. Without a leader nobody does.
+    /// Runs the log cleaner, as a timer does every `compaction_check_ms`. Partitions without a leader are skipped.
     pub fn compact(&mut self) {
         let now_ms = self.now_ms;
         for (name, topic) in &mut self.topics {
@@ -234,7 +233,7 @@ impl State {
         self.random.next_u64()
     }
 
-    /// Never one of the two that Kafka reserves (the zero id, and the metadata topic's).
+    /// Returns a random topic id. In practice it is never one that Kafka reserves (zero and the metadata topic's id).
     pub(crate) fn random_id(&mut self) -> Uuid {
         Uuid::from_u64_pair(self.random(), self.random())
     }
@@ -268,7 +267,7 @@ impl State {
         self.topics.get(topic)?.partitions.get(usize::try_from(partition).ok()?)
     }
 
-    /// For faults: holding followers, moving leaders. Whoever waits is woken.
+    /// Returns a partition for injecting faults, such as stalled followers or a leader move. Wakes waiting requests.
     pub fn partition_mut(&mut self, topic: &str, partition: i32) -> Option<&mut Partition> {
         self.changed();
         self.topics.get_mut(topic)?.partitions.get_mut(usize::try_from(partition).ok()?)
@@ -278,11 +277,10 @@ impl State {
         self.topics.iter().find(|(_, topic)| topic.id == id).map(|(name, _)| name.as_str())
     }
 
-    /// The partition, when `broker` leads it and the caller's leader epoch (-1: not given) is current.
+    /// Returns the partition if `broker` leads it and the caller's leader epoch is current or -1.
     ///
     /// # Errors
-    /// `UNKNOWN_TOPIC_OR_PARTITION`, `FENCED_LEADER_EPOCH`, `UNKNOWN_LEADER_EPOCH`,
-    /// `NOT_LEADER_OR_FOLLOWER`.
+    /// Returns `UNKNOWN_TOPIC_OR_PARTITION`, `FENCED_LEADER_EPOCH`, `UNKNOWN_LEADER_EPOCH` or `NOT_LEADER_OR_FOLLOWER`.
     pub(crate) fn leader_partition(
         &self,
         broker: i32,
@@ -323,7 +321,7 @@ impl State {
         }
     }
 
-    /// How an append up to `end` fared with the followers; None while it waits for them.
+    /// Returns the result of replicating the log up to `end`, or `None` while the followers are behind.
     pub(crate) fn replication_result(
         &self,
         broker: i32,
@@ -352,7 +350,7 @@ impl State {
         self.create_assigned(name, assignment, configs);
     }
 
-    /// Replicas for the `turn`th partition of all: brokers that are up in turn, then those that aren't.
+    /// Chooses a partition's replicas: first the live brokers, rotated by `turn`, and then the stopped brokers.
     pub(crate) fn replicas_for(&self, turn: usize, replication: i16) -> Vec<i32> {
         let mut brokers = self.live();
         if !brokers.is_empty() {
@@ -373,12 +371,12 @@ impl State {
         id
     }
 
-    /// By the brokers' clock, since the epoch.
+    /// Returns the brokers' time in milliseconds since the Unix epoch.
     pub fn now_ms(&self) -> i64 {
         self.now_ms
     }
 
-    /// Deletes a topic, and where groups stood in it. Returns what it was.
+    /// Deletes a topic and its committed offsets, and returns the topic.
     pub fn delete_topic(&mut self, name: &str) -> Option<Topic> {
         self.groups.forget_topic(name);
         self.changed();
@@ -386,7 +384,7 @@ impl State {
     }
 
     /// # Errors
-    /// No such topic, or what [`TopicConfigs::set`] says.
+    /// Fails if the topic does not exist or [`TopicConfigs::set`] rejects the config.
     pub fn configure_topic(&mut self, topic: &str, name: &str, value: &str) -> Result<(), String> {
         self.changed();
         let topic = self.topics.get_mut(topic).ok_or_else(|| format!("no topic {topic}"))?;
@@ -429,7 +427,7 @@ impl State {
         }
     }
 
-    /// A broker goes: its leaders move to replicas in sync, or their partitions have none.
+    /// Stops a broker. Each partition that it led moves to an in-sync replica or has no leader.
     pub(crate) fn stop_broker(&mut self, broker: i32, stop: Stop) {
         if !self.is_up(broker) {
             return;

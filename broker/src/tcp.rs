@@ -14,16 +14,16 @@ use crate::clock::Clock;
 use crate::cluster::Cluster;
 use crate::state::{Endpoint, Settings};
 
-/// Connections of one broker at a time; a client beyond them waits to be accepted.
+/// The maximum number of open connections per broker. Further clients wait to be accepted.
 const CONNECTIONS_MAX: usize = 1_000;
-/// Accepting fails for want of file handles, which others give back.
+/// The pause after a failed accept, which lets other connections release file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// A cluster whose brokers 1, 2, … each listen on their own port. Dropping this value stops them.
 pub struct TcpCluster {
     pub cluster: Cluster,
     pub bootstrap: String,
-    /// Dropped, they end, and their connections with them.
+    /// The listener tasks. Dropping them also closes their connections.
     _listeners: JoinSet<()>,
 }
 

@@ -14,7 +14,7 @@ use crate::fault::Caller;
 use crate::state::State;
 use crate::transactions::Key;
 
-/// Clients understand `PRODUCER_FENCED` from here on, in each of a transaction's requests.
+/// The first version of each transactional request in which clients understand `PRODUCER_FENCED`.
 const FENCED_FROM_VERSION: i16 = 2;
 
 pub(crate) struct AddPartitionsToTxn;
@@ -60,7 +60,7 @@ impl Handler for AddPartitionsToTxn {
 }
 
 /// # Errors
-/// As the coordinator's, in words that the caller's version knows.
+/// Returns the coordinator's error, mapped to a code that the caller's request version supports.
 pub(crate) fn add(
     state: &mut State,
     caller: &Caller,

@@ -10,7 +10,7 @@ use crate::connection::ConnectionError;
 use crate::fault::Caller;
 use crate::state::State;
 
-/// Clients say what they are from here on (KIP-511).
+/// The first version in which clients send their software name and version (KIP-511).
 const NAMED_FROM_VERSION: i16 = 3;
 
 pub(crate) struct ApiVersions;
@@ -35,7 +35,7 @@ impl Handler for ApiVersions {
     }
 }
 
-/// The answer to a version that isn't known is one of version 0 that says which are (KIP-511).
+/// Returns the response to an unknown version. It has version 0 and lists the supported versions (KIP-511).
 pub(crate) fn unsupported_version(correlation_id: i32) -> Result<Reply, ConnectionError> {
     let (first, last) = ApiVersions::VERSIONS.into_inner();
     let response = ApiVersionsResponse::default()
@@ -44,7 +44,7 @@ pub(crate) fn unsupported_version(correlation_id: i32) -> Result<Reply, Connecti
     encode(&response, correlation_id, 0).map(Reply::Respond).map_err(ConnectionError)
 }
 
-/// Letters and digits; within, dots and hyphens as well.
+/// Returns true if the name has only letters, digits, dots and hyphens, and starts and ends with a letter or digit.
 fn is_valid_software_name(name: &str) -> bool {
     let inner = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-');
     let outer = |byte: Option<u8>| byte.is_some_and(|byte| byte.is_ascii_alphanumeric());

@@ -18,7 +18,7 @@ use crate::profile::Profile;
 use crate::state::State;
 
 const DEFAULT: i32 = -1;
-/// The controller's own topic, which isn't one of the cluster's.
+/// The controller's metadata log, which is not a regular topic.
 const METADATA_TOPIC: &str = "__cluster_metadata";
 
 pub(crate) struct CreateTopics;
@@ -69,7 +69,7 @@ impl Handler for CreateTopics {
     }
 }
 
-/// How many a topic would have.
+/// Returns the number of partitions that the topic would have.
 fn partitions(topic: &CreatableTopic, default: i32) -> i64 {
     match topic.num_partitions {
         _ if !topic.assignments.is_empty() => topic.assignments.len() as i64,
@@ -103,7 +103,7 @@ fn create(
         state.charge_mutations(assignment.len())?;
     }
     let listed_configs = response_configs(&state.profile, &configs);
-    // An id that nothing will have is told even by a dry run.
+    // A request that only validates also returns a topic id, which no topic will have.
     let id = match validate_only {
         true => state.random_id(),
         false => state.create_assigned(name, assignment, configs),
@@ -122,7 +122,7 @@ fn check_name(state: &State, name: &str) -> Result<(), ApiError> {
     if state.topic(name).is_some() {
         return Err(ApiError::new(Code::TopicAlreadyExists, format!("Topic '{name}' already exists.")));
     }
-    // Metrics write both characters alike, so names may not differ in them alone.
+    // Metric names do not distinguish dots from underscores, so topic names must differ in more than that.
     let unified = |name: &str| name.replace('.', "_");
     match state.topics().find(|(other, _)| unified(other) == unified(name)) {
         None => Ok(()),
@@ -204,7 +204,7 @@ fn assigned(state: &State, topic: &CreatableTopic) -> Result<Vec<Vec<i32>>, ApiE
     Ok(by_index.into_values().collect())
 }
 
-/// The configs that the topic has, as the answer lists them (KIP-525).
+/// Returns the topic's configs as the response lists them (KIP-525).
 fn response_configs(profile: &Profile, configs: &TopicConfigs) -> Vec<CreatableTopicConfigs> {
     let one = |known: &crate::configs::ConfigDef| {
         let own = configs.explicit(known.name).is_some();

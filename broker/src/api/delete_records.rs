@@ -31,7 +31,7 @@ impl Handler for DeleteRecords {
         caller: &Caller,
         request: DeleteRecordsRequest,
     ) -> Step<DeleteRecordsResponse> {
-        // Of a partition that is named twice the last offset counts.
+        // If the request names a partition twice, the last offset applies.
         let mut requested: BTreeMap<String, BTreeMap<i32, i64>> = BTreeMap::new();
         for topic in &request.topics {
             let partitions = requested.entry(topic.name.to_string()).or_default();
@@ -54,7 +54,7 @@ impl Handler for DeleteRecords {
     }
 }
 
-/// The log start that is reached.
+/// Deletes the records below `offset` and returns the resulting log start offset.
 fn delete(state: &mut State, broker: i32, topic: &str, index: i32, offset: i64) -> Result<i64, Code> {
     state.leader_partition(broker, topic, index, -1)?;
     let deletes = state.topic(topic).is_some_and(|topic| topic.configs.retention().is_some());

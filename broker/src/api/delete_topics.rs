@@ -51,7 +51,7 @@ impl Handler for DeleteTopics {
     }
 }
 
-/// The topics that are to go; the others are answered with what is wrong with them.
+/// Returns the topics to delete, and adds an error to `results` for every other requested topic.
 fn choose(
     state: &State,
     names: &BTreeMap<String, usize>,

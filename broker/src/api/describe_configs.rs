@@ -21,12 +21,12 @@ use crate::state::State;
 pub(crate) const TOPIC: i8 = 2;
 pub(crate) const BROKER: i8 = 4;
 
-/// Answers tell the type of a config from here on (KIP-569).
+/// The first version whose responses include the type of a config (KIP-569).
 const TYPES_FROM_VERSION: i16 = 3;
 
 pub(crate) struct DescribeConfigs;
 
-/// One config as it stands, with the values that would hold without the one before.
+/// A config's current value, and its synonyms in order of precedence.
 struct DescribedConfig {
     definition: &'static ConfigDef,
     value: Option<String>,
@@ -56,13 +56,12 @@ impl Handler for DescribeConfigs {
             let configs = found.into_iter().filter(wanted);
             let configs = configs.map(|found| row(found, request.include_synonyms, caller.version)).collect();
             let (code, message) = outcome(error);
-            // Without an error there is an empty text here, not none as elsewhere.
+            // On success this response has an empty error message, whereas other responses have null.
             let message = message.or(Some(StrBytes::default()));
             DescribeConfigsResult::default()
                 .with_resource_type(resource.resource_type)
                 .with_resource_name(resource.resource_name.clone())
                 .with_error_code(code)
-                // Kafka's is empty here where others are missing.
                 .with_error_message(message.or(Some(StrBytes::default())))
                 .with_configs(configs)
         });
@@ -88,7 +87,7 @@ fn describe(
         BROKER if state.profile.has(Quirk::HidesBrokerConfigs) => {
             Err(Code::ClusterAuthorizationFailed.into())
         }
-        // What was set for all brokers while they ran: nothing.
+        // The empty name selects the dynamic cluster-wide defaults, and this cluster lists none.
         BROKER if name.is_empty() => Ok(Vec::new()),
         BROKER => match name.parse::<i32>() {
             Err(_) => refused(format!("Broker id must be an integer, but it is: {name}")),

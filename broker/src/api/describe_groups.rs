@@ -11,10 +11,10 @@ use crate::fault::Caller;
 use crate::groups::{Member, Phase};
 use crate::state::State;
 
-/// An unknown group is an error from here on (KIP-1043), before it was a dead one.
+/// The first version in which an unknown group is an error (KIP-1043). Older versions describe it as dead.
 const NOT_FOUND_FROM_VERSION: i16 = 6;
-/// All that can be done to a group (read, delete, describe, describe configs, alter configs), as bits: there
-/// are no ACLs.
+/// The bit set of all group operations: read, delete, describe, describe configs and alter configs. All are authorized,
+/// because ACLs are not enforced.
 const OPERATIONS: i32 = 1 << 3 | 1 << 6 | 1 << 8 | 1 << 10 | 1 << 11;
 
 pub(crate) struct DescribeGroups;

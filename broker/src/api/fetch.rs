@@ -19,7 +19,7 @@ use crate::partition::Partition;
 use crate::profile::Quirk;
 use crate::state::State;
 
-/// Requests name the last epoch fetched, and answers where the log parts from it, from here on.
+/// The first version with the last fetched epoch in requests and the diverging epoch in responses.
 const LAST_EPOCH_FROM_VERSION: i16 = 12;
 const BY_ID_FROM_VERSION: i16 = 13;
 const FROM_FOLLOWERS_FROM_VERSION: i16 = 11;
@@ -31,13 +31,13 @@ const READ_COMMITTED: i8 = 1;
 
 pub(crate) struct Fetch;
 
-/// One request, as it is read again and again until there is enough to answer.
+/// A fetch request that is polled until enough data is available for a response.
 struct PendingFetch {
     caller: Caller,
     read_committed: bool,
     bytes_min: usize,
     bytes_max: usize,
-    /// What the request itself names, apart from its session.
+    /// The topics in the request itself, without those that its session adds.
     named: Vec<FetchTopic>,
     resolved: ResolvedFetch,
     /// The partitions whose remote read will expire.
@@ -104,7 +104,7 @@ impl PendingFetch {
             results.push((wanted.key.clone(), data));
         }
         let enough = expired || urgent || results.is_empty() || bytes >= self.bytes_min;
-        // What isn't there comes last, unknown ids before unknown names, and makes nobody hurry.
+        // Missing partitions come last, with unknown ids before unknown names. They do not end the wait.
         missing
             .sort_by_key(|(_, data): &(Key, PartitionData)| data.error_code != Code::UnknownTopicId.code());
         results.append(&mut missing);
@@ -183,7 +183,7 @@ impl PendingFetch {
         state.leader_partition(self.caller.broker, name, *partition, wanted.leader_epoch)
     }
 
-    /// Where the fetcher's log and this one part, when they do (KIP-595).
+    /// Returns the point at which the fetcher's log diverges from this log, if it does (KIP-595).
     fn diverging(
         &self,
         partition: &Partition,
@@ -210,7 +210,7 @@ impl PendingFetch {
 
     fn refused(&self, state: &State, wanted: &RequestedPartition, code: Code) -> PartitionData {
         let data = refused(wanted.key.partition, code);
-        // Answers name the leader from version 16 on (KIP-951).
+        // From version 16, responses include the current leader (KIP-951).
         let stale =
             matches!(code, Code::NotLeaderOrFollower | Code::FencedLeaderEpoch) && self.caller.version >= 16;
         let name =
@@ -231,7 +231,7 @@ impl PendingFetch {
 
     fn build_response(&self, state: &mut State, results: Vec<(Key, PartitionData)>) -> FetchResponse {
         let diverges = results.iter().any(|(_, data)| data.diverging_epoch.epoch >= 0);
-        // Positive, never zero: zero is no session.
+        // The id must be positive, because 0 means no session.
         let new_id = ((state.random() & 0x7fff_fffe) + 1) as i32;
         let sessions = state.sessions.entry(self.caller.broker).or_default();
         let (session_id, answers) = sessions.filter_response(&self.resolved, self.by_id(), new_id, results);
@@ -256,8 +256,8 @@ impl PendingFetch {
         FetchResponse::default().with_session_id(session_id).with_responses(topics)
     }
 
-    /// In a session that a newer version opened, logs part: Kafka notes what it would tell, finds that it
-    /// can't write it, and refuses what the request itself names.
+    /// Returns the response for a divergence that this version cannot encode, in a session that a newer version opened.
+    /// Kafka updates the session, fails to serialize the response, and rejects the partitions in the request itself.
     fn unserializable_response(&self, session_id: i32) -> FetchResponse {
         let code = Code::UnsupportedVersion;
         let topics = self.named.iter().map(|topic| {

@@ -9,12 +9,12 @@ use super::{Handler, Step};
 use crate::fault::Caller;
 use crate::state::State;
 
-/// From here on a request names several keys.
+/// The first version in which a request can name several keys.
 const SEVERAL_FROM_VERSION: i16 = 4;
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 const NO_BROKER: i32 = -1;
-/// Kafka's message of no error, up to version 3.
+/// The error message that Kafka sends on success, up to version 3.
 const NO_ERROR: &str = "NONE";
 
 pub(crate) struct FindCoordinator;
@@ -35,7 +35,7 @@ impl Handler for FindCoordinator {
             FindCoordinatorResponse::default().with_coordinators(coordinators)
         } else {
             let found = find(&request.key);
-            // Old answers have a text for everything, also for no error.
+            // Old response versions always have an error message, even on success.
             let message = found.error_message.filter(|message| !message.is_empty());
             let message = message.unwrap_or(StrBytes::from_static_str(NO_ERROR));
             FindCoordinatorResponse::default()

@@ -11,7 +11,7 @@ use crate::state::State;
 
 const NO_PRODUCER_ID: i64 = -1;
 const NO_EPOCH: i16 = -1;
-/// Clients understand `PRODUCER_FENCED` from here on.
+/// The first version in which clients understand `PRODUCER_FENCED`.
 const FENCED_FROM_VERSION: i16 = 4;
 
 pub(crate) struct InitProducerId;

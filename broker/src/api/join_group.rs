@@ -9,14 +9,14 @@ use crate::fault::Caller;
 use crate::groups::{Joiner, refused_join};
 use crate::state::State;
 
-/// A rebalance has a timeout of its own from here on; before, it was the session's.
+/// The first version with a rebalance timeout. Older versions use the session timeout.
 const REBALANCE_TIMEOUT_FROM_VERSION: i16 = 1;
-/// KIP-394.
+/// The first version in which a new member must join again with its assigned id (KIP-394).
 const MEMBER_ID_REQUIRED_FROM_VERSION: i16 = 4;
 const NULL_PROTOCOL_FROM_VERSION: i16 = 7;
-/// KIP-814.
+/// The first version in which a response can tell the leader to skip the assignment (KIP-814).
 const SKIP_ASSIGNMENT_FROM_VERSION: i16 = 9;
-/// What DescribeGroups shows as a member's host: the cluster doesn't see where a stream comes from.
+/// The host that DescribeGroups reports for every member. The cluster does not know a stream's peer address.
 const CLIENT_HOST: &str = "/127.0.0.1";
 
 pub(crate) struct JoinGroup;
@@ -61,7 +61,7 @@ impl Handler for JoinGroup {
     }
 }
 
-/// No protocol is no name or an empty one, by version.
+/// Sets a missing protocol name to null or to the empty string, depending on the version.
 fn adapt_to_version(version: i16, response: JoinGroupResponse) -> JoinGroupResponse {
     let name = response.protocol_name.clone().filter(|name| !name.is_empty());
     let none = (version < NULL_PROTOCOL_FROM_VERSION).then(StrBytes::default);

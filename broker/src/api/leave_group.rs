@@ -8,7 +8,7 @@ use super::{Handler, Step};
 use crate::fault::Caller;
 use crate::state::State;
 
-/// From here on a request names several members, each with its own error.
+/// The first version in which a request can name several members. Each member gets its own error code.
 const SEVERAL_FROM_VERSION: i16 = 3;
 
 pub(crate) struct LeaveGroup;

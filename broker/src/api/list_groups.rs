@@ -9,7 +9,7 @@ use crate::fault::Caller;
 use crate::groups::Group;
 use crate::state::State;
 
-/// Of groups by the classic protocol: there are no others here.
+/// The type of every group, because only the classic protocol is modelled.
 const GROUP_TYPE: &str = "classic";
 
 pub(crate) struct ListGroups;

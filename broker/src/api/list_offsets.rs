@@ -22,7 +22,7 @@ const MAX_TIMESTAMP: i64 = -3;
 const MAX_TIMESTAMP_FROM_VERSION: i16 = 7;
 
 const CONSUMER: i32 = -1;
-/// Asks as a tool does: any replica answers, with its log end.
+/// The replica id of debugging tools. Any replica responds to it, and reports its log end offset.
 const DEBUGGING: i32 = -2;
 const READ_COMMITTED: i8 = 1;
 
@@ -54,7 +54,7 @@ impl Handler for ListOffsets {
             }
         }
         let topics = request.topics.iter().map(|topic| {
-            // What is asked for twice is answered once.
+            // A partition that is requested twice appears once in the response.
             let once = topic
                 .partitions
                 .iter()
@@ -115,7 +115,7 @@ fn look_up(
     })
 }
 
-/// Negative timestamps have meanings, and each its first version.
+/// Returns true if the version supports the timestamp. Negative timestamps are sentinels, each with a minimum version.
 fn is_supported(timestamp: i64, version: i16) -> bool {
     match timestamp {
         LATEST | EARLIEST => true,

@@ -15,12 +15,12 @@ use crate::partition::Partition;
 use crate::state::{State, Topic};
 
 const BY_ID_FROM_VERSION: i16 = 12;
-/// Authorized operations that weren't asked for.
+/// The value of the authorized operations when the client did not request them.
 pub(crate) const OPERATIONS_OMITTED: i32 = i32::MIN;
-/// Read, write, create, delete, alter, describe, and describe and alter configs, as bits.
+/// The bit set of read, write, create, delete, alter, describe, describe configs and alter configs.
 const ALL_OPERATIONS: i32 = 0b1101_1111_1000;
 
-/// Where any broker leads, the named leader changes this often.
+/// The interval at which the reported leader changes under `Quirk::AnyBrokerLeads`.
 const LEADER_ROTATION_MS: i64 = 10_000;
 
 pub(crate) struct Metadata;
@@ -46,7 +46,7 @@ impl Handler for Metadata {
             state.topics.iter().map(|(name, topic)| describe(state, name, topic)).collect()
         } else {
             let create = request.allow_auto_topic_creation || caller.version < 4;
-            // One id, and names no longer count. What is asked for twice is answered once.
+            // If the request has any topic id, names are ignored. A duplicate appears once in the response.
             let mut asked: Vec<&MetadataRequestTopic> =
                 requested().filter(|topic| !by_id || is_by_id(topic)).collect();
             asked.sort_by(|one, other| (&one.name, one.topic_id).cmp(&(&other.name, other.topic_id)));
@@ -81,7 +81,7 @@ fn authorized(topic: MetadataResponseTopic) -> MetadataResponseTopic {
     if topic.name.is_some() { topic.with_topic_authorized_operations(ALL_OPERATIONS) } else { topic }
 }
 
-/// The answer to a request that asks for what its version doesn't know.
+/// Returns the response to a request that uses a feature which its version does not support.
 fn refused<'a>(requested: impl Iterator<Item = &'a MetadataRequestTopic>) -> MetadataResponse {
     let topics = requested.map(|topic| {
         MetadataResponseTopic::default()
@@ -124,10 +124,10 @@ fn is_legal(name: &str) -> bool {
     check_legal(name).is_ok()
 }
 
-/// Kafka's rule for topic names, and its words (`Topic.validate`).
+/// Validates a topic name with Kafka's rules and messages (`Topic.validate`).
 ///
 /// # Errors
-/// `INVALID_TOPIC_EXCEPTION`.
+/// Returns `INVALID_TOPIC_EXCEPTION`.
 pub(crate) fn check_legal(name: &str) -> Result<(), ApiError> {
     const LENGTH_MAX: usize = 249;
     let legal = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');

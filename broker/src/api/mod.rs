@@ -59,7 +59,7 @@ use crate::decode::decode;
 use crate::fault::{Caller, Change, Fault};
 use crate::state::State;
 
-/// The answer to one kind of request.
+/// The handler of one request type.
 pub(crate) trait Handler: 'static {
     type Request: Request + Send + 'static;
 
@@ -70,12 +70,12 @@ pub(crate) trait Handler: 'static {
 
 pub(crate) type Response<H> = <<H as Handler>::Request as Request>::Response;
 
-/// How far a request has come.
+/// The result of running a handler.
 pub(crate) enum Step<R> {
     Done(R),
-    /// It gets no answer (`acks=0`).
+    /// The request gets no response (`acks=0`).
     NoResponse,
-    /// It ends the connection.
+    /// The broker closes the connection.
     Close,
     Wait(Wait<R>),
 }
@@ -83,14 +83,14 @@ pub(crate) enum Step<R> {
 /// A request that waits.
 pub(crate) struct Wait<R> {
     pub until_ms: i64,
-    /// Called when the state has changed, and with `true` when the time is over; then it has to answer.
+    /// The callback that runs after each state change. At the deadline it receives `true` and must return a response.
     pub poll: Poll<R>,
 }
 
 pub(crate) type Poll<R> = Box<dyn FnMut(&mut State, bool) -> Option<R> + Send>;
 
 impl<R: 'static> Step<R> {
-    /// The same, its answer made into another.
+    /// Applies `change` to the step's response, now or when the response is ready.
     fn map(self, mut change: impl FnMut(R) -> R + Send + 'static) -> Self {
         match self {
             Self::Done(response) => Self::Done(change(response)),
@@ -103,8 +103,8 @@ impl<R: 'static> Step<R> {
     }
 }
 
-/// Waits as long as it takes for the answer that `ask` leaves the way open for: the state bounds it by
-/// timers of its own. `forgotten`: when the answer went to a later request of the same member.
+/// Calls `submit` with a reply channel and waits for the response. The wait has no deadline, because the state's own
+/// timers bound it. The response is `superseded` if a later request of the same member replaced the channel.
 fn wait_for_reply<R: Clone + Send + 'static>(
     state: &mut State,
     superseded: R,
@@ -121,10 +121,10 @@ fn wait_for_reply<R: Clone + Send + 'static>(
     Step::Wait(Wait { until_ms: i64::MAX, poll: Box::new(poll) })
 }
 
-/// What goes back on the connection.
+/// The action that the connection takes after a request.
 pub(crate) enum Reply {
     Respond(Bytes),
-    /// And then nothing is read for so long.
+    /// The broker sends the response, and then reads nothing for this duration.
     RespondThenMute(Bytes, Duration),
     /// The broker sends the response, if there is one, and stops writing. It reads again after the mute.
     HangUpThenMute(Option<Bytes>, Duration),
@@ -134,7 +134,7 @@ pub(crate) enum Reply {
 
 type Running<'a> = Pin<Box<dyn Future<Output = Result<Reply, ConnectionError>> + Send + 'a>>;
 
-/// One kind of request.
+/// A request type with its supported versions and its handler.
 pub(crate) struct Api {
     pub key: ApiKey,
     pub versions: RangeInclusive<i16>,
@@ -223,7 +223,7 @@ where
     };
     let request: H::Request = decode(&mut body, version).map_err(|error| refused("unreadable", &error))?;
     if !body.is_empty() {
-        // Kafka doesn't look behind the end of a request either, and librdkafka (2.16) sends some there.
+        // Kafka also ignores bytes after the end of a request, and librdkafka 2.16 sends such bytes.
         tracing::warn!(?caller, bytes = body.len(), "there is more behind the end of a request");
     }
     let mut change: Option<Change<Response<H>>> = None;
@@ -241,7 +241,7 @@ where
             let (cluster, stops) = (cluster.clone(), cluster.stops());
             tokio::spawn(async move {
                 late.await;
-                // What lies in a queue of a broker's is gone with it.
+                // A queued request is lost if a broker has stopped in the meantime.
                 if let Some(cluster) = cluster.view_for(&caller).filter(|_| cluster.stops() == stops) {
                     cluster.with(|state| drop(H::handle(state, &caller, request)));
                 }
@@ -296,7 +296,7 @@ async fn wait_for<R>(cluster: &Cluster, mut wait: Wait<R>) -> R {
     }
 }
 
-/// Why a part of a request is refused: the code, and words where Kafka has some.
+/// The error for one part of a request. It has a message where Kafka has one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct ApiError {
     pub code: Code,
@@ -315,7 +315,7 @@ impl From<Code> for ApiError {
     }
 }
 
-/// Error code and message of an answer's part: none when it went well.
+/// Returns the error code and message for one part of a response. Success has code 0 and no message.
 pub(crate) fn outcome<T>(result: Result<T, ApiError>) -> (i16, Option<StrBytes>) {
     match result {
         Ok(_) => (0, None),
@@ -323,7 +323,7 @@ pub(crate) fn outcome<T>(result: Result<T, ApiError>) -> (i16, Option<StrBytes>)
     }
 }
 
-/// Size, correlation id, response header, body.
+/// Encodes a response frame: the size, the header with the correlation id, and the body.
 pub(crate) fn encode<R: Encodable + HeaderVersion>(
     response: &R,
     correlation_id: i32,

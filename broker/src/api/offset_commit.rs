@@ -14,7 +14,7 @@ use crate::fault::Caller;
 use crate::groups::{Committed, Committer};
 use crate::state::State;
 
-/// Says of an unknown group what it is from here on (KIP-848).
+/// The first version that returns `GROUP_ID_NOT_FOUND` for an unknown group (KIP-848).
 const GROUP_NOT_FOUND_FROM_VERSION: i16 = 9;
 const DEFAULT_RETENTION: i64 = -1;
 
@@ -68,7 +68,7 @@ fn is_too_large(partition: &OffsetCommitRequestPartition, metadata_max: usize) -
     partition.committed_metadata.as_ref().is_some_and(|metadata| metadata.len() > metadata_max)
 }
 
-/// Commits what can be committed, or nothing.
+/// Commits the offsets of all valid partitions. On an error, nothing is committed.
 fn commit(
     state: &mut State,
     caller: &Caller,

@@ -65,8 +65,8 @@ fn single(group: OffsetFetchResponseGroup) -> OffsetFetchResponse {
     OffsetFetchResponse::default().with_error_code(group.error_code).with_topics(topics.collect())
 }
 
-/// An unknown group has committed nothing. `stable`: an offset that a transaction may still change is
-/// refused.
+/// Returns a group's committed offsets. An unknown group has none. If `stable` is true, an offset that an open
+/// transaction may still change gets an error.
 fn fetch(
     state: &State,
     caller: &Caller,

@@ -11,7 +11,7 @@ use super::{Handler, Step};
 use crate::fault::Caller;
 use crate::state::State;
 
-/// Epoch and offset where there is none.
+/// The epoch and end offset that a response has when no epoch is found.
 const UNDEFINED: (i32, i64) = (-1, -1);
 
 pub(crate) struct OffsetForLeaderEpoch;

@@ -20,22 +20,22 @@ use crate::transactions::Key;
 const ALL: i16 = -1;
 const NONE: i16 = 0;
 const LEADER: i16 = 1;
-/// Answers name the partition's leader from here on (KIP-951).
+/// The first version whose responses include the partition's current leader (KIP-951).
 const LEADER_FROM_VERSION: i16 = 10;
-/// Clients understand `TRANSACTION_ABORTABLE` from here on.
+/// The first version in which clients understand `TRANSACTION_ABORTABLE`.
 const ABORTABLE_FROM_VERSION: i16 = 11;
-/// A batch adds its partition to the transaction from here on (KIP-890).
+/// The first version in which a batch adds its partition to the transaction (KIP-890).
 const ADDS_FROM_VERSION: i16 = 12;
 const BY_ID_FROM_VERSION: i16 = 13;
 
 pub(crate) struct Produce;
 
-/// What is appended and waits to be replicated.
+/// An appended batch that waits for replication.
 struct PendingAppend {
     topic: String,
     partition: i32,
     end: i64,
-    /// Where its row is in the response.
+    /// The indexes of its topic and partition in the response.
     row: (usize, usize),
 }
 
@@ -97,7 +97,7 @@ fn has_error(response: &ProduceResponse) -> bool {
     response.responses.iter().flat_map(|topic| &topic.partition_responses).any(|row| row.error_code != 0)
 }
 
-/// Why all partitions get one and the same error, whatever each of them holds.
+/// Returns the error that rejects every partition of the request, if there is one.
 fn refuse_all(state: &State, caller: &Caller, request: &ProduceRequest) -> Option<Refusal> {
     let explained =
         |code, message: &str| Some(Refusal { message: Some(message.to_owned()), ..code_only(code) });
@@ -135,8 +135,8 @@ fn refuse_all(state: &State, caller: &Caller, request: &ProduceRequest) -> Optio
     None
 }
 
-/// Before the first batch of a transaction a leader asks the coordinator whether the partition is part of
-/// it (KIP-890). Errors that older clients wouldn't understand are told as others.
+/// Verifies with the coordinator that the partition is in the transaction, before the transaction's first batch
+/// (KIP-890). Errors that older clients do not understand are mapped to other codes.
 fn verify(
     state: &mut State,
     caller: &Caller,
@@ -152,7 +152,7 @@ fn verify(
     if led.log.producers.get(header.producer_id).is_some_and(continues) {
         return Ok(());
     }
-    // The partition's own memory is asked before the coordinator.
+    // The partition's producer state is checked before the coordinator is asked.
     if led.log.producers.get(header.producer_id).is_some_and(|known| known.epoch > header.producer_epoch) {
         return Err(code_only(Code::InvalidProducerEpoch));
     }
@@ -287,7 +287,7 @@ fn add_current_leader(
     }
 }
 
-/// Waits until all that was appended is replicated, has failed, or the time is over.
+/// Waits until every append is replicated or has failed, or until the request times out.
 fn wait_for_replication(
     state: &State,
     broker: i32,

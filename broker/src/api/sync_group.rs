@@ -8,7 +8,7 @@ use crate::fault::Caller;
 use crate::groups::refused_sync;
 use crate::state::State;
 
-/// The request names its protocol from here on.
+/// The first version in which the request includes its protocol.
 const PROTOCOL_FROM_VERSION: i16 = 5;
 
 pub(crate) struct SyncGroup;

@@ -27,7 +27,7 @@ impl Handler for TxnOffsetCommit {
         caller: &Caller,
         request: TxnOffsetCommitRequest,
     ) -> Step<TxnOffsetCommitResponse> {
-        // What names no partition that is there doesn't reach the group.
+        // A request without any existing partition does not reach the group.
         let exists = |topic: &TxnOffsetCommitRequestTopic| {
             topic.partitions.iter().any(|row| state.partition(&topic.name, row.partition_index).is_some())
         };
@@ -50,7 +50,7 @@ impl Handler for TxnOffsetCommit {
     }
 }
 
-/// What is wrong with one partition alone.
+/// Returns the error that affects only this partition, if there is one.
 fn partition_error(
     state: &State,
     topic: &TxnOffsetCommitRequestTopic,
@@ -66,7 +66,7 @@ fn partition_error(
     }
 }
 
-/// Commits what can be committed, or nothing.
+/// Stores the offsets of all valid partitions as pending. On an error, nothing is stored.
 fn commit(state: &mut State, broker: i32, request: &TxnOffsetCommitRequest) -> Result<(), Code> {
     let group = request.group_id.as_str();
     if group.is_empty() {

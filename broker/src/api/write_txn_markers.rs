@@ -18,7 +18,7 @@ use crate::profile::Quirk;
 use crate::state::State;
 use crate::transactions::Key;
 
-/// `request.timeout.ms` of the broker: so long it waits for followers.
+/// The time for which the broker waits for followers (its `request.timeout.ms`).
 const TIMEOUT_MS: i64 = 30_000;
 const NO_PRODUCER: i64 = -1;
 const NO_EPOCH: i16 = -1;
@@ -34,7 +34,7 @@ struct MarkerWrite {
 
 #[derive(Clone, Copy)]
 enum MarkerProgress {
-    /// Appended up to this offset, and to be replicated.
+    /// The marker is appended and waits for replication up to this offset.
     Replicating(i64),
     Ended(Result<(), Code>),
 }
@@ -85,7 +85,8 @@ fn is_here(state: &State, broker: i32, topic: &str, index: i32) -> bool {
         .is_some_and(|found| found.replicas.contains(&broker) || state.any_broker_leads(found))
 }
 
-/// Kafka trips over a marker of no producer; what came before is written by then.
+/// Returns false if the marker lacks a producer id or epoch and names a partition of this broker. Kafka fails on such a
+/// marker after it has written the earlier markers.
 fn can_be_written(state: &State, broker: i32, marker: &WritableTxnMarker) -> bool {
     let named = marker.producer_id.0 != NO_PRODUCER && marker.producer_epoch != NO_EPOCH;
     let mut partitions = marker
@@ -139,7 +140,7 @@ fn append(state: &mut State, broker: i32, requested: &WritableTxnMarker, key: &K
     Ok(partition.log.end())
 }
 
-/// None while followers are waited for.
+/// Returns the response, or `None` while a marker waits for replication.
 fn poll(
     state: &State,
     broker: i32,
@@ -158,7 +159,7 @@ fn poll(
     (!waits).then(|| build_response(rows))
 }
 
-/// One entry a producer id; of several markers for one partition the last is answered.
+/// Builds one entry per producer id. If it has several markers for a partition, the last result is reported.
 fn build_response(rows: &[MarkerWrite]) -> WriteTxnMarkersResponse {
     let mut by_producer: BTreeMap<i64, BTreeMap<&str, BTreeMap<i32, i16>>> = BTreeMap::new();
     for MarkerWrite { producer_id, key, progress } in rows {

@@ -13,7 +13,7 @@ use super::member::{ActiveMember, Member};
 use super::offsets::GroupOffsets;
 use super::subscription;
 
-/// The protocol type of consumers; others (Connect) share their work by the same protocol.
+/// The protocol type of consumers. Other clients, such as Connect, use the same group protocol.
 const CONSUMER: &str = "consumer";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,11 +35,11 @@ impl fmt::Display for Phase {
     }
 }
 
-/// When a join phase ends, whoever has joined by then.
+/// The deadline of a join phase. It applies even if some members have not joined.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct JoinTimer {
     pub due_ms: i64,
-    /// In the first rebalance of an empty group.
+    /// The initial delay, which is set only in the first rebalance of an empty group.
     pub initial: Option<InitialDelay>,
 }
 
@@ -50,7 +50,7 @@ pub(super) struct InitialDelay {
     pub remaining_ms: i64,
 }
 
-/// What a coordinator that takes over finds.
+/// The persisted state of a group, which a new coordinator loads.
 #[derive(Debug, Clone, Default)]
 struct StoredGeneration {
     generation: i32,
@@ -65,24 +65,24 @@ struct StoredGeneration {
 pub struct Group {
     pub(super) phase: Phase,
     pub(super) previous: Phase,
-    /// When it entered its phase.
+    /// The time at which the group entered its phase.
     since_ms: Option<i64>,
     pub(super) generation: i32,
     pub(super) protocol_type: Option<StrBytes>,
     pub(super) protocol: Option<StrBytes>,
     pub(super) leader: Option<StrBytes>,
-    /// In the order they came.
+    /// The members, in the order in which they joined.
     pub(super) members: Vec<ActiveMember>,
-    /// Given an id, not joined yet; with the time until which they may.
+    /// The member ids that were assigned but have not joined yet, each with its deadline.
     pub(super) pending: BTreeMap<StrBytes, i64>,
-    /// Joined, their assignment not fetched yet.
+    /// The members that have joined but have not fetched their assignment yet.
     pub(super) unsynced: BTreeSet<StrBytes>,
     pub(super) newly_joined: bool,
     pub(super) join_timer: Option<JoinTimer>,
     pub(super) sync_until_ms: Option<i64>,
     /// `group.initial.rebalance.delay.ms`.
     pub(super) initial_delay_ms: i64,
-    /// What its members consume, where that is known.
+    /// The topics that the members subscribe to, if they are known.
     subscribed: Option<BTreeSet<String>>,
     stored: StoredGeneration,
     pub offsets: GroupOffsets,
@@ -139,7 +139,7 @@ impl Group {
         self.protocol_type.as_deref() == Some(CONSUMER)
     }
 
-    /// When it isn't known what a consumer group consumes, it may be anything.
+    /// Returns true if the group subscribes to `topic`, or is a consumer group with an unknown subscription.
     pub fn is_subscribed(&self, topic: &str) -> bool {
         self.subscribed.as_ref().map_or(self.is_consumer(), |topics| topics.contains(topic))
     }
@@ -160,7 +160,7 @@ impl Group {
         self.members().find(|member| member.instance_id.as_deref() == Some(instance))
     }
 
-    /// The leader computes the assignment.
+    /// Returns true if the member is the group leader, which computes the assignment.
     pub(super) fn is_led_by(&self, id: &str) -> bool {
         self.leader.as_deref() == Some(id)
     }
@@ -186,7 +186,7 @@ impl Group {
         self.members.push(present);
     }
 
-    /// Without an answer to what it waits for.
+    /// Removes a member without responding to its waiting requests.
     pub(super) fn remove(&mut self, id: &str) {
         self.members.retain(|present| present.member.id.as_str() != id);
         if self.is_led_by(id) {
@@ -204,7 +204,7 @@ impl Group {
         self.members().map(|member| i64::from(member.rebalance_timeout_ms)).max().unwrap_or(0).max(0)
     }
 
-    /// Whether a member with these protocols could join those that are there.
+    /// Returns true if a member with these protocols is compatible with the current members.
     pub(super) fn supports(&self, protocol_type: &str, protocols: &[Protocol]) -> bool {
         if self.phase == Phase::Empty {
             return !protocol_type.is_empty() && !protocols.is_empty();
@@ -213,8 +213,8 @@ impl Group {
         self.protocol_type.as_deref() == Some(protocol_type) && protocols.iter().any(common)
     }
 
-    /// Each member votes for the first of its protocols that all support; of equals the one that was
-    /// voted for first.
+    /// Returns the protocol with the most votes. Each member votes for the first of its protocols that all members
+    /// support. In a tie, the protocol that got its first vote earliest wins.
     pub(super) fn elected_protocol(&self) -> Option<StrBytes> {
         let mut votes: Vec<(&StrBytes, usize)> = Vec::new();
         for member in self.members() {
@@ -234,7 +234,7 @@ impl Group {
         self.since_ms = Some(now_ms);
     }
 
-    /// The members that are there become those of a new generation, or none does.
+    /// Starts a new generation with the current members. A group without members becomes empty.
     pub(super) fn begin_generation(&mut self, now_ms: i64) {
         self.generation += 1;
         self.protocol = self.elected_protocol();
@@ -258,7 +258,7 @@ impl Group {
         Some(all)
     }
 
-    /// What the leader gets to assign partitions by; the others get none.
+    /// Builds a member's JoinGroup response. Only the leader gets the member list, from which it assigns partitions.
     pub(super) fn join_response(&self, id: &StrBytes) -> JoinGroupResponse {
         let protocol = self.protocol.as_deref().unwrap_or_default();
         let described = self.members().map(|member| {
@@ -277,7 +277,7 @@ impl Group {
             .with_leader(self.leader.clone().unwrap_or_default())
     }
 
-    /// This generation is what a coordinator that takes over will find.
+    /// Persists the current generation for a later coordinator.
     pub(super) fn store(&mut self) {
         self.stored = StoredGeneration {
             generation: self.generation,
@@ -289,8 +289,8 @@ impl Group {
         };
     }
 
-    /// Another broker has become the coordinator: whoever waits has to find it, a rebalance that wasn't
-    /// over never was, and sessions begin anew.
+    /// Restores the stored generation after a coordinator change. Waiting requests get `NOT_COORDINATOR`, an unfinished
+    /// rebalance is discarded, and all sessions restart.
     pub(super) fn reload(&mut self, now_ms: i64) {
         for present in &mut self.members {
             present.respond_to_join(refused_join(present.member.id.clone(), Code::NotCoordinator));

@@ -8,7 +8,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::group::{Group, InitialDelay, JoinTimer, Phase, refused_join};
 use super::member::{ActiveMember, Member, Reply};
 
-/// A new member waits so long for its first join at most: its session begins when that is answered.
+/// The longest time that a new member waits for its first JoinGroup response. Its session starts with that response.
 const NEW_MEMBER_JOIN_MS: i64 = 300_000;
 
 /// The properties of a joining client that are not part of its request body.
@@ -16,11 +16,11 @@ const NEW_MEMBER_JOIN_MS: i64 = 300_000;
 pub struct Joiner {
     pub client_id: String,
     pub client_host: String,
-    /// The id of a member that has none: this behind its client or instance id.
+    /// The suffix that is appended to the client id or instance id to form a new member id.
     pub id_suffix: String,
     /// A new member is given an id and has to join again with it (KIP-394).
     pub must_know_id: bool,
-    /// A static leader that comes back is told that the assignment stands (KIP-814).
+    /// True if a rejoining static leader can be told to skip the assignment (KIP-814).
     pub can_skip_assignment: bool,
 }
 
@@ -133,8 +133,8 @@ impl Group {
         }
     }
 
-    /// A static member came back under a new id: the old one is fenced, and nothing moves as long as the
-    /// group goes on with the same protocol.
+    /// Gives a rejoining static member a new member id and fences the old id. A stable group does not rebalance unless
+    /// its protocol changes.
     fn replace_static(
         &mut self,
         request: &JoinGroupRequest,
@@ -165,7 +165,7 @@ impl Group {
                 if joiner.can_skip_assignment {
                     response.skip_assignment = self.is_led_by(&id);
                 } else {
-                    // It believes to be a follower, and so assigns nothing.
+                    // The response makes the member act as a follower, so it computes no assignment.
                     response.leader = leader_before.unwrap_or_default();
                     response.members.clear();
                 }
@@ -216,7 +216,7 @@ impl Group {
         self.join_timer = Some(JoinTimer { due_ms, initial: None });
     }
 
-    /// Not in the first rebalance, which always lasts its delay.
+    /// Completes the join phase if all members have joined. The first rebalance always waits for its full delay.
     pub(super) fn complete_join_if_all_joined(&mut self, now_ms: i64) {
         let rebalances = self.phase == Phase::PreparingRebalance && self.previous != Phase::Empty;
         if rebalances && self.all_joined() {
@@ -237,7 +237,7 @@ impl Group {
         }
     }
 
-    /// Whoever has joined is in; dynamic members that haven't are out, static ones stay.
+    /// Completes the join phase. Dynamic members that have not joined are removed, and static members stay.
     pub(super) fn complete_join(&mut self, now_ms: i64) {
         self.join_timer = None;
         let late = |present: &&ActiveMember| !present.is_joining() && present.member.instance_id.is_none();

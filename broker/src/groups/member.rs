@@ -6,14 +6,14 @@ use kafka_protocol::messages::{JoinGroupRequest, JoinGroupResponse, SyncGroupRes
 use kafka_protocol::protocol::StrBytes;
 use tokio::sync::oneshot;
 
-/// Takes the answer of a request that waits; it goes nowhere when its connection has ended.
+/// The channel for the response to a waiting request. The response is discarded if the connection has closed.
 pub type Reply<R> = oneshot::Sender<R>;
 
 /// The stored metadata of a group member. Kafka keeps it in `__consumer_offsets`.
 #[derive(Debug, Clone)]
 pub struct Member {
     pub id: StrBytes,
-    /// Of a static member: `group.instance.id`.
+    /// The `group.instance.id` of a static member.
     pub instance_id: Option<StrBytes>,
     pub client_id: StrBytes,
     pub client_host: StrBytes,
@@ -35,13 +35,13 @@ impl Member {
     }
 }
 
-/// A member, and what it is doing now.
+/// A member with its session and its waiting requests.
 #[derive(Debug)]
 pub struct ActiveMember {
     pub member: Member,
-    /// Its first join isn't answered yet: it may wait for that longer than a session lasts, not for ever.
+    /// True until the member's first JoinGroup response. That wait may exceed the session timeout, but it is bounded.
     pub is_new: bool,
-    /// When it is expelled unless it is heard of; None while nothing is due.
+    /// The time at which the session expires unless it is renewed, or `None` if no timer runs.
     pub session_until_ms: Option<i64>,
     joining: Option<Reply<JoinGroupResponse>>,
     syncing: Option<Reply<SyncGroupResponse>>,
@@ -56,7 +56,7 @@ impl ActiveMember {
         self.session_until_ms = Some(now_ms + i64::from(self.member.session_timeout_ms.max(1)));
     }
 
-    /// Its timeouts and protocols are those of its latest join.
+    /// Stores a waiting JoinGroup request, whose timeouts and protocols replace the member's.
     pub fn rejoin(&mut self, request: &JoinGroupRequest, reply: Reply<JoinGroupResponse>) {
         self.member.session_timeout_ms = request.session_timeout_ms;
         self.member.rebalance_timeout_ms = request.rebalance_timeout_ms;
@@ -72,7 +72,7 @@ impl ActiveMember {
         self.joining.is_some()
     }
 
-    /// A member that waits for the group can't send heartbeats: it counts as alive.
+    /// Returns true if an existing member waits in a rebalance. It cannot send heartbeats then, so it counts as alive.
     pub fn is_awaiting_rebalance(&self) -> bool {
         !self.is_new && (self.joining.is_some() || self.syncing.is_some())
     }
@@ -83,7 +83,7 @@ impl ActiveMember {
         }
     }
 
-    /// Whether anybody waited for it.
+    /// Responds to the waiting SyncGroup request. Returns false if there is none.
     pub fn respond_to_sync(&mut self, response: SyncGroupResponse) -> bool {
         let Some(reply) = self.syncing.take() else { return false };
         let _ = reply.send(response);

@@ -11,7 +11,6 @@ use super::group::{Group, JoinTimer, Phase, refused_join};
 use super::member::{ActiveMember, Reply};
 use super::refused_sync;
 
-/// What falls due in a group.
 enum GroupTimer {
     Join(JoinTimer),
     Sync,
@@ -72,7 +71,7 @@ impl Group {
         }
     }
 
-    /// The leader's assignment is stored, and whoever waits for it gets it.
+    /// Stores the leader's assignment and responds to the waiting SyncGroup requests.
     fn assign(&mut self, request: &SyncGroupRequest, now_ms: i64) {
         for present in &mut self.members {
             let own = request.assignments.iter().rev().find(|given| given.member_id == present.member.id);
@@ -152,12 +151,12 @@ impl Group {
         Ok(())
     }
 
-    /// When something falls due in this group next.
+    /// Returns the deadline of the group's next timer.
     pub(super) fn next_due_ms(&self) -> Option<i64> {
         self.next_due().map(|(due_ms, _)| due_ms)
     }
 
-    /// Each timer fires at its own time, however late it is looked at. Returns whether any did.
+    /// Fires all due timers, each as of its own deadline. Returns true if any timer fired.
     pub(super) fn advance(&mut self, now_ms: i64) -> bool {
         let mut fired = false;
         while let Some((due_ms, due)) = self.next_due().filter(|(due_ms, _)| *due_ms <= now_ms) {

@@ -90,13 +90,13 @@ impl Groups {
         copy
     }
 
-    /// When something falls due next.
+    /// Returns the deadline of the next timer.
     pub fn next_due_ms(&self) -> i64 {
         let due = self.by_id.values().filter_map(Group::next_due_ms);
         due.fold(self.retention_due_ms, i64::min)
     }
 
-    /// What falls due by `now_ms` happens. Returns whether anything did.
+    /// Fires the timers that are due by `now_ms`. Returns true if any timer fired.
     pub fn advance(&mut self, now_ms: i64) -> bool {
         let mut fired = false;
         for group in self.by_id.values_mut() {
@@ -119,7 +119,7 @@ impl Groups {
         self.by_id.entry(id.to_owned()).or_insert_with(|| Group::new(delay_ms))
     }
 
-    /// The answer goes to `reply`, at once or when the group has come together.
+    /// Handles JoinGroup. The response goes to `reply`, at once or when the join phase completes.
     pub fn join(
         &mut self,
         request: &JoinGroupRequest,
@@ -135,7 +135,7 @@ impl Groups {
         self.get_or_create(&request.group_id).join(request, joiner, members_max, now_ms, reply);
     }
 
-    /// The answer goes to `reply`, at once or when the leader has assigned.
+    /// Handles SyncGroup. The response goes to `reply`, at once or when the leader has sent the assignment.
     pub fn sync(&mut self, request: &SyncGroupRequest, now_ms: i64, reply: Reply<SyncGroupResponse>) {
         match self.by_id.get_mut(request.group_id.as_str()) {
             Some(group) => group.sync(request, now_ms, reply),
@@ -159,10 +159,10 @@ impl Groups {
         }
     }
 
-    /// Where `committer` may commit offsets of group `id`; a client that is no member creates the group.
+    /// Returns the offsets of group `id` if `committer` may commit. A non-member's commit creates a missing group.
     ///
     /// # Errors
-    /// `GROUP_ID_NOT_FOUND`, and as [`Groups::heartbeat`].
+    /// Returns `GROUP_ID_NOT_FOUND` or an error of [`Groups::heartbeat`].
     pub fn committing(
         &mut self,
         id: &str,
@@ -180,11 +180,10 @@ impl Groups {
         Ok(&mut group.offsets)
     }
 
-    /// As [`Groups::committing`], within a transaction (TxnOffsetCommit): for
-    /// [`GroupOffsets::commit_pending`].
+    /// Works like [`Groups::committing`] for TxnOffsetCommit. The caller then uses [`GroupOffsets::commit_pending`].
     ///
     /// # Errors
-    /// `UNKNOWN_MEMBER_ID`, `FENCED_INSTANCE_ID`, `ILLEGAL_GENERATION`.
+    /// Returns `UNKNOWN_MEMBER_ID`, `FENCED_INSTANCE_ID` or `ILLEGAL_GENERATION`.
     pub fn committing_pending(
         &mut self,
         id: &str,
@@ -198,17 +197,16 @@ impl Groups {
         Ok(&mut group.offsets)
     }
 
-    /// A producer's transaction has ended: in every group its pending offsets count, or never did.
-    /// Returns whether it had any.
+    /// Commits or discards a producer's pending offsets in every group. Returns true if the producer had any.
     pub fn end_transaction(&mut self, producer_id: i64, commit: bool) -> bool {
         let groups = self.by_id.values_mut();
         groups.fold(false, |any, group| group.offsets.end_transaction(producer_id, commit) | any)
     }
 
-    /// Where offsets of group `id` may be deleted, topic by topic.
+    /// Returns group `id` if its offsets may be deleted. The caller still checks each topic.
     ///
     /// # Errors
-    /// `GROUP_ID_NOT_FOUND`, `NON_EMPTY_GROUP` when it isn't known what its members consume.
+    /// Returns `GROUP_ID_NOT_FOUND`, or `NON_EMPTY_GROUP` if the group has members that are not consumers.
     pub fn deleting_offsets(&mut self, id: &str) -> Result<&mut Group, Code> {
         let group = self.by_id.get_mut(id).ok_or(Code::GroupIdNotFound)?;
         if group.phase() == Phase::Empty || group.is_consumer() {
@@ -229,12 +227,12 @@ impl Groups {
         Ok(())
     }
 
-    /// A topic was deleted, and offsets in it with it.
+    /// Removes the offsets of a deleted topic from every group.
     pub fn forget_topic(&mut self, topic: &str) {
         self.by_id.values_mut().for_each(|group| group.offsets.forget_topic(topic));
     }
 
-    /// Another broker coordinates the group from now on.
+    /// Reloads the group after its coordinator has changed.
     pub fn reload(&mut self, id: &str, now_ms: i64) {
         if let Some(group) = self.by_id.get_mut(id) {
             group.reload(now_ms);

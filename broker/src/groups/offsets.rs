@@ -13,7 +13,7 @@ pub type Partition = (String, i32);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Committed {
     pub offset: i64,
-    /// -1: not given.
+    /// The leader epoch, or -1 if the client sent none.
     pub leader_epoch: i32,
     pub metadata: StrBytes,
     pub committed_ms: i64,
@@ -32,9 +32,9 @@ pub struct Committer<'a> {
 
 #[derive(Debug, Default, Clone)]
 pub struct GroupOffsets {
-    /// With the number of the commit.
+    /// The committed offsets, each with the sequence number of its commit.
     committed: BTreeMap<Partition, (u64, Committed)>,
-    /// By producer id, until its transaction ends.
+    /// The offsets of open transactions, by producer id.
     pending: BTreeMap<i64, BTreeMap<Partition, (u64, Committed)>>,
     commits: u64,
 }
@@ -53,14 +53,14 @@ impl GroupOffsets {
         self.committed.insert(partition, (self.commits, committed));
     }
 
-    /// Not seen until [`GroupOffsets::end_transaction`].
+    /// Stores an offset that stays invisible until [`GroupOffsets::end_transaction`].
     pub fn commit_pending(&mut self, producer_id: i64, partition: Partition, committed: Committed) {
         self.commits += 1;
         self.pending.entry(producer_id).or_default().insert(partition, (self.commits, committed));
     }
 
-    /// Offsets that a producer's transaction held become the group's, unless others were committed since,
-    /// or are forgotten.
+    /// Commits or discards a producer's pending offsets, and returns true if it had any. A pending offset never
+    /// replaces an offset that was committed after it.
     pub fn end_transaction(&mut self, producer_id: i64, commit: bool) -> bool {
         let Some(pending) = self.pending.remove(&producer_id) else { return false };
         for (partition, (number, committed)) in pending.into_iter().filter(|_| commit) {
@@ -118,8 +118,8 @@ impl Group {
         Ok(())
     }
 
-    /// Forgets offsets that have outlived their retention: since they were committed, or in a group that
-    /// had members since it has none. Returns whether none is left.
+    /// Removes expired offsets, and returns true if none is left. Retention counts from the commit or, for an empty
+    /// group that had members, from the time at which it became empty.
     pub(super) fn expire_offsets(&mut self, retention_ms: i64, now_ms: i64) -> bool {
         let empty_since_ms = match (self.protocol_type.is_some(), self.phase) {
             (false, _) => None,

@@ -8,7 +8,7 @@ use kafka_protocol::messages::ConsumerProtocolSubscription;
 
 use crate::decode::decode;
 
-/// The topics of a consumer's subscription; None when it isn't one.
+/// Returns the subscribed topics, or `None` if the metadata is not a consumer subscription.
 pub fn topics(mut metadata: Bytes) -> Option<BTreeSet<String>> {
     if metadata.remaining() < size_of::<i16>() || metadata.get_i16() < 0 {
         return None;

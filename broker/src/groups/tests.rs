@@ -22,14 +22,14 @@ fn text(value: &str) -> StrBytes {
     StrBytes::from_string(value.to_owned())
 }
 
-/// A group with a clock, and members that know only what they were answered.
+/// A group coordinator with a manual clock. Its test members know only what their responses contain.
 struct GroupFixture {
     groups: Groups,
     now_ms: i64,
     joins: u32,
 }
 
-/// A member, as it sees itself.
+/// The client-side state of a member.
 #[derive(Debug, Clone)]
 struct Client {
     id: StrBytes,
@@ -85,7 +85,7 @@ impl GroupFixture {
         answer
     }
 
-    /// A dynamic member that was told its id.
+    /// Sends the first JoinGroup request of a dynamic member, and returns the assigned member id.
     fn obtain_member_id(&mut self) -> StrBytes {
         let response = self.try_join("", None, &["range"]).try_recv().unwrap();
         assert_eq!(response.error_code, Code::MemberIdRequired.code());
@@ -127,7 +127,7 @@ impl GroupFixture {
         self.groups.leave(GROUP, &[one], self.now_ms)[0].error_code
     }
 
-    /// A stable group of so many members, the first of which leads.
+    /// Forms a stable group with one member per entry of `instances`. The first member is the leader.
     fn stable(&mut self, instances: &[Option<&str>]) -> Vec<Client> {
         let responses: Vec<_> = instances
             .iter()
@@ -180,7 +180,7 @@ fn committed(offset: i64, committed_ms: i64) -> Committed {
     Committed { offset, leader_epoch: -1, metadata: StrBytes::default(), committed_ms, expires_ms: None }
 }
 
-/// To the topic `orders`, as consumers write it: version, topics, user data.
+/// Returns an encoded subscription to the topic `orders`: the version, the topics and the user data.
 fn subscription() -> Bytes {
     Bytes::from_static(b"\x00\x00\x00\x00\x00\x01\x00\x06orders\xff\xff\xff\xff")
 }

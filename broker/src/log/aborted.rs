@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 pub struct AbortedTransaction {
     pub producer_id: i64,
     pub first_offset: i64,
-    /// Of its marker.
+    /// The offset of the abort marker.
     pub last_offset: i64,
 }
 
@@ -21,7 +21,7 @@ struct EndedTransaction {
 #[derive(Debug, Clone, Default)]
 pub struct Aborted {
     aborted: Vec<AbortedTransaction>,
-    /// Committed or aborted; those whose marker was replicated are dropped as the watermark is asked for.
+    /// The committed and aborted transactions whose marker may not be replicated yet. Others are removed lazily.
     ended: Vec<EndedTransaction>,
 }
 
@@ -46,7 +46,7 @@ impl Aborted {
         waiting.map(|ended| ended.first_offset).min()
     }
 
-    /// Those with a record in `from..to`, by their first offset.
+    /// Returns the aborted transactions that overlap `from..to`, sorted by first offset.
     pub fn within(&self, from: i64, to: i64) -> Vec<AbortedTransaction> {
         let mut found: Vec<_> = self
             .aborted
@@ -58,7 +58,7 @@ impl Aborted {
         found
     }
 
-    /// Below `limit` only those whose markers are `needed`.
+    /// Removes the aborted transactions that end below `limit`, unless their marker's offset is in `needed`.
     pub fn retain_below(&mut self, limit: i64, needed: &BTreeSet<i64>) {
         self.aborted.retain(|aborted| aborted.last_offset >= limit || needed.contains(&aborted.last_offset));
     }

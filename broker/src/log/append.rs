@@ -28,7 +28,7 @@ pub struct Rules {
     pub message_max_bytes: usize,
     pub segment_bytes: u64,
     pub segment_ms: i64,
-    /// Records need a key.
+    /// True if the topic is compacted, so that every record needs a key.
     pub compacted: bool,
     pub timestamp_type: TimestampType,
     pub timestamp_before_max_ms: i64,
@@ -60,17 +60,17 @@ impl Refusal {
         Self { code, message: None, records: Vec::new(), tells_log_start: true }
     }
 
-    /// One of the errors that `ReplicaManager` answers with nothing but their code.
+    /// Returns an error that Kafka's `ReplicaManager` reports with only its code.
     fn code_only(code: Code) -> Self {
         Self { tells_log_start: false, ..Self::plain(code) }
     }
 }
 
-/// The one batch that a partition's part of a produce request may carry. What follows it counts as cut
-/// off when it is shorter than it says, and is silently dropped, as Kafka does.
+/// Returns the single batch that a Produce request may carry for a partition. As in Kafka, an incomplete batch after it
+/// is silently dropped.
 ///
 /// # Errors
-/// `INVALID_RECORD`, `CORRUPT_MESSAGE`, `UNSUPPORTED_COMPRESSION_TYPE`.
+/// Returns errors such as `INVALID_RECORD`, `CORRUPT_MESSAGE` and `UNSUPPORTED_COMPRESSION_TYPE`.
 pub fn sole_batch(records: &[u8], version: i16) -> Result<&[u8], Code> {
     let batch = next_batch(records)?.ok_or(Code::InvalidRecord)?;
     if batch[16].cast_signed() != MAGIC {
@@ -97,7 +97,7 @@ pub fn first_header(records: &[u8]) -> Result<Option<Header>, Code> {
     Ok(next_batch(records)?.and_then(Header::read))
 }
 
-/// The batch at the start of `records`, None when it isn't whole (`ByteBufferLogInputStream`).
+/// Returns the batch at the start of `records`, or `None` if it is incomplete (`ByteBufferLogInputStream`).
 fn next_batch(records: &[u8]) -> Result<Option<&[u8]>, Code> {
     if records.len() < OVERHEAD_BYTES {
         return Ok(None);
@@ -150,7 +150,7 @@ impl Log {
             rules.timestamp_type == TimestampType::LogAppendTime || profile.has(Quirk::OverwritesTimestamps);
         let newest = records.iter().map(|record| record.timestamp).fold(NO_TIMESTAMP, i64::max);
         let max_timestamp = if log_append_time { now_ms } else { newest };
-        // Also for a batch that its producer's state refuses, as Kafka does.
+        // As in Kafka, the segment rolls even if the producer state then rejects the batch.
         self.roll_before(batch.len(), max_timestamp, rules, now_ms);
         let known = self.producers.get(header.producer_id);
         if header.has_producer() && !profile.has(Quirk::NoDeduplication) {
@@ -206,10 +206,10 @@ impl Log {
         Ok(offset)
     }
 
-    /// Begins a new segment when the active one has no room, or no time, for a batch like this.
+    /// Rolls a new segment if this batch would exceed the size or age limit of the active segment.
     fn roll_before(&mut self, bytes: usize, max_timestamp: i64, rules: &Rules, now_ms: i64) {
         let full = self.segments.back().is_some_and(|active| {
-            // Age is what lies between the timestamps of a segment's batches, not how long it exists.
+            // A segment's age is measured between batch timestamps. Its creation time is only the fallback.
             let age_ms = match active.first_timestamp {
                 Some(first) if first >= 0 => max_timestamp - first,
                 _ => now_ms - active.created_ms,

@@ -6,13 +6,13 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::compression::compress;
 use super::records::FullRecord;
 
-/// Base offset to record count: what precedes the records.
+/// The size of the fields before the records, from the base offset to the record count.
 pub const HEADER_BYTES: usize = 61;
-/// Base offset and length, which the length doesn't count.
+/// The size of the base offset and length fields, which the batch length excludes.
 pub const OVERHEAD_BYTES: usize = 12;
-/// A broker looks no further than the magic before it knows that a whole batch is there.
+/// The size of the header through the magic byte. A broker reads no further until it has the whole batch.
 pub const UP_TO_MAGIC_BYTES: usize = 17;
-/// The smallest length a broker takes for that of a record set (that of magic 0).
+/// The smallest batch length that a broker accepts, which is the minimum for magic 0.
 pub const LENGTH_MIN: i32 = 14;
 /// The checksum covers everything from here on.
 const CHECKED_FROM: usize = 21;
@@ -26,14 +26,14 @@ const CODEC_MASK: i16 = 0x07;
 const LOG_APPEND_TIME: i16 = 0x08;
 const TRANSACTIONAL: i16 = 0x10;
 const CONTROL: i16 = 0x20;
-/// The base timestamp is when tombstones, or a marker, may go (KIP-534).
+/// The attribute that marks the base timestamp as the delete horizon of tombstones or a marker (KIP-534).
 const DELETE_HORIZON: i16 = 0x40;
 const KNOWN_ATTRIBUTES: i16 = 0x7f;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Header {
     pub base_offset: i64,
-    /// Of the whole batch.
+    /// The size of the whole batch.
     pub bytes: usize,
     pub leader_epoch: i32,
     pub magic: i8,
@@ -49,7 +49,7 @@ pub struct Header {
 }
 
 impl Header {
-    /// None when fewer bytes than a header's are there.
+    /// Parses a header. Returns `None` if `batch` is too short or its length field is negative.
     pub fn read(batch: &[u8]) -> Option<Self> {
         let field = |at: usize| batch.get(at..);
         let i64_at = |at: usize| Some(i64::from_be_bytes(field(at)?.get(..8)?.try_into().ok()?));
@@ -88,7 +88,7 @@ impl Header {
         self.attributes & LOG_APPEND_TIME != 0
     }
 
-    /// From then on a compaction drops the tombstones of this batch, or the marker that it is.
+    /// Returns the time from which compaction may remove this batch's tombstones or its marker.
     pub fn delete_horizon_ms(&self) -> Option<i64> {
         (self.attributes & DELETE_HORIZON != 0).then_some(self.base_timestamp)
     }
@@ -101,7 +101,7 @@ impl Header {
         self.base_offset + i64::from(self.last_offset_delta)
     }
 
-    /// Sequences wrap from the greatest 32-bit number to zero.
+    /// Returns the sequence of the last record. Sequences wrap from `i32::MAX` to 0.
     pub fn last_sequence(&self) -> i32 {
         if self.base_sequence == NO_SEQUENCE {
             return NO_SEQUENCE;
@@ -116,7 +116,7 @@ impl Header {
     }
 }
 
-/// What the leader writes into a client's batch before it stores it.
+/// The fields that the leader sets in a client's batch before storing it.
 pub struct Assigned {
     pub base_offset: i64,
     pub leader_epoch: i32,
@@ -124,7 +124,7 @@ pub struct Assigned {
     pub log_append_time: bool,
 }
 
-/// `batch` with its assigned fields. The checksum changes only when what it covers does.
+/// Returns `batch` with the assigned fields. The checksum is recomputed only if a field that it covers changes.
 pub fn assign(batch: &[u8], assigned: &Assigned) -> (Header, Bytes) {
     let mut out = BytesMut::from(batch);
     out[..8].copy_from_slice(&assigned.base_offset.to_be_bytes());
@@ -134,7 +134,7 @@ pub fn assign(batch: &[u8], assigned: &Assigned) -> (Header, Bytes) {
         if assigned.log_append_time { attributes | LOG_APPEND_TIME } else { attributes & !LOG_APPEND_TIME };
     let max_timestamp = assigned.max_timestamp.to_be_bytes();
     if wanted != attributes || out[35..43] != max_timestamp {
-        // Written anew: bits that mean nothing are lost here, and only here.
+        // Rewriting the attributes clears unknown bits. An append preserves them otherwise.
         out[21..23].copy_from_slice(&(wanted & KNOWN_ATTRIBUTES).to_be_bytes());
         out[35..43].copy_from_slice(&max_timestamp);
         let crc = crc32c::crc32c(&out[CHECKED_FROM..]);
@@ -145,8 +145,7 @@ pub fn assign(batch: &[u8], assigned: &Assigned) -> (Header, Bytes) {
     (header, bytes)
 }
 
-/// `batch` with these of its records, as a compaction leaves it: it covers the offsets that it covered, and begins
-/// where it did.
+/// Returns `batch` with only these records, as compaction leaves it. The base and last offsets do not change.
 pub fn rewritten(
     batch: &[u8],
     header: &Header,

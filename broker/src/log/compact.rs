@@ -18,15 +18,15 @@ use super::{Batch, Log, Segment};
 /// The topic configs that govern compaction.
 #[derive(Debug, Clone, Copy)]
 pub struct Compaction {
-    /// Of what could be cleaned, so much must be new: `min.cleanable.dirty.ratio`.
+    /// The share of the cleanable log that must be dirty (`min.cleanable.dirty.ratio`).
     pub dirty_ratio_min: f64,
-    /// A record stays at least so long: `min.compaction.lag.ms`.
+    /// The minimum time for which a record stays (`min.compaction.lag.ms`).
     pub lag_min_ms: i64,
-    /// A tombstone stays so long after the pass that first saw it: `delete.retention.ms`.
+    /// The time for which a tombstone stays after its first compaction (`delete.retention.ms`).
     pub delete_retention_ms: i64,
 }
 
-/// What becomes of a batch that holds no record any more.
+/// The treatment of a batch from which compaction has removed every record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum EmptyBatchPolicy {
     Keep,
@@ -35,12 +35,13 @@ enum EmptyBatchPolicy {
 
 /// Follows transactions from the first batch to the last (`CleanedTransactionMetadata`).
 struct CleanedTransactions {
-    /// Aborted ones that are still to begin, the next one last: first offset and producer id.
+    /// The first offset and producer id of each aborted transaction that is not reached yet, in descending order.
     to_begin: Vec<(i64, i64)>,
-    /// Of the aborted ones that have begun, by producer id: whether a batch of theirs was met.
+    /// The ongoing aborted transactions by producer id. The value is true once one of their batches was seen.
     aborted: BTreeMap<i64, bool>,
     committed: BTreeSet<i64>,
-    /// Markers of aborted ones that still hold something: of the others readers aren't to hear any more, whose markers go.
+    /// The marker offsets of aborted transactions that still have batches. Fetches must stop listing the other aborted
+    /// transactions, because their markers will be removed.
     needed: BTreeSet<i64>,
 }
 
@@ -53,7 +54,7 @@ impl CleanedTransactions {
         Self { to_begin, aborted: BTreeMap::new(), committed: BTreeSet::new(), needed: BTreeSet::new() }
     }
 
-    /// Whether nobody needs what the batch holds: it was aborted, or is a marker whose transaction holds nothing.
+    /// Returns true if the batch was aborted, or is the marker of a transaction that has no batches left.
     fn may_drop(&mut self, batch: &Batch) -> bool {
         let header = &batch.header;
         while let Some((_, begun)) = self.to_begin.pop_if(|(first, _)| *first <= header.last_offset()) {
@@ -88,7 +89,7 @@ impl CleanedTransactions {
 }
 
 impl Log {
-    /// Compacts what may be, if enough of it is new. Whether anything was.
+    /// Compacts the cleanable part of the log if it is dirty enough. Returns true if compaction ran.
     pub fn compact(&mut self, how: Compaction, now_ms: i64, high_watermark: i64) -> bool {
         let limit = self.cleanable_to(how, now_ms, high_watermark);
         if !self.is_dirty_enough(how, limit) {
@@ -123,12 +124,13 @@ impl Log {
         true
     }
 
-    /// How often something was compacted, and up to where.
+    /// Returns the number of compactions and the offset up to which the log is clean.
     pub fn compactions(&self) -> (u64, i64) {
         (self.compactions, self.cleaned_to)
     }
 
-    /// The active segment isn't touched, nor one with an open transaction or with a record that is too young.
+    /// Returns the end of the cleanable range. The range stops at the active segment, at the last stable offset, and at
+    /// the first segment with a record younger than the minimum lag.
     fn cleanable_to(&self, how: Compaction, now_ms: i64, high_watermark: i64) -> i64 {
         let active = self.segments.back().map_or(0, |active| active.base);
         let too_young =
@@ -147,7 +149,7 @@ impl Log {
         dirty > 0 && dirty as f64 / all as f64 >= how.dirty_ratio_min
     }
 
-    /// The offset of the newest record of each key; what was aborted counts for nothing.
+    /// Returns the offset of the newest record of each key, ignoring aborted records.
     fn newest_by_key(&self, limit: i64) -> BTreeMap<Vec<u8>, i64> {
         let mut transactions = CleanedTransactions::new(self, limit);
         let mut newest = BTreeMap::new();
@@ -163,7 +165,7 @@ impl Log {
         newest
     }
 
-    /// Where each batch stands in its segment, after some have gone.
+    /// Recomputes each batch's position in its segment after compaction.
     fn recompute_positions(&mut self) {
         let ends: Vec<i64> =
             self.segments.iter().skip(1).map(|segment| segment.base).chain([self.end]).collect();
@@ -184,7 +186,8 @@ impl Log {
     }
 }
 
-/// Of a producer that is remembered: the batch with its last sequence, or the marker with its epoch.
+/// Returns true if the batch has the producer's last sequence. If the producer state has no batch, a marker with the
+/// producer's epoch counts instead.
 fn is_last(header: &Header, last_offset: i64, epoch: i16) -> bool {
     match last_offset {
         -1 => header.is_control() && header.producer_epoch == epoch,
@@ -203,12 +206,12 @@ fn cleaned(
     let Batch { header, .. } = &batch;
     let horizon_ms = header.delete_horizon_ms();
     let is_expired = horizon_ms.is_some_and(|horizon_ms| horizon_ms <= now_ms);
-    // A marker of nothing stays as long as a tombstone would.
+    // The marker of an empty transaction is retained as long as a tombstone.
     let drops = may_drop && (!header.is_control() || is_expired);
     if drops && emptied == EmptyBatchPolicy::Delete {
         return None;
     }
-    // What can't be read apart stays whole.
+    // A batch whose records cannot be parsed stays unchanged.
     let Ok(whole) = records::read_full(header, &batch.bytes) else { return Some(batch) };
     let stays = |record: &FullRecord| {
         let offset = header.base_offset + record.offset_delta;

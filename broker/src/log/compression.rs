@@ -5,10 +5,10 @@ use std::io::{self, Read, Write as _};
 /// Java wraps snappy in the xerial library's framing: a magic, two versions, then blocks.
 const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 const XERIAL_HEADER_BYTES: usize = 16;
-/// What the records of one batch may unfold to: a bound on what a hostile batch can take.
+/// The maximum decompressed size of a batch. It bounds the memory that a hostile batch can take.
 const DECOMPRESSED_BYTES_MAX: u64 = 256 << 20;
 
-/// Undoes codec `codec`; None for one that doesn't exist.
+/// Decompresses `bytes`. Returns `None` for an unknown codec.
 pub fn decompress(codec: i16, bytes: &[u8]) -> Option<io::Result<Vec<u8>>> {
     match codec {
         1 => Some(read_bounded(flate2::read::MultiGzDecoder::new(bytes))),

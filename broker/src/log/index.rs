@@ -1,7 +1,7 @@
 //! A segment's offset index. It is modelled only because it determines how far the list of aborted
 //! transactions in a fetch response extends.
 
-/// `index.interval.bytes`: at least so much lies between two entries.
+/// The minimum distance between two entries (`index.interval.bytes`).
 const INTERVAL_BYTES: u64 = 4_096;
 
 #[derive(Debug, Clone, Copy)]
@@ -13,13 +13,13 @@ struct Entry {
 #[derive(Debug, Clone, Default)]
 pub struct Index {
     entries: Vec<Entry>,
-    /// Of the whole segment, also of what is deleted from its beginning.
+    /// The size of the whole segment, including batches that were deleted from its start.
     bytes: u64,
     since_entry: u64,
 }
 
 impl Index {
-    /// A batch of so many bytes comes to the segment's end; where it stands.
+    /// Records a batch of this size at the end of the segment, and returns the batch's position.
     pub fn append(&mut self, bytes: u64, last_offset: i64) -> u64 {
         let position = self.bytes;
         if self.since_entry > INTERVAL_BYTES {
@@ -31,7 +31,7 @@ impl Index {
         position
     }
 
-    /// The offset of the first entry at or behind `position`.
+    /// Returns the offset of the first entry at or after `position`.
     pub fn bound(&self, position: u64) -> Option<i64> {
         self.entries.iter().find(|entry| entry.position >= position).map(|entry| entry.last_offset)
     }
@@ -53,7 +53,7 @@ mod tests {
         for last_offset in 0..4 {
             index.append(3_000, last_offset);
         }
-        // Two batches lie between entries: the third, at 6,000, has the only one.
+        // Entries are two batches apart, so only the third batch, at position 6,000, has an entry.
         assert_eq!((index.bound(0), index.bound(6_000), index.bound(6_001)), (Some(2), Some(2), None));
         index.truncate(6_000);
         assert_eq!(index.bound(0), None);

@@ -32,7 +32,7 @@ use index::Index;
 pub struct Batch {
     pub header: Header,
     pub bytes: Bytes,
-    /// In its segment.
+    /// The byte position of the batch in its segment.
     position: u64,
 }
 
@@ -49,7 +49,7 @@ struct Segment {
     base: i64,
     bytes: u64,
     max_timestamp: i64,
-    /// Of its first batch, which came at `created_ms`.
+    /// The timestamp of the segment's first batch, which was appended at `created_ms`.
     first_timestamp: Option<i64>,
     created_ms: i64,
     index: Index,
@@ -66,7 +66,7 @@ pub struct Log {
     pub producers: Producers,
     aborted: Aborted,
     epochs: Vec<EpochStart>,
-    /// What lies below was compacted, so often.
+    /// The offset below which the log has been compacted.
     cleaned_to: i64,
     compactions: u64,
 }
@@ -74,7 +74,7 @@ pub struct Log {
 /// The retention limits of a topic.
 #[derive(Debug, Clone, Copy)]
 pub struct Retention {
-    /// Age of a segment's newest record; None: for ever.
+    /// The maximum age of a segment's newest record, or `None` for no limit.
     pub milliseconds: Option<i64>,
     pub bytes: Option<u64>,
 }
@@ -118,10 +118,11 @@ impl Log {
         self.segments.iter().map(|segment| segment.bytes).sum()
     }
 
-    /// Nothing at or above this offset is stable: the first record of the oldest open transaction, or of
-    /// an ended one whose marker isn't below the high watermark. If that is deleted, it is where the batch
-    /// begins that holds the log start, which may lie below that (`LogSegment.read` of Kafka 4.4; Kafka 3.9
-    /// tells the log start).
+    /// Returns the first offset of the oldest transaction that is open or whose marker is not below the high watermark.
+    /// Without such a transaction, the result is the high watermark.
+    ///
+    /// If that first offset is deleted, the result is the base offset of the batch that contains the log start, which
+    /// may be below the log start. This follows `LogSegment.read` of Kafka 4.4. Kafka 3.9 returns the log start.
     pub fn last_stable_offset(&self, high_watermark: i64) -> i64 {
         let open = self.producers.first_open_offset();
         let unreplicated = self.aborted.first_unreplicated(high_watermark);
@@ -143,7 +144,7 @@ impl Log {
         self.forget_epochs_before_start();
     }
 
-    /// The log start reaches the disk, and what lies below it can go.
+    /// Checkpoints the log start offset and deletes the data below it.
     pub fn save_start(&mut self) {
         self.saved_start = self.start;
         while self.batches.front().is_some_and(|batch| batch.header.last_offset() < self.start) {
@@ -173,7 +174,7 @@ impl Log {
             if next.unwrap_or(self.end) > high_watermark {
                 break;
             }
-            // Records may have no timestamp (-1): then the file's counts.
+            // If the records have no timestamp (-1), the segment's creation time applies.
             let newest_ms = if oldest.max_timestamp >= 0 { oldest.max_timestamp } else { oldest.created_ms };
             let aged = retention.milliseconds.is_some_and(|limit| now_ms - newest_ms > limit);
             let over = retention.bytes.is_some_and(|limit| self.stored_bytes() - oldest.bytes >= limit);
@@ -226,8 +227,8 @@ impl Log {
         self.producers.truncate(self.end, &self.batches);
     }
 
-    /// What a broker finds after a start. A log without records has lost its producers; a start that was
-    /// not saved is undone when the stop was a crash. Expired producers aren't loaded.
+    /// Reloads the log as a restarted broker does. An empty log loses its producer state, and expired producers are not
+    /// loaded. After a crash, the log start offset falls back to its checkpoint.
     pub fn reload(&mut self, crashed: bool, now_ms: i64, expiration_ms: i64) {
         if crashed {
             self.start = self.saved_start.max(self.batches.front().map_or(self.saved_start, |batch| {
@@ -246,13 +247,13 @@ impl Log {
         self.producers.expire(now_ms, expiration_ms);
     }
 
-    /// The newest leader epoch that wrote here, and its start.
+    /// Returns the leader epochs with their start offsets, oldest first.
     pub fn epochs(&self) -> &[EpochStart] {
         &self.epochs
     }
 
-    /// Where `leader_epoch` ended: the start of the next one that wrote, or the log end; with the newest
-    /// epoch at or below the asked one (KIP-101, KIP-279). None when there is none.
+    /// Returns the newest epoch at or below `leader_epoch` and its end offset, which is the start of the next epoch or
+    /// the log end (KIP-101, KIP-279). Returns `None` if `leader_epoch` is newer than every known epoch.
     pub fn end_of_epoch(&self, leader_epoch: i32) -> Option<(i32, i64)> {
         let newest = self.epochs.last()?;
         if leader_epoch == newest.leader_epoch {
@@ -273,7 +274,7 @@ impl Log {
         self.epochs.iter().rev().find(|epoch| epoch.offset <= offset).map(|epoch| epoch.leader_epoch)
     }
 
-    /// A new leader marks where its epoch begins, also before its first write.
+    /// Records the start offset of a new leader's epoch, even before its first write.
     pub fn begin_epoch(&mut self, leader_epoch: i32) {
         self.epochs.retain(|epoch| epoch.offset < self.end && epoch.leader_epoch < leader_epoch);
         self.epochs.push(EpochStart { leader_epoch, offset: self.end });

@@ -8,7 +8,7 @@ use kafka_protocol::error::ResponseError as Code;
 use super::Batch;
 use super::batch::{Header, NO_SEQUENCE, NO_TIMESTAMP};
 
-/// A broker recognises an exact duplicate among so many batches of a producer.
+/// The number of a producer's latest batches among which a broker detects duplicates.
 const BATCHES_REMEMBERED: usize = 5;
 const NO_EPOCH: i16 = -1;
 
@@ -39,7 +39,7 @@ pub struct Producer {
     pub epoch: i16,
     pub batches: VecDeque<Remembered>,
     pub last_timestamp: i64,
-    /// Of the coordinator that wrote the last marker, -1 before the first.
+    /// The epoch of the coordinator that wrote the last marker, or -1 before the first marker.
     pub coordinator_epoch: i32,
     /// First offset of the open transaction.
     pub open_since: Option<i64>,
@@ -73,21 +73,21 @@ impl Producer {
     }
 }
 
-/// The least sequence that a transactional producer came with since its last transaction here: nothing
-/// above it is taken first, so that a retry of what was refused can't overtake it (KIP-890).
+/// The lowest sequence that a transactional producer has sent since its last transaction on this partition. The first
+/// batch must not have a higher sequence, so that it cannot overtake the retry of a rejected batch (KIP-890).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct VerificationState {
     epoch: i16,
     sequence: i32,
     since_ms: i64,
-    /// By the protocol of KIP-890's second part, a producer that the partition doesn't remember begins at 0.
+    /// True if a producer without state must start at sequence 0, as the second part of KIP-890 requires.
     from_zero: bool,
 }
 
 #[derive(Debug, Clone, Default)]
 pub struct Producers {
     known: BTreeMap<i64, Producer>,
-    /// Held in memory only.
+    /// The verification state by producer id, which a broker holds only in memory.
     expected: BTreeMap<i64, VerificationState>,
 }
 
@@ -104,7 +104,7 @@ impl Producers {
         self.known.clear();
     }
 
-    /// A batch that begins a transaction is about to be verified.
+    /// Records the epoch and sequence of a transaction's first batch before its verification.
     pub fn expect(&mut self, header: &Header, from_zero: bool, now_ms: i64) {
         let (epoch, sequence) = (header.producer_epoch, header.base_sequence);
         let fresh = VerificationState { epoch, sequence, since_ms: now_ms, from_zero };
@@ -116,12 +116,12 @@ impl Producers {
         }
     }
 
-    /// Another replica leads, or this one was restarted.
+    /// Clears the verification state after a leader change or a restart.
     pub fn expect_nothing(&mut self) {
         self.expected.clear();
     }
 
-    /// A producer is forgotten by the newest timestamp of its last batch, not by its silence.
+    /// Removes expired producers. Expiry counts from the maximum timestamp of the last batch, not from its arrival.
     pub fn expire(&mut self, now_ms: i64, expiration_ms: i64) {
         self.known.retain(|_, producer| {
             producer.open_since.is_some() || now_ms.saturating_sub(producer.last_timestamp) < expiration_ms
@@ -133,7 +133,7 @@ impl Producers {
         self.known.values().filter_map(|producer| producer.open_since).min()
     }
 
-    /// The batch that `header` repeats exactly, when it is among the last five of its epoch.
+    /// Returns the batch that `header` duplicates, if it is among the last five of the producer's epoch.
     pub fn duplicate_of(&self, header: &Header) -> Option<Remembered> {
         let producer = self.known.get(&header.producer_id)?;
         if producer.epoch != header.producer_epoch {
@@ -145,10 +145,10 @@ impl Producers {
         producer.batches.iter().find(same).copied()
     }
 
-    /// Whether a data batch may follow what its producer wrote.
+    /// Validates a data batch against its producer's state.
     ///
     /// # Errors
-    /// `INVALID_PRODUCER_EPOCH`, `OUT_OF_ORDER_SEQUENCE_NUMBER`, `INVALID_TXN_STATE`.
+    /// Returns `INVALID_PRODUCER_EPOCH`, `OUT_OF_ORDER_SEQUENCE_NUMBER` or `INVALID_TXN_STATE`.
     pub fn check_data(&self, header: &Header) -> Result<(), Code> {
         let unknown = Producer::unknown();
         let current = self.known.get(&header.producer_id).unwrap_or(&unknown);
@@ -179,10 +179,10 @@ impl Producers {
         Ok(())
     }
 
-    /// Whether a marker may be written.
+    /// Validates a marker's epochs against its producer's state.
     ///
     /// # Errors
-    /// `INVALID_PRODUCER_EPOCH`, `TRANSACTION_COORDINATOR_FENCED`.
+    /// Returns `INVALID_PRODUCER_EPOCH` or `TRANSACTION_COORDINATOR_FENCED`.
     pub fn check_marker(&self, producer_id: i64, epoch: i16, coordinator_epoch: i32) -> Result<(), Code> {
         let Some(current) = self.known.get(&producer_id) else { return Ok(()) };
         if epoch < current.epoch {
@@ -211,7 +211,7 @@ impl Producers {
         }
     }
 
-    /// Remembers a marker; returns where the transaction that it ended began.
+    /// Records a marker, and returns the first offset of the transaction that it ends.
     pub fn marked(
         &mut self,
         producer_id: i64,
@@ -227,9 +227,9 @@ impl Producers {
         producer.open_since.take()
     }
 
-    /// What a replica that has the log only up to `end` knows of these producers: of each that isn't
-    /// forgotten the epoch, the last batches of it and the open transaction, as it has read them itself, and
-    /// what was deleted since. A marker that is cut off has ended nothing.
+    /// Rebuilds the producer state of a replica whose log ends at `end`. Each known producer gets the epoch, last
+    /// batches and open transaction that this replica saw, including batches that were deleted since. A transaction
+    /// whose marker is truncated is open again.
     pub(super) fn truncate(&mut self, end: i64, batches: &VecDeque<Batch>) {
         self.known.retain(|producer_id, producer| {
             let stored = batches.iter().rev().map(|batch| batch.header);
@@ -242,7 +242,7 @@ impl Producers {
             }
             let continues = |header: &Header| header.is_transactional() && !header.is_control();
             let reopened = own.clone().take_while(continues).last().map(|header| header.base_offset);
-            // Its beginning may be deleted.
+            // The first batches of the transaction may have been deleted.
             let open = producer.open_since.filter(|first| *first < end);
             producer.open_since = open.into_iter().chain(reopened).min();
             let first_kept = producer.batches.front().map_or(end, |batch| batch.base_offset);

@@ -7,12 +7,12 @@ use super::{AbortedTransaction, Batch, Log, records};
 /// The data that one fetch returns for a partition.
 #[derive(Debug, Clone, Default)]
 pub struct Chunk {
-    /// Whole batches, then perhaps the beginning of one: a broker cuts at a byte, not at a batch.
+    /// The batches. The last one may be incomplete, because a broker cuts at the byte limit.
     pub records: Bytes,
     pub aborted: Vec<AbortedTransaction>,
-    /// Nothing came though there were bytes to come: not even the first batch fits.
+    /// True if data is available but the first batch exceeds the byte limit.
     pub too_small: bool,
-    /// The last batch isn't whole.
+    /// True if the last batch is incomplete.
     pub is_cut: bool,
 }
 
@@ -20,13 +20,13 @@ pub struct Chunk {
 pub struct TimestampedOffset {
     pub timestamp: i64,
     pub offset: i64,
-    /// Of the batch: the log may have forgotten where that epoch began.
+    /// The leader epoch in the batch header. The log's epoch list may no longer contain it.
     pub leader_epoch: i32,
 }
 
 impl Log {
-    /// Bytes from the batch that holds `offset` on: below `limit`, of one segment, at most `bytes_max`. A
-    /// first batch that doesn't fit comes whole when `at_least_one`, else nothing comes.
+    /// Reads up to `bytes_max` from one segment, starting with the batch that contains `offset` and ending below
+    /// `limit`. An oversized first batch is returned whole if `at_least_one` is true. Otherwise the result is empty.
     pub fn read(&self, offset: i64, limit: i64, bytes_max: usize, at_least_one: bool) -> Chunk {
         let first = self.batches.partition_point(|batch| batch.header.last_offset() < offset);
         let Some(begin) = self.batches.get(first).filter(|_| offset < limit) else { return Chunk::default() };
@@ -43,15 +43,15 @@ impl Log {
                 self.batches.range(first..).take_while(|batch| batch.header.last_offset() < limit).collect();
             concatenate(&within, bytes_max.max(begin.bytes.len()))
         };
-        // Kafka doesn't look where the bytes end: it takes the next place that its index knows.
+        // Kafka lists aborted transactions up to the next index entry, not up to the end of the returned bytes.
         let behind = begin.position + records.len() as u64;
         let indexed = holder.checked_sub(1).and_then(|holder| self.segments[holder].index.bound(behind));
         let aborted = self.aborted.within(offset, indexed.unwrap_or(segment_end));
         Chunk { records, aborted, too_small: false, is_cut }
     }
 
-    /// The first record that is at least as young as `timestamp`. Looked for in one segment only, the first
-    /// that has held such a record: what it held may be deleted by now, and then there is none.
+    /// Returns the first record with a timestamp at or after `timestamp`. Only the first segment that has held such a
+    /// record is searched, so the result is `None` if that segment's matching records were deleted.
     pub fn at_timestamp(&self, timestamp: i64) -> Option<TimestampedOffset> {
         let segment = self.segments.iter().position(|segment| segment.max_timestamp >= timestamp)?;
         let base = self.segments[segment].base;
@@ -64,7 +64,7 @@ impl Log {
             .find(|found| found.timestamp >= timestamp && found.offset >= self.start)
     }
 
-    /// The first of the youngest records (KIP-734).
+    /// Returns the first record with the maximum timestamp (KIP-734).
     pub fn youngest(&self) -> Option<TimestampedOffset> {
         let youngest = self.batches.iter().map(|batch| batch.header.max_timestamp).max()?;
         let holder = self.batches.iter().find(|batch| batch.header.max_timestamp == youngest)?;
@@ -72,7 +72,7 @@ impl Log {
     }
 }
 
-/// Up to `bytes_max`, and whether the last batch is cut by it.
+/// Returns the batches joined up to `bytes_max`, and true if that limit cut the last batch.
 fn concatenate(batches: &[&Batch], bytes_max: usize) -> (Bytes, bool) {
     if let [only] = batches {
         return (only.bytes.slice(..only.bytes.len().min(bytes_max)), only.bytes.len() > bytes_max);

@@ -7,7 +7,7 @@ use bytes::{BufMut as _, BytesMut};
 use super::batch::{HEADER_BYTES, Header};
 use super::compression::decompress;
 
-/// What the checks need of one record.
+/// The fields of a record that validation needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Record {
     pub offset_delta: i64,
@@ -15,12 +15,12 @@ pub struct Record {
     pub has_key: bool,
 }
 
-/// The records couldn't be read: what Kafka answers to that depends on where it was.
+/// The stage at which reading the records failed, which determines Kafka's error code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RecordError {
-    /// They don't unfold, or the codec doesn't exist.
+    /// Decompression failed, or the codec is unknown.
     Compression,
-    /// A length doesn't fit what is there, or records are missing or left over.
+    /// A length does not match the data, or the record count is wrong.
     Malformed,
 }
 
@@ -51,24 +51,24 @@ fn decompressed<'a>(header: &Header, batch: &'a [u8]) -> Result<Cow<'a, [u8]>, R
     }
 }
 
-/// One record with all that it says.
+/// A record with its complete content.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FullRecord {
     pub offset_delta: i64,
     pub timestamp: i64,
     pub key: Option<Vec<u8>>,
     pub has_value: bool,
-    /// Key, value and headers, as they stand there.
+    /// The encoded key, value and headers.
     pub payload: Vec<u8>,
 }
 
 impl FullRecord {
-    /// Of a marker: whether it commits. Its key is version and type, 16 bits each.
+    /// Returns true if this control record is a commit marker. Its key holds a version and a type of 16 bits each.
     pub fn commits(&self) -> bool {
         self.key.as_deref().is_some_and(|key| key.get(2..4) == Some(&[0, 1]))
     }
 
-    /// As it stands in a batch with this base timestamp.
+    /// Encodes the record for a batch with this base timestamp.
     pub fn write(&self, base_timestamp: i64, out: &mut BytesMut) {
         let mut body = BytesMut::from(&[0][..]);
         put_varint(&mut body, self.timestamp.wrapping_sub(base_timestamp));
@@ -144,7 +144,7 @@ fn read_record(mut rest: &[u8], header: &Header) -> Result<Record, RecordError> 
     }
 }
 
-/// Whether there was a value.
+/// Skips a nullable byte string. Returns true if it was not null.
 fn skip_nullable(rest: &mut &[u8]) -> Result<bool, RecordError> {
     let length = varint(rest)?;
     if length < 0 {

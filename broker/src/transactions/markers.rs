@@ -11,19 +11,19 @@ use crate::state::State;
 const TIMEOUT_CHECK_MS: i64 = 10_000;
 /// `transaction.remove.expired.transaction.cleanup.interval.ms`.
 const EXPIRATION_CHECK_MS: i64 = 3_600_000;
-/// A marker that a partition doesn't take yet is sent again after this (`retry.backoff.ms`).
+/// The delay before a marker is sent again after a retriable error (`retry.backoff.ms`).
 const MARKER_RETRY_MS: i64 = 100;
 
 /// The markers of one transaction that ends.
 #[derive(Debug, Clone)]
 pub struct Markers {
-    /// All partitions that the transaction had: what the log of transactions says.
+    /// All partitions of the transaction, as the transaction log records them.
     all_partitions: BTreeSet<Key>,
     due_ms: i64,
-    /// Written, and not yet replicated.
+    /// The markers that are written but not yet replicated.
     sent: BTreeMap<Key, SentMarker>,
-    /// A leader refused one for good: the coordinator gives up, and nobody ends the transaction until
-    /// another broker takes over.
+    /// True if a leader rejected a marker with a fatal error. The transaction then stays prepared until another broker
+    /// becomes the coordinator.
     stuck: bool,
 }
 
@@ -45,7 +45,7 @@ impl Markers {
     }
 }
 
-/// When coordinators look around next.
+/// The times of the coordinators' next periodic checks.
 #[derive(Debug, Clone, Copy)]
 pub struct CoordinatorTimers {
     timeout_check_ms: i64,
@@ -66,16 +66,15 @@ impl State {
         TxnTimes { now_ms: self.now_ms, markers_due_ms: self.now_ms + self.settings.marker_delay_ms }
     }
 
-    /// From now on coordinators answer but do nothing by themselves: no marker is written, so that an
-    /// ended transaction stays prepared and InitProducerId is told to come again, nothing is aborted,
-    /// nothing expires.
+    /// Suspends or resumes the coordinators' background work. Frozen coordinators still respond, but they write no
+    /// markers, abort nothing and expire nothing. An ended transaction stays prepared, so InitProducerId must retry.
     pub fn freeze_coordinators(&mut self, frozen: bool) {
         self.transactions.frozen = frozen;
         self.changed();
     }
 
-    /// Forgets a transactional id as if its time were over: the next InitProducerId gives another
-    /// producer id, and who holds the old one isn't fenced by it. False when it is unknown or in use.
+    /// Expires a transactional id now. The next InitProducerId returns another producer id and does not fence the old
+    /// producer. Returns false if the id is unknown or in use.
     pub fn expire_transactional_id(&mut self, id: &str) -> bool {
         let idle = self.transactions.get(id).is_some_and(|transaction| {
             !transaction.status.is_prepared() && transaction.status != Status::Ongoing
@@ -127,13 +126,13 @@ impl State {
         timeout_check_ms.min(expiration_check_ms).min(markers.unwrap_or(i64::MAX))
     }
 
-    /// Who coordinates each transactional id.
+    /// Returns the coordinator of each transactional id.
     pub(crate) fn transaction_coordinators(&self) -> BTreeMap<String, Option<i32>> {
         self.transactions.iter().map(|(id, _)| (id.to_owned(), self.coordinator(id))).collect()
     }
 
-    /// Transactional ids that `before` were coordinated by other brokers: whoever takes over reads what was
-    /// prepared and sends all its markers again, those that were written before as well.
+    /// Hands over the transactional ids whose coordinator differs from the one in `before`. The new coordinator sends
+    /// all markers of a prepared transaction again, including those that were already written.
     pub(crate) fn hand_transactions_over(&mut self, before: BTreeMap<String, Option<i32>>) {
         let due_ms = self.txn_times().markers_due_ms;
         for (id, coordinator) in before {
@@ -216,7 +215,7 @@ impl State {
         if partition.high_watermark() >= end { Progress::Done } else { Progress::Pending }
     }
 
-    /// The groups take what the producer left for them, whichever their partition.
+    /// Commits or discards the producer's pending offsets in all groups, regardless of their offsets partition.
     fn end_offsets(&mut self, producer_id: i64, commit: bool) -> Progress {
         self.groups.end_transaction(producer_id, commit);
         Progress::Done

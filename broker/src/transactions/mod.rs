@@ -21,7 +21,7 @@ use producer_ids::ProducerIds;
 /// Topic and partition.
 pub type Key = (String, i32);
 
-/// Where a group keeps its offsets, as a transaction names it: this cluster has no such topic.
+/// Returns the group's `__consumer_offsets` partition. Transactions name it, although this cluster has no such topic.
 pub(crate) fn offsets_key(group: &str) -> Key {
     (OFFSETS_TOPIC.to_owned(), coordinator_partition(group) as i32)
 }
@@ -53,7 +53,7 @@ impl Status {
         Self::CompleteAbort,
     ];
 
-    /// As Kafka's answers name it.
+    /// Returns the state's name in Kafka's responses.
     pub fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -74,24 +74,24 @@ impl Status {
 #[derive(Debug, Clone)]
 pub struct Transaction {
     pub producer_id: i64,
-    /// Before the last rotation.
+    /// The producer id before the last rotation.
     previous_producer_id: i64,
     pub producer_epoch: i16,
-    /// What a producer that bumped its own epoch had before, -1 else (KIP-360).
+    /// The epoch before the last bump, which identifies a retried request, or -1 (KIP-360).
     last_epoch: i16,
     pub timeout_ms: i32,
     pub status: Status,
-    /// Of those that are prepared: the ones whose marker isn't written yet.
+    /// The transaction's partitions. Once it is prepared, only those that still need a marker remain.
     pub partitions: BTreeSet<Key>,
     pub started_ms: i64,
     updated_ms: i64,
     /// Rises when another broker becomes the coordinator.
     coordinator_epoch: i32,
-    /// Present while prepared.
+    /// The progress of the markers while the transaction is prepared.
     markers: Option<Markers>,
 }
 
-/// The present, and when markers of what ends now are due.
+/// The current time, and the time at which markers are due for a transaction that ends now.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TxnTimes {
     pub now_ms: i64,
@@ -104,7 +104,7 @@ pub(crate) type ProducerEpoch = (i64, i16);
 #[derive(Debug, Default)]
 pub struct Transactions {
     known: BTreeMap<String, Transaction>,
-    /// Those whose markers aren't all written.
+    /// The transactional ids that still have markers to write.
     ending: BTreeSet<String>,
     ids: ProducerIds,
     frozen: bool,
@@ -119,16 +119,16 @@ impl Transactions {
         self.known.iter().map(|(id, transaction)| (id.as_str(), transaction))
     }
 
-    /// A producer id that nobody has, from the block of ids that `broker` holds.
+    /// Allocates an unused producer id from the block that `broker` holds.
     pub(crate) fn fresh_producer_id(&mut self, broker: i32) -> i64 {
         self.ids.next(broker)
     }
 
-    /// InitProducerId; `expected`: what the producer has, when it goes on after an error (KIP-360).
+    /// Handles InitProducerId. `expected` is the id and epoch of a producer that recovers from an error (KIP-360).
     ///
     /// # Errors
-    /// `CONCURRENT_TRANSACTIONS` while the transaction before is being ended, also by this very call;
-    /// `PRODUCER_FENCED`.
+    /// Returns `PRODUCER_FENCED`, or `CONCURRENT_TRANSACTIONS` while the previous transaction is ending, even if this
+    /// call aborted it.
     pub(crate) fn init(
         &mut self,
         broker: i32,
@@ -195,11 +195,11 @@ impl Transactions {
         Ok(())
     }
 
-    /// Whether a partition is part of the ongoing transaction, as a leader asks before the first append.
+    /// Verifies that a partition is in the ongoing transaction. A leader requests this before the first append.
     ///
     /// # Errors
-    /// `INVALID_PRODUCER_ID_MAPPING`, `PRODUCER_FENCED`, `CONCURRENT_TRANSACTIONS`,
-    /// `TRANSACTION_ABORTABLE` when it isn't.
+    /// Returns `TRANSACTION_ABORTABLE` if the partition is not in the transaction. The other errors are
+    /// `INVALID_PRODUCER_ID_MAPPING`, `PRODUCER_FENCED` and `CONCURRENT_TRANSACTIONS`.
     pub(crate) fn verify(&self, id: &str, producer: ProducerEpoch, key: &Key) -> Result<(), Code> {
         let transaction = self.known.get(id).ok_or(Code::InvalidProducerIdMapping)?;
         transaction.check(producer)?;
@@ -235,7 +235,7 @@ impl Transactions {
         }
     }
 
-    /// Transactions that were open for longer than their timeout are aborted, their producers fenced.
+    /// Aborts the transactions that have exceeded their timeout, and fences their producers.
     fn time_out(&mut self, at: TxnTimes) {
         for (id, transaction) in &mut self.known {
             let until_ms = transaction.started_ms + i64::from(transaction.timeout_ms);
@@ -246,7 +246,7 @@ impl Transactions {
         }
     }
 
-    /// Transactional ids that nothing was done with for so long are forgotten.
+    /// Removes the transactional ids that have been idle for `expiration_ms`.
     fn expire(&mut self, now_ms: i64, expiration_ms: i64) {
         self.known.retain(|_, transaction| {
             let idle = !transaction.status.is_prepared() && transaction.status != Status::Ongoing;
@@ -285,21 +285,20 @@ impl Transaction {
         if self.producer_epoch != epoch { Err(Code::ProducerFenced) } else { Ok(()) }
     }
 
-    /// Whether a producer that says it has this may be the one of this transactional id; its epoch is
-    /// looked at later.
+    /// Returns true if the producer id may belong to this transactional id. The epoch is validated later.
     fn matches_producer(&self, (producer_id, epoch): ProducerEpoch) -> bool {
         self.producer_epoch == NO_EPOCH
             || producer_id == self.producer_id
             || (producer_id == self.previous_producer_id && epoch >= EPOCH_MAX)
     }
 
-    /// The epoch that a producer gets, and the one it had.
+    /// Returns the producer's new epoch and its previous epoch.
     fn next_epoch(&self, expected: Option<i16>) -> Result<(i16, i16), Code> {
         let current = self.producer_epoch;
         match expected {
             None => Ok((current + 1, NO_EPOCH)),
             Some(expected) if current == NO_EPOCH || expected == current => Ok((current + 1, current)),
-            // It didn't hear the answer to the same request.
+            // The producer retries a request whose response was lost.
             Some(expected) if expected == self.last_epoch => Ok((current, self.last_epoch)),
             Some(_) => Err(Code::ProducerFenced),
         }
@@ -355,7 +354,7 @@ mod tests {
         transactions.known.get_mut("tx").unwrap().producer_epoch = EPOCH_MAX;
         let (rotated, epoch) = transactions.init(1, "tx", 1_000, Some((id, EPOCH_MAX)), AT).unwrap();
         assert_eq!((rotated != id, epoch), (true, 0));
-        // The same request again, its answer lost.
+        // The producer repeats the request, as it does after a lost response.
         assert_eq!(transactions.init(1, "tx", 1_000, Some((id, EPOCH_MAX)), AT), Ok((rotated, 0)));
     }
 

@@ -29,7 +29,7 @@ async fn create(world: &TestCluster, creations: Vec<AclCreation>) -> Vec<i16> {
     world.connect(2).call(3, &request).await.results.iter().map(|result| result.error_code).collect()
 }
 
-/// Patterns and names that there are, by a filter; or the error.
+/// Returns the pattern type and name of each resource that matches the filter, or the error code.
 async fn described(world: &TestCluster, pattern: i8, name: Option<&str>) -> Result<Vec<(i8, String)>, i16> {
     let request = DescribeAclsRequest::default()
         .with_resource_type_filter(ANY)

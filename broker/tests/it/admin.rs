@@ -242,7 +242,7 @@ async fn configs_are_set_deleted_appended_and_refused() {
         ("orders", &[("retention.ms", SET, None)][..], 42),
         ("orders", &[("retention.ms", SET, Some("1")), ("retention.ms", SET, Some("2"))][..], 42),
         ("gone", &[("retention.ms", SET, Some("1"))][..], 3),
-        // One wrong config, and none of them is set.
+        // If one config is invalid, none is set.
         ("orders", &[("retention.ms", SET, Some("1")), ("segment.bytes", SET, Some("1"))][..], 40),
     ] {
         assert_eq!(alter(&world, topic, changes).await, code, "{topic} {changes:?}");

@@ -13,7 +13,7 @@ use crate::support::{TestCluster, text, topic_name};
 
 const CORRELATION_ID: i32 = 7;
 
-/// A request of an old version, whose header has no tags; a client without a name.
+/// Builds a request frame with a null client id and an old header version without tagged fields.
 fn frame(api: ApiKey, version: i16, body: &[u8]) -> Vec<u8> {
     let header = [&(api as i16).to_be_bytes()[..], &version.to_be_bytes(), &CORRELATION_ID.to_be_bytes()];
     let request = [&header.concat()[..], &(-1_i16).to_be_bytes(), body].concat();
@@ -64,7 +64,7 @@ async fn api_versions_rejects_a_client_without_a_software_name() {
     }
 }
 
-/// The body of a request that waits for as long as there is nothing in the topic's first partition.
+/// Returns the body of a Fetch request that waits as long as the topic's first partition is empty.
 fn fetch_for_ever(topic: &str) -> BytesMut {
     let partition = FetchPartition::default().with_partition_max_bytes(1);
     let topic = FetchTopic::default().with_topic(topic_name(topic)).with_partitions(vec![partition]);

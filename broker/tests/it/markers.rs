@@ -14,7 +14,7 @@ use kafka_protocol::messages::{
 use crate::support::{TestBatch, TestCluster, TestConnection, topic_name};
 
 const TOPIC: &str = "orders";
-/// A producer id without a transactional id, as one that fills gaps has it.
+/// A producer id without a transactional id, like the one that fills gaps.
 const FILLER: i64 = 77;
 const TRANSACTIONAL: i16 = 0x10;
 
@@ -32,7 +32,7 @@ fn code(response: &WriteTxnMarkersResponse) -> i16 {
     response.markers[0].topics[0].partitions[0].error_code
 }
 
-/// Last stable offset, high watermark and log end.
+/// Returns the last stable offset, the high watermark and the log end offset.
 fn ends(world: &TestCluster) -> (i64, i64, i64) {
     world.cluster.with(|state| {
         let partition = state.partition(TOPIC, 0).unwrap();
@@ -55,7 +55,7 @@ async fn fetch(wire: &mut TestConnection, offset: i64, isolation: i8) -> Partiti
     wire.call(11, &request).await.responses[0].partitions[0].clone()
 }
 
-/// Producer id and first offset of each aborted transaction that an answer lists.
+/// Returns the producer id and first offset of each aborted transaction in the response.
 fn aborted(data: &PartitionData) -> Vec<(i64, i64)> {
     let listed = data.aborted_transactions.iter().flatten();
     listed.map(|aborted| (aborted.producer_id.0, aborted.first_offset)).collect()
@@ -194,7 +194,7 @@ async fn markers_may_be_written_late_or_despite_a_lost_or_failed_response() {
         }
     });
     assert!(world.connect(1).try_call(1, &markers(FILLER, 0, 2)).await.is_none());
-    // The next epoch is there first: what is late isn't written.
+    // The marker of the next epoch arrives first, so the delayed request writes nothing.
     assert_eq!(code(&world.connect(1).call(1, &markers(FILLER, 1, 1)).await), 0);
     tokio::time::sleep(std::time::Duration::from_millis(200)).await;
     assert_eq!(ends(&world), (5, 5, 5));

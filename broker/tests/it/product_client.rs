@@ -196,7 +196,7 @@ async fn fetch_session_returns_only_changes() {
             leader_epoch: partition.leader_epoch,
             bytes_max: None,
         };
-        // Asked before it is there: the broker keeps the answer until it is.
+        // The fetch is sent before the batch is produced, so the broker delays the response until then.
         let wanted = BTreeMap::from([(key.clone(), position)]);
         let mut reply = session.start(&reader, &wanted, limits).await.unwrap();
         let part = produce::PartitionBatch {

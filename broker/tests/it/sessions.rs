@@ -14,7 +14,7 @@ async fn old_fetch_version_in_a_newer_session_cannot_receive_a_diverging_epoch()
     world.topic("orders", 1, 1);
     world.topic("clicks", 1, 1);
     let mut wire = world.connect(1);
-    // Beyond the end of an empty log, in an epoch that ended at 0.
+    // The fetch offset is beyond the end of the empty log, in an epoch that ended at offset 0.
     let wanted = FetchPartition::default()
         .with_fetch_offset(1_000)
         .with_last_fetched_epoch(0)
@@ -38,9 +38,9 @@ async fn old_fetch_version_in_a_newer_session_cannot_receive_a_diverging_epoch()
         (response.error_code, rows.collect::<Vec<_>>())
     };
     assert_eq!(go_on(9, 1, vec![]).await, (UNSUPPORTED_VERSION, vec![]));
-    // Refused is what the request itself names.
+    // Only the partitions in the request itself are rejected.
     let refused = ("clicks".to_owned(), vec![UNSUPPORTED_VERSION]);
     assert_eq!(go_on(9, 2, vec![named("clicks")]).await, (UNSUPPORTED_VERSION, vec![refused]));
-    // What couldn't be told of `clicks` counts as told.
+    // The session treats the result for `clicks` as sent, although it could not be encoded.
     assert_eq!(go_on(12, 3, vec![]).await, (0, vec![("orders".to_owned(), vec![0])]));
 }

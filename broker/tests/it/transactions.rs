@@ -131,13 +131,13 @@ async fn a_transactional_batch_needs_its_partition_in_the_transaction() {
     assert_eq!(producer.wire.produce("orders", &foreign).await.error_code, 49);
     assert_eq!(producer.wire.produce("orders", &batch).await.error_code, 0);
     producer.end(true).await;
-    // Its own transaction still stands open here, so nobody is asked.
+    // The transaction is still open on the partition, so the leader does not verify it with the coordinator.
     let late = producer.batch(1, &["b"]);
     assert_eq!(producer.wire.produce("orders", &late).await.error_code, 0);
     world.advance(5);
     let (earlier, later) = (producer.batch(2, &["c"]), producer.batch(3, &["d"]));
     assert_eq!(producer.wire.produce("orders", &earlier).await.error_code, 48);
-    // What was refused comes first, or nothing does.
+    // The leader accepts no later batch before the batch that it rejected.
     assert_eq!(producer.add("orders").await, 0);
     assert_eq!(producer.wire.produce("orders", &later).await.error_code, 45);
     assert_eq!(producer.wire.produce("orders", &earlier).await.error_code, 0);
@@ -289,7 +289,7 @@ async fn markers_of_any_producer_take_one_offset_each() {
     }
     assert_eq!(code(world.connect(3 - leader).call(1, &write(vec![marker(77, 4, "orders", 5)])).await), 3);
     assert_eq!(ends(&world), (4, 4, 4));
-    // A fenced producer can't write below the marker's epoch, and goes on above it.
+    // The leader rejects an epoch below the marker's, and accepts the newer epoch.
     let stale = wire.produce("orders", &TestBatch::of(77, 2, 0, &["a"])).await;
     let fresh = wire.produce("orders", &TestBatch::of(77, 3, 0, &["a"])).await;
     assert_eq!((stale.error_code, fresh.error_code, fresh.base_offset), (47, 0, 4));
@@ -310,7 +310,7 @@ async fn marker_without_a_producer_id_fails_the_request_and_its_unwritten_marker
     assert_eq!(ends(&world), (0, 0, 0));
     assert_eq!(codes(vec![marker(76, 0, "orders", 0), unnamed()]).await, [-1, -1]);
     assert_eq!(ends(&world), (1, 1, 1));
-    // Where there is no such partition nothing is written, so nothing fails.
+    // No marker is written to an unknown partition, so the missing epoch does not fail the request.
     assert_eq!(codes(vec![marker(77, -1, "gone", 0)]).await, [3]);
 }
 
@@ -333,7 +333,7 @@ async fn newest_produce_versions_use_topic_ids_and_add_the_partition_to_the_tran
     let id = metadata.topics.iter().find(|topic| topic.name == Some(topic_name("orders"))).unwrap().topic_id;
     for (version, request, code) in [
         (13, produce("orders", 0, Some(Uuid::from_u128(9))), UNKNOWN_TOPIC_ID),
-        // A producer that the partition knows nothing of begins at the beginning.
+        // A producer without state on the partition must start at sequence 0.
         (13, produce("orders", 5, Some(id)), OUT_OF_ORDER_SEQUENCE_NUMBER),
         (13, produce("orders", 0, Some(id)), 0),
         (11, produce("others", 0, None), TRANSACTION_ABORTABLE),

@@ -32,7 +32,7 @@ fn start_and_end(world: &TestCluster) -> (i64, i64) {
     })
 }
 
-/// Producer ids that the leader remembers, with their epochs.
+/// Returns the producer ids for which the leader has producer state, with their epochs.
 async fn active_producers(wire: &mut TestConnection) -> Vec<(i64, i32)> {
     let topic = TopicRequest::default().with_name(topic_name(TOPIC)).with_partition_indexes(vec![0]);
     let response = wire.call(0, &DescribeProducersRequest::default().with_topics(vec![topic])).await;
@@ -67,7 +67,7 @@ async fn a_coordinator_may_write_its_marker_several_times() {
     producer.add(TOPIC).await;
     assert_eq!(producer.end(true).await, 0);
     world.advance(5);
-    // One empty transaction, six offsets.
+    // One empty transaction has used six offsets.
     assert_eq!(log_end(&world), 6);
 }
 
@@ -134,7 +134,7 @@ async fn an_expired_transactional_id_comes_back_as_another_producer() {
     let second = world.init(1_000).await;
     assert_eq!(second.error_code, 0);
     assert_ne!(second.producer_id, first.producer_id);
-    // By a call, for those who can't wait a week; the first one isn't fenced by any of it.
+    // A test can expire the id without waiting a week. Neither expiry fences the first producer.
     assert!(world.cluster.with(|state| state.expire_transactional_id("tx")));
     assert_ne!(world.init(1_000).await.producer_id, second.producer_id);
     let late = TestBatch::of(first.producer_id.0, first.producer_epoch, 1, &["b"]);
@@ -156,7 +156,7 @@ async fn an_error_is_answered_though_the_batch_was_appended() {
     assert_eq!(wire.produce(TOPIC, &batch).await.error_code, Code::RequestTimedOut.code());
     assert_eq!(log_end(&world), 1);
     world.cluster.interceptors().remove(id);
-    // Sent again, it is known.
+    // The broker recognises the retry as a duplicate.
     let again = wire.produce(TOPIC, &batch).await;
     assert_eq!((again.error_code, again.base_offset, log_end(&world)), (0, 0, 1));
 }
@@ -185,7 +185,7 @@ async fn throttled_client_gets_its_response_and_is_then_muted() {
     assert!(began.elapsed() < Duration::from_secs(1), "answered at once");
     assert_eq!(log_end(&world), 1);
     world.cluster.interceptors().remove(id);
-    // Nobody else waits for it.
+    // The mute does not delay other connections.
     assert_eq!(world.connect(1).produce(TOPIC, &TestBatch::plain(&["b"])).await.error_code, 0);
     assert!(began.elapsed() < Duration::from_secs(1));
     assert_eq!(wire.produce(TOPIC, &TestBatch::plain(&["c"])).await.error_code, 0);
@@ -223,7 +223,7 @@ async fn an_emptied_log_forgets_its_producers_when_its_broker_starts() {
     world.cluster.start_broker(1);
     let mut wire = world.connect(1);
     assert_eq!(active_producers(&mut wire).await, []);
-    // The same batch, and one of an epoch that was past: both are taken.
+    // Without producer state, the broker appends the duplicate.
     assert_eq!(wire.produce(TOPIC, &TestBatch::of(9, 4, 0, &["a"])).await.base_offset, 1);
 }
 
@@ -236,7 +236,7 @@ async fn producer_state_expires_by_record_timestamps() {
     let young = TestBatch::of(10, 4, 0, &["a"]);
     wire.produce(TOPIC, &old).await;
     wire.produce(TOPIC, &young).await;
-    // Both wrote just now; the next check is what it takes.
+    // Both producers have just written. The next expiry check still removes the one with old timestamps.
     world.advance(600_000);
     assert_eq!(active_producers(&mut wire).await, [(10, 4)]);
     assert_eq!(wire.produce(TOPIC, &old).await.base_offset, 2, "the duplicate isn't known as one");

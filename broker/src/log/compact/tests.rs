@@ -11,7 +11,7 @@ const COMPACTION: Compaction =
 const TRANSACTIONAL: i16 = 0x10;
 const DELETE_HORIZON: i16 = 0x40;
 
-/// Each segment takes one batch.
+/// Returns rules under which each segment holds one batch.
 fn rules() -> Rules {
     let mut configs = TopicConfigs::default();
     configs.set("cleanup.policy", "compact").expect("known");
@@ -79,7 +79,7 @@ fn end(log: &mut Log, producer_id: i64, commit: bool) {
     log.append_marker(marker, &rules(), 0, NOW_MS, all).expect("taken");
 }
 
-/// Whatever is before it is no longer in the active segment.
+/// Appends a batch that rolls the segment, so that all earlier batches become cleanable.
 fn roll(log: &mut Log) {
     put(log, &batch(NO_PRODUCER, 0, &[("active", Some("a record with almost no room beside it"))]));
 }
@@ -89,7 +89,7 @@ fn compact(log: &mut Log, now_ms: i64) -> bool {
     log.compact(COMPACTION, now_ms, all)
 }
 
-/// Base and last offset of each batch, and the offsets of its records. All are intact.
+/// Returns the base offset, last offset and record offsets of each batch, and asserts that its checksum is valid.
 fn remaining_batches(log: &Log) -> Vec<(i64, i64, Vec<i64>)> {
     let batches = log.batches().map(|batch| {
         assert!(batch.header.is_intact(&batch.bytes), "{:?}", batch.header);
@@ -120,7 +120,7 @@ fn newest_record_of_each_key_remains_and_batches_keep_their_offset_ranges() {
     assert!(log.stored_bytes() < stored);
     let header = log.batches().next().expect("there").header;
     assert_eq!((header.base_timestamp, header.max_timestamp, header.count), (NOW_MS, NOW_MS, 1));
-    // Who asks for what is gone gets what comes next.
+    // A read at a removed offset returns the next batch.
     let read = log.read(5, log.end(), 1 << 20, true);
     assert_eq!(Header::read(&read.records).map(|header| header.base_offset), Some(6));
 }
@@ -165,10 +165,11 @@ fn aborted_records_are_removed_before_their_marker() {
     };
     assert_eq!(remaining_batches(&log)[0], (2, 2, vec![2]), "its marker is still there");
     assert_eq!((markers(&log), log.aborted.within(0, 9).len()), (vec![2, 4, 6], 1));
-    // The second pass sees a marker of nothing, and one long after it drops that.
+    // The second pass finds the marker of an empty transaction, and a pass after the delete horizon removes it.
     compact_again(&mut log, NOW_MS);
     assert_eq!(markers(&log), [2, 4, 6]);
-    // Or readers would take what the producer commits later for aborted, once the marker has gone.
+    // If the transaction stayed listed without its marker, consumers would treat the producer's later commits as
+    // aborted.
     assert!(log.aborted.within(0, 9).is_empty());
     let header = log.batches().next().expect("there").header;
     assert_eq!(header.delete_horizon_ms(), Some(NOW_MS + DAY_MS));
@@ -176,7 +177,7 @@ fn aborted_records_are_removed_before_their_marker() {
     assert_eq!(markers(&log), [4, 6]);
 }
 
-/// There must be something new.
+/// Appends a batch to make the log dirty, and compacts the log.
 fn compact_again(log: &mut Log, now_ms: i64) {
     roll(log);
     assert!(compact(log, now_ms));

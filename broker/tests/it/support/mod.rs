@@ -16,7 +16,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, duplex};
 
-/// When tests begin, milliseconds since 1970.
+/// The start time of every test, in milliseconds since the Unix epoch.
 pub const START_MS: i64 = 1_700_000_000_000;
 pub const DAY_MS: i64 = 86_400_000;
 
@@ -41,7 +41,7 @@ impl TestCluster {
         Self { cluster, now_ms }
     }
 
-    /// Time passes, and what falls due by then happens.
+    /// Advances the clock and fires the timers that are due.
     pub fn advance(&self, milliseconds: i64) {
         self.now_ms.fetch_add(milliseconds, Ordering::Relaxed);
         self.cluster.with(|_| ());
@@ -75,7 +75,7 @@ impl TestConnection {
         self.try_call(version, request).await.expect("the connection ended without an answer")
     }
 
-    /// None when the connection ends instead.
+    /// Sends a request and returns its response, or `None` if the connection closes.
     pub async fn try_call<Q: Request>(&mut self, version: i16, request: &Q) -> Option<Q::Response> {
         self.correlation_id += 1;
         let mut frame = BytesMut::from(&[0; 4][..]);
@@ -101,7 +101,7 @@ impl TestConnection {
         Some(response)
     }
 
-    /// Sends bytes as they are; what comes back, without its length. None when the connection ends instead.
+    /// Sends raw bytes. Returns the response frame without its length, or `None` if the connection closes.
     pub async fn raw(&mut self, bytes: &[u8]) -> Option<Vec<u8>> {
         self.stream.write_all(bytes).await.ok()?;
         let length = self.stream.read_u32().await.ok()?;
@@ -142,9 +142,9 @@ pub struct TestBatch<'a> {
     pub values: &'a [&'a str],
     pub producer: (i64, i16, i32),
     pub timestamp_ms: i64,
-    /// Makes it a transactional one.
+    /// The transactional id. Setting it makes the batch transactional.
     pub transactional_id: Option<&'a str>,
-    /// Of the Produce request.
+    /// The version of the Produce request.
     pub version: i16,
 }
 

@@ -34,7 +34,7 @@ impl TestCluster {
         self.connect_coordinator().call(4, &request).await
     }
 
-    /// A producer with this transactional id.
+    /// Returns an initialized producer with the tests' transactional id.
     pub async fn transactional(&self) -> TransactionalProducer {
         let given = self.init(60_000).await;
         assert_eq!(given.error_code, 0);
@@ -44,7 +44,7 @@ impl TestCluster {
 }
 
 impl TransactionalProducer {
-    /// The error code for partition 0.
+    /// Adds partition 0 of `topic` to the transaction, and returns the error code.
     pub async fn add(&mut self, topic: &str) -> i16 {
         let topic = AddPartitionsToTxnTopic::default().with_name(topic_name(topic)).with_partitions(vec![0]);
         let request = AddPartitionsToTxnRequest::default()
