@@ -14,7 +14,7 @@ use crate::buffer::Buffer;
 use crate::copy::{PartitionCursor, Settings, Totals, Window};
 use crate::wire::{Connection, parse_produce, partition_head, read_frame};
 
-/// One batch on its way.
+/// A fetched batch that is not acknowledged yet.
 pub struct Chunk {
     pub buffer: Arc<Buffer>,
     pub range: Range<usize>,
@@ -26,14 +26,14 @@ pub struct Chunk {
 
 pub enum Event {
     Fetched(Vec<Chunk>),
-    /// An answer to the oldest request under way.
+    /// The response to the oldest request in flight.
     Response(Vec<u8>),
     Failed(Error),
 }
 
 pub struct AppendLoop {
     settings: Arc<Settings>,
-    /// `from` is the next offset at the destination.
+    /// The partitions, each with its next offset at the destination.
     cursors: Vec<PartitionCursor>,
     window: Arc<Window>,
     connection: Connection,
@@ -49,14 +49,14 @@ impl AppendLoop {
         window: Arc<Window>,
     ) -> Result<AppendLoop> {
         let connection = Connection::open(&settings.destination)?;
-        // Answers come when there is something to answer: no limit while following.
+        // With `--follow`, the connection can be idle for any time, so reads have no timeout.
         connection.stream.set_read_timeout(None).context("clear the read timeout")?;
         let queues = cursors.iter().map(|_| VecDeque::new()).collect();
         let (in_flight, totals) = (VecDeque::new(), Totals::default());
         Ok(AppendLoop { settings, cursors, window, connection, queues, in_flight, totals })
     }
 
-    /// Appends to the ends, or on and on when following.
+    /// Appends until every partition reaches its end offset, or forever with `--follow`.
     pub fn run(mut self, events: Sender<Event>, inbox: &Receiver<Event>) -> Result<Totals> {
         let stream = self.connection.stream.try_clone().context("share the connection")?;
         std::thread::spawn(move || read_responses(stream, &events));
@@ -84,7 +84,7 @@ impl AppendLoop {
         }
     }
 
-    /// Every batch must have got the offset it had.
+    /// Handles a Produce response, and fails unless every batch got its source offset.
     fn on_response(&mut self, response: &[u8]) -> Result<()> {
         let sent = self.in_flight.pop_front().context("an answer without a request")?;
         for appended in parse_produce(response, &self.settings.destination_topic) {
@@ -143,7 +143,7 @@ pub fn write_all(stream: &mut TcpStream, mut slices: &mut [IoSlice<'_>]) -> std:
     Ok(())
 }
 
-/// Ends with the connection, or with the loop that takes the answers.
+/// Forwards responses to the append loop until the connection or that loop ends.
 fn read_responses(mut stream: TcpStream, events: &Sender<Event>) {
     loop {
         let mut response = Vec::new();

@@ -26,13 +26,13 @@ pub const CODEC_NONE: i16 = 0;
 pub const CODEC_LZ4: i16 = 3;
 pub const CODEC_ZSTD: i16 = 4;
 pub const TRANSACTIONAL: i16 = 0x10;
-/// Codec, transactional and control: with any of them a batch is left as it is.
+/// The codec, transactional and control attributes. A batch with any of them is not coalesced.
 const NOT_PLAIN: i16 = 0x37;
-/// What the length, timestamp and offset of one record can grow by when it moves into another batch.
+/// The most bytes by which a record's length, timestamp and offset grow when it moves into another batch.
 const RECORD_GROWTH_BYTES: usize = 9;
 const VARINT_BYTES_MAX: usize = 10;
 
-/// A whole batch in an answer.
+/// The location of a complete batch in a Fetch response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BatchLocation {
     /// Index of its partition among those of the group.
@@ -61,8 +61,8 @@ pub fn find(bytes: &[u8], range: Range<usize>, partition: usize, from: i64) -> V
     found
 }
 
-/// Gives a batch the producer's identity and base offset 0, as a broker wants it; the sequence is
-/// taken from the offset it had.
+/// Sets the producer's identity and the base offset 0 that a broker requires. The sequence is derived from the batch's
+/// source offset.
 pub fn rewrite_header(batch: &mut [u8], producer: Producer) {
     let base_offset = i64_at(batch, 0);
     put_i64(batch, 0, 0);
@@ -83,8 +83,8 @@ pub fn set_producer(batch: &mut [u8], base_offset: i64, producer: Producer) {
     put_i32(batch, CRC, crc.cast_signed());
 }
 
-/// Which neighbours go into one batch: ranges of `found`, each of one partition, without a gap,
-/// plain, of equal attributes, and below `bytes_max` however its records grow.
+/// Returns the ranges of `found` that each become one batch. Coalesced batches belong to one partition, are adjacent
+/// and plain, have equal attributes, and fit in `bytes_max` even if every record grows.
 pub fn coalescable_runs(bytes: &[u8], found: &[BatchLocation], bytes_max: usize) -> Vec<Range<usize>> {
     let attributes = |at: usize| i16_at(bytes, found[at].range.start + ATTRIBUTES);
     let grown = |at: usize| {
@@ -113,7 +113,7 @@ pub fn coalescable_runs(bytes: &[u8], found: &[BatchLocation], bytes_max: usize)
     runs
 }
 
-/// Appends the batches of one run to `out` as one batch of the producer's.
+/// Appends the batches of one run to `out` as one batch with the producer's identity.
 pub fn coalesce(bytes: &[u8], run: &[BatchLocation], out: &mut Vec<u8>, producer: Producer) {
     let start = out.len();
     let first = run[0].range.start;
@@ -147,8 +147,7 @@ pub fn coalesce(bytes: &[u8], run: &[BatchLocation], out: &mut Vec<u8>, producer
     set_producer(batch, base_offset, producer);
 }
 
-/// Appends records with their offsets and timestamps, which a batch keeps as differences to its
-/// first, shifted.
+/// Appends the records to `out` with shifted offset deltas and timestamp deltas.
 fn shift_records(records: &[u8], offset_shift: i64, timestamp_shift: i64, out: &mut Vec<u8>) {
     let mut at = 0;
     while at < records.len() {
@@ -169,7 +168,7 @@ fn shift_records(records: &[u8], offset_shift: i64, timestamp_shift: i64, out: &
     }
 }
 
-/// A record without key and headers at this place of its batch.
+/// Encodes a record without a key or headers.
 pub fn record(value: &[u8], offset_delta: i64) -> Vec<u8> {
     keyed_record(None, value, offset_delta)
 }

@@ -4,15 +4,14 @@
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// More than are ever in use at once within the window; the rest would be a leak.
+/// The most buffers that a pool keeps. The window never uses this many at once, so more would waste memory.
 const KEPT_MAX: usize = 16;
 
-/// Where buffers go when they are dropped. Each pool serves one purpose, so that its buffers soon
-/// have the size that is needed.
+/// A pool to which dropped buffers return. Each pool serves one purpose, so its buffers soon have the right size.
 #[derive(Clone, Default)]
 pub struct Pool(Arc<Mutex<Vec<Vec<u8>>>>);
 
-/// Bytes that go back to their pool. A buffer from the pool holds what it held last.
+/// A buffer that returns to its pool when dropped. A reused buffer still has its previous contents.
 pub struct Buffer {
     pub bytes: Vec<u8>,
     pool: Pool,

@@ -63,7 +63,7 @@ pub struct Arguments {
     in_flight_max: usize,
 }
 
-/// What every thread of a copy knows.
+/// The settings that all threads of a copy share.
 pub struct Settings {
     pub source: String,
     pub destination: String,
@@ -93,7 +93,7 @@ pub struct Totals {
     pub fetches: u64,
 }
 
-/// Bytes between fetch and acknowledgement.
+/// A limit on the bytes that are fetched but not yet acknowledged.
 pub struct Window {
     used_bytes: Mutex<usize>,
     freed: Condvar,
@@ -105,7 +105,7 @@ impl Window {
         Window { used_bytes: Mutex::default(), freed: Condvar::new(), limit_bytes }
     }
 
-    /// Waits until the window is within its limit, then adds `bytes`: one answer may go over it.
+    /// Waits until the window is within its limit, and then adds `bytes`. One response may exceed the limit.
     pub fn acquire(&self, bytes: usize) {
         let used = self.used_bytes.lock().unwrap_or_else(PoisonError::into_inner);
         let full = |used: &mut usize| *used > self.limit_bytes;
@@ -113,7 +113,7 @@ impl Window {
         *used += bytes;
     }
 
-    /// Joining changed what a part of an answer takes.
+    /// Adjusts the used bytes after coalescing has changed the size of some batches.
     pub fn resize(&self, before: usize, after: usize) {
         let mut used = self.used_bytes.lock().unwrap_or_else(PoisonError::into_inner);
         *used = *used + after - before;
@@ -179,7 +179,7 @@ fn copy_group(
     let failed = events.clone();
     let fetcher = std::thread::spawn(move || {
         fetching.run().inspect_err(|error| {
-            // When the appending loop has ended nobody needs to know.
+            // The error no longer matters if the append loop has ended.
             let _ = failed.send(Event::Failed(anyhow!("{error:#}")));
         })
     });

@@ -20,7 +20,7 @@ pub struct FetchLoop {
     connection: Connection,
     response_pool: Pool,
     coalesce_pool: Pool,
-    /// How many lanes the next request is turned by: a broker fills its answer in the order asked.
+    /// The rotation of the next request's partition list. A broker fills its response in request order.
     rotation: usize,
 }
 
@@ -45,7 +45,7 @@ impl FetchLoop {
         })
     }
 
-    /// Fetches to the ends, or on and on when following; returns the number of fetches.
+    /// Fetches up to the end offsets, or forever with `--follow`. Returns the number of fetches.
     pub fn run(mut self) -> Result<u64> {
         let mut fetches = 0;
         let mut in_flight = self.send_fetch()?;
@@ -68,7 +68,7 @@ impl FetchLoop {
         Ok(fetches)
     }
 
-    /// Sends a fetch for the lanes that are not at their end; false when there are none.
+    /// Sends a fetch for the partitions that have not reached their end. Returns false if there are none.
     fn send_fetch(&mut self) -> Result<bool> {
         let follow = self.settings.follow;
         let wanted = self.cursors.iter().filter(|cursor| follow || cursor.next_offset < cursor.end);

@@ -17,7 +17,7 @@ use crate::wire::{Connection, parse_produce, partition_head, read_frame};
 use crate::{changelog, transactions};
 
 const VALUE_BYTES: usize = 1024;
-/// Enough that no cache sees the same bytes soon again, few enough to be made in no time.
+/// The number of distinct batches. It is large enough to defeat caches, and small enough to generate quickly.
 const TEMPLATES: usize = 16;
 pub const IN_FLIGHT_MAX: usize = 5;
 /// The value size of the shapes that measure the work for each batch or gap, which large values would hide.
@@ -69,7 +69,7 @@ pub struct Arguments {
 pub struct Template {
     pub batch: Vec<u8>,
     pub records: u64,
-    /// With its header, before compression.
+    /// The size of the batch before compression, including its header.
     raw_bytes: u64,
 }
 
@@ -86,7 +86,7 @@ pub struct Written {
 }
 
 impl Shape {
-    /// Of a whole batch before compression.
+    /// Returns the maximum size of a batch before compression.
     fn batch_bytes_max(self) -> usize {
         match self {
             Shape::Large | Shape::Json => 256 * 1024,
@@ -116,7 +116,7 @@ impl Shape {
         self.template_with_limit(self.batch_bytes_max(), rng, timestamp_ms)
     }
 
-    /// A batch of so many bytes at most.
+    /// Builds a batch of at most `bytes_max` before compression.
     pub fn template_with_limit(
         self,
         bytes_max: usize,
@@ -170,7 +170,7 @@ fn short_document(rng: &mut StdRng) -> Vec<u8> {
     document.to_string().into_bytes()
 }
 
-/// An event as services write it: names repeat, ids and numbers don't.
+/// Returns a typical JSON event, in which names repeat but ids and numbers do not.
 fn document(rng: &mut StdRng) -> Vec<u8> {
     const KINDS: [&str; 4] = ["order.created", "order.paid", "order.shipped", "order.returned"];
     const CITIES: [&str; 6] = ["Lisbon", "Osaka", "Nairobi", "Toronto", "Leipzig", "Montevideo"];
@@ -232,7 +232,7 @@ fn repeat_templates(mut connection: Connection, arguments: &Arguments, rng: &mut
             await_response(&mut connection, &arguments.topic)?;
             in_flight -= 1;
         }
-        // One batch for every partition a request: brokers take no more.
+        // A broker accepts only one batch per partition in a request.
         let chosen: Vec<&Template> = (0..arguments.partitions as usize)
             .map(|partition| &templates[(number + partition) % TEMPLATES])
             .collect();
@@ -266,7 +266,7 @@ fn send(connection: &mut Connection, topic: &str, chosen: &[&Template]) -> Resul
     write_all(&mut connection.stream, &mut slices).context("send a produce request")
 }
 
-/// Takes the oldest answer.
+/// Reads the oldest outstanding Produce response, and fails if it has an error.
 pub fn await_response(connection: &mut Connection, topic: &str) -> Result<()> {
     let mut response = Vec::new();
     read_frame(&mut connection.stream, &mut response).context("receive a produce answer")?;

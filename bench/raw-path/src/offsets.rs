@@ -10,9 +10,9 @@ use crate::batch::{CODEC_NONE, CODEC_ZSTD, plain, put_varint};
 use crate::load::{IN_FLIGHT_MAX, await_response, now_ms};
 use crate::wire::{Connection, Producer, partition_head, read_frame};
 
-/// In a batch. Brokers read through them one by one.
+/// The maximum number of records in a batch. A broker validates each of them.
 const RECORDS_MAX: i32 = 200_000;
-/// Of the record in a tiny transaction.
+/// The value size of the record in a tiny transaction.
 const VALUE_BYTES: usize = 100;
 pub const MARKERS_KEY: i16 = 27;
 pub const MARKERS_VERSION: i16 = 1;
@@ -50,7 +50,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     Ok(())
 }
 
-/// Records with a key, which compacted topics ask for, and nothing else.
+/// Builds a batch of minimal records. They have a key, because compacted topics require one.
 fn batch(count: i32, value: &[u8], codec: i16) -> Result<Vec<u8>> {
     let mut records = Vec::new();
     for delta in 0..count {
@@ -87,7 +87,8 @@ fn write_offsets(connection: &mut Connection, topic: &str, partitions: i32, coun
     (0..in_flight).try_for_each(|_| await_response(connection, topic))
 }
 
-/// A broker takes a connection's requests one after the other, so that each marker follows its record.
+/// Writes one-record transactions. A broker handles a connection's requests in order, so each marker follows its
+/// record.
 fn write_transactions(connection: &mut Connection, topic: &str, partitions: i32, count: i32) -> Result<()> {
     let producer = connection.init_producer()?;
     let record = batch(1, &[b'v'; VALUE_BYTES], CODEC_NONE)?;
@@ -110,7 +111,7 @@ fn write_transactions(connection: &mut Connection, topic: &str, partitions: i32,
     (0..in_flight).try_for_each(|_| await_both(connection))
 }
 
-/// The same batch to each partition.
+/// Sends the same batch to every partition.
 pub fn send(connection: &mut Connection, topic: &str, partitions: i32, batch: &[u8]) -> Result<()> {
     let count = partitions as usize;
     let head = connection.produce_head(topic, count, batch.len() * count);
@@ -122,11 +123,11 @@ pub fn send(connection: &mut Connection, topic: &str, partitions: i32, batch: &[
     write_all(&mut connection.stream, &mut slices).context("send a produce request")
 }
 
-/// WriteTxnMarkers, version 1, behind the head: one marker for each partition.
+/// Returns the body of a WriteTxnMarkers request of version 1, with one marker for each partition.
 pub fn markers(producer: Producer, committed: bool, topic: &str, partitions: i32) -> Vec<u8> {
     const NO_TAGS: u8 = 0;
     let put_compact_length = |out: &mut Vec<u8>, count: usize| {
-        // A compact length is one more, seven bits a byte.
+        // A compact length is the count plus one, as an unsigned varint.
         let mut rest = count + 1;
         while rest > 0x7f {
             out.push((rest & 0x7f) as u8 | 0x80);

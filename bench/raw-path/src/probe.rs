@@ -15,7 +15,7 @@ use crate::wire::{
 };
 
 const VALUE_BYTES: usize = 1024;
-/// From the last record sent to the last one seen.
+/// The time within which all records must arrive after the last one is sent.
 const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(30);
 const LIMITS: FetchLimits = FetchLimits { bytes_max: 50 << 20, partition_bytes_max: 8 << 20 };
 
@@ -94,7 +94,7 @@ fn send(
     Ok(((partition, i64_at(&response, start + 6)), SendTimes { at, acknowledged }))
 }
 
-/// Fetches from `ends` on until `wanted` records were seen; when each of them was.
+/// Fetches from `ends` until `wanted` records have arrived, and returns the arrival time of each.
 fn watch(
     mut destination: Connection,
     topic: &str,
@@ -123,7 +123,7 @@ fn watch(
     Ok(seen)
 }
 
-/// Times in milliseconds, a list each, in the order of the records' places.
+/// Returns both lists of latencies in milliseconds, ordered by partition and offset.
 fn report(
     sent: &BTreeMap<PartitionOffset, SendTimes>,
     seen: &BTreeMap<PartitionOffset, Instant>,
@@ -137,7 +137,7 @@ fn report(
     Ok(json!({ "produce_to_ack_ms": acknowledged_ms, "ack_to_visible_ms": mirrored_ms }))
 }
 
-/// Negative when a mirror is faster than the acknowledgement's way back.
+/// Returns `to - from`. It is negative if a record is mirrored before its acknowledgement reaches the producer.
 fn milliseconds(from: Instant, to: Instant) -> f64 {
     match to.checked_duration_since(from) {
         Some(time) => time.as_secs_f64() * 1e3,

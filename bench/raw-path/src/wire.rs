@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 
 const CLIENT_ID: &str = "raw-path";
-/// Above the longest wait of any request (a fetch: half a second) and a broker under load.
+/// This timeout exceeds the longest wait of any request (half a second for a fetch), even on a loaded broker.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
-/// A just created topic has no leader yet, and a just started broker no coordinator.
+/// The time limit for retries while a new topic has no leader or a new broker has no coordinator.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const FETCH_WAIT_MAX_MS: i32 = 500;
@@ -36,7 +36,7 @@ fn array<const N: usize>(bytes: &[u8], at: usize) -> [u8; N] {
     bytes[at..at + N].try_into().expect("the slice has the array's length")
 }
 
-/// A length or count from the wire; null (−1) is none.
+/// Reads a length or count. Null (−1) is read as 0.
 fn length_at(bytes: &[u8], at: usize) -> usize {
     usize::try_from(i32_at(bytes, at)).unwrap_or(0)
 }
@@ -46,7 +46,7 @@ pub fn put_text(out: &mut Vec<u8>, text: &str) {
     out.extend(text.as_bytes());
 }
 
-/// A request up to its body, with room for its length.
+/// Returns a request header, preceded by space for the frame length.
 fn head(key: i16, version: i16, correlation: i32) -> Vec<u8> {
     let mut frame = vec![0; 4];
     frame.extend(key.to_be_bytes());
@@ -62,7 +62,7 @@ fn set_frame_length(frame: &mut [u8], more: usize) {
     frame[..4].copy_from_slice(&length.to_be_bytes());
 }
 
-/// Reads one answer into the beginning of `buffer`, which only grows; returns the answer's length.
+/// Reads one response into the start of `buffer`, which never shrinks. Returns the response's length.
 pub fn read_frame(stream: &mut TcpStream, buffer: &mut Vec<u8>) -> std::io::Result<usize> {
     let mut prefix = [0; 4];
     stream.read_exact(&mut prefix)?;
@@ -74,7 +74,7 @@ pub fn read_frame(stream: &mut TcpStream, buffer: &mut Vec<u8>) -> std::io::Resu
     Ok(length)
 }
 
-/// Who appends, as idempotent producers are known.
+/// The identity of an idempotent producer.
 #[derive(Clone, Copy, Debug)]
 pub struct Producer {
     pub id: i64,
@@ -86,21 +86,21 @@ pub struct Connection {
     correlation: i32,
 }
 
-/// How much one fetch may bring.
+/// The size limits of a Fetch response.
 #[derive(Clone, Copy, Debug)]
 pub struct FetchLimits {
     pub bytes_max: i32,
     pub partition_bytes_max: i32,
 }
 
-/// What came of one partition in a fetch: where its batches lie in the answer.
+/// The byte range of one partition's batches in a Fetch response.
 #[derive(Debug, PartialEq, Eq)]
 pub struct PartitionRange {
     pub partition: i32,
     pub range: Range<usize>,
 }
 
-/// What a broker says to one appended batch.
+/// One partition's result in a Produce response.
 #[derive(Debug)]
 pub struct Appended {
     pub partition: i32,
@@ -117,7 +117,7 @@ impl Connection {
         Ok(Connection { stream, correlation: 0 })
     }
 
-    /// A whole request.
+    /// Returns a complete request frame.
     pub fn frame(&mut self, key: i16, version: i16, body: &[u8]) -> Vec<u8> {
         self.correlation += 1;
         let mut frame = head(key, version, self.correlation);
@@ -171,7 +171,7 @@ impl Connection {
         }
     }
 
-    /// Asks for what follows each (partition, offset); [`parse_fetch`] reads the answer.
+    /// Sends a Fetch request for these pairs of partition and offset. [`parse_fetch`] reads the response.
     pub fn send_fetch(&mut self, topic: &str, wanted: &[(i32, i64)], limits: FetchLimits) -> Result<()> {
         self.correlation += 1;
         let mut frame = head(1, 11, self.correlation);
@@ -210,7 +210,7 @@ impl Connection {
 }
 
 pub const PRODUCE_KEY: i16 = 0;
-/// The first that takes zstd.
+/// The first Produce version that supports zstd.
 pub const PRODUCE_VERSION: i16 = 7;
 
 /// The body of a produce request up to its partitions.
@@ -247,7 +247,7 @@ fn parse_log_ends(response: &[u8], topic: &str, count: i32) -> Result<Vec<i64>> 
     Ok(ends)
 }
 
-/// The partitions of a Fetch answer of version 11.
+/// Parses the partitions of a Fetch response of version 11.
 pub fn parse_fetch(response: &[u8]) -> Result<Vec<PartitionRange>> {
     let code = i16_at(response, 8);
     ensure!(code == 0, "Fetch answers error {code}");
@@ -273,7 +273,7 @@ pub fn parse_fetch(response: &[u8]) -> Result<Vec<PartitionRange>> {
     Ok(ranges)
 }
 
-/// The partitions of a Produce answer of version 7 about one topic.
+/// Parses the partitions of a Produce response of version 7 for one topic.
 pub fn parse_produce(response: &[u8], topic: &str) -> Vec<Appended> {
     let mut at = 4 + 4 + 2 + topic.len();
     let count = length_at(response, at);

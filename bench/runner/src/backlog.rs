@@ -16,7 +16,7 @@ use super::plan::{BenchScenario, Shape, System};
 /// The loader of a changelog rolls the segment with a jump in timestamps that exceeds this setting.
 const LOADING_SEGMENT_MS: (&str, &str) = ("segment.ms", "300000");
 
-/// What `raw-path load` says it wrote.
+/// The summary that `raw-path load` prints.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 pub struct LoadSummary {
     pub records: i64,
@@ -65,7 +65,7 @@ pub fn create(
     Ok(loaded)
 }
 
-/// Fills a topic that is there and empty.
+/// Fills an existing, empty topic.
 pub fn load(
     raw_path: &Path,
     broker: &str,
@@ -79,11 +79,11 @@ pub fn load(
     command
         .args(["load", "--broker", broker, "--topic", topic, "--partitions", &partitions.to_string()])
         .args(["--shape", shape.argument(), "--seed", &seed.to_string()])
-        // At least a batch, so that a mirror that has it is known to run.
+        // At least one batch is written, because its arrival shows that a mirror is running.
         .args(["--bytes", &bytes.max(1).to_string()]);
     let started = Instant::now();
     let loaded: LoadSummary = run_for_json(&mut command)?;
-    // What the disk still has to do would disturb the first runs.
+    // Pending disk writes would disturb the first runs.
     exec::capture(&mut Command::new("sync"))?;
     eprintln!(
         "\nloaded {} on {partitions} partitions: {} records, {:.2} GB, {:.2} GB stored, {:.0} s",

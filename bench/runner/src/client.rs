@@ -23,7 +23,7 @@ const DELETE_TOPICS_VERSION: i16 = 1;
 const CLIENT_ID: &str = "lockstep-bench";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const BROKER_TIMEOUT_MS: i32 = 20_000;
-/// A deleted topic's name is free again within a moment.
+/// The time limit for a deleted topic's name to become free, which usually takes only a moment.
 const RECREATE_TIMEOUT: Duration = Duration::from_secs(10);
 const RECREATE_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -96,7 +96,7 @@ impl Client {
         Ok(())
     }
 
-    /// Deletes topics; one that isn't there is as good as deleted.
+    /// Deletes topics, and ignores those that do not exist.
     pub fn delete_topics(&mut self, topics: &[String]) -> Result<()> {
         let names = topics.iter().map(|topic| TopicName(text(topic)));
         let request = DeleteTopicsRequest::default()
@@ -109,7 +109,7 @@ impl Client {
         Ok(())
     }
 
-    /// The log ends of all partitions added up; a partition that isn't there yet counts nothing.
+    /// Returns the sum of all log end offsets. A partition that does not exist yet counts as 0.
     pub fn end_offset_sum(&mut self, topic: &str, partitions: i32) -> Result<i64> {
         Ok(self.end_offsets(topic, partitions)?.iter().sum())
     }

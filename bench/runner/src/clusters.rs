@@ -15,10 +15,10 @@ use super::client::Client;
 use super::plan::NetworkPath;
 use super::proxy::Proxy;
 
-/// As brokers in production run: the full compiler and the default collector. Twice 1 GiB leaves
-/// most of 8 GiB to the page cache and the mirrors.
+/// The brokers' JVM options. As in production, they keep the full JIT compiler and the default collector. Two heaps of
+/// 1 GiB leave most of 8 GiB to the page cache and the mirrors.
 const BROKER_JVM: [&str; 2] = ["-Xms1g", "-Xmx1g"];
-/// Deleted topics give their space back before the next run fills it again.
+/// A short delay frees the space of deleted topics before the next run needs it.
 const DELETE_DELAY: (&str, &str) = ("log.segment.delete.delay.ms", "500");
 
 /// The settings of both brokers in the comparison. The cleaner's buffer has Kafka's default size, which test brokers
@@ -39,10 +39,10 @@ pub struct BenchClusters {
     proxy: Proxy,
 }
 
-/// A cluster of one broker and the ways to it.
+/// A cluster of one broker, with the addresses of its listeners.
 pub struct BenchCluster {
     cluster: KafkaCluster,
-    /// HOST:PORT each.
+    /// The plaintext listener. All addresses have the form HOST:PORT.
     plain: String,
     tls: String,
     proxied: String,
@@ -66,7 +66,7 @@ impl BenchClusters {
         Ok(BenchClusters { source, destination, proxy })
     }
 
-    /// Source and destination, each below a directory of its own and with more options for its broker's Java.
+    /// Starts the source and the destination, each with its own directory and additional JVM options.
     pub fn start_with_options(
         version: &str,
         directories: [&Path; 2],
@@ -77,7 +77,7 @@ impl BenchClusters {
         Ok(BenchClusters { source, destination, proxy })
     }
 
-    /// Sets the road's round trip; the bootstrap addresses of source and destination.
+    /// Sets the path's round trip, and returns the bootstrap addresses of the source and the destination.
     pub fn select_network_path(&self, road: NetworkPath) -> (String, String) {
         match road {
             NetworkPath::Plain => (self.source.plain.clone(), self.destination.plain.clone()),
@@ -109,7 +109,7 @@ impl BenchCluster {
         fs::write(&ca, authority.pem()).context("write the CA")?;
         fs::write(&pem, format!("{}{}", issued.key, issued.chain)).context("write the certificate")?;
 
-        // A broker takes two in a row.
+        // A broker needs two consecutive ports.
         let ports = PortLease::take_consecutive::<5>()?;
         let [first, _, tls, behind, proxied] = ports.each_ref().map(PortLease::port);
         config.first_port = Some(first);
@@ -130,7 +130,7 @@ impl BenchCluster {
         Ok((side, proxy))
     }
 
-    /// HOST:PORT without TLS or detour.
+    /// Returns the HOST:PORT of the listener without TLS or proxy.
     pub fn plain(&self) -> &str {
         &self.plain
     }
@@ -152,14 +152,14 @@ impl BenchCluster {
             .with_context(|| format!("the files of {topic} remain {REMOVAL_LIMIT:?} after its deletion"))
     }
 
-    /// An error when the broker has ended.
+    /// Returns the broker's process id, or an error if the broker has exited.
     pub fn pid(&self) -> Result<u32> {
         let facts = self.cluster.running_brokers();
         Ok(facts.first().with_context(|| format!("{} has no broker", self.cluster.name()))?.pid)
     }
 }
 
-/// The proxied listener lies behind the proxy, whose port is what the broker tells clients.
+/// Returns the listener properties. The proxied listener binds `behind` and advertises the proxy's port.
 fn properties(first: u16, [tls, behind, proxied]: [u16; 3], pem: &Path) -> Vec<(String, String)> {
     let plain = format!("PLAINTEXT://127.0.0.1:{first}");
     let tls = format!("TLS://localhost:{tls}");

@@ -29,7 +29,7 @@ use super::{BenchDirectory, load_average, machine_line, save_and_print_report};
 
 const PARTITIONS: [i32; 2] = [1, 16];
 const LIMIT: Duration = Duration::from_secs(30);
-/// Of each of 16 partitions: a billion in all.
+/// The offsets per partition that add up to a billion on 16 partitions.
 const BILLION_PER_PARTITION: i32 = 62_500_000;
 const BILLION_LIMIT: Duration = Duration::from_secs(600);
 
@@ -50,7 +50,7 @@ pub struct Arguments {
 #[serde(rename_all = "lowercase")]
 enum FillCase {
     Prefix,
-    /// The same where the topic is only compacted.
+    /// A prefix fill in a topic whose cleanup policy is only `compact`.
     Compacted,
     Control,
     Record,
@@ -71,7 +71,7 @@ impl FillCase {
         }
     }
 
-    /// Of each partition, so that a run takes some seconds.
+    /// Returns the offsets or transactions per partition, chosen so that a run takes a few seconds.
     fn count(self, partitions: i32) -> i32 {
         match (self, partitions) {
             (Self::Prefix, 1) => 40_000_000,
@@ -85,7 +85,7 @@ impl FillCase {
         }
     }
 
-    /// Offsets of each transaction, and of what is counted otherwise.
+    /// Returns the number of offsets per counted unit. A transaction takes two.
     fn offsets_each(self) -> i64 {
         if self == Self::Transactions { 2 } else { 1 }
     }
@@ -117,12 +117,12 @@ struct FillRun {
 }
 
 impl FillRun {
-    /// Of what is counted, over all partitions. [`CopyResult`] counts an offset as a byte.
+    /// Returns the offsets or transactions per second on all partitions. [`CopyResult`] counts an offset as a byte.
     fn per_second(&self) -> f64 {
         self.copied.megabytes_per_second * 1e6 / self.what.offsets_each() as f64
     }
 
-    /// Cores that a process kept busy, of its CPU seconds a billion offsets.
+    /// Converts a process's CPU seconds per billion offsets to the number of cores that it kept busy.
     fn cores(&self, cpu: f64) -> f64 {
         cpu * self.copied.megabytes_per_second / 1e3
     }
@@ -172,7 +172,7 @@ struct FillBench {
 }
 
 impl FillBench {
-    /// A new node mirrors a new topic.
+    /// Measures one case with a new node and a new topic.
     fn measure(
         &mut self,
         what: FillCase,

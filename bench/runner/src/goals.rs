@@ -7,14 +7,14 @@ use super::outcome::{BenchRun, CopyResult, RunKey, partitions};
 use super::plan::{BenchPart, NetworkPath, ROUND_TRIP_MS, Row, Shape, System};
 use super::stats::median;
 
-/// Lockstep's CPU time per GB, over the floor's.
+/// The maximum ratio of Lockstep's CPU time per GB to the floor's.
 const CPU_RATIO_MAX: f64 = 1.25;
-/// Lockstep's rate, over the floor's.
+/// The minimum ratio of Lockstep's rate to the floor's.
 const RATE_RATIO_MIN: f64 = 0.9;
-/// What Lockstep may add to the floor's median latency.
+/// The most that Lockstep may add to the floor's median latency.
 const LATENCY_ADDED_MS_MAX: f64 = 0.3;
 const MEMORY_MIB_MAX: f64 = 100.0;
-/// Lockstep's rate behind a long round trip, over the one behind none.
+/// The minimum ratio of Lockstep's rate with a long round trip to its rate without delay.
 const DELAYED_RATIO_MIN: f64 = 0.8;
 /// A single partition cannot spread its fetches as many partitions can.
 const DELAYED_ONE_PARTITION_RATIO_MIN: f64 = 0.7;
@@ -148,7 +148,7 @@ fn latency(runs: &[BenchRun], key: RunKey) -> Goal {
     at_most("latency at rest: ms added to the floor's p50".to_owned(), LATENCY_ADDED_MS_MAX, median(&added))
 }
 
-/// The worst run counts: memory is a bound.
+/// Evaluates the memory goal on the worst run, because the goal is an upper bound.
 fn memory(runs: &[BenchRun], key: RunKey) -> Goal {
     let peaks = runs.iter().filter(|run| run.key == key).filter_map(BenchRun::copied);
     let peak = peaks.map(|copied| copied.memory_peak_bytes).max();
@@ -169,7 +169,7 @@ fn delay(runs: &[BenchRun], key: RunKey) -> Goal {
     )
 }
 
-/// The median over the rounds of one value's ratio within a round.
+/// Computes the ratio of `own` to `other` within each round, and returns the median.
 pub fn ratio(
     runs: &[BenchRun],
     own: RunKey,
@@ -181,7 +181,7 @@ pub fn ratio(
     median(&ratios)
 }
 
-/// The values of both, round by round.
+/// Returns the values of `own` and `other` for each round that has both.
 fn pairs<'a>(
     runs: &'a [BenchRun],
     own: RunKey,

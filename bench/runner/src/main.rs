@@ -163,7 +163,7 @@ fn run(arguments: &Arguments) -> Result<()> {
         Some(Benchmark::ScaleOut(arguments)) => return scale_out::run(arguments),
         None => {}
     }
-    // Before our own builds add to it.
+    // The load average is read before the benchmark's builds raise it.
     let load = load_average()?;
     let scale = Scale::new(arguments.quick, arguments.runs, arguments.megabytes);
     let scenarios = arguments.scenarios(scale);
@@ -215,7 +215,7 @@ fn run(arguments: &Arguments) -> Result<()> {
             eprintln!("{}", run.line());
             runs.push(run);
         });
-        // What is measured stays, whatever comes.
+        // The report is written after each scenario, so that a later failure loses no results.
         write_report(&path, &setting, &runs, started, "")?;
         if outcome.is_err() {
             break;
@@ -232,7 +232,7 @@ fn run(arguments: &Arguments) -> Result<()> {
     quick::ensure_passed(&checks, &runs)
 }
 
-/// One at a time; what an interrupted bench left there is removed by the next.
+/// A locked working directory. The next benchmark removes any files that an interrupted benchmark left in it.
 struct BenchDirectory {
     path: PathBuf,
     _lock: fs::File,
@@ -315,13 +315,13 @@ fn setting(arguments: &Arguments, scale: Scale, load: String) -> Result<BenchEnv
     })
 }
 
-/// Of the last minute.
+/// Returns the one-minute load average.
 fn load_average() -> Result<String> {
     let text = fs::read_to_string("/proc/loadavg").context("read /proc/loadavg")?;
     Ok(text.split(' ').next().unwrap_or_default().to_owned())
 }
 
-/// Such as `2 cores, AMD EPYC, 23.4 GiB, Linux 6.1.0`.
+/// Describes the machine, for example as `2 cores, AMD EPYC, 23.4 GiB, Linux 6.1.0`.
 fn machine_line() -> Result<String> {
     let read = |path: &str| fs::read_to_string(path).with_context(|| format!("read {path}"));
     let cores = std::thread::available_parallelism().context("count the cores")?;

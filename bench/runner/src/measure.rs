@@ -11,27 +11,27 @@ use super::proc::{self, Cpu};
 
 /// A JVM that starts beside two brokers takes ten seconds.
 const FIRST_RECORD_LIMIT: Duration = Duration::from_secs(60);
-/// Without a record for this long a copy has stopped.
+/// A copy counts as stalled if no record arrives for this long.
 const STALL_LIMIT: Duration = Duration::from_secs(10);
-/// A hundredth of a short copy; a hundred tiny requests a second cost a broker little.
+/// The interval is 1% of a short copy. A hundred tiny requests per second cost a broker little.
 const POLL: Duration = Duration::from_millis(10);
 
-/// Who works.
+/// The processes whose resource use is measured.
 #[derive(Clone, Debug)]
 pub struct Pids {
-    /// The process that mirrors, or all of them.
+    /// The processes of the mirror.
     pub mirror: Vec<u32>,
     pub source: u32,
     pub destination: u32,
 }
 
-/// What is expected.
+/// The expected size and the time limit of a copy.
 #[derive(Clone, Copy, Debug)]
 pub struct ExpectedCopy {
     pub records: i64,
-    /// Of one record with its part of the batch, before compression.
+    /// The size of one record before compression, including its share of the batch header.
     pub record_bytes: f64,
-    /// From first to last record.
+    /// The time limit from the first record to the last.
     pub limit: Duration,
 }
 
@@ -70,7 +70,7 @@ impl CopySample {
     }
 }
 
-/// Watches `topic` from its first record to its last; `started` is when the mirror was.
+/// Measures the copy to `topic` from its first record to its last. `started` is the mirror's start time.
 pub fn copy(
     mut destination: Client,
     topic: &str,

@@ -17,13 +17,13 @@ use super::plan::{MeasurementKind, NetworkPath, Shape, System};
 pub struct Programs {
     pub lockstep: PathBuf,
     pub raw_path: PathBuf,
-    /// Or why there is none.
+    /// The jars of MirrorMaker 2, or the reason why they are unavailable.
     pub mirror_maker: Result<Artifacts>,
 }
 
 /// One mirror of one topic.
 pub struct MirrorTask<'a> {
-    /// Tells this run's topics and files from all others'.
+    /// The number that makes this run's topic and file names unique.
     pub number: u32,
     pub system: System,
     pub network_path: NetworkPath,
@@ -31,9 +31,9 @@ pub struct MirrorTask<'a> {
     pub shape: Shape,
     pub topic: &'a str,
     pub partitions: i32,
-    /// Of Lockstep's link, as KEY=VALUE.
+    /// The configs of Lockstep's link, as KEY=VALUE.
     pub link_config: &'a [&'a str],
-    /// Of this run alone.
+    /// The run's own directory.
     pub directory: PathBuf,
 }
 
@@ -46,8 +46,7 @@ impl MirrorTask<'_> {
         }
     }
 
-    /// What MirrorMaker calls the source: it keeps positions under this name, so each run has
-    /// another.
+    /// Returns MirrorMaker's alias for the source. It stores its offsets under the alias, so each run needs a new one.
     pub fn alias(&self) -> String {
         format!("source{}", self.number)
     }
@@ -114,7 +113,7 @@ impl RunningMirror {
         }
     }
 
-    /// What a user would do by hand after the start.
+    /// Performs the setup that a user would do after starting the system.
     pub fn configure(&self, task: &MirrorTask, clusters: &BenchClusters) -> Result<()> {
         let node = match self {
             RunningMirror::Lockstep(node) => node,
@@ -150,7 +149,7 @@ impl RunningMirror {
         }
     }
 
-    /// What the system itself says when it doesn't do what it should.
+    /// Returns the mirror's description or the end of its log, to explain a failed run.
     pub fn diagnostics(&self, task: &MirrorTask) -> String {
         match self {
             RunningMirror::Lockstep(node) => {

@@ -33,7 +33,7 @@ impl CommonOptions {
         self.seed.unwrap_or_else(fresh_seed)
     }
 
-    /// The product's binary, by a path that holds from anywhere: nodes run in directories of their own.
+    /// Returns the absolute path of the `lockstep` binary, because each node has its own working directory.
     pub fn lockstep(&self) -> Result<PathBuf> {
         let Some(given) = &self.lockstep else { return release_lockstep() };
         fs::canonicalize(given).with_context(|| format!("--lockstep {}", given.display()))
@@ -50,7 +50,7 @@ impl CommonOptions {
         fs::canonicalize(given).with_context(|| format!("--raw-path {}", given.display()))
     }
 
-    /// The machine for this bench alone, while it is held.
+    /// Takes the exclusive machine lock, unless `--beside-others` is set. Dropping the file releases the lock.
     pub fn lock_machine(&self) -> Result<Option<File>> {
         if self.beside_others {
             return Ok(None);
@@ -59,7 +59,7 @@ impl CommonOptions {
         machine::lock_exclusive().map(Some)
     }
 
-    /// As it was typed, but for a path, which is this machine's own.
+    /// Returns the command line, with the local paths of binaries replaced by `FILE`.
     pub fn command_line(&self) -> String {
         let words = std::env::args().skip(1).map(|word| {
             let given = self.lockstep.iter().chain(&self.raw_path);

@@ -14,7 +14,7 @@ pub struct BenchRun {
     pub outcome: RunOutcome,
 }
 
-/// Runs with the same key are the same but for chance.
+/// The parameters of a run. Runs with the same key differ only by noise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct RunKey {
     pub part: BenchPart,
@@ -43,14 +43,14 @@ pub struct CopyResult {
     pub mirror_cpu: f64,
     pub source_cpu: f64,
     pub destination_cpu: f64,
-    /// Of the mirror's CPU time, the kernel's share.
+    /// The share of the mirror's CPU time that was spent in the kernel.
     pub mirror_system_share: f64,
     pub memory_peak_bytes: u64,
-    /// From the start of the process, set-up included.
+    /// The time from the start of the process to the first record, including the setup.
     pub first_record_seconds: f64,
-    /// The limit came before the last record.
+    /// True if the time limit ended the copy before its last record.
     pub cut: bool,
-    /// In which the host ran others.
+    /// The CPU time that the host gave to other virtual machines.
     pub steal_seconds: f64,
     #[serde(flatten)]
     pub backlog: BacklogFigures,
@@ -75,28 +75,28 @@ pub struct BacklogFigures {
 #[derive(Clone, Debug, Serialize)]
 pub struct ProbeResult {
     pub records: usize,
-    /// From the source's acknowledgement to being visible at the destination.
+    /// The median time from the source's acknowledgement until the record is visible at the destination.
     pub p50_ms: f64,
     pub p99_ms: f64,
     pub produce_p50_ms: f64,
     pub memory_peak_bytes: u64,
 }
 
-/// Where CPU time went.
+/// A CPU profile.
 #[derive(Clone, Debug, Serialize)]
 pub struct Profile {
-    /// What told the functions, or why nothing did.
+    /// The profiler that sampled the functions, or the reason why none ran.
     pub source: String,
     /// Share of all samples by program, kernel and library.
     pub places: Vec<(f64, String)>,
-    /// Share of all samples, where, what; largest first.
+    /// Each function's share of all samples, with its binary and name. The largest share comes first.
     pub functions: Vec<(f64, String)>,
-    /// CPU seconds by thread name: the program's, the kernel's.
+    /// Each thread name with its user and system CPU seconds.
     pub threads: Vec<(String, f64, f64)>,
 }
 
 impl RunKey {
-    /// The load and its spread, in words.
+    /// Describes the load's shape and partition count.
     pub fn load_label(&self) -> String {
         format!("{}, {}", self.shape.label(), partitions(self.partitions))
     }

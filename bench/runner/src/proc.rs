@@ -35,7 +35,7 @@ impl Cpu {
     }
 }
 
-/// An error when the process has ended.
+/// Returns the CPU time of a process, or an error if the process has exited.
 pub fn cpu(pid: u32) -> Result<Cpu> {
     let path = format!("/proc/{pid}/stat");
     let text = fs::read_to_string(&path).with_context(|| format!("process {pid} has ended"))?;
@@ -49,7 +49,7 @@ pub fn threads(pid: u32) -> Result<BTreeMap<String, Cpu>> {
     let tasks = fs::read_dir(format!("/proc/{pid}/task")).context("list the threads")?;
     for task in tasks {
         let task = task.context("list the threads")?.path();
-        // A thread may end while we look.
+        // A thread may have exited since it was listed.
         let Ok(text) = fs::read_to_string(task.join("stat")) else { continue };
         let (Some(name), Some(found)) = (parse_name(&text), parse_cpu(&text)) else { continue };
         let sum = threads.entry(name).or_default();
@@ -64,7 +64,7 @@ pub fn memory_peak_bytes(pid: u32) -> Result<u64> {
     status_bytes(pid, "VmHWM:")
 }
 
-/// What is resident now.
+/// Returns the process's current resident memory.
 pub fn memory_bytes(pid: u32) -> Result<u64> {
     status_bytes(pid, "VmRSS:")
 }
@@ -75,19 +75,19 @@ fn status_bytes(pid: u32, field: &str) -> Result<u64> {
     parse_bytes(&text, field).with_context(|| format!("{path} has no {field}"))
 }
 
-/// Time in which this machine wanted to run and its host ran others.
+/// Returns the steal time, during which this virtual machine was runnable but its host ran others.
 pub fn steal_seconds() -> Result<f64> {
     let text = fs::read_to_string("/proc/stat").context("read /proc/stat")?;
     parse_steal(&text).context("/proc/stat has no steal time")
 }
 
-/// Pages that the kernel has taken from caches and processes so far, whoever asked for it.
+/// Returns the total number of pages that the kernel has reclaimed from caches and processes.
 pub fn reclaimed_pages() -> Result<u64> {
     let text = fs::read_to_string("/proc/vmstat").context("read /proc/vmstat")?;
     parse_reclaimed(&text).context("/proc/vmstat lacks pgsteal_anon or pgsteal_file")
 }
 
-/// The other counters named `pgsteal` are the same pages by who took them.
+/// Adds the anonymous and file pages. The other `pgsteal` counters count the same pages by reclaimer.
 fn parse_reclaimed(vmstat: &str) -> Option<u64> {
     let pages = |name: &str| vmstat.lines().find_map(|line| line.strip_prefix(name))?.parse::<u64>().ok();
     Some(pages("pgsteal_anon ")? + pages("pgsteal_file ")?)
@@ -101,7 +101,7 @@ fn parse_cpu(stat: &str) -> Option<Cpu> {
     Some(Cpu { user_seconds: seconds()?, system_seconds: seconds()? })
 }
 
-/// Ended, but still in the table because its parent hasn't asked for its status.
+/// Returns true if the process has exited but its parent has not reaped it yet.
 fn is_dead(stat: &str) -> bool {
     stat.rsplit_once(") ").is_some_and(|(_, rest)| rest.starts_with(['Z', 'X']))
 }

@@ -12,12 +12,12 @@ use xtask::exec;
 use super::outcome::Profile;
 use super::proc;
 
-/// Not a divisor of anything that ticks.
+/// A prime rate keeps the samples from synchronizing with periodic timers.
 const SAMPLES_PER_SECOND: &str = "997";
 const FUNCTIONS_MAX: usize = 30;
-/// Below this a thread is not worth its line.
+/// The report omits threads with less CPU time.
 const THREAD_SECONDS_MIN: f64 = 0.02;
-/// perf writes down what it knows of every loaded file when it ends.
+/// The time that perf gets to exit. It first writes information about every loaded file.
 const FINISH_LIMIT: Duration = Duration::from_secs(30);
 
 /// Samples one process.
@@ -25,7 +25,7 @@ pub struct Profiler {
     pid: u32,
     event: &'static str,
     data: PathBuf,
-    /// Or why there is none.
+    /// The perf process, or the reason why it did not start.
     perf: Result<Process>,
 }
 
@@ -59,7 +59,7 @@ impl Profiler {
     }
 }
 
-/// Virtual machines often have no counter; samples are then taken by a timer.
+/// Returns true if perf can count CPU cycles. Virtual machines often lack the counter, and a timer is used instead.
 fn counts_cycles() -> bool {
     let counted = exec::capture(Command::new("perf").args(["stat", "-e", "cycles", "true"]));
     counted.is_ok_and(|(passed, text)| passed && !text.contains("<not "))
@@ -84,7 +84,7 @@ fn parse_function(line: &str) -> Option<(f64, String)> {
     Some((share, rest.split_whitespace().collect::<Vec<_>>().join(" ")))
 }
 
-/// The shares of functions added up by where they lie; largest first.
+/// Returns the sum of the functions' shares for each binary, largest first.
 fn shares_by_binary(functions: &[(f64, String)]) -> Vec<(f64, String)> {
     let mut sums: BTreeMap<&str, f64> = BTreeMap::new();
     for (share, function) in functions {
@@ -96,7 +96,7 @@ fn shares_by_binary(functions: &[(f64, String)]) -> Vec<(f64, String)> {
     places
 }
 
-/// Checks once, before minutes are spent, that a profile can be had.
+/// Returns a warning if perf is missing, so that the user learns this before the benchmark runs for minutes.
 pub fn hint() -> Option<&'static str> {
     let found = exec::capture(Command::new("perf").arg("--version")).context("start perf");
     found.is_err().then_some("perf is not installed (Debian: linux-perf): the profile will name threads only")

@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 
 const CHUNK_BYTES: usize = 256 * 1024;
-/// Chunks under way in one direction. Full ones hold 512 MiB: 40 ms of 12 GB/s, more than loopback
-/// carries; so that the proxy is never what limits.
+/// The maximum number of chunks in flight in one direction. Full chunks hold 512 MiB, which is 40 ms at 12 GB/s.
+/// Loopback is slower than that, so this limit is never the bottleneck.
 const CHUNKS_MAX: usize = 2_048;
 
 /// Listens until the process ends.
@@ -27,7 +27,7 @@ struct DelayedChunk {
 }
 
 impl Proxy {
-    /// Passes what comes to `listen` on to `target`, at first without delay.
+    /// Forwards connections from `listen` to `target`. The initial delay is zero.
     pub fn start(listen: SocketAddr, target: SocketAddr) -> Result<Proxy> {
         let listener = TcpListener::bind(listen).with_context(|| format!("listen on {listen}"))?;
         let one_way_us = Arc::new(AtomicU64::new(0));
@@ -43,7 +43,7 @@ impl Proxy {
         Ok(Proxy { one_way_us })
     }
 
-    /// For every byte that comes from now on.
+    /// Sets the round-trip time for all bytes that arrive from now on.
     pub fn set_round_trip(&self, round_trip: Duration) {
         let one_way_us = u64::try_from(round_trip.as_micros() / 2).unwrap_or(u64::MAX);
         self.one_way_us.store(one_way_us, Ordering::Relaxed);
@@ -66,7 +66,7 @@ fn serve(client: TcpStream, target: SocketAddr, delay: &Arc<AtomicU64>) -> Resul
     Ok(())
 }
 
-/// Reads at once whatever comes, so that the sender's window never closes because of the delay.
+/// Reads data as soon as it arrives, so that the delay never closes the sender's TCP window.
 fn receive(
     mut from: TcpStream,
     full: &SyncSender<DelayedChunk>,
@@ -82,7 +82,7 @@ fn receive(
             Err(_) => return,
         };
         let due = Instant::now() + Duration::from_micros(delay.load(Ordering::Relaxed));
-        // Small chunks don't keep a large buffer under way.
+        // A small chunk is copied, so that it does not hold a large buffer during the delay.
         let bytes = if length < CHUNK_BYTES / 8 { bytes[..length].to_vec() } else { bytes };
         if full.send(DelayedChunk { bytes, length, due }).is_err() {
             return;
@@ -100,11 +100,11 @@ fn deliver(mut to: TcpStream, inbox: &Receiver<DelayedChunk>, empty: &Sender<Vec
             break;
         }
         if bytes.len() == CHUNK_BYTES && empty.send(bytes).is_err() {
-            // The receiving thread ended; what is under way is still delivered.
+            // The receiving thread has ended, but the queued chunks are still delivered.
             continue;
         }
     }
-    // The other side learns of the end when everything has arrived. It may have ended itself.
+    // The connection closes after all data is delivered. The peer may have closed it already.
     let _ = to.shutdown(Shutdown::Both);
 }
 
@@ -112,7 +112,7 @@ fn deliver(mut to: TcpStream, inbox: &Receiver<DelayedChunk>, empty: &Sender<Vec
 mod tests {
     use super::*;
 
-    /// A proxy in front of a server that sends back what it gets.
+    /// Returns a connection through a proxy to an echo server.
     fn echo(round_trip: Duration) -> TcpStream {
         let server = TcpListener::bind("127.0.0.1:0").unwrap();
         let target = server.local_addr().unwrap();

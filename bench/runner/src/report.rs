@@ -9,14 +9,14 @@ use super::outcome::{BenchRun, CopyResult, ProbeResult, Profile, RunKey, RunOutc
 use super::plan::{BenchPart, NetworkPath, ROUND_TRIP_MS, System};
 use super::stats::median;
 
-/// What the figures hold for.
+/// The environment in which the figures were measured.
 #[derive(Clone, Debug, Serialize)]
 pub struct BenchEnvironment {
     pub commit: String,
     pub started: String,
     pub command: String,
     pub machine: String,
-    /// The load average before the start: above a few tenths others worked, too.
+    /// The load average before the start. More than a few tenths means that other processes were busy.
     pub load: String,
     pub kafka: String,
     pub mirror_maker: String,
@@ -26,7 +26,7 @@ pub struct BenchEnvironment {
     pub rounds: u32,
 }
 
-/// All of it, as far as it is measured.
+/// Returns the whole report for the runs so far.
 pub fn markdown(setting: &BenchEnvironment, runs: &[BenchRun], minutes: f64) -> String {
     let mut text = format!("# Bench of {}\n\n", setting.started);
     for (name, value) in [
@@ -66,7 +66,7 @@ work that mirrors at all, without any of the safety. A rate marked with * ended 
 before the last record.
 ";
 
-/// Medians and goals.
+/// Returns the tables of medians and goals.
 pub fn summary(runs: &[BenchRun]) -> String {
     let mut text = String::new();
     for (part, title) in [
@@ -108,7 +108,7 @@ pub fn json(value: &impl Serialize) -> String {
     serde_json::to_string(value).unwrap_or_else(|error| format!("{{\"unprintable\": \"{error}\"}}"))
 }
 
-/// What a part has figures of.
+/// Returns the sorted keys of the part's successful runs.
 fn keys(runs: &[BenchRun], part: BenchPart) -> Vec<RunKey> {
     let mut keys = Vec::new();
     for run in runs.iter().filter(|run| run.key.part == part) {
@@ -163,7 +163,7 @@ const COPY_COLUMNS: [&str; 11] = [
     "first s",
 ];
 
-/// What a row's figures are divided by, and its name.
+/// Returns the key and the name of the baseline by which a row's figures are divided.
 fn baseline(key: RunKey) -> Option<(RunKey, &'static str)> {
     let lockstep = |road| RunKey { system: System::Lockstep, road, ..key };
     match key.part {
@@ -237,7 +237,7 @@ fn records_table(runs: &[BenchRun], keys: &[RunKey]) -> String {
     table(&head, keys.iter().map(row))
 }
 
-/// What must be under way to fill the pipe, beside what the mirror took.
+/// Returns a note that compares the bandwidth-delay product with the bytes that the mirror had in flight.
 fn bandwidth_delay_note(runs: &[BenchRun], keys: &[RunKey]) -> String {
     let mut text = String::new();
     let far = NetworkPath::Proxied { round_trip_ms: ROUND_TRIP_MS };

@@ -36,14 +36,14 @@ const WORKER_WARM_UP_COPIES_MAX: usize = 8;
 const RESERVE_MARGIN_BYTES: u64 = 400_000_000;
 /// Ten seconds of records, which gives the 99th percentile ten samples.
 const PROBE_RECORDS: usize = 1_000;
-/// From a system's start until an empty topic is mirrored.
+/// The time limit from a system's start until it has caught up on an idle topic.
 const IDLE_LIMIT: Duration = Duration::from_secs(60);
 const IDLE_POLL: Duration = Duration::from_millis(50);
-/// After that, everything has come to rest.
+/// The pause that lets all processes become idle.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
 const PROBE_GAP_MS: &str = "10";
 
-/// What all runs share.
+/// The state that all runs share.
 pub struct BenchRunner {
     /// MirrorMaker 2, once a run has needed it.
     pub worker: Option<Worker>,
@@ -55,13 +55,13 @@ pub struct BenchRunner {
     pub logs: PathBuf,
     /// Measured runs with `gap.fill=cleaner` wait until their fillers are gone.
     pub awaits_cleaner: bool,
-    /// No run begins after it.
+    /// The time after which no run starts.
     pub deadline: Instant,
     /// Runs begun so far.
     pub count: u32,
 }
 
-/// What `raw-path probe` says it saw.
+/// The latencies that `raw-path probe` prints.
 #[derive(Debug, Deserialize)]
 struct ProbeLatencies {
     produce_to_ack_ms: Vec<f64>,
@@ -69,13 +69,13 @@ struct ProbeLatencies {
 }
 
 impl BenchRunner {
-    /// Every run of a scene, told to `done` as it ends. A run that fails is an outcome; an error is
-    /// a stage that can't go on.
+    /// Performs every run of a scenario, and passes each result to `done`. A failed run is reported as an outcome. An
+    /// error means that the benchmark cannot continue.
     pub fn run_scenario(&mut self, scenario: &BenchScenario, done: &mut impl FnMut(BenchRun)) -> Result<()> {
         let are_brokers_cold = self.count == 0;
         self.count += 1;
         let topic = format!("load-{}", self.count);
-        // Without time for a run there is none for its load; each run then says so.
+        // After the deadline, the topic is not loaded, and each run reports that time ran out.
         let loaded = if self.is_time_up() {
             LoadSummary::default()
         } else {
@@ -189,13 +189,13 @@ impl BenchRunner {
             MemoryReserve::new(self.logs.clone(), loaded.stored_bytes as u64 + RESERVE_MARGIN_BYTES, None)
                 .release_during(|| self.watch(&task, loaded, limit, awaits_cleaner))
         };
-        // Whatever became of the run, the next one finds the stage as this one did.
+        // The cleanup also follows a failed run, so that every run starts from the same state.
         self.clusters.destination.remove_topic(&task.mirror_topic())?;
         fs::remove_dir_all(&task.directory).context("remove the run's directory")?;
         outcome
     }
 
-    /// From the mirror's start to its end.
+    /// Starts the mirror, measures it and stops it.
     fn watch(
         &self,
         task: &MirrorTask,
@@ -252,7 +252,7 @@ impl BenchRunner {
         let pid = mirror.pid()?;
         let profiler = (task.kind == MeasurementKind::Profile && task.system.is_lockstep())
             .then(|| Profiler::attach(pid, &task.directory));
-        // Watched from before the mirror has its task: the first records come at once.
+        // The measurement starts before the mirror is configured, because the first records arrive at once.
         let watcher = std::thread::spawn(move || {
             measure::copy(destination, &topic, partitions, pids, expected, started)
         });
@@ -310,7 +310,7 @@ fn order_for_round(contenders: &[Contender], round: u32) -> Vec<Contender> {
     contenders
 }
 
-/// The report is for others, who have other directories.
+/// Formats an error without the workspace's path, which means nothing to other readers of the report.
 pub fn error_without_workspace_path(error: &Error) -> String {
     format!("{error:#}").replace(&format!("{}/", workspace_root().display()), "")
 }

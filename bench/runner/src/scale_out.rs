@@ -25,10 +25,10 @@ use super::stats::median;
 use super::{BenchDirectory, load_average, machine_line, save_and_print_report};
 
 const FLEET_SIZES: [usize; 3] = [1, 2, 3];
-/// Shared evenly by each of the fleets.
+/// The partition count, which every fleet size divides evenly.
 const PARTITIONS: i32 = 12;
 const TOPIC: &str = "load";
-/// More nodes may cost so much of one node's rate.
+/// The minimum ratio of a larger fleet's rate to one node's rate.
 const RATE_RATIO_MIN: f64 = 0.85;
 const COPY_LIMIT: Duration = Duration::from_secs(120);
 
@@ -100,7 +100,7 @@ struct ScaleOutBench {
 }
 
 impl ScaleOutBench {
-    /// By a new fleet into a new topic.
+    /// Copies the backlog to a new topic with a new fleet.
     fn copy(&self, nodes: usize, round: u32) -> Result<CopyResult> {
         let directory = self.directory.join(format!("{round}-{nodes}"));
         fs::create_dir_all(&directory).with_context(|| format!("create {}", directory.display()))?;
@@ -137,7 +137,7 @@ impl ScaleOutBench {
     }
 }
 
-/// The median over the rounds of a fleet's value over one node's in the same round.
+/// Divides the fleet's value by the single node's value in each round, and returns the median.
 fn ratio(runs: &[ScaleOutRun], nodes: usize, value: fn(&CopyResult) -> f64) -> Option<f64> {
     let of = |nodes: usize, round: u32| {
         runs.iter().find(|run| run.nodes == nodes && run.round == round).map(|run| value(&run.copied))

@@ -1,6 +1,6 @@
 //! Computes medians and percentiles.
 
-/// The middle value; of an even number the mean of the two in the middle. None of nothing.
+/// Returns the median, or `None` without values. For an even count, it is the mean of the two middle values.
 pub fn median(values: &[f64]) -> Option<f64> {
     let sorted = sorted(values);
     let upper = *sorted.get(sorted.len() / 2)?;
@@ -8,7 +8,7 @@ pub fn median(values: &[f64]) -> Option<f64> {
     Some(f64::midpoint(lower, upper))
 }
 
-/// The smallest value that at least `percent` of all don't exceed. None of nothing.
+/// Returns the nearest-rank percentile, or `None` without values.
 pub fn percentile(values: &[f64], percent: f64) -> Option<f64> {
     let sorted = sorted(values);
     let rank = (sorted.len() as f64 * percent / 100.0).ceil().max(1.0) as usize;

@@ -202,13 +202,13 @@ pub fn run(measurement: &Measurement, arguments: &Arguments) -> Result<()> {
     save_and_print_report(measurement.name, &started, &report(measurement, &setting, &figures))
 }
 
-/// Lines `FIGURE guarded Raft leader 3120`.
+/// Parses lines such as `FIGURE guarded Raft leader 3120`.
 fn figures(output: &str) -> Vec<Figure> {
     let parse = |line: &str| {
         let (kind, ms) = line.trim().strip_prefix("FIGURE ")?.rsplit_once(' ')?;
         Some((kind.to_owned(), ms.parse().ok()?))
     };
-    // The harness shows them twice: as they come, and when the test has passed.
+    // The harness prints each figure twice: immediately, and again after the test has passed.
     let successes = output.split("\nsuccesses:\n").nth(1).unwrap_or(output);
     successes.lines().filter_map(parse).collect()
 }

@@ -14,12 +14,12 @@ use super::{Acknowledgement, Arguments, send_and_measure};
 use crate::load::Shape;
 
 const BROKER_LIMIT: Duration = Duration::from_secs(30);
-/// Only a producer without a pace fills its queue.
+/// The pause before a retry when the queue is full. Only an unpaced producer fills its queue.
 const QUEUE_FULL_WAIT: Duration = Duration::from_millis(1);
 
 struct Deliveries;
 
-/// Goes with the last of the records that were due together.
+/// The due time and result channel, which are attached to the last of the records that were due together.
 type DeliveryTimer = Option<(Instant, Sender<Result<Acknowledgement>>)>;
 
 impl ClientContext for Deliveries {}
@@ -30,7 +30,7 @@ impl ProducerContext for Deliveries {
     fn delivery(&self, result: &DeliveryResult<'_>, timed: Box<DeliveryTimer>) {
         let Some((due, acks)) = *timed else { return };
         let ack = result.as_ref().map(|_| Acknowledgement { due, latency: due.elapsed() });
-        // Whoever has stopped listening tells why.
+        // If the receiver has stopped, it reports its own error.
         acks.send(ack.map_err(|(error, _)| anyhow!("a record wasn't delivered: {error}"))).ok();
     }
 }
@@ -52,7 +52,7 @@ pub fn run(arguments: &Arguments, rng: &mut StdRng) -> Result<()> {
     })
 }
 
-/// A full queue is waited for: what is in it leaves within `message.timeout.ms`.
+/// Queues a record, and waits while the queue is full. Queued records leave within `message.timeout.ms`.
 fn send(
     producer: &ThreadedProducer<Deliveries>,
     mut record: BaseRecord<'_, (), [u8], Box<DeliveryTimer>>,

@@ -19,7 +19,7 @@ use crate::append::write_all;
 use crate::load::{IN_FLIGHT_MAX, Shape, now_ms};
 use crate::wire::{Connection, parse_produce, partition_head, read_frame};
 
-/// What stands still for longer makes the producer wait; its batches are due all the same.
+/// The request limit of a paced producer. A stall that reaches it blocks the producer but does not shift due times.
 const IN_FLIGHT_MAX_PACED: usize = 100_000;
 const NANOS_PER_SECOND: i128 = 1_000_000_000;
 
@@ -56,7 +56,7 @@ struct Acknowledgement {
     latency: Duration,
 }
 
-/// Of some batches, in no order.
+/// The latencies of a set of batches, unsorted.
 #[derive(Default)]
 struct Latencies(Vec<Duration>);
 
@@ -71,7 +71,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     connection.log_ends(&arguments.topic, arguments.partitions)?;
     let responses = connection.stream.try_clone().context("share the connection")?;
     let in_flight_max = arguments.bytes_per_second.map_or(IN_FLIGHT_MAX, |_| IN_FLIGHT_MAX_PACED);
-    // The thread that takes answers holds one more.
+    // The thread that reads responses holds one more entry.
     let (in_flight, due) = sync_channel(in_flight_max - 1);
     let answers = read_acknowledgements(due, responses, arguments.topic.clone());
     send_and_measure(arguments, batch.len(), answers, move |number, due| {
@@ -81,7 +81,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     })
 }
 
-/// Sends each batch when it is due, and tells of the answers, which must end some time after `send` is dropped.
+/// Sends each batch when it is due, and prints the latencies. `responses` must end after `send` is dropped.
 fn send_and_measure(
     arguments: &Arguments,
     batch_bytes: usize,
@@ -92,7 +92,7 @@ fn send_and_measure(
     let begin = start + Duration::from_secs(arguments.warm_up_seconds);
     let measuring = std::thread::spawn(move || measure(responses, begin, batch_bytes));
     let sent = send_all(arguments, batch_bytes, start, send);
-    // Why there are no answers any more tells more than that they are missed.
+    // The measuring thread's error comes first, because it explains why sending failed.
     measuring.join().map_err(|_| anyhow!("the measuring thread panicked"))??;
     sent
 }
@@ -118,7 +118,7 @@ fn send_all(
     Ok(())
 }
 
-/// Counted from the start, so that no pause adds up.
+/// Returns a batch's due time. It is computed from `start`, so that delays do not accumulate.
 fn due(start: Instant, number: u32, batch_bytes: usize, bytes_per_second: u64) -> Instant {
     start + Duration::from_secs_f64(f64::from(number) * batch_bytes as f64 / bytes_per_second as f64)
 }
@@ -130,7 +130,7 @@ fn send(connection: &mut Connection, topic: &str, partition: i32, batch: &[u8]) 
     write_all(&mut connection.stream, &mut slices).context("send a produce request")
 }
 
-/// One for each batch that was due.
+/// Returns an iterator that reads one acknowledgement for each due time.
 fn read_acknowledgements(
     due: Receiver<Instant>,
     mut stream: TcpStream,
@@ -148,7 +148,7 @@ fn read_acknowledgements(
     })
 }
 
-/// Prints what came of each second. An answer that others have overtaken counts for their second.
+/// Prints the latencies of each second. An out-of-order acknowledgement counts towards the latest second seen.
 fn measure(
     responses: impl Iterator<Item = Result<Acknowledgement>>,
     begin: Instant,
@@ -173,7 +173,7 @@ fn measure(
     Ok(())
 }
 
-/// Since the warm-up's end.
+/// Returns the second in which `due` falls, counted from the end of the warm-up.
 fn second_of(due: Instant, begin: Instant) -> i64 {
     let after = due.saturating_duration_since(begin).as_nanos().cast_signed();
     let before = begin.saturating_duration_since(due).as_nanos().cast_signed();
@@ -204,7 +204,7 @@ impl Latencies {
         })
     }
 
-    /// The smallest that at least `percent` of all don't exceed, once sorted. None of nothing.
+    /// Returns the nearest-rank percentile, or `None` without values. The latencies must be sorted.
     fn percentile_ms(&self, percent: f64) -> Option<f64> {
         let rank = (self.0.len() as f64 * percent / 100.0).ceil().max(1.0) as usize;
         self.0.get(rank - 1).map(|latency| latency.as_secs_f64() * 1e3)

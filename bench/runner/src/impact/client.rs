@@ -24,14 +24,14 @@ impl ProducerKind {
     }
 }
 
-/// What it tells of a second; the warm-up's have negative numbers.
+/// The client's summary of one second. Seconds of the warm-up have negative numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Deserialize)]
 pub struct SecondSummary {
     pub second: i64,
     pub p99_ms: f64,
 }
 
-/// What it tells of all seconds behind the warm-up.
+/// The client's summary of all seconds after the warm-up.
 #[derive(Clone, Copy, Debug, PartialEq, Deserialize)]
 pub struct TotalSummary {
     pub bytes: f64,
@@ -48,7 +48,7 @@ enum OutputLine {
     Whole(TotalSummary),
 }
 
-/// Runs the client to its end. Told of each second as it ends, the warm-up's too.
+/// Runs the client to its end. Calls `on_second` after each second, including those of the warm-up.
 pub fn run(
     command: &mut Command,
     on_second: &mut impl FnMut(SecondSummary) -> Result<()>,

@@ -7,11 +7,11 @@ use std::process::Command;
 use anyhow::{Context, Result, ensure};
 use xtask::exec;
 
-/// A JVM starts threads at all times; one that began beside a look at all of them is seen by the next.
+/// A JVM can start a thread while `taskset` moves the others, so pinning may need several attempts.
 const ATTEMPTS_MAX: usize = 20;
 const MISSING: &str = "start taskset; it comes with util-linux";
 
-/// Moves all threads of a process, and with them what they start.
+/// Pins all threads of a process to a core. Threads and processes that they start inherit the affinity.
 pub fn pin(pid: u32, core: usize) -> Result<()> {
     for _ in 0..ATTEMPTS_MAX {
         let mut taskset = Command::new("taskset");
@@ -25,7 +25,7 @@ pub fn pin(pid: u32, core: usize) -> Result<()> {
     anyhow::bail!("threads of process {pid} still run beside core {core} after {ATTEMPTS_MAX} moves")
 }
 
-/// Moves the threads of a process whose names begin so; what they start goes with them.
+/// Pins the process's threads whose names start with `named`. Threads that they start inherit the affinity.
 pub fn pin_threads(pid: u32, named: &str, core: usize) -> Result<()> {
     let mut moved = 0;
     for (thread, name) in threads(pid, "comm")? {
@@ -38,7 +38,6 @@ pub fn pin_threads(pid: u32, named: &str, core: usize) -> Result<()> {
     Ok(())
 }
 
-/// Moves the thread that calls it.
 pub fn pin_current_thread(core: usize) -> Result<()> {
     let own = fs::read_link("/proc/thread-self").context("find this thread")?;
     pin_thread(&own.file_name().context("this thread has no id")?.to_string_lossy(), core)
@@ -52,14 +51,14 @@ fn pin_thread(thread: &str, core: usize) -> Result<()> {
     Ok(())
 }
 
-/// A program that starts on a core.
+/// Returns a command that runs `program` pinned to `core`.
 pub fn command(core: usize, program: &Path) -> Command {
     let mut command = Command::new("taskset");
     command.args(["-c", &core.to_string()]).arg(program);
     command
 }
 
-/// On which each thread may run, such as `0` or `0-1`.
+/// Returns the allowed cores of each thread, such as `0` or `0-1`.
 fn cores(pid: u32) -> Result<Vec<String>> {
     let cores = |(_, status): (String, String)| {
         let line = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:"));
@@ -68,13 +67,13 @@ fn cores(pid: u32) -> Result<Vec<String>> {
     threads(pid, "status")?.into_iter().map(cores).collect()
 }
 
-/// What a file of each thread says, by the thread's id.
+/// Returns each thread's id and the contents of its `file` in `/proc`.
 fn threads(pid: u32, file: &str) -> Result<Vec<(String, String)>> {
     let tasks = fs::read_dir(format!("/proc/{pid}/task")).context("list the threads")?;
     let mut found = Vec::new();
     for task in tasks {
         let task = task.context("list the threads")?;
-        // A thread may end while we look.
+        // A thread may have exited since it was listed.
         if let Ok(text) = fs::read_to_string(task.path().join(file)) {
             found.push((task.file_name().to_string_lossy().into_owned(), text));
         }

@@ -10,16 +10,16 @@ use super::super::goals::{Goal, at_least, at_most};
 use super::super::proc::Cpu;
 use super::super::stats::median;
 
-/// The client's p99 beside a mirror, over the one alone.
+/// The maximum ratio of the client's p99 with a mirror to its p99 alone.
 pub const P99_RATIO_MAX: f64 = 1.25;
-/// What we are after.
+/// The stricter target for the same ratio.
 const P99_RATIO_TARGET: f64 = 1.05;
-/// The governed mirror's rate beside the client, over the ungoverned one's.
+/// The minimum ratio of the governed mirror's rate to the ungoverned mirror's while the client runs.
 const RATE_RATIO_MIN: f64 = 0.5;
-/// Once the client has stopped, over the ungoverned one's.
+/// The share of the ungoverned rate that the governed mirror must reach after the client stops.
 const RECOVERED_RATIO: f64 = 0.9;
 const RECOVERED_SECONDS_MAX: usize = 5;
-/// In its first second without the client the ungoverned mirror speeds up, too.
+/// The seconds that the reference rate omits, because the ungoverned mirror also speeds up when the client stops.
 const SPEED_UP_SECONDS: usize = 1;
 
 /// The workload that runs next to the client.
@@ -58,11 +58,11 @@ impl CompetingLoad {
     }
 }
 
-/// A moment of a mirror's catching up.
+/// A sample that is taken while a mirror catches up.
 #[derive(Clone, Copy, Debug)]
 pub struct ImpactSample {
     pub at: Instant,
-    /// At the destination.
+    /// The number of records at the destination.
     pub mirrored: i64,
     pub destination: Cpu,
     pub mirror: Cpu,
@@ -70,25 +70,25 @@ pub struct ImpactSample {
     pub reclaimed_pages: u64,
 }
 
-/// One run. Rates are MB/s, CPU time is seconds a second.
+/// The figures of one run. Rates are in MB/s, and CPU use is in CPU seconds per second.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Measured {
     pub p50_ms: f64,
     pub p99_ms: f64,
     pub p999_ms: f64,
     pub max_ms: f64,
-    /// None without a mirror.
+    /// The mirror's rate, or `None` in a run without a mirror.
     pub mirror_rate: Option<f64>,
     pub destination_cpu: f64,
     pub mirror_cpu: f64,
     pub steal_seconds: f64,
-    /// With any, memory was short: the run shows that, too.
+    /// The pages that the kernel reclaimed. If there are any, memory pressure affected the run.
     pub reclaimed_pages: u64,
-    /// Each time that the destination's Java stood still.
+    /// The duration of each pause of the destination's JVM.
     pub pauses_ms: Vec<f64>,
     pub p99_ms_by_second: Vec<f64>,
     pub mirror_rate_by_second: Vec<f64>,
-    /// After the client stopped, as long as there was something to mirror.
+    /// The mirror's rate in each second after the client stopped, while a backlog remained.
     pub mirror_rate_after: Vec<f64>,
 }
 
@@ -112,7 +112,7 @@ pub struct ImpactRun {
 }
 
 impl Measured {
-    /// Of the median second: a machine that stands still once, for a hundredth of the time, decides the whole run's.
+    /// Returns the median of the per-second p99 values. A single stall of 1% of the run would decide the overall p99.
     pub fn median_second_p99_ms(&self) -> Option<f64> {
         median(&self.p99_ms_by_second)
     }
@@ -127,7 +127,7 @@ impl ImpactRun {
     }
 }
 
-/// From each sample to the next.
+/// Returns the rates between consecutive samples.
 pub fn rates(samples: &[ImpactSample], record_bytes: f64) -> Vec<f64> {
     samples.windows(2).map(|pair| rate(pair[0], pair[1], record_bytes)).collect()
 }
@@ -137,12 +137,12 @@ pub fn rate(first: ImpactSample, last: ImpactSample, record_bytes: f64) -> f64 {
     megabytes / last.at.duration_since(first.at).as_secs_f64()
 }
 
-/// The values of a kind, round by round.
+/// Returns `value` for each measured run of this kind.
 pub fn values(runs: &[ImpactRun], kind: CompetingLoad, value: impl Fn(&Measured) -> Option<f64>) -> Vec<f64> {
     runs.iter().filter(|run| run.kind == kind).filter_map(|run| value(run.measured()?)).collect()
 }
 
-/// The median of a kind.
+/// Returns the median of `value` over the runs of this kind.
 pub fn median_for(
     runs: &[ImpactRun],
     kind: CompetingLoad,
@@ -151,7 +151,7 @@ pub fn median_for(
     median(&values(runs, kind, value))
 }
 
-/// Both kinds in the rounds that measured both.
+/// Returns the measurements of `own` and `other` for each round that has both.
 fn pairs(
     runs: &[ImpactRun],
     own: CompetingLoad,
@@ -163,7 +163,7 @@ fn pairs(
     })
 }
 
-/// A value's ratio within each round.
+/// Returns the ratio of `own` to `other` within each round.
 pub fn ratios(
     runs: &[ImpactRun],
     own: CompetingLoad,
@@ -183,13 +183,13 @@ pub fn ratio(
     median(&ratios(runs, own, other, value))
 }
 
-/// What the ungoverned mirror takes without a client.
+/// Returns the ungoverned mirror's mean rate after the client has stopped.
 fn rate_without_client(ungoverned: &Measured) -> Option<f64> {
     mean(ungoverned.mirror_rate_after.get(SPEED_UP_SECONDS..)?)
 }
 
-/// The first second after the client's end in which the governed mirror was as fast as the ungoverned one;
-/// infinite when it never was. None when there is nothing to tell by.
+/// Returns the seconds from the client's end until the governed mirror reached `RECOVERED_RATIO` of the ungoverned
+/// rate. The result is infinite if it never did, and `None` if there are too few samples.
 fn recovered_after(governed: &Measured, ungoverned: &Measured) -> Option<f64> {
     let (after, wanted) = (&governed.mirror_rate_after, RECOVERED_RATIO * rate_without_client(ungoverned)?);
     let reached = after.iter().position(|rate| *rate >= wanted).map(|second| second + 1);
@@ -197,7 +197,7 @@ fn recovered_after(governed: &Measured, ungoverned: &Measured) -> Option<f64> {
     reached.map(|second| second as f64).or(watched_long_enough.then_some(f64::INFINITY))
 }
 
-/// From then on when it should have been, the rate over the ungoverned one's.
+/// Returns the ratio of the governed rate to the ungoverned rate after the time allowed for recovery.
 fn sustained_rate_ratio(governed: &Measured, ungoverned: &Measured) -> Option<f64> {
     Some(mean(governed.mirror_rate_after.get(RECOVERED_SECONDS_MAX..)?)? / rate_without_client(ungoverned)?)
 }

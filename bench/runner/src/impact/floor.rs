@@ -9,10 +9,10 @@ use super::figures::{CompetingLoad, ImpactRun, Measured, P99_RATIO_MAX, goals, m
 use super::report::{line, memory_pressure_note};
 use super::single_run::ImpactBench;
 
-/// With which each round begins.
+/// The workloads with which each round begins.
 const REFERENCE_LOADS: [CompetingLoad; 3] =
     [CompetingLoad::Alone, CompetingLoad::Ungoverned, CompetingLoad::Governed];
-/// Percent of what Lockstep writes with the governor off, and KiB of a request.
+/// Each writer's rate as a percentage of Lockstep's rate with the governor off, and its request size in KiB.
 const WRITERS: [(u64, usize); 7] = [(50, 64), (50, 128), (50, 256), (50, 960), (25, 64), (10, 32), (2, 16)];
 
 const EXPLANATION: &str = "\
@@ -20,7 +20,7 @@ The destination's broker and the client share one core. On another, Lockstep cat
 size at even times, at a part of the rate that Lockstep had beside the client in that round with the governor off. A figure is the \
 median of its rounds, a ratio the median of the ratios within a round.";
 
-/// In each round [`REFERENCE_LOADS`], then each of [`WRITERS`] in their order.
+/// Runs all rounds. A round runs [`REFERENCE_LOADS`] and then [`WRITERS`], in order.
 pub fn all_rounds(bench: &mut ImpactBench, rounds: u32) -> Result<Vec<ImpactRun>> {
     let mut runs = Vec::new();
     let run_and_print = |bench: &mut ImpactBench, kind, round| {

@@ -41,21 +41,21 @@ use super::options::CommonOptions;
 use super::plan::Shape;
 use super::{BenchDirectory, load_average, machine_line, save_and_print_report};
 
-/// As Kafka's own scripts start a broker. On one core a JVM would choose another collector.
+/// The garbage collector options of Kafka's start scripts. On one core, a JVM would choose another collector.
 const COLLECTOR: [&str; 3] =
     ["-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:InitiatingHeapOccupancyPercent=35"];
-/// The destination's, as Kafka's documentation has it for production ("Java Version", under operations).
+/// The destination's heap size, which follows Kafka's documentation for production (Operations, "Java Version").
 const HEAP_GIB: u32 = 6;
-/// Regions from the same page. A broker that has run for days has touched all of its heap.
+/// The region size comes from the same page. Pre-touching imitates a broker that has run for days.
 const HEAP: [&str; 2] = ["-XX:G1HeapRegionSize=16M", "-XX:+AlwaysPreTouch"];
-/// Java's own. A broker that has run for days is compiled; here each change of load has it compile for
-/// 0.3 s now and then, and on the one core clients would wait for that.
+/// The names of the JVM's compiler threads. A broker that has run for days has finished compiling. Here a change of
+/// load causes occasional compilations of 0.3 s, which would delay clients on the broker's only core.
 const COMPILERS: [&str; 2] = ["C1 Compiler", "C2 Compiler"];
-/// Beside the backlog at both ends and the destination's heap: the source's broker, the mirror, and what a machine keeps free.
+/// The memory for the source broker, the mirror and the system, beyond both backlogs and the destination's heap.
 const HEADROOM_GB: f64 = 4.0;
-/// The destination's logs over the backlog: the client's records are there, too.
+/// The size of the destination's logs as a percentage of the backlog. They also hold the client's records.
 const LOGS_PERCENT: u64 = 125;
-/// Of a run before anything is measured.
+/// The round number of warm-up runs.
 const WARM_UP_ROUND: u32 = 0;
 
 #[derive(Clone, Debug, clap::Args)]
@@ -104,7 +104,7 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     let programs = programs(arguments)?;
     let _machine = arguments.ground.lock_machine()?;
     let (begun, started) = (Instant::now(), utc("%FT%TZ")?);
-    // All that we start is there as well, until it is moved.
+    // Child processes inherit this core until they are pinned to another.
     cores::pin(std::process::id(), OTHERS_CORE)?;
     let directory = BenchDirectory::make()?;
     let logs = BenchDirectory::make_in(&arguments.logs.join("lockstep"))?;
@@ -155,7 +155,7 @@ fn programs(arguments: &Arguments) -> Result<Programs> {
     Ok(Programs { lockstep, raw_path: arguments.ground.raw_path(&["librdkafka"])?, mirror_maker })
 }
 
-/// The brokers where they belong, and the backlog.
+/// Starts the brokers, pins them to their cores and loads the backlog.
 fn start(arguments: &Arguments, programs: Programs, directory: &Path, logs: &Path) -> Result<ImpactBench> {
     let reserve = reserve::MemoryReserve::new(
         logs.to_owned(),
@@ -195,7 +195,7 @@ fn start(arguments: &Arguments, programs: Programs, directory: &Path, logs: &Pat
     })
 }
 
-/// Brokers have to do what they will be measured at. The capacity that the pace follows from.
+/// Warms the brokers up with the measured workloads. Returns the capacity from which the client's rate is derived.
 fn warm_up(bench: &mut ImpactBench) -> Result<f64> {
     let cold = bench.capacity()?;
     bench.set_pace(cold);
@@ -221,7 +221,7 @@ fn all_rounds(bench: &mut ImpactBench, kinds: &[CompetingLoad], rounds: u32) -> 
     Ok(runs)
 }
 
-/// What is free in memory is no more than the machine has.
+/// Fails unless `directory` has `needed_gb` free. On tmpfs, the available memory also limits the free space.
 pub fn ensure_free_space(directory: &Path, needed_gb: f64) -> Result<()> {
     let query = |command: &mut Command| -> Result<String> {
         let (passed, text) = exec::capture(command.arg(directory))?;

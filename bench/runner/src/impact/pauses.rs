@@ -8,7 +8,7 @@ use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Context, Result};
 
-/// Has each process of Java write its pauses into a file of its own.
+/// Returns the option that makes each JVM log its pauses to its own file.
 pub fn jvm_option(directory: &Path) -> String {
     format!("-Xlog:safepoint:file={}:tm:filecount=0", file(directory, "%p").display())
 }
@@ -17,7 +17,7 @@ fn file(directory: &Path, pid: impl Display) -> PathBuf {
     directory.join(format!("pauses-{pid}.log"))
 }
 
-/// Those of one process that ended between two moments, in milliseconds each.
+/// Returns the durations in milliseconds of the process's pauses that ended between `from` and `to`.
 pub fn between(directory: &Path, pid: u32, from: Instant, to: Instant) -> Result<Vec<f64>> {
     let file = file(directory, pid);
     let log = fs::read_to_string(&file).with_context(|| format!("read {}", file.display()))?;
@@ -27,7 +27,7 @@ pub fn between(directory: &Path, pid: u32, from: Instant, to: Instant) -> Result
     Ok(log.lines().filter_map(pause).filter(|(at_ms, _)| within.contains(at_ms)).map(|(_, ms)| ms).collect())
 }
 
-/// When it ended, in milliseconds since 1970, and how long it was.
+/// Parses a pause's end time since the Unix epoch and its duration, both in milliseconds.
 fn pause(line: &str) -> Option<(u128, f64)> {
     let (at_ms, message) = line.strip_prefix('[')?.split_once("ms]")?;
     let (_, total) = message.split_once("Total: ")?;

@@ -27,7 +27,7 @@ pub fn markdown(setting: &str, runs: &[ImpactRun]) -> String {
     text + "```\n"
 }
 
-/// A machine may reclaim long before its memory is used up, and the destination's core pays for that.
+/// Returns a note on memory reclaim. It can start long before memory runs out, and it uses the destination's core.
 pub fn memory_pressure_note(runs: &[ImpactRun]) -> String {
     let short = runs.iter().filter_map(ImpactRun::measured).filter(|m| m.reclaimed_pages > 0).count();
     match short {
@@ -40,7 +40,7 @@ pub fn memory_pressure_note(runs: &[ImpactRun]) -> String {
     }
 }
 
-/// What a run tells while others follow.
+/// Returns the progress line that is printed after a run.
 pub fn line(run: &ImpactRun) -> String {
     let name = format!("#{} {:<22}", run.round, run.kind.label());
     match &run.outcome {
@@ -114,7 +114,7 @@ fn ratio_of_medians(runs: &[ImpactRun]) -> String {
     )
 }
 
-/// p99 and the mirror's rate.
+/// Returns a table of the client's p99 and the mirror's rate in each round.
 fn rounds(runs: &[ImpactRun]) -> String {
     let head: Vec<String> = std::iter::once("round".to_owned())
         .chain(KINDS.iter().flat_map(|kind| {

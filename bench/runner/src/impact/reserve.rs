@@ -15,21 +15,21 @@ use anyhow::{Context, Result};
 
 use super::cores;
 
-/// Free beyond what the logs have taken, for the mirror's process.
+/// The memory that is freed beyond the logs' current size, for the mirror's process.
 const AHEAD_BYTES: usize = 256 << 20;
-/// Linux gives all large free blocks to the host every two seconds (mm/page_reporting.c), those that were set free ahead among
-/// them. What the logs take from then until the next look is slow to get.
+/// Linux returns all large free blocks to the host every two seconds (mm/page_reporting.c), including those freed in
+/// advance. The logs then get slow pages until the next poll, so the interval is short.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 const PAGE: [u8; 4096] = [1; 4096];
 
 #[derive(Default)]
 pub struct MemoryReserve {
-    /// Of the destination's logs.
+    /// The directory of the destination's logs.
     directory: PathBuf,
     bytes_max: usize,
     /// The core to which the destination is pinned, if any.
     core: Option<usize>,
-    /// So large that the allocator gives its end back to the kernel as soon as it shrinks.
+    /// The pre-faulted memory. It is so large that the allocator returns its tail to the kernel when it shrinks.
     touched: Vec<u8>,
 }
 

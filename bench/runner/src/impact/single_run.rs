@@ -25,27 +25,27 @@ pub const OTHERS_CORE: usize = 1;
 pub const CLIENT_PARTITIONS: i32 = 6;
 pub const PARTITIONS: i32 = 8;
 pub const BACKLOG: &str = "backlog";
-/// Of what the destination takes from the client alone.
+/// The client's rate, as a fraction of the rate that the destination accepts from the client alone.
 const CAPACITY_FRACTION: f64 = 0.3;
-/// The client's, and with it the mirror's.
+/// The client's warm-up time, during which the mirror also warms up.
 pub const WARM_UP_SECONDS: u64 = 3;
 const CAPACITY_SECONDS: u64 = 5;
-/// The mirror is watched for so long without the client.
+/// The time for which the mirror is measured after the client stops.
 const AFTER_SECONDS: u32 = 8;
 /// A JVM that starts beside a broker on one core takes half a minute.
 const FIRST_RECORD_LIMIT: Duration = Duration::from_secs(120);
 const FIRST_RECORD_POLL: Duration = Duration::from_millis(50);
-/// MirrorMaker's code is compiled by use.
+/// The time that MirrorMaker's JVM gets to compile its hot code.
 const MIRROR_MAKER_WARM_UP: Duration = Duration::from_secs(10);
-/// Deleted topics give their space back, and brokers come to rest.
+/// The pause in which brokers free the space of deleted topics and become idle.
 const SETTLE_TIME: Duration = Duration::from_secs(2);
-/// As `actors::throttle::governor` has it where brokers are near and fast.
+/// The request size that `actors::throttle::governor` uses with nearby, fast brokers.
 pub const WRITER_BATCH_BYTES: usize = 192 * 1024;
-/// It is ended when it has been watched.
+/// An upper bound on the writer's run time. The writer is normally killed when the measurement ends.
 const WRITER_SECONDS_MAX: u64 = 900;
 const UNGOVERNED: [&str; 1] = ["throttle.client.writes.first=false"];
 
-/// What all runs share.
+/// The state that all runs share.
 pub struct ImpactBench {
     pub clusters: BenchClusters,
     pub programs: Programs,
@@ -56,9 +56,9 @@ pub struct ImpactBench {
     pub seed: u64,
     pub seconds: u64,
     pub producer: ProducerKind,
-    /// The client's bytes a second.
+    /// The client's rate in bytes per second.
     pub pace: u64,
-    /// Of the other client: half of what the ungoverned mirror wrote last.
+    /// The second client's rate, which is half of the ungoverned mirror's latest rate.
     pub writer_pace: u64,
     pub writer_batch_bytes: usize,
     /// Runs begun so far.
@@ -66,7 +66,7 @@ pub struct ImpactBench {
 }
 
 impl ImpactBench {
-    /// What the destination takes from the client alone, in bytes a second.
+    /// Measures the bytes per second that the destination accepts from the client alone.
     pub fn capacity(&mut self) -> Result<f64> {
         self.count += 1;
         let (total, _) = self.with_reserve(|bench| bench.client(None, CAPACITY_SECONDS, &mut || Ok(())))?;
@@ -77,7 +77,7 @@ impl ImpactBench {
         self.pace = (capacity * CAPACITY_FRACTION) as u64;
     }
 
-    /// A run that fails is an outcome; an error is a stage that can't go on.
+    /// Performs one run. A failed run is returned as an outcome. An error means that the benchmark cannot continue.
     pub fn run(&mut self, kind: CompetingLoad, round: u32) -> Result<ImpactRun> {
         self.count += 1;
         let outcome = self.with_reserve(|bench| match kind {
@@ -96,8 +96,8 @@ impl ImpactBench {
         Ok(ImpactRun { kind, round, outcome })
     }
 
-    /// And with a topic for the client, which stays to the end: what its deletion sets free would go to the host, while
-    /// the reserve waits for the logs to be as large again.
+    /// Calls `run` with the memory reserve and a topic for the client. The topic stays until the end, because its freed
+    /// pages would go to the host while the reserve waited for the logs to regain their size.
     fn with_reserve<T>(&mut self, run: impl FnOnce(&Self) -> Result<T>) -> Result<T> {
         self.clusters.destination.client()?.create_topic(&self.clients_topic(), CLIENT_PARTITIONS)?;
         let mut reserve = std::mem::take(&mut self.reserve);
@@ -113,7 +113,8 @@ impl ImpactBench {
         Ok(ImpactOutcome::Measured(Box::new(self.figures(total, p99s, &samples, Vec::new())?)))
     }
 
-    /// What any program costs the client that writes as much: requests one by one at even times.
+    /// Measures the client next to a plain writer that sends single requests at even intervals. This shows the impact
+    /// of any program that writes at that rate.
     fn run_with_writer(&self) -> Result<ImpactOutcome> {
         let topic = format!("writer-{}", self.count);
         let mut destination = self.clusters.destination.client()?;
@@ -154,7 +155,7 @@ impl ImpactBench {
         let mirror = RunningMirror::start(&task, &self.clusters, &self.programs)?;
         let outcome = self.watch(&task, &mirror).with_context(|| mirror.diagnostics(&task));
         let stopped = mirror.stop();
-        // Whatever became of the run, the next one finds the stage as this one did.
+        // The cleanup also follows a failed run, so that every run starts from the same state.
         let (at_source, at_destination) = task.topics_to_delete();
         self.clusters.source.client()?.delete_topics(&at_source)?;
         self.clusters.destination.client()?.delete_topics(&at_destination)?;
@@ -203,7 +204,7 @@ impl ImpactBench {
         self.backlog.raw_bytes / self.backlog.records as f64
     }
 
-    /// The paced client, its p99 second by second, and what was seen at their ends.
+    /// Runs the paced client. Returns its summary, its p99 for each second and the samples taken after each second.
     fn measured_client(
         &self,
         take_sample: &mut impl FnMut() -> Result<ImpactSample>,
@@ -216,7 +217,7 @@ impl ImpactBench {
         Ok((total, p99s, samples))
     }
 
-    /// Told when the warm-up ends, and each second from then on.
+    /// Runs the client. Calls `on_second` when the warm-up ends and after each later second.
     fn client(
         &self,
         pace: Option<u64>,
@@ -295,7 +296,7 @@ impl ImpactBench {
     }
 }
 
-/// Whom a sample is of.
+/// The topic and the mirror process that a sample measures.
 #[derive(Clone, Copy)]
 struct SampleTarget<'a> {
     topic: Option<&'a str>,

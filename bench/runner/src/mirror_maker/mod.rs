@@ -16,10 +16,10 @@ use super::mirror::MirrorTask;
 use super::plan::{MeasurementKind, NetworkPath, Shape};
 
 const DESTINATION: &str = "destination";
-/// Above the 1.4–2.4 GiB that it was seen to take in all.
+/// The heap limit. The whole process has been measured at 1.4–2.4 GiB.
 const JVM: &str = "-Xmx2g";
 
-/// Internal topics that it leaves behind, named after the source's alias.
+/// Returns the internal topics that MirrorMaker leaves at the destination.
 pub fn topics_at_destination(alias: &str) -> Vec<String> {
     ["configs", "offsets", "status"].map(|what| format!("mm2-{what}.{alias}.internal")).to_vec()
 }
@@ -45,7 +45,7 @@ fn java(artifacts: &Artifacts, class: &str, properties: &[String], directory: &P
     Ok(command)
 }
 
-/// Large fetches and batches, several requests under way; at rest no waiting for more.
+/// Returns properties for large fetches and batches with several requests in flight. Latency runs do not linger.
 pub fn properties(
     task: &MirrorTask,
     clusters: &BenchClusters,

@@ -29,9 +29,9 @@ pub enum System {
     /// The baseline for gaps, which writes records and markers without reading a source.
     GapProbe,
     Lockstep,
-    /// With `gap.fill=cleaner`.
+    /// Lockstep with `gap.fill=cleaner`.
     LockstepCleaner,
-    /// With `batch.coalesce=off`.
+    /// Lockstep with `batch.coalesce=off`.
     LockstepApart,
     #[value(name = "mm2")]
     MirrorMaker,
@@ -43,7 +43,7 @@ pub enum System {
 pub enum NetworkPath {
     Plain,
     Tls,
-    /// The source behind the proxy, which adds this much.
+    /// The source is reached through the proxy, which adds this round-trip time.
     Proxied {
         round_trip_ms: u64,
     },
@@ -88,7 +88,7 @@ impl Shape {
 }
 
 impl System {
-    /// Of Lockstep's link, as KEY=VALUE.
+    /// Returns the configs of Lockstep's link, as KEY=VALUE.
     pub fn link_config(self) -> &'static [&'static str] {
         match self {
             System::LockstepApart => &["batch.coalesce=off"],

@@ -13,12 +13,12 @@ pub use self::dimensions::{NetworkPath, Shape, System};
 pub use self::rows::Row;
 use crate::outcome::RunKey;
 
-/// Many times what a mirror may hold in memory.
+/// The backlog of the memory benchmark, which is many times a mirror's memory limit.
 const MEMORY_BACKLOG_BYTES: u64 = 4 << 30;
 /// A copy that takes longer is cut, because its rate is steady by then.
 const COPY_LIMIT: Duration = Duration::from_secs(10);
 const COPY_LIMIT_QUICK: Duration = Duration::from_secs(4);
-/// The largest topic on a slow disk.
+/// The time limit of the memory benchmark, which allows for the largest topic on a slow disk.
 const MEMORY_LIMIT: Duration = Duration::from_secs(60);
 
 /// A part of the benchmark that `--only` can select.
@@ -48,11 +48,11 @@ pub enum BenchPart {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MeasurementKind {
-    /// A full topic, copied.
+    /// Measures the copy of a loaded topic.
     Copy,
-    /// An idle topic, probed.
+    /// Measures the latency of single records on an idle topic.
     Probe,
-    /// A copy, watched by a profiler.
+    /// Profiles a copy.
     Profile,
 }
 
@@ -62,33 +62,33 @@ pub struct Contender {
     pub network_path: NetworkPath,
 }
 
-/// A topic and who mirrors it.
+/// A topic and the systems that mirror it.
 #[derive(Clone, Debug)]
 pub struct BenchScenario {
     pub part: BenchPart,
     pub kind: MeasurementKind,
     pub shape: Shape,
     pub partitions: i32,
-    /// At the source, before compression.
+    /// The size of the source topic before compression.
     pub bytes: u64,
     pub contenders: Vec<Contender>,
-    /// How often each contender has its turn.
+    /// The number of runs of each contender.
     pub rounds: u32,
-    /// From first to last record; what came until then counts.
+    /// The time limit of a copy, from its first record. A copy that reaches the limit is measured up to that point.
     pub limit: Duration,
 }
 
-/// How much of everything.
+/// The number of rounds and the size of the loads.
 #[derive(Clone, Copy, Debug)]
 pub struct Scale {
     pub quick: bool,
     pub rounds: u32,
-    /// Of a copy of large batches.
+    /// The size of a copy of large batches.
     pub bytes: u64,
 }
 
 const PARTITION_COUNTS: [i32; 2] = [1, 16];
-/// The round trip of the part `delay`: between continents.
+/// The round trip of the part `delay`, which is typical between continents.
 pub const ROUND_TRIP_MS: u64 = 80;
 
 impl Scale {
@@ -110,12 +110,12 @@ impl Scale {
             // The source appends tiny batches one by one, so loading takes longer than copying.
             Shape::Single => self.bytes / 2,
             Shape::ExactlyOnce => self.bytes / 8,
-            // Per raw GB, compressed ones take a fraction.
+            // Compressed batches take only a fraction of the time per uncompressed GB.
             Shape::Json => self.bytes * 2,
         }
     }
 
-    /// A full topic, copied within the usual limit.
+    /// Returns a scenario that copies a loaded topic within the default time limit.
     fn scenario(
         &self,
         part: BenchPart,
@@ -167,13 +167,13 @@ pub fn retain(scenarios: &mut Vec<BenchScenario>, is_wanted: impl Fn(RunKey) -> 
     });
 }
 
-/// Everything to be measured, in order. `only` empty means all.
+/// Returns the scenarios in the order in which they run. An empty `only` selects all parts.
 pub fn scenarios(only: &[BenchPart], scale: Scale) -> Vec<BenchScenario> {
     let all = only.is_empty();
     let alone = only == [BenchPart::Mm2];
     let wanted = |part: BenchPart| all || only.contains(&part) || alone && takes_mirror_maker(part);
     let mut scenarios = Vec::new();
-    // Those with goals first: what comes last suffers when the time is up.
+    // Parts with goals run first, because the last parts are skipped when time runs out.
     for part in [
         BenchPart::Throughput,
         BenchPart::Small,
@@ -266,7 +266,7 @@ fn backlogs(scale: Scale) -> Vec<BenchScenario> {
     [Row::Old, Row::Single, Row::Lz4, Row::ExactlyOnce, Row::Compacted].map(scenario).into()
 }
 
-/// Lockstep without delay goes through the proxy as well: only the delay differs.
+/// Returns the scenarios of the part `delay`. The undelayed run also uses the proxy, so that only the delay differs.
 fn delay(scale: Scale) -> Vec<BenchScenario> {
     let behind =
         |system, round_trip_ms| Contender { system, network_path: NetworkPath::Proxied { round_trip_ms } };

@@ -19,7 +19,7 @@ const PRODUCE: Api = Api { name: "Produce", key: 0, version: 7 };
 const FETCH: Api = Api { name: "Fetch", key: 1, version: 4 };
 const LIST_OFFSETS: Api = Api { name: "ListOffsets", key: 2, version: 2 };
 
-/// What the example `serve` of the crate `broker` starts.
+/// The number of brokers that the `serve` example of the `broker` crate starts.
 const BROKERS: u16 = 3;
 const READY_LIMIT: Duration = Duration::from_secs(10);
 const READY_POLL: Duration = Duration::from_millis(20);
@@ -28,20 +28,20 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 const REQUEST_TIMEOUT_MS: i32 = 60_000;
 const PORT_TRIES_MAX: usize = 100;
 const LATEST: i64 = -1;
-/// Of a whole answer, and of one partition's share: what a partition holds is some hundred bytes.
+/// The fetch limits for a response and, below, for a partition. A partition holds a few hundred bytes.
 const RESPONSE_BYTES_MAX: i32 = 50 << 20;
 const PARTITION_BYTES_MAX: i32 = 64 << 10;
 
-/// A partition, by its topic's name.
+/// A topic name and a partition index.
 pub type PartitionName = (String, i32);
 
-/// One cluster; dropping it ends it.
+/// The process of one cluster. Dropping the value stops the process.
 pub struct ClusterProcess {
     process: Process,
     _ports: Vec<PortLease>,
     pub bootstrap: String,
     brokers: BTreeMap<i32, Connection>,
-    /// Partitions by who leads them, then by topic.
+    /// The partitions, grouped by leader and then by topic.
     partitions_by_leader: BTreeMap<i32, BTreeMap<String, Vec<i32>>>,
 }
 
@@ -83,7 +83,7 @@ impl ClusterProcess {
         topics.iter().try_for_each(|(topic, partitions)| client.create_topic(topic, *partitions))
     }
 
-    /// Learns who leads what; false while a topic isn't there.
+    /// Reads the partition leaders. Returns false if a topic or partition does not exist yet.
     pub fn refresh_leaders(&mut self, topics: &[(String, i32)]) -> Result<bool> {
         let names: Vec<&str> = topics.iter().map(|(name, _)| name.as_str()).collect();
         let connection = self.brokers.values_mut().next().context("no broker")?;
@@ -104,7 +104,7 @@ impl ClusterProcess {
         Ok(true)
     }
 
-    /// A record of this age for every partition, by one request to each broker. Returns where they all end now.
+    /// Appends a record of this age to every partition, with one request per broker. Returns the new log end offset.
     pub fn append_everywhere(&mut self, round: u32, age: Duration) -> Result<i64> {
         let mut end = 0;
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).context("read the clock")?;
@@ -142,7 +142,7 @@ impl ClusterProcess {
         Ok(ends.into_iter().collect())
     }
 
-    /// Of the topics that are meant, those with a partition that ends below `end`.
+    /// Returns the selected topics that have a partition whose log end offset is below `end`.
     pub fn lagging_topics(
         &mut self,
         end: i64,
@@ -185,7 +185,7 @@ impl ClusterProcess {
         )
     }
 
-    /// Of every partition all batches without what a mirror writes anew, and so each record.
+    /// Returns the records of every partition, without the batch headers that a mirror rewrites.
     pub fn contents(&mut self) -> Result<BTreeMap<PartitionName, Vec<u8>>> {
         let mut contents = BTreeMap::new();
         self.request_all_leaders(
@@ -219,7 +219,7 @@ impl ClusterProcess {
         Ok(contents)
     }
 
-    /// One request to each broker about all that it leads of the topics that are meant.
+    /// Sends each broker one request for all partitions of the selected topics that it leads.
     fn request_all_leaders(
         &mut self,
         api: Api,
@@ -250,7 +250,7 @@ impl ClusterProcess {
     }
 }
 
-/// The list of topics with their lists of partitions that many answers are.
+/// Calls `each` for every partition in a response's nested lists of topics and partitions.
 fn each_partition<'a>(
     cursor: &mut Cursor<'a>,
     mut each: impl FnMut(&mut Cursor<'a>, &str, i32) -> Result<()>,
@@ -265,7 +265,7 @@ fn each_partition<'a>(
     Ok(())
 }
 
-/// Ports in a row, as `serve` takes them.
+/// Leases the consecutive ports that `serve` needs.
 fn consecutive_ports() -> Result<Vec<PortLease>> {
     for _ in 0..PORT_TRIES_MAX {
         let first = PortLease::take()?;
@@ -282,7 +282,7 @@ fn batch(value: &str, now_ms: i64) -> Vec<u8> {
     batch::write(&[Record::new(now_ms, value)], BatchIdentity::NONE).into()
 }
 
-/// What lies behind the headers of batches, each with its base offset.
+/// Returns the base offset and the encoded records of each batch, concatenated.
 fn records_of(mut batches: &[u8]) -> Result<Vec<u8>> {
     let mut records = Vec::new();
     while !batches.is_empty() {

@@ -27,9 +27,9 @@ use self::testbed::ScaleTestbed;
 use super::profile::Profiler;
 use super::{BenchDirectory, load_average, machine_line, save_and_print_report};
 
-/// What a start costs once: it is over by then, and freed memory went back.
+/// The pause after which startup work has ended and freed memory has returned to the system.
 const SETTLE: Duration = Duration::from_secs(15);
-/// Brokers remember a producer for a day.
+/// This age exceeds the one day for which brokers keep producer state.
 const OLD_RECORD_AGE: Duration = Duration::from_secs(2 * 24 * 3600);
 /// Partitions of one topic.
 const TOPIC_PARTITIONS: u32 = 500;
@@ -85,12 +85,12 @@ pub fn run(arguments: &Arguments) -> Result<()> {
     save_and_print_report("scale", &started, &report::markdown(&setting, &figures))
 }
 
-/// The in-memory brokers as a process.
+/// Builds the program that serves the in-memory brokers.
 pub fn build_serve() -> Result<PathBuf> {
     released(&["-p", "broker", "--example", "serve"], "examples/serve")
 }
 
-/// Names and numbers of partitions.
+/// Returns the name and partition count of each topic.
 fn topics(partitions: u32) -> Result<Vec<(String, i32)>> {
     let mut topics = Vec::new();
     let mut left = partitions;
@@ -106,7 +106,7 @@ fn measure(testbed: &mut ScaleTestbed, arguments: &Arguments) -> Result<ScaleRes
     let partitions = f64::from(arguments.partitions);
     let age = if arguments.old { OLD_RECORD_AGE } else { Duration::ZERO };
     let mut figures = ScaleResults::default();
-    // A record before the mirrors are made, so that each has something to copy.
+    // Each partition gets a record first, so that every mirror has something to copy.
     testbed.source.append_everywhere(1, age)?;
     std::thread::sleep(SETTLE);
     let bare = testbed.memory_bytes()?;

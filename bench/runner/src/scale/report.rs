@@ -26,16 +26,16 @@ pub struct ScaleEnvironment {
     pub rest_seconds: u64,
 }
 
-/// When it was taken, and what it is.
+/// A profile with a title that says when it was taken.
 pub type TitledProfile = (String, Profile);
 
 #[derive(Default, Serialize)]
 pub struct ScaleResults {
-    /// Of all nodes together, before there was a mirror.
+    /// The resident memory of all nodes before any mirror existed.
     pub bare_bytes: u64,
-    /// Added to it, once everything ran.
+    /// The additional memory per partition once all mirrors were running.
     pub bytes_per_partition: Option<f64>,
-    /// The same after a restart of all nodes.
+    /// The additional memory per partition after a restart of all nodes.
     pub bytes_per_partition_restarted: Option<f64>,
     pub rest: Option<IdleUsage>,
     pub start_seconds: Option<f64>,
@@ -43,7 +43,7 @@ pub struct ScaleResults {
     pub steps: Vec<RecoveryResult>,
     pub stopped: Option<NodeStopResult>,
     pub answers: Vec<ApiTiming>,
-    /// Partitions of which every record was compared in the end.
+    /// The number of partitions whose records were all compared at the end.
     pub compared: usize,
     pub profiles: Vec<TitledProfile>,
 }

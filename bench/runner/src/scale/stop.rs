@@ -9,28 +9,28 @@ use anyhow::{Context, Result, ensure};
 use super::cluster::ClusterProcess;
 use super::testbed::ScaleTestbed;
 
-/// A node that comes back gets its share within this, though what has just moved rests for a minute.
+/// The time limit for a restarted node to get its share. A partition that has just moved stays in place for a minute.
 const REBALANCE_TIMEOUT: Duration = Duration::from_secs(180);
 const REBALANCE_POLL: Duration = Duration::from_secs(1);
 const ROUND_LIMIT: Duration = Duration::from_secs(60);
-/// A look at 20,000 log ends costs the embedded brokers some milliseconds.
+/// Each poll of 20,000 log end offsets costs the embedded brokers a few milliseconds.
 const ROUND_POLL: Duration = Duration::from_millis(50);
-/// More would measure how fast records come, which all processes here share two cores for.
+/// More frequent rounds would measure throughput, for which all processes share two cores.
 const ROUND_EVERY: Duration = Duration::from_secs(1);
 const ROUNDS_BEFORE: usize = 5;
 
-/// A record for each partition once a second, or when those before it were mirrored.
+/// The delays around a node's stop. Each partition gets a record every second, or once the previous round is mirrored.
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct NodeStopResult {
     pub what: String,
-    /// While nothing happened: the longest until all were mirrored.
+    /// The longest time to mirror a round before the stop.
     pub before_seconds: f64,
-    /// From SIGTERM until the node's end.
+    /// The longest time to mirror a round between SIGTERM and the node's exit.
     pub longest_seconds: f64,
     pub end_seconds: f64,
 }
 
-/// Until each of the nodes has about as many partitions as the others.
+/// Waits until all nodes own about the same number of partitions.
 pub fn wait_until_balanced(testbed: &ScaleTestbed) -> Result<()> {
     let begun = Instant::now();
     loop {
@@ -59,7 +59,7 @@ pub fn stop(testbed: &mut ScaleTestbed, name: &str, age: Duration) -> Result<Nod
             fleet.stop(name).map(|()| begun.elapsed())
         });
         let mut during = Vec::new();
-        // One more begins after its end.
+        // The last round starts after the node has exited.
         loop {
             let is_over = ending.is_finished();
             during.push(round()?);
@@ -82,7 +82,7 @@ pub fn stop(testbed: &mut ScaleTestbed, name: &str, age: Duration) -> Result<Nod
     Ok(stopped)
 }
 
-/// A record for every partition, until each is mirrored.
+/// Appends a record to every partition, and returns the time until all are mirrored.
 fn round(source: &mut ClusterProcess, destination: &mut ClusterProcess, age: Duration) -> Result<Duration> {
     let begun = Instant::now();
     let end = source.append_everywhere(4, age)?;

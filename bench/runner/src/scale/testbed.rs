@@ -20,7 +20,7 @@ const LINK: &str = "link";
 
 /// A fleet that needs longer has failed.
 const FLOW_LIMIT: Duration = Duration::from_secs(300);
-/// A look at 20,000 log ends costs the embedded brokers some milliseconds.
+/// Each poll of 20,000 log end offsets costs the embedded brokers a few milliseconds.
 const FLOW_POLL: Duration = Duration::from_millis(250);
 /// Metrics of all partitions cost a node some hundred milliseconds.
 const METRICS_POLL: Duration = Duration::from_secs(1);
@@ -33,32 +33,32 @@ pub struct ScaleTestbed {
     topics: Vec<(String, i32)>,
 }
 
-/// CPU seconds of the nodes together, the source's brokers, the destination's.
+/// The CPU seconds of all nodes, of the source and of the destination.
 type CpuSeconds = [f64; 3];
-/// The same by process.
+/// The CPU seconds of the same three groups, by process id.
 type CpuByProcess = [BTreeMap<u32, f64>; 3];
 
-/// Something that has begun.
+/// The start of a measured step.
 pub struct Step {
     what: String,
     begun: Instant,
     cpu: CpuByProcess,
 }
 
-/// Something after which everything flowed again.
+/// The time and CPU that the fleet needed to mirror all partitions after a step.
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct RecoveryResult {
     pub what: String,
-    /// Until each mirror partition had what its source had.
+    /// The time until every mirror partition had caught up with its source.
     pub flowing_seconds: f64,
-    /// Until each was shown as RUNNING without lag.
+    /// The time until every partition was reported as RUNNING without lag.
     pub shown_seconds: f64,
-    /// Meanwhile, until everything flowed: nodes that live, source, destination.
+    /// The CPU time of the running nodes, the source and the destination until all partitions had caught up.
     pub cpu_seconds: CpuSeconds,
     pub memory_bytes: u64,
 }
 
-/// Something that a node was asked for.
+/// The duration and response size of one API request.
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct ApiTiming {
     pub what: String,
@@ -66,12 +66,12 @@ pub struct ApiTiming {
     pub bytes: usize,
 }
 
-/// A fleet without anything to do.
+/// The resource use of an idle fleet.
 #[derive(Clone, Debug, serde::Serialize)]
 pub struct IdleUsage {
     pub raft_entries_per_minute: f64,
     pub peer_bytes_per_second: f64,
-    /// Of one core, by all nodes together.
+    /// The CPU use of all nodes together, as a percentage of one core.
     pub cpu_percent: f64,
 }
 
@@ -108,7 +108,7 @@ impl ScaleTestbed {
         Ok(Step { what: what.to_owned(), begun: Instant::now(), cpu: self.cpu_seconds()? })
     }
 
-    /// Until every mirror partition has what its source has, and is shown so.
+    /// Waits until every mirror partition has caught up with its source and the metrics report this.
     pub fn wait_flowing(&mut self, step: Step) -> Result<RecoveryResult> {
         let Step { what, begun, cpu: before } = step;
         let wanted = self.source.ends()?;
@@ -147,7 +147,7 @@ impl ScaleTestbed {
         Ok(recovery)
     }
 
-    /// Partitions that the nodes which run them show as RUNNING, or as having a lag of zero: the fewer.
+    /// Returns the number of RUNNING partitions or of partitions without lag in the metrics, whichever is smaller.
     fn healthy_partition_count(&self) -> Result<usize> {
         let (mut running, mut without_lag) = (0, 0);
         for node in self.fleet.running() {
@@ -183,14 +183,14 @@ impl ScaleTestbed {
         Ok([of(self.pids()?)?, of(vec![self.source.pid()])?, of(vec![self.destination.pid()])?])
     }
 
-    /// Of the nodes that run.
+    /// Returns the process id of the running node that has used the most CPU time.
     pub fn busiest_pid(&self) -> Result<u32> {
         let [nodes, ..] = self.cpu_seconds()?;
         let busiest = nodes.into_iter().max_by(|one, two| one.1.total_cmp(&two.1));
         Ok(busiest.context("no node runs")?.0)
     }
 
-    /// What operators and their tools ask for, of a node that doesn't lead and so has most to fetch.
+    /// Times typical operator requests. They go to a Raft follower, which must fetch the most from other nodes.
     pub fn time_api_requests(&self) -> Result<Vec<ApiTiming>> {
         let follower = self.fleet.follower()?;
         let node = self.fleet.running().find(|node| node.name() == follower).context("no follower runs")?;
@@ -228,7 +228,7 @@ impl ScaleTestbed {
         Ok(rest)
     }
 
-    /// The last Raft entry that anybody knows, and bytes that nodes have sent each other.
+    /// Returns the highest Raft commit index and the bytes that the nodes have sent to each other.
     fn counts(&self) -> Result<(f64, f64)> {
         let (mut entries, mut bytes) = (0.0f64, 0.0);
         for node in self.fleet.running() {
@@ -245,7 +245,7 @@ impl ScaleTestbed {
         Ok((entries, bytes))
     }
 
-    /// Every record of both clusters; how many partitions that were.
+    /// Compares every record of both clusters, and returns the number of partitions compared.
     pub fn compare(&mut self) -> Result<usize> {
         let (source, destination) = (self.source.contents()?, self.destination.contents()?);
         ensure!(source.len() == destination.len(), "{} and {}", source.len(), destination.len());
@@ -262,7 +262,7 @@ impl ScaleTestbed {
     }
 }
 
-/// Of processes that live; one that has begun meanwhile counts whole.
+/// Returns the CPU time that running processes have used since `before`. A new process counts in full.
 fn since(before: &CpuByProcess, after: &CpuByProcess) -> CpuSeconds {
     [0, 1, 2].map(|of| {
         let used = |(pid, seconds): (&u32, &f64)| seconds - before[of].get(pid).copied().unwrap_or_default();

@@ -11,7 +11,7 @@ use harness::support::scenario::Scenario;
 
 use crate::print_figure;
 
-/// The error of every figure, together with the watch's pace.
+/// This interval and the watcher's polling interval determine the error of every figure.
 const TICK: Duration = Duration::from_millis(20);
 const GUARDED_RUNS: u32 = 10;
 const UNGUARDED_RUNS: u32 = 10;
@@ -62,7 +62,8 @@ fn stops(fixture: &mut FleetFixture, kind: &str) -> Result<()> {
     Ok(())
 }
 
-/// A node, its role and how many partitions it owns: every other time the Raft leader, which costs an election as well.
+/// Returns the next node to stop, its role and its partition count. Every other run selects the Raft leader, whose loss
+/// also causes an election.
 fn next(fixture: &FleetFixture, run: u32) -> Result<(String, &'static str, u64)> {
     let (name, role) = match run % 2 {
         1 => (fixture.fleet.raft_leader()?, "Raft leader"),

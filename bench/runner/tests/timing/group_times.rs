@@ -44,7 +44,7 @@ fn measure_offset_sync_delay() {
         }
         node.cli(&["mirror", "create", TOPIC, "--link", LINK])?;
         wait_caught_up(&mut node, &east, &west, (LINK, TOPIC), LIMIT)?;
-        // Whoever asks for a coordinator first has the topic of group offsets made.
+        // The first coordinator lookup creates `__consumer_offsets`, which must not be measured.
         for cluster in [&east, &west] {
             commit_offsets(&cluster.bootstrap(), "first", TOPIC, &[(0, 0)])?;
         }
@@ -53,7 +53,7 @@ fn measure_offset_sync_delay() {
         ends.follow(&names, 0)?;
         for run in 1..=RUNS {
             print_figure("all", ends.follow(&names, run)?);
-            // At another moment of the sync's period each time.
+            // Each run commits at a different point of the sync interval.
             std::thread::sleep(Duration::from_millis(137 * run as u64 % 1_000));
             print_figure("one", ends.follow(&names[..1], 500 + run)?);
         }
@@ -67,7 +67,7 @@ struct Connections {
 }
 
 impl Connections {
-    /// From the last commit at the source until the destination shows them all.
+    /// Commits `offset` for the groups, and returns the time from the last commit until the destination has them all.
     fn follow(&mut self, names: &[String], offset: i64) -> Result<Duration> {
         for group in names {
             wire::groups::commit(&mut self.east, group, TOPIC, PARTITIONS, offset)?;

@@ -39,11 +39,11 @@ fn measure_new_topic_and_partition_delay() {
             node.cli(&["link", "update", LINK, "--config", config])?;
         }
         let mut ends = Clusters { east: east.bootstrap(), west: RawReader::new(&west.bootstrap())? };
-        // The first makes the destination's topic of transactions.
+        // The first mirror causes the destination to create its transaction state topic.
         ends.follow_new(&["first".to_owned()])?;
         for run in 0..RUNS {
             let topics = [format!("one-{run}")];
-            // At another moment of the period in which the source is looked at.
+            // Each run starts at a different point of the interval at which the source is polled.
             std::thread::sleep(Duration::from_millis(613 * run as u64 % 5_000));
             print_figure("one", ends.follow_new(&topics)?);
             add_partitions(&ends.east, &topics[0], PARTITIONS as usize + 1)?;
@@ -58,7 +58,7 @@ fn measure_new_topic_and_partition_delay() {
 }
 
 struct Clusters {
-    /// Its bootstrap servers.
+    /// The bootstrap servers of the source.
     east: String,
     west: RawReader,
 }
@@ -69,7 +69,7 @@ impl Clusters {
         self.follow(topics, 0)
     }
 
-    /// From when they are there until a record of that partition of each stands at the destination.
+    /// Writes a record to this partition of each topic, and returns the time until all are at the destination.
     fn follow(&mut self, topics: &[String], partition: i32) -> Result<Duration> {
         let started_at = Instant::now();
         write_to_each(&self.east, topics, partition)?;
