@@ -15,7 +15,7 @@ use harness::poll_until;
 use harness::support::process::{Signal, command_line, signal_pid};
 use serde::{Deserialize, Serialize};
 
-/// A controlled shutdown of all brokers of a cluster; the last ones wait for a lost quorum.
+/// The time limit for the controlled shutdown of a cluster. Its last brokers wait for a quorum that no longer exists.
 const STOP_LIMIT: Duration = Duration::from_secs(20);
 const KILL_LIMIT: Duration = Duration::from_secs(10);
 const STOP_POLL: Duration = Duration::from_millis(100);
@@ -88,7 +88,7 @@ impl Tool {
     }
 }
 
-/// What `up` leaves for `down` and `list`.
+/// The state that `up` writes for `down` and `list`.
 #[derive(Debug, Serialize, Deserialize)]
 struct ClusterStateFile {
     name: String,
@@ -106,7 +106,7 @@ struct BrokerState {
 }
 
 impl BrokerState {
-    /// The pid may have been given to another process since.
+    /// Returns true if the pid still belongs to this broker. Another process may have reused it.
     fn is_running(&self) -> bool {
         let line = command_line(self.pid);
         line.contains("kafka.Kafka") && line.contains(&self.properties.display().to_string())
@@ -135,7 +135,7 @@ pub fn run(command: Command) -> Result<()> {
     }
 }
 
-/// Ends as the tool ends, with its exit code.
+/// Runs a Kafka tool, and exits with the tool's exit code.
 fn tool(name: Tool, arguments: &[String]) -> Result<()> {
     let jars = Artifacts::ensure_tools(KAFKA_DEFAULT)?;
     let mut command = std::process::Command::new("java");
@@ -186,7 +186,7 @@ fn up(
     for facts in cluster.running_brokers() {
         eprintln!("broker {}: pid {}, log {}", facts.id, facts.pid, facts.log.display());
     }
-    // Only now: until here a failure or Ctrl-C ends the brokers as well.
+    // The cluster is detached last, so that an earlier failure or Ctrl-C also stops the brokers.
     cluster.detach();
     Ok(())
 }
@@ -273,7 +273,7 @@ fn read_state(directory: &Path) -> Result<Option<ClusterStateFile>> {
         .map(Some)
 }
 
-/// A name becomes a directory.
+/// Checks that a cluster name is safe to use as a directory name.
 fn check_name(name: &str) -> Result<()> {
     let plain = |letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter);
     ensure!(

@@ -15,10 +15,10 @@ use super::{folder, scratch, tools};
 use crate::exec;
 
 const RELEASE: &str = "demo";
-/// The oldest that `Chart.yaml` allows, and the newest whose definitions are known.
+/// The oldest Kubernetes version that `Chart.yaml` allows, and the newest whose schemas the validator has.
 const KUBERNETES: [&str; 2] = ["1.27", "1.37"];
 
-/// Values, and what must follow from them.
+/// A set of chart values and the properties that its rendering must have.
 struct Case {
     name: &'static str,
     values: Value,
@@ -115,7 +115,7 @@ fn cases(example: Value) -> [Case; 10] {
     ]
 }
 
-/// What a user may get wrong, and must be told of.
+/// Returns sets of invalid values that the chart must reject.
 fn invalid_values() -> [(&'static str, Value); 14] {
     let relays_at = |address: &str| json!({"relay": {"enabled": true, "advertise": address}});
     [
@@ -237,7 +237,7 @@ fn read(rendered: &str, case: &Case) -> Result<Rendering> {
     })
 }
 
-/// Each mistake must be seen in each rendering.
+/// Injects each mistake into the rendering, and checks that the rules detect it.
 fn check_injected_mistakes(rendering: &Rendering, settings: &KnownSettings) -> Findings {
     const CONTAINER: &str = "/spec/template/spec/containers/0";
     let of_container = |rest: &str| format!("{CONTAINER}{rest}");

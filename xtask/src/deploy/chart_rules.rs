@@ -8,9 +8,9 @@ use super::protection::{self, API_FILES, NodeSettings};
 
 const POD: &str = "/spec/template/spec";
 const CONTAINER: &str = "/spec/template/spec/containers/0";
-/// A stop hands mirrors over within 10 s.
+/// The minimum grace period. A stopping node hands over its mirrors within 10 s.
 const STOP_SECONDS_MIN: u64 = 15;
-/// The image's.
+/// The user id of the container image.
 const USER: u64 = 10_001;
 const API_PORT: u16 = 7780;
 /// The label that Kubernetes adds to each pod of a `StatefulSet`.
@@ -19,11 +19,11 @@ pub const POD_NAME_LABEL: &str = "statefulset.kubernetes.io/pod-name";
 #[derive(Clone)]
 pub struct Rendering {
     pub documents: Vec<Value>,
-    /// The first pod founds a fleet.
+    /// The first pod bootstraps a fleet.
     pub bootstraps: bool,
     /// The API is on the pod network.
     pub exposes_api: bool,
-    /// The chart brings the join token.
+    /// The chart creates the Secret with the join token.
     pub makes_secret: bool,
     /// The values ask for TLS and API keys.
     pub is_protected: bool,
@@ -122,7 +122,7 @@ fn is_from_secret(set: &Value, path: &str) -> bool {
     volumes.flat_map(|volume| list(volume, "/secret/items")).any(|item| text(item, "/path") == file)
 }
 
-/// The order of starts, the pods, and what may be taken away.
+/// Checks the `StatefulSet`, including its start order, its pod selector and the retention of its volumes.
 fn stateful_set(set: &Value) -> Findings {
     let mut findings = Findings::default();
     let labels = &set["spec"]["template"]["metadata"]["labels"];
@@ -144,7 +144,7 @@ fn stateful_set(set: &Value) -> Findings {
     findings
 }
 
-/// Rights, probes and settings.
+/// Checks the container's security context, probes and settings.
 fn container(set: &Value, settings: &KnownSettings) -> Findings {
     let mut findings = Findings::default();
     let container = set.pointer(CONTAINER).unwrap_or(&Value::Null);
@@ -191,7 +191,7 @@ fn setting<'a>(container: &'a Value, name: &str) -> &'a str {
         .unwrap_or_default()
 }
 
-/// Volumes and secrets.
+/// Checks the pod's volumes and secrets.
 fn pod(set: &Value, rendering: &Rendering) -> Findings {
     let mut findings = Findings::default();
     let container = set.pointer(CONTAINER).unwrap_or(&Value::Null);
@@ -226,7 +226,7 @@ fn pod(set: &Value, rendering: &Rendering) -> Findings {
     findings
 }
 
-/// A file for each pod, and in it who founds and who joins whom.
+/// Checks that each pod has a config file that makes it bootstrap the fleet or join the right nodes.
 fn first_start(set: &Value, rendering: &Rendering, settings: &KnownSettings) -> Findings {
     let mut findings = Findings::default();
     let container = set.pointer(CONTAINER).unwrap_or(&Value::Null);
@@ -255,7 +255,7 @@ fn first_start(set: &Value, rendering: &Rendering, settings: &KnownSettings) -> 
     findings
 }
 
-/// Names, the disruption budget, and who reaches which port.
+/// Checks the pods' DNS names, the disruption budget and the access to each port.
 fn network(set: &Value, rendering: &Rendering) -> Findings {
     let mut findings = Findings::default();
     let labels = &set["spec"]["template"]["metadata"]["labels"];

@@ -17,10 +17,10 @@ use crate::exec;
 const FILE: &str = "compose.yaml";
 const CLUSTERS: usize = 2;
 const NODES: usize = 3;
-/// A stop hands mirrors over within 10 s.
+/// The minimum grace period. A stopping node hands over its mirrors within 10 s.
 const STOP_SECONDS_MIN: u32 = 15;
 
-/// A place in the file, what is put there, and what that is.
+/// Returns the mistakes to inject. Each has a description, a JSON pointer and a wrong value.
 fn injected_mistakes() -> [(&'static str, &'static str, Value); 16] {
     [
         ("a second founder", "/services/lockstep-2/environment/LOCKSTEP_BOOTSTRAP", json!("true")),
@@ -92,7 +92,7 @@ fn parse(compose: &Path, content: &str) -> Result<(bool, String)> {
     exec::capture(Command::new(compose).arg("-f").arg(&file).args(["config", "--quiet"]))
 }
 
-/// Sets a value whether or not there is one.
+/// Inserts or replaces the value at `pointer`.
 fn put(document: &mut Value, pointer: &str, value: Value) {
     let Some((parent, key)) = pointer.rsplit_once('/') else { return };
     if let Some(parent) = document.pointer_mut(parent) {
@@ -206,7 +206,7 @@ fn has_secret(service: &Value, document: &Value, path: &str) -> bool {
         && document.pointer(&format!("/secrets/{secret}")).is_some()
 }
 
-/// What is mounted at a path.
+/// Returns the name of the volume that is mounted at `path`.
 fn volume<'a>(service: &'a Value, path: &str) -> Option<&'a str> {
     let mounts = list(service, "/volumes").iter().filter_map(|mount| mount.as_str()?.split_once(':'));
     mounts.filter(|(_, at)| *at == path).map(|(name, _)| name).next()

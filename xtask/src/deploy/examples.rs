@@ -10,7 +10,7 @@ use super::folder;
 use super::known_settings::KnownSettings;
 use super::protection::{self, NodeSettings};
 
-/// In the container file, the compose file and the chart.
+/// The user id on which the container file, the compose file and the chart must agree.
 const IMAGE_USER: &str = "10001";
 const IMAGE_DATA_DIR: &str = "/var/lib/lockstep";
 
@@ -44,7 +44,7 @@ fn systemd_settings(file: &str, environment: &str) -> NodeSettings {
     NodeSettings::from_toml(&table).under(NodeSettings::from_variables(variables))
 }
 
-/// As it is, and with each setting that is commented out.
+/// Checks a node's config file, and each setting that is commented out in it.
 fn node_file(text: &str, settings: &KnownSettings) -> Findings {
     let mut findings = Findings::default();
     settings.check_toml(text, &mut findings);
@@ -55,7 +55,7 @@ fn node_file(text: &str, settings: &KnownSettings) -> Findings {
     findings
 }
 
-/// Words and an equals sign are prose; one word before it is a setting.
+/// Returns true if a single word precedes the equals sign. Any other comment line is prose.
 fn is_setting(line: &str) -> bool {
     line.split_once(" = ").is_some_and(|(key, _)| !key.contains(' ') && !key.contains('`'))
 }
@@ -84,7 +84,7 @@ fn container(text: &str, settings: &KnownSettings) -> Findings {
     findings
 }
 
-/// One version in all of the repository.
+/// Checks that the chart's versions equal the workspace's version.
 fn versions(chart: &str) -> Findings {
     let mut findings = Findings::default();
     let chart: Value = serde_saphyr::from_str(chart).unwrap_or_default();

@@ -2,17 +2,17 @@
 
 use serde_json::Value;
 
-/// What became of one part.
+/// The outcome of one check.
 pub enum DeployCheckOutcome {
     Checked(Findings),
-    /// And why.
+    /// The check did not run, for this reason.
     Skipped(String),
 }
 
 #[derive(Debug, Default)]
 pub struct Findings {
     pub problems: Vec<String>,
-    /// What a reader may want to know of a part that is fine.
+    /// Remarks for the reader that are not problems.
     pub notes: Vec<String>,
 }
 
@@ -27,7 +27,7 @@ impl Findings {
         self.notes.push(line.into());
     }
 
-    /// Takes over what was found elsewhere, saying where.
+    /// Adds the findings of `other`, and prefixes its problems with `place`.
     pub fn merge(&mut self, place: &str, other: Findings) {
         self.problems.extend(other.problems.into_iter().map(|problem| format!("{place}: {problem}")));
         self.notes.extend(other.notes);
@@ -51,7 +51,7 @@ pub fn is_loopback(address: &str) -> bool {
     ["127.0.0.1:", "[::1]:"].iter().any(|host| address.starts_with(host))
 }
 
-/// All objects of `part` are in `whole` with the same values.
+/// Returns true if `part` is a non-empty object whose entries are all in `whole`.
 pub fn contains(whole: &Value, part: &Value) -> bool {
     match (whole.as_object(), part.as_object()) {
         (Some(whole), Some(part)) => {

@@ -18,16 +18,16 @@ use crate::{exec, prerequisites};
 const DEBIAN_PACKAGES: [&str; 2] = ["buildah", "mmdebstrap"];
 const BASE: &str = "localhost/lockstep-build-base";
 const IMAGE: &str = "localhost/lockstep:check";
-/// The release of Debian that the container file's own default base stands on.
+/// The Debian release of the container file's default base image.
 const DEBIAN: &str = "bookworm";
-/// What CONTRIBUTING.md lists for the build, and the certificate authorities.
+/// The build packages that CONTRIBUTING.md lists, and the CA certificates.
 const BASE_PACKAGES: &str =
     "ca-certificates,cmake,g++,libcurl4-openssl-dev,libssl-dev,make,pkg-config,zlib1g-dev";
-/// Of the machine: where packages come through a mirror, its authority is among them.
+/// The host's CA bundle. If packages come from a mirror, the bundle includes that mirror's CA.
 const CA_BUNDLE: &str = "/etc/ssl/certs/ca-certificates.crt";
 const BASE_PATH: &str =
     "PATH=/usr/local/rust/bin:/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
-/// From the start of the container to the first answer.
+/// The time limit from the start of the container to its first response.
 const READY_LIMIT: Duration = Duration::from_secs(30);
 const READY_POLL: Duration = Duration::from_millis(200);
 /// A node exits within 10 s of being told to.
@@ -66,7 +66,7 @@ impl Buildah {
         command
     }
 
-    /// What it printed on success.
+    /// Runs buildah and returns its stdout. A failure of buildah is an error.
     fn stdout(&self, arguments: &[&str]) -> Result<String> {
         let output = self.command(arguments).output().context("start buildah")?;
         let text = String::from_utf8_lossy(&output.stderr);

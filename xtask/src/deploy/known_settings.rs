@@ -11,8 +11,8 @@ use crate::exec;
 
 const PREFIX: &str = "LOCKSTEP_";
 
-/// Settings of a fleet of several nodes, which `deploy/` is written for. A binary that knows one of them
-/// must know all; one that knows none is of a version in which one node is a whole fleet.
+/// The settings for fleets of several nodes, which `deploy/` uses. A binary must accept all of them or none. A binary
+/// that accepts none supports only single-node fleets.
 const FLEET: [&str; 3] = ["LOCKSTEP_ADVERTISE", "LOCKSTEP_JOIN", "LOCKSTEP_JOIN_TOKEN_FILE"];
 
 pub struct KnownSettings {
@@ -42,14 +42,14 @@ impl KnownSettings {
         Self { variables, client_variables: BTreeSet::new(), has_fleet }
     }
 
-    /// What is to be said once.
+    /// Returns a note for the report if the binary lacks the fleet settings.
     pub fn note(&self) -> Option<String> {
         (!self.has_fleet).then(|| {
             format!("this binary founds fleets of one: its word on {} was NOT asked for", FLEET.join(", "))
         })
     }
 
-    /// Variables that are meant for a node, and none that it doesn't take.
+    /// Reports a variable that has Lockstep's prefix but that a node does not accept.
     pub fn check_variable(&self, name: &str, findings: &mut Findings) {
         if name.starts_with(PREFIX) && !self.variables.contains(name) {
             findings.expect(false, format!("{name} is no variable of `lockstep server`"));
@@ -63,14 +63,14 @@ impl KnownSettings {
         }
     }
 
-    /// A key of the TOML file.
+    /// Reports a TOML key that a node does not accept.
     pub fn check_key(&self, key: &str, findings: &mut Findings) {
         let variable = format!("{PREFIX}{}", key.to_uppercase());
         let is_known = self.variables.contains(&variable);
         findings.expect(is_known, format!("{key} is no setting of `lockstep server`"));
     }
 
-    /// All keys of a TOML text.
+    /// Checks all keys of a TOML text, and returns the parsed table.
     pub fn check_toml(&self, text: &str, findings: &mut Findings) -> toml::Table {
         match text.parse::<toml::Table>() {
             Ok(table) => {

@@ -30,10 +30,10 @@ use crate::prerequisites;
 use findings::{DeployCheckOutcome, Findings};
 use known_settings::KnownSettings;
 
-/// `docker-compose` and `systemd-analyze`, and what a Python program is installed with.
+/// The packages that provide `docker-compose`, Python virtual environments and `systemd-analyze`.
 const DEBIAN_PACKAGES: [&str; 3] = ["docker-compose", "python3-venv", "systemd"];
 
-/// Cargo's profile of what is released.
+/// The Cargo profile of release builds.
 pub const RELEASE: &str = "release";
 
 #[derive(Debug, Subcommand)]
@@ -64,7 +64,7 @@ pub fn run(command: Command) -> Result<()> {
     image.map_or(Ok(()), |profile| check_image(&profile).map(drop))
 }
 
-/// All but the image: seconds, once the tools are there.
+/// Runs all checks except that of the image. They take seconds once the tools are installed.
 pub fn check(binary: &Path) -> Result<()> {
     prerequisites::install_where_possible(&DEBIAN_PACKAGES)?;
     let settings = KnownSettings::from_binary(binary)?;
@@ -77,7 +77,7 @@ pub fn check(binary: &Path) -> Result<()> {
     ])
 }
 
-/// Minutes, most of them the build. What became of it, in a word.
+/// Checks the image, and returns a short label for the outcome. This takes minutes, mostly for the build.
 pub fn check_image(profile: &str) -> Result<&'static str> {
     let outcome = image::check(profile)?;
     let word = if matches!(outcome, DeployCheckOutcome::Skipped(_)) { "NOT CHECKED" } else { "passed" };
@@ -107,7 +107,7 @@ fn folder() -> PathBuf {
     workspace_root().join("deploy")
 }
 
-/// For copies with mistakes in them and for what is rendered; git ignores it.
+/// Returns an empty directory under `target/` for renderings and for copies with injected mistakes.
 fn scratch(part: &str) -> Result<PathBuf> {
     let folder = workspace_root().join("target").join("deploy").join(part);
     if folder.exists() {

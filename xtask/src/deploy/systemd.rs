@@ -14,15 +14,15 @@ use crate::exec;
 
 const UNIT: &str = "lockstep.service";
 pub const RELAY_UNIT: &str = "lockstep-relay.service";
-/// In tenths, from 0 to 100. systemd 252 gives the unit 11, all of it for talking to brokers anywhere; other
-/// versions weigh a little differently.
+/// The maximum exposure score in tenths, from 0 to 100. systemd 252 rates the unit 11, only because it may connect to
+/// brokers at any address. Other versions use slightly different weights.
 const EXPOSURE_MAX: u32 = 15;
-/// Where the files of other units are, which ours names.
+/// The directory of the system units to which Lockstep's units refer.
 const SYSTEM_UNITS: &str = "/lib/systemd/system";
-/// A stop hands mirrors over within 10 s, and starts after it.
+/// The minimum stop timeout. It exceeds the 10 s within which a stopping node hands over its mirrors.
 const STOP_SECONDS_MIN: u32 = 15;
 
-/// A change of the unit, and what must come of it.
+/// Each mistake is a description, a text in the unit and its replacement.
 const INJECTED_MISTAKES: [(&str, &str, &str); 5] = [
     ("a key that systemd doesn't know", "RestartSec=", "RestarSec="),
     ("a binary that isn't there", "/usr/bin/lockstep ", "/usr/bin/locstep "),
@@ -58,7 +58,7 @@ fn examples_data_dir() -> Result<String> {
     Ok(table.get("data_dir").and_then(|dir| dir.as_str()).unwrap_or_default().to_owned())
 }
 
-/// The folders of a machine on which the package is installed.
+/// Creates a root directory that imitates a machine on which Lockstep is installed.
 fn create_root() -> Result<PathBuf> {
     let root = scratch("systemd")?;
     let (binaries, units) = (root.join("usr/bin"), root.join("usr/lib/systemd"));

@@ -10,18 +10,18 @@ use harness::workspace_root;
 
 use crate::exec;
 
-/// The newest that conda-forge has built.
+/// The newest Helm version that conda-forge has built.
 const HELM_PACKAGE: &str = "kubernetes-helm=4.2.0";
 const HELM_MODULE: &str = "helm.sh/helm/v4/cmd/helm";
 const HELM_VERSION: &str = "v4.3.1";
-/// What Helm's module asks for; an older Go would fetch another toolchain.
+/// The minor Go version that Helm's module requires. An older Go would download another toolchain.
 const GO_MINOR_MIN: u32 = 26;
 
-/// Knows Kubernetes' own definitions, those of many versions, without asking a network.
+/// A validator that includes the schemas of many Kubernetes versions, so it needs no network.
 const VALIDATOR: &str = "kubernetes-validate";
 const VALIDATOR_VERSION: &str = "1.37.0";
 
-/// A program, or why it isn't there.
+/// The path of a program, or the reason why it is unavailable.
 pub type ToolLookup = Result<PathBuf, String>;
 
 pub fn on_path(program: &str) -> ToolLookup {
@@ -30,12 +30,12 @@ pub fn on_path(program: &str) -> ToolLookup {
     places.find(|place| place.is_file()).ok_or_else(|| format!("{program} isn't installed"))
 }
 
-/// Kept between checks, one folder a version.
+/// Returns the directory for one version of a tool. It is kept between checks.
 fn install_directory(tool: &str, version: &str) -> PathBuf {
     workspace_root().join("target").join("tools").join(format!("{tool}-{version}"))
 }
 
-/// As conda-forge has built it, where micromamba is there to bring it; or else built here.
+/// Returns Helm from conda-forge if micromamba is available, and otherwise builds it from source.
 pub fn helm() -> Result<ToolLookup> {
     let Ok(micromamba) = on_path("micromamba") else { return built_helm() };
     let folder = install_directory("conda", &HELM_PACKAGE.replace('=', "-"));
@@ -48,7 +48,7 @@ pub fn helm() -> Result<ToolLookup> {
     Ok(Ok(helm))
 }
 
-/// By Go from its module, at first: minutes.
+/// Builds Helm from its Go module. The first build takes minutes.
 fn built_helm() -> Result<ToolLookup> {
     let folder = install_directory("helm", HELM_VERSION);
     let helm = folder.join("helm");
@@ -70,12 +70,12 @@ fn built_helm() -> Result<ToolLookup> {
     Ok(Ok(helm))
 }
 
-/// From a line like `go1.26.8`.
+/// Parses the minor version from a line such as `go1.26.8`.
 fn go_minor(version: &str) -> Option<u32> {
     version.strip_prefix("go1.")?.split(|letter: char| !letter.is_ascii_digit()).next()?.parse().ok()
 }
 
-/// Installed by pip, into a folder of its own.
+/// Returns the validator, which pip installs into its own virtual environment on first use.
 pub fn kubernetes_validate() -> Result<ToolLookup> {
     let folder = install_directory(VALIDATOR, VALIDATOR_VERSION);
     let program = folder.join("bin").join(VALIDATOR);
