@@ -80,7 +80,7 @@ fn create(catalog: &mut Catalog, topic: &str) {
     apply_ok(catalog, Action::CreateMirror(mirror));
 }
 
-/// A mirror that has stopped.
+/// Creates a mirror and stops it.
 fn stop(catalog: &mut Catalog, topic: &str, kind: StopKind) {
     create(catalog, topic);
     let mirror = key(topic);
@@ -144,7 +144,7 @@ fn acl_changes_are_rejected_together_only_if_an_expected_state_is_stale() {
         let changes =
             vec![change(&acl("b"), None, Some(Intended)), change(&acl("a"), expected, Some(Withheld))];
         let refused = record(&mut catalog, changes);
-        // It is as was to be expected, or as it is to be.
+        // The stored state of `a` is neither the expected state nor the new state.
         assert!(matches!(refused, Err(CommandError::Stale(_))), "{expected:?}: {refused:?}");
     }
     assert_eq!(catalog, before);

@@ -11,7 +11,7 @@ use proptest::prelude::*;
 
 use crate::support::{NODE, key, new_link, new_mirror};
 
-/// What [`placement`] would have done when every member is live.
+/// Returns the plan that [`placement`] makes when every member is live.
 fn placed(catalog: &Catalog) -> placement::PlacementPlan {
     let live = placement::NodeLiveness::Live { since: Duration::ZERO };
     let nodes = catalog.nodes.keys().map(|id| (*id, live)).collect();
@@ -53,7 +53,7 @@ fn failure(offset: i64) -> Failure {
     Failure { error: MirrorError::ForeignWrite, offset, message: "another producer wrote".into(), at_ms: 9 }
 }
 
-/// East and west, one link, `orders` with two partitions, active and assigned to [`NODE`].
+/// Returns a catalog with one link from east to west. Its active mirror `orders` has two partitions on [`NODE`].
 fn running() -> Catalog {
     let mut catalog = Catalog::default();
     let start = Action::StartNode { node: NODE, name: "n1".into() };
@@ -380,7 +380,8 @@ proptest! {
         actions in prop::collection::vec((any_action(), any::<bool>()), 1..120)
     ) {
         let mut catalog = if is_running { running() } else { Catalog::default() };
-        // Also of mirrors that are gone: one that takes the name goes on above them.
+        // The lowest allowed epochs also cover deleted mirrors, because a mirror that reuses a name needs higher
+        // epochs.
         let mut least = BTreeMap::new();
         for (action, place) in actions {
             let command = at(1, action);

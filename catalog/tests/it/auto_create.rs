@@ -23,7 +23,7 @@ fn catalog() -> Catalog {
     catalog_of(fleet::LEVEL)
 }
 
-/// With a link that makes mirrors by itself.
+/// Returns a catalog of this level with a link that auto-creates mirrors.
 fn catalog_of(level: u32) -> Catalog {
     let mut catalog = founded(level, &["east", "west"]);
     let new = NewLink {
@@ -103,13 +103,13 @@ fn deleted_mirror_is_not_recreated_until_the_link_has_no_filters() {
     apply_ok(&mut catalog, delete("orders"));
     let Err(refusal) = try_apply(&mut catalog, auto_create("orders")) else { panic!("made again") };
     assert_eq!(refusal.to_string(), "topic 'orders' was mirrored, and its mirror was deleted");
-    // By hand it is made, and deleted again.
+    // An operator can still create the mirror, and delete it again.
     apply_ok(&mut catalog, Action::CreateMirror(mirror("orders", "orders")));
     apply_ok(&mut catalog, delete("orders"));
     assert!(catalog.was_mirror_deleted(&link(), "orders"));
     alter(&mut catalog, configs(true, &[("client.id", "x")]));
     assert!(catalog.was_mirror_deleted(&link(), "orders"), "another key doesn't matter");
-    // Also while the link makes none for a while.
+    // A deletion is also recorded while auto-creation is temporarily disabled.
     apply_ok(&mut catalog, auto_create("payments"));
     alter(&mut catalog, configs(false, &[]));
     apply_ok(&mut catalog, delete("payments"));
@@ -120,7 +120,7 @@ fn deleted_mirror_is_not_recreated_until_the_link_has_no_filters() {
     apply_ok(&mut catalog, auto_create("orders"));
 }
 
-/// A member of the build before this one applies the same.
+/// This build must apply the commands in the same way as the member with the older build.
 #[test]
 fn disabling_auto_create_clears_deletions_while_a_member_runs_an_older_build() {
     let mut catalog = catalog_of(12);

@@ -38,7 +38,7 @@ fn ready(topic: &str) -> Action {
     Action::MirrorReady { mirror: key(topic), destination_topic_id: TopicId([2; 16]), producer: PRODUCER }
 }
 
-/// Set up, and all its partitions are node `n`'s.
+/// Creates a mirror, assigns all its partitions to node `n` and marks it ready.
 fn add_mirror(catalog: &mut Catalog, topic: &str) {
     apply_ok(catalog, by_person(Action::CreateMirror(new_mirror(topic, 2))));
     let to = |partition| Move { mirror: key(topic), partition, node: NODE, expected_epoch: None };
@@ -56,7 +56,7 @@ fn history(catalog: &Catalog, topic: &str) -> History {
     catalog.mirror(&key(topic)).map(|mirror| mirror.history.clone()).unwrap_or_default()
 }
 
-/// `ACTIVE > FAILED: FOREIGN_WRITE, Node("n")` of each, oldest first.
+/// Formats each event of the mirror as `FROM > TO: CAUSE, REQUESTER`, oldest first.
 fn event_lines(catalog: &Catalog, topic: &str) -> Vec<String> {
     let status = |status: Option<MirrorStatus>| status.map_or("-", MirrorStatus::name);
     let of = history(catalog, topic);
@@ -186,7 +186,7 @@ fn link_and_node_changes_are_recorded() {
         (change(&catalog), requester(&newest(&catalog).initiator)),
         ("n: Stopping".into(), "node n".into())
     );
-    // On a node that had been stopped, as recovery does.
+    // Recovery applies this command on a stopped node, so it does not arrive through any node's API.
     apply_ok(&mut catalog, Action::RemoveNode { node: NODE, lost: true });
     assert_eq!(change(&catalog), "n: Removed { lost: true }");
     assert_eq!(newest(&catalog).initiator, Initiator::Operator { via_node: None });
@@ -324,7 +324,7 @@ fn link_outage_is_recorded_once_with_its_end() {
     assert_eq!(again, LinkState::Active, "that was another link of the name");
 }
 
-/// In a rolling upgrade a build of before applies the same commands and keeps nothing: so nobody may.
+/// In a rolling upgrade, an older build applies the same commands without recording events, so no node may record any.
 #[test]
 fn no_events_are_recorded_until_every_member_supports_them() {
     let mut catalog = founded(5, &["east", "west"]);
@@ -344,7 +344,7 @@ fn no_events_are_recorded_until_every_member_supports_them() {
     assert_eq!(catalog.events, Default::default());
     assert!(codec::encode_catalog(&catalog)[0] < 6, "and a snapshot is still one that 'n' can read");
 
-    // The start itself is the last command that finds an older member.
+    // This start is the last command that is applied while a member has the older level.
     apply_ok(&mut catalog, Action::RecordStart { node: NODE, description: description("n", fleet::LEVEL) });
     assert_eq!(catalog.events, Default::default());
     let delete = catalog.operator_request(OTHER, Action::DeleteMirror { mirror: key("orders") });
@@ -355,7 +355,7 @@ fn no_events_are_recorded_until_every_member_supports_them() {
     assert!(matches!(apply(&mut catalog, older), Err(CommandError::Illegal(_))), "there is no way back");
 }
 
-/// Whatever build applies the first commands of a log: before there is a member nothing was agreed on.
+/// Any build may apply the first commands of a log, because no level is agreed until there is a member.
 #[test]
 fn nothing_is_kept_before_there_is_a_member() {
     let mut catalog = Catalog::default();

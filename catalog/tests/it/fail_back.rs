@@ -48,7 +48,7 @@ fn link(name: &str, source: &str, destination: &str) -> Action {
     })
 }
 
-/// A mirror that isn't set up is set up, mirrored, and stopped with its partitions' records ending there.
+/// Sets up a pending mirror and fails it over. The records of its partitions end at `ends`.
 fn runs_until(catalog: &mut Catalog, link: &str, producer_id: i64, ends: [i64; 2]) {
     runs(catalog, link, producer_id);
     apply_ok(catalog, Action::FailOverMirror { mirror: key(link) });
@@ -79,7 +79,7 @@ fn ready(link: &str, producer_id: i64) -> Action {
     Action::MirrorReady { mirror, destination_topic_id: TopicId([2; 16]), producer }
 }
 
-/// The source of the mirror on `from` is asked back onto `to`; its log ends there.
+/// Returns a failback that makes the source topic of link `from` a mirror on link `to`. Its logs end at `ends`.
 fn fail_back(from: &str, producer_id: i64, to: &str, mode: FailbackMode, ends: [i64; 2]) -> FailBack {
     FailBack {
         stopped: key(from),
@@ -92,7 +92,7 @@ fn fail_back(from: &str, producer_id: i64, to: &str, mode: FailbackMode, ends: [
     }
 }
 
-/// Failed over with 10 and 20 offsets.
+/// Returns a catalog whose mirror has failed over at offsets 10 and 20.
 fn failed_over() -> Catalog {
     let mut catalog = with_mirror(fleet::LEVEL);
     runs_until(&mut catalog, "east-west", 5, [10, 20]);
@@ -167,7 +167,7 @@ fn source_with_later_writes_is_restored_instead_of_reversed() {
     assert!(catalog.mirror(&key("east-west")).is_none());
 }
 
-/// After a restore its link never deleted an ACL again.
+/// If the topic still counted as failed over after a restore, its link would never delete an ACL again.
 #[test]
 fn a_failover_is_over_when_its_topic_has_come_back() {
     let mut catalog = failed_over();
@@ -191,7 +191,7 @@ fn failback_needs_a_stopped_mirror_and_a_reverse_link() {
     assert!(apply_rejected(&mut catalog, asked()).contains("already exists"), "once");
 }
 
-/// Somebody wrote to the source while it was being set up: the next try knows of it.
+/// A client wrote to the former source during the setup, so the retry has the new log end offsets.
 #[test]
 fn failback_whose_setup_failed_can_be_retried() {
     let mut catalog = failed_over();

@@ -83,7 +83,7 @@ fn release(node: NodeId, partition: u32, assignment_epoch: u64, in_doubt: bool) 
     }
 }
 
-/// Founded by node 1.
+/// Returns a fleet that node 1 has bootstrapped.
 fn founded() -> Catalog {
     let mut catalog = Catalog::default();
     apply_ok(&mut catalog, start(ONE, "n1"));
@@ -351,7 +351,7 @@ fn node_state_can_be_set_only_for_members() {
     ));
 }
 
-// Changing hands.
+// Handovers.
 
 #[test]
 fn a_hand_over_leaves_the_owner_until_it_releases_and_then_the_epoch_rises() {
@@ -404,7 +404,7 @@ fn a_release_to_a_member_that_is_gone_leaves_the_owner() {
     apply_ok(&mut catalog, remove(TWO, false));
     assert_eq!(catalog.fleet.hand_overs, BTreeMap::new(), "what was to come to it stays");
     assert_eq!(apply(&mut catalog, 1, release(ONE, 0, 1, false)), Ok(Outcome::Unchanged));
-    // No command leads here, but nobody may depend on that.
+    // No command produces this state, but `apply` must not rely on that.
     catalog.fleet.hand_overs.insert(key(0), TWO);
     apply_ok(&mut catalog, release(ONE, 0, 2, false));
     assert_eq!(assignment(&catalog, 0), owned(ONE, 3, false));
@@ -539,7 +539,7 @@ fn a_command_is_proposed_only_when_every_member_knows_its_level() {
     let level_1 = Action::Assign { moves: Vec::new() };
     assert_eq!((level_1.level(), set_node_state(ONE, NodeState::Draining).level()), (1, 2));
     assert_eq!(catalog.may_propose(&set_node_state(ONE, NodeState::Draining)), Ok(()));
-    // It hasn't started since the others were upgraded.
+    // Node 2 has not restarted since the other nodes were upgraded.
     catalog.nodes.get_mut(&TWO).expect("a member").level = 1;
     assert_eq!(catalog.level(), 1);
     assert_eq!(catalog.may_propose(&level_1), Ok(()));

@@ -28,7 +28,7 @@ fn cluster(name: &str) -> Action {
     Action::CreateCluster { name: name.into(), cluster_id, configs: Default::default() }
 }
 
-/// A mirror that isn't set up yet, but has owners.
+/// Returns a catalog whose mirror has partition owners but is not set up yet.
 fn pending() -> Catalog {
     let link = NewLink {
         id: key().link,
@@ -147,7 +147,7 @@ fn status_of(catalog: &Catalog) -> String {
     format!("{}{fence}", mirror.status.name())
 }
 
-/// Head and rows of the document's table.
+/// Returns the header and the rows of the documented state table.
 fn table() -> (Vec<&'static str>, Vec<Vec<&'static str>>) {
     let cells = |line: &'static str| line.trim_matches('|').split('|').map(str::trim).collect::<Vec<_>>();
     let mut lines = TABLE.lines().filter(|line| line.starts_with('|')).map(cells);
@@ -165,7 +165,7 @@ fn transitions_match_the_documented_table() {
             let before = catalog.clone();
             let outcome = try_at(&mut catalog, 5, event(event_name));
             let place = format!("{} × {event_name}: {outcome:?}", row[0]);
-            // What it does to a mirror that has stopped is to begin another.
+            // A reverse or restore of a stopped mirror creates another mirror, which records an event.
             let is_reversed = row[0] == "STOPPED" && ["reverse", "restore"].contains(event_name);
             let is_reported = status_of(&catalog) != row[0] || is_reversed;
             assert_eq!(catalog.events.count - before.events.count, u64::from(is_reported), "{place}: told");
@@ -179,7 +179,7 @@ fn transitions_match_the_documented_table() {
                 "stale" => {
                     assert!(matches!(outcome, Err(CommandError::Stale(_))) && catalog == before, "{place}");
                 }
-                // A failure of another partition, or of a paused mirror, is kept all the same.
+                // The status stays, but the failure of another partition or of a paused mirror is still recorded.
                 status if status == row[0] => {
                     assert_eq!(status_of(&catalog), status, "{place}");
                     assert!(outcome.is_ok(), "{place}");
@@ -267,7 +267,7 @@ fn late_report_about_a_former_mirror_of_the_same_name_is_stale() {
     assert!(matches!(try_at(&mut catalog, 5, short), Err(CommandError::Stale(_))), "a partition is missing");
 }
 
-/// A look at the first promotion says nothing of the second.
+/// A check that the first promotion had caught up is not valid for the second promotion.
 #[test]
 fn promotion_is_not_fenced_by_a_check_of_an_earlier_promotion() {
     let mut catalog = catalog_with_status("PENDING_STOPPED");
@@ -286,7 +286,7 @@ fn a_paused_mirror_with_a_failed_partition_is_not_promoted() {
     apply_ok(&mut catalog, event("fail over"));
 }
 
-/// The one before may have finished, and been lost before that was known: its successor begins again.
+/// The former owner may have finished the stop and been lost before reporting it. The new owner repeats the stop.
 #[test]
 fn former_owner_cannot_stop_a_mirror() {
     let mut catalog = catalog_with_status("PENDING_STOPPED, fenced");

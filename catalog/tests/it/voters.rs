@@ -25,7 +25,7 @@ fn set_voters(nodes: &[u64]) -> Option<MembershipChange> {
 }
 
 impl Group {
-    /// So many live members from id 1, of which these vote; the first of them is the Raft leader.
+    /// Returns a group of `nodes` live members with ids from 1. The first of `voters` is the Raft leader.
     fn new(nodes: u64, voters: &[u64]) -> Self {
         let members = RaftMembers {
             raft_leader: voters.first().map(|id| NodeId(*id)),
@@ -77,7 +77,7 @@ impl Group {
         voters::plan(&self.catalog, &self.situation, &self.members)
     }
 
-    /// As Raft does: who doesn't vote any more learns; who is live and learns catches up.
+    /// Applies a change as Raft does. A former voter becomes a learner, and live learners catch up.
     fn change(&mut self, change: MembershipChange) {
         let members = &mut self.members;
         match change {
@@ -317,7 +317,7 @@ struct ArbitraryNode {
     caught_up: bool,
     is_removed: bool,
     duty: NodeState,
-    /// None: unknown. Live, or lost for so many seconds.
+    /// The node's liveness: `None` if unknown, `Ok` if live, or `Err` with the seconds since it was lost.
     presence: Option<Result<(), u64>>,
 }
 
@@ -331,8 +331,8 @@ fn any_node() -> impl Strategy<Value = ArbitraryNode> {
     })
 }
 
-/// Member 1 is live and the Raft leader at first. It is removed only if the others can do without it, as
-/// consensus sees to.
+/// Generates a group in which member 1 is live and is the first Raft leader. As consensus enforces, member 1 is removed
+/// only if the other members can continue without it.
 fn any_group() -> impl Strategy<Value = Group> {
     (prop::collection::vec(any_node(), 0..9), any_node()).prop_map(|(nodes, first)| {
         let mut group = Group::new(1 + nodes.len() as u64, &[1]);
@@ -417,7 +417,7 @@ proptest! {
 }
 
 impl Group {
-    /// To whom the Raft leader hands over: as consensus chooses.
+    /// Returns the voter to which the Raft leader transfers leadership, chosen as consensus does.
     fn successor(&self, leads: NodeId) -> Option<NodeId> {
         let others = self.members.voters.iter().filter(|id| **id != leads && self.situation.is_live(**id));
         others.copied().max_by_key(|id| {
@@ -426,7 +426,7 @@ impl Group {
         })
     }
 
-    /// In time whoever is away is. False if they are already.
+    /// Marks every node that is not live as lost long enough to be replaced. Returns false if nothing changed.
     fn lose_permanently(&mut self) -> bool {
         let before = self.situation.clone();
         let away: Vec<u64> =
@@ -441,7 +441,7 @@ impl Group {
         self.catalog.nodes.get(&id).is_none_or(|node| node.state == NodeState::Draining)
     }
 
-    /// Whether so many members as should vote could answer.
+    /// Returns true if at least as many members are live as the fleet should have voters.
     fn could_replace(&self) -> bool {
         let live = self.catalog.nodes.keys().filter(|id| self.is_live(**id)).count();
         live >= voters::voter_count(self.catalog.nodes.len())

@@ -19,7 +19,7 @@ fn balanced(nodes: u64, partitions: u32) -> FleetModel {
     world
 }
 
-/// `counts[i]` partitions of `orders` on node i + 1, which may move.
+/// Returns a fleet in which node `i + 1` owns `counts[i]` movable partitions of `orders`.
 fn uneven(counts: &[u32]) -> FleetModel {
     let mut world = FleetModel::with_nodes(counts.len() as u64);
     world.topic("orders", counts.iter().sum());

@@ -7,7 +7,7 @@ use catalog::command::{NewLink, NewMirror, NodeDescription, ReleasedPartition};
 use catalog::placement::{self, NodeLiveness, PlacementInput, PlacementPlan};
 use catalog::*;
 
-/// What one hand-over takes from the plan to the release, unless a test says otherwise.
+/// The default duration of a handover, from the plan to the release.
 pub const HAND_OVER: Duration = Duration::from_millis(300);
 
 #[derive(Default)]
@@ -16,7 +16,7 @@ pub struct FleetModel {
     pub situation: PlacementInput,
     pub hand_over: Duration,
     releases: BTreeMap<PartitionKey, Duration>,
-    /// Each change of owner: when, which, to whom.
+    /// The time, the partition and the new owner of each owner change.
     pub changes: Vec<(Duration, PartitionKey, NodeId)>,
 }
 
@@ -34,7 +34,7 @@ fn cluster(name: &str) -> Action {
 }
 
 impl FleetModel {
-    /// That many nodes, ids from 1, all live for an hour.
+    /// Returns a fleet of `nodes` nodes with ids from 1, which have all been live for an hour.
     pub fn with_nodes(nodes: u64) -> Self {
         let mut world = Self { hand_over: HAND_OVER, ..Self::default() };
         let link = Action::CreateLink(NewLink {
@@ -108,14 +108,14 @@ impl FleetModel {
         self.situation.rates.insert(key(topic, partition), rate);
     }
 
-    /// The link's clusters don't answer the first of these, and those are to give up what they have.
+    /// Makes the link's clusters unreachable for the nodes `by`. The nodes `leave` must hand over their partitions.
     pub fn unreached(&mut self, by: &[u64], leave: &[u64]) {
         let ids = |nodes: &[u64]| nodes.iter().map(|node| NodeId(*node)).collect();
         let unreached = placement::CutOffNodes { nodes: ids(by), must_hand_over: ids(leave) };
         self.situation.unreachable.insert(mirror("").link, unreached);
     }
 
-    /// Gives a partition to a node whatever the planner would say.
+    /// Assigns a partition to a node, bypassing the planner.
     pub fn put(&mut self, topic: &str, partition: u32, node: u64) {
         let expected_epoch = self.epoch(&key(topic, partition));
         let step = command::Move { mirror: mirror(topic), partition, node: NodeId(node), expected_epoch };
@@ -146,7 +146,7 @@ impl FleetModel {
         self.changes.push((self.situation.now, key, node));
     }
 
-    /// Time passes; owners release what they were told to hand over long enough ago.
+    /// Advances the time, and releases the partitions whose handover is due.
     pub fn advance(&mut self, time: Duration) {
         for key in self.catalog.fleet.hand_overs.keys() {
             if !self.releases.contains_key(key) {
@@ -181,8 +181,7 @@ impl FleetModel {
         }
     }
 
-    /// Follows plans until there has been nothing to do for so long that every partition may move; how
-    /// many there were.
+    /// Applies plans until the planner has nothing to do even after the move cooldown. Returns the number of plans.
     pub fn settle(&mut self) -> usize {
         const PLANS_MAX: usize = 20_000;
         let mut quiet = Duration::ZERO;

@@ -12,18 +12,18 @@ use super::fleet_model::{FleetModel, key_of_move, mirror};
 #[derive(Clone, Debug)]
 struct ArbitraryFleet {
     nodes: u64,
-    /// For each topic its partitions: owner and rate.
+    /// The owner and rate of each partition, by topic.
     topics: Vec<Vec<(u64, u64)>>,
 }
 
-/// Rates as they are: most partitions idle or slow, some fast.
+/// Generates realistic rates. Most partitions are idle or slow, and a few are fast.
 fn any_rate() -> impl Strategy<Value = u64> {
     prop_oneof![3 => Just(0), 4 => 0u64..100_000, 2 => 100_000u64..2_000_000, 1 => 2_000_000u64..50_000_000]
 }
 
 fn any_fleet() -> impl Strategy<Value = ArbitraryFleet> {
     (2u64..7).prop_flat_map(|nodes| {
-        // Owner 0: none yet.
+        // Owner 0 means that the partition is unassigned.
         let partition = (0..=nodes, any_rate());
         let topics = prop::collection::vec(prop::collection::vec(partition, 1..60), 1..6);
         topics.prop_map(move |topics| ArbitraryFleet { nodes, topics })

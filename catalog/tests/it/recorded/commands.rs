@@ -12,7 +12,7 @@ use catalog::fleet::{Authority, JoinToken};
 use catalog::stop::StoppedPartition;
 use catalog::*;
 
-/// A command of each kind, in their order.
+/// One encoded command of each kind, in the order of the variants.
 const RECORDED: &str = include_str!("commands.txt");
 /// The number of kinds that commit e6761b88 has. It wrote that many lines of [`RECORDED`].
 const RELEASED_KINDS: usize = 65;
@@ -285,8 +285,8 @@ fn one_of_each_kind() -> Vec<Action> {
     ]
 }
 
-/// When this fails for a line that was there before, logs of earlier builds can't be read any more: give the new
-/// shape a kind of its own, at the end. A new kind gets a line at the end.
+/// If an existing line fails, this build cannot read the logs of earlier builds. Add the changed command as a new last
+/// variant instead, and append a line for each new variant.
 #[test]
 fn encoding_of_every_command_kind_is_unchanged() {
     let commands: Vec<Command> =

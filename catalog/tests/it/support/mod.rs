@@ -11,7 +11,7 @@ pub fn apply(catalog: &mut Catalog, action: Action) -> Result<Outcome, CommandEr
     catalog.apply(Command { at_ms: 1, action })
 }
 
-/// Its node `n` runs a build of that level; these clusters are registered, with `id-NAME` as their ids.
+/// Returns a catalog whose node `n` has this level. Each cluster is registered with the id `id-NAME`.
 pub fn founded(level: u32, clusters: &[&str]) -> Catalog {
     let mut catalog = Catalog::default();
     let description = NodeDescription { name: "n".into(), address: None, level, version: "0".into() };
@@ -27,12 +27,12 @@ pub fn founded(level: u32, clusters: &[&str]) -> Catalog {
     catalog
 }
 
-/// Of link `link-1`.
+/// Returns the key of a mirror of the link `link-1`.
 pub fn key(topic: &str) -> MirrorKey {
     MirrorKey { link: LinkId("link-1".into()), topic: topic.into() }
 }
 
-/// From east to west.
+/// Returns a link from east to west.
 pub fn new_link() -> NewLink {
     NewLink {
         id: LinkId("link-1".into()),
