@@ -71,13 +71,13 @@ async fn a_disk_that_fails_in_the_middle_of_a_commit_loses_nothing_acknowledged(
     }
 }
 
-/// The Raft leader has to read again what it has written; its disk was changed meanwhile.
+/// Changes the Raft leader's disk, makes the leader read its log again, and returns the resulting error.
 async fn error_after_disk_change(change: impl FnOnce(&Disk)) -> String {
     let fleet = Fleet::of(3, 1).await;
     let leader = fleet.leader().await.clone();
     let away = fleet.a_follower().await;
     fleet.net.isolate(fleet.nodes[away].id);
-    // More than redb keeps in memory.
+    // These commands exceed redb's cache.
     for n in 0..60 {
         leader.submit(create(&format!("c{n}"), 400_000)).await.expect("submit");
     }
@@ -120,7 +120,7 @@ async fn page_damaged_while_down_loses_nothing_or_is_reported() {
     for n in 0..COMMANDS {
         node.submit(action(n)).await.expect("submit");
     }
-    // As a kill leaves it.
+    // The image is taken without a clean shutdown, as after a kill.
     let disk = disk.after_power_cut(1);
     let (mut told, mut opened) = (0, 0);
     for page in 0..disk.pages() {
@@ -133,7 +133,7 @@ async fn page_damaged_while_down_loses_nothing_or_is_reported() {
                 }
                 Err(error) => {
                     let why = error.to_string();
-                    // The first page says what the file is.
+                    // The first page identifies the file format, so damage to it may give another error.
                     assert!(page == 0 || why.starts_with("memory is damaged ("), "page {page}: {why}");
                     told += 1;
                 }

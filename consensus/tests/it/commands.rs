@@ -37,7 +37,7 @@ async fn a_group_of_one_leads_within_a_second_of_founding_and_of_opening() {
     assert_eq!((status.node_name.as_str(), status.stopped), ("node-a", None));
 }
 
-/// It hears of no majority, and needs none.
+/// A single voter receives no acknowledgements from a quorum, and must not wait for any.
 #[tokio::test(start_paused = true)]
 async fn group_of_one_responds_at_once_after_a_long_idle_time() {
     let node = Consensus::bootstrap_on(Disk::default(), options("memory".as_ref())).await.expect("bootstrap");

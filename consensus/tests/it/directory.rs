@@ -17,7 +17,7 @@ const META: TableDefinition<&str, &[u8]> = TableDefinition::new("meta");
 const RAFT: TableDefinition<&str, &[u8]> = TableDefinition::new("raft");
 const LOG: TableDefinition<u64, &[u8]> = TableDefinition::new("log");
 
-/// A node with some commands behind it, stopped.
+/// Returns the data directory of a node that applied 50 commands and shut down.
 async fn stopped_node() -> TempDir {
     let dir = TempDir::new().expect("a directory");
     let consensus = Consensus::bootstrap(options(dir.path())).await.expect("bootstrap");
@@ -176,7 +176,7 @@ async fn a_damaged_store_is_refused_and_named() {
     }
 }
 
-/// Any byte may rot: the answer is an error or the right catalog, never a panic or another one.
+/// Whichever bytes are corrupt, opening must return an error or the correct catalog, and must not panic.
 #[tokio::test]
 async fn a_store_with_rotten_bytes_never_opens_with_a_wrong_catalog() {
     let dir = stopped_node().await;

@@ -49,7 +49,7 @@ async fn a_learner_takes_commands_too() {
 #[tokio::test(start_paused = true)]
 async fn leader_rejects_commands_above_a_members_level() {
     let fleet = Fleet::of(3, 1).await;
-    // Of the first level, as before a fleet is founded.
+    // This command adds a member of level 1, like a node from before the fleet was founded.
     let admit = Action::StartNode { node: catalog::NodeId(7), name: "node-7".into() };
     fleet.leader().await.submit(admit).await.expect("admitted");
     let follower = fleet.nodes[fleet.a_follower().await].get();
@@ -70,7 +70,7 @@ async fn a_follower_without_a_raft_leader_says_that_nothing_was_proposed() {
         fleet.kill(number).await;
     }
     let node = fleet.nodes[follower].get();
-    // Until it has noticed, what was sent to the Raft leader is in doubt.
+    // Until the node notices that it has no Raft leader, a forwarded command is in doubt.
     sleep(SECOND).await;
     let started = Instant::now();
     let refused = node.submit(create("c")).await;
@@ -80,7 +80,7 @@ async fn a_follower_without_a_raft_leader_says_that_nothing_was_proposed() {
     assert!(matches!(read, Err(SubmitError::NoLeader { .. })), "{read:?}");
 }
 
-/// What a client was told about a command: only these three.
+/// The submitted commands, grouped by the three results that a client can get.
 #[derive(Default)]
 struct SubmitOutcomes {
     acknowledged: BTreeSet<String>,
@@ -89,7 +89,7 @@ struct SubmitOutcomes {
 }
 
 impl SubmitOutcomes {
-    /// Whether the node goes on.
+    /// Records the result of a command. Returns false if the node has stopped.
     fn record(&mut self, name: String, outcome: Result<Outcome, SubmitError>) -> bool {
         let continues = !matches!(outcome, Err(SubmitError::Stopped));
         match outcome {
@@ -114,8 +114,8 @@ async fn client(node: Consensus, number: usize, outcomes: Arc<Mutex<SubmitOutcom
     }
 }
 
-/// Clients on all nodes while Raft leaders are killed, cut off and told to hand over, and messages
-/// get lost. Nothing acknowledged is missing (CT-6), nothing refused is there, nothing is there twice.
+/// Runs clients on all nodes while messages are lost and Raft leaders are killed, isolated or transfer leadership.
+/// Every acknowledged command must be applied (CT-6), no refused command may be, and none may be applied twice.
 async fn run_with_faults(size: usize, seed: u64) {
     let mut fleet = Fleet::with(size, seed, 60, 20).await;
     let mut rng = SeededRng::new(seed ^ 0xf1e1d);
@@ -203,7 +203,7 @@ async fn acknowledged_commands_are_in_the_first_read_after_all_nodes_crash() {
             fleet.start(number).await;
         }
         for node in fleet.running() {
-            // Whoever can't answer yet says so.
+            // A node that cannot serve a current read yet returns an error.
             if let Ok(read) = node.read().await {
                 assert!(
                     read.catalog.clusters.contains_key("acknowledged"),

@@ -165,7 +165,7 @@ async fn a_change_of_voters_that_its_raft_leader_did_not_finish_is_finished_by_t
             let (leader, goal) = (leader.clone(), goal.clone());
             tokio::spawn(async move { leader.set_voters(goal).await })
         };
-        // Somewhere in the change: both commits take some 20 ms.
+        // The seed selects a moment during the change, whose two commits take about 20 ms.
         sleep(u32::try_from(seed).expect("small") * MS).await;
         let number = fleet.number_of(leader.node_id());
         fleet.kill(number).await;
@@ -175,7 +175,7 @@ async fn a_change_of_voters_that_its_raft_leader_did_not_finish_is_finished_by_t
         sleep(3 * SECOND).await;
         let members = fleet.leader().await.members();
         assert!(members.voters == goal || members.voters == old, "seed {seed}: {members:?}");
-        // All that vote at all, while voters change too.
+        // During joint consensus, the status lists the voters of both configurations.
         let voters = ids(fleet.leader().await.status().voters);
         assert_eq!(voters, members.voters, "seed {seed}: a change is still under way");
     }
@@ -185,7 +185,7 @@ fn is_refused(removed: &Result<catalog::Outcome, SubmitError>) -> bool {
     matches!(removed, Err(SubmitError::Refused(CommandError::Illegal(words))) if words.contains("node-0' is a voter"))
 }
 
-/// As the coordinator does it; the sets are the planner's.
+/// The test takes the coordinator's steps, with the voter sets that the planner would choose.
 #[tokio::test(start_paused = true)]
 async fn the_only_voter_is_removed_once_the_other_votes() {
     let mut fleet = Fleet::founded(1).await;

@@ -9,8 +9,7 @@ use flate2::read::GzDecoder;
 use crate::support::disk::Disk;
 use crate::support::{catalog, commands_held, options, submit_range};
 
-/// A fleet of one after 50 commands, with a snapshot and entries behind it; its values have no
-/// checksums.
+/// The store of a single node after 50 commands, with a snapshot and later entries. Its values have no checksums.
 const WITHOUT_CHECKSUMS: &[u8] = include_bytes!("recorded/store-without-checksums.redb.gz");
 const RECORDED_NODE: NodeId = NodeId(15_317_215_761_880_227_201);
 

@@ -42,7 +42,7 @@ async fn recovered_node_keeps_its_catalog_and_rejects_former_members() {
         assert_eq!(after.nodes.keys().copied().collect::<Vec<_>>(), [node.node_id()]);
         assert_eq!(after.fleet.removed.len(), 2);
 
-        // The others come back, and are a majority of the fleet that was.
+        // The other nodes restart and form a majority of the former fleet.
         let others: Vec<usize> = (0..3).filter(|number| *number != survivor).collect();
         for number in &others {
             fleet.start(*number).await;
@@ -71,7 +71,7 @@ async fn a_recovered_node_takes_new_members() {
     fleet.start(0).await;
     fleet.leader().await;
     for number in 10..12 {
-        // Their names are free again.
+        // The names of the lost nodes can be used again.
         let added = fleet.admit().await;
         assert!(!old.contains(&added), "{number}");
     }

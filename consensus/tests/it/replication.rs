@@ -42,7 +42,7 @@ async fn a_follower_that_was_away_is_sent_a_snapshot_while_commands_flow() {
 async fn a_snapshot_of_megabytes_goes_in_bounded_pieces_to_a_new_learner() {
     let mut fleet = Fleet::founded_with(1, 5, 1).await;
     let leader = fleet.leader().await.clone();
-    // The log no longer holds the large ones when another joins.
+    // The large commands are purged from the log before the next node joins.
     for n in 0..24 {
         leader.submit(create(&format!("c{n}"), if n < 12 { 300_000 } else { 1 })).await.expect("submit");
     }
@@ -70,7 +70,7 @@ async fn many_large_entries_are_spread_over_bounded_calls() {
 #[tokio::test(start_paused = true)]
 async fn one_huge_command_reaches_all_without_unseating_the_raft_leader() {
     let fleet = Fleet::of(3, 1).await;
-    // A piece takes a third of the time that openraft gives to the whole.
+    // With this latency, one piece takes a third of the time that openraft allows for the whole request.
     fleet.net.latency_max(120 * MS);
     let before = fleet.leader().await.status();
     let follower = fleet.nodes[fleet.a_follower().await].get();

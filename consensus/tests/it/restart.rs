@@ -14,7 +14,7 @@ use crate::support::{action, catalog, commands_held, fixed_clock, model, options
 const CHILD_DIR: &str = "LOCKSTEP_TEST_CHILD_DIR";
 const KILLS: u64 = 12;
 
-/// Not a test of its own: the process that `acknowledged_commands_survive_kill_9` kills.
+/// Runs as the child process that `acknowledged_commands_survive_kill_9` kills. On its own it tests nothing.
 #[tokio::test]
 async fn child_that_submits_until_it_is_killed() {
     let Some(dir) = std::env::var_os(CHILD_DIR).map(PathBuf::from) else { return };
@@ -23,7 +23,7 @@ async fn child_that_submits_until_it_is_killed() {
     loop {
         consensus.submit(action(n)).await.expect("submit");
         n += 1;
-        // In one write: `eprintln!` makes several, and a kill between them leaves half a number.
+        // `eprintln!` makes several writes, and a kill between them would leave half a number.
         std::io::stderr().write_all(format!("acknowledged {n}\n").as_bytes()).expect("the pipe");
     }
 }
@@ -45,7 +45,7 @@ async fn acknowledged_commands_survive_kill_9() {
     for round in 0..KILLS {
         let mut child = child(&dir);
         let mut lines = BufReader::new(child.stderr.take().expect("piped")).lines();
-        // Some rounds end before the first snapshot, some long after; never twice at one place.
+        // Each round is killed at a different point, some before the first snapshot and some long after it.
         let enough = acknowledged + 1 + (round * 37) % 150;
         for line in lines.by_ref() {
             let line = line.expect("text");
@@ -81,8 +81,8 @@ fn parse(line: &str, before: u64) -> u64 {
     n
 }
 
-/// A child that another test of this process starts shares our open files, the lock among them, until it
-/// runs its own program: so long our own lock may still be seen.
+/// Opens the store, and retries while this process holds its lock. A child that another test forks shares this
+/// process's open files, including the lock, until it calls `exec`.
 async fn reopened(path: &Path) -> Consensus {
     for _ in 0..500 {
         match Consensus::open(options(path)).await {
@@ -121,12 +121,11 @@ async fn the_log_stays_bounded() {
     let txn = redb::ReadableDatabase::begin_read(&db).expect("a transaction");
     let log = txn.open_table(redb::TableDefinition::<u64, &[u8]>::new("log")).expect("the log");
     let entries = redb::ReadableTableMetadata::len(&log).expect("its length");
-    // Kept, since the last snapshot, and what came while that was written.
+    // The log has the retained entries, those since the last snapshot, and those added while it was written.
     assert!((5..60).contains(&entries), "{entries} entries of 1,000");
 }
 
-/// On a thread of one: the disk's pictures and the count of acknowledged commands are then in
-/// step.
+/// A single thread keeps the disk's crash images in step with the count of acknowledged commands.
 #[tokio::test(flavor = "current_thread")]
 async fn acknowledged_commands_survive_a_power_cut_at_any_write() {
     for seed in 0..3 {

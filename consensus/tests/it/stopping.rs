@@ -10,7 +10,7 @@ use tracing::{Event, Level, Metadata, Subscriber, span};
 use crate::support::fleet::{Fleet, MS};
 use crate::support::{SECOND, action};
 
-/// Keeps what is logged as an error, but for what nodes say that still run: that another can't be reached.
+/// Collects logged errors, except those that running nodes log about an unreachable peer.
 #[derive(Clone, Default)]
 struct ErrorCollector(Arc<Mutex<Vec<String>>>);
 
@@ -45,7 +45,7 @@ impl Visit for LogLine {
     }
 }
 
-/// Also the last ones, which have no majority any more, and with commands under way.
+/// The test includes commands in flight, and the last nodes to stop, which no longer have a quorum.
 #[tokio::test(start_paused = true)]
 async fn a_stop_logs_no_error() {
     let errors = ErrorCollector::default();

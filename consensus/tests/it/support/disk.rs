@@ -20,14 +20,14 @@ struct State {
     current: Vec<u8>,
     synced: Vec<u8>,
     pending: Vec<Op>,
-    /// Operations until the next picture; none while no pictures are taken.
+    /// The number of operations until the next crash image, or `None` if no images are taken.
     next_crash_image_in: Option<u64>,
     crash_images: Vec<(Disk, u64)>,
-    /// Attached to each picture.
+    /// The label that is attached to each crash image.
     label: u64,
     random: u64,
     failure: Option<io::ErrorKind>,
-    /// Operations until it fails; none: it doesn't, or does already.
+    /// The operations until the disk fails, and the error. It is `None` if no failure is pending.
     fails_in: Option<(u64, io::ErrorKind)>,
 }
 
@@ -41,7 +41,7 @@ impl Disk {
         Self(Arc::new(Mutex::new(State { synced: image.clone(), current: image, ..State::default() })))
     }
 
-    /// From now on pictures of what a power cut would leave are taken every few operations.
+    /// Starts taking a crash image every few operations. An image holds the contents that a power cut would leave.
     pub fn start_crash_images(&self, seed: u64) {
         let mut state = self.state();
         state.random = seed;
@@ -60,19 +60,19 @@ impl Disk {
         self.state().failure = kind;
     }
 
-    /// After so many operations everything fails, as when a disk fills up in the middle of a commit.
+    /// Makes the disk fail permanently after `operations` operations, as when it fills up during a commit.
     pub fn fail_in(&self, operations: u64, kind: io::ErrorKind) {
         self.state().fails_in = Some((operations, kind));
     }
 
-    /// One bit of each kilobyte from there on is another one.
+    /// Flips one bit in every kilobyte, starting at byte `from`.
     pub fn corrupt_pages(&self, from: usize) {
         for byte in self.state().current.iter_mut().skip(from).step_by(1024) {
             *byte ^= 1;
         }
     }
 
-    /// One in a thousand of these bytes is the next one.
+    /// Increments every thousandth byte that has the value `wrong`.
     pub fn corrupt_bytes(&self, wrong: u8) {
         for byte in self.state().current.iter_mut().filter(|byte| **byte == wrong).step_by(1_000) {
             *byte += 1;
@@ -83,21 +83,21 @@ impl Disk {
         self.state().current.len() / PAGE
     }
 
-    /// The same, with one bit of a page that is another one.
+    /// Returns a copy of the disk with one bit of a page flipped.
     pub fn with_a_wrong_bit(&self, page: usize, bit: usize) -> Disk {
         let mut image = self.state().current.clone();
         image[page * PAGE + bit / 8] ^= 1 << (bit % 8);
         Disk::from_image(image)
     }
 
-    /// The same, with nothing in a page.
+    /// Returns a copy of the disk with one page zeroed.
     pub fn with_zeroed_page(&self, page: usize) -> Disk {
         let mut image = self.state().current.clone();
         image[page * PAGE..][..PAGE].fill(0);
         Disk::from_image(image)
     }
 
-    /// What it would hold after losing power now.
+    /// Returns a copy of the disk as a power cut would leave it now.
     pub fn after_power_cut(&self, seed: u64) -> Disk {
         let mut state = self.state();
         state.random = seed;

@@ -16,7 +16,7 @@ use super::net::Net;
 use super::rng::SeededRng;
 
 pub const MS: Duration = Duration::from_millis(1);
-/// Longer than anything that comes right by itself takes.
+/// A timeout that exceeds the duration of any automatic recovery.
 pub const LONG: Duration = Duration::from_secs(20);
 
 pub struct Fleet {
@@ -50,7 +50,7 @@ enum Start {
 }
 
 impl Fleet {
-    /// A founder alone.
+    /// Bootstraps a fleet of one node.
     pub async fn founded(seed: u64) -> Self {
         Self::founded_with(seed, 5_000, 1_000).await
     }
@@ -64,7 +64,7 @@ impl Fleet {
         fleet
     }
 
-    /// All of them vote.
+    /// Starts a fleet of `size` voters.
     pub async fn of(size: usize, seed: u64) -> Self {
         Self::with(size, seed, 5_000, 1_000).await
     }
@@ -78,7 +78,7 @@ impl Fleet {
         fleet
     }
 
-    /// One more, as a learner that has caught up.
+    /// Adds a node as a learner, and waits until it has caught up.
     pub async fn admit(&mut self) -> NodeId {
         let id = self.wait_to_join().await;
         let leader = self.leader().await;
@@ -90,7 +90,7 @@ impl Fleet {
         id
     }
 
-    /// One more, known to the catalog and not in the group.
+    /// Starts a node and admits it to the catalog, but does not add it to the Raft group.
     pub async fn wait_to_join(&mut self) -> NodeId {
         let number = self.nodes.len();
         let member = self.begin(number, Disk::default(), Start::Enter).await;
@@ -135,11 +135,11 @@ impl Fleet {
         Member { id: consensus.node_id(), disk, consensus: Some(consensus) }
     }
 
-    /// As a killed process: the others get no answer from it, and nobody is told.
+    /// Stops a node as if its process were killed. The other nodes get neither responses nor a notification.
     pub async fn kill(&mut self, number: usize) {
         let node = &mut self.nodes[number];
         self.net.down(node.id);
-        // The store must be closed before it is opened again; nothing is said to others on the way.
+        // The store must be closed before it can be reopened. The shutdown does not notify the other nodes.
         node.consensus.take().expect("it runs").shutdown().await;
     }
 
@@ -178,7 +178,7 @@ impl Fleet {
         self.running().map(Consensus::status).collect()
     }
 
-    /// Waits, for a long time at most.
+    /// Waits until the condition holds, and returns the elapsed time. Panics after `LONG`.
     pub async fn until(&self, what: &str, mut holds: impl FnMut(&Self) -> bool) -> Duration {
         let started = Instant::now();
         while !holds(self) {
@@ -188,7 +188,7 @@ impl Fleet {
         started.elapsed()
     }
 
-    /// All that run have applied as much, and it is the same (CT-1).
+    /// Waits until all running nodes have applied the same entries, and checks that their catalogs are equal (CT-1).
     pub async fn until_equal(&self) {
         let all: Vec<usize> =
             (0..self.nodes.len()).filter(|number| self.nodes[*number].is_running()).collect();

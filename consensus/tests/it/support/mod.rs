@@ -39,7 +39,7 @@ pub fn model(count: u64) -> Catalog {
     catalog
 }
 
-/// How many commands of the sequence the catalog holds, if it holds them wholly and in order.
+/// Returns the number of commands in the catalog, and asserts that they are a complete prefix of the sequence.
 pub fn commands_held(catalog: &Catalog) -> u64 {
     let starts = catalog.nodes.get(&STARTED).map_or(0, |node| node.starts);
     let held = starts + catalog.clusters.len() as u64;
@@ -47,7 +47,7 @@ pub fn commands_held(catalog: &Catalog) -> u64 {
     held
 }
 
-/// Snapshots and purges every few commands.
+/// Returns options under which a node takes a snapshot and purges its log every few commands.
 pub fn options(dir: &Path) -> Options {
     Options { snapshot_after_entries: 20, log_kept_entries: 5, ..Options::new(dir, "node-a") }
 }

@@ -21,9 +21,8 @@ struct State {
     cut: BTreeSet<(NodeId, NodeId)>,
     rng: SeededRng,
     latency_max: Duration,
-    /// Of a hundred messages.
     loss_percent: u64,
-    /// Calls by the caller, and their largest.
+    /// The number of calls that each node has made.
     calls: BTreeMap<NodeId, u64>,
     bytes_max: usize,
 }
@@ -41,7 +40,7 @@ impl Net {
         })))
     }
 
-    /// The way out of the node that will be known as `me`.
+    /// Returns a handle for one node's outgoing calls. The node's id is set later.
     pub fn caller(&self) -> NetCaller {
         NetCaller { net: self.clone(), me: Arc::default() }
     }
@@ -55,7 +54,7 @@ impl Net {
         self.state().nodes.remove(&node);
     }
 
-    /// Nothing passes from the one to the other; the other way it does.
+    /// Drops all messages from `from` to `to`. The opposite direction is unaffected.
     pub fn cut_one_way(&self, from: NodeId, to: NodeId) {
         self.state().cut.insert((from, to));
     }
@@ -92,7 +91,7 @@ impl Net {
         self.0.lock().expect("no panic while held")
     }
 
-    /// How long a message takes; none: it never arrives.
+    /// Returns the latency of one message, or `None` if the message is lost.
     fn message(&self, from: NodeId, to: NodeId) -> Option<Duration> {
         let mut state = self.state();
         let max = u64::try_from(state.latency_max.as_micros()).expect("short");
@@ -115,7 +114,7 @@ impl Net {
             let (address, why) = ("memory".to_owned(), "down".to_owned());
             return Err(CallError::Unreachable { node: to, address, why });
         };
-        // Served to its end whether or not the caller still waits.
+        // The request runs to completion even if the caller stops waiting.
         let served = tokio::spawn(async move { server.serve(from, request).await });
         let Ok(answer) = served.await else { return never.await };
         let Some(latency) = self.message(to, from) else { return never.await };
