@@ -34,7 +34,7 @@ fn frame(kind: u8, detail: u8, call: u64, body: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// One test: they would see each other's memory.
+/// All cases are in one test, because concurrent tests would count each other's allocations.
 #[tokio::test(start_paused = true)]
 async fn peer_that_does_not_read_uses_bounded_memory_that_is_soon_freed() {
     let net = Net::default();
@@ -45,7 +45,7 @@ async fn peer_that_does_not_read_uses_bounded_memory_that_is_soon_freed() {
     let before = MEMORY.current_usage();
     MEMORY.reset_peak_usage();
 
-    // Asks for a gigabyte of answers on the lane of status, and reads none of it.
+    // The peer requests a gigabyte of responses in the status traffic class, and reads none of them.
     let mut stream = net.open("b:1").expect("open");
     stream.write_all(&hello(A.0, 3)).await.expect("sent");
     stream.read_exact(&mut [0; 4]).await.expect("welcome");
@@ -53,7 +53,7 @@ async fn peer_that_does_not_read_uses_bounded_memory_that_is_soon_freed() {
         if stream.write_all(&frame(4, 3, call, b"more")).await.is_err() {
             break;
         }
-        // One after the other, so that each could be served.
+        // The pause gives the node time to serve each request.
         tokio::time::sleep(SECOND / 1_000).await;
     }
     tokio::time::sleep(SECOND).await;
@@ -63,10 +63,10 @@ async fn peer_that_does_not_read_uses_bounded_memory_that_is_soon_freed() {
     let left = MEMORY.current_usage().saturating_sub(before);
     assert!(left < MIB, "{left} bytes are left");
 
-    // Says that a request is large, and sends none of it.
+    // The peers announce large requests and never send their bodies.
     MEMORY.reset_peak_usage();
     let mut streams = Vec::new();
-    // Each as another node: a newer connection replaces the one before.
+    // Each connection uses another node id, because a node's new connection replaces its previous one.
     for node in 100..200 {
         let mut stream = net.open("b:1").expect("open");
         stream.write_all(&hello(node, 4)).await.expect("sent");

@@ -70,7 +70,7 @@ async fn oversized_response_fails_only_its_call() {
 async fn concurrent_calls_share_a_connection_and_get_their_own_responses() {
     let net = Net::default();
     let mut b = MemberSpec::new(&net, B, "b:1");
-    // The first are answered last.
+    // The earliest requests get their responses last.
     b.serve = Arc::new(ServeFn(|_, _, request: Bytes| async move {
         tokio::time::sleep(Duration::from_millis(200 - u64::from(request[0]))).await;
         request
@@ -102,7 +102,7 @@ async fn timed_out_call_frees_its_slot_and_its_late_response_is_dropped() {
     }));
     let (a, _b) = (MemberSpec::new(&net, A, "a:1").start(), b.start());
     let within = Duration::from_millis(500);
-    // Twice as many as may be under way: those that were given up are among them.
+    // The test makes twice as many calls as may be in flight, counting the calls that have timed out.
     for _ in 0..4 {
         let slow = (0..16).map(|_| a.transport.call(B, Service::Raft, "slow".into(), within));
         for response in futures_all(slow).await {
@@ -157,7 +157,7 @@ async fn hung_service_times_out_and_frees_its_slots() {
     }));
     let (a, _b) = (MemberSpec::new(&net, A, "a:1").start(), b.start());
     let within = Duration::from_millis(100);
-    // All the places that one caller has at the called node.
+    // These calls fill all the request slots that the called node has for one caller.
     for _ in 0..2 {
         let hung = (0..32).map(|_| a.transport.call(B, Service::Raft, "hang".into(), within));
         futures_all(hung).await;
@@ -194,7 +194,7 @@ async fn call_to_a_silent_peer_fails_at_its_deadline() {
     assert_eq!(began.elapsed(), SECOND);
     assert!(error.to_string().ends_with("is unreachable: the connection is not established yet"), "{error}");
     let _held = silent.next().await;
-    // Later ones learn what is wrong, and don't wait for it.
+    // Later calls fail at once with the cause of the connection failure.
     tokio::time::sleep(Duration::from_millis(1_010)).await;
     let error = a.call(B, "x").await.expect_err("no answer");
     assert!(error.to_string().ends_with("no connection within 2s"), "{error}");
@@ -205,7 +205,7 @@ async fn a_connection_that_goes_dead_is_replaced_within_seconds() {
     let net = Net::default();
     let mut listener = net.listener("b:1");
     let a = MemberSpec::new(&net, A, "a:1").start();
-    // Welcomes, and then is gone without a trace.
+    // The peer completes the handshake and then goes silent.
     let welcoming = tokio::spawn(async move {
         let mut stream = listener.next().await;
         read_frame(&mut stream).await;
@@ -274,7 +274,7 @@ async fn call_abandoned_while_queued_is_not_sent() {
         stream.write_all(&welcome()).await.expect("sent");
         stream
     };
-    // More than the network holds, so that the others wait behind it.
+    // The first request exceeds the stream's buffer, so the later requests queue behind it.
     let given_up =
         |byte: u8| a.transport.call(B, Service::Raft, vec![byte; 200_000].into(), Duration::from_millis(100));
     let (_, mut stream) = tokio::join!(given_up(0), welcoming);
@@ -544,11 +544,11 @@ mod rubbish {
                     stream.write_all(&hello([1, 1])).await.expect("sent");
                 }
                 let sent = if framed { frame(kind, 1, 1, 1, &rubbish) } else { rubbish };
-                // It may have been closed by then.
+                // The node may have closed the connection already.
                 let _ = stream.write_all(&sent).await;
                 assert_eq!(a.call(B, "x").await.expect("answered"), "x");
                 drop(stream);
-                // The same to one that calls.
+                // The same bytes are now sent to the calling side.
                 a.transport.stop();
                 let mut listener = net.listener("b:1");
                 let a = MemberSpec::new(&net, A, "a:2").start();

@@ -17,7 +17,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use crate::support::tls::{AcceptAnyServer, der, identity, new_authority, now_ms, secured, tls};
 use crate::support::{A, B, Member, MemberSpec, Net, SECOND, book, echo, fleet};
 
-/// Lets in whoever knows a secret, but for one node.
+/// A gate that admits every node that knows a secret, except `REJECTED_NODE`.
 struct TestGate {
     authority: Option<Arc<Authority>>,
     secrets: BTreeMap<Arc<str>, Arc<[u8]>>,
@@ -199,12 +199,12 @@ async fn node_that_accepts_no_joins_reports_that() {
 #[tokio::test(start_paused = true)]
 async fn member_without_the_secret_learns_nothing() {
     let net = Net::default();
-    // It knows the token's name and lets anyone in, but can't prove the secret.
+    // The impostor knows the token's name and admits any node, but it cannot prove that it has the secret.
     let mut listener = net.listener("a:1");
     let impostor = tokio::spawn(async move {
         let mut stream = impostor_tls(listener.next().await).await;
         let hello = read_frame(&mut stream).await;
-        // The joiner's own proof, as the member's.
+        // The impostor returns the joiner's own proof as the member's proof.
         let proof = &hello[hello.len() - 32..];
         stream.write_all(&frame(10, proof)).await.expect("sent");
         stream.flush().await.expect("sent");
@@ -251,7 +251,7 @@ async fn man_in_the_middle_cannot_relay_a_join() {
     let (net, authority) = (Net::default(), new_authority(&fleet()));
     let gate = TestGate::new(Some(&authority), &[&token()]);
     let _a = member(&net, &authority, &gate);
-    // Two sessions, and every byte passed on from one to the other.
+    // A man in the middle terminates two TLS sessions and forwards every byte between them.
     let mut between = net.listener("between:1");
     let onwards = net.clone();
     tokio::spawn(async move {
@@ -307,7 +307,7 @@ async fn in_a_simulation_joining_needs_the_secret_and_no_certificates() {
     assert_eq!(gate.requests().len(), 1);
 }
 
-/// Dials wherever an address of the tests was bound.
+/// A dialler that connects to the loopback address that the test has bound.
 struct Loopback(String);
 
 impl Dial for Loopback {
@@ -316,7 +316,7 @@ impl Dial for Loopback {
     }
 }
 
-/// A busy machine may take longer than a connection does.
+/// Calls node A with retries, because a busy machine can exceed the connection timeout.
 async fn call_with_retry(transport: &Transport, request: bytes::Bytes) -> Result<bytes::Bytes, CallError> {
     let mut response = Err(CallError::Stopping);
     for _ in 0..20 {
@@ -351,7 +351,7 @@ async fn over_real_sockets_a_node_joins_talks_and_learns_that_it_isnt_trusted_an
     let gate = TestGate::new(Some(&authority), &[&token()]);
     a.listen(Box::new(TcpListen(listener)), echo(), Some(gate.clone()));
 
-    // What is refused is heard, though the connection ends at once.
+    // A rejected node receives the reason, although the connection closes at once.
     let (at, wrong) = ("a:1".into(), Token::from_random_bytes([8; 8], [3; 32]));
     let signing = [(*strangers).clone()];
     for _ in 0..9 {

@@ -109,7 +109,7 @@ async fn an_authority_of_another_fleet_is_not_trusted() {
 #[tokio::test(start_paused = true)]
 async fn a_caller_whom_the_called_node_doesnt_trust_learns_why() {
     let (net, ours, theirs) = (Net::default(), new_authority(&fleet()), new_authority(&fleet()));
-    // Trusts both; is trusted by neither.
+    // The stranger trusts both authorities, but the fleet does not trust the stranger's authority.
     let stranger = identity(&[(*theirs).clone()], &[&ours, &theirs], &fleet(), A, now_ms());
     let a = start(&net, A, "a:1", Security::Tls(tls(&stranger)));
     let _b = start(&net, B, "b:1", secured(&ours, &fleet(), B));
@@ -159,7 +159,7 @@ async fn a_connection_ends_with_the_first_of_its_certificates() {
         a.call(B, "x").await.expect("answered");
         assert_eq!(net.dials(), 1, "as long as it is valid");
         tokio::time::sleep(3 * SECOND).await;
-        // By the system's clock, which stands still here, a new one may be made.
+        // Only tokio's clock has advanced. By the system clock the certificate is valid, so a new connection succeeds.
         a.call(B, "x").await.expect("answered");
         assert_eq!(net.dials(), 2, "{expires_soon}'s certificate has expired");
     }
@@ -201,7 +201,7 @@ async fn a_certificate_of_another_node_is_refused_by_either_side() {
 async fn a_certificate_of_another_fleet_by_the_same_authority_is_refused() {
     let (net, authority) = (Net::default(), new_authority(&fleet()));
     let signing = [(*authority).clone()];
-    // The authority's name is the other fleet's too, or the chain would lead nowhere.
+    // The certificate is issued under the authority's own fleet name, because its chain would not verify otherwise.
     let wrong = identity(&signing, &[&authority], &fleet(), B, now_ms());
     let own = TlsMaterial { fleet: Some(FleetId("another".into())), ..TlsMaterial::from_identity(&wrong) };
     let a = start(&net, A, "a:1", Security::Tls(Tls::new(own).expect("usable")));
@@ -272,7 +272,7 @@ async fn fleet_rotates_its_authority_without_a_restart_and_rejects_the_old_one()
     let _b = start(&net, B, "b:1", Security::Tls(tls_b.clone()));
     let calls_pass = async || a.call(B, "x").await.expect("answered");
     calls_pass().await;
-    // Trust both, then renew, then trust the new one alone: at no time is a call lost.
+    // The nodes trust both authorities, renew their certificates and then trust only the new one. No call may fail.
     for tls in [(A, &tls_a), (B, &tls_b)] {
         tls.1.replace(material(tls.0, &both[..1], &[&old, &new])).expect("usable");
         calls_pass().await;
@@ -327,7 +327,7 @@ fn invalid_public_key_is_not_signed() {
     assert_eq!(signed, Err(authority::CertificateError::NoAuthority));
 }
 
-/// Certificates as an operator's own authority makes them: of host names.
+/// An operator's own CA, which issues certificates for host names.
 struct OperatorCa {
     authority: rcgen::CertifiedIssuer<'static, rcgen::KeyPair>,
     directory: tempfile::TempDir,

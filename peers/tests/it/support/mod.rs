@@ -22,13 +22,13 @@ pub const A: NodeId = NodeId(0xa);
 pub const B: NodeId = NodeId(0xb);
 pub const SECOND: Duration = Duration::from_secs(1);
 
-/// What a stream holds on its way, as a socket does.
+/// The number of bytes that a stream buffers, as a socket does.
 const BUFFER_BYTES: usize = 64 * 1024;
 
 #[derive(Clone)]
 pub struct Net {
     pub state: Arc<NetState>,
-    /// Where who dials calls from.
+    /// The source address that listeners see for dialled connections.
     pub from: &'static str,
 }
 
@@ -55,7 +55,7 @@ impl Net {
         NetListener(accepted)
     }
 
-    /// A bare stream to whoever listens there.
+    /// Opens a raw stream to the listener at `address`.
     pub fn open(&self, address: &str) -> io::Result<DuplexStream> {
         self.state.dials.fetch_add(1, Ordering::SeqCst);
         let (near, far) = tokio::io::duplex(BUFFER_BYTES);
@@ -95,7 +95,7 @@ impl Listen for NetListener {
     }
 }
 
-/// Answers with what a function makes of a request.
+/// A server that computes each response with a function.
 pub struct ServeFn<F>(pub F);
 
 impl<F, R> Serve for ServeFn<F>
@@ -121,7 +121,7 @@ pub fn book(addresses: &[(NodeId, &str)]) -> AddressBook {
     AddressBook { members, removed: BTreeSet::new() }
 }
 
-/// How to make one.
+/// The settings from which a test member is started.
 pub struct MemberSpec {
     pub net: Net,
     pub node: NodeId,
@@ -174,7 +174,7 @@ impl Member {
         self.transport.call(to, Service::Raft, request.into(), SECOND).await
     }
 
-    /// What is said of a call that is refused.
+    /// Makes a call that should be rejected, and returns the kind and message of the rejection.
     pub async fn rejection_message(&self, to: NodeId) -> String {
         match self.call(to, "hello").await {
             Err(CallError::Refused { why, .. }) => format!("{}: {why}", why.name()),

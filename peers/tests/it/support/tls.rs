@@ -40,7 +40,7 @@ pub fn tls(identity: &Identity) -> Tls {
     Tls::new(TlsMaterial::from_identity(identity)).expect("usable")
 }
 
-/// A node's security, by the fleet's one authority.
+/// Returns a node's TLS settings, with a certificate from the fleet's only authority.
 pub fn secured(authority: &Authority, fleet: &FleetId, node: NodeId) -> Security {
     let signing = std::slice::from_ref(authority);
     Security::Tls(tls(&identity(signing, &[authority], fleet, node, now_ms())))
@@ -50,7 +50,7 @@ pub fn new_authority(fleet: &FleetId) -> Arc<Authority> {
     Arc::new(authority::create(fleet, now_ms()).expect("founded"))
 }
 
-/// Trusts whoever answers.
+/// A verifier that accepts any server certificate.
 #[derive(Debug)]
 pub struct AcceptAnyServer;
 
