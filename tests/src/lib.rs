@@ -24,13 +24,13 @@ use anyhow::{Result, anyhow};
 /// The pause between two checks of [`wait_until`], each of which may send a few requests.
 const CHECK_PAUSE: Duration = Duration::from_millis(250);
 
-/// The checkout this crate was built from.
+/// Returns the root of the checkout that this crate was built from.
 pub fn workspace_root() -> PathBuf {
     let manifest = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
     manifest.parent().expect("the tests crate lies directly under the workspace root").to_path_buf()
 }
 
-/// Calls `attempt` every `pause` until it yields a value; `None` when `limit` has passed.
+/// Calls `attempt` every `pause` until it yields a value. Returns `None` after `limit`.
 pub fn poll_until<T>(limit: Duration, pause: Duration, mut attempt: impl FnMut() -> Option<T>) -> Option<T> {
     let deadline = Instant::now() + limit;
     loop {

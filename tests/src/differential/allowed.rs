@@ -9,7 +9,8 @@ use super::allowed_kafka_3::KAFKA_3_ALLOWANCES;
 use super::ids::Ids;
 use super::records;
 
-/// A sequence takes seconds. Times that requests carry are hours away from the clock.
+/// The range around the clock that counts as the current time. A sequence takes seconds, and the timestamps in requests
+/// are hours away from the clock.
 const NOW_RANGE_MS: std::ops::RangeInclusive<i64> = -300_000..=10_000;
 
 /// The information that an allowance needs about the request and the cluster that responded.
@@ -19,7 +20,7 @@ pub struct ResponseContext<'a> {
     pub now_ms: i64,
     /// All topics of the sequence begin with this.
     pub prefix: &'a str,
-    /// Whether the reference is of that version.
+    /// True if the reference cluster runs Kafka 3.
     pub kafka_3: bool,
     /// Whether the request names an older epoch than its producer is known to have.
     pub old_epoch: bool,
@@ -28,11 +29,12 @@ pub struct ResponseContext<'a> {
 pub struct Allowance {
     pub name: &'static str,
     pub reason: &'static str,
-    /// Makes the two ends alike.
+    /// Rewrites a response to remove the allowed difference.
     pub(super) apply: fn(&mut ResponseKind, &mut ResponseContext),
 }
 
-/// In the order that they are applied: ids are told apart by where they come up.
+/// The allowances, in the order in which they are applied. The order matters, because ids are numbered by their first
+/// appearance.
 pub const ALLOWANCES: &[Allowance] = &[
     Allowance {
         name: "other topics",
@@ -103,7 +105,7 @@ fn ids(response: &mut ResponseKind, context: &mut ResponseContext) {
                 .topics
                 .iter_mut()
                 .for_each(|topic| topic.topic_id = ids.topic_placeholder(topic.topic_id));
-            // Of those that aren't there only the ids are told.
+            // A response may have only the id of a topic that does not exist.
             response.topics.sort_by(|a, b| (&a.name, a.topic_id).cmp(&(&b.name, b.topic_id)));
         }
         ResponseKind::Produce(response) => {

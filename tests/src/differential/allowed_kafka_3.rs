@@ -75,7 +75,7 @@ pub const KAFKA_3_ALLOWANCES: &[Allowance] = &[
     },
 ];
 
-/// Of one of the two versions only, or with a default that has changed.
+/// Configs that exist in only one of the two versions, or whose default has changed.
 const CHANGED_CONFIGS: &[&str] = &[
     "errors.deadletterqueue.group.enable",
     "max.decompressed.message.bytes",
@@ -169,7 +169,7 @@ fn empty_groups(response: &mut ResponseKind, _: &mut ResponseContext) {
                 group.protocol_type = StrBytes::default();
             }
         }
-        // Before version 4 a list doesn't say which of them have members.
+        // Before version 4, the response does not show which groups have members.
         ResponseKind::ListGroups(response) => {
             response.groups.retain(|group| !["", "Empty"].contains(&group.group_state.as_str()));
         }

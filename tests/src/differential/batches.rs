@@ -37,21 +37,21 @@ pub struct Batch {
     pub corruptions: Vec<Corruption>,
 }
 
-/// What is wrong with a batch beyond its fields.
+/// A defect of a batch other than an invalid field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Corruption {
     Checksum,
-    /// The length says more than there is.
+    /// The length field exceeds the batch's size.
     TooLong,
-    /// Bytes behind the last record, inside the batch.
+    /// The batch has extra bytes after its last record.
     Trailing,
-    /// The compressed records aren't what the codec writes.
+    /// The compressed records are invalid for the codec.
     Payload,
     /// Another batch follows.
     SecondBatch,
     /// The beginning of another batch follows.
     TruncatedSecondBatch(usize),
-    /// Only the beginning is there.
+    /// The batch is cut short.
     Truncated(usize),
 }
 
@@ -127,8 +127,8 @@ impl Batch {
         }
     }
 
-    /// How many bytes tell what snappy unfolds to. They stay: Kafka makes room for whatever they say, and
-    /// ends when its heap is smaller.
+    /// Returns the size of snappy's prefix with the uncompressed length. The prefix must stay intact, because Kafka
+    /// allocates that length and exits if its heap is too small.
     fn length_prefix_bytes(&self, payload: &[u8]) -> usize {
         let last = |byte: &u8| byte & 0x80 == 0;
         if self.codec == SNAPPY { payload.iter().position(last).map_or(0, |at| at + 1) } else { 0 }

@@ -11,10 +11,10 @@ use kafka_protocol::protocol::Decodable;
 use test_client::BlockingConnection;
 
 const CLIENT_ID: &str = "lockstep-differential";
-/// Nothing that is asked may wait longer than a second; a busy machine takes the rest.
+/// No request makes the broker wait longer than a second. The rest is a margin for a busy machine.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A request as both ends get it.
+/// A request that is sent to both clusters.
 #[derive(Clone, Debug)]
 pub struct Call {
     pub api: ApiKey,
@@ -22,13 +22,13 @@ pub struct Call {
     pub request: RequestKind,
 }
 
-/// What a broker does with a request.
+/// The outcome of a request.
 #[derive(Clone, Debug, PartialEq)]
 pub enum CallOutcome {
     Response(Box<ResponseKind>),
-    /// None, as a request with `acks=0` asks for.
+    /// The broker did not respond, as expected with `acks=0`.
     NoResponse,
-    /// It ends the connection.
+    /// The broker closed the connection.
     Closed,
     /// Bytes that aren't a response of this version.
     Unreadable(String),
@@ -45,7 +45,7 @@ impl Connection {
         Connection { address, stream: None }
     }
 
-    /// Sends `call` and waits for what comes of it.
+    /// Sends `call` and waits for its outcome.
     pub fn call(&mut self, call: &Call) -> Result<CallOutcome> {
         let result = self.exchange(call);
         if result.is_err() {
@@ -59,7 +59,7 @@ impl Connection {
         self.outcome(call, sent)
     }
 
-    /// Sends `call`, whose answer waits for other calls; [`Connection::take`] waits for it.
+    /// Sends a call whose response depends on other calls. [`Connection::take`] waits for the response.
     pub fn post(&mut self, call: &Call) -> Result<()> {
         let sent = self.send(call.api, call.version, &call.request)?;
         ensure!(
@@ -72,7 +72,7 @@ impl Connection {
         Ok(())
     }
 
-    /// What comes of a call that was posted.
+    /// Waits for the outcome of a posted call.
     pub fn take(&mut self, call: &Call) -> Result<CallOutcome> {
         let taken = self.outcome(call, true);
         if taken.is_err() {
@@ -84,8 +84,8 @@ impl Connection {
     fn outcome(&mut self, call: &Call, mut sent: bool) -> Result<CallOutcome> {
         let silent = matches!(&call.request, RequestKind::Produce(produce) if produce.acks == 0);
         if silent && sent {
-            // A broker handles the requests of a connection one by one: when the next one is answered,
-            // this one never will be.
+            // A broker handles the requests of a connection in order. A response to the probe therefore proves that the
+            // earlier request gets no response.
             let probe = RequestKind::ApiVersions(ApiVersionsRequest::default());
             sent = self.send(ApiKey::ApiVersions, 0, &probe)?;
         }
@@ -105,7 +105,7 @@ impl Connection {
         })
     }
 
-    /// Whether the broker took it.
+    /// Sends a request. Returns false if the broker has closed the connection.
     fn send(&mut self, api: ApiKey, version: i16, request: &RequestKind) -> Result<bool> {
         let stream = match &mut self.stream {
             Some(stream) => stream,
@@ -116,7 +116,7 @@ impl Connection {
         stream.send(api, version, |frame| request.encode(frame, version)).context("send")
     }
 
-    /// The next frame; none when the broker ended the connection.
+    /// Returns the next frame, or `None` if the broker has closed the connection.
     fn receive(&mut self) -> Result<Option<Bytes>> {
         let stream = self.stream.as_mut().context("something was sent before")?;
         stream.receive().context("receive")

@@ -27,21 +27,22 @@ use super::generate::Versions;
 use super::model::ClusterModel;
 use crate::poll_until;
 
-/// What a broker is told by its controller reaches it in milliseconds; a busy machine takes the rest.
+/// A controller's update reaches a broker in milliseconds. The rest is a margin for a busy machine.
 const SETTLE_LIMIT: Duration = Duration::from_secs(30);
 const SETTLE_POLL: Duration = Duration::from_millis(2);
-/// A request is as far as it gets when the next one is sent on another connection.
+/// The time that a request gets to start waiting in the broker before the next is sent on another connection.
 const PARKED: Duration = Duration::from_millis(50);
-/// What timers of no length do to a group, and a transaction's end to its offsets in Kafka 3.9.
+/// The time allowed for a group's zero-length timers to fire, and for Kafka 3.9 to apply the offsets of an ended
+/// transaction.
 const GROUPS_APPLY: Duration = Duration::from_millis(20);
-/// All partitions of the transaction coordinator are there when as many ids have found theirs.
+/// The number of transactional ids needed to reach all partitions of the transaction coordinator.
 const WARMING_IDS: usize = 24;
 /// As `WARMING_IDS`, for the 50 partitions of the group coordinator.
 const WARMING_GROUPS: usize = 200;
-/// No sequence's topic: a config of it is changed to see how far the broker is.
+/// A topic outside all sequences. Changes to its config show how much metadata the broker has applied.
 const TICKING_TOPIC: &str = "ticking";
 const TICKING_CONFIG: &str = "retention.ms";
-/// Long enough to matter to nobody.
+/// The initial retention of the ticking topic, which is too long to have an effect.
 const TICKS_FROM_MS: u32 = 1_000_000_000;
 const TOPIC: i8 = 2;
 const SET: i8 = 0;
@@ -55,7 +56,7 @@ pub trait Endpoint {
     fn versions(&mut self) -> Result<Versions>;
     /// Sends the calls in order on separate connections, all before it reads the first response.
     fn call_all(&mut self, calls: &[Call]) -> Result<Vec<CallOutcome>>;
-    /// By the cluster's own clock.
+    /// Returns the time of the cluster's own clock.
     fn now_ms(&self) -> i64;
     /// Waits until `call` has taken effect. Brokers respond before that.
     fn settle(&mut self, call: &Call, world: &ClusterModel) -> Result<()>;
@@ -67,7 +68,7 @@ pub trait Endpoint {
 pub struct RealEndpoint {
     name: String,
     connection: Connection,
-    /// For what waits for something on the first.
+    /// The connection for a request that waits for a request on the first connection.
     second_connection: Connection,
     ticks: u32,
 }
@@ -88,7 +89,7 @@ impl RealEndpoint {
                 matches!(response, ResponseKind::FindCoordinator(response) if response.error_code == 0)
             })?;
         }
-        // Numbers behind one another, so that the hashes of the names reach all partitions.
+        // Consecutive numbers make the hashes of the names reach all partitions.
         let group = |number| GroupId(StrBytes::from_string(format!("warm-{number}")));
         let groups = (0..WARMING_GROUPS).map(group);
         let groups = groups.map(|id| OffsetFetchRequestGroup::default().with_group_id(id).with_topics(None));
@@ -160,13 +161,13 @@ impl Endpoint for RealEndpoint {
 }
 
 impl RealEndpoint {
-    /// Kafka 3.9 forgets all groups without members over deleted topics, some time after these are gone.
+    /// Waits until Kafka 3.9 has dropped its groups without members, which it does some time after a topic deletion.
     fn settle_forgotten_groups(&mut self) -> Result<()> {
         if self.name.contains(" 3.") { self.settle_publishing() } else { Ok(()) }
     }
 
-    /// Until the broker has done all that follows from what its controller has decided so far. It shows a
-    /// change when it is done with those before; the first may come in one lot with them, the second can't.
+    /// Waits until the broker has applied all of the controller's changes so far. A broker shows a change after it has
+    /// applied the earlier ones. The first tick may share a batch with those, but the second cannot.
     fn settle_publishing(&mut self) -> Result<()> {
         for _ in 0..2 {
             self.ticks += 1;
@@ -208,7 +209,7 @@ pub struct EmbeddedEndpoint {
 }
 
 impl EmbeddedEndpoint {
-    /// Its clock says `now_ms` and goes on from there.
+    /// Starts a cluster whose clock begins at `now_ms`.
     pub fn start(runtime: &Runtime, now_ms: i64, seed: u64) -> Result<EmbeddedEndpoint> {
         let started = Instant::now();
         let clock = move || now_ms + started.elapsed().as_millis() as i64;
@@ -262,7 +263,7 @@ impl Connection {
             [call] => Ok(vec![self.call(call)?]),
             [waits, other] => {
                 second_connection.post(waits)?;
-                // An end that answers what was asked later isn't asleep.
+                // A response to a later request proves that the cluster is processing requests.
                 self.versions()?;
                 std::thread::sleep(PARKED);
                 let other = self.call(other);
@@ -282,7 +283,7 @@ impl Connection {
         Ok(ranges.map(|range| (range.api_key, (range.min_version, range.max_version))).collect())
     }
 
-    /// Asks until the answer is right.
+    /// Repeats a request until `right` accepts the response.
     fn call_until(
         &mut self,
         what: &str,
@@ -304,7 +305,7 @@ impl Connection {
         done.unwrap_or_else(|| bail!("no {what} after {SETTLE_LIMIT:?}: {last:?}"))
     }
 
-    /// Until the broker leads all partitions that there are, and has forgotten all others.
+    /// Waits until the broker leads all existing partitions and has dropped the deleted ones.
     fn settle_topics(&mut self, world: &ClusterModel) -> Result<()> {
         let requested = world.topics.iter();
         let asked =
@@ -339,7 +340,7 @@ impl Connection {
         })
     }
 
-    /// Until groups have forgotten what they committed of deleted topics.
+    /// Waits until the groups have dropped their committed offsets for deleted topics.
     fn settle_offsets(&mut self, world: &ClusterModel) -> Result<()> {
         let group = |group| OffsetFetchRequestGroup::default().with_group_id(group).with_topics(None);
         let groups = world.groups().into_iter().map(group).collect();
@@ -362,7 +363,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Until the markers of a transaction are written that `call` has ended.
+    /// Waits until the markers are written, if `call` has ended a transaction.
     fn settle_transactions(&mut self, call: &Call) -> Result<()> {
         let id = match &call.request {
             RequestKind::EndTxn(request) => &request.transactional_id,

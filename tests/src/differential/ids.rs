@@ -8,12 +8,12 @@ use uuid::Uuid;
 
 /// The first placeholder for producer ids. It is above every id that a cluster assigns.
 const PRODUCER_PLACEHOLDERS: i64 = 7_000_000_000;
-/// Producer ids that a sequence makes up begin here; they are the same at both ends.
+/// The first of the producer ids that a sequence invents. These ids are the same for both clusters.
 pub const FOREIGN_PRODUCERS: i64 = 1 << 40;
 const SESSION_PLACEHOLDERS: i32 = 0x7d1f_0000;
 const TOPIC_PLACEHOLDERS: u128 = 0x7d1f_7d1f_0000_0000_0000_0000_0000_0000;
 
-/// The ids of one end.
+/// The ids that one cluster has assigned.
 #[derive(Debug, Default)]
 pub struct Ids {
     producers: Placeholders<i64>,
@@ -75,7 +75,7 @@ impl Ids {
     }
 
     pub fn topic_placeholder(&mut self, own: Uuid) -> Uuid {
-        // Those that the sequence makes up are small numbers.
+        // The topic ids that the sequence invents are small numbers.
         if own.as_u128() < u128::from(u64::MAX) {
             return own;
         }

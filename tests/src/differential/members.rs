@@ -24,11 +24,11 @@ pub struct Member {
     pub protocols: Vec<Protocol>,
 }
 
-/// Two members at most: with more of them, who follows a leader that leaves is up to a hash map.
+/// The state of a group with at most two members. With more members, hash map order would decide the next leader.
 #[derive(Clone, Debug, Default)]
 pub struct Membership {
     pub members: Vec<Member>,
-    /// Was given an id and hasn't joined with it yet.
+    /// A member id that the coordinator has assigned and that has not joined yet.
     pub pending: Option<String>,
     pub phase: Phase,
     pub generation: i32,
@@ -38,7 +38,7 @@ pub struct Membership {
 }
 
 impl Membership {
-    /// The leader first.
+    /// Returns the members, with the leader first.
     pub fn leader_first(&self) -> Vec<&Member> {
         let (mut ranked, followers): (Vec<&Member>, Vec<&Member>) =
             self.members.iter().partition(|member| member.id == self.leader);
@@ -60,7 +60,7 @@ impl Membership {
         let joined =
             Member { id: id.clone(), instance: instance.clone(), protocols: request.protocols.clone() };
         match self.members.iter_mut().find(|member| same(member)) {
-            // Old versions don't name an instance, which changes nothing.
+            // Old request versions have no instance id, and the member keeps its existing one.
             Some(member) => {
                 *member = Member { instance: joined.instance.or(member.instance.take()), ..joined }
             }
@@ -72,7 +72,7 @@ impl Membership {
             self.generation = response.generation_id;
             self.leader = response.leader.to_string();
         } else if led {
-            // An old version is told that the leader is who it was itself before.
+            // With an old version, the response names the member's previous id as the leader.
             self.leader = id;
         }
         self.protocol_type = Some(request.protocol_type.to_string());
@@ -113,7 +113,7 @@ impl Membership {
         }
     }
 
-    /// Nothing is left of a deleted group.
+    /// Resets the state if the response shows that the group was deleted.
     pub fn learn_deletion(&mut self, group: &str, response: &DeleteGroupsResponse) {
         let mut gone = response.results.iter().filter(|row| row.error_code == 0);
         if gone.any(|row| row.group_id.as_str() == group) {

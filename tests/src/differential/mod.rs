@@ -37,17 +37,17 @@ use model::ClusterModel;
 pub use recording::{Recorder, Replayer};
 
 pub const REQUESTS: usize = 50;
-/// What of a request is printed: batches of a megabyte say nothing.
+/// The limit on the printed length of a request, whose batches can have a megabyte.
 const PRINTED_CHARS: usize = 6_000;
 const DIFFERING_LINES: usize = 60;
 
-/// Versions that clients don't send, or that name what the sequences don't model.
+/// The highest versions to test. Clients do not send later versions, or the sequences do not model their features.
 const HIGHEST: &[(ApiKey, i16)] = &[
-    // Later ones are sent by brokers only.
+    // Only brokers send later versions.
     (ApiKey::AddPartitionsToTxn, 3),
-    // From 5 on each transaction has an epoch of its own.
+    // From version 5, each transaction has its own epoch.
     (ApiKey::EndTxn, 4),
-    // From 6 on there are prepared transactions.
+    // Version 6 adds prepared transactions.
     (ApiKey::InitProducerId, 5),
     (ApiKey::Metadata, 12),
 ];
@@ -57,12 +57,12 @@ const HIGHEST: &[(ApiKey, i16)] = &[
 pub struct Sequence {
     pub seed: u64,
     pub number: u64,
-    /// Each request and its answer are printed.
+    /// Prints each request and its response.
     pub traced: bool,
 }
 
 impl Sequence {
-    /// Begins the names of all topics and transactional ids of the sequence.
+    /// Returns the prefix of the sequence's topic names and transactional ids.
     pub fn prefix(&self) -> String {
         format!("d{}-{}-", self.seed, self.number)
     }
@@ -184,7 +184,7 @@ fn report(place: &str, call: &Call, expected: &CallOutcome, found: &CallOutcome,
     out
 }
 
-/// The lines that only one side has, in order, by the longest common subsequence.
+/// Returns the lines that only one side has, in order. It uses the longest common subsequence.
 fn differing(expected: &str, found: &str) -> Vec<String> {
     let (expected, found): (Vec<&str>, Vec<&str>) = (expected.lines().collect(), found.lines().collect());
     let width = found.len() + 1;

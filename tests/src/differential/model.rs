@@ -17,14 +17,14 @@ use super::members::Membership;
 const CONCURRENT_TRANSACTIONS: i16 = 51;
 const GROUPS: usize = 2;
 
-/// Of one partition.
+/// A topic name and a partition index.
 pub type TopicPartition = (String, i32);
 
 #[derive(Debug)]
 pub struct Topic {
     pub name: String,
     pub id: Uuid,
-    /// None: deleted.
+    /// The partition count, or `None` if the topic was deleted.
     pub partitions: Option<i32>,
 }
 
@@ -34,11 +34,11 @@ pub struct Producer {
     pub epoch: i16,
     pub transactional_id: Option<String>,
     pub next_sequence: BTreeMap<TopicPartition, i32>,
-    /// Of the open transaction.
+    /// The partitions that were added to the open transaction.
     pub added: Vec<TopicPartition>,
-    /// As `added`: it will commit their offsets.
+    /// The groups whose offsets the open transaction will commit.
     pub added_groups: Vec<GroupId>,
-    /// The coordinator has given its epoch away.
+    /// True if the coordinator has superseded this producer's epoch.
     pub fenced: bool,
 }
 
@@ -50,7 +50,7 @@ pub struct Session {
     pub places: Vec<TopicPartition>,
 }
 
-/// A batch that was sent, whatever came of it.
+/// A batch that was sent, whether or not the broker accepted it.
 #[derive(Clone, Debug)]
 pub struct SentBatch {
     pub place: TopicPartition,
@@ -59,20 +59,20 @@ pub struct SentBatch {
 
 #[derive(Debug)]
 pub struct ClusterModel {
-    /// Begins the name of everything that the sequence makes.
+    /// The prefix of every name that the sequence creates.
     pub prefix: String,
-    /// When the sequence began.
+    /// The start time of the sequence.
     pub now_ms: i64,
-    /// Whether the reference is of that version.
+    /// True if the reference cluster runs Kafka 3.
     pub kafka_3: bool,
     pub topics: Vec<Topic>,
     pub producers: Vec<Producer>,
     pub sessions: Vec<Session>,
     pub ends: BTreeMap<TopicPartition, i64>,
-    /// Of `groups()`.
+    /// The membership of each group, in the order of `groups()`.
     memberships: [Membership; GROUPS],
     pub sent: Vec<SentBatch>,
-    /// How many of `sent` the last request held.
+    /// The number of batches in `sent` that belong to the last request.
     pub just_sent: usize,
 }
 
@@ -96,8 +96,8 @@ impl ClusterModel {
         self.topics.iter().find(|topic| topic.name == name)
     }
 
-    /// Of a topic whose id wasn't told yet, and of one that isn't there, an id that nobody has. Never zero:
-    /// Kafka's fetch fails over that without an answer.
+    /// Returns a topic's id, or an unused id if the topic is missing or its id is not known yet. The id is never zero,
+    /// because Kafka fails such a fetch without responding.
     pub fn topic_id(&self, name: &str) -> Uuid {
         match self.topics.iter().zip(100u128..).find(|(topic, _)| topic.name == name) {
             None => Uuid::from_u128(99),
@@ -106,19 +106,19 @@ impl ClusterModel {
         }
     }
 
-    /// All groups that a sequence commits to.
+    /// Returns all groups that the sequence commits to.
     pub fn groups(&self) -> [GroupId; GROUPS] {
         let named = |number: usize| format!("{}group-{number}", self.prefix);
         std::array::from_fn(|number| GroupId(StrBytes::from_string(named(number))))
     }
 
-    /// None of a group that isn't the sequence's own.
+    /// Returns a group's membership, or `None` if the group does not belong to the sequence.
     pub fn membership(&self, group: &GroupId) -> Option<&Membership> {
         let number = self.groups().iter().position(|own| own == group)?;
         self.memberships.get(number)
     }
 
-    /// What makes sure that groups without members are gone, those that have only given out an id as well.
+    /// Returns a call that deletes all groups without members, including groups that have only a pending member id.
     pub fn deletes_empty_groups(&mut self) -> Call {
         let mut empty = Vec::new();
         for (group, known) in self.groups().into_iter().zip(&mut self.memberships) {
@@ -159,7 +159,7 @@ impl ClusterModel {
         self.ends.get(place).copied().unwrap_or(0)
     }
 
-    /// A topic's name, now and then one that isn't there.
+    /// Returns a random topic name. Sometimes the topic does not exist.
     pub fn any_topic(&self, rng: &mut StdRng) -> String {
         let there: Vec<&Topic> = self.topics.iter().filter(|topic| topic.partitions.is_some()).collect();
         if there.is_empty() || rng.random_bool(0.03) {
@@ -171,7 +171,7 @@ impl ClusterModel {
         there[rng.random_range(0..there.len())].name.clone()
     }
 
-    /// A partition, now and then one that isn't there.
+    /// Returns a random partition. Sometimes the partition does not exist.
     pub fn any_partition(&self, rng: &mut StdRng) -> TopicPartition {
         let topic = self.any_topic(rng);
         let count = self.topic(&topic).and_then(|topic| topic.partitions).unwrap_or(1).max(1);
@@ -183,14 +183,14 @@ impl ClusterModel {
         (topic, partition)
     }
 
-    /// Whether it names an older epoch than its producer is known to have.
+    /// Returns whether the request is a TxnOffsetCommit with an epoch below the producer's known epoch.
     pub fn has_old_epoch(&self, request: &RequestKind) -> bool {
         let RequestKind::TxnOffsetCommit(request) = request else { return false };
         let own = self.producers.iter().find(|producer| producer.id == request.producer_id.0);
         own.is_some_and(|producer| request.producer_epoch < producer.epoch)
     }
 
-    /// Whether all these partitions are there.
+    /// Returns whether all these partitions exist.
     pub fn has_all(&self, topics: &[WritableTxnMarkerTopic]) -> bool {
         topics.iter().all(|requested| {
             let count = self.topic(&requested.name).and_then(|topic| topic.partitions).unwrap_or(0);
@@ -198,7 +198,7 @@ impl ClusterModel {
         })
     }
 
-    /// Partitions without repetition, by topic.
+    /// Returns up to `most` distinct random partitions, grouped by topic.
     pub fn any_partitions(&self, rng: &mut StdRng, most: usize) -> Vec<(String, Vec<i32>)> {
         let mut places: Vec<(String, Vec<i32>)> = Vec::new();
         for _ in 0..rng.random_range(1..=most) {
@@ -212,7 +212,7 @@ impl ClusterModel {
         places
     }
 
-    /// Takes in what came of a request.
+    /// Updates the model from the outcome of a request.
     pub fn learn(&mut self, call: &Call, answer: &CallOutcome) {
         let CallOutcome::Response(response) = answer else { return };
         self.learn_groups(&call.request, response);

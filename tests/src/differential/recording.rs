@@ -19,12 +19,12 @@ const SILENCE: u8 = 1;
 const CLOSED: u8 = 2;
 const UNREADABLE: u8 = 3;
 
-/// Where the answers of a sequence are kept.
+/// Returns the path of the file with a sequence's responses.
 pub fn path(directory: &Path, end: &str, sequence: Sequence) -> PathBuf {
     directory.join(format!("{}-{}-{}.answers", end.replace(' ', "-"), sequence.seed, sequence.number))
 }
 
-/// Writes down what another end answers.
+/// An endpoint that records the responses of another endpoint.
 pub struct Recorder<'a> {
     end: &'a mut dyn Endpoint,
     started_ms: i64,
@@ -99,7 +99,7 @@ impl Endpoint for Recorder<'_> {
     }
 }
 
-/// Answers as it was written down. The requests must be the same.
+/// An endpoint that replays recorded responses. The requests must match those of the recording.
 pub struct Replayer {
     name: String,
     started_ms: i64,

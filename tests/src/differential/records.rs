@@ -53,8 +53,8 @@ pub fn with_placeholders(
     out.freeze()
 }
 
-/// Calls `act` with each batch whose header is there; the last one may be cut. Of a header that is cut
-/// itself nothing behind the magic is compared, as it may end in the middle of an id.
+/// Calls `act` with each batch that has a complete header. The last batch may be truncated. In a truncated header, the
+/// bytes after the magic are not compared, because they may end in the middle of an id.
 fn each_batch(records: &mut [u8], mut act: impl FnMut(&mut [u8], bool)) {
     let mut rest = records;
     while rest.len() >= OVERHEAD_BYTES {

@@ -15,7 +15,7 @@ const DESCRIBE: Api = Api { name: "DescribeAcls", key: 29, version: 1 };
 const CREATE: Api = Api { name: "CreateAcls", key: 30, version: 1 };
 const DELETE: Api = Api { name: "DeleteAcls", key: 31, version: 1 };
 
-/// By code, from the first that an ACL may have.
+/// Each table has the first code that is valid in an ACL, and the names in the order of their codes.
 const RESOURCES: (i8, &[&str]) =
     (2, &["TOPIC", "GROUP", "CLUSTER", "TRANSACTIONAL_ID", "DELEGATION_TOKEN", "USER"]);
 const PATTERNS: (i8, &[&str]) = (3, &["LITERAL", "PREFIXED"]);
@@ -123,7 +123,7 @@ fn count(acls: &[&str]) -> Result<Vec<u8>> {
     Ok(i32::try_from(acls.len()).context("too many ACLs")?.to_be_bytes().to_vec())
 }
 
-/// A creation and a filter that matches only it look the same.
+/// Encodes an ACL. A creation and a filter that matches only that ACL have the same encoding.
 fn put_acl(body: &mut Vec<u8>, acl: &str) -> Result<()> {
     let words: Vec<&str> = acl.split(' ').collect();
     let [permission, principal, operation, resource, pattern, resource_name, host] = words[..] else {

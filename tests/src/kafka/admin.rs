@@ -15,7 +15,7 @@ const INCREMENTAL_ALTER_CONFIGS: Api = Api { name: "IncrementalAlterConfigs", ke
 const ALTER_CLIENT_QUOTAS: Api = Api { name: "AlterClientQuotas", key: 49, version: 0 };
 
 const CALL_LIMIT: Duration = Duration::from_secs(10);
-/// The broker's own limit for an election, below ours for the call.
+/// The broker's timeout for an election. It is shorter than the client's timeout for the call.
 const ELECTION_LIMIT_MS: i32 = 5_000;
 const POLL: Duration = Duration::from_millis(250);
 
@@ -54,7 +54,7 @@ pub fn wait_placement(
     found.with_context(|| format!("{topic} after {limit:?}: not {what}; last seen: {last:?}"))
 }
 
-/// Preferred leader election; returns how many partitions got another leader.
+/// Runs a preferred leader election and returns the number of partitions whose leader changed.
 pub fn elect_preferred_leaders(bootstrap: &str, topic: &str, partitions: &[i32]) -> Result<usize> {
     let mut body = vec![PREFERRED.cast_unsigned()];
     body.extend(1i32.to_be_bytes());
@@ -150,7 +150,7 @@ pub fn set_quota(bootstrap: &str, client_id: &str, key: &str, value: f64) -> Res
     Ok(())
 }
 
-/// Asks the first broker that answers; what only the controller does, a broker passes on to it.
+/// Tries `ask` on each broker until it succeeds. Brokers forward requests that only the controller handles.
 fn with_broker<T>(bootstrap: &str, mut ask: impl FnMut(&mut Connection) -> Result<T>) -> Result<T> {
     let mut failure = anyhow::anyhow!("no bootstrap address given");
     for part in bootstrap.split(',') {

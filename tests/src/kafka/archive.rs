@@ -21,7 +21,7 @@ pub fn archive_classes(version: &str) -> Result<()> {
     if directory.exists() {
         fs::remove_dir_all(&directory).context("remove what an earlier process left")?;
     }
-    // Under another name until it is whole.
+    // The archive has a temporary name until it is complete.
     let new = archive.with_extension("new");
     let at_exit = format!("-XX:ArchiveClassesAtExit={}", new.display());
     let jvm = [HEAP_SINGLE_BROKER, &at_exit].into_iter().chain(JVM_LOW_OVERHEAD).map(str::to_owned).collect();

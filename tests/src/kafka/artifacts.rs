@@ -19,11 +19,11 @@ pub const KAFKA_OLDEST_SOURCE: &str = "2.4.1";
 /// The oldest supported destination version. Brokers support DescribeProducers since 2.8 (KIP-664).
 pub const KAFKA_OLDEST_DESTINATION: &str = "2.8.2";
 
-/// Pinned, as Maven's own default is a version from 2014.
+/// The version is pinned, because Maven's default is from 2014.
 const DEPENDENCY_PLUGIN: &str = "org.apache.maven.plugins:maven-dependency-plugin:3.6.1";
-/// MirrorMaker 2 that the bench compares with; 4.4.0's artifacts lack a part.
+/// The version of MirrorMaker 2 that the benchmark compares with. The artifacts of 4.4.0 are incomplete.
 pub const MIRROR_MAKER_DEFAULT: &str = "4.1.1";
-/// What a broker needs.
+/// The Maven modules that a broker needs.
 const BROKER: [&str; 1] = ["kafka_2.13"];
 const MIRROR_MAKER: [&str; 2] = ["connect-mirror", "connect-runtime"];
 const TOOLS: [&str; 1] = ["kafka-tools"];
@@ -34,9 +34,9 @@ const AWS_IAM_VERSION: &str = "2.4.0";
 /// An OAuth token server for tests.
 const TOKEN_SERVER: [&str; 1] = ["no.nav.security:mock-oauth2-server"];
 const TOKEN_SERVER_VERSION: &str = "6.0.2";
-/// Kafka names the API only; one binding, the version that fits its slf4j-api, makes the broker log.
+/// Kafka depends only on slf4j-api. A broker needs a binding of the matching version to write logs.
 const SLF4J_BINDING: &str = "1.7.36";
-/// Written last: without it the directory doesn't count.
+/// The file that marks a download as complete. It is written last.
 const MARKER: &str = "complete";
 
 /// The jars of one Kafka version's brokers, of its MirrorMaker 2, its command-line tools, or Kafka Streams.
@@ -90,7 +90,7 @@ impl Artifacts {
             return Ok(artifacts);
         }
         fs::create_dir_all(&directory).with_context(|| format!("create {}", directory.display()))?;
-        // One lock for all versions: Maven 3 doesn't share its local repository between processes.
+        // All versions share one lock, because Maven 3 cannot share its local repository between processes.
         let lock_path = home.join("download.lock");
         let lock = File::create(&lock_path).with_context(|| format!("create {}", lock_path.display()))?;
         lock.lock().with_context(|| format!("lock {}", lock_path.display()))?;
@@ -100,7 +100,7 @@ impl Artifacts {
         Ok(artifacts)
     }
 
-    /// The argument of `java -cp`.
+    /// Returns the argument of `java -cp`.
     pub fn class_path(&self) -> String {
         format!("{}/*", self.jars.display())
     }
@@ -116,7 +116,7 @@ pub fn kafka_home() -> PathBuf {
     workspace_root().join(".kafka")
 }
 
-/// A version becomes a path and a line of XML: digits and dots only.
+/// Checks that a version has only digits and dots, because it becomes part of a path and of an XML file.
 fn check_version(version: &str) -> Result<()> {
     let parts: Vec<&str> = version.split('.').collect();
     let numeric = |part: &&str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_digit());

@@ -19,18 +19,18 @@ use crate::poll_until;
 use crate::verify::wire::RawReader;
 
 const ADMIN_LIMIT: Duration = Duration::from_secs(30);
-/// A million tiny records and a busy broker.
+/// This limit allows for a million tiny records on a busy broker.
 const PRODUCE_LIMIT: Duration = Duration::from_secs(60);
 const PRODUCE_POLL: Duration = Duration::from_millis(10);
-/// The most that librdkafka allows: what a topic takes is for its brokers to say.
+/// The largest size that librdkafka allows, so that only the brokers limit the size of a record.
 const ANY_SIZE_BYTES: &str = "1000000000";
 
 /// The way in which records are grouped into batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Batching {
-    /// As many in a batch as fit.
+    /// Each batch has as many records as fit.
     Large,
-    /// One after the other, each in a batch of its own.
+    /// Each record is sent in its own batch.
     Single,
 }
 
@@ -154,7 +154,7 @@ pub fn write_transaction(
     producer.flush(PRODUCE_LIMIT).context("flush")?;
     let marker = reader.log_end(topic, partition)?;
     producer.commit_transaction(PRODUCE_LIMIT).context("commit")?;
-    // A commit is answered before its marker is in the log; what is written next must come behind it.
+    // The commit returns before its marker is in the log, and the next write must follow the marker.
     poll_until(PRODUCE_LIMIT, PRODUCE_POLL, || {
         reader.log_end(topic, partition).ok().filter(|end| *end > marker)
     })
@@ -177,7 +177,7 @@ fn send_values(
     Ok(())
 }
 
-/// DeleteRecords: each partition's log starts at the given offset afterwards.
+/// Moves each partition's log start to the given offset with DeleteRecords.
 pub fn delete_records(bootstrap: &str, topic: &str, log_starts: &[(i32, i64)]) -> Result<()> {
     let mut list = TopicPartitionList::new();
     for (partition, offset) in log_starts {

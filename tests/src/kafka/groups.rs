@@ -43,7 +43,8 @@ pub fn commit_offsets(bootstrap: &str, group: &str, topic: &str, positions: &[(i
     }
 }
 
-/// The first group of a cluster has a coordinator only when the topic of all groups was made and read.
+/// Returns whether the coordinator is not ready yet. A cluster's first group gets a coordinator only after
+/// `__consumer_offsets` has been created and loaded.
 fn is_coordinator_pending(code: RDKafkaErrorCode) -> bool {
     use RDKafkaErrorCode::{CoordinatorLoadInProgress, CoordinatorNotAvailable, NotCoordinator};
     matches!(code, CoordinatorLoadInProgress | CoordinatorNotAvailable | NotCoordinator)

@@ -19,9 +19,9 @@ use crate::support::ports::PortLease;
 /// A user with a password.
 pub type User = (&'static str, &'static str);
 
-/// Its password has characters that mean something to JAAS and to properties files.
+/// The PLAIN user, whose password has characters that are special in JAAS and in properties files.
 pub const PLAIN_USER: User = ("alice", r#"p "q" \\ü,="#);
-/// `kafka-storage format` takes no such password.
+/// The SCRAM user. Its password is simple, because `kafka-storage format` rejects those special characters.
 pub const SCRAM_USER: User = ("bob", "bobs-password");
 
 pub const MECHANISMS: [&str; 3] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"];
@@ -29,7 +29,7 @@ pub const MECHANISMS: [&str; 3] = ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512"];
 /// The maximum session lifetime on the `BRIEF` listener.
 pub const BRIEF_SESSION_MS: u64 = 3_000;
 
-/// Name, protocol, and what a client's certificate is to this listener.
+/// The name, security protocol and `ssl.client.auth` of each listener.
 const LISTENERS: [(&str, &str, &str); 5] = [
     ("TLS", "SSL", "none"),
     ("MUTUAL", "SSL", "required"),
@@ -38,7 +38,7 @@ const LISTENERS: [(&str, &str, &str); 5] = [
     ("BOTH", "SASL_SSL", "none"),
 ];
 
-/// The year in which certificates end that nobody renews.
+/// The expiry year of certificates that should never expire.
 const DISTANT_EXPIRY_YEAR: i32 = 4096;
 
 /// A CA of one test.
@@ -86,7 +86,7 @@ impl Authority {
 pub struct SecuredKafka {
     pub cluster: KafkaCluster,
     pub authority: Authority,
-    /// A certificate that the listener MUTUAL takes.
+    /// A client certificate that the MUTUAL listener accepts.
     pub client: IssuedCertificate,
     host: String,
     ports: BTreeMap<&'static str, PortLease>,
@@ -99,7 +99,7 @@ impl SecuredKafka {
         Self::start_as(KafkaConfig::single(name, parent))
     }
 
-    /// [`start`](Self::start) with another version, or with properties beside those of its listeners.
+    /// Like [`start`](Self::start), with another version or with additional broker properties.
     pub fn start_as(config: KafkaConfig) -> Result<SecuredKafka> {
         Self::start_on("localhost", config)
     }
@@ -116,7 +116,7 @@ impl SecuredKafka {
         fs::write(&broker_path, format!("{}{}", broker.key, broker.chain))
             .context("write the certificate")?;
 
-        // The harness takes a port and the one above it for a broker; listeners are written with both.
+        // A broker uses two consecutive ports, and the listener properties need both.
         let own = PortLease::take_consecutive::<2>()?;
         let first_port = own[0].port();
         config.first_port = Some(first_port);
@@ -142,10 +142,11 @@ impl SecuredKafka {
         Ok(SecuredKafka { cluster, authority, client, host: host.to_owned(), ports, _own: own })
     }
 
-    /// The port of the listener TLS, MUTUAL, LOGIN, BRIEF or BOTH.
+    /// Returns the port of the listener TLS, MUTUAL, LOGIN, BRIEF or BOTH.
     ///
     /// # Panics
-    /// For another name.
+    ///
+    /// Panics if the listener is unknown.
     pub fn port(&self, listener: &str) -> u16 {
         self.ports[listener].port()
     }
@@ -155,7 +156,7 @@ impl SecuredKafka {
         format!("{}:{}", self.host, self.port(listener))
     }
 
-    /// A properties file for SASL_SSL with SCRAM: CA and password in files.
+    /// Writes a properties file for SASL_SSL with SCRAM. The CA and the password are in separate files.
     pub fn login_properties(&self, password: &Path, directory: &Path) -> Result<PathBuf> {
         let name = self.cluster.name();
         let ca = directory.join(format!("{name}-ca.pem"));
@@ -175,7 +176,7 @@ impl SecuredKafka {
         write(directory.join(format!("{name}.properties")), &keys)
     }
 
-    /// A properties file for SASL_PLAINTEXT with PLAIN: the password in a file.
+    /// Writes a properties file for SASL_PLAINTEXT with PLAIN. The password is in a separate file.
     pub fn plain_properties(&self, password: &Path, directory: &Path) -> Result<PathBuf> {
         let keys = format!(
             "bootstrap.servers={}\n\
@@ -208,10 +209,11 @@ impl SecuredKafka {
         write(directory.join(format!("{name}.properties")), &keys)
     }
 
-    /// The `security.protocol` of a listener.
+    /// Returns the `security.protocol` of a listener.
     ///
     /// # Panics
-    /// For a name that is none.
+    ///
+    /// Panics if the listener is unknown.
     pub fn protocol(&self, listener: &str) -> &'static str {
         LISTENERS.iter().find(|(name, ..)| *name == listener).expect("a listener's name").1
     }
@@ -268,12 +270,12 @@ fn sasl() -> Vec<(String, String)> {
     ]
 }
 
-/// A `sasl.jaas.config` line.
+/// Returns a value for `sasl.jaas.config`.
 pub fn jaas(module: &str, options: &str) -> String {
     format!("org.apache.kafka.common.security.{module} required {options};")
 }
 
-/// A value as JAAS takes it.
+/// Quotes and escapes a value for JAAS.
 pub fn quoted(text: &str) -> String {
     format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""))
 }

@@ -14,7 +14,7 @@ pub fn run(class: &str, arguments: &[&str], input: &str) -> Result<String> {
     command.args(["-Xmx256m", "-cp", &jars.class_path(), "-Dorg.slf4j.simpleLogger.defaultLogLevel=warn"]);
     command.arg(format!("org.apache.kafka.tools.{class}")).args(arguments);
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().context("start java")?;
-    // Dropped at once: the tool reads to the end of its input.
+    // The pipe is closed immediately, because the tool reads until the end of its input.
     child.stdin.take().context("a pipe")?.write_all(input.as_bytes()).context("write its input")?;
     let output = child.wait_with_output().context("read its output")?;
     let text = String::from_utf8(output.stdout).context("its output is text")?;

@@ -21,18 +21,18 @@ use crate::verify::wire::Marker;
 /// Broker properties that make the log cleaner run often.
 pub const BROKER_PROPERTIES: [(&str, &str); 2] =
     [("log.cleaner.backoff.ms", "200"), ("log.cleaner.min.cleanable.ratio", "0.01")];
-/// Segments end after a second, so that all but the newest records are compacted.
+/// Segments roll after a second, so that all but the newest records are compacted.
 pub const TOPIC_CONFIGS: [(&str, &str); 3] =
     [("segment.ms", "1000"), ("min.cleanable.dirty.ratio", "0.01"), ("retention.ms", "-1")];
 
-/// Between two bursts, each by a producer that ends with it.
+/// The pause between two bursts. Each burst has its own producer.
 const PAUSE: Duration = Duration::from_millis(300);
 const BURST_RECORDS: std::ops::RangeInclusive<u32> = 20..=80;
 const KEYS: u32 = 60;
-/// Of the records: with a key that never comes again.
+/// The fraction of records whose key is never repeated.
 const UNIQUE_SHARE: f64 = 0.05;
 const TOMBSTONE_SHARE: f64 = 0.15;
-/// Of the bursts: each record in a batch of its own.
+/// The fraction of bursts that send each record in its own batch.
 const SINGLE_SHARE: f64 = 0.25;
 const COMPACTED_POLL: Duration = Duration::from_secs(1);
 
@@ -93,7 +93,7 @@ struct Worker {
     partitions: i32,
     rng: StdRng,
     unique: u64,
-    /// By topic, how many there were.
+    /// The number of transactions so far, by topic.
     transactions: BTreeMap<String, u32>,
     stop: Arc<AtomicBool>,
 }
@@ -154,7 +154,7 @@ impl Worker {
         producer.end(if is_aborted { Marker::Abort } else { Marker::Commit })
     }
 
-    /// A record as any load has it, but for its key.
+    /// Returns a random record with a key that suits a compacted topic.
     fn record(&mut self) -> Record {
         let mut record = Record::random(&mut self.rng, 0);
         let key = match self.rng.random_bool(UNIQUE_SHARE) {
@@ -168,7 +168,7 @@ impl Worker {
         if self.rng.random_bool(TOMBSTONE_SHARE) {
             record.value = None;
         }
-        // Out of order they would keep segments from ending.
+        // Out-of-order timestamps would keep segments from rolling.
         record.timestamp_ms = None;
         record
     }
@@ -205,7 +205,7 @@ pub struct CompactionStats {
     /// Ranges that no batch covers.
     pub holes: usize,
     pub thinned: usize,
-    /// Of those.
+    /// The number of thinned batches that are compressed.
     pub thinned_compressed: usize,
     pub emptied: u64,
     /// Batches with tombstones that the cleaner has seen and not thinned.
@@ -314,12 +314,12 @@ pub fn check_horizons(mirror: &LogImage, begun_ms: i64, retention_ms: i64) -> Re
     Ok(mirror.horizons.len())
 }
 
-/// `other` may lack the record that `holder` has at `offset`.
+/// Checks that compaction explains why `other` lacks the record that `holder` has at `offset`.
 fn check_compacted_away(holder: &LogImage, offset: i64, other: &LogImage) -> Result<()> {
     let record = &holder.records[&offset];
     let key = record.key.as_deref().context("a record without a key")?;
     let newer = other.records.range(offset + 1..).any(|(_, record)| record.key.as_deref() == Some(key));
-    // The newer one may be a tombstone that has gone since.
+    // The newer record may be a tombstone that `other` has already removed.
     let newer =
         newer || holder.records.range(offset + 1..).any(|(_, record)| record.key.as_deref() == Some(key));
     if record.value.is_none() || newer {
@@ -328,7 +328,7 @@ fn check_compacted_away(holder: &LogImage, offset: i64, other: &LogImage) -> Res
     bail!("partition {}, offset {offset}: the newest of key {}", holder.partition, key.escape_ascii())
 }
 
-/// Where the newest value of each key stands, but of those that are deleted.
+/// Returns the offset of the latest value of each key that is not deleted.
 fn latest_offsets_by_key(image: &LogImage) -> Result<BTreeMap<Vec<u8>, i64>> {
     let mut standing = BTreeMap::new();
     for (offset, record) in &image.records {
@@ -381,7 +381,7 @@ mod tests {
         assert!(check(another).unwrap_err().contains("another value"));
         let more = image(&[(1, "a", Some("1")), (4, "b", Some("2")), (6, "d", Some("2"))]);
         assert!(check(more).unwrap_err().contains("only the mirror has it"));
-        // Deleted at the mirror alone.
+        // The key is deleted only at the mirror.
         let deleted = image(&[(1, "a", Some("1")), (4, "b", Some("2")), (6, "b", None)]);
         assert!(check(deleted).unwrap_err().contains("b stands at"));
     }

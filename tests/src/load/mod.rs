@@ -35,7 +35,7 @@ use rdkafka::producer::{BaseRecord, DeliveryResult, Producer, ProducerContext, T
 
 use crate::poll_until;
 
-/// Above a broker's restart; a record not acknowledged by then fails the load.
+/// This limit outlasts a broker restart. A record that is not acknowledged in time fails the load.
 const DELIVERY_LIMIT: Duration = Duration::from_secs(60);
 const ADMIN_LIMIT: Duration = Duration::from_secs(30);
 /// Leaves the number of copies to the brokers' `default.replication.factor`.
@@ -46,8 +46,7 @@ const QUEUE_FULL_PAUSE: Duration = Duration::from_millis(10);
 /// Producers look at the stop flag this often.
 const STOP_POLL: Duration = Duration::from_millis(20);
 
-/// Above the largest record of any test, and its batch's overhead: what a topic takes is for its
-/// brokers to say.
+/// This size exceeds the largest batch of any test, so that only the brokers limit the size of a batch.
 const BATCH_BYTES_MAX: &str = "16000000";
 
 /// Consecutive records for one partition, so that producers that linger fill real batches.
@@ -67,7 +66,7 @@ pub struct Profile {
     pub idempotent: bool,
     /// 0 sends most records in batches of one.
     pub linger_ms: u32,
-    /// Records in a batch, at most.
+    /// The maximum number of records in a batch.
     pub batch_records_max: u32,
 }
 
@@ -87,10 +86,10 @@ impl Profile {
     }
 }
 
-/// As many as librdkafka puts into a batch by default.
+/// The default limit of librdkafka on the records in a batch.
 const DEFAULT_BATCH_RECORDS: u32 = 10_000;
 
-/// Each codec, with and without idempotence, batches of one and of many.
+/// Profiles that together cover every codec, plain and idempotent producers, and small and large batches.
 pub const PROFILES: [Profile; 6] = [
     Profile { codec: "none", idempotent: false, linger_ms: 0, batch_records_max: DEFAULT_BATCH_RECORDS },
     Profile { codec: "none", idempotent: true, linger_ms: 20, batch_records_max: DEFAULT_BATCH_RECORDS },
@@ -103,7 +102,7 @@ pub const PROFILES: [Profile; 6] = [
 /// Codecs as librdkafka calls them.
 const CODECS: [&str; 5] = ["none", "gzip", "snappy", "lz4", "zstd"];
 
-/// Each codec with idempotence and without.
+/// Returns a plain and an idempotent profile for each codec.
 pub fn every_profile() -> Vec<Profile> {
     let both = |codec| {
         [true, false].map(|idempotent| Profile {
@@ -186,7 +185,7 @@ impl Load {
         Ok(load)
     }
 
-    /// Records acknowledged so far.
+    /// Returns the number of records acknowledged so far.
     pub fn acknowledged(&self) -> u64 {
         lock(&self.report).total()
     }
@@ -221,7 +220,7 @@ impl Drop for Load {
     }
 }
 
-/// The report of producers that have been flushed.
+/// Returns the report, or an error if a record was not acknowledged. The producers must have been flushed.
 pub(crate) fn all_acknowledged(report: &Mutex<LoadReport>) -> Result<LoadReport> {
     let report = lock(report).clone();
     if let Some(first) = report.failures.first() {
@@ -230,12 +229,12 @@ pub(crate) fn all_acknowledged(report: &Mutex<LoadReport>) -> Result<LoadReport>
     Ok(report)
 }
 
-/// Counts are whole after each addition, so a panic elsewhere doesn't spoil them.
+/// Locks the report. Poisoning is ignored, because each update leaves the counts consistent.
 fn lock(report: &Mutex<LoadReport>) -> std::sync::MutexGuard<'_, LoadReport> {
     report.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Hears from librdkafka what became of each record.
+/// A producer context that counts librdkafka's delivery reports.
 pub(crate) struct Acknowledgements(Arc<Mutex<LoadReport>>);
 
 impl ClientContext for Acknowledgements {}
@@ -315,7 +314,7 @@ impl Worker {
         let mut sent = 0u32;
         while !self.stopped() {
             let partition = self.rng.random_range(0..self.partitions);
-            // Small bursts are as likely as large ones are long.
+            // A random upper bound makes short bursts more likely than long ones.
             let burst_max = self.rng.random_range(1..=BURST_RECORDS_MAX);
             for _ in 0..self.rng.random_range(1..=burst_max) {
                 let record = Record::random(&mut self.rng, self.age_ms);
@@ -342,12 +341,12 @@ pub(crate) struct Record {
     pub(crate) key: Option<Vec<u8>>,
     pub(crate) value: Option<Vec<u8>>,
     pub(crate) headers: Option<OwnedHeaders>,
-    /// Now, when not given.
+    /// The timestamp. `None` uses the current time.
     pub(crate) timestamp_ms: Option<i64>,
 }
 
 impl Record {
-    /// Mostly small, now and then empty, null or huge; times mostly now, some out of order.
+    /// Returns a random record. Most are small, and some are empty, null or huge. Some timestamps are out of order.
     pub(crate) fn random(rng: &mut StdRng, age_ms: i64) -> Record {
         let key = match rng.random_range(0..10) {
             0..3 => None,
@@ -389,7 +388,7 @@ fn random_headers(rng: &mut StdRng) -> OwnedHeaders {
             1 => Some(Vec::new()),
             _ => Some(random_length(rng, 40)),
         };
-        // Names repeat on purpose: Kafka allows it, maps don't.
+        // Header names repeat on purpose. Kafka allows duplicates, but a map would lose them.
         let key = if index % 2 == 0 { "trace" } else { "überschrift" };
         headers = headers.insert(Header { key, value: value.as_deref() });
     }
@@ -401,7 +400,7 @@ fn random_length(rng: &mut StdRng, bytes_max: usize) -> Vec<u8> {
     bytes(rng, count)
 }
 
-/// Half of all values compress well, half not at all.
+/// Returns `count` bytes, which are incompressible in half of the calls and repetitive in the others.
 fn bytes(rng: &mut StdRng, count: usize) -> Vec<u8> {
     let mut bytes = vec![0; count];
     if rng.random_bool(0.5) {

@@ -15,31 +15,31 @@ use crate::verify::wire::{RawBatch, RawReader, RawRecord};
 
 /// A timestamp in 1971. Brokers expire the producer state for records this old.
 pub const LONG_AGO_MS: i64 = 31_536_000_000 + 86_400_000;
-/// In 2100: brokers refuse it unless the topic allows it.
+/// A timestamp in 2100. Brokers reject it unless the topic allows it.
 pub const FAR_AHEAD_MS: i64 = 4_102_444_800_000 + 86_400_000;
 
-/// Of the largest record. The batch around it is larger by less than [`LARGE_ROOM_BYTES`].
+/// The size of the largest value. Its batch is larger by less than [`LARGE_ROOM_BYTES`].
 pub const LARGE_VALUE_BYTES: usize = 8 * 1024 * 1024;
 pub const LARGE_ROOM_BYTES: usize = 64 * 1024;
-/// Compressible, so that librdkafka doesn't fall back to sending the batch without its codec.
+/// The size of the large value's compressible part. Without it, librdkafka would send the batch uncompressed.
 const LARGE_TAIL_BYTES: usize = LARGE_VALUE_BYTES / 16;
 
-/// Tiny records handed over at once: they fall into few batches.
+/// The number of tiny records that are queued at once, so that they fill a few large batches.
 const TINY_RECORDS: usize = 6_000;
-/// Not a divisor of the number of times and headers, so that all of them occur.
+/// This step does not divide the number of combinations of timestamps and headers, so all of them occur.
 const ALONE_EVERY: usize = 7;
 const FULL_BATCH_RECORDS_MIN: i32 = 1_000;
 
 const WIDEST_MS: &str = "9223372036854775807";
-/// What a topic must allow so that every time fits.
+/// The configs that make a topic accept and keep records with any timestamp.
 pub const TOPIC_CONFIGS: [(&str, &str); 3] = [
-    // Retention by time would delete the old records at both ends, each in its own time.
+    // Time-based retention would delete the old records at different times in the two clusters.
     ("retention.ms", "-1"),
     ("message.timestamp.before.max.ms", WIDEST_MS),
     ("message.timestamp.after.max.ms", WIDEST_MS),
 ];
 
-/// Room for the largest batch, for a topic (`max.message.bytes`) or a broker (`message.max.bytes`).
+/// Returns a limit that fits the largest batch, for `max.message.bytes` or a broker's `message.max.bytes`.
 pub fn batch_bytes_max() -> String {
     (LARGE_VALUE_BYTES + LARGE_ROOM_BYTES).to_string()
 }
@@ -67,7 +67,7 @@ pub fn write_every_shape(bootstrap: &str, topic: &str, partitions: Range<i32>, s
     Ok(all_acknowledged(&report)?.total())
 }
 
-/// Every small record in each partition, and the large one and a crowd of tiny ones in one of them.
+/// Writes all small records to each partition, and the large record and many tiny records to `large_to`.
 fn write_together(sender: &Sender, partitions: Range<i32>, large_to: i32, seed: u64) -> Result<()> {
     for partition in partitions {
         for record in small_records() {
@@ -75,7 +75,7 @@ fn write_together(sender: &Sender, partitions: Range<i32>, large_to: i32, seed: 
         }
     }
     sender.send(large_to, &large_record(seed))?;
-    // So that the crowd doesn't share a batch with what came before.
+    // The flush keeps the tiny records from sharing a batch with earlier records.
     sender.flush()?;
     for _ in 0..TINY_RECORDS {
         sender.send(large_to, &Record { value: Some(b"tick".to_vec()), ..Record::default() })?;
@@ -83,7 +83,7 @@ fn write_together(sender: &Sender, partitions: Range<i32>, large_to: i32, seed: 
     sender.flush()
 }
 
-/// Each record in a batch of its own.
+/// Writes a sample of the small records, each in its own batch.
 fn write_alone(sender: &Sender, partition: i32) -> Result<()> {
     for record in small_records().iter().step_by(ALONE_EVERY) {
         sender.send(partition, record)?;
@@ -91,7 +91,8 @@ fn write_alone(sender: &Sender, partition: i32) -> Result<()> {
     sender.flush()
 }
 
-/// Null, empty, one byte and more in every place, at two times far apart and now.
+/// Returns every combination of null, empty, one-byte and longer keys and values, with and without headers, and with
+/// past, current and future timestamps.
 fn small_records() -> Vec<Record> {
     let texts = [None, Some(Vec::new()), Some(vec![7]), Some(b"lockstep".repeat(40))];
     let mut records = Vec::new();
@@ -107,7 +108,7 @@ fn small_records() -> Vec<Record> {
     records
 }
 
-/// One name twice, as Kafka allows; a null, an empty and a plain value.
+/// Returns headers with a null, an empty and an ordinary value. One name occurs twice, as Kafka allows.
 fn headers() -> OwnedHeaders {
     OwnedHeaders::new()
         .insert(Header { key: "trace", value: None::<&[u8]> })
@@ -125,7 +126,7 @@ fn large_record(seed: u64) -> Record {
 #[derive(Clone, Debug, Default)]
 pub struct Census {
     pub empty_partitions: u32,
-    /// Numbers of codecs, by idempotence.
+    /// The codec ids of batches from non-idempotent producers.
     pub codecs_plain: BTreeSet<i16>,
     pub codecs_idempotent: BTreeSet<i16>,
     /// Codecs of batches with a large record.

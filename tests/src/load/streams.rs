@@ -10,7 +10,7 @@ use crate::kafka::artifacts::Artifacts;
 use crate::support::process::Process;
 use crate::workspace_root;
 
-/// It commits and closes its state stores first.
+/// The application commits and closes its state stores before it exits.
 const STOP_LIMIT: Duration = Duration::from_secs(60);
 
 /// Counts the records of each key of one topic into another, and keeps the counts in a changelog.

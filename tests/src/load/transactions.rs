@@ -16,22 +16,22 @@ use crate::load::{LoadReport, PROFILES, Profile, Record, Sender, all_acknowledge
 use crate::poll_until;
 use crate::verify::wire::{Marker, RawReader};
 
-/// One call of librdkafka; a broker on two busy cores answers within seconds.
+/// The timeout of one librdkafka call. A broker on two busy cores responds within seconds.
 const CALL_LIMIT: Duration = Duration::from_secs(60);
-/// One that is held open must not be aborted by its broker.
+/// The timeout is long, so that the broker does not abort a transaction that a test holds open.
 const TRANSACTION_TIMEOUT_MS: &str = "600000";
-/// Markers are written a moment after their commit was answered.
+/// Brokers write the markers shortly after they respond to the commit.
 const MARKERS_LIMIT: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(20);
 
 const ABORTED_SHARE: f64 = 0.1;
-/// Of one record a partition: most of a log of such is markers.
+/// The fraction of transactions with one record for each partition. They make a log dense with markers.
 const TINY_SHARE: f64 = 0.5;
 const RECORDS_MAX: u32 = 40;
-/// A transaction waits before its end, so that others begin and end meanwhile.
+/// The fraction of transactions that pause before they end, so that others begin and end meanwhile.
 const HELD_SHARE: f64 = 0.3;
 const HELD_MS_MAX: u64 = 150;
-/// Of the transactions in [`write_consecutive_markers`].
+/// [`write_consecutive_markers`] aborts one in this many transactions.
 const ABORTED_EVERY: u32 = 3;
 
 /// One transactional producer.
@@ -42,7 +42,7 @@ pub struct TransactionalProducer {
 }
 
 impl TransactionalProducer {
-    /// `id` is its transactional id.
+    /// Creates a producer with the transactional id `id`.
     pub fn new(bootstrap: &str, topic: &str, id: &str, profile: Profile) -> Result<TransactionalProducer> {
         let mut config = Profile { idempotent: true, ..profile }.producer_config(bootstrap);
         config.set("transactional.id", id).set("transaction.timeout.ms", TRANSACTION_TIMEOUT_MS);
@@ -152,7 +152,7 @@ impl TransactionalLoad {
         Ok(running)
     }
 
-    /// Stops them when their transactions have ended.
+    /// Stops the producers after their current transactions, and returns the total counts.
     pub fn stop(mut self) -> Result<TransactionCounts> {
         self.stop.store(true, Ordering::Relaxed);
         let mut written = TransactionCounts::default();
@@ -193,7 +193,7 @@ impl Worker {
         Ok(written)
     }
 
-    /// One transaction over some of the partitions.
+    /// Runs one transaction on a random range of partitions.
     fn transact(&mut self, outcome: Marker) -> Result<u64> {
         let first = self.rng.random_range(0..self.partitions);
         let span = self.rng.random_range(1..=self.partitions);
@@ -265,7 +265,7 @@ pub fn wait_ended(bootstrap: &str, topic: &str) -> Result<()> {
     Ok(())
 }
 
-/// Again while librdkafka says that it may help.
+/// Repeats `call` while librdkafka reports a retriable error.
 fn with_retries(mut call: impl FnMut() -> KafkaResult<()>) -> Result<()> {
     let deadline = Instant::now() + CALL_LIMIT;
     loop {

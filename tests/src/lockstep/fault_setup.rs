@@ -14,9 +14,9 @@ pub const TOPIC: &str = "orders";
 pub const LINK: &str = "east-west";
 pub const WEST: &str = "west";
 pub const PARTITIONS: i32 = 8;
-/// One of them is the source, the other the destination.
+/// The Kafka versions of the two clusters.
 pub const VERSIONS: [&str; 2] = ["3.9.1", "4.4.0"];
-/// Four brokers share two cores: what they keep up with beside their restarts.
+/// A rate that four brokers on two cores can sustain while they are being restarted.
 const RECORDS_PER_SECOND: u32 = 600;
 
 /// The age of the load's record timestamps, which determines whether the mirror is guarded.
@@ -45,10 +45,10 @@ pub const FRESH: RecordAge =
 /// Old timestamps. The destination expires the mirror's producer state almost immediately.
 pub const OLD: RecordAge = RecordAge {
     name: "old",
-    // Brokers remember a producer for a day after its newest record.
+    // Brokers keep a producer's state for a day after its newest record.
     age: Duration::from_secs(5 * 24 * 3600),
     guarded: false,
-    // They look for producers to forget every ten minutes by default.
+    // By default, brokers check for expired producers only every ten minutes.
     destination_properties: &[("producer.id.expiration.check.interval.ms", "1000")],
 };
 
@@ -68,7 +68,7 @@ pub fn start_clusters(
         west = west.property(key, value);
     }
     let (east, west) = (KafkaCluster::start(east)?, KafkaCluster::start(west)?);
-    // Retention by time would delete old records at both ends, each in its own time.
+    // Time-based retention would delete the old records at different times in the two clusters.
     create_topic(&east.bootstrap(), TOPIC, PARTITIONS, &[("retention.ms", "-1")])?;
     Ok((east, west))
 }

@@ -21,7 +21,7 @@ pub const WEST: &str = "west";
 
 const KILL_AFTER_MS: std::ops::RangeInclusive<u64> = 200..=6_000;
 
-/// A node that doesn't know what its last life wrote waits 20 s before it goes on.
+/// A restarted node waits 20 s if it does not know what its previous process wrote.
 const PROGRESS_LIMIT: Duration = Duration::from_secs(90);
 const POLL: Duration = Duration::from_millis(100);
 
@@ -85,7 +85,7 @@ impl LinkFixture {
         let check = |node: &mut Node| {
             node.check_running()?;
             let mirror = node.mirror_json(WEST, LINK, topic)?;
-            // Only a person could make it go on.
+            // A failed mirror needs an operator, so waiting would not help.
             ensure!(mirror["mirror_status"] != "FAILED", "{mirror:#}");
             Ok(())
         };

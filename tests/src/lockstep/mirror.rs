@@ -101,8 +101,8 @@ pub fn wait_caught_up_while(
     }
 }
 
-/// Next offsets are the same, and first ones, unless the source's log begins with a hole of compaction: its mirror begins
-/// in there or behind it.
+/// Returns whether the log end and log start offsets match. If the source's log begins with a compaction hole, the
+/// mirror may start inside the hole or at its end.
 fn is_caught_up(source: &mut RawReader, topic: &str, wanted: &TopicEnds, found: &TopicEnds) -> Result<bool> {
     for (partition, (first, next)) in wanted {
         let Some((mirror_first, mirror_next)) = found.get(partition) else { return Ok(false) };

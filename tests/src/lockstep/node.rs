@@ -15,17 +15,17 @@ use crate::poll_until;
 use crate::support::ports::PortLease;
 use crate::support::process::{Process, Signal, log_tail};
 
-/// Names the binary under test.
+/// The environment variable with the path of the binary under test.
 pub const BINARY_VARIABLE: &str = "LOCKSTEP_BIN";
 
-/// A start opens a store and loads a catalog: below a second, more under load and after a crash.
+/// A node opens its store and loads the catalog in under a second. It takes longer under load or after a crash.
 const READY_LIMIT: Duration = Duration::from_secs(30);
 const READY_POLL: Duration = Duration::from_millis(25);
 const HTTP_LIMIT: Duration = Duration::from_secs(10);
 /// No CLI call of the tests waits for data.
 const CLI_LIMIT: Duration = Duration::from_secs(60);
 const CLI_POLL: Duration = Duration::from_millis(10);
-/// SIGTERM promises an exit within 10 s; the rest is the machine's.
+/// A node must exit within 10 s of SIGTERM. The rest is a margin for a busy machine.
 pub const TERMINATE_LIMIT: Duration = Duration::from_secs(12);
 
 /// The exit status and output of a CLI command.
@@ -44,7 +44,7 @@ pub struct Node {
     directory: PathBuf,
     api: PortLease,
     peer: PortLease,
-    /// At every start.
+    /// The flags that are passed at every start.
     settings: Vec<String>,
     environment: Vec<(String, String)>,
     /// The plain listener for probes and metrics of a node whose API uses TLS.
@@ -84,7 +84,7 @@ impl Node {
         Ok(node)
     }
 
-    /// A node with an empty directory and ports of its own; [`Node::start`] starts it.
+    /// Creates a node with an empty directory and its own ports. [`Node::start`] starts it.
     pub fn prepare(binary: PathBuf, name: &str, parent: &Path) -> Result<Node> {
         let directory = parent.join(name);
         fs::create_dir_all(&directory).with_context(|| format!("create {}", directory.display()))?;
@@ -123,7 +123,7 @@ impl Node {
         Ok(())
     }
 
-    /// Starts with these flags, too, and waits until it is ready.
+    /// Starts the node with these additional flags and waits until it is ready.
     pub fn start(&mut self, more: &[&str]) -> Result<()> {
         ensure!(self.process.is_none(), "{} runs already", self.name);
         self.spawn(more)?;
@@ -138,7 +138,7 @@ impl Node {
         &self.binary
     }
 
-    /// Where it listens for its peers.
+    /// Returns the address on which the node listens for its peers.
     pub fn peer_address(&self) -> SocketAddr {
         self.peer.address()
     }
@@ -184,7 +184,7 @@ impl Node {
         })
     }
 
-    /// Where the API is.
+    /// Returns the base URL of the REST API.
     pub fn url(&self) -> String {
         let scheme = if self.probes.is_some() { "https" } else { "http" };
         format!("{scheme}://{}", self.api.address())
@@ -204,7 +204,7 @@ impl Node {
         format!("http://{}{path}", self.metrics_address())
     }
 
-    /// The pid of the running process.
+    /// Returns the pid of the running process.
     pub fn pid(&self) -> Result<u32> {
         let process = self.process.as_ref().with_context(|| format!("{} doesn't run", self.name))?;
         Ok(process.pid())
@@ -216,7 +216,7 @@ impl Node {
         self.take_process()?.kill()
     }
 
-    /// Fails, with the end of its log, when the node has ended by itself.
+    /// Fails with the tail of the log if the node has exited.
     pub fn check_running(&mut self) -> Result<()> {
         self.running()?.check_running()
     }
@@ -233,7 +233,7 @@ impl Node {
         self.running()?.signal(Signal::STOP)
     }
 
-    /// SIGCONT.
+    /// Resumes a frozen node with SIGCONT.
     pub fn resume(&mut self) -> Result<()> {
         self.running()?.signal(Signal::CONT)
     }
@@ -259,7 +259,7 @@ impl Node {
         let shown = || format!("lockstep {}", arguments.join(" "));
         let out_path = self.directory.join("cli.out");
         let err_path = self.directory.join("cli.err");
-        // Files, not pipes: a child that fills a pipe nobody reads would hang until the limit.
+        // The output goes to files, because a child that fills an unread pipe would hang until the timeout.
         let out = fs::File::create(&out_path).context("create the file for the CLI's output")?;
         let err = fs::File::create(&err_path).context("create the file for the CLI's messages")?;
         let mut child = Command::new(&self.binary)
@@ -282,7 +282,7 @@ impl Node {
         })
     }
 
-    /// The REST resource of one mirror topic.
+    /// Returns the REST resource of one mirror topic.
     pub fn mirror_json(&self, destination: &str, link: &str, topic: &str) -> Result<serde_json::Value> {
         self.get_json(&format!("/kafka/v3/clusters/{destination}/links/{link}/mirrors/{topic}"))
     }
@@ -373,7 +373,7 @@ impl Node {
         })
     }
 
-    /// Its data directory.
+    /// Returns the node's data directory.
     pub fn data(&self) -> PathBuf {
         self.directory.join("data")
     }
@@ -391,7 +391,7 @@ impl Node {
     }
 }
 
-/// All of `from`, files and directories, into the new directory `to`.
+/// Copies `from` recursively into the new directory `to`.
 fn copy_directory(from: &Path, to: &Path) -> Result<()> {
     fs::create_dir_all(to).with_context(|| format!("create {}", to.display()))?;
     for entry in fs::read_dir(from).with_context(|| format!("list {}", from.display()))? {
@@ -407,14 +407,14 @@ fn copy_directory(from: &Path, to: &Path) -> Result<()> {
     Ok(())
 }
 
-/// Answers of every status are answers: the caller judges them.
+/// Returns an HTTP client that treats no status as an error, so that the caller can check it.
 fn http_agent() -> ureq::Agent {
     let config =
         ureq::Agent::config_builder().timeout_global(Some(HTTP_LIMIT)).http_status_as_error(false).build();
     config.into()
 }
 
-/// The binary named in the environment, else the newest one built in this target directory.
+/// Returns the binary named in the environment or, by default, the newest binary in this target directory.
 pub fn find_binary() -> Result<PathBuf> {
     if let Some(path) = std::env::var_os(BINARY_VARIABLE) {
         let path = PathBuf::from(path);

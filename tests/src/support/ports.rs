@@ -10,10 +10,10 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use anyhow::{Context, Result, bail};
 use rand::Rng;
 
-/// Below Linux' default ephemeral range (32768-60999) and clear of well-known servers.
+/// The range is below Linux's default ephemeral range (32768-60999) and avoids well-known ports.
 const PORT_FIRST: u16 = 20_000;
 const PORT_LAST: u16 = 31_999;
-/// Half of the range taken would mean a leak; no machine runs a tenth of that.
+/// Tests use only a small part of the range, so running out of attempts indicates a leak.
 const ATTEMPTS_MAX: usize = 200;
 
 /// A port that is reserved until this value is dropped.
@@ -43,7 +43,7 @@ impl PortLease {
         bail!("no free port found in {PORT_FIRST}-{PORT_LAST} after {ATTEMPTS_MAX} attempts")
     }
 
-    /// None when somebody else has it.
+    /// Leases `port`, or returns `None` if it is in use.
     fn lease(port: u16) -> Result<Option<PortLease>> {
         let directory = std::env::temp_dir().join("lockstep-ports");
         fs::create_dir_all(&directory).with_context(|| format!("create {}", directory.display()))?;

@@ -18,9 +18,9 @@ pub use rustix::process::Signal;
 
 use crate::poll_until;
 
-/// What a failure shows of a log: enough for a Java stack trace with its cause.
+/// The number of log lines that a failure shows. It fits a Java stack trace with its cause.
 pub const LOG_TAIL_LINES: usize = 40;
-/// Read from the end of a log to find those lines; a broker's lines stay far below 1 KiB on average.
+/// The number of bytes read from the end of a log. A broker's lines average far less than 1 KiB.
 const LOG_TAIL_BYTES: u64 = 64 * 1024;
 /// A SIGKILLed process is gone in milliseconds unless the disk hangs.
 const KILL_WAIT: Duration = Duration::from_secs(10);
@@ -79,18 +79,18 @@ impl Process {
         &self.log
     }
 
-    /// The exit status when the process has ended.
+    /// Returns the exit status if the process has exited.
     pub fn exited(&mut self) -> Result<Option<ExitStatus>> {
         self.child.try_wait().with_context(|| format!("wait for {}", self.name))
     }
 
-    /// Sends `signal`; an error when the process has already ended.
+    /// Sends `signal`. Fails if the process has already exited.
     pub fn signal(&mut self, signal: Signal) -> Result<()> {
         self.check_running()?;
         signal_pid(self.pid(), signal)
     }
 
-    /// An error, with the end of the log, when the process has ended.
+    /// Fails with the tail of the log if the process has exited.
     pub fn check_running(&mut self) -> Result<()> {
         if let Some(status) = self.exited()? {
             bail!("{} has already ended with {status}; end of its log:\n{}", self.name, log_tail(&self.log));
@@ -107,7 +107,7 @@ impl Process {
         }
     }
 
-    /// SIGKILL, then waits until it is gone.
+    /// Sends SIGKILL and waits for the process to exit.
     pub fn kill(&mut self) -> Result<()> {
         if self.exited()?.is_none() {
             self.signal(Signal::KILL)?;
@@ -116,7 +116,7 @@ impl Process {
         Ok(())
     }
 
-    /// SIGTERM, then waits; SIGKILL and an error when it doesn't end in time.
+    /// Sends SIGTERM and waits for the process to exit. After `limit`, kills the process and returns an error.
     pub fn terminate(&mut self, limit: Duration) -> Result<ExitStatus> {
         self.signal(Signal::TERM)?;
         match self.wait(limit) {
@@ -147,7 +147,7 @@ impl Drop for Process {
         if let Err(error) = self.kill() {
             eprintln!("left behind: {error:#}");
         }
-        // The child is reaped and its pid may soon be another's: the leash must not pull.
+        // The child was reaped and its pid may be reused, so the watchdog must not kill that pid.
         self.stop_watchdog();
     }
 }
@@ -158,7 +158,7 @@ fn spawn_watchdog(pid: u32) -> Result<Child> {
         .stdin(Stdio::piped())
         .stdout(Stdio::null())
         .stderr(Stdio::null())
-        // Ctrl-C must not end the leash before it has pulled.
+        // Ctrl-C must not stop the watchdog before it has killed the child.
         .process_group(0)
         .spawn()
         .context("start the shell that ends children left behind")
@@ -171,13 +171,13 @@ pub fn signal_pid(pid: u32, signal: Signal) -> Result<()> {
     kill_process(target, signal).with_context(|| format!("signal pid {pid}"))
 }
 
-/// The command line of a running process, empty for one that has ended.
+/// Returns the command line of a process, or an empty string if the process has exited.
 pub fn command_line(pid: u32) -> String {
     let raw = fs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     String::from_utf8_lossy(&raw).replace('\0', " ")
 }
 
-/// The last lines of a log, each indented, for error messages.
+/// Returns the last lines of a log, indented for an error message.
 pub fn log_tail(path: &Path) -> String {
     match read_tail(path) {
         Ok(text) => {

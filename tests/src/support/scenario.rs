@@ -14,7 +14,7 @@ use rand::{Rng, SeedableRng};
 use crate::support::machine;
 use crate::support::process::log_tail;
 
-/// Fixes the seed of a run.
+/// The environment variable that sets the seed of a run.
 pub const SEED_VARIABLE: &str = "LOCKSTEP_TEST_SEED";
 /// If this variable is 1, tests that normally choose one variant at random run all variants.
 pub const ALL_VARIANTS_VARIABLE: &str = "LOCKSTEP_TEST_ALL_CELLS";
@@ -61,7 +61,7 @@ impl Scenario {
             Ok(()) => scenario.passed = true,
             Err(error) => {
                 drop(scenario);
-                // Not `{error:?}`: its backtrace would bury the reasons.
+                // Formatting with `{error:?}` would bury the causes under a backtrace.
                 let reasons: Vec<String> = error.chain().map(ToString::to_string).collect();
                 panic!("{name} failed with {SEED_VARIABLE}={seed}:\n{}", reasons.join("\n  because: "));
             }
@@ -171,7 +171,7 @@ fn number<T: FromStr<Err = ParseIntError>>(variable: &str) -> Option<Result<T>> 
     Some(text.trim().parse().with_context(|| format!("{variable}={text:?} is not a number")))
 }
 
-/// All files named `*.log` that processes of ours wrote; Kafka's own segments lie in `data`.
+/// Collects the `*.log` files of the test's processes. It skips `data`, which holds Kafka's log segments.
 fn collect_logs(directory: &Path, logs: &mut Vec<PathBuf>) {
     let Ok(entries) = fs::read_dir(directory) else { return };
     let mut paths: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();

@@ -17,10 +17,10 @@ use rdkafka::{Offset, TopicPartitionList};
 
 use crate::verify::wire::{RawBatch, RawReader};
 
-/// Silence of a consumer that has neither reached the end nor delivered.
+/// The longest wait for a consumer to deliver a record or reach the end of its partition.
 const CONSUMER_LIMIT: Duration = Duration::from_secs(30);
 const CONSUMER_POLL: Duration = Duration::from_millis(500);
-/// How much of a differing value an error shows.
+/// The number of bytes of a differing value that an error shows.
 const SHOWN_BYTES_MAX: usize = 48;
 
 /// One of the two topics in a comparison.
@@ -46,7 +46,7 @@ pub enum View {
 /// The header that marks a filler record.
 pub const FILLER_HEADER: &str = "__lockstep.filler";
 
-/// Offset and value.
+/// The offset and value of a key's latest record.
 pub type Latest = (i64, Vec<u8>);
 
 /// The amount of data that was compared. A test should assert that it is not zero.
@@ -156,7 +156,8 @@ pub fn same_batches(
     }
 }
 
-/// Whole batches in one: alike, appended under one partition leader, and each record the same.
+/// Checks that `two` coalesces `parts`. The parts must share their attributes and leader epoch, and all records must be
+/// unchanged.
 fn same_coalesced((left, right): (&str, &str), parts: &[RawBatch], two: &RawBatch) -> Result<()> {
     let epoch = parts[0].partition_leader_epoch;
     for part in parts {
@@ -262,7 +263,8 @@ fn only_one_has(side: &Side, partition: i32, offset: i64) -> anyhow::Error {
     anyhow::anyhow!("only {} has what is there", side.name).context(first_difference(partition, offset))
 }
 
-/// Producer id, epoch, sequence and partition leader epoch are the destination's own and differ.
+/// Compares two batches, except for the producer id, epoch, sequence and partition leader epoch, which differ at the
+/// destination.
 fn same_batch((left, right): (&str, &str), one: &RawBatch, two: &RawBatch) -> Result<()> {
     let fields = |batch: &RawBatch| {
         [
@@ -281,7 +283,7 @@ fn same_batch((left, right): (&str, &str), one: &RawBatch, two: &RawBatch) -> Re
     if one.payload == two.payload {
         return Ok(());
     }
-    // Only now, as it takes many times longer in an unoptimised build.
+    // The bytewise search comes last, because it is much slower in an unoptimised build.
     let differing = one.payload.iter().zip(&two.payload).position(|(one, two)| one != two);
     match differing {
         None => Ok(()),
@@ -304,8 +306,8 @@ fn same_record(left: (&str, &BorrowedMessage), right: (&str, &BorrowedMessage)) 
     Ok(())
 }
 
-/// A record's parts, cut short for messages; the full comparison follows. Whether its time is a producer's or
-/// a broker's is left out: at a mirror it is always the record's own.
+/// Returns a record's fields, abbreviated for messages. The full values are compared afterwards. The timestamp type is
+/// omitted, because a mirror always stores the timestamp in the record.
 fn fields(message: &BorrowedMessage) -> [(&'static str, String); 5] {
     let shown_headers: Vec<String> =
         headers(message).map(|(name, value)| format!("{name}={}", abbreviate(value))).collect();
@@ -329,7 +331,7 @@ fn abbreviate(bytes: Option<&[u8]>) -> String {
     format!("{} bytes \"{}\"", bytes.len(), start.escape_ascii())
 }
 
-/// librdkafka reading one partition at a time from its beginning to its end.
+/// A librdkafka consumer that reads one partition at a time from start to end.
 struct RecordReader {
     consumer: BaseConsumer,
     side: Side,
@@ -341,7 +343,7 @@ impl RecordReader {
         let isolation = if view == View::Committed { "read_committed" } else { "read_uncommitted" };
         let consumer = ClientConfig::new()
             .set("bootstrap.servers", &side.bootstrap)
-            // Needed by librdkafka, used for nothing: no group is joined, no offset committed.
+            // librdkafka requires a group id, but this consumer never joins the group or commits.
             .set("group.id", "lockstep-tests-compare")
             .set("enable.auto.commit", "false")
             .set("enable.partition.eof", "true")
@@ -381,7 +383,7 @@ impl RecordReader {
         self.view == View::WithoutFillers && headers(message).any(|(name, _)| name == FILLER_HEADER)
     }
 
-    /// The next record, or nothing at the end of the partition.
+    /// Returns the next record, or `None` at the end of the partition.
     fn next(&self) -> Result<Option<BorrowedMessage<'_>>> {
         let deadline = Instant::now() + CONSUMER_LIMIT;
         while Instant::now() < deadline {
@@ -389,7 +391,7 @@ impl RecordReader {
                 Some(Ok(message)) if self.drops(&message) => {}
                 Some(Ok(message)) => return Ok(Some(message)),
                 Some(Err(KafkaError::PartitionEOF(_))) => return Ok(None),
-                // Connections that break and come back are librdkafka's to mend until the deadline.
+                // librdkafka reconnects automatically, so errors are tolerated until the deadline.
                 Some(Err(error)) => eprintln!("consumer at {}: {error}", self.side.name),
                 None => {}
             }

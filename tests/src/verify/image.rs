@@ -35,7 +35,7 @@ pub struct LogImage {
     pub emptied: u64,
     /// Data batches of transactions.
     pub transactional: u64,
-    /// Batches whose records have the time of their append.
+    /// The number of batches with `LogAppendTime`.
     pub append_timed: u64,
 }
 
@@ -119,7 +119,7 @@ impl LogImage {
         let mut next = start;
         for batch in reader.batches(topic, partition, start..end) {
             let batch = batch?;
-            // The first may hold the log start.
+            // The first batch may begin before the log start offset.
             let overlaps = batch.base_offset < next && next != start;
             ensure!(!overlaps, "a batch from {} on after one up to {next}", batch.base_offset);
             if batch.base_offset > next {
@@ -176,7 +176,7 @@ impl LogImage {
         Ok(())
     }
 
-    /// Offsets without a visible record, as ranges.
+    /// Returns the ranges of offsets without a visible record.
     pub fn gaps(&self) -> Vec<Range<i64>> {
         let mut gaps = Vec::new();
         let mut next = self.start;
@@ -200,7 +200,7 @@ impl LogImage {
         longest
     }
 
-    /// Takes out what stands for offsets without a record.
+    /// Removes the filler records from the image and returns them.
     pub fn split_fillers(&mut self) -> BTreeMap<i64, RawRecord> {
         let filler = |_: &i64, record: &mut RawRecord| record.headers.iter().any(|(n, _)| n == FILLER_HEADER);
         self.records.extract_if(.., filler).collect()
@@ -237,7 +237,7 @@ pub fn check_filled_with_records(source: &LogImage, mirror: &LogImage) -> Result
     Ok(MatchCounts { fillers: fillers.len(), ..same })
 }
 
-/// Records, batches and ends, and no hole.
+/// Checks that the records, batches and offset ranges match, and that the mirror has no hole.
 fn check_log(source: &LogImage, mirror: &LogImage) -> Result<MatchCounts> {
     check_same_log(source, mirror)?;
     let mut sorted = source.batches.clone();

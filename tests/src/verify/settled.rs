@@ -11,7 +11,7 @@ use crate::lockstep::node::Node;
 use crate::poll_until;
 use crate::verify::compare::{self, Side};
 
-/// Lag as shown is measured every few seconds.
+/// Lockstep updates the reported lag every few seconds.
 const LAG_LIMIT: Duration = Duration::from_secs(30);
 const LAG_POLL: Duration = Duration::from_millis(250);
 

@@ -12,7 +12,7 @@ use crate::verify::wire::RawReader;
 
 const WRITTEN: u64 = 1_500;
 const WRITTEN_LIMIT: Duration = Duration::from_secs(60);
-/// By each of Kafka's own producers.
+/// The number of records that each Java producer writes.
 const OWN_WRITTEN: u64 = 600;
 
 /// Returns the end offset of the mirrored records in each partition, as Lockstep reports it.

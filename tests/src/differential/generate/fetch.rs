@@ -24,7 +24,7 @@ pub fn fetch(world: &mut ClusterModel, rng: &mut StdRng, version: i16) -> Reques
     let request = if version < SESSIONS_FROM_VERSION {
         request.with_topics(topics(world, rng, version, 4))
     } else if !mine.is_empty() && rng.random_bool(0.4) {
-        // The youngest: the others are for wrong epochs only.
+        // This request uses the newest session. Older sessions are used only with wrong epochs.
         let session = mine[mine.len() - 1];
         incremental(world, rng, version, session, request)
     } else {

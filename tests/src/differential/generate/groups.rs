@@ -34,8 +34,7 @@ pub fn group(world: &ClusterModel, rng: &mut StdRng) -> GroupId {
     weighted(rng, &[(20, &often), (10, &seldom), (1, &GroupId::default())]).clone()
 }
 
-/// As a member, or as a consumer does that assigns partitions to itself; sometimes as a member that nobody
-/// knows.
+/// Generates a commit by a member, by a consumer with a manual assignment or, sometimes, by an unknown member.
 pub fn offset_commit(world: &mut ClusterModel, rng: &mut StdRng, version: i16) -> RequestKind {
     let places = world.any_partitions(rng, 3);
     let topics = places.into_iter().map(|(name, partitions)| {
@@ -52,8 +51,8 @@ pub fn offset_commit(world: &mut ClusterModel, rng: &mut StdRng, version: i16) -
     });
     let topics = topics.collect();
     let group = group(world, rng);
-    // The group without a name is the real broker's in all sequences, so whether it is there already
-    // must not matter.
+    // All sequences share the unnamed group on the real broker, so the response must not depend on whether that group
+    // exists.
     let strangers = if group.is_empty() { 0 } else { 1 };
     let members = [(10, (-1, "")), (strangers, (3, "nobody")), (strangers, (3, ""))];
     let (generation, member) = weighted(rng, &members);
@@ -101,8 +100,8 @@ pub fn offset_fetch(world: &mut ClusterModel, rng: &mut StdRng, version: i16) ->
     RequestKind::OffsetFetch(request.with_group_id(id).with_topics(topics))
 }
 
-/// One of the sequence's groups, or one that isn't there: the group without a name is shared by all
-/// sequences at the real end.
+/// Returns one of the sequence's groups or a missing group. It never returns the unnamed group, which all sequences
+/// share on the real broker.
 fn own_group(world: &ClusterModel, rng: &mut StdRng) -> GroupId {
     let [often, seldom] = world.groups();
     let missing = GroupId(text(format!("{}missing", world.prefix)));

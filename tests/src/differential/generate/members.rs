@@ -18,22 +18,22 @@ use super::{one_of, text, weighted};
 use crate::differential::members::{Member, Membership, Phase};
 use crate::differential::model::ClusterModel;
 
-/// Longer than a sequence lasts: what time does to a group is not compared here.
+/// These timeouts outlast a sequence, because the effects of timeouts on groups are not compared.
 const TIMEOUTS_MS: &[i32] = &[60_000, 300_000];
-/// Out of `group.min.session.timeout.ms` to `group.max.session.timeout.ms`.
+/// Values outside the range from `group.min.session.timeout.ms` to `group.max.session.timeout.ms`.
 const WRONG_SESSIONS_MS: &[i32] = &[-1, 0, 5_999, 1_800_001];
 const INSTANCES: &[&str] = &["static-0", "static-1"];
 const MEMBER_ID_REQUIRED_FROM_VERSION: i16 = 4;
 const STATIC_JOINS_FROM_VERSION: i16 = 5;
 const JOIN_REASON_FROM_VERSION: i16 = 8;
-/// Of SyncGroup, Heartbeat and LeaveGroup alike.
+/// The first version of SyncGroup, Heartbeat and LeaveGroup that supports static members.
 pub const STATIC_FROM_VERSION: i16 = 3;
 const NAMED_PROTOCOL_FROM_VERSION: i16 = 5;
 const LEAVE_REASON_FROM_VERSION: i16 = 5;
 const CONSUMER: &str = "consumer";
 const UNKNOWN_MEMBER: &str = "nobody";
 
-/// Mostly a group that has members, and what is known of them.
+/// Returns a group and its known membership. Groups with members are preferred.
 fn group_with_members(world: &ClusterModel, rng: &mut StdRng) -> (GroupId, Membership) {
     let has_members =
         |group: &GroupId| world.membership(group).is_some_and(|known| !known.members.is_empty());
@@ -45,7 +45,7 @@ fn group_with_members(world: &ClusterModel, rng: &mut StdRng) -> (GroupId, Membe
     (group, membership)
 }
 
-/// What a consumer joins with. All have `range` in common but the last.
+/// Returns the protocols for a JoinGroup request. Every choice except the last includes `range`.
 fn protocols(world: &ClusterModel, choice: usize) -> Vec<Protocol> {
     let topics = |count: usize| world.topics.iter().take(count).map(|topic| text(&*topic.name)).collect();
     let subscribed = |count| {
@@ -61,7 +61,7 @@ fn protocols(world: &ClusterModel, choice: usize) -> Vec<Protocol> {
         0 => vec![protocol("range", subscribed(1))],
         1 => vec![protocol("roundrobin", subscribed(1)), protocol("range", subscribed(1))],
         2 => vec![protocol("range", subscribed(2)), protocol("cooperative-sticky", subscribed(2))],
-        // Longer ones that are no subscription either keep Kafka 3.9 from ever answering.
+        // Kafka 3.9 never responds to longer metadata that is not a valid subscription.
         3 => vec![protocol("range", Bytes::from_static(b"?"))],
         _ => vec![protocol("sticky", subscribed(1))],
     }
@@ -72,7 +72,7 @@ fn any_protocols(world: &ClusterModel, rng: &mut StdRng) -> Vec<Protocol> {
     protocols(world, choice)
 }
 
-/// What whoever has these can share with.
+/// Returns protocols that are compatible with `with`.
 fn compatible_protocols(world: &ClusterModel, rng: &mut StdRng, with: &[Protocol]) -> Vec<Protocol> {
     let shares = with.iter().any(|protocol| protocol.name.as_str() == "range");
     if shares && rng.random_bool(0.4) { any_protocols(world, rng) } else { with.to_vec() }
@@ -168,7 +168,7 @@ fn new_member_join(
     base.with_group_instance_id(instance.map(|name| text(*name))).with_protocols(protocols)
 }
 
-/// Refused whatever state the group is in, so that nobody waits.
+/// Generates a JoinGroup request that is rejected in every group state, so that it never waits.
 fn wrong_join(
     world: &ClusterModel,
     rng: &mut StdRng,
@@ -253,7 +253,8 @@ fn wrong_sync(rng: &mut StdRng, version: i16, right: SyncGroupRequest) -> SyncGr
     }
 }
 
-/// A member with its generation; now and then one of both is wrong. Nobody's, where there are none.
+/// Returns a member's generation, member id and instance id. Sometimes the generation or the member is wrong. For an
+/// empty group, the member is unknown.
 pub fn identity(
     membership: &Membership,
     rng: &mut StdRng,
@@ -313,7 +314,7 @@ fn leaving_member(
     let reason = (version >= LEAVE_REASON_FROM_VERSION).then(|| text("drawn"));
     let leaver = MemberIdentity::default().with_reason(reason);
     let by_instance = rng.random_bool(0.3);
-    // The group rebalances over it in Kafka 4, and goes on as it was in Kafka 3.9.
+    // When a pending member leaves, Kafka 4 rebalances the group and Kafka 3.9 does not.
     let pending = membership.pending.as_ref().filter(|_| !world.kafka_3 || membership.members.is_empty());
     match (pending, instance) {
         (Some(pending), _) if rng.random_bool(0.3) => leaver.with_member_id(text(pending.clone())),

@@ -20,14 +20,14 @@ use rand::rngs::StdRng;
 use super::connection::Call;
 use super::model::ClusterModel;
 
-/// The lowest and the highest version spoken, by the number of an `ApiKey`.
+/// The lowest and highest supported version of each API, by the number of its `ApiKey`.
 pub type Versions = BTreeMap<i16, (i16, i16)>;
 
-/// The world is told what the request holds when its answer will not say it.
+/// A request generator. It records in the model any details of the request that the response will not contain.
 #[derive(Clone, Copy)]
 enum Generator {
     One(fn(&mut ClusterModel, &mut StdRng, i16) -> RequestKind),
-    /// Some of which wait for the others.
+    /// Generates several requests, some of which wait for the others.
     Several(fn(&mut ClusterModel, &mut StdRng, i16) -> Vec<RequestKind>),
 }
 

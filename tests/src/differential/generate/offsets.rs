@@ -15,7 +15,7 @@ use super::{one_of, topic_name, weighted};
 use crate::differential::model::ClusterModel;
 
 const CONSUMER: BrokerId = BrokerId(-1);
-/// As a tool asks: log ends, not high watermarks.
+/// The debugging replica id, for which a broker returns log end offsets instead of high watermarks.
 const DEBUGGING: BrokerId = BrokerId(-2);
 
 pub fn list_offsets(world: &mut ClusterModel, rng: &mut StdRng, version: i16) -> RequestKind {

@@ -15,9 +15,9 @@ const BY_ID_FROM_VERSION: i16 = 13;
 const HOUR_MS: i64 = 3_600_000;
 /// November 2023.
 const LONG_AGO_MS: i64 = 1_700_000_000_000;
-/// Beyond the default of `max.message.bytes`.
+/// A size above the default of `max.message.bytes`.
 const OVERSIZED_VALUE_BYTES: usize = 1_100_000;
-/// A batch is sent again from among so many.
+/// The number of earlier batches from which a batch to resend is chosen.
 const RESENT_AMONG: usize = 8;
 
 pub fn produce(world: &mut ClusterModel, rng: &mut StdRng, version: i16) -> RequestKind {
@@ -30,14 +30,15 @@ pub fn produce(world: &mut ClusterModel, rng: &mut StdRng, version: i16) -> Requ
             let place = (name.clone(), index);
             let mut batch = batch(world, rng, &place);
             let owner = world.producers.iter().find(|producer| producer.id == batch.producer_id);
-            // Else Kafka 3.9 takes nothing from this producer afterwards.
+            // Otherwise Kafka 3.9 rejects all later batches of this producer.
             if owner.is_some_and(|owner| batch.producer_epoch < owner.epoch) {
                 batch.base_sequence = batch.base_sequence.max(0);
             }
             if batch.flags & TRANSACTIONAL != 0 && rng.random_bool(0.9) {
                 transactional_id = owner.and_then(|owner| owner.transactional_id.clone());
             }
-            // Never null: Kafka fails in its own error message then, and the connection hangs for ever.
+            // The records are never null. Kafka would fail while building its error message, and the connection would
+            // hang forever.
             let records = if rng.random_bool(0.01) { bytes::Bytes::new() } else { batch.encode() };
             world.sent.push(SentBatch { place, batch });
             world.just_sent += 1;
@@ -100,7 +101,7 @@ fn records(rng: &mut StdRng) -> Vec<Record> {
         offset_delta,
         key: (!keyless && rng.random_bool(0.95)).then(|| format!("key-{offset_delta}").into_bytes()),
         value: if oversized {
-            // Not to be compressed to nothing.
+            // Random bytes stay oversized after compression.
             Some((0..OVERSIZED_VALUE_BYTES).map(|_| rng.random()).collect())
         } else {
             rng.random_bool(0.9).then(|| vec![b'v'; rng.random_range(0..200)])
@@ -141,7 +142,7 @@ fn assign_producer(world: &ClusterModel, rng: &mut StdRng, place: &TopicPartitio
     let transacts = in_transaction(producer, place, rng);
     if transacts {
         batch.flags |= TRANSACTIONAL;
-        // Kafka 3.9 takes an epoch that nobody has into an open transaction, Kafka 4 does not.
+        // Kafka 3.9 accepts an unassigned epoch in an open transaction, but Kafka 4 does not.
         batch.producer_epoch = batch.producer_epoch.min(producer.epoch);
     }
 }

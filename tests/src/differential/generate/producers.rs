@@ -30,7 +30,7 @@ pub fn init_producer_id(world: &mut ClusterModel, rng: &mut StdRng, version: i16
         1..=8 => None,
         _ => Some(format!("{}txn-{}", world.prefix, rng.random_range(0..2))),
     };
-    // With the epoch from before it was fenced, Kafka 4 lets a producer go on, Kafka 3.9 does not.
+    // Kafka 4 lets a fenced producer continue with its previous epoch, but Kafka 3.9 does not.
     let mut known = world.producers.iter().filter(|producer| !producer.fenced);
     let known = known.find(|producer| producer.transactional_id == transactional_id);
     let (id, epoch) = match (known, rng.random_range(0..10)) {
@@ -62,7 +62,8 @@ pub fn find_coordinator(world: &mut ClusterModel, rng: &mut StdRng, version: i16
     })
 }
 
-/// Of a producer that has a transactional id; sometimes of another, or with an epoch that isn't its own.
+/// Returns the transactional id, producer id and epoch of a transactional producer. Sometimes the producer or the epoch
+/// is wrong.
 pub fn identity(world: &ClusterModel, rng: &mut StdRng) -> (String, i64, i16) {
     let with_id: Vec<_> =
         world.producers.iter().filter(|producer| producer.transactional_id.is_some()).collect();

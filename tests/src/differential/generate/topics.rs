@@ -23,7 +23,7 @@ const TIMEOUT_MS: i32 = 30_000;
 const TOPIC_RESOURCE: i8 = 2;
 const BY_ID_FROM_VERSION: i16 = 10;
 
-/// What a topic of the sequence may be set to.
+/// The sets of configs that a topic of the sequence can have.
 const CONFIGS: &[&[(&str, &str)]] = &[
     &[],
     &[],
@@ -35,7 +35,7 @@ const CONFIGS: &[&[(&str, &str)]] = &[
     &[("min.insync.replicas", "2")],
     &[("compression.type", "producer"), ("segment.bytes", "2097152")],
 ];
-/// Refused by every version.
+/// Configs that every Kafka version rejects.
 const WRONG_CONFIGS: &[(&str, &str)] = &[
     ("retention.msx", "1"),
     ("retention.ms", "soon"),
@@ -69,7 +69,7 @@ fn config(name: &str, value: &str) -> CreatableTopicConfig {
     CreatableTopicConfig::default().with_name(text(name)).with_value(Some(text(value)))
 }
 
-/// As the product and others create topics, and wrongly.
+/// Varies a topic creation, either as Lockstep and other clients do or in an invalid way.
 fn vary(world: &ClusterModel, rng: &mut StdRng, topic: &mut CreatableTopic) {
     match rng.random_range(0..14) {
         0 => topic.name = topic_name(world.any_topic(rng)),

@@ -33,7 +33,7 @@ pub fn add_offsets(world: &mut ClusterModel, rng: &mut StdRng, _: i16) -> Reques
 
 pub fn commit_offsets(world: &mut ClusterModel, rng: &mut StdRng, version: i16) -> RequestKind {
     let (transactional_id, id, epoch) = committer(world, rng);
-    // Kafka 3.9 takes an epoch that nobody has into an open transaction, Kafka 4 does not.
+    // Kafka 3.9 accepts an unassigned epoch in an open transaction, but Kafka 4 does not.
     let own = world.producers.iter().find(|producer| producer.id == id).filter(|_| world.kafka_3);
     let epoch = own.map_or(epoch, |producer| epoch.min(producer.epoch));
     let group = added_group(world, rng, id);
@@ -69,7 +69,7 @@ pub fn commit_offsets(world: &mut ClusterModel, rng: &mut StdRng, version: i16) 
     RequestKind::TxnOffsetCommit(request.with_group_id(group))
 }
 
-/// Mostly a producer whose transaction holds offsets.
+/// Returns a producer's identity. A producer whose transaction includes a group is preferred.
 fn committer(world: &ClusterModel, rng: &mut StdRng) -> (String, i64, i16) {
     let adding = world.producers.iter().find(|known| !known.added_groups.is_empty());
     match adding.filter(|_| rng.random_bool(0.7)) {
@@ -78,7 +78,7 @@ fn committer(world: &ClusterModel, rng: &mut StdRng) -> (String, i64, i16) {
     }
 }
 
-/// Mostly one that is part of the producer's transaction.
+/// Returns a group, usually one that was added to the producer's transaction.
 fn added_group(world: &ClusterModel, rng: &mut StdRng, producer: i64) -> GroupId {
     let owner = world.producers.iter().find(|known| known.id == producer);
     match owner.and_then(|owner| owner.added_groups.first()).filter(|_| rng.random_bool(0.9)) {
@@ -92,8 +92,8 @@ pub fn write_markers(world: &mut ClusterModel, rng: &mut StdRng, _: i16) -> Requ
     let mut markers: Vec<WritableTxnMarker> = Vec::new();
     for _ in 0..count {
         let marker = marker(world, rng);
-        // Of two markers of one producer, which is answered is up to a hash map; a marker that goes nowhere
-        // behind one that is written keeps Kafka from ever answering.
+        // If two markers have the same producer, hash map order decides which gets a response. Kafka never responds if
+        // a marker for a missing partition follows a marker that it writes.
         let unlike = markers.iter().all(|other| other.producer_id != marker.producer_id);
         if markers.is_empty() || (unlike && world.has_all(&marker.topics)) {
             markers.push(marker);
@@ -116,7 +116,7 @@ fn marker(world: &ClusterModel, rng: &mut StdRng) -> WritableTxnMarker {
     }
     let producer = &world.producers[rng.random_range(0..world.producers.len())];
     let marker = marker.with_producer_id(ProducerId(producer.id));
-    // A marker from the future keeps a coordinator from ever writing its own.
+    // A marker with a future epoch would permanently block the coordinator's own marker.
     let coordinated = producer.transactional_id.is_some();
     let epoch = match rng.random_range(0..8) {
         0 => producer.epoch.wrapping_sub(1),

@@ -23,12 +23,12 @@ use crate::support::ports::PortLease;
 use crate::support::process::{Process, Signal, log_tail};
 use crate::verify::wire::{Connection, Metadata};
 
-/// A lone broker is up in 4 s on an idle machine; builds beside it on two cores take the rest.
+/// A single broker starts in 4 s on an idle machine. The rest is a margin for concurrent builds on two cores.
 const START_LIMIT: Duration = Duration::from_secs(120);
 const START_POLL: Duration = Duration::from_millis(100);
-/// A broker that starts may accept a connection long before it answers; asked again then.
+/// A starting broker may accept a connection long before it responds. The probe is retried after this time.
 const PROBE_LIMIT: Duration = Duration::from_secs(5);
-/// A controlled shutdown takes one second; a paused disk more.
+/// A controlled shutdown takes one second, or longer if the disk stalls.
 const STOP_LIMIT: Duration = Duration::from_secs(30);
 
 /// JVM options that use one garbage collector thread and only the quick compiler. Test brokers and tools are
@@ -36,13 +36,13 @@ const STOP_LIMIT: Duration = Duration::from_secs(30);
 pub const JVM_LOW_OVERHEAD: [&str; 2] = ["-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"];
 /// Two single-broker clusters, a build and a test must fit beside each other in memory.
 pub(crate) const HEAP_SINGLE_BROKER: &str = "-Xmx512m";
-/// Three brokers share the load one would have.
+/// Three brokers share the load, so each needs less heap.
 const HEAP_MULTI_BROKER: &str = "-Xmx384m";
 
 /// The configuration of a test cluster.
 #[derive(Clone, Debug)]
 pub struct KafkaConfig {
-    /// Appears in messages and as the directory's name.
+    /// The name used in messages and for the cluster's directory.
     pub name: String,
     pub version: String,
     pub brokers: u16,
@@ -58,7 +58,7 @@ pub struct KafkaConfig {
 }
 
 impl KafkaConfig {
-    /// One broker of the default version, its data in `parent`/`name`.
+    /// Returns a config for one broker of the default version, with its data in `parent`/`name`.
     pub fn single(name: &str, parent: &Path) -> KafkaConfig {
         KafkaConfig {
             name: name.to_owned(),
@@ -87,10 +87,10 @@ impl KafkaConfig {
 pub struct KafkaCluster {
     config: KafkaConfig,
     artifacts: Artifacts,
-    /// Of the brokers; heap, collector and compiler.
+    /// The brokers' JVM options for the heap, the garbage collector and the compiler.
     jvm: Vec<String>,
     brokers: BTreeMap<u16, Broker>,
-    /// Ends behind the brokers.
+    /// This field is declared after `brokers`, so that ZooKeeper stops last.
     zookeeper: Option<ZooKeeper>,
 }
 
@@ -168,7 +168,6 @@ impl KafkaCluster {
         &self.config.name
     }
 
-    /// The running brokers.
     pub fn running_brokers(&self) -> Vec<RunningBroker> {
         let facts = |broker: &Broker| {
             let process = broker.process.as_ref()?;
@@ -234,7 +233,7 @@ impl KafkaCluster {
         self.running(broker)?.signal(Signal::STOP)
     }
 
-    /// SIGCONT.
+    /// Resumes a frozen broker with SIGCONT.
     pub fn resume(&mut self, broker: u16) -> Result<()> {
         self.running(broker)?.signal(Signal::CONT)
     }
@@ -314,7 +313,7 @@ impl KafkaCluster {
             .args(&self.jvm)
             .arg("-XX:+ExitOnOutOfMemoryError")
             .args(["showDateTime=true", "dateTimeFormat=HH:mm:ss.SSS", "defaultLogLevel=info"].map(logger))
-            // Hundreds of lines at each start that only repeat the properties.
+            // At each start, these loggers write hundreds of lines that only repeat the properties.
             .args(
                 ["log.kafka.server.KafkaConfig=warn", "log.org.apache.kafka.common.config=warn"].map(logger),
             )
@@ -385,8 +384,8 @@ fn probe(address: SocketAddr, expected: &[u16]) -> Result<()> {
     Ok(())
 }
 
-/// Sixteen random bytes as Kafka writes them (base64 for URLs, 22 characters): two clusters with
-/// one id would be taken for one.
+/// Returns a random id in Kafka's format: 16 bytes as 22 characters of URL-safe base64. Two clusters with the same id
+/// would be mistaken for one.
 fn random_cluster_id() -> String {
     const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let mut rng = rand::rng();

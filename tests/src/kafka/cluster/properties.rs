@@ -13,7 +13,7 @@ impl KafkaCluster {
     pub(super) fn default_properties(&self, broker: &Broker) -> BTreeMap<String, String> {
         let count = self.brokers.len();
         let data = broker.directory.join("data").display().to_string();
-        // As production has it: three copies, two of them in sync, where there are three brokers.
+        // With three brokers, these are the usual production values: three replicas, at least two of them in sync.
         let (copies, in_sync) = (count.min(3).to_string(), count.min(2).to_string());
         let common = [
             ("log.dirs", &*data),
@@ -57,7 +57,7 @@ impl KafkaCluster {
         }
     }
 
-    /// Of a broker that is a controller, too.
+    /// Returns the properties of a broker that is also a controller.
     fn controller_properties(&self, broker: &Broker, listener: &str) -> Vec<(&'static str, String)> {
         let voter = |broker: &Broker| format!("{}@{}", broker.id, broker.controller_port.address());
         let voters: Vec<String> = self.brokers.values().map(voter).collect();

@@ -23,18 +23,18 @@ use crate::support::scenario::Scenario;
 use crate::verify::settled::{check_active, compare_topics, wait_no_lag};
 use crate::verify::wire::RawReader;
 
-/// Four nodes get three each.
+/// This count gives each of four nodes three partitions.
 pub const PARTITIONS: i32 = 12;
-/// Beside brokers and several nodes on two cores.
+/// The rate is low, because the load shares two cores with the brokers and several nodes.
 const RECORDS_PER_SECOND: u32 = 300;
-/// What shows a pause of a second well enough.
+/// This interval is short enough to detect a stall of one second.
 pub const TICK: Duration = Duration::from_millis(100);
 
-/// One may have been on its way.
+/// The number of ticks to wait after an event. The first tick may already have been in flight.
 const TICKS_AFTER: u32 = 3;
 
-/// Guarded partitions are taken over within 5 s, unguarded ones within 30 s; a broker that is killed at
-/// the same time, and a busy machine, take the rest.
+/// Guarded partitions are taken over within 5 s, and unguarded partitions within 30 s. The rest is a margin for a
+/// simultaneous broker kill and a busy machine.
 const FLOW_LIMIT: Duration = Duration::from_secs(60);
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(120);
 const POLL: Duration = Duration::from_millis(250);
@@ -58,7 +58,7 @@ pub struct EventStalls {
     pub touched_max: Duration,
     pub untouched: u32,
     pub untouched_max: Duration,
-    /// Handed over between nodes that weren't touched.
+    /// The number of partitions that moved between unaffected nodes.
     pub moved: u32,
 }
 
@@ -91,7 +91,7 @@ pub struct FleetSetup {
     pub tick: Duration,
 }
 
-/// Three nodes that share fresh records.
+/// A fleet of three nodes that mirrors records with current timestamps.
 pub const THREE_NODES: FleetSetup =
     FleetSetup { age: FRESH, nodes: 3, destination_brokers: 1, gated: false, tick: TICK };
 
@@ -100,7 +100,7 @@ impl<'a> FleetFixture<'a> {
         FleetFixture::start_binary(scenario, setup, find_binary()?)
     }
 
-    /// [`start`](Self::start) with all nodes of the binary at this path.
+    /// Like [`start`](Self::start), with the binary at this path for all nodes.
     pub fn start_binary(
         scenario: &'a Scenario,
         setup: FleetSetup,
@@ -166,7 +166,7 @@ impl<'a> FleetFixture<'a> {
         let begun = Instant::now();
         strike(self).with_context(|| what.to_owned())?;
         let struck = begun.elapsed();
-        // Each partition has something by now that was written after the stroke.
+        // After this sleep, each partition has a record that was written after the event.
         std::thread::sleep(self.tick * TICKS_AFTER);
         self.wait_flowing().with_context(|| format!("after {what}"))?;
         let flowing = begun.elapsed();
@@ -239,8 +239,8 @@ impl<'a> FleetFixture<'a> {
         runs.with_context(|| format!("not every partition is RUNNING after {FLOW_LIMIT:?}: {last:#?}"))
     }
 
-    /// What was proven in the other mode would be no proof. A partition is guarded once the destination
-    /// has shown that it remembers its producer.
+    /// Waits until every partition's `guarded` equals `wanted`, so that the test covers the intended mode. A partition
+    /// is guarded once the destination has shown that it keeps the producer state.
     fn wait_guarded(&self, wanted: bool) -> Result<()> {
         let mut last = BTreeMap::new();
         let found = poll_until(FLOW_LIMIT, POLL, || {
@@ -308,7 +308,7 @@ impl<'a> FleetFixture<'a> {
         check_active(fleet.any()?, WEST, LINK, TOPIC)?;
         scenario.note("caught up");
         let records = compare_topics(&east, &west, TOPIC)?;
-        // A producer without idempotence may repeat what a slow broker took: more, never fewer.
+        // A non-idempotent producer may resend records to a slow broker, so the count can be higher but never lower.
         ensure!(records >= acknowledged, "{records} at both ends, {acknowledged} acknowledged");
         Ok(IdleFleetFixture { east, west, west_gate, fleet })
     }
@@ -323,10 +323,10 @@ pub struct IdleFleetFixture {
     pub fleet: Fleet,
 }
 
-/// What has just moved is left where it is for so long.
+/// The time for which a moved partition stays on its new node.
 const MOVE_COOLDOWN: Duration = Duration::from_secs(60);
 
-/// Partitions that none of `touched` owned before went on, in the same run or by a planned move.
+/// Checks that each partition that no node in `touched` owned either kept running or had a planned move.
 fn check_unaffected(
     before: &BTreeMap<u64, PartitionRun>,
     after: &BTreeMap<u64, PartitionRun>,
@@ -346,7 +346,8 @@ fn check_unaffected(
         if was.node == is.node && lasted < MOVE_COOLDOWN {
             ensure!(was == is, "partition {partition} wasn't touched, but ran as {was:?}, now as {is:?}");
         } else if was != is {
-            // An earlier event is still being balanced; over a longer time there and back again.
+            // The fleet is still rebalancing after an earlier event. During a long event, a partition may even move
+            // back.
             paused.moved += 1;
         }
         ensure!(

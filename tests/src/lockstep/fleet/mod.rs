@@ -25,11 +25,11 @@ use crate::lockstep::node::{Node, find_binary};
 use crate::poll_until;
 use crate::support::ports::PortLease;
 
-/// An election, a join and a new voter each take below 2 s; the rest is a busy machine's.
+/// An election, a join and a voter change each take under 2 s. The rest is a margin for a busy machine.
 const SETTLE_LIMIT: Duration = Duration::from_secs(30);
 const SETTLE_POLL: Duration = Duration::from_millis(200);
 
-/// The nodes by name; dropping it kills them.
+/// A running fleet. Dropping it kills its nodes.
 #[derive(Debug)]
 pub struct Fleet {
     binary: PathBuf,
@@ -135,7 +135,7 @@ impl Fleet {
         self.nodes.keys().cloned().collect()
     }
 
-    /// Nodes that run and aren't paused.
+    /// Returns the nodes that are running and not paused.
     pub fn running(&self) -> impl Iterator<Item = &Node> {
         self.nodes.values().filter(|node| node.is_running() && !self.paused.contains(node.name()))
     }
@@ -216,12 +216,12 @@ impl Fleet {
         self.node(name)?.restart()
     }
 
-    /// SIGKILL to all of them.
+    /// Kills all running nodes with SIGKILL.
     pub fn kill_all(&mut self) -> Result<()> {
         self.nodes.values_mut().filter(|node| node.is_running()).try_for_each(Node::kill9)
     }
 
-    /// Starts all of them at once, and waits until each is ready.
+    /// Restarts all nodes concurrently and waits until each is ready.
     pub fn restart_all(&mut self) -> Result<()> {
         std::thread::scope(|scope| {
             let starts: Vec<_> = self.nodes.values_mut().map(|node| scope.spawn(|| node.restart())).collect();
@@ -260,7 +260,7 @@ impl Fleet {
         self.nodes.remove(name).with_context(|| format!("the fleet has no {name}"))
     }
 
-    /// No byte passes between this node and any other, in either direction.
+    /// Blocks all traffic between this node and the other nodes, in both directions.
     pub fn isolate(&mut self, name: &str) -> Result<()> {
         let pid = self.node(name)?.pid()?;
         for (of, gate) in self.gates.as_ref().context("this fleet has no gates")? {
@@ -322,7 +322,7 @@ impl Fleet {
     }
 }
 
-/// An odd number up to five.
+/// Returns the expected number of Raft voters, which is odd and at most five.
 fn voters_of(nodes: usize) -> usize {
     match nodes {
         0..3 => 1,
@@ -331,7 +331,7 @@ fn voters_of(nodes: usize) -> usize {
     }
 }
 
-/// There is a Raft leader, and nothing is on its way.
+/// Returns whether the fleet has a live Raft leader and no moving partitions.
 fn is_stable(members: &[Member]) -> bool {
     members.iter().any(|member| member.raft_role == "LEADER" && member.live)
         && members.iter().all(|member| member.moving == 0)

@@ -18,7 +18,7 @@ use anyhow::{Context, Result};
 use crate::support::ports::PortLease;
 
 const CHUNK_BYTES: usize = 64 * 1024;
-/// Each after a longer pause: 90 ms in all.
+/// The pauses between the attempts grow, and add up to 90 ms.
 const LOOKUP_ATTEMPTS_MAX: u32 = 10;
 const LOOKUP_BACKOFF: Duration = Duration::from_millis(2);
 
@@ -43,7 +43,7 @@ struct Routing {
 }
 
 impl Routing {
-    /// Whether bytes of the client with this socket may pass.
+    /// Returns whether traffic may pass for the client with this socket inode.
     fn is_open_for(&self, client: &str) -> bool {
         !self.all && !self.cut.iter().any(|pid| holds(*pid, client))
     }
@@ -97,12 +97,12 @@ impl CuttableProxy {
     }
 }
 
-/// Changes are whole, so a panic elsewhere doesn't spoil them.
+/// Locks the routing. Poisoning is ignored, because each update leaves the routing consistent.
 fn lock(shared: &Shared) -> MutexGuard<'_, Routing> {
     shared.routing.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Returns once nothing is in the way, and whither.
+/// Waits until the client's traffic may pass, and returns the target address.
 fn wait_until_open(shared: &Shared, client: &str) -> Option<SocketAddr> {
     let mut routing = lock(shared);
     while !routing.is_open_for(client) {
@@ -114,7 +114,7 @@ fn wait_until_open(shared: &Shared, client: &str) -> Option<SocketAddr> {
 fn serve(client: TcpStream, shared: &Arc<Shared>) {
     let socket = inode_of(&client);
     let Some(target) = wait_until_open(shared, &socket) else { return };
-    // Nobody listens: the client sees its connection end.
+    // If the target is down, the client sees its connection close.
     let Ok(server) = TcpStream::connect(target) else { return };
     let (Ok(back), Ok(forth)) = (server.try_clone(), client.try_clone()) else { return };
     for stream in [&client, &server] {
@@ -135,22 +135,23 @@ fn pump(mut from: TcpStream, mut to: TcpStream, shared: &Shared, client: &str) {
             break;
         }
     }
-    // An end doesn't pass a cut cable either.
+    // A network partition also delays the closing of a connection.
     wait_until_open(shared, client);
     for stream in [&from, &to] {
-        // It may have ended already.
+        // The stream may already be closed.
         let _ = stream.shutdown(Shutdown::Both);
     }
 }
 
-/// Whether the process has this socket open.
+/// Returns whether the process has this socket open.
 fn holds(pid: u32, inode: &str) -> bool {
     let wanted = format!("socket:[{inode}]");
     let Ok(open) = fs::read_dir(format!("/proc/{pid}/fd")) else { return false };
     open.flatten().any(|entry| fs::read_link(entry.path()).is_ok_and(|to| to == Path::new(&wanted)))
 }
 
-/// Of the client's socket; empty when it is gone. Looked for again, as a client that isn't known can't be cut off.
+/// Returns the inode of the client's socket, or an empty string if the socket is gone. The lookup is retried, because
+/// the proxy cannot block an unidentified client.
 fn inode_of(client: &TcpStream) -> String {
     let found = (0..LOOKUP_ATTEMPTS_MAX).find_map(|look| {
         std::thread::sleep(LOOKUP_BACKOFF * look);
@@ -163,7 +164,7 @@ fn listed_inode_of(client: &TcpStream) -> Option<String> {
     const LOCAL: usize = 1;
     const REMOTE: usize = 2;
     const INODE: usize = 9;
-    // Both ends: the kernel lets several connections leave from one port.
+    // Both addresses must match, because several connections can share a source port.
     let (local, remote) = (listed_as(client.peer_addr().ok()?)?, listed_as(client.local_addr().ok()?)?);
     let table = fs::read_to_string("/proc/net/tcp").ok()?;
     let mut rows = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
@@ -171,7 +172,7 @@ fn listed_inode_of(client: &TcpStream) -> Option<String> {
     row.get(INODE).map(|inode| (*inode).to_owned())
 }
 
-/// As the kernel writes it: the address as a number of this machine's byte order.
+/// Formats an address as in `/proc/net/tcp`, where the IP address is a number in native byte order.
 fn listed_as(address: SocketAddr) -> Option<String> {
     let SocketAddr::V4(address) = address else { return None };
     Some(format!("{:08X}:{:04X}", u32::from_ne_bytes(address.ip().octets()), address.port()))
@@ -181,7 +182,7 @@ fn listed_as(address: SocketAddr) -> Option<String> {
 mod tests {
     use super::*;
 
-    /// A gate in front of a server that sends back what it gets, and a connection through it.
+    /// Returns a proxy in front of an echo server, and a connection through the proxy.
     fn echo() -> (CuttableProxy, TcpStream) {
         let server = TcpListener::bind("127.0.0.1:0").unwrap();
         let gate = CuttableProxy::open().unwrap();

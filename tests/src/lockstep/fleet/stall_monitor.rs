@@ -11,11 +11,11 @@ use anyhow::Result;
 
 use crate::verify::wire::RawReader;
 
-/// The error of every figure.
+/// This interval is the resolution of every measurement.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
-/// A look that takes longer tells of a broker that was away, not of the mirror.
+/// A slower poll indicates an unavailable broker, so its time does not count as a stall.
 const POLL_DURATION_MAX: Duration = Duration::from_secs(1);
-/// After a broker didn't answer.
+/// The pause after a failed poll.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// Polls the log end offsets of both clusters in a background thread.
@@ -31,11 +31,11 @@ struct Stalls {
     partitions: BTreeMap<i32, Progress>,
 }
 
-/// Of one partition of the mirror.
+/// The progress of one mirror partition.
 #[derive(Clone, Copy, Debug)]
 struct Progress {
     end: i64,
-    /// When the mirror grew or had everything.
+    /// The last time at which the partition grew or had no lag.
     last_progress: Instant,
     stall_max: Duration,
 }
@@ -47,7 +47,7 @@ impl StallMonitor {
         let (stopped, shared) = (stop.clone(), seen.clone());
         let thread = std::thread::spawn(move || {
             while !stopped.load(Ordering::Relaxed) {
-                // A broker that is away is looked for again, and nobody is blamed meanwhile.
+                // The monitor retries an unavailable broker, and does not count that time as a stall.
                 if poll_until_stopped(&stopped, &ends, &shared).is_err() {
                     lock(&shared).forget_time(Instant::now());
                     std::thread::sleep(RETRY_PAUSE);
@@ -92,7 +92,7 @@ fn poll_until_stopped(
     let (mut source, mut destination) = (RawReader::new(source)?, RawReader::new(destination)?);
     while !stop.load(Ordering::Relaxed) {
         let begun = Instant::now();
-        // The source first: what comes meanwhile doesn't look like a stall.
+        // The source is read first, so that records written between the two reads do not look like a stall.
         let wanted = log_ends(&mut source, topic)?;
         let found = log_ends(&mut destination, topic)?;
         let now = Instant::now();
@@ -130,7 +130,7 @@ impl Stalls {
     }
 }
 
-/// Whole after each look, so a panic elsewhere doesn't spoil it.
+/// Locks the stalls. Poisoning is ignored, because each poll leaves them consistent.
 fn lock(seen: &Mutex<Stalls>) -> MutexGuard<'_, Stalls> {
     seen.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -151,7 +151,7 @@ mod tests {
         seen.add(at(13), &ends(7), &ends(5));
         seen.add(at(14), &ends(9), &ends(8));
         let stall = seen.partitions[&0].stall_max;
-        // Nothing was missing until second 9.
+        // The mirror had no lag until second 9.
         assert!(stall >= Duration::from_secs(4) && stall <= Duration::from_secs(9), "{stall:?}");
         seen.add(at(15), &ends(9), &ends(9));
         assert_eq!(seen.partitions[&0].last_progress, at(15));

@@ -10,7 +10,7 @@ use rdkafka::producer::Producer;
 
 use crate::load::{LoadReport, Profile, Record, Sender, all_acknowledged};
 
-/// Nothing lingers, nothing is doubled.
+/// The producer sends each record immediately and writes no duplicates.
 const PROFILE: Profile = Profile { codec: "none", idempotent: true, linger_ms: 0, batch_records_max: 1 };
 /// A tick is skipped while more ticks are unacknowledged. Each record takes its own request, so a slow source
 /// would otherwise get a backlog that outlasts the final flush.

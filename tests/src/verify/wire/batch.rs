@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail, ensure};
 use super::compression::decompress;
 use super::cursor::Cursor;
 
-/// Everything before the records.
+/// The size of all fields before the records.
 pub const BATCH_HEADER_BYTES: usize = 61;
 /// Base offset and batch length, which the batch length doesn't count.
 const LENGTH_PREFIX_BYTES: usize = 12;
@@ -34,7 +34,7 @@ pub struct RawBatch {
     pub producer_epoch: i16,
     pub base_sequence: i32,
     pub record_count: i32,
-    /// What follows the header: the records, compressed together when the attributes say so.
+    /// The records after the header. They are compressed together if the attributes name a codec.
     pub payload: Vec<u8>,
 }
 
@@ -56,7 +56,7 @@ pub struct RawRecord {
 }
 
 impl RawBatch {
-    /// The whole batches in `bytes`; a broker may cut off the last one, which is left out.
+    /// Parses the complete batches in `bytes`. A broker may truncate the last batch, which is then skipped.
     pub fn parse_all(bytes: &[u8]) -> Result<Vec<RawBatch>> {
         let mut batches = Vec::new();
         let mut at = 0;
@@ -98,7 +98,7 @@ impl RawBatch {
         self.base_offset + i64::from(self.last_offset_delta)
     }
 
-    /// A transaction marker, not data.
+    /// Returns whether the batch holds a transaction marker instead of data.
     pub fn is_control(&self) -> bool {
         self.attributes & CONTROL != 0
     }
@@ -107,7 +107,7 @@ impl RawBatch {
         self.attributes & TRANSACTIONAL != 0
     }
 
-    /// Whether all records have the time of the broker's append.
+    /// Returns whether the timestamp type is `LogAppendTime`.
     pub fn has_append_time(&self) -> bool {
         self.attributes & LOG_APPEND_TIME != 0
     }
@@ -118,7 +118,7 @@ impl RawBatch {
         (self.attributes & DELETE_HORIZON != 0).then_some(self.base_timestamp_ms)
     }
 
-    /// What the marker in this control batch says.
+    /// Returns the marker type of this control batch.
     pub fn marker(&self) -> Result<Marker> {
         let records = self.records()?;
         let key = records.first().and_then(|record| record.key.as_deref());
@@ -131,17 +131,17 @@ impl RawBatch {
         }
     }
 
-    /// The attributes without the one bit a mirror may change.
+    /// Returns the attributes without the transactional bit, which a mirror may change.
     pub fn attributes_without_transactional(&self) -> i16 {
         self.attributes & !TRANSACTIONAL
     }
 
-    /// Number of the codec: 0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd.
+    /// Returns the codec id: 0 none, 1 gzip, 2 snappy, 3 lz4, 4 zstd.
     pub fn codec(&self) -> i16 {
         self.attributes & CODEC_MASK
     }
 
-    /// Decompresses and takes apart every record; the count must match the header's.
+    /// Decompresses and parses the records. Their number must match the header.
     pub fn records(&self) -> Result<Vec<RawRecord>> {
         let place = || format!("batch at offset {}", self.base_offset);
         let bytes = decompress(self.codec(), &self.payload).with_context(place)?;
@@ -185,7 +185,7 @@ fn counted_bytes(cursor: &mut Cursor) -> Result<Option<Vec<u8>>> {
     Ok(cursor.counted(length)?.map(<[u8]>::to_vec))
 }
 
-/// Where the batch that starts at `at` lies, or nothing when it is cut off.
+/// Returns the byte range of the batch that starts at `at`, or `None` if the batch is truncated.
 fn whole_batch(bytes: &[u8], at: usize) -> Result<Option<Range<usize>>> {
     let rest = &bytes[at..];
     if rest.len() < LENGTH_PREFIX_BYTES {
@@ -206,7 +206,7 @@ fn whole_batch(bytes: &[u8], at: usize) -> Result<Option<Range<usize>>> {
 mod tests {
     use super::*;
 
-    /// Two records, uncompressed: (k, v, one header) and (null, null), written out by hand.
+    /// Returns an uncompressed batch with two records: (k, v, one header) and (null, null).
     fn sample() -> Vec<u8> {
         let first = [0, 0, 0, 2, b'k', 2, b'v', 2, 2, b'h', 1];
         let second = [0, 10, 2, 1, 1, 0];

@@ -10,7 +10,7 @@ use super::cursor::Cursor;
 const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 const XERIAL_VERSIONS_BYTES: usize = 8;
 
-/// Undoes codec number `codec`.
+/// Decompresses `bytes` with the codec whose id is `codec`.
 pub(super) fn decompress(codec: i16, bytes: &[u8]) -> Result<Vec<u8>> {
     let mut out = Vec::new();
     match codec {
@@ -28,7 +28,7 @@ pub(super) fn decompress(codec: i16, bytes: &[u8]) -> Result<Vec<u8>> {
     Ok(out)
 }
 
-/// Xerial's blocks when its magic is there (Java), else one bare block (librdkafka).
+/// Decompresses xerial blocks (Java) if their magic is present, and otherwise one bare block (librdkafka).
 fn snappy(bytes: &[u8]) -> Result<Vec<u8>> {
     let mut decoder = snap::raw::Decoder::new();
     let Some(framed) = bytes.strip_prefix(&XERIAL_MAGIC) else {

@@ -9,10 +9,10 @@ use anyhow::{Context, Result, bail};
 use super::cursor::{Cursor, put_string};
 
 const CLIENT_ID: &str = "lockstep-tests";
-/// Above any answer the reader asks for (its fetches are limited to 8 MiB plus one batch).
+/// This limit exceeds every expected response. Fetches are limited to 8 MiB plus one batch.
 const FRAME_BYTES_MAX: usize = 128 * 1024 * 1024;
 
-/// The kind of a request and the version we speak; all of them have non-flexible headers.
+/// An API and the version that this client sends. All these versions have non-flexible headers.
 #[derive(Clone, Copy, Debug)]
 pub struct Api {
     pub name: &'static str,
@@ -71,7 +71,7 @@ impl Connection {
         Ok(response.split_off(4))
     }
 
-    /// ApiVersions: the (key, lowest, highest) the broker speaks.
+    /// Returns the key and the lowest and highest version of each API that the broker supports.
     pub fn api_versions(&mut self) -> Result<Vec<(i16, i16, i16)>> {
         let response = self.call(Api { name: "ApiVersions", key: 18, version: 0 }, &[])?;
         let mut cursor = Cursor::new(&response);

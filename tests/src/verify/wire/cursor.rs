@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, bail};
 
-/// Walks over bytes from a broker.
+/// A read position in the bytes of a response.
 #[derive(Clone, Debug)]
 pub struct Cursor<'a> {
     bytes: &'a [u8],
@@ -50,7 +50,7 @@ impl<'a> Cursor<'a> {
         Ok(i64::from_be_bytes(self.array()?))
     }
 
-    /// A string with a 16-bit length, −1 for null.
+    /// Reads a string with a 16-bit length, where −1 means null.
     pub fn string(&mut self) -> Result<Option<String>> {
         let length = self.i16()?;
         self.text(i64::from(length))
@@ -61,13 +61,13 @@ impl<'a> Cursor<'a> {
         bytes.map(|bytes| String::from_utf8(bytes.to_vec()).context("a string is not UTF-8")).transpose()
     }
 
-    /// Bytes with a 32-bit length, −1 for null.
+    /// Reads bytes with a 32-bit length, where −1 means null.
     pub fn bytes(&mut self) -> Result<Option<&'a [u8]>> {
         let length = self.i32()?;
         self.counted(i64::from(length))
     }
 
-    /// Bytes of a length read before, −1 for null.
+    /// Reads `length` bytes, where −1 means null.
     pub fn counted(&mut self, length: i64) -> Result<Option<&'a [u8]>> {
         match length {
             -1 => Ok(None),
@@ -76,14 +76,14 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// An array with a 32-bit count, −1 for null (returned as empty).
+    /// Reads an array with a 32-bit count. A null array (−1) is returned as empty.
     pub fn list<T>(&mut self, mut item: impl FnMut(&mut Cursor<'a>) -> Result<T>) -> Result<Vec<T>> {
         let count = self.i32()?;
-        // No allocation by a count from the wire: a wrong one runs into the end of the bytes.
+        // The count is not used to preallocate. A wrong count fails at the end of the input.
         (0..count.max(0)).map(|_| item(self)).collect()
     }
 
-    /// A zigzag variable-length integer, as in records.
+    /// Reads a zigzag variable-length integer, as used in records.
     pub fn varint(&mut self) -> Result<i64> {
         let mut value: u64 = 0;
         for shift in (0..64).step_by(7) {
@@ -97,10 +97,11 @@ impl<'a> Cursor<'a> {
     }
 }
 
-/// Appends a string with a 16-bit length, null as −1.
+/// Appends a string with a 16-bit length, where −1 means null.
 ///
 /// # Panics
-/// For a text of more than 32,767 bytes.
+///
+/// Panics if the text has more than 32,767 bytes.
 pub fn put_string(out: &mut Vec<u8>, text: Option<&str>) {
     let Some(text) = text else {
         out.extend((-1i16).to_be_bytes());

@@ -10,19 +10,19 @@ use super::cursor::{Cursor, put_string};
 
 const METADATA: Api = Api { name: "Metadata", key: 3, version: 4 };
 
-/// A broker as clients reach it.
+/// A broker and its advertised address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broker {
     pub id: i32,
     pub address: SocketAddr,
 }
 
-/// Who holds one partition; the leader is −1 while there is none.
+/// The leader and replicas of one partition. The leader is −1 while there is none.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionMetadata {
     pub error_code: i16,
     pub leader: i32,
-    /// The first is the preferred leader.
+    /// The replicas, with the preferred leader first.
     pub replicas: Vec<i32>,
     pub in_sync: Vec<i32>,
 }

@@ -17,16 +17,16 @@ use super::stream::Batches;
 const FETCH: Api = Api { name: "Fetch", key: 1, version: 11 };
 const LIST_OFFSETS: Api = Api { name: "ListOffsets", key: 2, version: 2 };
 
-/// One call; a broker under load on two cores answers within a second.
+/// The timeout of one call. A loaded broker on two cores responds within a second.
 const CALL_LIMIT: Duration = Duration::from_secs(10);
-/// How long errors that pass by themselves (a restart, a new leader) are retried.
+/// The time for which transient errors, such as a restart or a leader change, are retried.
 const RETRY_LIMIT: Duration = Duration::from_secs(30);
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 const FETCH_WAIT_MAX_MS: i32 = 100;
 /// A broker sends at least one whole batch, however large, so this only bounds memory.
 const FETCH_BYTES_MAX: i32 = 8 * 1024 * 1024;
-/// A client, not a replica.
+/// The replica id of an ordinary consumer.
 const REPLICA_ID: i32 = -1;
 const READ_UNCOMMITTED: i8 = 0;
 const READ_COMMITTED: i8 = 1;
@@ -39,11 +39,11 @@ const LATEST: i64 = -1;
 /// OFFSET_NOT_AVAILABLE: new metadata and another try may cure them.
 const RETRIABLE_ERRORS: [i16; 8] = [3, 5, 6, 9, 56, 74, 75, 78];
 
-/// What to do about a failed call.
+/// The error of a failed call.
 enum CallError {
-    /// A broker restarting, a leader moving: ask again with new metadata.
+    /// A transient error, such as a restart or a leader change. The call is retried with new metadata.
     Retriable(anyhow::Error),
-    /// The same answer would come again.
+    /// An error that a retry would not fix.
     Fatal(anyhow::Error),
 }
 
@@ -53,7 +53,7 @@ impl From<anyhow::Error> for CallError {
     }
 }
 
-/// First and next offset of each partition.
+/// The log start and log end offsets of each partition.
 pub type TopicEnds = BTreeMap<i32, (i64, i64)>;
 
 /// A reader of one cluster.
@@ -86,7 +86,7 @@ impl RawReader {
         Ok(RawReader { replica: Some(broker), ..RawReader::new(bootstrap)? })
     }
 
-    /// The partitions of `topic`, once every one of them has a leader.
+    /// Waits until every partition of `topic` has a leader, and returns the partitions.
     pub fn partitions(&mut self, topic: &str) -> Result<Vec<i32>> {
         self.retrying(topic, |reader| {
             let found = reader.topic(topic).map_err(CallError::Retriable)?;
@@ -94,7 +94,7 @@ impl RawReader {
         })
     }
 
-    /// First and next offset of every partition.
+    /// Returns the log start and log end offsets of every partition.
     pub fn ends(&mut self, topic: &str) -> Result<TopicEnds> {
         let mut ends = TopicEnds::new();
         for partition in self.partitions(topic)? {
@@ -104,24 +104,24 @@ impl RawReader {
         Ok(ends)
     }
 
-    /// Like [`RawReader::ends`], or nothing when the cluster has no such topic (yet).
+    /// Like [`RawReader::ends`], but returns `None` if the topic does not exist.
     pub fn ends_if_exists(&mut self, topic: &str) -> Result<Option<TopicEnds>> {
         const UNKNOWN_TOPIC: i16 = 3;
         let found = self.fetch_metadata(topic)?;
         if found.is_none_or(|found| found.error_code == UNKNOWN_TOPIC) {
             return Ok(None);
         }
-        // It may have grown since the last look.
+        // The topic may have gained partitions since its metadata was cached.
         self.topics.remove(topic);
         self.ends(topic).map(Some)
     }
 
-    /// The first offset the partition still has.
+    /// Returns the log start offset.
     pub fn log_start(&mut self, topic: &str, partition: i32) -> Result<i64> {
         self.list_offset(topic, partition, EARLIEST, READ_UNCOMMITTED)
     }
 
-    /// The offset the next record will get (for a client: the high watermark).
+    /// Returns the log end offset as a client sees it, which is the high watermark.
     pub fn log_end(&mut self, topic: &str, partition: i32) -> Result<i64> {
         self.list_offset(topic, partition, LATEST, READ_UNCOMMITTED)
     }
@@ -156,8 +156,8 @@ impl RawReader {
         .with_context(|| format!("look up an end of {topic}-{partition}"))
     }
 
-    /// The whole batches from `offset` on; none when `offset` is the log end. The first batch may
-    /// begin before `offset` when that lies inside it.
+    /// Fetches complete batches from `offset`. The result is empty at the log end. The first batch may begin before
+    /// `offset`.
     pub fn fetch(&mut self, topic: &str, partition: i32, offset: i64) -> Result<Vec<RawBatch>> {
         let body = fetch_body(topic, partition, offset);
         self.retrying(topic, |reader| {
@@ -179,12 +179,12 @@ impl RawReader {
         .with_context(|| format!("fetch {topic}-{partition} from offset {offset}"))
     }
 
-    /// Every batch that begins in `range`, in order.
+    /// Iterates in order over the batches that begin in `range`.
     pub fn batches<'a>(&'a mut self, topic: &'a str, partition: i32, range: Range<i64>) -> Batches<'a> {
         Batches::new(self, topic, partition, range)
     }
 
-    /// Repeats `attempt` while its trouble is a passing one.
+    /// Repeats `attempt` while it fails with a retriable error.
     fn retrying<T>(
         &mut self,
         topic: &str,
@@ -221,7 +221,7 @@ impl RawReader {
         Ok(&self.topics[topic])
     }
 
-    /// Asks the first broker that answers.
+    /// Fetches the topic's metadata from the first broker that responds.
     fn fetch_metadata(&mut self, topic: &str) -> Result<Option<TopicMetadata>> {
         let mut failure = anyhow::anyhow!("no bootstrap address given");
         for address in self.bootstrap.clone() {
@@ -272,7 +272,7 @@ fn fetch_body(topic: &str, partition: i32, offset: i64) -> Vec<u8> {
     body
 }
 
-/// The start of a request about one partition of one topic.
+/// Writes the start of a request for a single partition.
 fn put_one_partition(body: &mut Vec<u8>, topic: &str, partition: i32) {
     body.extend(1i32.to_be_bytes());
     put_string(body, Some(topic));
@@ -280,7 +280,7 @@ fn put_one_partition(body: &mut Vec<u8>, topic: &str, partition: i32) {
     body.extend(partition.to_be_bytes());
 }
 
-/// The start of an answer about one partition of one topic.
+/// Reads the start of a response for a single partition.
 fn take_one_partition(cursor: &mut Cursor) -> Result<()> {
     let topics = cursor.i32()?;
     cursor.string()?;

@@ -8,10 +8,10 @@ use anyhow::{Result, bail};
 use super::batch::RawBatch;
 use super::reader::RawReader;
 
-/// Below a log end just read, records are there at once; this only covers a broker's restart.
+/// Records below a known log end are available immediately. This limit only covers a broker restart.
 const SILENCE_LIMIT: Duration = Duration::from_secs(30);
 
-/// Made by [`RawReader::batches`].
+/// The iterator that [`RawReader::batches`] returns.
 pub struct Batches<'a> {
     reader: &'a mut RawReader,
     topic: &'a str,
