@@ -42,7 +42,7 @@ const WARMING_GROUPS: usize = 200;
 /// A topic outside all sequences. Changes to its config show how much metadata the broker has applied.
 const TICKING_TOPIC: &str = "ticking";
 const TICKING_CONFIG: &str = "retention.ms";
-/// The initial retention of the ticking topic, which is too long to have an effect.
+/// The base of the ticking topic's retention values. It is too long to have an effect.
 const TICKS_FROM_MS: u32 = 1_000_000_000;
 const TOPIC: i8 = 2;
 const SET: i8 = 0;
