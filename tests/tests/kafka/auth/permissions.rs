@@ -31,36 +31,36 @@ use tests::verify::wire::{Marker, RawReader};
 
 const LEDGER: &str = "ledger";
 const PLAIN: &str = "plain";
-/// Mirrored with `gap.fill=record`.
+/// A topic that is mirrored with `gap.fill=record`.
 const BY_RECORDS: &str = "by-records";
 const BY_RECORDS_LINK: &str = "east-west-by-records";
 /// A compacted topic, which is mirrored with `gap.fill=cleaner` after its markers are refused.
 const BY_CLEANER: &str = "by-cleaner";
-/// Its log starts above zero.
+/// A topic whose log starts above offset 0.
 const CUT: &str = "cut";
 const POLL: Duration = Duration::from_millis(100);
 
 const REFUSED_LIMIT: Duration = Duration::from_secs(60);
 /// A parked partition tries again within a minute.
 const GRANTED_LIMIT: Duration = Duration::from_secs(100);
-/// All that a mirror needs, but for its gaps.
+/// All ACLs that a mirror needs, except those for filling gaps.
 const GRANTS: [&str; 3] = [
     "ALLOW User:alice ALL TOPIC LITERAL * *",
     "ALLOW User:alice ALL TRANSACTIONAL_ID PREFIXED lockstep. *",
     "ALLOW User:alice DESCRIBE CLUSTER LITERAL kafka-cluster *",
 ];
-/// Each of them is enough for its gaps.
+/// Either of these ACLs allows Lockstep to fill gaps with markers.
 const GAP_GRANTS: [&str; 2] = [
     "ALLOW User:alice ALTER CLUSTER LITERAL kafka-cluster *",
     "ALLOW User:alice CLUSTER_ACTION CLUSTER LITERAL kafka-cluster *",
 ];
 
-/// Its source holds a record that it wouldn't take any more.
+/// A source topic with a record above its current size limit.
 const LARGE: &str = "large";
 const LIMIT: &str = "max.message.bytes";
 const NO_ALTER: &str = "DENY User:alice ALTER_CONFIGS TOPIC LITERAL large *";
 
-/// Where a log that starts above zero is to be cut.
+/// This ACL prevents the trim of a mirror whose log starts above offset 0.
 const NO_DELETE: &str = "DENY User:alice DELETE TOPIC LITERAL cut *";
 
 #[test]
@@ -176,7 +176,7 @@ fn a_promotion_waits_for_its_groups(node: &Node, east: &str, west: &str) -> Resu
     Ok(())
 }
 
-/// What the error proposes goes without the grant.
+/// Checks that `gap.fill=record`, which the error suggests, works without the missing ACL.
 fn by_records(node: &mut Node, east: &KafkaCluster, west: &KafkaCluster) -> Result<()> {
     wait_caught_up(node, east, west, (BY_RECORDS_LINK, BY_RECORDS), GRANTED_LIMIT)?;
     let (source, mirror) = sides(east, west, BY_RECORDS);
@@ -202,7 +202,7 @@ fn by_cleaner(scenario: &Scenario, node: &mut Node, east: &KafkaCluster, west: &
     check_cleaned(&source, &mirror)
 }
 
-/// Of each kind one, and where the gap is.
+/// Creates and fills one topic of each kind, and returns the offsets of the ledger's gap.
 fn write_topics(bootstrap: &str, rng: &mut StdRng) -> Result<std::ops::Range<i64>> {
     create_topic(bootstrap, LEDGER, 1, &[])?;
     create_topic(bootstrap, PLAIN, 1, &[])?;
@@ -219,8 +219,8 @@ fn write_topics(bootstrap: &str, rng: &mut StdRng) -> Result<std::ops::Range<i64
     Ok(gap)
 }
 
-/// Committed records, and where the gap behind them is: a marker, aborted records, a marker; then more. All of it
-/// fits into one fetch, so that the mirror sees the gap whole.
+/// Writes an aborted transaction between two committed ones. Returns the gap, which consists of a marker, the aborted
+/// records and another marker. Everything fits into one fetch, so the mirror sees the whole gap.
 fn write_a_gap(bootstrap: &str, topic: &str, rng: &mut StdRng) -> Result<std::ops::Range<i64>> {
     let mut producer = TransactionalProducer::new(bootstrap, topic, &format!("gap-of-{topic}"), PROFILES[1])?;
     for (records, fate) in [(123, Marker::Commit), (7, Marker::Abort), (5, Marker::Commit)] {
@@ -236,7 +236,7 @@ fn write_a_gap(bootstrap: &str, topic: &str, rng: &mut StdRng) -> Result<std::op
     Ok(123..123 + 1 + 7 + 1)
 }
 
-/// The row of the topic's only partition, once it is parked with that error.
+/// Waits until the topic's only partition is parked with this error, and returns its status row.
 fn wait_refused(node: &Node, topic: &str, error: &str) -> Result<Value> {
     wait_reported(node, topic, |mirror| {
         let row = mirror["mirror_lags"].as_array()?.first()?.clone();

@@ -18,10 +18,10 @@ const TOPIC: &str = "orders";
 const LINK: &str = "east-west";
 const PARTITIONS: i32 = 8;
 const RECORDS_PER_SECOND: u32 = 1_000;
-/// Long enough that every partition has something under way at the kill.
+/// The load runs long enough for every partition to have a request in flight at the kill.
 const LOAD_BEFORE_KILL: Duration = Duration::from_secs(5);
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(120);
-/// A link looks at its clusters every five seconds; beside two brokers on two cores, later.
+/// A link checks its clusters every five seconds. The rest is a margin for two brokers on the same two cores.
 const LINK_LIMIT: Duration = Duration::from_secs(60);
 const LINK_POLL: Duration = Duration::from_millis(250);
 
@@ -35,7 +35,7 @@ fn mirror_over_tls_and_sasl_is_exact_and_leaks_no_secret() {
         let password = directory.join("password");
         let mut node = Node::bootstrap("node-1", directory)?;
 
-        // Wrong first: nothing may be registered, and the reason is the broker's.
+        // A wrong password must register nothing, and the error must give the broker's reason.
         fs::write(&password, "wrong-password\n")?;
         let east_keys = east.login_properties(&password, directory)?;
         let refused = register(&node, "east", &east_keys).expect_err("a wrong password is refused");
@@ -61,7 +61,7 @@ fn mirror_over_tls_and_sasl_is_exact_and_leaks_no_secret() {
         fs::write(&password, "wrong-password")?;
         node.restart()?;
         wait_link(&node, "AUTHENTICATION_ERROR")?;
-        // Rotated: the next connection has it, without a restart.
+        // The next connection uses the rotated password without a restart.
         fs::write(&password, SCRAM_USER.1)?;
         wait_link(&node, "NO_ERROR")?;
 
@@ -100,12 +100,12 @@ fn wait_link(node: &Node, error: &str) -> Result<()> {
     found.with_context(|| format!("the link doesn't show {error} but {last}"))
 }
 
-/// A line of the private key.
+/// Returns one line of the private key.
 fn private_key_line(issued: &IssuedCertificate) -> Result<&str> {
     issued.key.lines().nth(1).context("a key of several lines")
 }
 
-/// No file below `directory` contains one of `secrets`.
+/// Checks that no file below `directory` contains one of `secrets`.
 fn ensure_absent(directory: &Path, secrets: &[&str]) -> Result<()> {
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();

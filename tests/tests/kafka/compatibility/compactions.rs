@@ -31,21 +31,21 @@ const PASSES: u64 = 2;
 
 const AGED_TOPIC: &str = "aged";
 const HOUR_MS: i64 = 3_600_000;
-/// Segments are deleted whole: those with records of the next two hours stay.
+/// Retention deletes whole segments, so a segment stays as long as its newest record is retained.
 const AGED_CONFIGS: [(&str, &str); 3] =
     [("segment.ms", "5400000"), ("retention.ms", "-1"), ("message.timestamp.type", "CreateTime")];
-/// A pass that comes later takes the tombstones that one before has seen.
+/// The tombstone retention. After this time, a cleaner pass removes the tombstones that an earlier pass has seen.
 const TOMBSTONES_STAY: Duration = Duration::from_secs(2);
-/// Ahead of the markers', which have the broker's time: every burst begins a segment.
+/// Record timestamps are ahead of the markers, which have the broker's time, so that every burst starts a segment.
 const AHEAD_MS: i64 = 600_000;
 const BURST_MS: i64 = 2_000;
 
-/// Looked at as often as the cleaner looks.
+/// These properties make the broker check retention as often as the cleaner runs.
 const RETENTION_PROPERTIES: [(&str, &str); 2] =
     [("log.retention.check.interval.ms", "200"), ("log.initial.task.delay.ms", "100")];
 
 const LIMIT: Duration = Duration::from_secs(60);
-/// The cleaner looks every 200 ms, and is done with a log of this size within milliseconds.
+/// The cleaner runs every 200 ms, and compacts a log of this size within milliseconds.
 const STABLE_FOR: Duration = Duration::from_secs(2);
 const POLL: Duration = Duration::from_millis(200);
 
@@ -57,7 +57,7 @@ enum WriteMode {
     Aborted,
 }
 
-/// One batch, and perhaps a marker.
+/// One batch, followed by a marker if the batch is transactional.
 #[derive(Clone, Debug)]
 struct Burst {
     mode: WriteMode,
@@ -66,7 +66,7 @@ struct Burst {
     records: Vec<(String, Option<String>)>,
 }
 
-/// A batch but for what each cluster draws for itself.
+/// A batch without the fields that each cluster chooses itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct RemainingBatch {
     offsets: (i64, i64),
@@ -139,10 +139,10 @@ fn compare(rng: &mut StdRng, clusters: &[String; 2]) -> Result<()> {
     Ok(())
 }
 
-/// By age, then by size, then all of it.
+/// Compares retention by age, then by size, and then the deletion of the whole log.
 fn compare_retention(rng: &mut StdRng, clusters: &[String; 2]) -> Result<()> {
     clusters.iter().try_for_each(|bootstrap| create_topic(bootstrap, AGED_TOPIC, 1, &AGED_CONFIGS))?;
-    // Half an hour away from where retention is set to cut.
+    // Each timestamp is at least half an hour away from the retention boundary.
     let ages = (0..BURSTS as i64).rev().map(|hours| hours * HOUR_MS + HOUR_MS / 2);
     let now_ms = now_ms();
     let bursts: Vec<Burst> =
@@ -173,7 +173,7 @@ fn compare_retention(rng: &mut StdRng, clusters: &[String; 2]) -> Result<()> {
     Ok(())
 }
 
-/// Log start and end, once that has left `before` and stands.
+/// Waits until the log start has moved from `before` and is stable. Returns the log start and end offsets.
 fn retained(bootstrap: &str, before: i64) -> Result<(i64, i64)> {
     let mut reader = RawReader::new(bootstrap)?;
     let (started_at, mut last, mut since) = (Instant::now(), before, Instant::now());
@@ -203,7 +203,7 @@ fn random_burst(rng: &mut StdRng, at_ms: i64) -> Burst {
     }
 }
 
-/// Each burst as one batch: nothing goes before it is flushed.
+/// Writes each burst as one batch. The producer lingers until it is flushed.
 fn write(bootstrap: &str, topic: &str, bursts: &[Burst]) -> Result<()> {
     for Burst { mode: manner, at_ms, records } in bursts {
         let mut config = ClientConfig::new();
@@ -250,14 +250,14 @@ fn read(bootstrap: &str) -> Result<Vec<RemainingBatch>> {
             base_sequence: batch.base_sequence,
             has_horizon: batch.delete_horizon_ms().is_some(),
             is_control,
-            // A marker has its broker's time, and the coordinator's epoch.
+            // Markers are not compared, because they contain the broker's time and the coordinator's epoch.
             records: if is_control { Vec::new() } else { batch.records()? },
         })
     };
     batches.iter().map(left).collect()
 }
 
-/// What is left once the cleaner was there, and has nothing to do any more.
+/// Waits until the cleaner has finished, and returns the remaining batches.
 fn compacted(bootstrap: &str, whole: &[RemainingBatch]) -> Result<Vec<RemainingBatch>> {
     let started_at = Instant::now();
     let (mut last, mut since) = (whole.to_vec(), Instant::now());

@@ -21,23 +21,24 @@ const RARE_SEQUENCES: [Sequence; 1] = [
     Sequence { seed: 561_280_317, number: 2, traced: false },
 ];
 const SEQUENCES_ALL: u64 = 200;
-/// Of the fixed seed, in a normal run.
+/// The number of sequences from the fixed seed in a normal run.
 const SEQUENCES_FIXED: u64 = 30;
-/// Of the run's own seed: a taste. Looking for what nobody has seen yet is the nightly run's.
+/// The number of sequences from the run's own seed. It is small, because the nightly run searches for new differences.
 const SEQUENCES_FRESH: u64 = 4;
-/// One sequence alone, of the run's seed.
+/// The environment variable that selects a single sequence of the run's seed.
 const SEQUENCE_VARIABLE: &str = "LOCKSTEP_TEST_SEQUENCE";
-/// A directory that real answers are kept in.
+/// The environment variable that names a directory in which the real broker's responses are recorded.
 const RECORD_VARIABLE: &str = "LOCKSTEP_TEST_RECORD";
-/// A directory that they are read from, instead of from a broker.
+/// The environment variable that names a directory of recorded responses, which replace the real broker.
 const REPLAY_VARIABLE: &str = "LOCKSTEP_TEST_REPLAY";
 /// Reports are long, and one difference often shows in many sequences.
 const REPORTED: usize = 5;
 
-/// Old timestamps are part of what is compared; what a clock does to them isn't. Nor are delays.
+/// These properties disable delays and time-based cleanup. The sequences use old timestamps, but the effects of passing
+/// time are not compared.
 const TIMING_INDEPENDENT_PROPERTIES: [(&str, &str); 7] = [
     ("group.initial.rebalance.delay.ms", "0"),
-    // Kafka's default: groups in the same partition share what a transaction may commit.
+    // This is Kafka's default. Adding a group to a transaction also admits the other groups in its partition.
     ("offsets.topic.num.partitions", "50"),
     ("log.initial.task.delay.ms", "86400000"),
     ("log.cleaner.backoff.ms", "86400000"),

@@ -16,9 +16,9 @@ use tests::kafka::tools;
 const TOPIC: &str = "shared";
 const PARTITIONS: i32 = 4;
 const GROUP: &str = "readers";
-/// The least that a broker allows.
+/// The shortest session timeout that a broker allows.
 const SESSION: Duration = Duration::from_secs(6);
-/// Each step takes a second or two; this is for a busy machine.
+/// Each step takes a second or two. The rest is a margin for a busy machine.
 const STEP_LIMIT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(50);
 
@@ -58,7 +58,7 @@ fn member(bootstrap: &str, client: &str) -> BaseConsumer {
     consumer
 }
 
-/// Polls the members, committing what they read, until `done`; what each read.
+/// Polls the members and commits their offsets until `done` is true. Returns the values that each member read.
 fn read(members: &[&BaseConsumer], mut done: impl FnMut(&[Vec<usize>]) -> bool) -> Vec<Vec<usize>> {
     let mut values = vec![Vec::new(); members.len()];
     let deadline = Instant::now() + STEP_LIMIT;
@@ -134,7 +134,7 @@ async fn silent_member_is_removed_after_its_session_timeout() {
     assert_eq!(members, ["first"]);
 }
 
-/// From now on nothing that this client sends to its coordinator arrives: it is as good as dead.
+/// Drops this client's requests to its coordinator, so that the client appears dead.
 fn silence(cluster: &TcpCluster, client: &'static str) {
     fn drop_all<Q: Request + 'static>(cluster: &TcpCluster, client: &'static str) {
         cluster.cluster.interceptors().add(move |caller: &Caller, _: &Q| {
@@ -146,8 +146,8 @@ fn silence(cluster: &TcpCluster, client: &'static str) {
     drop_all::<LeaveGroupRequest>(cluster, client);
 }
 
-/// Java's producer, consumer and admin client: what the console producer writes, the console consumer reads
-/// in a group, and the group's tool shows where it stands.
+/// Tests Java's producer, consumer and admin client. The console consumer reads the console producer's records in a
+/// group, and the group tool shows the committed offsets.
 #[tokio::test(flavor = "multi_thread")]
 async fn kafkas_own_tools_write_read_and_describe() {
     let cluster = cluster().await;
@@ -173,7 +173,7 @@ async fn kafkas_own_tools_write_read_and_describe() {
     assert!(rows.iter().all(|row| row[3] == row[4] && row[5] == "0"), "offset, end, lag: {reported}");
 }
 
-/// What a tool of Kafka's prints.
+/// Runs a Kafka tool and returns its output.
 fn tool(class: &str, arguments: &[&str], input: &str) -> String {
     tools::run(class, arguments, input).expect("it ends well")
 }

@@ -19,7 +19,7 @@ use tests::verify::compare::{self, Side};
 use tests::verify::wire::{RawReader, RawRecord};
 
 const PARTITIONS: i32 = 4;
-/// Enough for every shape of record to occur, the rarest being three in a thousand.
+/// This many records cover every kind of record. The rarest kind occurs three times in a thousand.
 const RECORDS: u64 = 4_000;
 const LOAD_LIMIT: Duration = Duration::from_secs(60);
 const CONSUMER_LIMIT: Duration = Duration::from_secs(30);
@@ -46,7 +46,7 @@ fn both_readers_see_all_acknowledged_records() {
     });
 }
 
-/// A reader that looked before sees partitions that came later.
+/// Checks that a reader with cached metadata sees partitions that are added later.
 fn check_growth(bootstrap: &str, topic: &str) -> Result<()> {
     let mut reader = RawReader::new(bootstrap)?;
     let before = reader.ends_if_exists(topic)?.context("no topic")?;
@@ -65,7 +65,7 @@ fn batches_compressed_by_java_are_read() {
         let bootstrap = cluster.bootstrap();
         let plain = Profile { codec: "none", idempotent: true, linger_ms: 20, batch_records_max: 10_000 };
         for (number, codec) in [(1, "gzip"), (2, "snappy"), (3, "lz4"), (4, "zstd")] {
-            // The broker compresses again what arrives otherwise.
+            // The broker recompresses batches that do not have the topic's codec.
             create_topic(&bootstrap, codec, PARTITIONS, &[("compression.type", codec)])?;
             let report = run_load(&bootstrap, codec, &[plain], scenario.seed())?;
             let codecs = check_readers(&bootstrap, codec, &report)?;
@@ -244,7 +244,7 @@ fn same(raw_record: &RawRecord, consumed: &BorrowedMessage) -> Result<()> {
 
 const SAMPLES: usize = 8;
 const SAMPLE_TIME_MS: i64 = 1_700_000_000_000;
-/// Longer than any start of a value that messages show, so that the end must be compared too.
+/// The values are longer than the prefix that messages show, so the test proves that their ends are compared too.
 const SAMPLE_VALUE_BYTES: usize = 200;
 
 #[derive(Clone)]
@@ -267,7 +267,7 @@ fn samples() -> Vec<Sample> {
 
 type Mutation = (&'static str, fn(&mut Vec<Sample>));
 
-/// Each changes record 3, but for the one that loses the last.
+/// One mutation drops the last record, and each of the others changes record 3.
 const MUTATIONS: [Mutation; 8] = [
     ("value-start", |samples| samples[3].value[0] = b'x'),
     ("value-end", |samples| samples[3].value[SAMPLE_VALUE_BYTES - 1] = b'x'),
@@ -279,7 +279,7 @@ const MUTATIONS: [Mutation; 8] = [
     ("lost", |samples| samples.truncate(SAMPLES - 1)),
 ];
 
-/// One batch: librdkafka lingers until it is told to flush.
+/// Writes the samples as one batch. librdkafka lingers until it is flushed.
 fn write_samples(bootstrap: &str, topic: &str, samples: &[Sample]) -> Result<()> {
     create_topic(bootstrap, topic, 1, &[("retention.ms", "-1")])?;
     let producer: BaseProducer = ClientConfig::new()

@@ -19,7 +19,7 @@ use tests::verify::settled::{check_active, compare_topics, wait_no_lag};
 const TOPIC: &str = "orders";
 const LINK: &str = "east-west";
 const WEST: &str = "west";
-/// What the shapes stand between.
+/// The rate of the ordinary load that surrounds the edge-case records.
 const RECORDS_PER_SECOND: u32 = 500;
 /// Three destination brokers keep three copies of each record.
 const VERSION_PAIRS: [VersionPair; 4] = [
@@ -28,7 +28,7 @@ const VERSION_PAIRS: [VersionPair; 4] = [
     VersionPair { source: "4.4.0", destination: "3.9.1", destination_brokers: 3 },
     VersionPair { source: "4.4.0", destination: "4.4.0", destination_brokers: 1 },
 ];
-/// About 250 MB in tens of thousands of batches, partly one at a time.
+/// The mirror copies about 250 MB in tens of thousands of batches, some of them one at a time.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(180);
 
 const LIMIT: &str = "max.message.bytes";
@@ -43,7 +43,7 @@ struct VersionPair {
     destination_brokers: u16,
 }
 
-/// Who says at the source that batches may be large.
+/// The level at which the source's batch size limit is raised.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum LimitScope {
     Topic,
@@ -64,7 +64,7 @@ fn one_partition_of_every_shape_is_mirrored_exactly() {
     }
 }
 
-/// A limit that was lowered says nothing of what a topic took before. The mirror's follows it with the stop.
+/// A topic can hold batches above its lowered size limit. The mirror topic gets the lower limit only when it stops.
 #[test]
 fn records_above_a_lowered_size_limit_are_mirrored() {
     for cell in version_pairs(2) {
@@ -95,7 +95,7 @@ fn records_above_a_lowered_size_limit_are_mirrored() {
     }
 }
 
-/// Another one for each test of a run.
+/// Returns a different version pair for each test of a run, or all pairs in a long run.
 fn version_pairs(test: usize) -> Vec<VersionPair> {
     if scenario::all_variants() {
         return VERSION_PAIRS.to_vec();
@@ -104,7 +104,8 @@ fn version_pairs(test: usize) -> Vec<VersionPair> {
     vec![VERSION_PAIRS[(seed as usize + test) % VERSION_PAIRS.len()]]
 }
 
-/// With more than one partition the last one stays empty, also once `added` have come.
+/// Tests one version pair. If there are several partitions, the last stays empty, even after `added` partitions are
+/// added.
 fn run(name: &str, cell: VersionPair, limit: LimitScope, partitions: i32, added: i32) {
     Scenario::share(&format!("{name}-{}-{}", cell.source, cell.destination), |scenario| {
         eprintln!("{cell:?}, {limit:?}");

@@ -22,7 +22,7 @@ use tests::verify::wire::RawReader;
 const LINK: &str = "east-west";
 const WEST: &str = "west";
 const TOPIC: &str = "orders";
-/// Made anew in the end.
+/// A topic that is deleted and recreated at the end of the test.
 const RECREATED: &str = "prices";
 const PARTITIONS: i32 = 3;
 const GROWN: i32 = 5;
@@ -54,7 +54,7 @@ fn oldest_destination_supports_mirroring_and_promotion() {
     });
 }
 
-/// Two clusters, a node, and a link that syncs every group.
+/// Starts two clusters and a node, and creates a link that syncs every group.
 fn start_with_link(
     scenario: &Scenario,
     source: &str,
@@ -65,7 +65,8 @@ fn start_with_link(
         KafkaCluster::start(KafkaConfig { brokers, ..config })
     };
     let (east, mut west) = (start("east", source, 1)?, start(WEST, destination, 2)?);
-    // The controller is then the other one. Beside a ZooKeeper only that creates topics, and this one is asked first.
+    // The restart makes the other broker the controller. With ZooKeeper, only the controller creates topics, and
+    // Lockstep contacts broker 1 first.
     west.stop_broker(1)?;
     west.restart(1)?;
     let node = Node::bootstrap("node-1", scenario.directory())?;
@@ -76,7 +77,7 @@ fn start_with_link(
     Ok((east, west, node))
 }
 
-/// Then clients write to it.
+/// Promotes the mirror and checks that a client can write to it.
 fn promotes(west: &KafkaCluster, node: &Node) -> Result<()> {
     check_active(node, WEST, LINK, TOPIC)?;
     node.cli(&["mirror", "promote", TOPIC, "--link", LINK, "--yes"])?;
@@ -84,7 +85,7 @@ fn promotes(west: &KafkaCluster, node: &Node) -> Result<()> {
     write_records(&west.bootstrap(), TOPIC, 0, 1, Batching::Single).map(drop)
 }
 
-/// Filled and cut where records were deleted, with markers where they can't be.
+/// Checks that a prefix is filled and trimmed, or filled with markers if the topic does not allow record deletion.
 fn starts_at_the_source_log_start(east: &KafkaCluster, west: &KafkaCluster, node: &mut Node) -> Result<()> {
     let source = east.bootstrap();
     create_topic(&source, "past", 1, &[])?;
@@ -113,7 +114,7 @@ fn starts_at_the_source_log_start(east: &KafkaCluster, west: &KafkaCluster, node
     Ok(())
 }
 
-/// While its topic grows and its broker restarts.
+/// Checks mirroring while the source topic gains partitions and the source broker restarts.
 fn mirrors_under_load(
     scenario: &Scenario,
     east: &mut KafkaCluster,
@@ -129,7 +130,7 @@ fn mirrors_under_load(
     let mut reader = RawReader::new(&west.bootstrap())?;
     let begun = || mirrored(&mut reader, TOPIC).map(|count| (count > 0).then_some(())).transpose();
     poll_until(LIMIT, POLL, begun).unwrap_or_else(|| bail!("nothing mirrored"))?;
-    // The mirror lives through the restart, the producers can't: `stop_broker` says why.
+    // The mirror survives the restart, but the producers would not. See `stop_broker` for the reason.
     let before = load.stop()?.total();
     east.stop_broker(1)?;
     east.restart(1)?;
@@ -154,7 +155,7 @@ fn mirrors_under_load(
     poll_until(LIMIT, POLL, synced).context("the group isn't where it is at the source")
 }
 
-/// With more records than the mirror has, so that its next fetch finds some.
+/// The recreated topic gets more records than the mirror has, so that the next fetch returns records.
 fn detects_a_recreated_topic(east: &KafkaCluster, west: &KafkaCluster, node: &mut Node) -> Result<()> {
     create_topic(&east.bootstrap(), RECREATED, 1, &[])?;
     write_records(&east.bootstrap(), RECREATED, 0, RECORDS, Batching::Large)?;
@@ -164,7 +165,7 @@ fn detects_a_recreated_topic(east: &KafkaCluster, west: &KafkaCluster, node: &mu
     ensure!(described.contains("none at the source"), "its lack of an id isn't told: {described}");
     let before = RawReader::new(&west.bootstrap())?.ends(RECREATED)?;
     delete_topic(&east.bootstrap(), RECREATED)?;
-    // Its name is taken until all of it is gone.
+    // The topic's name stays in use until the deletion is complete.
     let made_anew = || create_topic(&east.bootstrap(), RECREATED, 1, &[]).ok();
     poll_until(LIMIT, POLL, made_anew).context("the topic stays")?;
     write_records(&east.bootstrap(), RECREATED, 0, 3 * RECORDS, Batching::Large)?;

@@ -19,22 +19,22 @@ use tests::support::scenario::{self, Scenario};
 use tests::verify::settled::{check_active, check_not_failed, compare_topics, wait_no_lag};
 use tests::verify::wire::{PartitionMetadata, RawReader};
 
-/// Longer than a broker is held: it stays in sync by name all the while, so that the high watermark
-/// can't follow the log end.
+/// The session outlasts a freeze. The frozen broker therefore stays in the in-sync replicas, and the high watermark
+/// falls behind the log end.
 const SESSION_TIMEOUT: (&str, &str) = ("broker.session.timeout.ms", "18000");
 const FOLLOWER_FROZEN: Duration = Duration::from_secs(15);
-/// When, within that, the node is killed: with a request in doubt, and time left for a look at both
-/// logs.
+/// The time within the freeze at which the node is killed. A request is in doubt by then, and the restarted node still
+/// has time to check both logs.
 const NODE_KILLED_AFTER_MS: std::ops::RangeInclusive<u64> = 2_000..=8_000;
-/// Longer than any request of the node's may take.
+/// The freeze outlasts every request timeout of the node.
 const NODE_FROZEN: Duration = Duration::from_secs(35);
-/// From "the cluster hasn't noticed" to "some leaders have moved".
+/// The shortest outages end before the cluster notices them. During the longest, some partition leaders move.
 const BROKER_DOWN_MS: std::ops::RangeInclusive<u64> = 0..=4_000;
 const BETWEEN_FAULTS_MS: std::ops::RangeInclusive<u64> = 500..=3_000;
 
-/// A killed broker's session, its restart and its catching up.
+/// This limit covers a killed broker's session timeout, its restart and its catch-up.
 const IN_SYNC_LIMIT: Duration = Duration::from_secs(90);
-/// A fault that is over: back-off of up to 30 s, and the wait after a request in doubt.
+/// After a fault, the node may back off for up to 30 s and also wait for a request in doubt.
 const PROGRESS_LIMIT: Duration = Duration::from_secs(90);
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(180);
 const POLL: Duration = Duration::from_millis(500);
@@ -64,11 +64,11 @@ fn a_mirror_is_exact_after_faults_of_brokers_on_both_sides() {
 
 #[test]
 fn a_mirror_of_old_records_is_exact_after_faults_of_brokers_on_both_sides() {
-    // Each costs the wait after a request in doubt, 20 s.
+    // Each fault costs an ambiguity wait of 20 s.
     stays_exact_through_faults(OLD, 2);
 }
 
-/// All faults, in a random order; a normal run may stop after `faults_max` of them.
+/// Injects all faults in a random order. A normal run may stop after `faults_max` of them.
 fn stays_exact_through_faults(age: RecordAge, faults_max: usize) {
     Scenario::share(&format!("broker-faults-{}", age.name), |scenario| {
         let mut rng = scenario.rng();
@@ -104,13 +104,13 @@ fn stays_exact_through_faults(age: RecordAge, faults_max: usize) {
         check_active(&node, WEST, LINK, TOPIC)?;
         check_guarded(&node, age.guarded)?;
         let records = compare_topics(&east, &west, TOPIC)?;
-        // A producer without idempotence may repeat what a killed broker took: more, never fewer.
+        // A non-idempotent producer may resend records after a broker kill, so the count can be higher but never lower.
         ensure!(records >= report.total(), "{records} at both ends, acknowledged {}", report.total());
         node.sigterm()
     });
 }
 
-/// Everything faults act upon.
+/// The clusters and the node that faults act on.
 struct Fixture {
     east: KafkaCluster,
     west: KafkaCluster,
@@ -146,8 +146,8 @@ impl Fixture {
         self.wait_in_sync().map(drop)
     }
 
-    /// Everything the held broker follows is appended by its leader and not acknowledged; the node
-    /// dies with that in doubt, and the next life finds log end and high watermark apart.
+    /// Freezes a follower, so that its leaders append batches without acknowledging them. The node is killed with those
+    /// batches in doubt, and after its restart it finds the high watermark behind the log end.
     fn freeze_destination_follower(&mut self) -> Result<()> {
         let broker = self.any_destination_broker();
         self.west.pause(broker)?;
@@ -160,7 +160,7 @@ impl Fixture {
         self.wait_in_sync().map(drop)
     }
 
-    /// Away by a controlled shutdown, then back by preferred leader election.
+    /// Moves partition leaders away with a controlled shutdown, and back with a preferred leader election.
     fn move_destination_leaders(&mut self) -> Result<()> {
         let broker = self.any_destination_broker();
         self.west.stop_broker(broker)?;
@@ -180,14 +180,14 @@ impl Fixture {
         self.rng.random_range(1..=3)
     }
 
-    /// Faults overlap with mirroring, not with each other: two brokers short, min.insync.replicas
-    /// would stop all producing.
+    /// Waits until all replicas are in sync, so that faults do not overlap. With two brokers down,
+    /// `min.insync.replicas` would block all writes.
     fn wait_in_sync(&self) -> Result<Placement> {
         let in_sync = |_: i32, found: &PartitionMetadata| found.leader >= 0 && found.in_sync.len() == 3;
         admin::wait_placement(&self.west.bootstrap(), TOPIC, IN_SYNC_LIMIT, "in sync", in_sync)
     }
 
-    /// What the source holds now is mirrored in time, with the load going on.
+    /// Checks that the source's current records are mirrored in time while the load continues.
     fn expect_progress(&mut self) -> Result<()> {
         let wanted = RawReader::new(&self.east.bootstrap())?.ends(TOPIC)?;
         let mut reader = RawReader::new(&self.west.bootstrap())?;
@@ -218,7 +218,7 @@ impl Fixture {
             self.was_active = check_active(&self.node, WEST, LINK, TOPIC).is_ok();
             return Ok(());
         }
-        // The only broker of the source may be down, or its return not be seen yet.
+        // The only source broker may be down, or the node may not have noticed its return yet.
         check_not_failed(&self.node, WEST, LINK, TOPIC)
     }
 

@@ -18,7 +18,7 @@ use tests::verify::compare::{self, Side};
 const LINK: &str = "east-west";
 const TOPIC: &str = "orders";
 const CLIENTS_TOPIC: &str = "theirs";
-/// A batch each, of some 70 bytes.
+/// Each record has its own batch of about 70 bytes.
 const RECORDS: u32 = 400;
 const LIMIT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(100);
@@ -58,7 +58,7 @@ impl Fixture {
         create_topic(&east.bootstrap(), TOPIC, 1, &[])?;
         create_topic(&west.bootstrap(), CLIENTS_TOPIC, 1, &[])?;
         create_mirror(&node, &east, &west, LINK, TOPIC)?;
-        // What is held back is counted in batches.
+        // The test computes the throttled traffic from the number of batches.
         node.cli(&["link", "update", LINK, "--config", "batch.coalesce=off"])?;
         let mut world = Self { east, west, node, seed };
         world.write_and_wait()?;
@@ -83,7 +83,7 @@ impl Fixture {
         seen.with_context(|| format!("{name} isn't {what} after {LIMIT:?}: {last:?}"))
     }
 
-    /// Seconds that this reason held the link back.
+    /// Returns the seconds for which the link was throttled for this reason.
     fn throttled_seconds(&self, reason: &str) -> Result<f64> {
         self.node.metric_with(THROTTLE_SECONDS, &format!("reason=\"{reason}\""))
     }
@@ -92,7 +92,8 @@ impl Fixture {
         const KEY: &str = "throughput.max.bytes.per.second";
         let held = self.throttled_seconds("cap")?;
         self.set(KEY, "4096")?;
-        // 400 batches of more than 61 bytes at 4,096 bytes a second, of which writing them takes some.
+        // 400 batches of more than 61 bytes need about 6 s at 4,096 bytes a second. That includes the time to produce
+        // them.
         let started_at = Instant::now();
         self.write_and_wait()?;
         let took = started_at.elapsed();
@@ -121,14 +122,14 @@ impl Fixture {
         const LINK: &str = "capped";
         let east = self.east.bootstrap();
         create_topic(&east, BACKLOG, 1, &[])?;
-        // More than a partition's credit.
+        // The backlog exceeds a partition's credit.
         write_values(&east, BACKLOG, 0, &[&[7; 100_000][..]; 400], now_ms())?;
         let create = ["link", "create", LINK, "--source", "east", "--destination", "west", "--config"];
         self.node.cli(&[&create[..], &["throughput.max.bytes.per.second=4096"]].concat())?;
         self.node.cli(&["mirror", "create", BACKLOG, "--link", LINK])?;
         let row =
             || self.node.mirror_json("west", LINK, BACKLOG).map(|mirror| mirror["mirror_lags"][0].clone());
-        // Only a fetch tells the last stable offset.
+        // The node learns the last stable offset only from a fetch.
         let is_reported = |end: i64| {
             let row = row().ok()?;
             (row["source_end_offset"] == end && row["source_last_stable_offset"].is_null()).then_some(())
@@ -145,7 +146,7 @@ impl Fixture {
         let load = Load::start(&LoadConfig::fresh(&self.west.bootstrap(), CLIENTS_TOPIC, 1, 500, self.seed))?;
         self.wait_metric(CLIENTS, "above zero", |written| written > 0.0)?;
         self.wait_metric(BUDGET, "there", |budget| budget > 0.0)?;
-        // Mirroring isn't starved.
+        // Mirroring must still make progress.
         self.write_and_wait()?;
         self.set("throttle.client.writes.first", "false")?;
         self.wait_metric(BUDGET, "gone, though the link minds no clients", |budget| budget == 0.0)?;
@@ -172,8 +173,8 @@ impl Fixture {
         self.wait_metric(BUDGET, "all of it again", |budget| budget == CAPACITY)
     }
 
-    /// A broker answers at once and then doesn't hear the connection: what is sent meanwhile would run into its
-    /// deadline, and be in doubt.
+    /// A broker enforces a quota by responding immediately and then muting the connection. A request sent during the
+    /// mute would time out and be in doubt.
     fn a_quota_is_waited_out(&mut self) -> Result<()> {
         set_producer_quota(&self.west.bootstrap(), "lockstep", 4_000.0)?;
         self.write_and_wait()?;

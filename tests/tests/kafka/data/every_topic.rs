@@ -33,26 +33,26 @@ const PARTITIONS: i32 = 3;
 
 const LEDGER: &str = "ledger";
 const PRODUCERS: u32 = 4;
-/// Each has about two partitions, and a gap takes some requests one after the other.
+/// The rate is low, because each transaction spans about two partitions and each gap takes several sequential requests.
 const TRANSACTIONS_PER_SECOND: u32 = 16;
-/// Beside the transactions.
+/// The rate of the non-transactional load.
 const RECORDS_PER_SECOND: u32 = 120;
 const CONSECUTIVE_MARKERS: u32 = 8;
-/// A node that doesn't know what its last life wrote waits 20 s first, and every marker takes its time.
+/// A restarted node waits 20 s if it does not know what its previous process wrote. Each marker then takes more time.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(240);
-/// Some batches of each producer.
+/// This many records include several batches from each producer.
 const ENOUGH: u64 = 1_000;
 const WRITTEN_LIMIT: Duration = Duration::from_secs(60);
-/// How long the mirror stands before an open transaction.
+/// The time for which an open transaction blocks the mirror.
 const OPEN_TRANSACTION_HOLD: Duration = Duration::from_secs(5);
 const POLL: Duration = Duration::from_millis(100);
 
-/// With `cleanup.policy` and `delete.retention.ms`: tombstones go, or stay as long as the test runs. None goes before
-/// the mirror has read it, be it killed: what stood in doubt waits for 20 s.
+/// Each topic's name, `cleanup.policy` and `delete.retention.ms`. Tombstones expire in the first topic and outlast the
+/// test in the second. None expires before it is mirrored, even after a kill and its ambiguity wait of 20 s.
 const COMPACTED: [(&str, &str, i64); 2] =
     [("state", "compact", 45_000), ("both", "compact,delete", 24 * 3_600_000)];
 const COMPACTED_LIMIT: Duration = Duration::from_secs(120);
-/// From the mirror's begin to the end of the load.
+/// The time from the creation of the mirror to the end of the load.
 const COMPACTED_LOAD: Duration = Duration::from_secs(15);
 
 #[test]
@@ -123,7 +123,7 @@ fn gap_fill_fail_stops_at_the_first_marker_until_filling_is_allowed() {
     });
 }
 
-/// A larger request closes its connection without an answer.
+/// A broker closes the connection without a response if a request exceeds `socket.request.max.bytes`.
 #[test]
 fn oversized_record_is_reported_and_blocks_no_other_topic() {
     const LIMIT: (&str, &str) = ("socket.request.max.bytes", "500000");
@@ -169,8 +169,8 @@ fn log_append_time_is_preserved() {
     });
 }
 
-/// Transactions of every kind, mirrored while they are written and through kills of the node, the last of them
-/// while a transaction is open.
+/// Mirrors all kinds of transactions while they are written, and kills the node repeatedly. The last kill happens while
+/// a transaction is open.
 fn mirror_transactions(fixture: &mut LinkFixture, kills: u32) -> Result<(Side, Side)> {
     let bootstrap = fixture.east.bootstrap();
     create_topic(&bootstrap, LEDGER, PARTITIONS, &[])?;
@@ -196,7 +196,7 @@ fn mirror_transactions(fixture: &mut LinkFixture, kills: u32) -> Result<(Side, S
     Ok((source, mirror))
 }
 
-/// The mirror goes up to the transaction and no further, while others go on.
+/// Checks that the mirror stops at an open transaction while other producers keep writing.
 fn hold_a_transaction_open(fixture: &mut LinkFixture) -> Result<TransactionCounts> {
     let mut open = TransactionalProducer::new(&fixture.east.bootstrap(), LEDGER, "held-open", PROFILES[1])?;
     open.begin()?;
@@ -244,7 +244,7 @@ fn hold_a_transaction_open(fixture: &mut LinkFixture) -> Result<TransactionCount
     Ok(written)
 }
 
-/// Of all partitions, as an operator sees it.
+/// Returns the reported lag, summed over all partitions.
 fn reported_lag(fixture: &LinkFixture) -> Result<i64> {
     let shown = fixture.node.mirror_json(WEST, LINK, LEDGER)?;
     let lags = shown["mirror_lags"].as_array().into_iter().flatten().map(|row| row["lag"].as_i64());
@@ -267,7 +267,7 @@ fn start_load(bootstrap: &str, topic: &str, partitions: i32, seed: u64) -> Resul
     Load::start(&LoadConfig::fresh(bootstrap, topic, partitions, RECORDS_PER_SECOND, seed))
 }
 
-/// A source that lacks what it is about would prove nothing, nor would a reader that misses records.
+/// Checks that the source has all the cases under test and that the reader has found every record.
 fn check_census(source: &[LogImage], written: TransactionCounts, plain: u64) -> Result<()> {
     let count = |of: fn(&LogImage) -> usize| source.iter().map(of).sum::<usize>() as u64;
     let (records, aborted) = (count(|image| image.records.len()), count(|image| image.aborted.len()));
@@ -315,8 +315,8 @@ fn compacted(scenario: &Scenario, version: &str, parent: &Path) -> Result<()> {
     fixture.mirror(&topics)?;
     fixture.kill()?;
     std::thread::sleep(COMPACTED_LOAD.saturating_sub(begun.elapsed()));
-    // Markers have the time of the fill: a segment that begins with one ends only with newer records, so these must
-    // still come when the mirror has caught up.
+    // Markers have the time of the fill, and a segment that starts with one rolls only on newer records. The load must
+    // therefore continue after the mirror has caught up.
     for topic in topics {
         let traces = wait_compacted(&fixture.sides(topic).1, COMPACTED_LIMIT, |traces| traces.thinned > 0)?;
         eprintln!("{topic} at the mirror: {traces:?}");
@@ -340,7 +340,7 @@ fn compacted(scenario: &Scenario, version: &str, parent: &Path) -> Result<()> {
     fixture.node.sigterm()
 }
 
-/// One topic has it from its beginning, the other from the middle on.
+/// Tests one topic that always has `LogAppendTime` and another that switches to it midway.
 fn log_append_time(scenario: &Scenario, version: &str, parent: &Path) -> Result<()> {
     const ALWAYS: &str = "stamped";
     const LATER: &str = "stamped-later";

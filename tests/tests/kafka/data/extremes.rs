@@ -22,16 +22,16 @@ use tests::verify::image::{check_exact, compare_images, read_both};
 use tests::verify::wire::RawReader;
 
 const TOPIC: &str = "extreme";
-/// More than a link's credit, and just below the 100 MiB of `socket.request.max.bytes`.
+/// This size exceeds a link's credit and is just below the 100 MiB of `socket.request.max.bytes`.
 const RECORD_BYTES: usize = 99 * 1024 * 1024;
-/// Forty requests of markers.
+/// Filling this hole takes forty marker requests.
 const HOLE_OFFSETS: u32 = 200_000;
-/// Written while the hole is filled, and when it is full.
+/// The number of records that are written during the fill, and again after it.
 const LIVE_COMMITS: u32 = 10_000;
-/// Above `segment.ms`: only a segment that has ended is compacted.
+/// This wait exceeds `segment.ms`, because only rolled segments are compacted.
 const SEGMENT_ENDS: Duration = Duration::from_millis(1_500);
 const BROKERS: u16 = 3;
-/// Markers in doubt are waited out, and a killed broker is missed only after some seconds.
+/// This limit covers the wait for markers in doubt, and the seconds until a killed broker is detected.
 const LIMIT: Duration = Duration::from_secs(240);
 const POLL: Duration = Duration::from_millis(10);
 

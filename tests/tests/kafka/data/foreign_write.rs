@@ -24,12 +24,12 @@ const WEST: &str = "west";
 const PARTITIONS: i32 = 3;
 const POLL: Duration = Duration::from_millis(200);
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(60);
-/// A node tells what went wrong while it goes wrong; after a start it looks at both logs first.
+/// A running node reports a failure immediately. A restarted node checks both logs first.
 const FAILED_LIMIT: Duration = Duration::from_secs(30);
 /// A round takes longer than the requests in flight need to arrive.
 const QUIET_ROUNDS: u32 = 1;
 
-/// What a topic must have so that nothing in it is changed on arrival.
+/// The configs with which a broker stores a topic's batches unchanged.
 const EXACT: [(&str, &str); 4] = [
     ("compression.type", "producer"),
     ("message.timestamp.type", "CreateTime"),
@@ -37,12 +37,12 @@ const EXACT: [(&str, &str); 4] = [
     ("message.timestamp.after.max.ms", "9223372036854775807"),
 ];
 
-/// Of a batch's attributes.
+/// The timestamp type bit in a batch's attributes.
 const LOG_APPEND_TIME: i16 = 0x08;
 
 const FOREIGN_PARTITION: i32 = 1;
 const FOREIGN_RECORDS: u32 = 5;
-/// Requests in flight for one partition.
+/// The maximum number of requests in flight for one partition.
 const MIRRORED_AFTER_MAX: usize = 5;
 const RECORDS_BEFORE: u64 = 2_000;
 const RECORDS_AFTER: u64 = 2_000;
@@ -109,7 +109,7 @@ fn a_foreign_write_while_the_node_is_down_is_found_at_its_start() {
         create_mirror(&node, &east, &west, LINK, TOPIC)?;
         wait_caught_up(&mut node, &east, &west, (LINK, TOPIC), CATCH_UP_LIMIT)?;
         node.kill9()?;
-        // Several batches: the first one is to be named, not the last.
+        // The test writes several batches, because the error must name the first of them.
         let foreign =
             write_records(&west.bootstrap(), TOPIC, FOREIGN_PARTITION, FOREIGN_RECORDS, Batching::Single)?;
         produce(scenario, &east, TOPIC, RECORDS_AFTER)?;
@@ -128,7 +128,7 @@ fn a_foreign_write_while_the_node_is_down_is_found_at_its_start() {
     });
 }
 
-/// Nothing comes from the source that would run into it.
+/// The source is idle, so no append can reveal the foreign write.
 #[test]
 fn foreign_write_to_an_idle_mirror_is_reported_with_its_size() {
     const TOPIC: &str = "quiet";
@@ -156,7 +156,7 @@ fn foreign_write_to_an_idle_mirror_is_reported_with_its_size() {
             ensure!(message.contains(&size), "{size:?} isn't in {message:?}");
             Ok(())
         };
-        // Batches of one record: noticed after the first of them or after the last.
+        // Each record has its own batch, so the node may detect the write before all records have arrived.
         check_failure(&node, TOPIC, first)?;
         write()?;
         node.cli(&["mirror", "resume", TOPIC, "--link", LINK])?;
@@ -201,7 +201,7 @@ fn only_a_matching_empty_topic_can_become_a_mirror() {
     });
 }
 
-/// Records that get the time of their append are no image of the source's any more.
+/// Checks that the mirror diverges if the destination replaces the timestamps with `LogAppendTime`.
 fn check_other_times(
     scenario: &Scenario,
     node: &mut Node,
@@ -219,7 +219,7 @@ fn check_other_times(
         let batches: Vec<RawBatch> = reader.batches(topic, partition, 0..end).collect::<Result<_>>()?;
         let altered = batches.iter().filter(|batch| batch.attributes & LOG_APPEND_TIME != 0);
         let message = row["error_message"].as_str().unwrap_or_default();
-        // One that was appended in the millisecond of its newest record is no different.
+        // A batch is unchanged if it was appended in the same millisecond as its newest timestamp.
         let is_reported = row["error"] == "DESTINATION_LOG_DIVERGED"
             && altered.clone().any(|batch| message.starts_with(&format!("at offset {}:", batch.base_offset)))
             && message.contains("message.timestamp.type");
@@ -235,7 +235,7 @@ fn start_clusters(scenario: &Scenario) -> Result<(KafkaCluster, KafkaCluster)> {
     Ok((east, west))
 }
 
-/// Varied records in all partitions.
+/// Writes random records to all partitions.
 fn produce(scenario: &Scenario, cluster: &KafkaCluster, topic: &str, count: u64) -> Result<()> {
     let load = Load::start(&LoadConfig::fresh(
         &cluster.bootstrap(),
@@ -268,7 +268,8 @@ fn check_failure(node: &Node, topic: &str, first_foreign: i64) -> Result<()> {
     check_rows(node, topic, FOREIGN_PARTITION, first_foreign)
 }
 
-/// One partition FAILED, with FOREIGN_WRITE and where; the mirror says the same; no other failed.
+/// Checks that exactly one partition has FAILED with FOREIGN_WRITE at the right offset, and that the mirror reports the
+/// same error.
 fn check_rows(node: &Node, topic: &str, failed: i32, first_foreign: i64) -> Result<()> {
     let mirror = node.mirror_json(WEST, LINK, topic)?;
     let reported = || format!("first foreign offset {first_foreign} in partition {failed}: {mirror:#}");
@@ -296,7 +297,7 @@ fn check_rows(node: &Node, topic: &str, failed: i32, first_foreign: i64) -> Resu
     Ok(())
 }
 
-/// Equal up to the foreign records; behind them, no more of ours than was in flight.
+/// Checks that the logs match up to the foreign records, and that only the batches that were in flight follow them.
 fn check_partition(
     east: &KafkaCluster,
     west: &KafkaCluster,
@@ -349,13 +350,13 @@ fn check_equal(east: &KafkaCluster, west: &KafkaCluster, topic: &str, partition:
     Ok(())
 }
 
-/// (first, next) offset of one partition.
+/// Returns the log start and log end offsets of one partition.
 fn ends_of(cluster: &KafkaCluster, topic: &str, partition: i32) -> Result<(i64, i64)> {
     let ends = RawReader::new(&cluster.bootstrap())?.ends(topic)?;
     ends.get(&partition).copied().with_context(|| format!("{topic} has no partition {partition}"))
 }
 
-/// Exit code 1, a message with all of `named`, and no mirror.
+/// Checks that `mirror create` exits with code 1, mentions all of `named` and creates no mirror.
 fn check_refused(node: &Node, topic: &str, named: &[&str]) -> Result<()> {
     let Err(error) = node.cli(&["mirror", "create", topic, "--link", LINK]) else {
         bail!("topic {topic} was taken for a mirror");

@@ -20,9 +20,9 @@ const PARTITIONS: i32 = 16;
 /// cores keep up.
 const RECORDS_PER_SECOND: u32 = 1_500;
 
-/// In a normal run.
+/// The number of kills in a normal run.
 const KILLS: u32 = 20;
-/// From "still starting" to "settled and idle".
+/// The earliest kills hit a node that is still starting, and the latest hit a node that has caught up.
 const KILL_AFTER_MS: std::ops::RangeInclusive<u64> = 200..=3_000;
 /// A mirror of this load is seconds behind at most; the rest is for retries with back-off.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(120);

@@ -18,17 +18,17 @@ use tests::verify::wire::RawReader;
 const TOPIC: &str = "archive";
 const LINK: &str = "east-west";
 const PARTITIONS: i32 = 6;
-/// One batch at a time a partition: slower than fresh data.
+/// The rate is low, because an unguarded partition has only one batch in flight.
 const RECORDS_PER_SECOND: u32 = 800;
-/// A broker remembers a producer for one day by its newest record timestamp.
+/// A broker keeps a producer's state for one day after its newest record timestamp.
 const AGE: Duration = Duration::from_secs(5 * 24 * 3600);
-/// Brokers look for producers to forget every ten minutes by default; here at once.
+/// Brokers check for expired producers every second instead of the default ten minutes.
 const EXPIRATION_CHECK: (&str, &str) = ("producer.id.expiration.check.interval.ms", "1000");
 
 const KILLS: u32 = 4;
-/// Longer than the wait after an unclean stop (20 s), so that each life mirrors something.
+/// The delay exceeds the wait after an unclean stop (20 s), so that each process mirrors some records.
 const KILL_AFTER_MS: std::ops::RangeInclusive<u64> = 21_500..=25_000;
-/// The wait of the last life, and the backlog behind it.
+/// This limit covers the wait after the last restart and the resulting backlog.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(150);
 
 #[test]
@@ -38,7 +38,7 @@ fn unguarded_mirror_is_exact_after_kills() {
         let forgetful = KafkaConfig::single("west", scenario.directory())
             .property(EXPIRATION_CHECK.0, EXPIRATION_CHECK.1);
         let west = KafkaCluster::start(forgetful)?;
-        // Retention by time would delete records this old at both ends, each in its own time.
+        // Time-based retention would delete these old records at different times in the two clusters.
         create_topic(&east.bootstrap(), TOPIC, PARTITIONS, &[("retention.ms", "-1")])?;
         let load = Load::start(&LoadConfig {
             bootstrap: east.bootstrap(),
@@ -82,7 +82,7 @@ fn unguarded_mirror_is_exact_after_kills() {
         wait_no_lag(&node, west.name(), LINK, TOPIC)?;
         let shown = node.mirror_json(west.name(), LINK, TOPIC)?;
         let rows = shown["mirror_lags"].as_array().context("no rows of partitions")?;
-        // The same run on guarded partitions would prove nothing of what this test is about.
+        // The test is meaningful only if the partitions are unguarded.
         ensure!(rows.iter().all(|row| row["guarded"] == false), "guarded with old records: {shown}");
         node.sigterm()
     });

@@ -27,43 +27,44 @@ const LINK: &str = "east-west";
 const WEST: &str = "west";
 const PARTITIONS: i32 = 4;
 
-/// Partitions 0 to 2 are under load; of partition 0 nothing is deleted.
+/// Partitions 0 to 2 are under load. Partition 0 has no deleted records.
 const LOADED: i32 = 3;
-/// A long prefix of several filler batches (200,000 each), deleted into the middle of a batch.
+/// The partition whose prefix needs several filler batches of 200,000 offsets. Its log starts inside a batch.
 const LONG: i32 = 1;
 const LONG_RECORDS: u32 = 900_000;
 const LONG_LEFT: std::ops::Range<i64> = 10_000..60_000;
-/// More is deleted while the mirror is filled.
+/// The number of records that remain after a second deletion, which happens during the fill.
 const LONG_LEFT_LATER: std::ops::Range<i64> = 1_000..10_000;
-/// Deleted anywhere, so that the first batch may be the one that holds the log start.
+/// The partition with a random log start, which may be inside its first batch.
 const SHORT: i32 = 2;
 const SHORT_RECORDS: u32 = 100_000;
-/// Deleted to its end.
+/// The partition whose records are all deleted.
 const EMPTIED: i32 = 3;
 const EMPTIED_RECORDS: u32 = 450_000;
 const WRITTEN_TO_EMPTIED: u32 = 100;
 const RECORDS_PER_SECOND: u32 = 300;
 const WRITTEN_LIMIT: Duration = Duration::from_secs(30);
 
-/// Brokers write log starts down 30 s after their start and every minute from then on; one that
-/// doesn't do the latter loses the cut for sure.
+/// Brokers checkpoint log start offsets 30 s after they start, and then every minute. Without the periodic checkpoint,
+/// a killed broker is certain to lose the trim.
 const LOG_START_NOT_CHECKPOINTED: (&str, &str) = ("log.flush.start.offset.checkpoint.interval.ms", "3600000");
-/// Kafka's default. A cut counts only after the broker's interval has passed, so the broker restarts with this one.
+/// Kafka's default interval. A trim is confirmed only after the interval has passed, so the broker restarts with this
+/// value.
 const LOG_START_CHECKPOINTED: (&str, &str) = (LOG_START_NOT_CHECKPOINTED.0, "60000");
-/// From "nothing recorded" to "topic and prefix just recorded".
+/// The earliest kills precede any catalog update. The latest come just after the topic and its prefix are recorded.
 const EARLY_KILL_AFTER_MS: std::ops::RangeInclusive<u64> = 0..=300;
-/// Every life but the first waits 20 s before it goes on with a fill: fillers are old records.
+/// A restarted node waits 20 s before it continues a fill, because fillers have old timestamps.
 const FILL_LIMIT: Duration = Duration::from_secs(60);
 const FILL_POLL: Duration = Duration::from_millis(2);
 const REPORTED_LIMIT: Duration = Duration::from_secs(30);
 const RETRIM_LIMIT: Duration = Duration::from_secs(60);
-/// A cut counts once it has stood for longer than a minute.
+/// A trim is confirmed once it has lasted for more than a minute.
 const SETTLED_LIMIT: Duration = Duration::from_secs(110);
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(90);
 const POLL: Duration = Duration::from_millis(200);
 
-/// Of a topic that is only compacted, so that its log can't be cut: more offsets lie before its mirror than markers are
-/// to take up.
+/// A topic with `cleanup.policy=compact`, which rules out DeleteRecords. Its mirror's prefix is too long to fill with
+/// markers.
 const STATE: &str = "state";
 const STATE_RECORDS: u32 = 30_000;
 const STATE_LATER: u32 = 700;
@@ -89,7 +90,7 @@ fn mirror_starts_at_the_source_log_start_despite_kills() {
         let moved = advance_source_log_start(&east, &mut rng)?;
         fixture.starts.insert(LONG, moved);
         fixture.kill_when_filling(&mut node)?;
-        // Kills before or after the fill would prove nothing of it.
+        // Only a kill during the fill tests the fill's recovery.
         ensure!(fixture.kills_during_fill > 0, "no kill hit a fill that was under way");
 
         wait_status(&node, "PENDING_SYNCHRONIZE", REPORTED_LIMIT)?;
@@ -97,7 +98,7 @@ fn mirror_starts_at_the_source_log_start_despite_kills() {
         let shown = status(&node)?;
         ensure!(shown == "PENDING_SYNCHRONIZE", "{shown} though the cut may still be lost");
 
-        // Held, so that what the broker lost is seen before it is made good.
+        // The node is frozen, so that the test sees the lost trim before the node repeats it.
         node.pause()?;
         west.kill(1)?;
         west.restart_with(1, LOG_START_CHECKPOINTED)?;
@@ -123,7 +124,7 @@ fn mirror_starts_at_the_source_log_start_despite_kills() {
     });
 }
 
-/// Partition 1 has no past.
+/// Creates the compacted topic and mirrors it from the latest offsets. Partition 1 has no earlier records.
 fn begin_state(node: &Node, east: &KafkaCluster, west: &KafkaCluster) -> Result<()> {
     create_topic(&east.bootstrap(), STATE, 2, &[("cleanup.policy", "compact")])?;
     write_keyed(&east.bootstrap(), STATE, 0, STATE_RECORDS)?;
@@ -135,7 +136,8 @@ fn begin_state(node: &Node, east: &KafkaCluster, west: &KafkaCluster) -> Result<
     Ok(())
 }
 
-/// It was cut where it begins, whatever was killed, and is only compacted now.
+/// Checks that the compacted mirror was trimmed to its start offset despite the kills, and that its policy is
+/// `compact`.
 fn check_state(node: &mut Node, east: &KafkaCluster, west: &KafkaCluster) -> Result<()> {
     let (begins, later) = (i64::from(STATE_RECORDS), i64::from(STATE_LATER));
     let wanted: TopicEnds = BTreeMap::from([(0, (begins, begins + later)), (1, (0, later))]);
@@ -168,7 +170,7 @@ fn check_state(node: &mut Node, east: &KafkaCluster, west: &KafkaCluster) -> Res
     Ok(())
 }
 
-/// A source with a past, a live load, and where its logs start: all of them by partition.
+/// Creates a source topic with deleted prefixes. Returns a running load and each partition's log start offset.
 fn prepare_source(
     scenario: &Scenario,
     east: &KafkaCluster,
@@ -199,7 +201,7 @@ fn prepare_source(
     Ok((load, starts))
 }
 
-/// An offset that `draw` yields and that isn't the first of its batch.
+/// Returns an offset from `draw` that is not the first of its batch.
 fn inside_a_batch(reader: &mut RawReader, partition: i32, mut draw: impl FnMut() -> i64) -> Result<i64> {
     const DRAWS_MAX: u32 = 100;
     for _ in 0..DRAWS_MAX {
@@ -213,7 +215,7 @@ fn inside_a_batch(reader: &mut RawReader, partition: i32, mut draw: impl FnMut()
     bail!("no offset inside a batch in {DRAWS_MAX} draws: are there batches of several records?")
 }
 
-/// The long partition's log starts later from now on, though its mirror is being filled up to where it did.
+/// Advances the long partition's log start while its mirror is being filled up to the previous log start.
 fn advance_source_log_start(east: &KafkaCluster, rng: &mut StdRng) -> Result<i64> {
     let mut reader = RawReader::new(&east.bootstrap())?;
     let start =
@@ -229,17 +231,17 @@ fn kill_early(node: &mut Node, rng: &mut StdRng) -> Result<()> {
     node.restart()
 }
 
-/// The mirror while it is filled.
+/// Tracks the progress of the prefix fill.
 struct Fill {
     west: RawReader,
-    /// Where the source's logs start.
+    /// The source's log start offsets.
     starts: BTreeMap<i32, i64>,
-    /// Kills with a partition filled in part.
+    /// The number of kills that hit a partly filled partition.
     kills_during_fill: u32,
 }
 
 impl Fill {
-    /// Kills the node as soon as the long prefix has grown in this life.
+    /// Kills the node as soon as its current process has extended the long prefix.
     fn kill_when_filling(&mut self, node: &mut Node) -> Result<()> {
         let started = Instant::now();
         let before = self.filled()?;
@@ -257,7 +259,7 @@ impl Fill {
         node.restart()
     }
 
-    /// The log end of the long prefix.
+    /// Returns the log end offset of the mirror partition with the long prefix.
     fn filled(&mut self) -> Result<i64> {
         Ok(self.ends()?.get(&LONG).map_or(0, |(_, end)| *end))
     }
@@ -289,7 +291,7 @@ impl Fill {
         }
     }
 
-    /// Partitions that don't start where the source's do.
+    /// Returns the partitions whose log start differs from the source's.
     fn untrimmed(&self, found: &TopicEnds) -> Vec<i32> {
         let starts_there = |(partition, start): &(&i32, &i64)| {
             found.get(*partition).is_some_and(|(first, _)| first == *start)
@@ -298,7 +300,7 @@ impl Fill {
     }
 }
 
-/// What `mirror describe` says of the whole mirror.
+/// Returns the mirror's status from `mirror describe`.
 fn status(node: &Node) -> Result<String> {
     let reported = node.cli(&["mirror", "describe", TOPIC, "--link", LINK, "-o", "json"])?;
     let shown: Value = serde_json::from_str(&reported).with_context(|| format!("not JSON: {reported}"))?;
@@ -323,7 +325,7 @@ fn compare_what_is_left(east: &KafkaCluster, west: &KafkaCluster) -> Result<()> 
     eprintln!("equal by batch {by_batch:?}, by record {by_record:?}");
     let ends = RawReader::new(&west.bootstrap())?.ends(TOPIC)?;
     let left: i64 = ends.values().map(|(start, end)| end - start).sum();
-    // A batch that holds a log start is compared whole, so batches hold more.
+    // A batch that contains a log start is compared in full, so the batch comparison counts more records.
     ensure!(i64::try_from(by_record.records)? == left, "{left} offsets at the destination, {by_record:?}");
     ensure!(by_batch.records > by_record.records, "no log start inside a batch: {by_batch:?}, {by_record:?}");
     Ok(())

@@ -12,14 +12,14 @@ use tests::verify::compare::{self, ComparisonCounts};
 const COALESCED: &str = "joined";
 const NOT_COALESCED: &str = "apart";
 const PARTITIONS: i32 = 2;
-/// A tenth of a second of it is dozens of batches for each partition.
+/// At this rate, each partition gets dozens of batches in a tenth of a second.
 const RECORDS_PER_SECOND: u32 = 2_000;
 const ENOUGH: u64 = 4_000;
 const WRITTEN_LIMIT: Duration = Duration::from_secs(60);
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(120);
 const KILLS: u32 = 3;
 
-/// As producers write that don't linger, or not for long.
+/// Producers that linger briefly or not at all.
 const SMALL: [Profile; 3] = [
     Profile { codec: "none", idempotent: true, linger_ms: 0, batch_records_max: 1 },
     Profile { codec: "none", idempotent: false, linger_ms: 5, batch_records_max: 5 },
@@ -41,7 +41,7 @@ fn small_batches_are_coalesced_exactly_despite_kills() {
     });
 }
 
-/// A topic of small batches, written while its node is killed. Returns what was found equal.
+/// Mirrors a load of small batches while the node is killed, and returns the counts of the comparison.
 fn mirror(fixture: &mut LinkFixture, topic: &str, kills: u32) -> Result<ComparisonCounts> {
     create_topic(&fixture.east.bootstrap(), topic, PARTITIONS, &[])?;
     let load = Load::start(&LoadConfig {

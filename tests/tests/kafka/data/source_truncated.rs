@@ -23,7 +23,7 @@ const TOPIC: &str = "orders";
 const FAILED_OVER: &str = "orders-copy";
 const LINK: &str = "east-west";
 const WEST: &str = "west";
-/// A killed broker's session, its restart and its catching up.
+/// This limit covers a killed broker's session timeout, its restart and its catch-up.
 const IN_SYNC_LIMIT: Duration = Duration::from_secs(90);
 const LIMIT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(200);
@@ -34,7 +34,7 @@ fn mirror_stops_when_the_source_diverges_with_similar_log_ends() {
         scenario.sampled_versions(|version, parent| {
             let mut east = KafkaConfig::single("east", parent).version(version);
             east.brokers = 3;
-            // Without both copies a quorum of controllers is left.
+            // With two replicas on three brokers, the controllers keep a quorum while either replica is down.
             for (key, value) in [("default.replication.factor", "2"), ("min.insync.replicas", "1")] {
                 east = east.property(key, value);
             }
@@ -42,7 +42,7 @@ fn mirror_stops_when_the_source_diverges_with_similar_log_ends() {
             let west = KafkaCluster::start(KafkaConfig::single(WEST, parent).version(version))?;
             create_topic(&east.bootstrap(), TOPIC, 1, &[("unclean.leader.election.enable", "true")])?;
             let at_ms = now_ms();
-            // A batch each.
+            // Each value gets its own batch.
             let write = |east: &KafkaCluster, values: &[&str]| {
                 let mut values = values.iter();
                 values.try_for_each(|value| {
@@ -71,8 +71,8 @@ fn mirror_stops_when_the_source_diverges_with_similar_log_ends() {
             }
             node.cli(&["mirror", "failover", FAILED_OVER, "--link", LINK, "--yes", "--wait"])?;
 
-            // It sees the source again when that has more than the mirror, and the same at the mirror's end.
-            // One that hung remembers what it has mirrored; one that starts again compares.
+            // When the node returns, the source is longer than the mirror and has the same record at the mirror's end.
+            // A frozen node remembers what it has mirrored, and a restarted node compares the logs.
             let hangs = scenario.seed().is_multiple_of(2);
             if hangs {
                 node.pause()?
@@ -117,12 +117,13 @@ fn mirror_stops_when_the_source_diverges_with_similar_log_ends() {
     });
 }
 
-/// The mirror ends at offset 4 and the source at 5, but they part at 1.
+/// Restores the source from the failed-over mirror. The mirror ends at offset 4 and the source at 5, but they diverge
+/// at 1.
 fn restore(node: &Node, parent: &Path) -> Result<()> {
     node.cli(&["link", "create", "back", "--source", WEST, "--destination", "east"])?;
     let restore = ["mirror", "truncate-and-restore", FAILED_OVER, "--link", LINK];
     let mut last = None;
-    // Refused while the broker that has come back catches up.
+    // The command is refused until the restarted broker has caught up.
     let counted = poll_until(IN_SYNC_LIMIT, POLL, || {
         let output = last.insert(node.cli_output(&[&restore[..], &["--dry-run"]].concat()).ok()?);
         output.status.success().then(|| output.stderr.clone())

@@ -18,18 +18,18 @@ use tests::verify::wire::RawReader;
 
 const LINK: &str = "east-west";
 const WEST: &str = "west";
-/// Keeps running through the cut.
+/// This mirror keeps running while the broker is cut off.
 const RUNNING: &str = "clicks";
-/// Promoted before the cut, and reversed after it.
+/// This mirror is promoted before the broker is cut off, and its reversal is attempted afterwards.
 const REVERSED: &str = "payments";
-/// Promoted while the node hears only the stale broker.
+/// This mirror is promoted while the node reaches only the stale broker.
 const PROMOTED: &str = "orders";
 const TOPICS: [&str; 3] = [RUNNING, REVERSED, PROMOTED];
 /// One group for each of the four partitions of `__consumer_offsets`, so that every broker coordinates one.
 const GROUPS: [&str; 4] = ["a", "b", "c", "d"];
 const EVERY_GROUP: &str = r#"consumer.offset.group.filters={"groupFilters":[{"name":"*","patternType":"LITERAL","filterType":"INCLUDE"}]}"#;
 
-/// Records of each topic before the cut, and after it.
+/// The numbers of records that each topic gets before and after the broker is cut off.
 const BEFORE: u32 = 100;
 const AFTER: u32 = 1_000;
 const LIMIT: Duration = Duration::from_secs(60);

@@ -19,9 +19,9 @@ const PARTITIONS: i32 = 3;
 const READINGS: &str = "readings";
 const COUNTS: &str = "counts";
 
-/// A JVM compiles it, it joins its group, and its state is built.
+/// This limit covers compiling the application, joining its group and building its state.
 const BEGUN_LIMIT: Duration = Duration::from_secs(90);
-/// After each kill, of the node and of the application.
+/// The time for which the test runs after each kill of the node or the application.
 const RUN_AFTER_KILL: Duration = Duration::from_secs(10);
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(240);
 const POLL: Duration = Duration::from_millis(250);

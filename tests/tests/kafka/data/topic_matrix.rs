@@ -25,15 +25,15 @@ use tests::verify::settled::{check_active_or_starting, wait_no_lag};
 use tests::verify::wire::RawReader;
 
 const PARTITIONS: i32 = 2;
-/// At a time, on one pair of clusters.
+/// The number of topic kinds that are tested together on one pair of clusters.
 const KINDS_AT_ONCE: usize = 6;
 const KILLS: u32 = 2;
 
-/// Enough bursts for a log that begins above zero.
+/// The initial load writes enough bursts for a prefix to be deleted.
 const INITIAL_LOAD: Duration = Duration::from_secs(8);
-/// After the last kill, so that its next life mirrors a log that grows.
+/// The load continues after the last kill, so that the restarted node mirrors a growing log.
 const FINAL_LOAD: Duration = Duration::from_secs(5);
-/// A node that doesn't know what its last life wrote waits 20 s first, and each gap takes its time.
+/// A restarted node waits 20 s if it does not know what its previous process wrote. Each gap then takes more time.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(240);
 const POLL: Duration = Duration::from_millis(250);
 
@@ -73,7 +73,7 @@ impl TopicKind {
     }
 }
 
-/// Its topic's name.
+/// Formats the kind as its topic name.
 impl fmt::Display for TopicKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let choose = |is, yes, no| if is { yes } else { no };
@@ -124,7 +124,7 @@ fn mirror_kinds(scenario: &Scenario, version: &str, parent: &Path, kinds: &[Topi
         delete_random_prefix(&mut fixture, topic)?;
     }
     for (topic, kind) in named.iter().filter(|(_, kind)| kind.starts_high) {
-        // Of a topic that is only compacted nothing can be deleted.
+        // The policy is set only now, because `cleanup.policy=compact` rules out DeleteRecords.
         set_topic_config(&bootstrap, topic, "cleanup.policy", kind.policy)?;
     }
     fixture.mirror(&topics)?;
@@ -153,7 +153,8 @@ fn create_source(bootstrap: &str, topic: &str, kind: TopicKind) -> Result<()> {
     create_topic(bootstrap, topic, PARTITIONS, &configs)
 }
 
-/// Up to a drawn offset in each partition, so also inside a batch, a transaction or what compaction took.
+/// Deletes records up to a random offset in each partition. The offset may be inside a batch, a transaction or a
+/// compaction hole.
 fn delete_random_prefix(fixture: &mut LinkFixture, topic: &str) -> Result<()> {
     let bootstrap = fixture.east.bootstrap();
     let mut starts = Vec::new();
@@ -164,8 +165,8 @@ fn delete_random_prefix(fixture: &mut LinkFixture, topic: &str) -> Result<()> {
     delete_records(&bootstrap, topic, &starts)
 }
 
-/// A log start that lies inside a batch is reached some moments after that came. That of a compacted mirror is its own
-/// cleaner's, and left out.
+/// Waits until the offset ranges match. A log start inside a batch is applied shortly after that batch arrives. The log
+/// start of a compacted mirror depends on its own cleaner and is ignored.
 fn wait_same_ends(fixture: &mut LinkFixture, topic: &str, kind: TopicKind) -> Result<()> {
     let (mut source, mut mirror) =
         (RawReader::new(&fixture.east.bootstrap())?, RawReader::new(&fixture.west.bootstrap())?);
@@ -203,7 +204,7 @@ fn check(fixture: &LinkFixture, topic: &str, kind: TopicKind) -> Result<()> {
         }
         let (ours, theirs) = (compare::latest_by_key(&source)?, compare::latest_by_key(&mirror)?);
         ensure!(ours == theirs && !ours.is_empty(), "clients end with other values by key");
-        // The mirror holds nothing that was aborted, whoever reads.
+        // The mirror has no aborted records at either isolation level.
         let uncommitted = compare::latest_by_key_as(&mirror, View::Uncommitted)?;
         ensure!(ours == uncommitted, "clients that read what isn't committed end with other values by key");
         eprintln!("{topic}: {agreed} records at both ends, {} keys", ours.len());
@@ -214,7 +215,7 @@ fn check(fixture: &LinkFixture, topic: &str, kind: TopicKind) -> Result<()> {
         ensure!(!kind.starts_high || one.start > 0, "partition {} starts at 0", one.partition);
     }
     let aborted = count(|image| image.aborted.len() as u64);
-    // What was deleted before may have been the only ones.
+    // The deleted prefix may have contained all the aborted records.
     let is_expected = kind.transactional == (aborted > 0) || (kind.transactional && kind.starts_high);
     ensure!(is_expected, "{aborted} records of aborted transactions at the source");
     let committed = compare::records(&source, &mirror)?;

@@ -20,14 +20,14 @@ const WEST: &str = "west";
 const PARTITIONS: i32 = 8;
 const RECORDS_PER_SECOND: u32 = 1_500;
 
-/// The first node mirrors alone for so long.
+/// The time for which the first node mirrors alone.
 const ALONE_MS: std::ops::RangeInclusive<u64> = 3_000..=5_000;
-/// Each round one node is held, both run, and the second is killed: it looks at the logs while the
-/// first appends.
+/// In each round, one node is frozen, both run, and the second is killed. The second node then checks the logs while
+/// the first appends.
 const ROUNDS: u32 = 12;
 const TOGETHER: Duration = Duration::from_millis(1_000);
-/// One of the two is held now and then: what it sends afterwards is older than what the brokers
-/// recognise as duplicates.
+/// The duration of a freeze. Afterwards, the node sends batches that are too old for brokers to recognise as
+/// duplicates.
 const FROZEN_MS: std::ops::RangeInclusive<u64> = 100..=1_200;
 /// Counts batches the broker took from a node, and those it recognised as duplicates.
 const APPENDED: &str = "lockstep_mirror_batches_total";
@@ -51,7 +51,7 @@ fn two_owners_lose_and_duplicate_no_record() {
         let mut first = Node::bootstrap("first", scenario.directory())?;
         create_mirror(&first, &east, &west, LINK, TOPIC)?;
         let mut rng = scenario.rng();
-        // Two that both set it up would have two identities.
+        // The node is copied after the set-up. Two separate set-ups would create two producer identities.
         let mut reader = RawReader::new(&west.bootstrap())?;
         let begun = || mirrored(&mut reader, TOPIC).map(|count| (count > 0).then_some(())).transpose();
         poll_until(CATCH_UP_LIMIT, POLL, begun).context("nothing is mirrored")??;
@@ -80,7 +80,7 @@ fn two_owners_lose_and_duplicate_no_record() {
             second.restart()?;
         }
         eprintln!("both nodes appended in {rounds_with_both} of {ROUNDS} rounds");
-        // One of them standing still all the time would prove nothing.
+        // The test is meaningful only if both nodes append.
         ensure!(rounds_with_both > ROUNDS / 2, "both appended in {rounds_with_both} of {ROUNDS} rounds only");
         first.kill9()?;
 

@@ -23,17 +23,17 @@ use tests::verify::image::{check_exact, check_same_records, compare_images, read
 use tests::verify::settled::{check_active, wait_no_lag};
 use tests::verify::wire::{PartitionMetadata, RawBatch, RawReader, TopicEnds};
 
-/// Some batches, so that the mirror has a past.
+/// The number of records that are mirrored before the fault. They span several batches.
 const MIRRORED_FIRST: i64 = 200;
-/// What only the partition leader has, and loses.
+/// The number of records that only the partition leader has, and that the election loses.
 const MIRRORED_ALONE: i64 = 300;
 const MIRRORED_LIMIT: Duration = Duration::from_secs(60);
-/// A killed broker's session, its restart and its catching up.
+/// This limit covers a killed broker's session timeout, its restart and its catch-up.
 const IN_SYNC_LIMIT: Duration = Duration::from_secs(90);
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(180);
 const POLL: Duration = Duration::from_millis(500);
 const TRANSACTIONS_PER_SECOND: u32 = 8;
-/// Errors that say that a mirror's log isn't what was written to it.
+/// The errors which report that a mirror's log differs from what Lockstep wrote.
 const DIVERGENCE_ERRORS: [&str; 2] = ["DESTINATION_LOG_DIVERGED", "FOREIGN_WRITE"];
 
 #[test]
@@ -50,13 +50,13 @@ fn lose_by_an_unclean_election(age: RecordAge) {
         let mut versions = VERSIONS;
         versions.shuffle(&mut rng);
         eprintln!("Kafka {versions:?}");
-        // Two copies on three brokers: without both of them a quorum of controllers is left that can
-        // take the follower out of the in-sync replicas, and later elect it.
+        // With two replicas on three brokers, the controllers keep a quorum that can remove the follower from the
+        // in-sync replicas and later elect it.
         let two_copies = [("default.replication.factor", "2"), ("min.insync.replicas", "1")];
         let (east, mut west) = start_clusters(scenario, versions, age, &two_copies)?;
         let load = start_load(scenario, &east, age)?;
-        // Their markers are kept with markers of ours, which an election takes as it takes records. Those of today would have
-        // old records guarded.
+        // Transactions make Lockstep write markers, which an election can lose like records. Their current timestamps
+        // would make a mirror of old records guarded.
         let transactions = TransactionsConfig {
             bootstrap: east.bootstrap(),
             topic: TOPIC.to_owned(),
@@ -69,7 +69,7 @@ fn lose_by_an_unclean_election(age: RecordAge) {
         let mut node = Node::bootstrap("node-1", scenario.directory())?;
         create_mirror(&node, &east, &west, LINK, TOPIC)?;
         wait_mirrored(&mut node, &west, 0, MIRRORED_FIRST)?;
-        // Else it is set back within seconds: that it is off is held.
+        // Otherwise the config sync would disable unclean elections again within seconds.
         node.cli(&["link", "update", LINK, "--config", "topic.config.sync.ms=86400000"])?;
         admin::set_topic_config(&west.bootstrap(), TOPIC, "unclean.leader.election.enable", "true")?;
 
@@ -106,7 +106,7 @@ fn lose_by_an_unclean_election(age: RecordAge) {
         match outcome(&mut node, &east, &west)? {
             Outcome::CaughtUp => {
                 let again = batch_at(&west, partition, lost.base_offset)?;
-                // Else nothing was lost, and nothing is proven.
+                // A higher leader epoch proves that the batch was lost and written again.
                 ensure!(
                     again.partition_leader_epoch > lost.partition_leader_epoch,
                     "offset {} was never lost: leader epoch {} before, {} now",
@@ -133,10 +133,10 @@ enum Outcome {
     Failed { partitions: Failed },
 }
 
-/// By partition: the error and its message.
+/// The error and its message for each failed partition.
 type Failed = BTreeMap<i32, (String, String)>;
 
-/// Only the struck ones may fail; the others go on.
+/// Waits until all partitions that have not failed are caught up. Only partitions in `struck` may fail.
 fn wait_others(
     node: &mut Node,
     east: &KafkaCluster,
@@ -203,7 +203,7 @@ fn failed_partitions(node: &Node) -> Result<Failed> {
     named.collect()
 }
 
-/// The mirror of one partition grows by `more` records.
+/// Waits until one mirror partition has grown by `more` records.
 fn wait_mirrored(node: &mut Node, west: &KafkaCluster, partition: i32, more: i64) -> Result<()> {
     let mut reader = RawReader::new(&west.bootstrap())?;
     let deadline = Instant::now() + MIRRORED_LIMIT;
@@ -236,7 +236,7 @@ fn batch_at(west: &KafkaCluster, partition: i32, offset: i64) -> Result<RawBatch
     batches.into_iter().next().with_context(|| format!("nothing in partition {partition} at offset {offset}"))
 }
 
-/// What consumers see of the mirror is what they see of the source, up to wherever the mirror got.
+/// Checks that consumers see the same records in the source and the mirror, within the mirror's offset range.
 fn compare_what_is_there(source: &Side, mirror: &Side) -> Result<()> {
     for (mut source, mirror) in read_both(source, mirror)? {
         source.records.retain(|offset, _| (mirror.start..mirror.end).contains(offset));

@@ -24,35 +24,35 @@ const CATCH_UP_LIMIT: Duration = Duration::from_secs(60);
 const PAUSED_LIMIT: Duration = Duration::from_secs(10);
 const POLL: Duration = Duration::from_millis(100);
 
-/// Mirrored by the product: three partitions under load, one that stays empty.
+/// A topic that Lockstep mirrors. Three partitions are under load, and one stays empty.
 const ORDERS: &str = "orders";
 const ORDERS_PARTITIONS: i32 = 4;
 const LOADED: i32 = 3;
 const EMPTY: i32 = 3;
 const RECORDS_PER_SECOND: u32 = 1_000;
 const RECORDS: u64 = 3_000;
-/// Deleted at the source before its mirror began.
+/// The partition and offset up to which the source's records are deleted before mirroring starts.
 const CUT: (i32, i64) = (1, 20);
-/// Deleted at the mirror alone.
+/// The partition and offset up to which only the mirror's records are deleted.
 const RETAINED: (i32, i64) = (0, 50);
 const FOREIGN: i32 = 2;
 
-/// Created by the product while empty, then written by hand at both ends.
+/// A topic that Lockstep mirrors while it is empty. The test then writes to both clusters directly.
 const LEDGER: &str = "ledger";
 const LEDGER_PARTITIONS: i32 = 4;
-/// In partition 0, one byte of one record.
+/// The record in partition 0 that differs by one byte.
 const WRONG_OFFSET: usize = 123;
 const WRONG_BYTE: usize = 321;
 const VALUE_BYTES: usize = 1_000;
 const VALUES: usize = 200;
-/// Stands in every record and must never be shown.
+/// Every record contains this text, and the output must never show it.
 const CONFIDENTIAL: &str = "confidential";
 
 /// The partitions under load take about three seconds each.
 const SLOW_BYTES_PER_SECOND: &str = "700000";
-/// Of a cluster that doesn't answer.
+/// The timeout for a cluster that does not respond.
 const TIMEOUT: &str = "3s";
-/// Above it, for what was read ahead.
+/// This limit exceeds the timeout, because prefetched records are compared first.
 const SILENT_LIMIT: Duration = Duration::from_secs(15);
 
 #[test]
@@ -85,7 +85,7 @@ fn verify_confirms_equal_topics_and_reports_the_first_difference() {
     });
 }
 
-/// While the mirror runs behind its source, and when it has caught up.
+/// Verifies the mirror while it lags, and again after it has caught up.
 fn check_live_mirror(
     scenario: &Scenario,
     node: &mut Node,
@@ -126,7 +126,7 @@ fn check_live_mirror(
     Ok(())
 }
 
-/// A destination that is new needs a while for its first producer id.
+/// Waits for the first mirrored record. A new destination takes a while to assign its first producer id.
 fn wait_begun(west: &SecuredKafka) -> Result<()> {
     let begun = || {
         let ends =
@@ -136,7 +136,7 @@ fn wait_begun(west: &SecuredKafka) -> Result<()> {
     poll_until(CATCH_UP_LIMIT, POLL, begun).context("nothing has been mirrored")
 }
 
-/// No look of the product at either end from here on.
+/// Pauses both mirrors, so that Lockstep does not react to the test's changes.
 fn pause(node: &Node) -> Result<()> {
     node.cli(&["mirror", "pause", ORDERS, LEDGER, "--link", LINK])?;
     let paused = |topic: &str| {
@@ -147,7 +147,7 @@ fn pause(node: &Node) -> Result<()> {
         .with_context(|| format!("not paused after {PAUSED_LIMIT:?}"))
 }
 
-/// Ends of logs may differ; what both hold must not.
+/// Checks that topics with different log starts are equal if their common range is equal.
 fn check_retention(node: &Node, west: &SecuredKafka) -> Result<()> {
     delete_records(&west.cluster.bootstrap(), ORDERS, &[RETAINED])?;
     let report = equal(node, &[ORDERS])?;
@@ -157,7 +157,7 @@ fn check_retention(node: &Node, west: &SecuredKafka) -> Result<()> {
     Ok(())
 }
 
-/// First the mirror goes on alone; then the source has another record at the same offset.
+/// Checks a foreign record, first beyond the source's log end and then with a different source record at its offset.
 fn check_foreign_record(node: &Node, east: &SecuredKafka, west: &SecuredKafka) -> Result<()> {
     let foreign = write_records(&west.cluster.bootstrap(), ORDERS, FOREIGN, 1, Batching::Single)?.start;
     let output = different(node, &[ORDERS])?;
@@ -174,9 +174,9 @@ fn check_foreign_record(node: &Node, east: &SecuredKafka, west: &SecuredKafka) -
     Ok(())
 }
 
-/// One byte, offsets without a record at both ends and at one, a partition too many.
+/// Checks one differing byte, gaps in both topics and in only one, and an extra partition.
 fn check_ledger(node: &Node, east: &SecuredKafka, west: &SecuredKafka) -> Result<()> {
-    // Not older, or retention would empty one end before the other.
+    // The timestamp is current, because retention could delete older records in one cluster before the other.
     let timestamp_ms = i64::try_from(SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_millis())?;
     let (source, mirror) = (east.cluster.bootstrap(), west.cluster.bootstrap());
     let values: Vec<Vec<u8>> = (0..VALUES).map(value).collect();
@@ -192,7 +192,7 @@ fn check_ledger(node: &Node, east: &SecuredKafka, west: &SecuredKafka) -> Result
     };
     write(&source, 0, &values)?;
     write(&mirror, 0, &wrong)?;
-    // A marker in the middle, and one at the end.
+    // Partition 1 gets one marker in the middle and one at the end.
     for bootstrap in [&source, &mirror] {
         transaction(bootstrap, 1)?;
         write(bootstrap, 1, &values[..5])?;
@@ -232,7 +232,7 @@ fn value(number: usize) -> Vec<u8> {
     text.bytes().cycle().take(VALUE_BYTES).collect()
 }
 
-/// Refused at once, and not after a timeout.
+/// Checks that a wrong password fails immediately instead of timing out.
 fn check_wrong_password(node: &Node, password: &Path) -> Result<()> {
     fs::write(password, "wrong-password")?;
     let started = Instant::now();
@@ -250,11 +250,11 @@ fn check_wrong_password(node: &Node, password: &Path) -> Result<()> {
     Ok(())
 }
 
-/// A broker that stops answering in the middle ends it, with the reason.
+/// Checks that `verify` exits and gives the reason if a broker stops responding midway.
 fn check_unresponsive_broker(node: &Node, west: &mut SecuredKafka) -> Result<()> {
     let started = Instant::now();
     verify(node, &[ORDERS])?;
-    // Whatever a start takes on this machine now, twice that is after it.
+    // After twice the measured time, the next run has started even on a busy machine.
     let begun = started.elapsed() * 2 + Duration::from_secs(1);
     let started = Instant::now();
     let output = std::thread::scope(|threads| {
@@ -290,7 +290,7 @@ fn verify(node: &Node, arguments: &[&str]) -> Result<CliOutput> {
     Ok(output)
 }
 
-/// Exit code 0; the report.
+/// Runs `verify`, checks for exit code 0 and returns the report.
 fn equal(node: &Node, arguments: &[&str]) -> Result<Value> {
     let output = verify(node, &[arguments, &["-o", "json"]].concat())?;
     ensure!(output.status.success(), "verify {arguments:?} ended with {output:?}");
@@ -300,7 +300,7 @@ fn equal(node: &Node, arguments: &[&str]) -> Result<Value> {
     Ok(report)
 }
 
-/// Exit code 1.
+/// Runs `verify`, checks for exit code 1 and returns the output.
 fn different(node: &Node, arguments: &[&str]) -> Result<CliOutput> {
     let output = verify(node, arguments)?;
     ensure!(output.status.code() == Some(1), "verify {arguments:?} ended with {output:?}");
@@ -315,7 +315,7 @@ fn row<'a>(report: &'a Value, topic: &str, partition: i32) -> Result<&'a Value> 
     found.next().with_context(|| format!("no row of {topic}-{partition} in {report:#}"))
 }
 
-/// Of one number, over all partitions.
+/// Returns the sum of the field `name` over all partitions.
 fn total(report: &Value, name: &str) -> Result<i64> {
     let topics = report["topics"].as_array().context("no topics")?;
     let rows = topics.iter().flat_map(|topic| topic["partitions"].as_array().into_iter().flatten());

@@ -17,21 +17,21 @@ use tests::support::ports::PortLease;
 use tests::support::process::{Process, Signal, signal_pid};
 use tests::support::scenario::Scenario;
 
-/// A start, the given time, the return of a killed node, and the comparison of what is left.
+/// This limit covers the start, the requested duration, the restart of a killed node and the final comparison.
 const ENDS_WITHIN: Duration = Duration::from_secs(120);
-/// The start of a fleet, on a machine that is busy with others.
+/// This limit covers the start of a fleet on a busy machine.
 const SHOWN_WITHIN: Duration = Duration::from_secs(60);
-/// From a kill to all partitions elsewhere; the product's own measure is 5 s.
+/// The limit for moving all partitions of a killed node. Lockstep's own target is 5 s.
 const RECOVERS_WITHIN_S: f64 = 15.0;
-/// A node exits within 10 s of being told; the rest is the machine's.
+/// A node exits within 10 s of the signal. The rest is a margin for a busy machine.
 const STOPS_WITHIN: Duration = Duration::from_secs(12);
 const POLL: Duration = Duration::from_millis(50);
-/// The demo's own count.
+/// The number of partitions that the demo creates.
 const PARTITIONS: i32 = 6;
 const NODES: usize = 3;
 const PORTS: u16 = 12;
 
-/// A demo that is under way, with a directory of its own for what it leaves.
+/// A running demo with its own temporary directory.
 struct Demo {
     process: Process,
     directory: PathBuf,
@@ -49,7 +49,7 @@ impl Demo {
         fs::read_to_string(self.process.log()).unwrap_or_default()
     }
 
-    /// What stands behind `label` at the beginning of a line.
+    /// Waits for a line that starts with `label`, and returns the rest of the line.
     fn value(&self, label: &str) -> Result<String> {
         let found = poll_until(SHOWN_WITHIN, POLL, || {
             let text = self.text();
@@ -64,7 +64,7 @@ impl Demo {
             .with_context(|| format!("{words:?} is never shown: {}", self.text()))
     }
 
-    /// Where the nodes' APIs are, once they have answered.
+    /// Returns the addresses of the nodes' APIs, once they respond.
     fn apis(&self) -> Result<Vec<String>> {
         self.wait_shown("verified")?;
         let text = self.text();
@@ -77,7 +77,7 @@ impl Demo {
         Ok(apis)
     }
 
-    /// The process of one of its nodes.
+    /// Returns the pid of one of the demo's nodes.
     fn node_pid(&self, name: &str) -> Result<u32> {
         let directory = self.directory.display().to_string();
         let mark = format!("/{name}\0");
@@ -103,7 +103,7 @@ impl Demo {
 
 fn command(directory: &Path, arguments: &[&str]) -> Result<Command> {
     let mut command = Command::new(find_binary()?);
-    // What a shell may have set for another node must not reach this one.
+    // The demo must ignore environment variables that were set for another node.
     command.arg("demo").args(arguments).env("TMPDIR", directory).env("LOCKSTEP_LISTEN", "127.0.0.1:1");
     command.stdin(Stdio::null());
     Ok(command)
@@ -133,7 +133,8 @@ fn demo_survives_a_node_loss_and_verifies_every_record() {
     });
 }
 
-/// A node is killed, exactly its partitions move away, all flow again in time, and it gets some back.
+/// Checks that exactly the killed node's partitions move, that all recover in time, and that the restarted node gets
+/// some back.
 fn check_loss(text: &str) -> Result<()> {
     let find_event = |words: &str| text.lines().find_map(|line| line.split_once(" s  ")?.1.split_once(words));
     let (lost, _) = find_event(", the Raft leader, was killed (SIGKILL)").context("no kill")?;
@@ -149,7 +150,7 @@ fn check_loss(text: &str) -> Result<()> {
     Ok(())
 }
 
-/// A row of the proof says the same of both ends, and of about as many records as were asked for.
+/// Checks that each row of the final table is equal for source and mirror, with about the requested number of records.
 fn check_rows(text: &str) -> Result<()> {
     let rows: Vec<Vec<&str>> = text
         .lines()
@@ -246,7 +247,7 @@ fn wrong_flags_and_busy_ports_are_named() {
             let stderr = String::from_utf8_lossy(&output.stderr);
             ensure!(output.status.code() == Some(2) && stderr.contains(words), "{arguments:?}: {output:?}");
         }
-        // An API's, a node's for its peers, a broker's of east, the last of west.
+        // The test occupies, in turn, an API port, a peer port, a broker port of east and the last broker port of west.
         let (first, leases) = consecutive_ports()?;
         drop(leases);
         for taken in [first + 1, first + 5, first + 7, first + PORTS - 1] {
@@ -262,7 +263,7 @@ fn wrong_flags_and_busy_ports_are_named() {
     });
 }
 
-/// The first of as many neighbours that are free.
+/// Binds `PORTS` consecutive free ports. Returns the first port and the listeners.
 fn consecutive_ports() -> Result<(u16, Vec<TcpListener>)> {
     for _ in 0..50 {
         let first = PortLease::take()?.port();
@@ -315,7 +316,7 @@ fn demo_fails_if_it_cannot_print_its_result() {
     });
 }
 
-/// What a demo shows on a terminal that a shell has prepared.
+/// Runs the shell commands `prepared` and then the demo on a terminal, and returns the output.
 fn on_terminal(scenario: &Scenario, prepared: &str) -> Result<String> {
     let line = format!("{prepared}{} demo --for 6s", find_binary()?.display());
     let mut script = Command::new("script");

@@ -16,7 +16,7 @@ use tests::support::ports::PortLease;
 use tests::support::process::Process;
 use tests::support::scenario::{self, OLDEST_AND_NEWEST, Scenario};
 
-/// As Kafka's scripts are called, and the class behind each.
+/// The names of Kafka's scripts, with the Java class of each.
 const TOOLS: [(&str, &str); 6] = [
     ("kafka-configs.sh", "org.apache.kafka.tools.ConfigCommand"),
     ("kafka-console-consumer.sh", "org.apache.kafka.tools.consumer.ConsoleConsumer"),
@@ -26,9 +26,9 @@ const TOOLS: [(&str, &str); 6] = [
     ("kafka-topics.sh", "org.apache.kafka.tools.TopicCommand"),
 ];
 
-/// In a normal run so many of them, drawn from the seed.
+/// The number of walkthroughs that the seed selects in a normal run.
 const SAMPLE_SIZE: usize = 2;
-/// That `SITES` names.
+/// The number of clusters in the environment variable `SITES`.
 const SITES: usize = 10;
 /// Names the only walkthrough to run.
 const NAME_VARIABLE: &str = "LOCKSTEP_TEST_WALKTHROUGH";
@@ -56,7 +56,7 @@ fn directory() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/guides/walkthroughs")
 }
 
-/// Names of all but the list of them.
+/// Returns the names of all walkthroughs, without the README that lists them.
 fn documents() -> Result<Vec<String>> {
     let mut names = Vec::new();
     for file in fs::read_dir(directory()).context("list the walk-throughs")? {
@@ -73,7 +73,7 @@ fn documents() -> Result<Vec<String>> {
 #[derive(Debug, PartialEq, Eq)]
 enum Step {
     Run(String),
-    /// Each line is in what was printed.
+    /// Checks that the output contains each of these lines.
     ExpectOutput(Vec<String>),
     StopEast,
     RestartEast,
@@ -187,7 +187,7 @@ fn run_commands(lines: &str, work: &Path, environment: &BTreeMap<&str, String>) 
     Ok(stdout.into_owned())
 }
 
-/// A directory with the product and Kafka's scripts.
+/// Creates a directory with the `lockstep` binary and Kafka's scripts.
 fn tools(directory: &Path) -> Result<PathBuf> {
     let bin = directory.join("bin");
     fs::create_dir(&bin).context("make a directory")?;

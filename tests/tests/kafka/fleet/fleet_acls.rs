@@ -22,7 +22,7 @@ const CONFIGS: [&str; 3] = [
     r#"acl.filters={"aclFilters":[{"resourceFilter":{"resourceType":"any"},"accessFilter":{"operation":"any"}}]}"#,
     "acl.sync.enable=true",
 ];
-/// A takeover and two rounds, on busy cores.
+/// This limit covers a takeover and two sync rounds on a busy machine.
 const LIMIT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(200);
 /// These rounds also cover the time that a returning node needs to catch up with the catalog.
@@ -63,7 +63,7 @@ struct Fixture {
     east: String,
     west: String,
     fleet: Fleet,
-    /// What is to be at the destination.
+    /// The ACLs that the destination should have.
     wanted: Acls,
 }
 
@@ -116,7 +116,7 @@ impl Fixture {
         self.fleet.resume(&zombie)?;
         wait_rounds_on_all(self.fleet.running(), &[LINK], Task::Acls, QUIET_ROUNDS)?;
         self.wait_destination_acls().with_context(|| format!("{zombie} goes on"))?;
-        // Of the others all the same.
+        // The ACLs of the other topics are still synced.
         let more = "ALLOW User:late READ TOPIC LITERAL c *";
         create(&self.east, &[more])?;
         self.wanted.insert(more.to_owned());
@@ -131,7 +131,7 @@ impl Fixture {
         owner.with_context(|| format!("nobody owns {topic}"))
     }
 
-    /// The destination has what is wanted and nothing else, now or soon.
+    /// Waits until the destination has exactly the expected ACLs.
     fn wait_destination_acls(&self) -> Result<()> {
         let mut last = Acls::new();
         let found = poll_until(LIMIT, POLL, || {

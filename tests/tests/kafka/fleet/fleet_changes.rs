@@ -8,20 +8,20 @@ use tests::lockstep::fleet::fixture::{FleetFixture, PARTITIONS, THREE_NODES};
 use tests::poll_until;
 use tests::support::scenario::Scenario;
 
-/// A share is handed over within seconds, or after a minute where partitions have moved lately, as the Raft
-/// leader remembers: here it has just changed. A busy machine takes the rest.
+/// A node gets its share of partitions within seconds, or after a minute if the Raft leader remembers recent moves.
+/// Here the leader has just changed. The rest is a margin for a busy machine.
 const SHARE_LIMIT: Duration = Duration::from_secs(120);
 const SHARE_POLL: Duration = Duration::from_millis(250);
-/// One second is promised and measured by the bench; here processes wait for two cores.
+/// The target is one second, which the benchmark measures. In this test, many processes share two cores.
 const HAND_OVER_MAX: Duration = Duration::from_secs(4);
-/// It asks a member, is told, and stops.
+/// A removed node contacts a member, learns of its removal and exits within this time.
 const REMOVED_EXIT_LIMIT: Duration = Duration::from_secs(30);
 
 #[test]
 fn planned_fleet_changes_do_not_stop_a_mirror() {
     Scenario::share("fleet-changes", |scenario| {
         let mut fixture = FleetFixture::start(scenario, THREE_NODES)?;
-        // Before anything has moved, so that nothing rests.
+        // The join comes first, while no partition is in the cooldown that follows a move.
         join(&mut fixture)?;
         rolling_restart(&mut fixture)?;
         let drained = drain(&mut fixture)?;
@@ -32,7 +32,7 @@ fn planned_fleet_changes_do_not_stop_a_mirror() {
     });
 }
 
-/// SIGTERM, start, next; the Raft leader last.
+/// Stops each node with SIGTERM and restarts it. The Raft leader is last.
 fn rolling_restart(fixture: &mut FleetFixture) -> Result<()> {
     let leader = fixture.fleet.raft_leader()?;
     let others = fixture.fleet.names().into_iter().filter(|name| *name != leader);
@@ -83,7 +83,7 @@ fn join(fixture: &mut FleetFixture) -> Result<()> {
     Ok(())
 }
 
-/// Until the node owns about as much as the others.
+/// Waits until the node owns about as many partitions as the others.
 fn wait_share(fixture: &mut FleetFixture, name: &str) -> Result<()> {
     let members = u64::try_from(fixture.fleet.members()?.len())?;
     let share = u64::try_from(PARTITIONS)? / members;
@@ -105,7 +105,7 @@ fn change_address(fixture: &mut FleetFixture) -> Result<()> {
     Ok(())
 }
 
-/// Drained, removed while it is away, and told so when it comes back.
+/// Drains a node, removes it while it is down, and checks that it learns of the removal when it restarts.
 fn remove(fixture: &mut FleetFixture) -> Result<()> {
     let name = fixture.fleet.busiest_follower()?;
     fixture.orderly_event(&format!("removal of {name}"), &[&name], |stage| {

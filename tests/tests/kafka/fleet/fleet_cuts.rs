@@ -15,17 +15,19 @@ use tests::verify::wire::RawReader;
 
 const SETUP: FleetSetup = FleetSetup { gated: true, ..THREE_NODES };
 
-/// Lost after 2 s, without a lease after 3 s: its partitions were taken over when it can speak again.
+/// A node counts as lost after 2 s and loses its lease after 3 s, so its partitions are taken over before it
+/// reconnects.
 const CUT: Duration = Duration::from_secs(7);
-/// What the cut's partitions then stand still for at least.
+/// The minimum stall of the partitions that the cut affects.
 const SEEN_CUT: Duration = Duration::from_secs(2);
-/// Longer than any request may take.
+/// This cut outlasts every request timeout.
 const CUT_LONG: Duration = Duration::from_secs(45);
 /// A round takes longer than the requests in flight need to arrive.
 const QUIET_ROUNDS: u32 = 1;
 const POLL: Duration = Duration::from_millis(100);
 const RECORDS_PER_SECOND: u32 = 600;
-/// Until an owner knows that the destination doesn't answer it, has said so for ten seconds, and has handed over.
+/// In this time, an owner detects that the destination is unreachable, reports that for ten seconds, and hands its
+/// partitions over.
 const CUT_OFF: Duration = Duration::from_secs(75);
 
 #[test]
@@ -52,7 +54,7 @@ fn network_partitions_lose_and_duplicate_no_record() {
             let gate = stage.west_gate.as_ref().context("no gate")?;
             gate.cut(pid);
             std::thread::sleep(if scenario::all_variants() { CUT_OFF } else { held });
-            // The others reach the destination: nobody waits until the way of one is mended.
+            // The other nodes reach the destination, so they take over without waiting for the network to heal.
             if scenario::all_variants() {
                 let members = stage.fleet.members_reported_by(&owner)?;
                 let cut_off = members.iter().find(|member| member.name == owner).context("it is a member")?;
@@ -66,7 +68,7 @@ fn network_partitions_lose_and_duplicate_no_record() {
     });
 }
 
-/// Whoever is cut off doesn't hear that the mirror is deleted, and writes no more to the topic that stays.
+/// Checks that an isolated owner stops writing to the topic, although it never learns that the mirror was deleted.
 fn delete_mirror_while_its_owner_is_isolated(scenario: &Scenario, quiet: IdleFleetFixture) -> Result<()> {
     let IdleFleetFixture { east, west, west_gate: _gate, mut fleet } = quiet;
     let (owner, appended) = (fleet.busiest_follower()?, "lockstep_mirror_batches_total");
@@ -98,7 +100,7 @@ fn delete_mirror_while_its_owner_is_isolated(scenario: &Scenario, quiet: IdleFle
     fleet.shut_down()
 }
 
-/// The named node is lost to the Raft leader for a time, as the teller, who doesn't reach it, says.
+/// Cuts the named node off from the Raft leader for a while. The observer cannot reach it and must report it as lost.
 fn cut_off(
     fixture: &mut FleetFixture,
     what: &str,

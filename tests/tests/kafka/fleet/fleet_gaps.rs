@@ -31,24 +31,24 @@ const TRANSACTIONS_PER_SECOND: u32 = 12;
 #[derive(Clone, Copy, Debug)]
 enum Fault {
     NodeKilled,
-    /// Beyond its lease: another owner fills on, and it wakes up with markers of its own to send.
+    /// Freezes a node beyond its lease. Another owner continues the fill, and the node resumes with unsent markers.
     NodeHangs,
     BrokerKilled,
-    /// Markers are appended and not replicated, or stay unanswered.
+    /// Freezes a broker, so that markers are appended without being replicated or get no response.
     BrokerHangs,
 }
 
 const FAULTS: [Fault; 4] = [Fault::NodeKilled, Fault::NodeHangs, Fault::BrokerKilled, Fault::BrokerHangs];
 
-/// So many faults, in a drawn order.
+/// The number of faults in a short run. Their order is random.
 const IN_A_SHORT_RUN: usize = 2;
 const IN_A_LONG_RUN: usize = 20;
 
 const DOWN_MS: std::ops::RangeInclusive<u64> = 500..=3_000;
 const HANGS_MS: std::ops::RangeInclusive<u64> = 5_000..=20_000;
-/// Between two faults the mirror goes on by so many offsets.
+/// The number of offsets by which the mirror must advance between two faults.
 const PROGRESS_OFFSETS: i64 = 200;
-/// After an unclean takeover gaps wait 26 s; a broker that was killed is missed for as long.
+/// Gap filling waits 26 s after an unclean takeover, and a killed broker can be missing for as long.
 const PROGRESS_LIMIT: Duration = Duration::from_secs(120);
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(240);
 const POLL: Duration = Duration::from_millis(200);

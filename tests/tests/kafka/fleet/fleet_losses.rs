@@ -22,7 +22,7 @@ fn mirror_survives_killing_any_node_and_all_nodes() {
         let victim = fixture.fleet.busiest()?;
         let all = fixture.fleet.names();
         let everybody: Vec<&str> = all.iter().map(String::as_str).collect();
-        // Every partition that broker led is touched, so nobody's run is judged.
+        // The kill affects every partition that the broker led, so no node is checked for stalls.
         fixture.event("kill -9 of a node and of a broker at once", &everybody, |stage| {
             stage.west.kill(2)?;
             stage.fleet.kill(&victim)?;
@@ -39,7 +39,7 @@ fn mirror_survives_killing_any_node_and_all_nodes() {
     });
 }
 
-/// Kills the node, sees its partitions flow elsewhere, and takes it back.
+/// Kills the node, checks that other nodes mirror its partitions, and restarts it.
 fn kill_and_restart(fixture: &mut FleetFixture, what: &str, name: &str) -> Result<()> {
     ensure!(fixture.fleet.member(name)?.owned > 0, "{what}: {name} has nothing to lose");
     fixture.event(what, &[name], |stage| stage.fleet.kill(name))?;

@@ -14,14 +14,13 @@ use tests::support::scenario::Scenario;
 use tests::verify::compare::{self, Side};
 use tests::verify::wire::RawReader;
 
-/// Longer than any lease, any limit after which somebody counts as lost, and what an owner goes on for without
-/// looking at its mirror again.
+/// This time exceeds every lease, every liveness timeout and the interval at which an owner rechecks its mirror.
 const WITHOUT_MAJORITY: Duration = Duration::from_secs(25);
-/// It asks a member, is told, and stops.
+/// A removed node contacts a member, learns of its removal and exits within this time.
 const REMOVED_EXIT_LIMIT: Duration = Duration::from_secs(30);
 const FOREIGN_PARTITION: i32 = 1;
 const FOREIGN_RECORDS: u32 = 5;
-/// Both logs are looked at before the first append.
+/// A node checks both logs before its first append.
 const FAILED_LIMIT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(250);
 
@@ -72,7 +71,7 @@ fn recover(fixture: &mut FleetFixture, left: &str) -> Result<()> {
     node.restart()
 }
 
-/// Nothing of ours lands behind what others wrote, and all other partitions go on.
+/// Checks that a restarted fleet appends nothing after foreign records, and that all other partitions continue.
 fn returns_after_a_foreign_write(quiet: IdleFleetFixture) -> Result<()> {
     let IdleFleetFixture { east, west, mut fleet, west_gate } = quiet;
     let all = fleet.names();

@@ -12,10 +12,10 @@ use tests::lockstep::node::{Node, find_binary};
 use tests::poll_until;
 use tests::support::scenario::Scenario;
 
-/// It asks a member, is told, and stops.
+/// A removed node contacts a member, learns of its removal and exits within this time.
 const REMOVED_EXIT_LIMIT: Duration = Duration::from_secs(30);
 const SEEN_LIMIT: Duration = Duration::from_secs(20);
-/// Files of an operator's are looked at once a minute.
+/// A node rereads the operator's files once a minute.
 const READ_AGAIN_LIMIT: Duration = Duration::from_secs(90);
 /// During a rotation, each member checks its certificate every second.
 const CERTIFICATE_CHECKS: &str = "lockstep_certificate_checks_total";
@@ -38,7 +38,7 @@ fn drain(fleet: &Fleet, name: &str) {
     assert!(drains.is_some(), "{last}");
 }
 
-/// At once: the next request may go to any of them.
+/// Checks that a change is visible immediately, because a client's next request may go to any node.
 fn change_on_one_node_is_visible_on_another(fleet: &mut Fleet, reported: &str) {
     let (changed, asked) = (fleet.follower().expect("one"), fleet.other_than(reported).expect("another"));
     for drains in [true, false].into_iter().cycle().take(10) {
@@ -51,7 +51,7 @@ fn change_on_one_node_is_visible_on_another(fleet: &mut Fleet, reported: &str) {
     }
 }
 
-/// They are left behind, and shown, when `body` panics.
+/// Runs `body` in a scenario, which keeps and prints the logs if `body` panics.
 fn keeping_logs(name: &str, body: impl FnOnce(&Path)) {
     Scenario::share(name, |scenario| {
         body(scenario.directory());
@@ -96,7 +96,7 @@ fn members_are_lost_rejoin_and_are_removed() {
         fleet.add("node-4").unwrap();
         fleet.wait_settled(3).unwrap();
 
-        // Its disk is gone: another node has its name.
+        // A node loses its disk, and a new node joins under the same name.
         let lost = fleet.follower().unwrap();
         fleet.kill(&lost).unwrap();
         fleet.any().unwrap().cli(&["node", "remove", &lost, "--lost", "--yes"]).unwrap();
@@ -124,7 +124,7 @@ fn single_node_recovery_requires_all_others_to_be_unreachable() {
         let refused = fleet.node(&left).unwrap().cli(&recover).unwrap_err().to_string();
         assert!(refused.contains("1 of 2 other nodes responded"), "{refused}");
         assert!(refused.contains(&format!("probed node {} ", others[1])), "{refused}");
-        // Nothing was changed: it is a member as before.
+        // Nothing was changed, so the node is still a member.
         fleet.restart(&left).unwrap();
         fleet.restart(&others[0]).unwrap();
         fleet.wait_settled(3).unwrap();
@@ -184,7 +184,7 @@ fn nodes_authenticate_with_operator_certificates() {
     });
 }
 
-/// Whom the authority has signed for, and of whom that isn't known.
+/// Returns the nodes that hold a certificate from this authority, and the nodes for which that is unknown.
 fn signed_for(fleet: &Fleet, id: &str) -> [Vec<String>; 2] {
     let list = fleet.any().and_then(|node| node.get_json("/lockstep/v1/authorities")).expect("authorities");
     let mut rows = list["data"].as_array().expect("rows").iter();
@@ -208,7 +208,7 @@ fn authority_rotates_while_members_join_and_leave() {
         let refused = fleet.any().unwrap().cli(&remove).unwrap_err().to_string();
         assert!(refused.contains("lockstep node authority rotate"), "{refused}");
 
-        // One that is away mustn't be left behind.
+        // The rotation must not lock out a node that is down.
         let away = fleet.follower().unwrap();
         fleet.kill(&away).unwrap();
         let made = fleet.any().unwrap().cli(&["node", "authority", "rotate", "--yes"]).unwrap();
@@ -222,7 +222,7 @@ fn authority_rotates_while_members_join_and_leave() {
         assert_eq!(signed_for(&fleet, &old), [others, vec![away.clone()]]);
         let refused = fleet.any().unwrap().cli(&remove).unwrap_err().to_string();
         assert!(refused.contains(&format!("node '{away}' does not respond")), "{refused}");
-        // So is one that comes in meanwhile, with a certificate of the new one.
+        // A node that joins during the rotation gets a certificate from the new authority.
         fleet.add("node-4").unwrap();
         let has_it =
             poll_until(SEEN_LIMIT, POLL, || (signed_for(&fleet, &new)[0] == ["node-4"]).then_some(()));

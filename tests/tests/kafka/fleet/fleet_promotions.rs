@@ -39,15 +39,15 @@ const WRITTEN: i64 = 400;
 const IN_A_LONG_RUN: usize = 20;
 
 const MIRRORED_LIMIT: Duration = Duration::from_secs(60);
-/// Ten quiet seconds, a partition that was another's, and the fence.
+/// This limit covers the quiet period of ten seconds, a partition takeover and the fence.
 const STOP_LIMIT: Duration = Duration::from_secs(120);
 const SYNCED_LIMIT: Duration = Duration::from_secs(30);
-/// Of a writer at the source, whatever else the machine does.
+/// A producer at the source gets another acknowledgement within this time, even on a busy machine.
 const WRITES_ON: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(200);
-/// From the order until a node is killed while a promotion catches up.
+/// The delay between the command and a kill that hits while the promotion catches up.
 const CATCHES_UP_MS: RangeInclusive<u64> = 0..=2_000;
-/// From when a fence is seen to be asked for until a node is killed in it, or in the last syncs.
+/// The delay between the observed start of the fence and a kill, which hits the fence or the final syncs.
 const FENCES_MS: RangeInclusive<u64> = 0..=60;
 const FENCE_POLL: Duration = Duration::from_millis(5);
 /// These rounds of the slowest sync also take longer than every retry delay.
@@ -71,7 +71,7 @@ fn stops_account_for_every_record_when_a_node_is_killed() {
     });
 }
 
-/// What the source had when the order was given is mirrored, or told as lag.
+/// Checks that every offset that the source had at the time of the command is mirrored or reported as lag.
 fn check_mirrored_or_reported(mirror: &Value, known: &BTreeMap<i32, i64>) -> Result<()> {
     for row in mirror["mirror_lags"].as_array().context("no partitions")? {
         let number = |key: &str| row[key].as_i64().with_context(|| format!("no {key} in {row}"));
@@ -86,7 +86,7 @@ fn check_mirrored_or_reported(mirror: &Value, known: &BTreeMap<i32, i64>) -> Res
     Ok(())
 }
 
-/// A topic that has stopped, as it was then at its destination.
+/// The state of a destination topic at the time of its stop.
 #[derive(Debug, PartialEq, Eq)]
 struct StoppedTopic {
     ends: BTreeMap<i32, (i64, i64)>,
@@ -100,11 +100,11 @@ struct Fixture {
     fleet: Fleet,
     rng: StdRng,
     seed: u64,
-    /// Kills of the node that put a fence up, which left its mirror PENDING_STOPPED.
+    /// The number of kills that hit the fencing node and left the mirror PENDING_STOPPED.
     kills_during_fence: usize,
 }
 
-/// From the one cluster to the other.
+/// A link with the indexes of its source and destination clusters.
 #[derive(Clone, Copy, Debug)]
 struct Direction {
     link: &'static str,
@@ -177,14 +177,15 @@ impl Fixture {
         self.fleet.shut_down()
     }
 
-    /// Mirrors a topic under load, stops it, and changes at the source afterwards whatever is synced.
+    /// Mirrors a topic under load and stops the mirror. Then changes every kind of synced state at the source.
     fn stop_one(&mut self, stop: Stop, direction: Direction, topic: &str) -> Result<StoppedTopic> {
         let (source, destination) =
             (self.clusters[direction.from].bootstrap(), self.clusters[direction.to].bootstrap());
         create_topic(&source, topic, PARTITIONS, &[("retention.ms", "86400000")])?;
         let load = self.load(&source, topic)?;
         self.fleet.any()?.cli(&["mirror", "create", topic, "--link", direction.link])?;
-        // Only now: of a topic that isn't mirrored yet the writer's is synced, too, and stays once a mirror was failed over.
+        // The ACLs are created after the mirror. For an unmirrored topic, the WRITE ACL would be synced too, and it
+        // would stay after a failover.
         let reads = format!("ALLOW User:reader READ TOPIC LITERAL {topic} *");
         let writes = format!("ALLOW User:writer WRITE TOPIC LITERAL {topic} *");
         create_acls(&source, &[&reads, &writes])?;
@@ -193,7 +194,7 @@ impl Fixture {
         poll_until(MIRRORED_LIMIT, POLL, begun).unwrap_or_else(|| bail!("nothing mirrored"))?;
         let group = format!("readers-of-{topic}");
         groups::commit_offsets(&source, &group, topic, &[(0, 20)])?;
-        // A failover writes the ACLs that were withheld as they were recorded: with the reader's, which is there by now.
+        // A failover writes the withheld ACLs as they were recorded. They are recorded once the reader's ACL is synced.
         let synced = || {
             let left = self.snapshot(direction, topic).ok()?;
             (left.committed_offsets == CommittedOffsets::from([(0, 20)]) && left.acls.len() == 1)
@@ -206,7 +207,7 @@ impl Fixture {
             RawReader::new(&source)?.ends(topic)?.into_iter().map(|(p, (_, end))| (p, end)).collect();
         let order = if stop == Stop::Promote { "promote" } else { "failover" };
         let (killed, report) = self.stop_and_kill((stop, order), direction, topic, load)?;
-        // A promotion takes the last positions with it.
+        // A promotion syncs the latest committed offsets.
         let mut positions = CommittedOffsets::from([(0, 20)]);
         positions.extend((stop == Stop::Promote).then_some((1, 30)));
         let mirror = self.wait_stopped(direction, topic)?;
@@ -229,7 +230,7 @@ impl Fixture {
         Ok(left)
     }
 
-    /// Who was killed, and what the load had written in the end.
+    /// Stops the mirror and kills a node during the stop. Returns the node's name and the load's final report.
     fn stop_and_kill(
         &mut self,
         (stop, order): (Stop, &str),
@@ -246,7 +247,7 @@ impl Fixture {
         self.fleet.any()?.cli(&["mirror", order, topic, "--link", direction.link, "--yes"])?;
         if stop == Stop::FailOver {
             self.kill_during_fence(direction, topic, &victim, &owner)?;
-            // It doesn't ask, and the source goes on.
+            // A failover does not wait for the source, whose producers keep writing.
             self.wait_stopped(direction, topic)?;
             load.wait_acknowledged(load.acknowledged() + 1, WRITES_ON)
                 .context("nobody writes to the source any more")?;
@@ -263,7 +264,7 @@ impl Fixture {
             self.fleet.kill(&victim)?;
             return Ok((victim, load.stop()?));
         }
-        // It waits until its source is quiet.
+        // A promotion waits until the source is idle.
         let report = load.stop()?;
         let events = format!("/lockstep/v1/events?link={}&topic={topic}", direction.link);
         let has_caught_up =
@@ -307,7 +308,7 @@ impl Fixture {
         stopped.with_context(|| format!("not STOPPED after {:?}: {last:#?}", since.elapsed()))
     }
 
-    /// Every record that the source acknowledged is in the mirror, or behind where the mirror is told to have ended.
+    /// Checks that every acknowledged source record is either in the mirror or after the mirror's reported end.
     fn account(
         &self,
         direction: Direction,
@@ -332,7 +333,7 @@ impl Fixture {
             let (partition, end, lag) =
                 (i32::try_from(number("partition")?)?, number("mirror_end_offset")?, number("lag")?);
             let source_end = reader.log_end(topic, partition)?;
-            // Nobody writes to the source any more; after a failover somebody did.
+            // The source is idle after a promotion, but it received more records after a failover.
             let is_reported =
                 if stop == Stop::Promote { source_end == end && lag == 0 } else { source_end >= end + lag };
             ensure!(is_reported, "the source ends at {source_end}, its mirror at {end} with a lag of {lag}");

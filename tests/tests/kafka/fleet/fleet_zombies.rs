@@ -11,11 +11,11 @@ use tests::lockstep::fleet::fixture::{FleetFixture, FleetSetup, THREE_NODES};
 use tests::lockstep::node::Node;
 use tests::support::scenario::{self, Scenario};
 
-/// Lost after 2 s, without a lease after 3 s.
+/// A node counts as lost after 2 s and loses its lease after 3 s.
 const FROZEN: Duration = Duration::from_secs(7);
-/// On unguarded partitions the next owner waits for half a minute: it writes already when the zombie wakes up.
+/// The next owner of an unguarded partition waits half a minute, so it is already writing when the zombie resumes.
 const FROZEN_UNGUARDED: Duration = Duration::from_secs(40);
-/// Every takeover is over when it wakes up, and every request of its own has ended.
+/// After this time, every takeover is complete and all of the zombie's requests have expired.
 const FROZEN_LONG: Duration = Duration::from_secs(60);
 
 #[test]
@@ -33,7 +33,7 @@ fn a_zombie_does_no_harm(name: &str, age: RecordAge) {
         let mut fixture = FleetFixture::start(scenario, FleetSetup { age, ..THREE_NODES })?;
         let all = scenario::all_variants();
         let held = if age.guarded { FROZEN } else { FROZEN_UNGUARDED };
-        // Each takes half a minute where nothing is guarded: a normal run draws one.
+        // Each case takes half a minute on an unguarded mirror, so a normal run chooses one at random.
         let draws_leader = scenario.rng().random_bool(0.5);
         if all || (!age.guarded && !draws_leader) {
             let owner = fixture.fleet.busiest()?;
@@ -52,8 +52,8 @@ fn a_zombie_does_no_harm(name: &str, age: RecordAge) {
 }
 
 fn freeze(fixture: &mut FleetFixture, what: &str, name: &str, held: Duration) -> Result<()> {
-    // Where nothing is guarded every owner appends under a lease that the Raft leader renews. One vote that is split,
-    // and all of them end before there is another.
+    // Owners of unguarded partitions append under leases that the Raft leader renews. After a split vote, all leases
+    // expire before a new leader is elected.
     let all = fixture.fleet.names();
     let ends_leases = !fixture.guarded && fixture.fleet.raft_leader()? == name;
     let touched: Vec<&str> =
@@ -71,8 +71,8 @@ fn freeze(fixture: &mut FleetFixture, what: &str, name: &str, held: Duration) ->
     Ok(())
 }
 
-/// Of partitions whose node doesn't answer nothing is known, and the others are shown as ever. Asked at once: soon they are
-/// another's.
+/// Checks that the unresponsive node's partitions have an unknown lag, while others are reported as usual. This check
+/// must run before the takeover.
 fn check_unresponsive_owner_is_reported(other: &Node, name: &str) -> Result<()> {
     let mirror = other.mirror_json(WEST, LINK, TOPIC)?;
     let (silent, reported): (Vec<&Value>, Vec<&Value>) =

@@ -19,10 +19,10 @@ use tests::verify::wire::RawReader;
 
 const LIMIT: Duration = Duration::from_secs(90);
 const POLL: Duration = Duration::from_millis(100);
-/// Records of that time stay only in topics that keep everything.
+/// Records this old survive only in topics with unlimited retention.
 const OLD_TIMESTAMP_MS: i64 = 1_700_000_000_000;
 const KEEPS_ALL: (&str, &str) = ("retention.ms", "-1");
-/// Of a kilobyte each: several fetches.
+/// Each record has a kilobyte, so reading them takes several fetches.
 const RECORDS: usize = 3_000;
 
 #[test]
@@ -48,7 +48,7 @@ fn ends_equal(fixture: &mut LinkFixture, topic: &str) -> Result<()> {
     read_both(&source, &mirror)?.iter().try_for_each(|(source, mirror)| check_same_log(source, mirror))
 }
 
-/// It ends with a marker of ours, and its source has got more records and another partition since.
+/// Adopts a former mirror that ends with a Lockstep marker. Its source has since gained records and a partition.
 fn adopts_a_deleted_mirror(fixture: &mut LinkFixture) -> Result<()> {
     const TOPIC: &str = "orders";
     let east = fixture.east.bootstrap();
@@ -79,7 +79,8 @@ fn adopts_a_deleted_mirror(fixture: &mut LinkFixture) -> Result<()> {
     ends_equal(fixture, TOPIC)
 }
 
-/// All records in east; all but the last ten in west, compressed and in other batches, one of them perhaps another.
+/// Writes all records to east, and all but the last ten to west, compressed and batched differently. The record at
+/// offset `other` differs in west.
 fn copy(fixture: &LinkFixture, topic: &str, other: Option<usize>) -> Result<()> {
     let values: Vec<String> = (0..RECORDS + 10).map(|number| format!("{number:01000}")).collect();
     let mut values: Vec<&[u8]> = values.iter().map(String::as_bytes).collect();
@@ -103,7 +104,7 @@ fn adopts_a_copy_by_another_tool(fixture: &mut LinkFixture) -> Result<()> {
     Ok(())
 }
 
-/// Far from either end, where no look at a last batch would find it.
+/// The differing record is in the middle of the log, where a check of only the last batch would miss it.
 fn finds_one_different_record(fixture: &LinkFixture) -> Result<()> {
     const TOPIC: &str = "differs";
     let west = fixture.west.bootstrap();

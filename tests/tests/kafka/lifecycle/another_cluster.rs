@@ -36,7 +36,8 @@ fn link_stops_when_the_cluster_id_changes() {
 
             fixture.east.kill(1)?;
             fixture.east.start_as_other_cluster(1)?;
-            // More than the mirror has: what of it followed would be taken for its source's next records.
+            // The other cluster gets more records than the mirror has, so the excess could be mistaken for new source
+            // records.
             write(&fixture.east, true)?;
             write(&fixture.east, false)?;
             let link = wait_link(&fixture, "FAILED")?;

@@ -27,9 +27,9 @@ const ONLY_ORDERS: &str =
 const ENABLE: &str = "auto.create.mirror.topics.enable";
 const FILTERS: &str = "auto.create.mirror.topics.filters";
 const RECORDS: u32 = 100;
-/// Promised within the 5 s of `metadata.max.age.ms`, on a machine that has the time.
+/// The target is the 5 s of `metadata.max.age.ms`. The rest is a margin for a busy machine.
 const CREATED_LIMIT: Duration = Duration::from_secs(15);
-/// What couldn't be made is tried again after 30 s at the latest.
+/// A failed creation is retried within 30 s.
 const LIMIT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(100);
 /// A new topic needs one round.
@@ -61,7 +61,7 @@ impl Fixture {
             new_topic(&self.east, topic)?;
         }
         new_topic(&self.west, "taken")?;
-        // Kafka's own topics are there, too.
+        // The commit gives the source an internal topic too.
         commit_offsets(&self.east.bootstrap(), "app", "orders", &[(0, 5)])?;
         create_link(&self.node, &self.east, &self.west, LINK)?;
         wait_rounds(&self.node, LINK, Task::AutoCreate, QUIET_ROUNDS)?;
@@ -106,7 +106,7 @@ impl Fixture {
         ensure!(there.is_none(), "the topic is there again: {there:?}");
         let clicks = self.node.mirror_json(WEST, LINK, "clicks")?;
         ensure!(clicks["mirror_status"] == "STOPPED", "{clicks:#}");
-        // By hand it is made all the same.
+        // An operator can still create the mirror manually.
         self.node.cli(&["mirror", "create", "orders", "--link", LINK])?;
         self.waits_for("orders")
     }
@@ -172,7 +172,7 @@ impl Fixture {
         self.node.cli(&["link", "task", "list", link])
     }
 
-    /// Now or soon.
+    /// Waits until the link's task list contains `words`.
     fn wait_task_output(&self, link: &str, words: &str) -> Result<()> {
         let found =
             poll_until(LIMIT, POLL, || self.tasks(link).ok().filter(|reported| reported.contains(words)));
@@ -184,7 +184,7 @@ impl Fixture {
         wait_caught_up(&mut self.node, &self.east, &self.west, (LINK, topic), LIMIT)
     }
 
-    /// Names of its mirror topics.
+    /// Returns the names of the link's mirror topics.
     fn mirrors(&self, link: &str) -> Result<Vec<String>> {
         let on = if link == BACK { "east" } else { WEST };
         let found = self.node.get_json(&format!("/kafka/v3/clusters/{on}/links/{link}/mirrors"))?;

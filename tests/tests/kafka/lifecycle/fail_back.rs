@@ -70,7 +70,8 @@ impl Fixture<'_> {
             .with_context(|| format!("not ACTIVE after {LIMIT:?}\n{}", describe(&self.node, link, TOPIC)))
     }
 
-    /// Stops the load, waits for the mirror and finds the same records at both ends: so many.
+    /// Stops the load, waits for the mirror and compares the topics. Returns the numbers of written and of equal
+    /// records.
     fn count_equal(&mut self, load: Load, from_west: bool) -> Result<(u64, u64)> {
         let written = load.stop()?.total();
         let Self { east, west, node, .. } = self;
@@ -108,7 +109,7 @@ fn fail_over_and_back(scenario: &Scenario, version: &str, parent: &Path) -> Resu
     let begun = || mirrored(&mut reader, TOPIC).map(|count| (count > wanted).then_some(())).transpose();
     poll_until(LIMIT, POLL, begun).unwrap_or_else(|| bail!("nothing mirrored"))?;
 
-    // The disaster: some clients go on in east although west has taken over.
+    // Some clients keep writing to east after the failover to west.
     fixture.node.cli(&["mirror", "failover", TOPIC, "--link", FORWARD, "--yes", "--wait=60s"])?;
     let mirror = fixture.node.mirror_json("west", FORWARD, TOPIC)?;
     let (ends, is_fenced) = (stopped::ends(&mirror)?, stopped::is_fenced(&mirror));
@@ -192,7 +193,7 @@ fn one_link_mirrors_in_both_directions(fixture: &mut Fixture<'_>) -> Result<()> 
     ensure!(node.mirror_json("west", BOTH, OTHER)?["mirror_status"] == "ACTIVE", "and nothing was begun");
     let written = load.stop()?.total();
 
-    // Nobody has to be there for its second half.
+    // The second half of the reversal completes without an operator.
     at_west(node, &reverse)?;
     node.kill9()?;
     node.restart()?;
@@ -216,8 +217,8 @@ fn wait_committed_offset(cluster: &KafkaCluster, wanted: i64) -> Result<()> {
     poll_until(LIMIT, POLL, is_there).with_context(|| format!("not at {wanted}: {:?}", found()))
 }
 
-/// Deletes the topic in east, whose records behind `ends` are in no other place, and has it mirrored from west. They
-/// are all in the export: so many.
+/// Deletes the topic in east and mirrors it from west. Only east has its records after `ends`, so the export must
+/// contain them all. Returns their number.
 fn restore(fixture: &Fixture<'_>, parent: &Path, ends: &BTreeMap<i32, i64>) -> Result<u64> {
     let output = fixture.node.cli_output(&["mirror", "reverse-and-start", TOPIC, "--link", FORWARD])?;
     ensure!(

@@ -27,12 +27,12 @@ fn node_serves_when_its_log_is_unwritable() {
     });
 }
 
-/// Nobody could tell it anything any more, and it would append beside those that take over.
+/// A node that cannot store catalog updates would otherwise keep appending alongside the nodes that take over.
 #[test]
 fn node_exits_when_its_disk_is_unwritable() {
     Scenario::share("full-disk", |scenario| {
         let (api, binary) = (PortLease::take()?, find_binary()?);
-        // Without the signal a write beyond the limit is refused as a full disk refuses it.
+        // With SIGXFSZ ignored, a write beyond the file size limit fails as it does on a full disk.
         let mut command = Command::new("bash");
         command.args(["-c", "trap '' XFSZ; exec \"$0\" \"$@\""]).arg(&binary);
         command.args(["server", "--bootstrap", "--listen", &api.address().to_string(), "--data-dir"]);

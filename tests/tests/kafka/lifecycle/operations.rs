@@ -26,18 +26,18 @@ const WEST: &str = "west";
 const NEXT_USER: User = ("carol", "carols-password");
 const PARTITIONS: i32 = 4;
 const RECORDS_PER_SECOND: u32 = 300;
-/// Beyond the day for which brokers remember who wrote: such partitions wait 20 s whenever a request
-/// may still be under way.
+/// This age exceeds the day for which brokers keep producer state. The partitions are therefore unguarded, and wait 20
+/// s whenever a request may still be in flight.
 const AGE: Duration = Duration::from_secs(2 * 24 * 3600);
 
-/// A second or so on an idle machine, and far below the 20 s of a doubt.
+/// Mirroring resumes in about a second on an idle machine. This limit is well below the ambiguity wait of 20 s.
 const PROGRESS_LIMIT: Duration = Duration::from_secs(10);
-/// What was under way at a change has arrived by then.
+/// Requests that were in flight during a change arrive within this time.
 const SETTLE: Duration = Duration::from_millis(500);
 const REPORTED_LIMIT: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(50);
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(60);
-/// A topic's deletion is answered before every broker knows of it.
+/// DeleteTopics returns before every broker knows of the deletion.
 const DELETED_LIMIT: Duration = Duration::from_secs(10);
 
 #[test]
@@ -99,7 +99,7 @@ fn alter_link(node: &Node, reader: &mut RawReader) -> Result<()> {
     Ok(())
 }
 
-/// To another listener of the same brokers, where a login is asked for.
+/// Switches the cluster to another listener of the same brokers, which requires a login.
 fn alter_cluster(
     node: &Node,
     reader: &mut RawReader,
@@ -137,7 +137,8 @@ fn alter_cluster(
     wait_for_progress("no login any more", node, reader)
 }
 
-/// To another user's, as brokers keep one password a user: both are good until the old one is taken away.
+/// Switches to another user, because brokers keep one password for each user. Both logins work until the old one is
+/// deleted.
 fn rotate_login(node: &Node, reader: &mut RawReader, east: &SecuredKafka, directory: &Path) -> Result<()> {
     let server = east.cluster.bootstrap();
     let alter = |user: &str, change: &str, value: &str| {
@@ -209,7 +210,7 @@ fn outage(
     told.map(drop).with_context(|| format!("no outage with its end in {:?}", events()))
 }
 
-/// While partitions look at a source that holds its connections open and is silent.
+/// Runs the deletions while partitions are checking a source that keeps its connections open but does not respond.
 fn delete_all(node: &Node, reader: &mut RawReader, east: &mut SecuredKafka) -> Result<()> {
     let unasked = node.cli(&["mirror", "delete", TOPIC, "--link", LINK, "--delete-topic"]);
     let unasked = unasked.expect_err("nobody is there to be asked");
@@ -233,7 +234,7 @@ fn delete_all(node: &Node, reader: &mut RawReader, east: &mut SecuredKafka) -> R
     Ok(())
 }
 
-/// More is mirrored than what was under way.
+/// Waits until the mirror grows beyond the requests that were already in flight.
 fn wait_for_progress(after: &str, node: &Node, reader: &mut RawReader) -> Result<()> {
     let changed_at = Instant::now();
     std::thread::sleep(SETTLE);

@@ -19,17 +19,18 @@ const TOPIC: &str = "orders";
 const LINK: &str = "east-west";
 const WEST: &str = "west";
 const PARTITIONS: i32 = 3;
-/// Once while the node runs on, once with a kill.
+/// The partition counts after the first and the second increase. The node is killed during the second.
 const GROWN: i32 = 7;
 const GROWN_AGAIN: i32 = 9;
-/// Of each load; three run in the end.
+/// The rate of each load. Three loads run at the end.
 const RECORDS_PER_SECOND: u32 = 300;
 
-/// `metadata.max.age.ms` of 5 s at both ends, and a start after a kill.
+/// This limit covers the 5 s of `metadata.max.age.ms` for each cluster, and a restart after a kill.
 const GROWTH_LIMIT: Duration = Duration::from_secs(30);
-/// Promised within the 5 s of `metadata.max.age.ms`, on a machine that has the time.
+/// The target is the 5 s of `metadata.max.age.ms`. The rest is a margin for a busy machine.
 const FIRST_RECORD_LIMIT: Duration = Duration::from_secs(15);
-/// Up to the next look at the metadata, which grows the topic, then the mirror.
+/// The range extends to the next metadata refresh, which adds partitions to the destination topic and then to the
+/// mirror.
 const KILL_AFTER_MS: std::ops::RangeInclusive<u64> = 0..=10_000;
 const KILL_POLL: Duration = Duration::from_millis(5);
 /// Each partition gets a share of each load within seconds.
@@ -62,7 +63,8 @@ fn partitions_added_at_the_source_are_mirrored_exactly_though_the_node_is_killed
         let grown_at = Instant::now();
         loads.push(start_load(scenario, &east, GROWN_AGAIN)?);
         let wait = Duration::from_millis(scenario.rng().random_range(KILL_AFTER_MS));
-        // At the latest when the topic has grown and the mirror, perhaps, has not.
+        // The kill comes at the latest when the destination topic has the new partitions, which the mirror may still
+        // lack.
         poll_until(wait, KILL_POLL, || {
             partitions(&west).map(|found| (found == GROWN_AGAIN as usize).then_some(())).transpose()
         })
@@ -131,7 +133,7 @@ fn wait_first_record(west: &mut RawReader, partition: i32, since: Instant) -> Re
     Ok(())
 }
 
-/// The topic has so many partitions, and the product shows as many, each with a known lag.
+/// Waits until the destination topic has `wanted` partitions and Lockstep reports a known lag for each.
 fn wait_grown(node: &mut Node, west: &KafkaCluster, wanted: i32, since: Instant) -> Result<()> {
     loop {
         let (there, known) = (partitions(west)?, partitions_known(node)?);

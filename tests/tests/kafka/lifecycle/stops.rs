@@ -28,24 +28,24 @@ const ACTIVE: &str = "clicks";
 const PAUSED: &str = "payments";
 const LINK: &str = "east-west";
 const WEST: &str = "west";
-/// Fail over with [`TOPIC`], by a pattern.
+/// Topics that a pattern fails over together with [`TOPIC`].
 const QUIET: [&str; 3] = ["quiet-1", "quiet-2", "quiet-3"];
 const PARTITIONS: i32 = 3;
-/// The source topic's own, which isn't the mirror's while it is one.
+/// The source topic's `compression.type`. The mirror topic gets it only when it stops.
 const CODEC: &str = "lz4";
 const RECORDS_PER_SECOND: u32 = 600;
 
 const MIRRORED_LIMIT: Duration = Duration::from_secs(60);
-/// Ten quiet seconds, a start after a kill, and the fence.
+/// This limit covers the quiet period of ten seconds, a restart after a kill and the fence.
 const STOP_LIMIT: Duration = Duration::from_secs(90);
 const POLL: Duration = Duration::from_millis(100);
 const WRITTEN: u64 = 1_500;
 const RECORDS: u32 = 100;
-/// Long enough to mirror two records.
+/// The expiry time of transactional ids. It is long enough to mirror two records.
 const EXPIRES_AFTER: Duration = Duration::from_secs(12);
 /// These rounds take longer than every retry delay and than a promotion's quiet period.
 const QUIET_ROUNDS: u32 = 3;
-/// From the order to stop until the node is killed: anywhere in the fence.
+/// The delay between the stop command and the kill, which can hit any step of the fence.
 const KILL_AFTER_MS: std::ops::RangeInclusive<u64> = 0..=300;
 
 #[test]
@@ -62,8 +62,8 @@ fn failover_keeps_mirrored_records_despite_source_outage_and_kill() {
     });
 }
 
-/// Markers fence what fills gaps, beside the fence of the records; and that as well, where the destination has forgotten
-/// the mirror's transactional id.
+/// A stop fences the gap markers as well as the records, even if the destination has expired the mirror's transactional
+/// id.
 #[test]
 fn a_mirror_with_gaps_stops_with_every_record() {
     Scenario::share("fence-with-gaps", |scenario| {
@@ -103,7 +103,7 @@ fn a_mirror_with_gaps_stops_with_every_record() {
     });
 }
 
-/// Of partition 0, transactions that committed.
+/// Returns the record values of partition 0, whose transactions must all be committed.
 fn read_values(side: &Side) -> Result<Vec<Vec<u8>>> {
     let mut reader = RawReader::new(&side.bootstrap)?;
     let end = reader.log_end(&side.topic, 0)?;
@@ -124,7 +124,7 @@ struct Fixture {
 }
 
 impl Fixture {
-    /// A mirror under load.
+    /// Starts a mirror under load.
     fn start(scenario: &Scenario, version: &str, parent: &Path) -> Result<(Fixture, Load)> {
         let cluster = |name: &str| KafkaCluster::start(KafkaConfig::single(name, parent).version(version));
         let (east, west) = (cluster("east")?, cluster(WEST)?);
@@ -144,7 +144,7 @@ impl Fixture {
         Ok((Fixture { east, west, node }, load))
     }
 
-    /// What the source has is known, as long as it can be asked.
+    /// Waits until Lockstep has read the source's configs, while the source is still reachable.
     fn wait_configs_seen(&self) -> Result<()> {
         const LARGEST: (&str, &str) = ("max.message.bytes", "2000000");
         set_topic_config(&self.east.bootstrap(), TOPIC, LARGEST.0, LARGEST.1)?;
@@ -176,7 +176,8 @@ impl Fixture {
         Side { name, bootstrap: cluster.bootstrap(), topic: TOPIC.to_owned() }
     }
 
-    /// Nothing is written by us, whatever the source does, and nothing can be done with it but forget it.
+    /// Checks that Lockstep writes nothing to the stopped topic, refuses a pause or a resume, and ignores another
+    /// failover.
     fn check_is_ordinary(&mut self) -> Result<()> {
         let before = RawReader::new(&self.west.bootstrap())?.ends(TOPIC)?;
         for action in ["pause", "resume"] {
@@ -226,7 +227,7 @@ fn promote(scenario: &Scenario, version: &str, parent: &Path) -> Result<()> {
     ensure!(mirror["mirror_status"] == "PENDING_STOPPED", "promoted under load: {mirror:#}");
     let report: LoadReport = load.stop()?;
     let since = Instant::now();
-    // A node that dies meanwhile begins the quiet time again.
+    // A node restart also restarts the quiet period.
     fixture.node.kill9()?;
     fixture.node.restart()?;
     let mirror = fixture.wait_stopped(since)?;
@@ -253,8 +254,8 @@ fn promote(scenario: &Scenario, version: &str, parent: &Path) -> Result<()> {
     fixture.node.sigterm()
 }
 
-/// Both clusters have counted producer ids from the same number on. Where a mirror keeps the source's, a client that is given
-/// one of them finds its first records taken for repeated ones, and dropped.
+/// Checks that the destination's clients got producer ids that the source also used. Both clusters count ids from the
+/// same number. If a mirror kept the source's ids, brokers would drop those clients' first records as duplicates.
 fn check_clients_had_ids_of_mirrored_producers(fixture: &Fixture, ends: &BTreeMap<i32, i64>) -> Result<()> {
     let ids = |cluster: &KafkaCluster, behind: bool| -> Result<BTreeSet<i64>> {
         let mut reader = RawReader::new(&cluster.bootstrap())?;
@@ -311,7 +312,7 @@ fn fail_over(scenario: &Scenario, version: &str, parent: &Path) -> Result<()> {
     let (load, west) = (start_load(scenario, &fixture.west)?, fixture.west.bootstrap());
     stopped::write_after_stop(load, (&west, TOPIC), &ends, stopped::is_fenced(&mirror))?;
 
-    // What was mirrored is the source's, and nothing follows it although the source is back.
+    // The mirrored records must match the source, and no more may follow when the source returns.
     fixture.east.restart(1)?;
     fixture.check_is_ordinary()?;
     let compared = compare::raw_up_to(
@@ -325,7 +326,7 @@ fn fail_over(scenario: &Scenario, version: &str, parent: &Path) -> Result<()> {
     fixture.node.sigterm()
 }
 
-/// With its mirrors: one has stopped, one runs, one is paused.
+/// Deletes the link with one stopped, one active and one paused mirror.
 fn delete_link(scenario: &Scenario, fixture: &mut Fixture) -> Result<()> {
     let (east, west) = (fixture.east.bootstrap(), fixture.west.bootstrap());
     for topic in [ACTIVE, PAUSED] {
@@ -352,7 +353,7 @@ fn delete_link(scenario: &Scenario, fixture: &mut Fixture) -> Result<()> {
     Ok(())
 }
 
-/// What was held while mirroring is free again.
+/// Checks that the stop has released the configs that were overridden during mirroring.
 fn check_configs(west: &KafkaCluster) -> Result<()> {
     let own = own_topic_configs(&west.bootstrap(), TOPIC)?;
     ensure!(own.get("compression.type").is_some_and(|codec| codec == CODEC), "{own:?}");

@@ -19,7 +19,7 @@ const LINK: &str = "east-west";
 const WEST: &str = "west";
 const RECORDS: u32 = 100;
 const TOPICS: [&str; 4] = ["orders", "clicks", "kept", "home"];
-/// `cluster.link.retry.timeout.ms` here.
+/// The value of `cluster.link.retry.timeout.ms` in this test.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(8);
 const LIMIT: Duration = Duration::from_secs(40);
 const POLL: Duration = Duration::from_millis(100);
@@ -81,20 +81,20 @@ impl Fixture {
         Ok(())
     }
 
-    /// Of the same name and length.
+    /// Recreates the source topic with the same name and the same number of records.
     fn the_source_is_recreated(&self) -> Result<()> {
         self.new_topic("orders")?;
         self.node.cli(&["mirror", "resume", "orders", "--link", LINK])?;
         self.wait_partition("orders", |row| {
             row["error"] == "SOURCE_TOPIC_ID_CHANGED" && row["state"] == "FAILED"
         })?;
-        // How far behind the new one it is says nothing.
+        // A lag relative to the new topic would be meaningless.
         self.wait_partition("orders", |row| row["lag"].is_null() && row["source_end_offset"].is_null())?;
         Ok(())
     }
 
     fn the_destination_is_deleted(&self) -> Result<()> {
-        // Nothing comes from its source meanwhile.
+        // The source is idle, so no append can reveal the deletion.
         delete_topic(&self.west.bootstrap(), "clicks")?;
         self.wait_partition("clicks", |row| {
             row["error"] == "DESTINATION_TOPIC_CHANGED" && row["state"] == "FAILED"
@@ -104,7 +104,7 @@ impl Fixture {
         Ok(())
     }
 
-    /// Neither a resume nor the fence of a failover touches it.
+    /// Checks that neither a resume nor a failover's fence changes a recreated destination topic.
     fn the_destination_is_recreated(&self) -> Result<()> {
         let west = self.west.bootstrap();
         create_topic(&west, "clicks", 1, &[("compression.type", "lz4")])?;
@@ -119,7 +119,7 @@ impl Fixture {
         Ok(())
     }
 
-    /// The topic that was to go holds the only copy then.
+    /// If the source of a restore is deleted, the topic that the restore would delete holds the only copy.
     fn the_source_of_a_restore_is_deleted(&self) -> Result<()> {
         let (east, west) = (self.east.bootstrap(), self.west.bootstrap());
         self.node.cli(&["mirror", "failover", "home", "--link", LINK, "--yes", "--wait"])?;
@@ -170,7 +170,7 @@ impl Fixture {
         write_records(&self.east.bootstrap(), topic, 0, RECORDS, Batching::Large).map(drop)
     }
 
-    /// The row of its only partition.
+    /// Waits until the status row of the topic's only partition meets `condition`, and returns the row.
     fn wait_partition(
         &self,
         topic: &str,

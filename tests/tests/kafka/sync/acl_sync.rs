@@ -21,13 +21,13 @@ use tests::support::scenario::Scenario;
 
 const LINK: &str = "east-west";
 const EVERYTHING: &str = r#"{"aclFilters":[{"resourceFilter":{"resourceType":"any","patternType":"any"},"accessFilter":{"operation":"any","permissionType":"any"}}]}"#;
-/// Two rounds of a second each, on busy cores.
+/// This limit covers two rounds of a second each on a busy machine.
 const LIMIT: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(200);
 /// A deletion takes two rounds, because two reads must confirm it.
 const QUIET_ROUNDS: u32 = 5;
 
-/// What Lockstep itself needs.
+/// The ACLs that Lockstep itself needs at the source.
 const AT_SOURCE: [&str; 3] = [
     "ALLOW User:alice READ TOPIC LITERAL * *",
     "ALLOW User:alice DESCRIBE_CONFIGS TOPIC LITERAL * *",
@@ -40,7 +40,7 @@ const AT_DESTINATION: [&str; 3] = [
     "ALLOW User:alice ALL CLUSTER LITERAL kafka-cluster *",
 ];
 
-/// Of every kind; none lets anybody write to a mirror.
+/// ACLs of every kind. None of them allows writes to a mirror topic.
 const COPIED: [&str; 9] = [
     "ALLOW User:bob READ TOPIC LITERAL orders *",
     "ALLOW User:bob WRITE TOPIC LITERAL other *",
@@ -70,7 +70,7 @@ struct Fixture {
     east: SecuredKafka,
     west: SecuredKafka,
     node: Node,
-    /// What is to be at the destination.
+    /// The ACLs that the destination should have.
     wanted: Acls,
 }
 
@@ -146,7 +146,7 @@ impl Fixture {
         self.wanted.remove(before);
         self.wanted.insert(after.to_owned());
         self.wait_destination_acls().context("changed at the source")?;
-        // Taken away by hand at the destination.
+        // The sync must restore an ACL that is deleted manually at the destination.
         delete(&self.west.cluster.bootstrap(), &[after])?;
         wait_rounds(&self.node, LINK, Task::Acls, QUIET_ROUNDS)?;
         self.wait_destination_acls().context("it comes again")?;
@@ -182,7 +182,7 @@ impl Fixture {
         self.wait_destination_acls().context("started again")
     }
 
-    /// Neither what the source never had, nor what it had, too, and has no more.
+    /// Checks that the sync keeps ACLs that others created, even if the source has and then deletes the same ACL.
     fn leaves_what_others_wrote(&mut self) -> Result<()> {
         self.create_at_source(&[BY_HAND])?;
         wait_rounds(&self.node, LINK, Task::Acls, QUIET_ROUNDS)?;
@@ -191,12 +191,12 @@ impl Fixture {
         self.wait_destination_acls().context("by hand")
     }
 
-    /// Also what came to the source just before.
+    /// Checks that a stop copies the WRITE ACLs, including one that was created just before the stop.
     fn copies_write_acls_when_a_mirror_stops(&mut self) -> Result<()> {
         self.create_at_source(&[JUST_NOW])?;
         self.node.cli(&["mirror", "promote", "orders", "--link", LINK, "--yes", "--wait"])?;
         let found = acls(&self.west.cluster.bootstrap())?;
-        // Writing to all topics is for this one only, while another is still a mirror.
+        // A wildcard ACL that allows writes is narrowed to this topic, because another topic is still a mirror.
         for text in [WRITES_ORDERS, JUST_NOW, "ALLOW User:dora ALL TOPIC LITERAL orders *"] {
             ensure!(found.contains(text), "STOPPED, and {text} isn't there: {found:#?}");
             self.wanted.insert(text.to_owned());
@@ -213,7 +213,7 @@ impl Fixture {
         self.wait_destination_acls().context("its mirror is deleted, and it stays an ordinary topic")
     }
 
-    /// It looks like a list that is wrong.
+    /// A mass deletion needs confirmation, because it may result from an incorrect ACL listing.
     fn needs_confirmation_for_mass_deletion(&mut self) -> Result<()> {
         let many: Vec<String> =
             (0..40).map(|i| format!("ALLOW User:bob READ GROUP LITERAL many-{i} *")).collect();
@@ -300,7 +300,7 @@ impl Fixture {
         Ok(())
     }
 
-    /// The tasks say all of it, now or soon.
+    /// Waits until the link's task list contains all of `parts`.
     fn wait_task_output(&self, parts: &[&str]) -> Result<()> {
         let tasks = || self.node.cli(&["link", "task", "list", LINK]);
         let says = |reported: &String| parts.iter().all(|part| reported.contains(part));
@@ -308,7 +308,7 @@ impl Fixture {
         found.with_context(|| format!("not told: {parts:?} in {:?}", tasks())).map(drop)
     }
 
-    /// The destination has what is wanted and nothing else, now or soon.
+    /// Waits until the destination has exactly the expected ACLs.
     fn wait_destination_acls(&self) -> Result<()> {
         let started_at = Instant::now();
         let mut last = Acls::new();

@@ -20,7 +20,7 @@ use tests::verify::settled::check_active;
 const TOPIC: &str = "orders";
 const LINK: &str = "east-west";
 const WEST: &str = "west";
-/// `topic.config.sync.ms` is 5 s by default; the set-up comes before.
+/// This limit covers the mirror's set-up and the default `topic.config.sync.ms` of 5 s.
 const SYNC_LIMIT: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(200);
 /// A change at the source needs one round.
@@ -31,7 +31,7 @@ fn topic_configs_follow_the_source_until_the_mirror_stops() {
     Scenario::share("config-sync", |scenario| scenario.sampled_versions(follow));
 }
 
-/// Kafka 4 takes no segments below a megabyte.
+/// Kafka 4 rejects a segment size below one megabyte.
 #[test]
 fn rejected_config_is_reported_and_the_mirror_runs() {
     Scenario::share("config-refused", |scenario| {
@@ -125,7 +125,7 @@ fn only_included_configs_are_synced(node: &Node, east: &KafkaCluster, west: &Kaf
     node.cli(&["link", "update", LINK, "--delete-config", INCLUDE]).map(drop)
 }
 
-/// A source that was made anew with a short retention must not cost the mirror its records.
+/// A source topic that is recreated with a short retention must not make the mirror delete its records.
 fn recreated_source_is_not_synced(node: &mut Node, east: &KafkaCluster, west: &KafkaCluster) -> Result<()> {
     const RECREATED: &str = "clicks";
     create_topic(&east.bootstrap(), RECREATED, 1, &[("retention.ms", "7200000")])?;
@@ -151,7 +151,7 @@ fn wait_active(node: &Node, topic: &str) -> Result<()> {
         .with_context(|| format!("mirror '{topic}' is not ACTIVE"))
 }
 
-/// The mirror topic has these configs of its own, now or soon.
+/// Waits until these configs are set on the mirror topic itself.
 fn expect(west: &KafkaCluster, wanted: &[(&str, &str)]) -> Result<()> {
     expect_of(west, TOPIC, wanted)
 }

@@ -28,7 +28,7 @@ const WEST: &str = "west";
 const START: &str = "mirror.start.offset.spec";
 const FOLLOW: &str = "log.start.offset.sync.enable";
 
-/// Several filler batches (200,000 each), so that a kill finds the fill under way.
+/// This prefix needs several filler batches of 200,000 offsets, so that a kill can interrupt the fill.
 const LONG: u32 = 900_000;
 const SHORT: u32 = 1_500;
 const LATER: u32 = 40;
@@ -37,7 +37,7 @@ const LIMIT: Duration = Duration::from_secs(90);
 const POLL: Duration = Duration::from_millis(100);
 /// A deletion at the source needs one round.
 const QUIET_ROUNDS: u32 = 2;
-/// The log start sync looks every five seconds.
+/// The log start sync runs every five seconds.
 const FOLLOWS_LIMIT: Duration = Duration::from_secs(30);
 
 #[test]
@@ -85,7 +85,8 @@ impl Fixture {
         Ok(())
     }
 
-    /// Partition 0 has a long past, 1 a short one, 2 none; 3 comes later.
+    /// Partition 0 has many earlier records, partition 1 has a few, and partition 2 has none. Partition 3 is added
+    /// later.
     fn latest_is_resolved_once_despite_kills(&mut self) -> Result<()> {
         const TOPIC: &str = "from-latest";
         let bootstrap = self.east.bootstrap();
@@ -98,7 +99,7 @@ impl Fixture {
         ensure!(plan["offsets_to_fill"] == LONG + SHORT && plan["offsets_to_mirror"] == 0, "{plan}");
 
         self.node.cli(&["mirror", "create", TOPIC, "--link", LINK])?;
-        // Whoever makes a mirror from now on: this one keeps what it was made with.
+        // The new value applies only to later mirrors. This mirror keeps the value that it was created with.
         self.set(START, "earliest")?;
         let mut west = RawReader::new(&self.west.bootstrap())?;
         let grown = poll_until(LIMIT, Duration::from_millis(2), || {
@@ -142,7 +143,8 @@ impl Fixture {
 
     fn start_offset_applies_to_compacted_topics(&mut self) -> Result<()> {
         let bootstrap = self.east.bootstrap();
-        // One that may be cut is filled with records and cut; the other keeps control batches, which nobody sees.
+        // A topic that allows deletion is filled with records and trimmed. The other keeps control batches, which
+        // consumers do not see.
         for (topic, policy, starts_at) in
             [("state", "compact", 0), ("recent-state", "compact,delete", i64::from(SHORT))]
         {
@@ -170,7 +172,7 @@ impl Fixture {
         Ok(())
     }
 
-    /// The lost offsets stop it where they may not be filled, and are a gap where they may.
+    /// The lost offsets become a gap if filling them is allowed. Otherwise they stop the mirror.
     fn mirrored_records_stay_when_retention_overtakes_a_mirror(&mut self) -> Result<()> {
         const TOPIC: &str = "overtaken";
         const LOST: i64 = 400;
@@ -207,7 +209,7 @@ impl Fixture {
         Ok(())
     }
 
-    /// Of the only partition, by offset.
+    /// Returns the records of the topic's only partition, by offset.
     fn records(&self, cluster: &KafkaCluster, topic: &str) -> Result<BTreeMap<i64, RawRecord>> {
         let image = LogImage::read_all(&self.side(cluster, topic))?.pop().context("a partition")?;
         Ok(image.records.into_iter().filter(|(offset, _)| *offset >= image.start).collect())
@@ -294,7 +296,7 @@ impl Fixture {
         }
     }
 
-    /// The source loses what the mirror has left out, and then both are the same.
+    /// Deletes the source records that the mirror skipped, and checks that both topics are then identical.
     fn check_identical_from(&mut self, topic: &str, starts: &[i64]) -> Result<()> {
         let cut: Vec<(i32, i64)> =
             (0..).zip(starts.iter().copied()).filter(|(_, start)| *start > 0).collect();

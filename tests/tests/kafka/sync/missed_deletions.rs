@@ -16,17 +16,17 @@ use tests::support::scenario::Scenario;
 use tests::verify::compare::latest_by_key;
 use tests::verify::image::LogImage;
 
-/// With `delete.retention.ms`: the tombstone is gone when the mirror comes, and is still there.
+/// Each topic with its `delete.retention.ms`. Only the second still has its tombstone when the mirror reaches it.
 const TOPICS: [(&str, &str); 2] = [("short", "1000"), ("long", "86400000")];
 const DELETED: &str = "deleted";
-/// Its older records are compacted: every log gets gaps.
+/// A key that is overwritten repeatedly, so that compaction leaves gaps in every log.
 const PULSE: &str = "pulse";
 
 const CLEANED_LIMIT: Duration = Duration::from_secs(90);
-/// Segments end after a second, and with a newer record.
+/// A segment rolls when a new record arrives after one second.
 const PULSE_EVERY: Duration = Duration::from_millis(1_100);
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(120);
-/// The source is asked every five seconds.
+/// Lockstep queries the source every five seconds.
 const REPORTED_LIMIT: Duration = Duration::from_secs(30);
 const POLL: Duration = Duration::from_millis(500);
 
@@ -54,7 +54,7 @@ fn miss_tombstones(scenario: &Scenario, version: &str, parent: &Path) -> Result<
 
     fixture.node.cli(&["link", "pause", LINK])?;
     write_all(DELETED, None)?;
-    // It follows the one record.
+    // The tombstone follows the only earlier record.
     const TOMBSTONE: i64 = 1;
     let cleaned = poll_until(CLEANED_LIMIT, PULSE_EVERY, || {
         write_all(PULSE, Some("tick")).ok()?;

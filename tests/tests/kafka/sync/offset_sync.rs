@@ -27,7 +27,7 @@ const LINK: &str = "east-west";
 const WEST: &str = "west";
 const ALL_BUT_TEMPORARY: &str = r#"{"groupFilters":[{"name":"*","patternType":"LITERAL","filterType":"INCLUDE"},{"name":"temp-","patternType":"PREFIXED","filterType":"EXCLUDE"},{"name":"absent","patternType":"LITERAL","filterType":"INCLUDE"}]}"#;
 const ALL_BUT_APP: &str = r#"{"groupFilters":[{"name":"*","patternType":"LITERAL","filterType":"INCLUDE"},{"name":"app","patternType":"LITERAL","filterType":"EXCLUDE"}]}"#;
-/// A group in use is tried again after five seconds; what moves, within about one.
+/// The sync retries an active group after five seconds, and copies a changed offset in about one second.
 const LIMIT: Duration = Duration::from_secs(20);
 const POLL: Duration = Duration::from_millis(100);
 /// A change at the source needs one round.
@@ -100,7 +100,8 @@ impl Fixture {
         ensure!(elsewhere.is_empty(), "of a topic that isn't mirrored: {elsewhere:?}");
         self.recreated_source_changes_no_offsets()?;
 
-        // The migration: taken out of the filters, it goes on at the destination from where it was.
+        // To migrate the group, the test removes it from the filters. It then continues at the destination from its
+        // synced offsets.
         let begun = self.starts()?;
         self.set(&[("consumer.offset.group.filters", ALL_BUT_APP)])?;
         wait_rounds(&self.node, LINK, Task::GroupOffsets, QUIET_ROUNDS)?;
@@ -155,7 +156,8 @@ impl Fixture {
         Ok(())
     }
 
-    /// And follows another one of the name.
+    /// Checks that a group deleted at the source stays at the destination, and that a new group with its name is
+    /// synced.
     fn keeps_groups_deleted_at_the_source(&self) -> Result<()> {
         self.commit_at_source("deleted", &[(0, 60), (1, 70)])?;
         self.wait_committed_offsets("deleted", &[(0, 60), (1, 70)])?;
@@ -206,7 +208,7 @@ impl Fixture {
         self.wait_committed_offsets("own", &[(0, 30)])
     }
 
-    /// Positions in a source that was made anew say nothing of what was mirrored.
+    /// Committed offsets in a recreated source topic do not refer to the mirrored records.
     fn recreated_source_changes_no_offsets(&mut self) -> Result<()> {
         self.node.cli(&["mirror", "create", RECREATED, "--link", LINK])?;
         wait_caught_up(&mut self.node, &self.east, &self.west, (LINK, RECREATED), LIMIT)?;
@@ -298,7 +300,7 @@ impl Fixture {
         self.node.cli(&["link", "task", "list", LINK])
     }
 
-    /// Partitions that were started so far.
+    /// Returns the number of partition starts so far.
     fn starts(&self) -> Result<usize> {
         Ok(self.node.log_text()?.matches("plan: start").count())
     }
@@ -307,7 +309,7 @@ impl Fixture {
         commit_offsets(&self.east.bootstrap(), group, TOPIC, positions)
     }
 
-    /// Now or soon.
+    /// Waits until the group has these committed offsets at the destination.
     fn wait_committed_offsets(&self, group: &str, wanted: &[(i32, i64)]) -> Result<()> {
         let wanted: CommittedOffsets = wanted.iter().copied().collect();
         let begun = Instant::now();

@@ -19,12 +19,12 @@ const RECORDS: u32 = 100;
 /// A group with the topic that it reads.
 const GROUPS: [(&str, &str); 2] = [("app", "orders"), ("idle", "clicks")];
 const COMMITTED: [(i32, i64); 1] = [(0, 40)];
-/// Committed by hand at the destination, and by nobody again.
+/// A group that commits once, directly at the destination, so its offsets expire.
 const BY_HAND: &str = "by-hand";
 const EVERY_GROUP: &str = r#"consumer.offset.group.filters={"groupFilters":[{"name":"*","patternType":"LITERAL","filterType":"INCLUDE"}]}"#;
 const LIMIT: Duration = Duration::from_secs(40);
 const POLL: Duration = Duration::from_millis(200);
-/// It remembers a minute here.
+/// The destination retains offsets for one minute in this test.
 const EXPIRES_WITHIN: Duration = Duration::from_secs(120);
 
 #[test]
@@ -54,7 +54,7 @@ fn run(version: &str, parent: &Path) -> Result<()> {
             || committed(group, topic).ok().filter(|found| *found == CommittedOffsets::from(COMMITTED));
         poll_until(LIMIT, POLL, synced).with_context(|| format!("'{group}' isn't synced"))?;
     }
-    // Of a group that had members brokers count from when it lost them.
+    // For a group that had members, retention counts from the time at which it became empty.
     Member::join(&west.bootstrap(), "app", "orders", &[])?.leave()?;
     node.cli(&["mirror", "pause", "clicks", "--link", LINK])?;
     commit_offsets(&west.bootstrap(), BY_HAND, "orders", &COMMITTED)?;

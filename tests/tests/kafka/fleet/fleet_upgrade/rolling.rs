@@ -11,7 +11,7 @@ use tests::lockstep::node::find_binary;
 
 use super::from_each_release;
 
-/// One second is promised and measured by the bench; here processes wait for two cores.
+/// The target is one second, which the benchmark measures. In this test, many processes share two cores.
 const HAND_OVER_MAX: Duration = Duration::from_secs(4);
 
 #[test]
@@ -22,7 +22,7 @@ fn rolling_upgrade_keeps_mirroring() {
         let mut fixture = FleetFixture::start_binary(scenario, THREE_NODES, release.binary.clone())?;
         for name in fixture.fleet.names() {
             upgrade(&mut fixture, &name, &newer)?;
-            // In whichever build, the Raft leadership and partitions go from one to the other.
+            // The Raft leadership and the partitions must move between nodes of either build.
             let leader = fixture.fleet.raft_leader()?;
             fixture.event("kill -9 of the Raft leader", &[&leader], |stage| {
                 stage.fleet.kill(&leader)?;
