@@ -28,37 +28,37 @@ use crate::model::stopped_topics::StoppedTopics;
 /// An event or state that the simulation observed. Each invariant handles the variants that concern it.
 #[derive(Clone, Copy, Debug)]
 pub enum Observation<'a> {
-    /// Nothing is under way any more; the catalog holds all that was acknowledged.
+    /// No command is in flight, and the catalog holds every acknowledged command.
     Settled(&'a Applied),
     /// The applied catalog as it is now.
     Applied(&'a Applied),
-    /// The operator is about to ask for something.
+    /// The operator is about to send a command.
     PreparingCommand,
-    /// For this; one at a time.
+    /// The operator submits this command. Only one command is pending at a time.
     Submitting(&'a Intent),
-    /// It was taken; the catalog as applied since by the process that said so, unless that is gone.
+    /// The command was accepted. The value is the later catalog of the responding process, unless that has ended.
     Acknowledged(Option<&'a Applied>),
-    /// It wasn't, and can't be: with what code, and why.
+    /// The command was definitely rejected, with this code and reason.
     Rejected(u64, &'a str),
-    /// It wasn't proposed at all.
+    /// The command was never proposed to Raft.
     NotProposed,
     /// The mirrors that the API lists, each formatted by `mirror_label`.
     Listed(&'a BTreeSet<String>),
-    /// The applied catalog of whichever node is furthest, and nodes that nothing has been in the way of.
+    /// The newest applied catalog of any node, and the nodes that no fault has affected.
     Owners(&'a Applied, &'a BTreeSet<NodeId>),
-    /// The product asks for a position below one that isn't its own, and that it was told of.
+    /// Lockstep commits an offset below a consumer's commit that it had read.
     OffsetRewound(&'a OffsetRewind),
-    /// A client of the destination's was answered after so long.
+    /// The latency of one request of a destination client.
     ClientLatency(Duration),
     /// An event of a run with a relay.
     Relay(RelayEvent<'a>),
     /// Both clusters' logs as they are now.
     Logs(&'a ClusterLogs<'a>),
-    /// What the node shows now.
+    /// The status that a node currently reports.
     Status(&'a ReportedStatus<'a>),
     /// Lockstep's assessment of a link after the quiet time.
     Assessed(&'a ClusterLogs<'a>, &'a Link, &'a Assessment),
-    /// After the quiet time.
+    /// The final logs and status after the quiet time.
     End(&'a ClusterLogs<'a>, &'a ReportedStatus<'a>),
 }
 
@@ -70,7 +70,7 @@ pub struct ClusterLogs<'a> {
     pub history: &'a SourceHistory,
     pub expected_failures: &'a ExpectedFailures,
     pub stopped: &'a StoppedTopics,
-    /// Since the simulation began.
+    /// The time since the simulation began.
     pub at: Duration,
 }
 
@@ -80,17 +80,16 @@ pub struct MirrorLog<'a> {
     pub partition: &'a Partition,
     pub source: &'a PartitionHistory,
     cleaned: &'a CleanedLog,
-    /// How it keeps offsets without a record.
     pub fill_method: FillMethod,
-    /// Below it the source's records are left out.
+    /// The offset below which the mirror skips the source's records.
     pub start_offset: i64,
-    /// That is wherever it was told to, also inside a batch: its log can't be cut.
+    /// The log cannot be trimmed, so the mirror starts exactly at its start offset, even inside a batch.
     pub may_start_inside_batch: bool,
-    /// Below it the product promises to cut it in the end.
+    /// The offset up to which Lockstep promises to trim the log eventually.
     pub fill_to: i64,
-    /// What the source deletes is deleted here.
+    /// The mirror deletes the records that its source deletes.
     pub follows_log_start: bool,
-    /// Here it ends as a mirror: where its log does, or its fence begins.
+    /// The offset of the fence or, without a fence, the log end.
     pub end: i64,
 }
 
@@ -98,9 +97,9 @@ pub struct MirrorLog<'a> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BatchContent {
     Records,
-    /// Nothing that anybody sees.
+    /// A transaction marker, which no consumer sees.
     Marker,
-    /// Records that say that they are none. Nobody compresses here but the product, and only those.
+    /// Filler records. In the simulation, only Lockstep compresses batches, and only batches of fillers.
     Fillers,
 }
 
@@ -124,8 +123,8 @@ impl MirrorLog<'_> {
         self.cleaned.written(&self.partition.log).filter(|batch| batch.header.base_offset < self.end)
     }
 
-    /// Compressed, and below a log start that the source had, or where the mirror is to begin, or all that compaction has
-    /// left: of a prefix, which is cut off.
+    /// Returns true if the batch may belong to a prefix that will be trimmed. Such a batch is compressed, and lies
+    /// below a source log start, the mirror's start offset, or the records that compaction has left.
     pub fn may_be_prefix(&self, stored: &StoredBatch) -> bool {
         let is_below = stored.last_offset < self.source.highest_start().max(self.start_offset);
         let mut offsets = stored.base_offset..stored.next_offset();
@@ -134,20 +133,21 @@ impl MirrorLog<'_> {
         stored.is_compressed() && !stored.has_expired_tombstones() && (is_below || is_compacted())
     }
 
-    /// Up to where it may have nothing of its source: what the product promises to cut, as far as that was gone, or to be left out.
+    /// Returns the offset up to which the mirror may lack source records. This is the promised trim offset, limited to
+    /// the records that the source deleted or the mirror skips.
     pub fn empty_to(&self) -> i64 {
         self.fill_to.min(self.source.highest_start().max(self.start_offset))
     }
 
-    /// Whether the source shows no record at any of these offsets, whatever it has deleted.
+    /// Returns true if the source has no visible record at any of these offsets, ignoring its log start.
     pub fn are_gaps(&self, mut offsets: Range<i64>) -> bool {
         offsets.all(|offset| self.source.has_no_record_at(offset))
     }
 
-    /// Whether this batch may stand where the source has no record.
+    /// Checks that the batch uses the mirror's fill method and covers only gaps.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Returns a description of the violation.
     pub fn check_filler(&self, stored: &StoredBatch, content: BatchContent) -> Result<(), String> {
         let offset = stored.base_offset;
         let wanted = match content {
@@ -168,7 +168,7 @@ impl MirrorLog<'_> {
     /// # Errors
     /// Names the first of these offsets at which the source has a record.
     pub fn check_gap(&self, offsets: Range<i64>, content: BatchContent) -> Result<(), String> {
-        // What is left out of a log that can't be cut is a gap, too.
+        // The skipped offsets of a log that cannot be trimmed count as a gap too.
         match (offsets.start.max(self.start_offset)..offsets.end)
             .find(|offset| !self.source.may_be_gap(*offset))
         {
@@ -182,7 +182,7 @@ impl MirrorLog<'_> {
 }
 
 impl<'a> ClusterLogs<'a> {
-    /// All that must be images of their sources: topics that are there, and whose brokers lost nothing.
+    /// Returns the mirror partitions that must match their sources, which are those that exist and lost no records.
     pub fn checked_mirror_logs(&self) -> impl Iterator<Item = MirrorLog<'a>> {
         let expected_failures = self.expected_failures;
         self.all_mirror_logs().filter(move |mirror_log| {
@@ -229,7 +229,7 @@ pub struct ReportedStatus<'a> {
     pub links: &'a BTreeMap<String, &'static str>,
     /// Bytes between fetch and acknowledgement, by link's name, as the product counts them.
     pub credit_in_use: &'a BTreeMap<String, usize>,
-    /// What it may hold.
+    /// The configured memory limits.
     pub memory: MemoryLimits,
     pub mirrors: &'a MirrorModels,
     pub history: &'a SourceHistory,
@@ -239,13 +239,13 @@ pub struct ReportedStatus<'a> {
 /// The status that a node reports for one mirror partition.
 #[derive(Clone, Debug)]
 pub struct PartitionRow {
-    /// The place of the node that shows it.
+    /// The index of the reporting node.
     pub node: usize,
-    /// That node is the owner.
+    /// The reporting node owns the partition.
     pub is_owned: bool,
     pub link: String,
     pub key: TopicPartition,
-    /// Of its assignment in the catalog.
+    /// The epoch of the partition's assignment in the catalog.
     pub assignment_epoch: u64,
     pub view: PartitionView,
 }
@@ -270,7 +270,7 @@ impl ProcessObserver {
 
 struct CheckerState {
     invariants: Vec<Box<dyn Invariant>>,
-    /// The first violation; nothing is judged after it.
+    /// The first violation. No check runs after it.
     violation: Option<String>,
 }
 
@@ -294,7 +294,7 @@ impl Checker {
         }
     }
 
-    /// What was judged elsewhere.
+    /// Records a violation that was found outside this checker.
     pub fn report_violation(&self, why: String) {
         tracing::error!("{why}");
         self.state().violation.get_or_insert(why);

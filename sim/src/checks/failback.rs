@@ -18,7 +18,7 @@ use crate::model::stopped_topics::StoppedTopics;
 
 pub struct FailbackModel {
     mirrors: MirrorModels,
-    /// Topics that are to come back, from the moment on that the catalog says so.
+    /// The topics for which the catalog has shown a failback.
     topics: Vec<Arc<str>>,
     history: SourceHistory,
     expected_failures: ExpectedFailures,
@@ -38,7 +38,7 @@ impl Default for FailbackModel {
 }
 
 impl FailbackModel {
-    /// Whether a topic is newly to come back.
+    /// Records the catalog's failbacks, and returns true if one is new.
     pub fn record_catalog(&mut self, applied: &Applied) -> bool {
         self.mirrors.record_catalog(applied, &SOURCE);
         let new = mirrors(applied).map(|mirror| &mirror.name).filter(|name| !self.topics.contains(name));
@@ -48,7 +48,7 @@ impl FailbackModel {
         is_new
     }
 
-    /// What stands in this topic at north is its clients' own no more.
+    /// Returns true if this north topic is failing back, so its log no longer belongs to its clients.
     pub fn has(&self, topic: &str) -> bool {
         self.topics.iter().any(|taken| **taken == *topic)
     }
@@ -83,7 +83,7 @@ impl FailbackModel {
     }
 
     /// # Errors
-    /// What isn't right yet.
+    /// Describes the first failback that has not converged.
     pub fn check_converged(
         &self,
         (north, south): (&State, &State),

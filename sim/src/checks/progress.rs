@@ -7,28 +7,28 @@ use std::time::Duration;
 use crate::checks::checker::ReportedStatus;
 use crate::model::source_history::TopicPartition;
 
-/// In so long each partition that is behind must have got on: longer than a round trip with a full link's
-/// other partitions in between.
+/// The time within which each lagging partition must advance. It exceeds a round trip that waits for the other
+/// partitions of a full link.
 const PROGRESS_WINDOW: Duration = Duration::from_secs(10);
-/// More than that is no matter of a backlog.
+/// The longest extension. A backlog cannot explain a longer delay.
 pub const EXTENSION_MAX: Duration = Duration::from_secs(300);
 
 #[derive(Debug, Default)]
 pub struct ProgressTracker {
     checked_at: Duration,
-    /// Where each partition that was behind then ended.
+    /// The end offset of each partition that lagged at the last check.
     ends: BTreeMap<TopicPartition, i64>,
     until: Duration,
 }
 
 impl ProgressTracker {
-    /// Until when it may take, as of the last look.
+    /// Returns the deadline as of the last check.
     pub fn until(&self) -> Duration {
         self.until
     }
 
-    /// Looks now and then; `behind` tells which partitions are behind, if nothing else is wrong, and where
-    /// they end.
+    /// Checks for progress once per window. `behind` returns the ends of the lagging partitions, if nothing else is
+    /// wrong.
     pub fn update(&mut self, now: Duration, behind: impl FnOnce() -> BTreeMap<TopicPartition, i64>) {
         if now < self.checked_at + PROGRESS_WINDOW {
             return;
@@ -43,7 +43,7 @@ impl ProgressTracker {
     }
 }
 
-/// None is behind unless all of them run.
+/// Returns the ends of the lagging partitions, or nothing if a partition is neither RUNNING nor FAILED.
 pub fn lagging_partitions(reported: &ReportedStatus<'_>) -> BTreeMap<TopicPartition, i64> {
     let owned = || reported.rows.iter().filter(|row| row.is_owned && row.view.state != "FAILED");
     if owned().any(|row| row.view.state != "RUNNING") {

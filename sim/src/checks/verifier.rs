@@ -42,14 +42,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 struct PartitionContents {
     start: i64,
     end: i64,
-    /// By offset, what anybody sees at or above the log start.
+    /// The visible records at or above the log start, by offset.
     records: BTreeMap<i64, u64>,
 }
 
 /// The result of one fetch.
 struct FetchResult {
     records: Bytes,
-    /// By their first offset, with their producer id: transactions whose records aren't to be shown.
+    /// The first offset and producer id of each aborted transaction.
     aborted: Vec<(i64, i64)>,
 }
 
@@ -62,14 +62,14 @@ pub struct Verifier(Arc<Mutex<VerifierState>>);
 #[derive(Default)]
 struct VerifierState {
     is_requested: bool,
-    /// What is being read has changed meanwhile.
+    /// The logs have changed during the current read.
     is_stale: bool,
     /// The source's logs and the destination's.
     read: Option<Result<(ClusterContents, ClusterContents), String>>,
 }
 
 impl Verifier {
-    /// Its host.
+    /// Runs the verifier's host.
     pub async fn run(self) -> turmoil::Result {
         loop {
             while !self.is_reading() {
@@ -87,7 +87,7 @@ impl Verifier {
         }
     }
 
-    /// To read everything now.
+    /// Asks the verifier to read all logs now.
     pub fn request_read(&self) {
         self.state().is_requested = true;
     }
@@ -96,13 +96,13 @@ impl Verifier {
         self.state().is_requested
     }
 
-    /// Something has changed since it was asked.
+    /// Discards the request and its result, because the state has changed since.
     pub fn invalidate(&self) {
         let mut state = self.state();
         (state.is_requested, state.is_stale, state.read) = (false, true, None);
     }
 
-    /// It was asked to, and hasn't yet.
+    /// Returns true if a requested read has not finished.
     pub fn is_reading(&self) -> bool {
         let state = self.state();
         state.is_requested && state.read.is_none()
@@ -156,7 +156,7 @@ impl Verifier {
             let cleaned = mirrors.cleaned(topic, *partition).removed();
             let gone = &(gone(&source_key, history) | cleaned);
             let (source, mirror) = (&source.without(cleaned), &mirror.without(gone));
-            // The beginning of a log that holds no record may be cut off.
+            // A log's leading offsets may be trimmed if they hold no record.
             let holds_none = |mut offsets: Range<i64>| {
                 let partition_history = history.partition(source_topic, *partition);
                 partition_history.is_some_and(|past| offsets.all(|offset| past.has_no_record_at(offset)))
@@ -186,17 +186,17 @@ impl Verifier {
 pub struct StoppedMirrorPartition {
     pub key: TopicPartition,
     pub source: TopicPartition,
-    /// Below it stand fillers at most. A broker that crashes soon after a failover may show them again (ADR 8).
+    /// Only fillers lie below this offset. A broker crash soon after a failover may expose them again (ADR 8).
     pub start_offset: i64,
     pub end: StoppedPartition,
 }
 
 impl Verifier {
-    /// Compares each with its source as far as it was mirrored, and with what clients were told since.
-    /// Returns how many records were compared with the source.
+    /// Compares each stopped partition with its source as far as it was mirrored, and with the writes acknowledged
+    /// since. Returns the number of records compared with the source.
     ///
     /// # Errors
-    /// The first difference, in words.
+    /// Describes the first difference.
     pub fn compare_stopped(
         &self,
         ended: &[StoppedMirrorPartition],
@@ -238,11 +238,11 @@ impl Verifier {
 }
 
 impl Verifier {
-    /// Compares each partition at the source with the one at the destination that it is the mirror of, and with what clients
-    /// were told of that, and of itself before, where nothing of that may be lost. Returns how many records are equal.
+    /// Compares each failed-back partition with the partition that it now mirrors, and with the writes acknowledged
+    /// there. `before` holds its own earlier writes, if none may be lost. Returns the number of equal records.
     ///
     /// # Errors
-    /// The first difference, in words.
+    /// Describes the first difference.
     pub fn compare_failback(
         &self,
         pairs: &[(TopicPartition, TopicPartition)],
@@ -269,14 +269,14 @@ impl Verifier {
     }
 }
 
-/// Offsets of a source whose record is gone there, and may be in its mirrors or not.
+/// Returns the offsets that compaction has emptied at the source. A mirror may or may not have those records.
 fn gone<'a>(source: &TopicPartition, history: &'a SourceHistory) -> &'a BTreeSet<i64> {
     const NONE: &BTreeSet<i64> = &BTreeSet::new();
     history.partition(&source.0, source.1).map_or(NONE, PartitionHistory::gone)
 }
 
-/// Below it a mirror may lack what its source had deleted before it held it, if that was so, or before it held it again:
-/// an unclean election takes from a mirror, too.
+/// Returns the offset below which a mirror may lack records that the source deleted before they were copied, or copied
+/// again after an unclean election truncated the mirror.
 fn lost_to(
     source: &TopicPartition,
     mirror: &TopicPartition,
@@ -290,7 +290,7 @@ fn lost_to(
     partition_history.map_or(0, |past| past.highest_start())
 }
 
-/// No record of these stands there twice.
+/// Checks that no record selected by `is_of_these` appears twice.
 fn check_no_duplicates(mirror: &PartitionContents, is_of_these: impl Fn(u64) -> bool) -> Result<(), String> {
     let mut met = BTreeSet::new();
     match mirror.records.iter().find(|(_, record)| is_of_these(**record) && !met.insert(**record)) {
@@ -302,16 +302,15 @@ fn check_no_duplicates(mirror: &PartitionContents, is_of_these: impl Fn(u64) -> 
 /// The differences that faults at the source justify.
 #[derive(Clone, Copy, Debug, Default)]
 struct AllowedDifferences {
-    /// It got records back that were gone.
+    /// The mirror may start later, because the source regained deleted records.
     starts_above: bool,
-    /// An unclean election has left a transaction open, and what is committed ends there: below where the mirror may be.
+    /// The mirror may end later, because an unclean election left a source transaction open.
     ends_above: bool,
-    /// Below it a mirror may lack records.
+    /// The offset below which the mirror may lack records.
     lost_to: i64,
 }
 
-/// From where both logs hold records on they are equal up to their ends, which are equal. The mirror lacks
-/// nothing from `first` on. Returns how many records are equal.
+/// Checks that the logs have the same end and the same records from `first` on. Returns the number of records.
 fn check_equal(
     (source, first): (&PartitionContents, i64),
     mirror: &PartitionContents,
@@ -326,8 +325,8 @@ fn check_equal(
     check_equal_within(source, mirror, first.max(mirror.start)..source.end, leeway.lost_to)
 }
 
-/// An offset at which neither shows a record is equal, too, and isn't counted. Below `lost_to` the source may have a
-/// record again that was gone when the mirror came to it.
+/// Compares the logs within `offsets` and counts the equal records. Below `lost_to`, the source may have regained a
+/// record that was gone when the mirror reached it.
 fn check_equal_within(
     source: &PartitionContents,
     mirror: &PartitionContents,
@@ -346,7 +345,7 @@ fn check_equal_within(
     Ok(count)
 }
 
-/// All that was acknowledged from the mirror's log start on is in it, but for what was lost below `lost_to`.
+/// Checks that the mirror has every acknowledged record from its log start on, except those lost below `lost_to`.
 fn check_has_acknowledged(
     mirror: &PartitionContents,
     acknowledged: &BTreeMap<i64, u64>,
@@ -362,7 +361,7 @@ fn check_has_acknowledged(
     }
 }
 
-/// Nothing of what was aborted is in it.
+/// Checks that the mirror has no aborted record.
 fn check_has_no_aborted(mirror: &PartitionContents, aborted: &BTreeMap<i64, u64>) -> Result<(), String> {
     let there = |(offset, record): &(&i64, &u64)| mirror.records.get(offset) == Some(record);
     match aborted.iter().find(there) {
@@ -412,7 +411,7 @@ async fn read_from(
         let next = read.add_fetched(fetched).map_err(|why| io::Error::other(format!("{key:?}: {why}")))?;
         position = position.max(next);
         if position == before {
-            // A hole may end where a transaction begins that stays open: nobody is shown that it does.
+            // A hole may end where an open transaction begins, which a `read_committed` fetch does not reveal.
             let behind = fetch(leader, key, position, READ_UNCOMMITTED).await?;
             if StoredBatch::read(&behind.records).is_some_and(|(next, _)| next.base_offset >= end) {
                 read.end = position;
@@ -437,7 +436,7 @@ impl PartitionContents {
         left
     }
 
-    /// What a consumer would show of it; returns where the next fetch begins.
+    /// Adds the records that a consumer would see, and returns the next fetch offset.
     fn add_fetched(
         &mut self,
         FetchResult { records: mut rest, mut aborted }: FetchResult,
@@ -446,7 +445,7 @@ impl PartitionContents {
         let mut is_aborted = BTreeSet::new();
         while let Some((batch, behind)) = StoredBatch::read(&rest) {
             (next, rest) = (batch.next_offset(), behind);
-            // Those that begin up to here are in the way of their producers' batches until their markers.
+            // An aborted transaction hides its producer's batches from its first offset until its marker.
             let begun = aborted.partition_point(|(first, _)| *first <= batch.last_offset);
             is_aborted.extend(aborted.drain(..begun).map(|(_, producer_id)| producer_id));
             if batch.is_control() {
@@ -458,7 +457,7 @@ impl PartitionContents {
             if batch.is_transactional() && is_aborted.contains(&batch.producer_id) {
                 continue;
             }
-            // Those hold fillers only.
+            // Compressed batches hold only fillers.
             if batch.is_compressed() {
                 continue;
             }

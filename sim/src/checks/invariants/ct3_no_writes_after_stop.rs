@@ -25,46 +25,46 @@ use crate::model::group_offsets::is_synced;
 use crate::model::source_history::TopicPartition;
 use crate::workload::acl_admin;
 
-/// What a node or the network held back has arrived by then.
+/// The time within which any request that a node or the network delayed has arrived.
 const IN_FLIGHT_MAX: Duration = Duration::from_secs(25);
 
 #[derive(Default)]
 pub struct NoWritesAfterStop {
-    /// By mirror topic that is fenced.
+    /// The fenced mirrors by topic.
     fenced: BTreeMap<String, FencedTopic>,
-    /// By one that isn't, as it was last: it may be deleted.
+    /// The last state of each unfenced mirror, kept in case the mirror is deleted.
     unfenced: BTreeMap<String, FencedTopic>,
-    /// Of the newest catalog.
+    /// The applied index of the newest catalog.
     index: u64,
 }
 
 struct FencedTopic {
     producer_id: i64,
-    /// Index is the partition.
+    /// The fill state, indexed by partition.
     fills: Vec<Option<Fill>>,
-    /// As STOPPED has them, and which partitions had failed, or were resumed and not yet found mended: their records may end
-    /// below batches of ours.
+    /// The ends recorded with STOPPED. The flag marks a partition that had failed, or was resumed and not yet found
+    /// repaired. Its records may end below batches that Lockstep wrote.
     ends: Option<Vec<(StoppedPartition, bool)>>,
-    /// STOPPED was seen.
+    /// The time at which STOPPED was first seen.
     since: Option<Duration>,
     scans: BTreeMap<i32, FenceScan>,
-    /// What must not change any more.
+    /// The state that must no longer change.
     frozen: Option<FrozenState>,
 }
 
 #[derive(Clone, Copy, Default)]
 struct FenceScan {
     to: i64,
-    /// The fence's marker was met.
+    /// The scan has passed the fence marker.
     has_marker: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 struct FrozenState {
     configs: TopicConfigs,
-    /// By name or pattern.
+    /// The ACLs that match the topic by name or pattern.
     acls: BTreeSet<Acl>,
-    /// By group and partition: offset, and when it was committed.
+    /// The offset and commit time, by group and partition.
     committed_offsets: BTreeMap<(String, i32), (i64, i64)>,
 }
 
@@ -89,7 +89,7 @@ impl FrozenState {
         Ok(())
     }
 
-    /// Clients' own positions take the place of ours.
+    /// Returns true if nothing changed. Synced offsets may disappear, because the clients' commits replace them.
     fn is_unchanged_from(&self, before: &Self) -> bool {
         let is_from_before = |(key, position): (_, &_)| before.committed_offsets.get(key) == Some(position);
         (&self.configs, &self.acls) == (&before.configs, &before.acls)
@@ -122,7 +122,7 @@ impl NoWritesAfterStop {
             return;
         }
         self.index = applied.index;
-        // Those that are found again aren't.
+        // A mirror counts as deleted unless the loop finds it again.
         let mut deleted = std::mem::take(&mut self.unfenced);
         let links = applied.catalog.links.values().filter(|link| *link.destination == *DESTINATION.name);
         for mirror in links.flat_map(|link| link.mirrors.values()) {
@@ -136,7 +136,7 @@ impl NoWritesAfterStop {
             let fenced = self.fenced.entry(name).or_insert(new);
             if mirror.status == MirrorStatus::Stopped && fenced.ends.is_none() {
                 fenced.ends = ends(mirror);
-                // All is judged anew, by what is known now.
+                // The logs are scanned again, now that their ends are known.
                 fenced.scans.clear();
             }
         }
@@ -158,7 +158,7 @@ fn ends(mirror: &MirrorTopic) -> Option<Vec<(StoppedPartition, bool)>> {
 }
 
 impl FencedTopic {
-    /// None of a mirror that isn't set up.
+    /// Returns `None` if the mirror is not set up.
     fn from_mirror(mirror: &MirrorTopic) -> Option<Self> {
         Some(Self {
             producer_id: mirror.producer?.producer_id,
@@ -171,7 +171,7 @@ impl FencedTopic {
     }
 
     fn check(&mut self, topic: &str, logs: &ClusterLogs<'_>) -> Result<(), String> {
-        // Deleted since.
+        // The topic may have been deleted since.
         let Some(found) = logs.destination.topic(topic) else { return Ok(()) };
         for (index, partition) in (0..).zip(&found.partitions) {
             if logs.expected_failures.is_unclean_mirror(topic, index) {
@@ -259,8 +259,8 @@ impl FencedTopic {
         fill.is_some_and(|fill| fill.has_used(producer_id))
     }
 
-    /// As far as it is known, and whether the partition had failed. A topic that the product took to be gone
-    /// has none.
+    /// Returns the partition's recorded end, if known, and whether it had failed. Lockstep records no end for a topic
+    /// that it considered deleted.
     fn end(&self, partition: i32) -> (StoppedPartition, bool) {
         let unknown = StoppedPartition { records_end: i64::MAX, log_end: i64::MAX, source_end: None };
         let place = usize::try_from(partition).unwrap_or_default();
@@ -335,7 +335,7 @@ mod tests {
         })
     }
 
-    /// Judges a log of one record, of a producer with this id, at offset 0, sent by a client or not.
+    /// Checks a log with one record of `producer_id` at offset 0. `was_sent` means that a client sent the record.
     fn check_record(
         producer_id: i64,
         ends_at: Option<i64>,
@@ -362,7 +362,7 @@ mod tests {
         })
     }
 
-    /// A commit of ours that comes so many seconds after STOPPED.
+    /// Checks a synced commit that arrives `after_s` seconds after STOPPED.
     fn committed(after_s: u64) -> Result<(), String> {
         let (cluster, mut fenced) = (cluster(), fenced(Some(0)));
         let mut look = |at_s: u64, committed_ms: i64| {
@@ -397,7 +397,7 @@ mod tests {
         assert!(check_record(MIRROR_PRODUCER, Some(0), false, false).is_err());
     }
 
-    /// So many markers of this producer id behind the fence, of a log that STOPPED with one.
+    /// Checks `count` markers of `producer_id` after the fence, in a log that had one marker at STOPPED.
     fn check_markers(producer_id: i64, count: usize) -> Result<(), String> {
         cluster().with(|state| {
             let log = &mut state.partition_mut(TOPIC, 0).expect("created").log;

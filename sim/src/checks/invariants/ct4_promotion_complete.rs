@@ -19,13 +19,13 @@ use crate::model::source_history::TopicPartition;
 
 /// The 10 s quiet time of a promotion, minus a margin for clock drift and the interval between observations.
 const QUIET: Duration = Duration::from_millis(9_900);
-/// An answer of the source and the command that follows it may take so long at most.
+/// The maximum time for a response of the source and the command that follows it.
 const AGO_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
 pub struct PromotionIsComplete {
     at: Duration,
-    /// Where each source partition ended from when on, the newest last.
+    /// The log ends of each source partition with the time each was first seen, newest last.
     ends: BTreeMap<TopicPartition, VecDeque<(Duration, i64)>>,
     /// When each promotion was first seen, by mirror topic and the time it was asked at.
     requested: BTreeMap<(String, i64), Duration>,
@@ -36,8 +36,7 @@ struct Promoted {
     source_topic: String,
     requested_at: Duration,
     partitions: i32,
-    /// Source ends by partition at each of the moments that could have been the one; none before they are
-    /// looked for.
+    /// The source ends by partition at each possible quiet moment, or `None` until they are computed.
     quiet_ends: Option<Vec<BTreeMap<i32, i64>>>,
     has_stopped: bool,
     is_checked: bool,
@@ -133,7 +132,7 @@ impl Promoted {
             .filter(|mirror_log| mirror_log.key.0 == name)
             .map(|image| (image.key.1, image.end))
             .collect();
-        // What isn't there was lost with its topic, or by its brokers.
+        // A missing partition was deleted with its topic, or its brokers lost records.
         let is_short =
             |(partition, wanted): (&i32, &i64)| there.get(partition).is_some_and(|end| end < wanted);
         let moments = self.quiet_ends.iter().flatten();
@@ -146,7 +145,7 @@ impl Promoted {
         }
     }
 
-    /// Up to each of which the source was quiet; where its ends were then.
+    /// Returns the source's log ends at each moment that completed a quiet time.
     fn ends_at_quiet_moments(
         &self,
         now: Duration,
@@ -157,7 +156,7 @@ impl Promoted {
         let of = |index: i32| Some((index, ends.get(&(self.source_topic.clone(), index))?));
         let ends: Vec<_> = (0..self.partitions).filter(followed).filter_map(of).collect();
         let from = now.saturating_sub(AGO_MAX).max(self.requested_at + QUIET);
-        // The last moment, and those just before something came.
+        // The candidates are the present and the moment just before each change.
         let changes = ends.iter().flat_map(|(_, ends)| ends.iter().map(|(at, _)| *at));
         let just_before = changes.filter_map(|at| at.checked_sub(Duration::from_nanos(1)));
         let candidates = just_before.chain([now]).filter(|moment| (from..=now).contains(moment));
@@ -180,7 +179,7 @@ mod tests {
         Duration::from_secs(s)
     }
 
-    /// Where the source may have ended when the promotion, asked for then, was found to have caught up.
+    /// Returns the possible source ends of a promotion that was requested at `asked_at` and caught up at `now`.
     fn moments(asked_at: Duration, now: Duration, changes: &[(u64, i64)]) -> Vec<i64> {
         let promoted = Promoted {
             source_topic: "orders".to_owned(),

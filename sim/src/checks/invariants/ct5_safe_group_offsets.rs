@@ -17,7 +17,7 @@ use crate::model::expected_failures::Excuse;
 use crate::model::group_offsets::{LEGACY_MARK, OffsetRewind, is_synced, may_be_copied};
 use crate::model::source_history::TopicPartition;
 
-/// What a member's session was too short for: a commit that was decided on before it, and is late.
+/// The allowed delay of a commit that Lockstep decided on before a short session of a group member.
 const LATE_MS: i64 = 30_000;
 /// The source's leader epochs mean nothing at the destination: a consumer would take its log for truncated (KIP-320).
 const NO_LEADER_EPOCH: i32 = -1;
@@ -32,9 +32,9 @@ struct ConsumerCommit {
 
 #[derive(Default)]
 pub struct SyncedOffsetsAreSafe {
-    /// The last that a group's consumers committed at the destination and that wasn't passed since.
+    /// The last commit of each group's destination consumers, unless a synced offset has since passed it.
     consumer_commits: BTreeMap<(String, TopicPartition), ConsumerCommit>,
-    /// What was synced last.
+    /// The last synced offset, by group and partition.
     synced: BTreeMap<(String, TopicPartition), i64>,
     /// The highest offset of each group in each partition of its source topic. The product may have tried to commit
     /// any offset up to it.
@@ -126,7 +126,7 @@ fn log_end(state: &State, (topic, partition): &TopicPartition) -> Option<i64> {
 }
 
 /// # Errors
-/// A group that isn't where it should be yet, of a mirror partition that goes on.
+/// Names a group that does not have its expected offset in this running mirror partition.
 pub fn check_converged(
     logs: &ClusterLogs<'_>,
     catalog: &Catalog,
@@ -137,7 +137,7 @@ pub fn check_converged(
     for (group, found) in logs.source.groups.iter() {
         let Some(at_source) = found.offsets.get(&source.0, source.1) else { continue };
         let end = log_end(logs.destination, mirror).unwrap_or_default();
-        // Below where a mirror begins it never had anything.
+        // A mirror never had records below its start.
         let begins = logs.mirrors.get(&mirror.0).map_or(0, |known| known.fill_to(mirror.1));
         let wanted = at_source.offset.max(begins).min(end);
         let there =

@@ -17,20 +17,20 @@ use crate::model::lifecycle::{self, LifecyclePhase};
 #[derive(Default)]
 pub struct CommandsAreDurable {
     model: Catalog,
-    /// Asked for, and not answered yet or never.
+    /// The submitted command that has no response yet, and may never get one.
     pending: Option<SubmittedCommand>,
-    /// Acknowledged by a process that was gone before its catalog was seen.
+    /// A command acknowledged by a process that ended before its catalog was seen.
     acknowledged_unseen: Option<SubmittedCommand>,
-    /// Those of which nobody knows what became, oldest first.
+    /// The commands whose outcome is unknown, oldest first.
     in_doubt: Vec<SubmittedCommand>,
-    /// Of links: drawn by the API, for as long as there is one of that name.
+    /// The id that the API generated for each link, kept while a link of that name exists.
     ids: BTreeMap<String, LinkId>,
 }
 
 #[derive(Clone, Debug)]
 struct SubmittedCommand {
     intent: Intent,
-    /// What a link's configs may have been when the API merged the change with them.
+    /// The link configs with which the API may have merged the change.
     base_configs: Vec<BTreeMap<String, String>>,
 }
 
@@ -40,13 +40,12 @@ impl SubmittedCommand {
     }
 }
 
-/// There is no such mirror.
+/// The API error code for an unknown mirror.
 const NOT_FOUND: u64 = 40_403;
-/// More are taken for lost: none was ever under way so long.
+/// The maximum number of commands in doubt. Older ones count as lost, because none stays in flight that long.
 const IN_DOUBT_MAX: usize = 6;
 
-/// What may have become of a doubt by now: nothing yet, or it was taken; or taken after what was asked for
-/// later.
+/// The outcomes of a command in doubt: not applied yet, applied, or applied after a later command.
 const NOT_YET: usize = 0;
 const BEFORE: usize = 1;
 const OUTCOMES_ALONE: usize = 2;
@@ -59,7 +58,8 @@ fn mirrors(catalog: &Catalog) -> BTreeSet<String> {
     names.collect()
 }
 
-/// All that there is, and what links have made by themselves since; without what has changed places.
+/// Returns true if `listed` matches the catalog's mirrors. It may add mirrors that were auto-created since, and omit
+/// mirrors that a failback has replaced.
 fn may_list(catalog: &Catalog, listed: &BTreeSet<String>) -> bool {
     let mut known = mirrors(catalog);
     for mirror in catalog
@@ -86,7 +86,7 @@ fn may_list(catalog: &Catalog, listed: &BTreeSet<String>) -> bool {
     known.is_subset(listed) && listed.difference(&known).all(is_own)
 }
 
-/// What commands of people decide, a line each. The rest of the catalog is the node's own to change.
+/// Returns the state that user commands decide, one line per object. Nodes change the rest automatically.
 fn user_defined_state(catalog: &Catalog) -> BTreeSet<String> {
     let cluster = |c: &Arc<Cluster>| format!("cluster {} ({}) {:?}", c.name, c.cluster_id, c.configs);
     let link = |l: &Arc<Link>| {
@@ -108,15 +108,15 @@ fn user_defined_state(catalog: &Catalog) -> BTreeSet<String> {
 }
 
 impl CommandsAreDurable {
-    /// It may still be taken.
+    /// Marks the pending command as in doubt, because it may still be applied.
     fn mark_in_doubt(&mut self) {
         self.in_doubt.extend(self.pending.take());
         let surplus = self.in_doubt.len().saturating_sub(IN_DOUBT_MAX);
         self.in_doubt.drain(..surplus);
     }
 
-    /// What the catalog may be by now, and what is in doubt then: with `then` taken, if there is that, and
-    /// with any of the doubts before or after it; first without them.
+    /// Returns each possible catalog with the commands that remain in doubt. Each applies `then`, if given, and any
+    /// in-doubt commands before or after it. The catalog without in-doubt commands comes first.
     fn possible_catalogs<'a>(
         &'a self,
         then: Option<&'a SubmittedCommand>,
@@ -146,12 +146,12 @@ impl CommandsAreDurable {
         is_taken.then_some((catalog, left))
     }
 
-    /// With `then` taken at last, this was found.
+    /// Updates the model to a possible catalog that includes `then` and matches `found`, or fails if none does.
     fn reconcile(&mut self, then: Option<&SubmittedCommand>, found: &Catalog) -> Result<(), String> {
         lifecycle::add_auto_created_mirrors(&mut self.model, found);
         let wanted = user_defined_state(found);
         let matching = self.possible_catalogs(then).find_map(|(mut catalog, doubts)| {
-            // Links that are in doubt may have made some, too.
+            // Links whose creation is in doubt may have auto-created mirrors too.
             lifecycle::add_auto_created_mirrors(&mut catalog, found);
             lifecycle::apply_automatic_steps(&mut catalog, found);
             (user_defined_state(&catalog) == wanted).then_some((catalog, doubts))
@@ -184,7 +184,7 @@ impl Invariant for CommandsAreDurable {
         match observation {
             Observation::Submitting(intent) => {
                 self.mark_in_doubt();
-                // Whoever asks for it has seen that it is gone: what was in doubt was taken.
+                // The operator has seen that the link is gone, so any deletion in doubt was applied.
                 if let Intent::CreateLink { link, .. } = intent {
                     self.ids.remove(&format!("{}/{}", link.destination, link.name));
                 }
@@ -264,7 +264,7 @@ mod tests {
         Applied { index: 1, catalog }
     }
 
-    /// After `a` was acknowledged and `b` was begun.
+    /// Checks a catalog with these clusters, after `a` was acknowledged and `b` was submitted.
     fn opened_with(names: &[&str]) -> Result<(), String> {
         let mut invariant = CommandsAreDurable::default();
         invariant.observe(Observation::Submitting(&cluster("a")))?;
@@ -329,7 +329,7 @@ mod tests {
         Intent::AlterLink { link: name(), key: "age".into(), value: age_ms.into() }
     }
 
-    /// After clusters and a link were made.
+    /// Returns the invariant after two clusters and a link were created.
     fn with_link() -> CommandsAreDurable {
         let mut invariant = CommandsAreDurable::default();
         for (intent, applied) in [
@@ -389,7 +389,7 @@ mod tests {
     #[test]
     fn in_doubt_change_never_undoes_a_later_change() {
         let mut invariant = with_link();
-        // In doubt.
+        // The first command stays in doubt.
         assert_eq!(invariant.observe(Observation::Submitting(&alter("2"))), Ok(()));
         assert_eq!(invariant.observe(Observation::Submitting(&alter("3"))), Ok(()));
         assert_eq!(invariant.observe(Observation::Acknowledged(Some(&link("x", "3")))), Ok(()));
@@ -404,7 +404,7 @@ mod tests {
         assert_eq!(invariant.observe(Observation::Submitting(&intent)), Ok(()));
         let all = BTreeSet::from([mirror_label("l", "orders", "o")]);
         for listed in [&all, &BTreeSet::new()] {
-            // Not known yet whether it is there.
+            // The creation of the mirror is still in doubt.
             invariant.mark_in_doubt();
             assert_eq!(invariant.observe(Observation::Listed(listed)), Ok(()));
         }

@@ -19,18 +19,18 @@ use crate::model::intent::Intent;
 use crate::model::source_history::TopicPartition;
 use crate::workload::acl_admin::{allows_write_to, is_group_acl};
 
-/// What was on its way when a topic became a mirror has arrived by then.
+/// The time within which requests that were in flight when a topic became a mirror have arrived.
 const IN_FLIGHT_MAX: Duration = Duration::from_secs(30);
 
 #[derive(Default)]
 pub struct KeepsAcls {
     at_source: BTreeSet<Acl>,
     at_destination: BTreeSet<Acl>,
-    /// Even once.
+    /// The ACLs that the source has revoked at least once.
     revoked: BTreeSet<Acl>,
-    /// Mirrors that aren't to stop, and since when that was seen.
+    /// The mirrors that are not stopping, each with the time at which that was first seen.
     mirrored: BTreeMap<String, Option<Duration>>,
-    /// All that ever were.
+    /// Every topic that has ever been a mirror.
     mirrors: BTreeSet<String>,
 }
 
@@ -163,7 +163,7 @@ impl KeepsTopics {
 }
 
 /// # Errors
-/// An ACL that should be at the destination by now. Mirrors may keep others from it.
+/// Names a group ACL that the destination lacks. Other ACLs may be withheld because of mirrors.
 pub fn check_converged(logs: &ClusterLogs<'_>) -> Result<(), String> {
     let (Some(source), Some(destination)) = (&logs.source.acls, &logs.destination.acls) else {
         return Ok(());
@@ -178,7 +178,7 @@ pub fn check_converged(logs: &ClusterLogs<'_>) -> Result<(), String> {
 mod tests {
     use super::*;
 
-    /// Of a topic; 4 is to write.
+    /// Builds a topic ACL. Operation 4 is WRITE.
     fn acl(name: &str, operation: i8) -> Acl {
         Acl {
             resource_type: 2,

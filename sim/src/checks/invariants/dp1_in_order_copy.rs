@@ -29,7 +29,8 @@ use crate::model::source_history::TopicPartition;
 
 #[derive(Default)]
 pub struct InOrderCopy {
-    /// A record was met that the mirror is to have: no prefix may follow. Below, it may have the beginning of a batch.
+    /// The scan has passed a record that the mirror must have, so no prefix may follow. Below its start, the mirror may
+    /// hold the beginning of a batch.
     has_record: bool,
 }
 
@@ -40,7 +41,7 @@ impl LogCheck for InOrderCopy {
         let log = &mirror_log.partition.log;
         let mut next = new.from;
         for (place, stored) in new.batches.iter().enumerate() {
-            // What stood before may be deleted by now.
+            // The preceding batches may have been deleted by now.
             if stored.base_offset != next && !(place == 0 && stored.base_offset <= log.start()) {
                 return Err(format!("a batch at offset {} where {next} should follow", stored.base_offset));
             }
@@ -54,7 +55,7 @@ impl LogCheck for InOrderCopy {
                 mirror_log.end
             ));
         }
-        // All of it may be deleted, and then nothing needs to be stored.
+        // A log whose records were all deleted needs no batch.
         if next == mirror_log.end || log.start() >= mirror_log.end {
             Ok(())
         } else {
@@ -111,7 +112,7 @@ impl Invariant for NoRecordsTrimmed {
         let (Observation::Logs(logs) | Observation::End(logs, _)) = observation else { return Ok(()) };
         for mirror_log in logs.checked_mirror_logs() {
             let log = &mirror_log.partition.log;
-            // What wasn't replicated is lost with a leader: then it holds none again.
+            // Unreplicated records are lost with their leader, which can leave the mirror without records again.
             if self.0.get(&mirror_log.key).is_some_and(|first| mirror_log.end <= first.offset) {
                 self.0.remove(&mirror_log.key);
             }
@@ -125,7 +126,7 @@ impl Invariant for NoRecordsTrimmed {
                 false => self.0[&mirror_log.key].source_start,
             };
             let allowed = allowed.max(mirror_log.start_offset);
-            // What compaction had taken of the log's beginning may be cut off, too.
+            // Leading offsets that compaction had emptied may be trimmed too.
             if !mirror_log.are_gaps(allowed..log.start()) {
                 let ((topic, partition), start) = (&mirror_log.key, log.start());
                 return Err(format!(
@@ -138,14 +139,14 @@ impl Invariant for NoRecordsTrimmed {
     }
 }
 
-/// A group's position may be on its way back while a cut is that was decided on before.
+/// The time that a trim may be in flight. A group's offset may move back after the trim was decided.
 const TRIM_DURATION_MAX: Duration = Duration::from_secs(40);
 
 /// Checks that no log start passes a group whose committed offset has been below it for some time.
 #[derive(Default)]
 pub struct LogStartRespectsGroups {
     starts: BTreeMap<TopicPartition, i64>,
-    /// By group and partition: where it stands, and since when.
+    /// The committed offset and the time at which it was first seen, by group and partition.
     committed_offsets: BTreeMap<(String, TopicPartition), (i64, Duration)>,
 }
 
@@ -160,7 +161,7 @@ impl Invariant for LogStartRespectsGroups {
             let start = mirror_log.partition.log.start();
             let before = self.starts.insert(mirror_log.key.clone(), start).unwrap_or(start);
             let (topic, partition) = &mirror_log.key;
-            // A prefix is cut whoever stands in it: there was never a record.
+            // A prefix never held records, so it is trimmed regardless of committed offsets.
             let prefix = logs.mirrors.get(topic).map_or(0, |mirror| mirror.fill_to(*partition));
             let is_passed = |((_, key), (offset, since)): &(&(String, TopicPartition), &(i64, Duration))| {
                 let has_stood = logs.at.saturating_sub(*since) > TRIM_DURATION_MAX;

@@ -21,7 +21,7 @@ use crate::model::mirrors::FillMethod;
 
 #[derive(Default)]
 pub struct BytesUntouched {
-    /// Nothing but its prefix has stood in the mirror, from offset 0 on.
+    /// The mirror has held only its prefix so far, starting at offset 0.
     has_only_prefix: bool,
 }
 
@@ -59,7 +59,7 @@ fn check_matches_source(
     }
     let candidates = mirror_log.source.batches_at(offset);
     let is_it = |theirs: &StoredBatch| {
-        // A time of the append is written into each record.
+        // Lockstep writes a log append time into each record.
         let is_equal = if theirs.has_append_time() {
             theirs.records() == stored.records()
         } else {
@@ -70,7 +70,7 @@ fn check_matches_source(
     if candidates.iter().any(is_it) {
         return Ok(());
     }
-    // After an unclean election another batch may stand where one began.
+    // After an unclean election, a different batch may cover an earlier batch's base offset.
     let may_be_rest = !is_first || !candidates.is_empty();
     if is_made_of_source_batches(mirror_log, stored, may_be_rest) {
         return Ok(());
@@ -97,7 +97,8 @@ fn is_padded_copy(mirror_log: &MirrorLog<'_>, stored: &StoredBatch) -> bool {
     })
 }
 
-/// After an unclean election the same records may stand there again, under another partition leader.
+/// Returns true if the batch consists of source batches of one leader epoch. After an unclean election, the same
+/// records may reappear under another epoch, so each epoch is tried.
 fn is_made_of_source_batches(mirror_log: &MirrorLog<'_>, stored: &StoredBatch, may_be_rest: bool) -> bool {
     let Some(records) = stored.records() else { return false };
     let firsts = mirror_log.source.batches_around(stored.base_offset);
@@ -106,7 +107,8 @@ fn is_made_of_source_batches(mirror_log: &MirrorLog<'_>, stored: &StoredBatch, m
     leader_epochs.any(|leader_epoch| is_made_of(mirror_log, stored, &records, (leader_epoch, rest_from)))
 }
 
-/// Several batches, or what compaction has left of one between two holes, or a log start from `rest_from` on, or all of it.
+/// Returns true if the batch consists of several source batches, of parts between compaction holes, of the rest of a
+/// batch from a log start at `rest_from`, or of a mix of these.
 fn is_made_of(
     mirror_log: &MirrorLog<'_>,
     stored: &StoredBatch,
@@ -125,7 +127,7 @@ fn is_made_of(
             return false;
         };
         let is_whole = next == part.base_offset && next + length as i64 == part.next_offset();
-        // Of what transactions wrote nothing is joined.
+        // Transactional batches are never coalesced.
         if is_whole && part.is_transactional() {
             return false;
         }
@@ -139,8 +141,8 @@ fn is_made_of(
     }
 }
 
-/// How many of these records are the batch's from this offset on, if it has them all up to its end or a hole, and none
-/// before but behind a hole or below a log start.
+/// Returns how many of `records` match `part` from offset `from`. The match must end at the batch's end or a hole, and
+/// begin at the batch's start, after a hole or at a log start.
 fn part_length(
     mirror_log: &MirrorLog<'_>,
     part: &StoredBatch,
@@ -153,7 +155,7 @@ fn part_length(
         (may_be_rest && mirror_log.source.had_log_start(from))
             || (may_begin_inside && from == mirror_log.start_offset)
     };
-    // What is made anew may be made smaller, where a broker says that it is too large.
+    // A re-encoded batch may be split if a broker rejects it as too large.
     let is_made_anew = part.has_append_time();
     if from != part.base_offset && !is_compacted(from - 1) && !began_there() && !is_made_anew {
         return None;

@@ -40,7 +40,7 @@ impl Invariant for WithinCredit {
     }
 }
 
-/// A partition that has its fill isn't asked for: it holds less than that, and one response.
+/// Checks that a partition holds at most its credit plus one response. A full partition is not fetched.
 fn check_partition(row: &PartitionRow, reported: &ReportedStatus<'_>) -> Result<(), String> {
     let found = in_flight(row, reported);
     let response_bytes_max =
@@ -53,7 +53,7 @@ fn check_partition(row: &PartitionRow, reported: &ReportedStatus<'_>) -> Result<
     Err(format!("{topic}[{partition}] has {found} bytes in flight, where {limit} are the most it may have"))
 }
 
-/// At least so much: mirrors of one source partition may share what was fetched.
+/// Returns a lower bound for each link, because mirrors of one source partition may share fetched data.
 pub fn in_flight_by_link<'a>(reported: &ReportedStatus<'a>) -> BTreeMap<&'a str, usize> {
     let mut by_source: BTreeMap<(&str, &str, i32), usize> = BTreeMap::new();
     for row in reported.rows {

@@ -13,13 +13,13 @@ use crate::checks::checker::Observation;
 use crate::model::intent::Intent;
 use crate::model::state_table::{self, REFUSED};
 
-/// That there is no such mirror is the model's to know (CT-6).
+/// The API error code for an unknown mirror. CT-6 checks that case against its model.
 const NOT_FOUND: u64 = 40_403;
 
 #[derive(Default)]
 pub struct FollowsStateTable {
     index: u64,
-    /// The furthest catalogs since the operator began to ask.
+    /// The newest catalogs seen since the operator began to prepare the command.
     catalogs: Vec<Catalog>,
     intent: Option<Intent>,
 }
@@ -67,8 +67,8 @@ impl FollowsStateTable {
         }
     }
 
-    /// Whether it must be refused, by every status that the mirror was seen in; none when it wasn't always
-    /// there.
+    /// Returns whether the command must be rejected, for each status in which the mirror was seen. Returns `None` if
+    /// the mirror did not exist throughout.
     fn allowed_outcomes(&self, intent: &Intent) -> Option<BTreeSet<bool>> {
         let name = intent.mirror()?;
         self.catalogs.iter().map(|catalog| Some(must_be_rejected(intent, name.find(catalog)?))).collect()
@@ -100,7 +100,7 @@ mod tests {
     use super::*;
     use crate::model::lifecycle::tests::{after, fence, name};
 
-    /// Of a mirror that was in these states while it was asked for that.
+    /// Checks the response to `intent` for a mirror that passed through `states` during the request.
     fn check_response(states: &[Catalog], intent: &Intent, is_refused: bool) -> Result<(), String> {
         let mut invariant = FollowsStateTable::default();
         for (index, catalog) in (1..).zip(states) {

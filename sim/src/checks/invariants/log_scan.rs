@@ -14,13 +14,13 @@ pub trait LogCheck: Default + Send {
     const ID: &'static str;
 
     /// # Errors
-    /// What is wrong, in words.
+    /// Returns a description of the violation.
     fn check(&mut self, mirror_log: &MirrorLog<'_>, new: &NewBatches) -> Result<(), String>;
 }
 
 /// The batches added since the previous scan.
 pub struct NewBatches {
-    /// Where the walk before ended.
+    /// The offset at which the previous scan ended.
     pub from: i64,
     pub batches: Vec<StoredBatch>,
 }

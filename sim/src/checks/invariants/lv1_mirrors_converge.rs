@@ -32,7 +32,7 @@ impl Invariant for Converges {
 }
 
 /// # Errors
-/// What isn't right yet.
+/// Describes the first thing that has not converged.
 pub fn check_converged(logs: &ClusterLogs<'_>, reported: &ReportedStatus<'_>) -> Result<(), String> {
     for link in reported.applied.catalog.links.values() {
         let state = reported.links.get(&*link.name).copied();
@@ -68,7 +68,7 @@ fn check_mirror_runs(
         .filter(|_| !logs.expected_failures.is_deleted(&mirror.source_topic));
     let has = mirror.partitions.len();
     let wants = source.map_or(has, |source| source.partitions.len());
-    // What was never set up doesn't grow.
+    // A mirror that was never set up gets no new partitions.
     if has != wants && mirror.producer.is_some() {
         return Err(format!("{name} has {has} partitions, its source {wants}"));
     }
@@ -129,9 +129,11 @@ fn can_follow(key: &str, value: &str, logs: &ClusterLogs<'_>) -> bool {
         && (can_alter || key != config_admin::KEY)
 }
 
-/// Where a mirror of it ends. An unclean election may take the marker of a transaction, which then stays open for
-/// good, until a person aborts it (KIP-664): nobody who reads what is committed gets beyond. Who was beyond before, or
-/// begins behind what compaction has left of it, has nothing to wait for; nor has who is below a hole that ends there.
+/// Returns the offset at which the mirror must end.
+///
+/// An unclean election may remove a transaction's marker. The transaction then blocks `read_committed` consumers until
+/// an operator aborts it (KIP-664). A mirror keeps its end if it had already passed that point, starts after the
+/// transaction's compacted remains, or has only a hole before that point.
 fn expected_end(source: &Partition, mirror: &Partition, is_unclean: bool) -> i64 {
     let end = source.log.end();
     if !is_unclean {
@@ -156,7 +158,8 @@ fn check_partition_runs(
     let mirror = logs.destination.partition(topic, *index).ok_or("isn't there")?;
     let is_unclean = reported.expected_failures.is_unclean_source(&source_key.0, *index);
     let wanted = expected_end(source, mirror, is_unclean);
-    // It ends with what was aborted, and the election took the marker: whether it is an image can't be known until a person ends that.
+    // The mirror ends with aborted offsets whose marker the election removed. Lockstep cannot compare the logs until an
+    // operator ends that transaction.
     let awaits_a_person = is_unclean
         && mirror.log.end() > source.last_stable_offset()
         && view.error.as_ref().is_some_and(|(_, message)| message.contains("a hanging transaction"));
@@ -172,7 +175,8 @@ fn check_partition_runs(
         return Err(format!("ends at offset {end}, its source at {wanted}"));
     }
     let first = mirror.log.batches().find(|batch| batch.header.last_offset() >= mirror.log.start());
-    // Where gaps are filled with records, a mirror may begin with such; and one that can't be cut with what it leaves out.
+    // With `gap.fill=record`, a mirror may begin with fillers. If it cannot be trimmed, they also cover the offsets
+    // that it skips.
     let left_out_to = reported.mirrors.get(topic).map_or(0, |mirror| match mirror.trim_offset(*index) {
         0 => mirror.fill_to(*index),
         _ => 0,

@@ -23,8 +23,8 @@ impl Invariant for TransitionsFinish {
     }
 }
 
-/// A promotion waits for a transaction at its source that no marker ends: an unclean election took that. A person aborts it
-/// (KIP-664), or fails the mirror over.
+/// Returns true if a promotion waits for a source transaction whose marker an unclean election removed. An operator
+/// must abort the transaction (KIP-664) or fail the mirror over.
 pub fn is_held_open(mirror: &MirrorTopic, logs: &ClusterLogs<'_>) -> bool {
     let source = |index| logs.source.partition(&mirror.source_topic, index);
     let is_open = |index| source(index).is_some_and(|found| found.last_stable_offset() < found.log.end());

@@ -7,24 +7,24 @@ use super::Invariant;
 use crate::checks::checker::{ClusterLogs, Observation};
 use crate::scenarios::busy_destination::BYTES_PER_SECOND;
 
-/// The most that mirroring sends at once while clients are there (ADR 11), and the longest way there and back: so
-/// long a client waits that meets one request of mirroring's, and no more.
+/// The largest mirroring request while clients are active (ADR 11). With the longest round trip, it bounds the latency
+/// of a client that waits behind one such request.
 const YIELDING_REQUEST_BYTES: u64 = 512 * 1024;
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(120);
-/// Of a hundred requests. Others are sent before mirroring knows what the brokers can do.
+/// The share of client requests that must meet the bound. Others precede Lockstep's estimate of broker capacity.
 const SERVED_PERCENT: usize = 90;
 
-/// What mirroring has in any case (ADR 11), over so long.
+/// The guaranteed mirroring rate (ADR 11), measured over `SPAN`.
 const FLOOR_BYTES_PER_SECOND: u64 = 1024 * 1024;
 const SPAN: Duration = Duration::from_secs(5);
-/// What is sent last may be under way when a span ends: a batch has a megabyte at most.
+/// A margin for the batch, of at most one megabyte, that may be in flight when a span ends.
 const IN_FLIGHT_MARGIN: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub struct NoStarvation {
     /// How long clients' requests took since mirroring began to catch up.
     latencies: Vec<Duration>,
-    /// While it does: since when, and the bytes that it had mirrored then.
+    /// The start of the current span and the bytes mirrored by then, while mirroring catches up.
     span: Option<(Duration, u64)>,
 }
 

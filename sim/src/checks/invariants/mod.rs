@@ -50,7 +50,7 @@ pub trait Invariant: Send {
     fn observe(&mut self, observation: Observation<'_>) -> Result<(), String>;
 }
 
-/// What holds of any mirror's log, whichever cluster it is at.
+/// Returns the invariants that hold for a mirror's log on either cluster.
 pub fn log_invariants() -> Vec<Box<dyn Invariant>> {
     vec![
         Box::<PerPartition<dp1_in_order_copy::InOrderCopy>>::default(),

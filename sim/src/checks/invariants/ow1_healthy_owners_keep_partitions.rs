@@ -21,7 +21,7 @@ impl Invariant for HealthyOwnersKeepPartitions {
     fn observe(&mut self, observation: Observation<'_>) -> Result<(), String> {
         let Observation::Owners(applied, healthy) = observation else { return Ok(()) };
         let before = self.0.replace(applied.clone());
-        // A hand-over can begin and end between two looks: then nobody knows which it was.
+        // A handover can begin and end between two observations, so only consecutive catalogs are compared.
         match before.filter(|before| before.index + 1 == applied.index) {
             Some(before) => check_no_forced_takeover(&before.catalog, &applied.catalog, healthy),
             None => Ok(()),

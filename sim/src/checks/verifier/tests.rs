@@ -15,7 +15,7 @@ fn identity(producer_id: i64) -> BatchIdentity {
     BatchIdentity { producer_id, producer_epoch: 0, base_sequence: 0 }
 }
 
-/// These batches one after the other, of one record each.
+/// Concatenates single-record batches at consecutive offsets.
 fn log(batches: &[Bytes]) -> Bytes {
     let mut out = BytesMut::new();
     for (offset, batch) in (0_i64..).zip(batches) {

@@ -16,9 +16,9 @@ enum LogEntry<'a> {
     Transactional(&'a [&'a str]),
     Commit,
     Abort,
-    /// What fills gaps.
+    /// A marker that fills a gap.
     Marker,
-    /// The same, for those that are to see it.
+    /// A filler record, which consumers can see.
     Filler,
 }
 
@@ -66,7 +66,7 @@ fn holding(pieces: &[LogEntry<'_>]) -> Cluster {
     cluster
 }
 
-/// Which of DP-1, DP-2 and DP-3 a mirror violates, whose source has shown all that it holds.
+/// Returns which of DP-1, DP-2 and DP-3 the mirror violates, given the source's whole log.
 fn violations_in(fills: FillMethod, source: &Cluster, mirror: &Cluster) -> Vec<&'static str> {
     let mirrors = MirrorModels::with_fill_method(TOPIC, TOPIC, fills);
     check_logs_with(&mirrors, &mut log_invariants(), &mut SourceHistory::default(), source, mirror)

@@ -55,7 +55,7 @@ fn put(state: &mut State, values: &[&str]) {
     log.append(&batch, &TopicConfigs::default().rules(), 0, 1_000).expect("taken");
 }
 
-/// So many fillers at the log's end.
+/// Appends `count` fillers to the log.
 fn fill(cluster: &Cluster, offset: i64, count: i32) {
     let filler = kafka::record::filler::filler_batch(offset, count, false).rewrite_header(-1, -1, -1);
     let batch = [&filler.head[..], &filler.payload[..]].concat();
@@ -73,7 +73,7 @@ fn cut(cluster: &Cluster, start: i64) {
     cluster.with(|state| state.partition_mut(TOPIC, 0).expect("created").log.raise_start(start));
 }
 
-/// Shows invariants both logs, and returns those that are violated.
+/// Passes both logs to the invariants, and returns the ids of the violated ones.
 fn check_logs(
     invariants: &mut [Box<dyn Invariant>],
     history: &mut SourceHistory,
@@ -239,7 +239,7 @@ fn row(assignment_epoch: u64, fetched: i64, end: i64) -> PartitionRow {
     }
 }
 
-/// Shows one row after the other, with so many bytes of credit in use.
+/// Passes the rows to the invariant one at a time, with `credit_bytes` of credit in use.
 fn check_rows(
     invariant: &mut dyn Invariant,
     rows: &[PartitionRow],
