@@ -8,7 +8,7 @@ use kafka_protocol::protocol::StrBytes;
 use tokio::io::AsyncReadExt as _;
 use turmoil::net::TcpListener;
 
-/// What clients find at every broker's address.
+/// The port of every broker.
 pub const BROKER_PORT: u16 = 9092;
 
 /// The name, id and hosts under which a cluster is registered.
@@ -26,7 +26,7 @@ pub const SOURCE: ClusterSpec =
     ClusterSpec { name: "north", id: "north-cluster-id-0000A", hosts: &["north-1", "north-2", "north-3"] };
 pub const DESTINATION: ClusterSpec =
     ClusterSpec { name: "south", id: "south-cluster-id-0000A", hosts: &["south-1", "south-2", "south-3"] };
-/// The one that never answers.
+/// The cluster that never responds.
 pub const UNREACHABLE: ClusterSpec = ClusterSpec { name: "west", id: "west-cluster-id", hosts: &["west-1"] };
 
 /// The id of a destination that does not pass for Apache Kafka.

@@ -19,10 +19,10 @@ use redb::StorageBackend;
 
 use crate::env::rng::SeededRng;
 
-/// What a disk writes whole or not at all.
+/// The unit that a disk writes atomically.
 const SECTOR_BYTES: usize = 512;
 
-/// What a file system reads and writes.
+/// The unit that a file system reads and writes.
 const PAGE_BYTES: usize = 4096;
 
 /// The way in which a node crashes.
@@ -35,11 +35,11 @@ pub enum Crash {
 /// A kind of disk corruption.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Damage {
-    /// So many bits are flipped.
+    /// This many bits are flipped.
     Bits(u64),
-    /// So many pages hold nothing.
+    /// This many pages are zeroed.
     Zeroed(u64),
-    /// So many pages hold what others do.
+    /// This many pages are overwritten with the contents of other pages.
     Misplaced(u64),
 }
 
@@ -50,19 +50,19 @@ struct DiskState {
     rng: SeededRng,
     current: Vec<u8>,
     synced: Vec<u8>,
-    /// Written since the last sync.
+    /// The writes since the last sync.
     pending: Vec<PendingWrite>,
-    /// Lives of the node that uses it.
+    /// The number of crashes so far. Handles of an earlier generation no longer work.
     generation: u64,
     syncs: u64,
-    /// How the life ends, and after how many more changes.
+    /// The scheduled crash, and the number of changes that still succeed before it.
     scheduled_crash: Option<(Crash, u64)>,
-    /// The doom has come.
+    /// The scheduled crash has happened.
     crash_fired: bool,
-    /// Takes no more changes.
+    /// The disk rejects all changes.
     is_full: bool,
     is_damaged: bool,
-    /// So long each commit waits for it.
+    /// The time that each commit waits for the disk.
     commit_delay: Duration,
 }
 
@@ -72,7 +72,7 @@ enum PendingWrite {
 }
 
 impl Disk {
-    /// An empty one.
+    /// Creates an empty disk.
     pub fn new(rng: SeededRng) -> Self {
         Self(Arc::new(Mutex::new(DiskState {
             rng,
@@ -89,17 +89,17 @@ impl Disk {
         })))
     }
 
-    /// The life of the process that starts now.
+    /// Returns a handle for the process that starts now.
     pub fn handle(&self) -> DiskHandle {
         DiskHandle { disk: self.clone(), generation: self.state().generation }
     }
 
-    /// Ends the life that uses it.
+    /// Crashes the process that uses the disk.
     pub fn crash(&self, crash: Crash) {
         self.state().crash(crash);
     }
 
-    /// Ends the life at its `changes`th change of the disk from now.
+    /// Schedules a crash for the write that follows `changes` more changes.
     pub fn schedule_crash(&self, crash: Crash, changes: u64) {
         self.state().scheduled_crash = Some((crash, changes));
     }
@@ -108,12 +108,12 @@ impl Disk {
         self.state().scheduled_crash = None;
     }
 
-    /// Whether the doom has come since the last call.
+    /// Returns true if the scheduled crash has happened since the last call.
     pub fn take_crash_fired(&self) -> bool {
         std::mem::take(&mut self.state().crash_fired)
     }
 
-    /// From now on no change is made, or again every one.
+    /// Makes the disk reject all changes, or accept them again.
     pub fn set_full(&self, is_full: bool) {
         self.state().is_full = is_full;
     }
@@ -122,22 +122,22 @@ impl Disk {
         self.state().is_full
     }
 
-    /// From now on each commit waits for it so long.
+    /// Sets the delay of each later commit.
     pub fn set_slow(&self, commit_takes: Duration) {
         self.state().commit_delay = commit_takes;
     }
 
-    /// What a commit waits for before it begins.
+    /// Waits for the commit delay.
     pub async fn wait_before_commit(self) {
         let takes = self.state().commit_delay;
-        // A disk that is as ever costs no turn: what nothing is in the way of stays as it was.
+        // A healthy disk does not yield, so it leaves the order of tasks unchanged.
         if !takes.is_zero() {
             tracing::info!("disk: a commit waits for {takes:?}");
             tokio::time::sleep(takes).await;
         }
     }
 
-    /// From now on it answers wrongly.
+    /// Corrupts the disk's contents.
     pub fn damage(&self, damage: Damage) {
         self.state().damage(damage);
     }
@@ -146,7 +146,7 @@ impl Disk {
         self.state().is_damaged
     }
 
-    /// Another disk in its place.
+    /// Replaces the disk with an empty one.
     pub fn replace(&self) {
         let mut state = self.state();
         state.is_damaged = false;
@@ -168,7 +168,7 @@ impl DiskState {
             let start = self.rng.between(0..=last as u64) as usize * PAGE_BYTES;
             let other = self.rng.between(0..=last as u64) as usize * PAGE_BYTES;
             let bit = self.rng.between(0..=8 * PAGE_BYTES as u64 - 1) as usize;
-            // What is pending lies in the same place, and is no better when it gets there.
+            // The damage affects the same place in both images, so a later sync does not repair it.
             for image in [&mut self.current, &mut self.synced] {
                 if start.max(other) + PAGE_BYTES > image.len() {
                     continue;
@@ -185,7 +185,7 @@ impl DiskState {
     fn crash(&mut self, crash: Crash) {
         self.generation += 1;
         if crash == Crash::Kill {
-            // What is pending is the system's to write: a power cut later may lose it yet.
+            // The operating system keeps the pending writes, but a later power cut may still lose them.
             return;
         }
         let mut image = std::mem::take(&mut self.synced);
@@ -227,7 +227,7 @@ impl DiskHandle {
         if state.generation == self.generation { Ok(state) } else { Err(io::ErrorKind::NotConnected.into()) }
     }
 
-    /// To change it. The change with which the doom comes isn't made.
+    /// Locks the state for a change. The change that triggers a scheduled crash is not made.
     fn state_for_write(&self) -> io::Result<MutexGuard<'_, DiskState>> {
         let mut state = self.state()?;
         if state.is_full {

@@ -20,14 +20,13 @@ use crate::env::rng::SharedRng;
 
 const PORT: u16 = 7400;
 
-/// What all nodes were given: joining is proven as in production, but for the TLS session that the proof
-/// is bound to.
+/// The join secret of all nodes. The join proof works as in production, but is not bound to a TLS session.
 const SECRET: &[u8] = b"the secret of a simulated fleet.";
 
-/// Between two rounds through the other nodes.
+/// The delay between two rounds of join attempts.
 const JOIN_RETRY_DELAY: Duration = Duration::from_secs(1);
 
-/// Where others reach the node on this host.
+/// Returns the peer address of the node on this host.
 pub fn address(host: &str) -> Arc<str> {
     format!("{host}:{PORT}").into()
 }
@@ -37,7 +36,7 @@ pub fn fleet_id() -> FleetId {
     FleetId("simulated".into())
 }
 
-/// Nobody reads it: connections aren't protected.
+/// Returns a placeholder certificate authority. Nothing reads it, because connections have no TLS.
 pub fn authority() -> fleet::Authority {
     fleet::Authority { certificate: (*b"certificate").into(), key: (*b"key").into() }
 }
@@ -61,7 +60,7 @@ pub struct SimPeerListener(TcpListener);
 
 impl SimPeerListener {
     /// # Errors
-    /// As turmoil's network has them.
+    /// Returns an error if turmoil cannot bind the port.
     pub async fn bind() -> io::Result<Self> {
         Ok(Self(TcpListener::bind((Ipv4Addr::UNSPECIFIED, PORT)).await?))
     }
@@ -76,7 +75,7 @@ impl Listen for SimPeerListener {
     }
 }
 
-/// Who may join at this node: whoever knows what all nodes were given. Certificates aren't signed here.
+/// Returns a handler that admits any node that knows the shared secret. It signs no certificates.
 pub fn join_handler(consensus: &Consensus, address: Arc<str>) -> JoinHandler {
     let shared = vec![Token { id: SHARED.into(), secret: SECRET.into() }];
     JoinHandler {
@@ -88,10 +87,10 @@ pub fn join_handler(consensus: &Consensus, address: Arc<str>) -> JoinHandler {
     }
 }
 
-/// Asks one node after the other, until one lets this one in.
+/// Asks the other nodes in turn until one admits this node.
 ///
 /// # Errors
-/// When each of them refuses it: the binary ends with that, too.
+/// Returns an error if all of them refuse. The binary also exits in that case.
 pub async fn join(
     dial: &PeerDial,
     others: &[&'static str],

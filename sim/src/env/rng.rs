@@ -36,7 +36,7 @@ impl SeededRng {
         mix(self.state)
     }
 
-    /// Evenly, but for what 64 bits don't divide evenly, which is nothing here.
+    /// Returns a uniformly distributed value. The modulo bias is negligible for the ranges used here.
     pub fn between(&mut self, range: RangeInclusive<u64>) -> u64 {
         let (low, high) = (*range.start(), *range.end());
         low + self.next() % (high - low + 1)
@@ -79,7 +79,7 @@ mod tests {
         assert_eq!(first(1, "disk"), first(1, "disk"));
         assert_ne!(first(1, "disk"), first(2, "disk"));
         assert_ne!(first(1, "disk"), first(1, "operator"));
-        // Seeds that were reported must stay what they were.
+        // Recorded seeds must keep producing the same values.
         assert_eq!(SeededRng::new(1, "disk").next(), PINNED);
     }
 

@@ -13,12 +13,12 @@ pub struct SimTime(Arc<Inner>);
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// As of the last step's end.
+    /// The elapsed time at the end of the last step.
     elapsed_us: AtomicU64,
     /// Hosts run, and their clocks are ahead of the last step's end.
     is_stepping: AtomicBool,
-    /// What the last reading of the wall clock was: within a step hosts run one after the other, and none
-    /// of them may see another's past.
+    /// The highest wall clock reading so far. Hosts run in turn within a step, and none may see an earlier time than
+    /// another has seen.
     wall_ms: AtomicI64,
 }
 
@@ -32,8 +32,8 @@ impl SimTime {
         self.0.elapsed_us.store(micros(elapsed), Ordering::Relaxed);
     }
 
-    /// Since the simulation began. Outside of steps (while a host is crashed, its tasks are dropped) a
-    /// host's own clock shows the machine's time: it is never asked then.
+    /// Returns the time since the simulation began. Between steps, as when a crash drops a host's tasks, the host's own
+    /// clock shows real time and is therefore not used.
     pub fn elapsed(&self) -> Duration {
         let in_host = self.0.is_stepping.load(Ordering::Relaxed).then(turmoil::sim_elapsed).flatten();
         in_host.unwrap_or(Duration::from_micros(self.0.elapsed_us.load(Ordering::Relaxed)))
@@ -50,7 +50,7 @@ impl SimTime {
 #[derive(Clone, Debug)]
 pub struct MachineClock {
     time: SimTime,
-    /// How far its wall clock is ahead.
+    /// The amount by which the wall clock is ahead.
     ahead_ms: Arc<AtomicI64>,
     rate: ClockRate,
 }
@@ -58,9 +58,9 @@ pub struct MachineClock {
 /// The initial value and drift of a machine's monotonic clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClockRate {
-    /// What it shows when the simulation begins.
+    /// The clock's reading when the simulation begins.
     begins_at: Duration,
-    /// Too fast by so many millionths; below zero too slow.
+    /// The drift in parts per million. A negative value means a slow clock.
     fast_ppm: i64,
 }
 
@@ -87,7 +87,7 @@ impl MachineClock {
         Self { time, ahead_ms: Arc::default(), rate }
     }
 
-    /// Someone sets the wall clock.
+    /// Sets the wall clock `ahead_ms` ahead of the true time.
     pub fn set(&self, ahead_ms: i64) {
         self.ahead_ms.store(ahead_ms, Ordering::Relaxed);
     }
