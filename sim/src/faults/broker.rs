@@ -11,7 +11,7 @@ use crate::env::rng::SeededRng;
 use crate::faults::interceptor::{APIS, RequestFault, TASK_APIS};
 use crate::faults::plan::{FaultKind, ScheduledFault};
 
-/// In so many seeds of a hundred.
+/// The percentage of seeds with these faults.
 const PERCENT: u64 = 50;
 const ANOTHER_CLUSTER_PERCENT: u64 = 10;
 const FAULTS_MAX: u64 = 6;
@@ -20,8 +20,8 @@ const LASTS_MS: std::ops::RangeInclusive<u64> = 50..=12_000;
 /// codes too rarely.
 const NON_RETRIABLE_PERCENT: u64 = 15;
 const NON_RETRIABLE: [i16; 10] = [17, 37, 40, 42, 43, 44, 47, 76, 87, 90];
-/// A broker throttles for up to `quota.window.num` seconds (11). Five requests may wait in a connection, each
-/// for the one before: the last of them is to arrive within the time that the product counts on.
+/// A broker throttles for up to `quota.window.num` seconds (11). Five requests may queue on a connection, and the last
+/// must still arrive within the time that Lockstep assumes.
 const THROTTLED_MS: std::ops::RangeInclusive<u64> = 20..=2_200;
 
 pub fn random_faults(rng: &mut SeededRng, busy: Duration) -> Vec<ScheduledFault> {
@@ -50,7 +50,7 @@ pub fn random_faults(rng: &mut SeededRng, busy: Duration) -> Vec<ScheduledFault>
     (0..rng.between(1..=FAULTS_MAX)).map(|_| fault(rng)).collect()
 }
 
-/// What is in the way of a link's tasks, and of who sets mirrors up.
+/// Generates faults for the requests of link tasks and mirror setup.
 pub fn random_task_faults(rng: &mut SeededRng, busy: Duration) -> Vec<ScheduledFault> {
     if !rng.percent(PERCENT) {
         return Vec::new();

@@ -12,7 +12,7 @@ use crate::env::time::SimTime;
 use crate::faults::interceptor::RequestInterceptor;
 use crate::model::source_topic::{CompactionPlan, SourceTopic};
 
-/// All but the newest records are compacted, none before it was seen, and tombstones go soon.
+/// These configs compact all but the newest records, none before it was observed, and expire tombstones soon.
 const COMPACTED: [(&str, &str); 4] = [
     ("segment.ms", "1000"),
     ("min.cleanable.dirty.ratio", "0.01"),
@@ -23,9 +23,9 @@ const COMPACTED: [(&str, &str); 4] = [
 /// Longer than any run.
 const NEVER_MS: i64 = 365 * 24 * 3_600_000;
 
-/// Between its answer to EndTxn and a coordinator's markers.
+/// The delays between a coordinator's EndTxn response and its markers.
 const MARKER_DELAY_MS: [i64; 4] = [5, 5, 100, 2_000];
-/// Markers that a coordinator writes for one end. Nothing holds it to one.
+/// The number of markers that a coordinator writes to end one transaction. Kafka does not limit it to one.
 const MARKER_COPIES: [u32; 6] = [1, 1, 1, 1, 2, 6];
 
 /// The delay and number of the markers that a cluster's coordinators write.
@@ -69,7 +69,7 @@ impl SimCluster {
         let mut settings = Settings::new(options.id, endpoints.collect(), rng.next());
         settings.default_replication = hosts.len() as i16;
         settings.producer_id_expiration_check_ms = options.producer_check_ms;
-        // The world does it, between two looks.
+        // The world runs compaction itself, between two observations.
         settings.compaction_check_ms = NEVER_MS;
         if let Some(MarkerPlan { delay_ms, copies }) = options.markers {
             (settings.marker_delay_ms, settings.marker_copies) = (delay_ms, copies);
@@ -87,7 +87,7 @@ impl SimCluster {
             for topic in topics {
                 let mut configs = broker::TopicConfigs::default();
                 let time = if topic.has_append_time { "LogAppendTime" } else { "CreateTime" };
-                // Old records are to stay; what goes, goes by a fault.
+                // Retention is off, so that only a fault deletes old records.
                 for (key, value) in [
                     ("retention.ms", "-1"),
                     ("min.insync.replicas", &topic.in_sync_min.to_string()),
@@ -107,7 +107,7 @@ impl SimCluster {
         });
     }
 
-    /// One broker's host, for as long as it runs.
+    /// Runs one broker's host.
     pub async fn serve(self, broker: i32) -> turmoil::Result {
         let listener = TcpListener::bind(("0.0.0.0", BROKER_PORT)).await?;
         loop {

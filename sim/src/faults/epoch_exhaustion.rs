@@ -36,7 +36,7 @@ fn take_last_epoch(catalog: &Catalog, node: NodeId) -> Option<Action> {
     })
 }
 
-/// Says so when one has given way to another.
+/// Logs when a new producer id has replaced an exhausted one.
 pub fn trace_id_changes(before: Option<&Applied>, now: &Applied) {
     if before.is_some_and(|before| changed_id_count(&before.catalog) < changed_id_count(&now.catalog)) {
         tracing::info!("walked: gaps are filled under another producer id");

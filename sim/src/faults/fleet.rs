@@ -13,17 +13,17 @@ use crate::faults::plan::{FaultKind, ScheduledFault, TriggeredFault};
 
 const FAULTS_MAX: u64 = 10;
 const DOWN_MS: std::ops::RangeInclusive<u64> = 1..=8_000;
-/// What a network holds back arrives within the time that the product counts on.
+/// Data that the network holds back arrives within the time that Lockstep assumes.
 const HELD_MS: std::ops::RangeInclusive<u64> = 50..=12_000;
 /// From less than a heartbeat up to longer than an unclean takeover of an unguarded partition takes.
 const CUT_MS: [std::ops::RangeInclusive<u64>; 3] = [20..=1_500, 1_500..=8_000, 8_000..=45_000];
 const FLAPS_MAX: u64 = 6;
-/// Longer than others wait before they go on with what no broker guards, which they took from a node that they don't hear.
+/// An isolation outlasts the wait before other nodes resume the unguarded partitions of a silent node.
 const ISOLATED_MS: std::ops::RangeInclusive<u64> = 32_000..=45_000;
 const FULL_MS: std::ops::RangeInclusive<u64> = 500..=6_000;
 
 const TRIGGERS_MAX: u64 = 4;
-/// What an owner has under way when it hears that it is to hand over.
+/// The delay is short, to hit the requests that an owner has in flight when it learns of a handover.
 const TRIGGER_DELAY_MS: std::ops::RangeInclusive<u64> = 0..=10;
 const HOLD_MS: std::ops::RangeInclusive<u64> = 100..=1_500;
 
@@ -40,18 +40,18 @@ pub enum CutTarget {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CutDirection {
     Both,
-    /// What the node sends.
+    /// Traffic from the node is blocked.
     Out,
-    /// What is sent to it.
+    /// Traffic to the node is blocked.
     In,
-    /// Both ways nothing passes for now; all of it arrives when it is over.
+    /// Traffic is held in both directions and delivered when the cut ends.
     Held,
 }
 
 /// A fault of a fleet with several nodes. Its target is a random number, as in `FaultKind`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FleetFault {
-    /// So many nodes end at once.
+    /// `count` nodes crash at once.
     Nodes {
         which: u64,
         count: u64,
@@ -64,12 +64,12 @@ pub enum FleetFault {
         direction: CutDirection,
         lasts: Duration,
     },
-    /// A node is told to stop, hands over what it has, and comes back.
+    /// A node shuts down gracefully, hands over its partitions and restarts.
     Leave {
         which: u64,
         down_for: Duration,
     },
-    /// Its disk takes no more changes; then it has room again and starts anew.
+    /// A node's disk rejects writes. When space returns, the node restarts.
     DiskFull {
         which: u64,
         lasts: Duration,
@@ -79,7 +79,7 @@ pub enum FleetFault {
         which: u64,
         down_for: Duration,
     },
-    /// A member is drained and removed while it lives; it stops, and joins as another one.
+    /// A live member is drained and removed. It then stops and joins as a new member.
     Removed {
         which: u64,
     },
@@ -137,7 +137,8 @@ impl FleetFault {
         Self::Cut { which, from, direction, lasts: milliseconds(rng, range) }
     }
 
-    /// Long enough for others to go on with what no broker guards: worth most where the node appends such.
+    /// Returns true if the cut lasts until other nodes resume unguarded partitions. Such a cut is most useful on a node
+    /// that appends to one.
     pub fn is_isolation(from: CutTarget, lasts: Duration) -> bool {
         from == CutTarget::Peers && lasts >= Duration::from_millis(*ISOLATED_MS.start())
     }
@@ -146,7 +147,7 @@ impl FleetFault {
         matches!(self, Self::DiskLost { .. })
     }
 
-    /// Whether no more than one of its kind may come, lest a majority is lost for ever.
+    /// May generate the loss of a member. A seed has at most one, so that the majority is not lost permanently.
     fn random_member_loss(rng: &mut SeededRng) -> Option<Self> {
         let which = rng.next();
         match rng.between(0..=9) {
@@ -157,7 +158,7 @@ impl FleetFault {
     }
 }
 
-/// For a fleet of several nodes.
+/// Generates the faults of a fleet with several nodes.
 pub fn random_faults(rng: &mut SeededRng, busy: Duration, nodes: u64) -> Vec<ScheduledFault> {
     let last_ms = u64::try_from(busy.as_millis()).unwrap_or(u64::MAX);
     let mut faults = Vec::new();
@@ -175,7 +176,7 @@ pub fn random_faults(rng: &mut SeededRng, busy: Duration, nodes: u64) -> Vec<Sch
             at += lasts + milliseconds(rng, CUT_MS[0].clone());
         }
     }
-    // The disk of one of two may hold the only vote.
+    // In a fleet of two, the lost disk may belong to the only voter.
     if let Some(once) = FleetFault::random_member_loss(rng).filter(|once| nodes > 2 || !once.loses_a_disk()) {
         faults.push(ScheduledFault {
             at: milliseconds(rng, last_ms / 5..=last_ms),
@@ -186,7 +187,8 @@ pub fn random_faults(rng: &mut SeededRng, busy: Duration, nodes: u64) -> Vec<Sch
     faults
 }
 
-/// A node that is alone with both clusters for long, where there is time for it.
+/// Generates a long cut between a node and its peers, if the busy period has room. The node still reaches both
+/// clusters.
 pub fn random_isolation(rng: &mut SeededRng, busy: Duration) -> Option<ScheduledFault> {
     let (which, lasts) = (rng.next(), milliseconds(rng, ISOLATED_MS));
     let last_ms = u64::try_from(busy.checked_sub(lasts)?.as_millis()).unwrap_or(u64::MAX);
@@ -199,7 +201,7 @@ pub fn random_isolation(rng: &mut SeededRng, busy: Duration) -> Option<Scheduled
     Some(ScheduledFault { at: milliseconds(rng, 0..=last_ms), kind })
 }
 
-/// For partitions that are to change hands: what their owners have in doubt then comes when the next have looked.
+/// Generates faults for handovers. The old owner's in-doubt requests arrive after the new owner has read the log.
 pub fn random_handover_triggers(rng: &mut SeededRng) -> Vec<TriggeredFault> {
     let draw = |_| {
         let api = *rng.pick(&[ApiKey::Produce, ApiKey::Produce, ApiKey::Produce, ApiKey::WriteTxnMarkers]);

@@ -24,7 +24,7 @@ use crate::model::stopped_topics::StoppedTopics;
 
 /// Long enough for mirrors to see that records are gone before the crash which brings them back.
 const UNDONE_AFTER: Duration = Duration::from_millis(1_500);
-/// How long the broker is down then.
+/// The downtime of the broker after that crash.
 const UNDONE_DOWN_FOR: Duration = Duration::from_millis(500);
 
 /// Injects faults into the two clusters with data, and holds the models of what has happened to them.
@@ -36,13 +36,13 @@ pub struct FaultInjector {
     pub expected_failures: ExpectedFailures,
     pub oracle: Oracle,
     pub stopped: StoppedTopics,
-    /// Of groups at the destination.
+    /// The monitor of committed offsets at the destination.
     pub offset_monitor: OffsetMonitor,
-    /// Of the fleet.
+    /// The hosts of the fleet's nodes.
     pub nodes: &'static [&'static str],
     /// The hosts of the relay processes. They lie between the nodes and the source, if there are any.
     pub relays: &'static [&'static str],
-    /// Of what lasts.
+    /// The scheduled ends of the active faults.
     endings: Vec<(Duration, FaultEnd)>,
 }
 
@@ -108,7 +108,7 @@ impl FaultInjector {
         }
     }
 
-    /// Begins a fault; `last` is when whatever lasts is over.
+    /// Starts a fault, which ends at `last` at the latest.
     pub fn inject(&mut self, sim: &mut Sim<'_>, kind: &FaultKind, now: Duration, last: Duration) {
         let until = |lasts: Duration| (now + lasts).min(last);
         match *kind {
@@ -159,7 +159,7 @@ impl FaultInjector {
                 self.side(side).interceptor.set_acls_behind(Some(broker));
                 self.endings.push((until(lasts), FaultEnd::RestoreAcls { side }));
             }
-            // Before there is a mirror, the operator might register the other one.
+            // Before a mirror exists, the operator might register the wrong cluster id.
             FaultKind::WrongClusterId { .. } if self.mirrors.iter().next().is_none() => {}
             FaultKind::WrongClusterId { side, lasts } => {
                 self.set_cluster_id(side, "another-cluster-id");
@@ -194,7 +194,7 @@ impl FaultInjector {
         }
     }
 
-    /// Nothing passes between the node and these hosts, that way, until then.
+    /// Blocks traffic in `direction` between the node and the hosts in `from` until `until`.
     pub fn cut(
         &mut self,
         sim: &Sim<'_>,
@@ -251,7 +251,7 @@ impl FaultInjector {
         }
     }
 
-    /// Ends what is over.
+    /// Ends the faults whose time is up.
     pub fn end_due_faults(&mut self, sim: &mut Sim<'_>, now: Duration) {
         let (over, lasting) = std::mem::take(&mut self.endings).into_iter().partition(|(at, _)| *at <= now);
         self.endings = lasting;
@@ -284,7 +284,7 @@ impl FaultInjector {
         }
     }
 
-    /// What ends heals the whole way between two hosts; other faults may still be in it.
+    /// Reapplies the cuts that are still active between two hosts, because ending a fault repairs the whole path.
     fn sever_again(&self, sim: &Sim<'_>, between: [&str; 2]) {
         for (_, ending) in &self.endings {
             if let FaultEnd::Cut { node, other, direction } = *ending
@@ -296,12 +296,12 @@ impl FaultInjector {
         }
     }
 
-    /// Something is in the way of clusters or of the network.
+    /// Returns true if a cluster or network fault is active.
     pub fn is_disturbed(&self) -> bool {
         !self.endings.is_empty()
     }
 
-    /// By which number a fault strikes this partition.
+    /// Returns the target number with which a fault selects this partition.
     pub fn selector_of(&self, side: Side, key: &TopicPartition) -> Option<u64> {
         let place = self.side(side).cluster.with(|state| keys(state).position(|found| found == *key));
         place.and_then(|place| u64::try_from(place).ok())
@@ -315,14 +315,14 @@ impl FaultInjector {
         self.side(side).cluster.with(|state| state.partition_mut(&key.0, key.1).map(act));
     }
 
-    /// One of the partitions that there are; at the destination of mirrors only.
+    /// Selects an existing partition. At the destination, the partitions are those of mirrors.
     fn pick(&self, side: Side, which: u64) -> Option<TopicPartition> {
         let keys: Vec<TopicPartition> = self.side(side).cluster.with(|state| keys(state).collect());
         let place = which % u64::try_from(keys.len()).ok().filter(|count| *count > 0)?;
         keys.into_iter().nth(usize::try_from(place).ok()?)
     }
 
-    /// For what loses records or adds partitions.
+    /// Selects a partition for a fault that loses records or adds partitions.
     fn pick_except_failback(&self, side: Side, which: u64) -> Option<TopicPartition> {
         self.pick(side, which)
             .filter(|(topic, _)| !is_failback_topic(topic) && !self.expected_failures.is_deleted(topic))
@@ -358,7 +358,7 @@ impl FaultInjector {
             let end = kept.rfind(|end| *end <= wanted).unwrap_or(start).max(start);
             drop(kept);
             partition.lead_unclean(heir, end);
-            // A log start may lie inside a batch, and no part of that is left.
+            // The log start may lie inside a batch, which the truncation then removes entirely.
             let end = partition.log.end();
             tracing::info!("cluster {side}: {topic}[{index}] is led by broker {heir} and ends at {end}");
             Some(end)
@@ -378,7 +378,7 @@ impl FaultInjector {
         let Some(key) = self.pick_except_failback(Side::Source, which) else { return };
         let mirrored = self.lowest_mirror_end(&key);
         let start = self.source.cluster.with(|state| {
-            // Of a topic that is only compacted no broker deletes records.
+            // A broker does not delete records from a topic that is only compacted.
             state.topic(&key.0).filter(|topic| topic.configs.get("cleanup.policy").contains("delete"))?;
             let partition = state.partition_mut(&key.0, key.1)?;
             let (start, end) = (partition.log.start(), partition.high_watermark());
@@ -402,14 +402,13 @@ impl FaultInjector {
         })
     }
 
-    /// Where the furthest behind of a source partition's mirrors ends; None where there are none, and where
-    /// a mirror could still be filled up.
+    /// Returns the lowest high watermark among a source partition's unfenced mirrors, or `None` if none has a log yet.
     fn lowest_mirror_end(&self, key: &TopicPartition) -> Option<i64> {
         let follows = |mirror: &MirrorModel| *mirror.source_topic == *key.0 && !mirror.is_fenced();
         let of_it = self.mirrors.iter().filter(|(_, mirror)| follows(mirror));
         let names: Vec<_> = of_it.map(|(name, _)| name.clone()).collect();
         self.destination.cluster.with(|state| {
-            // What isn't replicated may be lost with a leader.
+            // Unreplicated records may be lost with their leader.
             let end = |name: &std::sync::Arc<str>| Some(state.partition(name, key.1)?.high_watermark());
             names.iter().filter_map(end).min()
         })

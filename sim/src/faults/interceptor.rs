@@ -24,7 +24,7 @@ use crate::faults::partial_markers;
 use crate::model::expected_failures::FatalError;
 use crate::model::source_history::TopicPartition;
 
-/// Kinds of requests that something is put in the way of.
+/// The request types into which faults are injected.
 pub const APIS: [ApiKey; 10] = [
     ApiKey::Produce,
     ApiKey::Fetch,
@@ -38,7 +38,7 @@ pub const APIS: [ApiKey; 10] = [
     ApiKey::FindCoordinator,
 ];
 
-/// Those of a link's tasks, and of who sets mirrors up or deletes them.
+/// The request types of link tasks, mirror setup and mirror deletion.
 pub const TASK_APIS: [ApiKey; 7] = [
     ApiKey::ListGroups,
     ApiKey::OffsetFetch,
@@ -51,9 +51,9 @@ pub const TASK_APIS: [ApiKey; 7] = [
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestFault {
-    /// The broker hears of it up to so much later.
+    /// The broker receives the request after at most this delay.
     Delay(Duration),
-    /// The connection ends, and the broker hears of it up to so much later all the same.
+    /// The connection closes, but the broker still receives the request after at most this delay.
     DelayAfterDisconnect(Duration),
     /// The connection closes, and the broker receives the request at the worst moment: after the next
     /// DescribeProducers request for its partition, and before the write that depends on that read.
@@ -63,22 +63,22 @@ pub enum RequestFault {
     /// The connection closes, and the request waits for this time before it behaves like `HoldUntilRead`. It
     /// may outlast every wait.
     TooLate(Duration),
-    /// No effect, and the connection ends.
+    /// The request has no effect, and the connection closes.
     Drop,
-    /// Effect, and the connection ends without an answer.
+    /// The request takes effect, and the connection closes without a response.
     LoseResponse,
-    /// Effect, and an answer that says otherwise. Of produce requests and markers only; others lose their answers.
+    /// A Produce or WriteTxnMarkers request takes effect but returns this error. Other requests lose their response.
     ErrorAfterEffect(i16),
-    /// No effect, and an error.
+    /// The request has no effect and returns this error.
     Reject(i16),
-    /// Effect, an answer that tells of it, and for up to so long the connection isn't heard.
+    /// The request takes effect and returns a throttle time. The broker mutes the connection for up to this time.
     Throttle(Duration),
 }
 
 /// Errors that a broker answers with though it appended: not leader, timed out, not enough replicas after
 /// the append, its disk failed.
 pub const ERRORS_AFTER_APPEND: [i16; 4] = [6, 7, 20, 56];
-/// Errors that it answers with most often when it didn't: not leader, not enough replicas.
+/// The most common errors when a broker has not appended: NOT_LEADER_OR_FOLLOWER and NOT_ENOUGH_REPLICAS.
 pub const ERRORS_BEFORE_APPEND: [i16; 2] = [6, 19];
 
 impl RequestFault {
@@ -118,28 +118,28 @@ pub struct RequestInterceptor(Arc<Mutex<InterceptorState>>);
 
 struct InterceptorState {
     rng: SharedRng,
-    /// With how many requests of a hundred are hit.
+    /// The active faults, each with its number, its request type and the percentage of requests that it hits.
     active: Vec<(u64, ApiKey, RequestFault, u64)>,
     begun: u64,
     fatal_errors: Vec<FatalError>,
-    /// Partitions that somebody wants to write markers to.
+    /// The partitions for which markers were requested.
     marked: BTreeSet<TopicPartition>,
     has_seen_shared_markers: bool,
     /// Partitions for which a request is held for too long.
     too_late: BTreeSet<TopicPartition>,
-    /// Requests that wait for a look at one of these.
+    /// The held requests. Each waits for a DescribeProducers request for one of its partitions.
     held: Vec<(BTreeSet<TopicPartition>, oneshot::Sender<()>)>,
-    /// The broker that tells only a part of the ACLs.
+    /// The broker that lists only some of the ACLs.
     acls_behind: Option<i32>,
     override_hook: Option<FaultHook>,
 }
 
-/// Hears of every request, and says what becomes of some.
+/// A hook that sees every request and may choose a fault for it.
 type FaultHook = Box<dyn Fn(&Caller) -> Option<RequestFault> + Send>;
 
-/// From a look to what is sent upon it some round trips go by, and a change of the catalog where markers are.
+/// A read and the write that depends on it are several round trips apart, plus a catalog change for markers.
 const RELEASE_DELAY_MS: [std::ops::RangeInclusive<u64>; 2] = [0..=80, 0..=800];
-/// Nobody may look. The product counts on less than its ambiguity wait.
+/// The longest hold, in case no read comes. Lockstep assumes a delay shorter than its ambiguity wait.
 const HOLD_MAX: Duration = Duration::from_secs(12);
 
 impl RequestInterceptor {
@@ -248,12 +248,12 @@ impl RequestInterceptor {
         }
     }
 
-    /// What was said since the last call that only a person can mend.
+    /// Returns the non-retriable errors injected since the last call.
     pub fn take_fatal_errors(&self) -> Vec<FatalError> {
         std::mem::take(&mut self.state().fatal_errors)
     }
 
-    /// Partitions that markers were asked for since the last call, whatever became of them.
+    /// Returns the partitions for which markers were requested since the last call, whatever the outcome.
     pub fn take_marked(&self) -> BTreeSet<TopicPartition> {
         std::mem::take(&mut self.state().marked)
     }
@@ -263,7 +263,7 @@ impl RequestInterceptor {
         std::mem::take(&mut self.state().too_late)
     }
 
-    /// Begins; the number ends it.
+    /// Starts a fault and returns the number to pass to `end`.
     pub fn begin(&self, api: ApiKey, request_fault: RequestFault, percent: u64) -> u64 {
         let mut state = self.state();
         state.begun += 1;
@@ -280,7 +280,7 @@ impl RequestInterceptor {
         self.state().acls_behind = broker;
     }
 
-    /// Before anything is drawn.
+    /// Sets a hook that takes precedence over the random faults.
     pub fn set_override_hook(&self, hook: impl Fn(&Caller) -> Option<RequestFault> + Send + 'static) {
         self.state().override_hook = Some(Box::new(hook));
     }
@@ -288,7 +288,7 @@ impl RequestInterceptor {
     fn choose_fault(&self, caller: &Caller) -> Option<RequestFault> {
         let (state, api) = (self.state(), caller.api);
         if let Some(request_fault) = state.override_hook.as_ref().and_then(|hook| hook(caller)) {
-            // What is to be refused has no effect, whatever becomes of the answer.
+            // A request that is due to be rejected must have no effect, whatever happens to its response.
             let trick = if state.active.iter().any(|(_, of, ..)| *of == api) {
                 RequestFault::Drop
             } else {
@@ -359,7 +359,7 @@ impl InterceptorState {
         Box::pin(async move { drop(tokio::time::timeout(HOLD_MAX, comes).await) })
     }
 
-    /// Only who is about to write asks what a partition remembers of producers.
+    /// Releases the requests held for these partitions. Only a node that is about to write reads producer state.
     fn release_held(&mut self, request: &DescribeProducersRequest) {
         let looked_at: BTreeSet<TopicPartition> = error_responses::described_partitions(request).collect();
         for (_, look) in self.held.extract_if(.., |(keys, _)| !keys.is_disjoint(&looked_at)) {
@@ -369,7 +369,7 @@ impl InterceptorState {
     }
 }
 
-/// Half of the resources, or thereabouts.
+/// Drops about half of the resources from the response.
 fn partial_acls(rng: SharedRng) -> Change<DescribeAclsResponse> {
     Box::new(move |mut response| {
         let has = response.resources.len();

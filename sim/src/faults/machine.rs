@@ -10,36 +10,36 @@ use crate::env::time::ClockRate;
 use crate::faults::fleet::{CutDirection, CutTarget, FleetFault};
 use crate::faults::plan::{FaultKind, ScheduledFault};
 
-/// In so many seeds of a hundred.
+/// The percentage of seeds with these faults.
 const PERCENT: u64 = 40;
 const FAULTS_MAX: u64 = 6;
 
-/// Linux slews a clock by so much at most, also the one that counts suspended time.
+/// The maximum rate at which Linux slews a clock, including the clock that counts suspended time.
 const FAST_PPM_MAX: u64 = 500;
 const UPTIME_MAX_S: u64 = 30 * 24 * 3_600;
 
-/// A clock that is this far behind is still within the hour that the product takes off the time in which
-/// brokers remember a producer. What it takes for fresh beyond that may be forgotten.
+/// This lag stays within the hour that Lockstep subtracts from the brokers' producer state expiry. Beyond that, a
+/// broker may have expired state that Lockstep considers fresh.
 const BEHIND_MAX_MS: u64 = 50 * 60_000;
-/// Ahead it may be by any time: what is fresh then looks old.
+/// A clock may be ahead by any amount, which makes fresh records look old.
 const AHEAD_MAX_MS: u64 = 3 * 24 * 3_600_000;
-/// What someone corrects by hand.
+/// The size of a manual clock correction.
 const NEAR_MS: u64 = 5_000;
 
-/// A disk that others use, too; one that fails soon.
+/// The commit latencies range from a shared disk to a failing one.
 const COMMIT_TAKES_MS: [std::ops::RangeInclusive<u64>; 3] = [5..=100, 100..=1_000, 1_000..=6_000];
 const SLOW_MS: std::ops::RangeInclusive<u64> = 500..=25_000;
 
-/// In so many of the seeds that it may be drawn in.
+/// The percentage of eligible seeds that damage a disk.
 const DAMAGE_PERCENT: u64 = 40;
 /// A store has some hundreds of pages, most of them with something in them.
 const DAMAGED_BITS: [u64; 4] = [1, 10, 100, 1_000];
 const DAMAGED_PAGES: [u64; 3] = [1, 5, 50];
-/// Until someone has put another one in.
+/// The time until the damaged disk is replaced.
 const DAMAGED_MS: std::ops::RangeInclusive<u64> = 500..=15_000;
 
-/// A clock that is set does harm when it is all that a node goes by: cut off from its peers, for longer than
-/// an unclean takeover of an unguarded partition takes.
+/// The percentage of clock changes with a network cut. A wrong clock does harm when the node is cut off from its peers
+/// for longer than an unclean takeover of an unguarded partition takes.
 const CUT_OFF_PERCENT: u64 = 50;
 const CUT_OFF_BEFORE_MS: std::ops::RangeInclusive<u64> = 0..=2_500;
 const CUT_OFF_MS: std::ops::RangeInclusive<u64> = 5_000..=60_000;
@@ -47,12 +47,12 @@ const CUT_OFF_MS: std::ops::RangeInclusive<u64> = 5_000..=60_000;
 /// A fault of a node's machine. Its target is a random number, as in `FaultKind`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MachineFault {
-    /// The wall clock is set, to so far ahead of what is right.
+    /// The wall clock is set `ahead_ms` ahead of the true time.
     ClockSet { which: u64, ahead_ms: i64 },
-    /// Each commit waits so long for the disk; none fails.
+    /// Each commit waits `commit_takes` for the disk, and none fails.
     SlowDisk { which: u64, commit_takes: Duration, lasts: Duration },
-    /// What its disk holds is no longer what was written. Whether the node notices or not, a while later it
-    /// has another disk, and is another node. With `restarts` it reads the damaged one once more before.
+    /// The disk is corrupted. Whether or not the node notices, it later gets a new disk and joins as a new node. With
+    /// `restarts`, it first restarts on the damaged disk.
     DamagedDisk { which: u64, damage: Damage, restarts: bool, lasts: Duration },
 }
 
@@ -90,7 +90,7 @@ fn ahead_ms(rng: &mut SeededRng) -> i64 {
     rng.between(NEAR_MS..=most) as i64
 }
 
-/// How the nodes' clocks run, and what strikes their machines.
+/// Generates the nodes' clock rates and machine faults.
 pub fn random_clocks_and_faults(
     rng: &mut SeededRng,
     busy: Duration,
@@ -118,7 +118,7 @@ pub fn random_clocks_and_faults(
     (rates, faults)
 }
 
-/// Where no other disk is lost: of three voters one may be.
+/// May generate disk damage if no other member is lost, because three voters tolerate only one loss.
 pub fn random_disk_damage(
     rng: &mut SeededRng,
     busy: Duration,
@@ -143,7 +143,7 @@ pub fn random_disk_damage(
     Some(ScheduledFault { at: Duration::from_millis(rng.between(last_ms / 5..=last_ms)), kind })
 }
 
-/// Just before its clock is set, a node hears nothing of its peers any more.
+/// May generate a cut between a node and its peers just before its clock is set.
 fn isolate_before_clock_change(rng: &mut SeededRng, set: &ScheduledFault) -> Option<ScheduledFault> {
     let FaultKind::Machine(MachineFault::ClockSet { which, .. }) = set.kind else { return None };
     let before = Duration::from_millis(rng.between(CUT_OFF_BEFORE_MS));

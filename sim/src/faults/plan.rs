@@ -23,12 +23,12 @@ use crate::faults::relay::RelayFault;
 const FAULTS_MAX: u64 = 16;
 /// From immediately up to longer than any timeout of consensus.
 const DOWN_MS: std::ops::RangeInclusive<u64> = 1..=5_000;
-/// Some commits' worth: one is about ten writes and a sync.
+/// The range covers several commits, each of about ten writes and a sync.
 const CHANGES: std::ops::RangeInclusive<u64> = 0..=60;
-/// How long what is in the way of clusters lasts.
+/// The duration of a cluster fault.
 const LASTS_MS: std::ops::RangeInclusive<u64> = 50..=12_000;
-/// A request may arrive so late. The product counts on less than its ambiguity wait (20 s) from when it
-/// gave the request up.
+/// The delay of a late request. Lockstep assumes that a request arrives within the ambiguity wait (20 s) after it was
+/// abandoned.
 const LATE_MS: std::ops::RangeInclusive<u64> = 1..=12_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,36 +41,34 @@ pub struct ScheduledFault {
 /// injected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FaultKind {
-    /// The node ends, and starts again some time later. With `changes` not at once, but in the middle of
-    /// what it writes: after that many changes of its disk.
+    /// A node crashes and later restarts. With `changes`, it crashes mid-write, after that many disk changes.
     Node { which: u64, crash: Crash, changes: Option<u64>, down_for: Duration },
-    /// Something that only a fleet of several nodes knows.
+    /// A fault that needs a fleet of several nodes.
     Fleet(FleetFault),
-    /// Of what a node runs on.
+    /// A fault of a node's clock or disk.
     Machine(MachineFault),
     /// A fault of the relay, in a run that has one.
     Relay(RelayFault),
-    /// A broker ends and comes back.
+    /// A broker stops and later restarts.
     Broker { side: Side, broker: i32, stop: Stop, down_for: Duration },
     /// A broker loses its controller and goes on answering.
     CutOff(ControllerLoss),
     /// A partition's leadership goes to another replica that is in sync.
     MoveLeader { side: Side, which: u64 },
-    /// Leadership goes to a replica that wasn't in sync, and lacks up to so many of the last offsets.
+    /// Leadership goes to an out-of-sync replica that lacks up to `lost` of the last offsets.
     UncleanElection { side: Side, which: u64, lost: u64 },
-    /// A partition's followers stand still, once they have replicated so many offsets more.
+    /// A partition's followers stall after replicating `further` more offsets.
     StallFollowers { side: Side, which: u64, further: u64, held_for: Duration },
-    /// Something is in the way of a kind of requests.
+    /// A fault hits a percentage of the requests of one type.
     Requests { side: Side, api: ApiKey, trick: RequestFault, percent: u64, lasts: Duration },
     /// Nothing passes between a node and a broker; what is sent meanwhile arrives later or never.
     Network { which: u64, side: Side, broker: i32, arrives_later: bool, lasts: Duration },
-    /// The source's log start goes up over so many hundredths of what the log holds. It passes what isn't
-    /// mirrored yet only where it may.
-    /// Where one replica holds the partition, its broker may crash then, which undoes it.
+    /// The source's log start advances over `percent` of the log. It passes unmirrored records only with
+    /// `may_overtake`. If the partition has one replica, its broker may then crash, which undoes the deletion.
     DeleteRecords { which: u64, percent: u64, may_overtake: bool, is_undone: bool },
-    /// A broker tells only a part of the ACLs that there are.
+    /// A broker lists only some of the ACLs.
     AclsBehind { side: Side, broker: i32, lasts: Duration },
-    /// Brokers tell another cluster id, as when their addresses lead elsewhere: links there are FAILED.
+    /// Brokers report another cluster id, as if their addresses led elsewhere. The cluster's links become FAILED.
     WrongClusterId { side: Side, lasts: Duration },
     /// A source topic is deleted; another may take its name at once.
     DeleteTopic { which: u64, successor: Option<RecreatedLogs> },
@@ -88,7 +86,7 @@ pub struct UncleanElections {
 /// A fault that waits for a short event, such as a prefix fill, which randomly timed faults would rarely hit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TriggeredFault {
-    /// So long after the fill was decided.
+    /// The delay between the triggering event and the fault.
     pub after: Duration,
     pub kind: FaultKind,
 }
@@ -96,7 +94,7 @@ pub struct TriggeredFault {
 const TRIGGERS_MAX: u64 = 3;
 /// A fill lasts some round trips.
 const TRIGGER_DELAY_MS: std::ops::RangeInclusive<u64> = 0..=200;
-/// Longer than a produce request waits for followers: then they are missed by a look at the log, too.
+/// A stall can outlast a produce request's wait for followers, so that it also affects the next read of the log.
 const HELD_MS: std::ops::RangeInclusive<u64> = 50..=25_000;
 
 fn milliseconds(rng: &mut SeededRng, range: std::ops::RangeInclusive<u64>) -> Duration {
@@ -105,7 +103,7 @@ fn milliseconds(rng: &mut SeededRng, range: std::ops::RangeInclusive<u64>) -> Du
 
 impl FaultKind {
     fn random(rng: &mut SeededRng, unclean: UncleanElections) -> Self {
-        // More often where the product has more to lose.
+        // Faults prefer the destination, where they can do more harm.
         let side = if rng.percent(60) { Side::Destination } else { Side::Source };
         let which = rng.next();
         match rng.between(0..=99) {
@@ -153,7 +151,7 @@ impl FaultKind {
         Self::Broker { side, broker, stop, down_for: milliseconds(rng, DOWN_MS) }
     }
 
-    /// All of a kind that the destination is asked meanwhile comes when it does most harm.
+    /// Returns a fault that holds every destination request of one type until the most harmful moment.
     pub fn hold_until_read(api: ApiKey, lasts: Duration) -> Self {
         Self::Requests {
             side: Side::Destination,
@@ -165,7 +163,7 @@ impl FaultKind {
     }
 
     fn random_request_fault(rng: &mut SeededRng, side: Side) -> Self {
-        // Produce requests are where doubt comes from.
+        // Produce requests are preferred, because they leave writes in doubt.
         let api = if rng.percent(60) { ApiKey::Produce } else { *rng.pick(&APIS) };
         let request_fault = match rng.between(0..=6) {
             0 => RequestFault::Delay(milliseconds(rng, LATE_MS)),
@@ -180,7 +178,7 @@ impl FaultKind {
     }
 }
 
-/// All are for the destination or the node: the source isn't asked for anything meanwhile.
+/// Generates faults for prefix fills. They hit the destination or the node, as a fill does not use the source.
 pub fn random_prefix_triggers(rng: &mut SeededRng) -> Vec<TriggeredFault> {
     (0..rng.between(0..=TRIGGERS_MAX))
         .map(|_| {
@@ -205,7 +203,7 @@ pub fn random_prefix_triggers(rng: &mut SeededRng) -> Vec<TriggeredFault> {
 const HOLDS_MAX: u64 = 16;
 const HOLD_LASTS_MS: std::ops::RangeInclusive<u64> = 20..=400;
 
-/// What is in doubt comes between an owner's look and what it sends upon it.
+/// Generates faults that deliver an in-doubt request between an owner's read and the write that depends on it.
 pub fn random_held_requests(rng: &mut SeededRng, busy: Duration) -> Vec<ScheduledFault> {
     let last_ms = u64::try_from(busy.as_millis()).unwrap_or(u64::MAX);
     let draw = |_| {
@@ -215,7 +213,7 @@ pub fn random_held_requests(rng: &mut SeededRng, busy: Duration) -> Vec<Schedule
     (0..HOLDS_MAX).map(draw).collect()
 }
 
-/// At any millisecond of the busy time, also during the node's very first start.
+/// Generates faults at any millisecond of the busy period, including a node's first start.
 pub fn random_faults(rng: &mut SeededRng, busy: Duration, unclean: UncleanElections) -> Vec<ScheduledFault> {
     let last_ms = u64::try_from(busy.as_millis()).unwrap_or(u64::MAX);
     let mut faults: Vec<ScheduledFault> = (0..rng.between(0..=FAULTS_MAX))
@@ -226,7 +224,7 @@ pub fn random_faults(rng: &mut SeededRng, busy: Duration, unclean: UncleanElecti
             ScheduledFault { at, kind: FaultKind::random(rng, unclean) }
         })
         .collect();
-    // Where it may happen it does, once there is something to lose.
+    // A cluster that may have unclean elections always gets one, late enough that it has records to lose.
     for side in [(unclean.source, Side::Source), (unclean.destination, Side::Destination)] {
         if let (true, side) = side {
             let at = Duration::from_millis(rng.between(last_ms / 4..=last_ms));
@@ -259,14 +257,14 @@ impl FaultKind {
         }
     }
 
-    /// Which node it strikes, where it strikes one of several.
+    /// Sets the target node, if the fault has one.
     pub fn set_target_node(&mut self, at: u64) {
         if let Self::Node { which, .. } | Self::Network { which, .. } = self {
             *which = at;
         }
     }
 
-    /// Which partition it strikes, where it strikes one of several.
+    /// Sets the target partition, if the fault has one.
     pub fn set_target_partition(&mut self, at: u64) {
         if let Self::CutOff(cut) = self {
             cut.leads = Some(at);

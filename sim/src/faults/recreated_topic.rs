@@ -11,16 +11,16 @@ const BATCH_RECORDS: usize = 100;
 pub enum RecreatedLogs {
     Empty,
     Longer,
-    /// They start where those never came to.
+    /// The new logs start beyond the ends of the deleted logs.
     Beyond,
 }
 
-/// What only a successor has: a config that mirrors follow, and one that they get when they stop.
+/// The configs that only the recreated topic has. Mirrors follow the first and get the second when they stop.
 pub const CONFIGS: [(&str, &str); 2] =
     [("retention.ms", "31536000000"), ("message.timestamp.after.max.ms", "31536000000")];
 pub const GROUP: &str = "of-the-successor";
 
-/// On the same brokers as the one that was deleted.
+/// Creates the topic on the same brokers as the deleted topic.
 pub fn create(state: &mut State, name: &str, deleted: &Topic, successor: RecreatedLogs) -> TopicId {
     let mut configs = deleted.configs.clone();
     for (key, value) in CONFIGS {

@@ -33,23 +33,23 @@ use crate::model::expected_failures::FatalError;
 use crate::model::source_history::TopicPartition;
 
 pub trait InjectableRequest: Request + 'static {
-    /// Without effect. What has none anyway is answered as ever, and then without what was asked for.
+    /// Rejects the request without effect. A read is executed normally, and its results are then removed.
     fn reject(&self, code: i16) -> Fault<Self::Response>;
 
-    /// What a person must see to after such an answer: nothing else tells the product that it isn't so.
+    /// Returns the failures that need an operator after this error. Lockstep cannot tell that it was injected.
     fn fatal_errors(&self, _code: i16) -> Vec<FatalError> {
         Vec::new()
     }
 
     fn throttled(response: Self::Response, by_ms: i32) -> Self::Response;
 
-    /// Partitions whose logs it adds to.
+    /// Returns the partitions to which the request appends.
     fn writes_to(&self) -> BTreeSet<TopicPartition> {
         BTreeSet::new()
     }
 }
 
-/// The field has the same name in each of them.
+/// Implements `throttled`. The throttle time field has the same name in every response.
 macro_rules! throttled {
     () => {
         fn throttled(answer: Self::Response, by_ms: i32) -> Self::Response {
@@ -255,7 +255,7 @@ impl InjectableRequest for WriteTxnMarkersRequest {
             .collect()
     }
 
-    /// It is exempt from quotas, and its answer has no field for it.
+    /// WriteTxnMarkers is exempt from quotas, and its response has no throttle time.
     fn throttled(response: WriteTxnMarkersResponse, _by_ms: i32) -> WriteTxnMarkersResponse {
         response
     }
@@ -265,13 +265,13 @@ impl InjectableRequest for WriteTxnMarkersRequest {
     }
 }
 
-/// Partitions whose producers are asked for.
+/// Returns the partitions whose producer state is requested.
 pub fn described_partitions(request: &DescribeProducersRequest) -> impl Iterator<Item = TopicPartition> {
     let topics = request.topics.iter();
     topics.flat_map(|topic| topic.partition_indexes.iter().map(|index| (topic.name.to_string(), *index)))
 }
 
-/// Partitions that get one of these.
+/// Returns the partitions that receive one of these markers.
 pub fn marked_partitions(markers: &[WritableTxnMarker]) -> impl Iterator<Item = TopicPartition> {
     let topics = markers.iter().flat_map(|marker| &marker.topics);
     topics.flat_map(|topic| topic.partition_indexes.iter().map(|index| (topic.name.to_string(), *index)))
@@ -326,8 +326,8 @@ impl InjectableRequest for CreateTopicsRequest {
         Fault::Answer(CreateTopicsResponse::default().with_topics(topics.collect()))
     }
 
-    /// What was asked for is wrong, and would be asked for again: INVALID_TOPIC_EXCEPTION,
-    /// INVALID_PARTITIONS, INVALID_CONFIG, INVALID_REQUEST and POLICY_VIOLATION.
+    /// These errors reject the request itself, so a retry cannot help: INVALID_TOPIC_EXCEPTION, INVALID_PARTITIONS,
+    /// INVALID_CONFIG, INVALID_REQUEST and POLICY_VIOLATION.
     fn fatal_errors(&self, code: i16) -> Vec<FatalError> {
         if self.validate_only || ![17, 37, 40, 42, 44].contains(&code) {
             return Vec::new();
@@ -352,7 +352,7 @@ impl InjectableRequest for DeleteRecordsRequest {
         Fault::Answer(DeleteRecordsResponse::default().with_topics(topics.collect()))
     }
 
-    /// POLICY_VIOLATION: a compacted topic, as far as one can tell.
+    /// To a client, POLICY_VIOLATION means that the topic is compacted.
     fn fatal_errors(&self, code: i16) -> Vec<FatalError> {
         if code != 44 {
             return Vec::new();

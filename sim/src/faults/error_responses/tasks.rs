@@ -22,12 +22,12 @@ impl InjectableRequest for ListGroupsRequest {
     throttled!();
 }
 
-/// These aren't refusals, but say how things are: that there is no such group, and that the topic has those partitions.
+/// These codes are not rejections. They state that the group is unknown, or that the partitions already exist.
 const GROUP_ID_NOT_FOUND: i16 = 69;
 const INVALID_PARTITIONS: i16 = 37;
 const UNKNOWN_SERVER_ERROR: i16 = -1;
 
-/// Of one partition, where any is told of: the others' positions are what they are.
+/// The error affects one partition, if the response has any. The other offsets stay correct.
 impl InjectableRequest for OffsetFetchRequest {
     fn reject(&self, code: i16) -> Fault<Self::Response> {
         let code = if code == GROUP_ID_NOT_FOUND { UNKNOWN_SERVER_ERROR } else { code };
