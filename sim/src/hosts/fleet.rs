@@ -30,19 +30,19 @@ use crate::trace::marks::CoverageMarks;
 use crate::trace::status_changes;
 use crate::trace::{fillers, handovers};
 
-/// After a fault a node's connections may hang for as long as a call may take, and are then made anew.
+/// After a fault, a node's connections may hang until a call times out, and are then reopened.
 const HEALTHY_AFTER: Duration = Duration::from_secs(20);
-/// Handing over and stopping, at most.
+/// The longest time that a node takes to hand over its partitions and stop.
 const STOP_TIME_MAX: Duration = Duration::from_secs(10);
-/// A process that ended by itself is started again by whoever keeps it.
+/// The delay before a service manager restarts a process that has exited.
 const RESTART_DELAY: Duration = Duration::from_millis(500);
-/// A fleet has that many voters before one may be lost for ever. Of any fleet one that lives may be removed:
-/// the product refuses to as long as it needs its vote.
+/// The number of voters that a fleet needs before one may be lost permanently. A live node may be removed from any
+/// fleet, because Lockstep refuses the removal while it needs that vote.
 const VOTERS_MIN: usize = 3;
 
 pub struct SimFleet {
     pub slots: Vec<NodeSlot>,
-    /// The furthest catalog that any node showed.
+    /// The newest catalog that any node has applied.
     pub applied: Option<Arc<Applied>>,
     /// The voters that the Raft leader saw last, and since when.
     voters: (Vec<NodeId>, Duration),
@@ -50,19 +50,19 @@ pub struct SimFleet {
 
 pub struct NodeSlot {
     pub node_host: Arc<NodeHost>,
-    /// When the node that is down starts again.
+    /// The time at which the node restarts, if it is down.
     restart_at: Option<Duration>,
-    /// How long it stays down once its end has come.
+    /// The downtime after a scheduled crash or an exit.
     down_for_after_crash: Duration,
-    /// When its disk has room again.
+    /// The time at which the full disk has space again.
     disk_freed_at: Option<Duration>,
-    /// When its disk is as fast again as it was.
+    /// The time at which the slow disk recovers.
     disk_fast_at: Option<Duration>,
-    /// When it has another disk in place of the damaged one.
+    /// The time at which the damaged disk is replaced.
     replaced_at: Option<Duration>,
-    /// Something is or was in its way until then.
+    /// The time until which a fault affects the node.
     disturbed_until: Duration,
-    /// It is or was cut off from all others until then.
+    /// The time until which the node is cut off from all its peers.
     isolated_until: Duration,
     index: u64,
     status_log: status_changes::StatusChangeLog,
@@ -94,7 +94,7 @@ impl SimFleet {
         Self { slots: places, applied: None, voters: Default::default() }
     }
 
-    /// Where that node is, if it runs.
+    /// Returns the slot of the node, if it is running.
     pub fn slot_of(&self, node: NodeId) -> Option<u64> {
         let mut places = (0..).zip(&self.slots);
         places.find(|(_, slot)| slot.node_host.view().is_some_and(|view| view.node == node)).map(|(at, _)| at)
@@ -125,7 +125,7 @@ impl SimFleet {
             Some(changes) => {
                 slot.down_for_after_crash = down_for;
                 slot.node_host.disk.schedule_crash(crash, changes);
-                // When it comes nobody knows.
+                // The time of the scheduled crash is unknown.
                 slot.disturbed_until = Duration::MAX;
             }
             None => slot.crash(sim, crash, now, down_for),
@@ -190,7 +190,7 @@ impl SimFleet {
         }
     }
 
-    /// One of those that append what only their lease allows.
+    /// Selects a node that runs an unguarded partition, whose appends only its lease protects.
     fn unguarded_owner(&self, which: u64) -> Option<u64> {
         let catalog = &self.applied.as_ref()?.catalog;
         let mirrors =
@@ -213,13 +213,13 @@ impl SimFleet {
         last: Duration,
     ) {
         match *fault {
-            // In nobody's way, whatever it shows.
+            // A wrong wall clock does not count as a disturbance.
             MachineFault::ClockSet { which, ahead_ms } => self.slot_mut(which).node_host.clock.set(ahead_ms),
             MachineFault::SlowDisk { which, commit_takes, lasts } => {
                 let slot = self.slot_mut(which);
                 let until = (now + lasts).min(last);
                 slot.disk_fast_at = slot.disk_fast_at.max(Some(until));
-                // The last one begins before it is over.
+                // The last slow commit may begin just before the fault ends.
                 slot.mark_disturbed(until + commit_takes);
                 slot.node_host.disk.set_slow(commit_takes);
             }
@@ -238,10 +238,10 @@ impl SimFleet {
         }
     }
 
-    /// If the fleet can do without it.
+    /// Returns the id of the selected node, if the fleet can tolerate its loss.
     fn removable_member(&mut self, which: u64, now: Duration, voters_min: usize) -> Option<NodeId> {
         let (voters, since) = &self.voters;
-        // What only the Raft leader knows may never be committed.
+        // A voter set that only the Raft leader knows may never be committed.
         let views = self.slots.iter().filter_map(|slot| slot.node_host.view());
         let agreed = views.filter(|view| view.raft_status().voters == *voters).count() >= voters_min;
         let is_complete = agreed && voters.len() >= voters_min && *since + Duration::from_secs(2) < now;
@@ -260,7 +260,7 @@ impl SimFleet {
         }
     }
 
-    /// What is due before a step.
+    /// Performs the restarts and disk changes that are due before a step.
     pub fn before_step(&mut self, sim: &mut Sim<'_>, now: Duration, is_busy: bool) {
         for slot in &mut self.slots {
             if !is_busy {
@@ -284,7 +284,7 @@ impl SimFleet {
         }
     }
 
-    /// Who ended in it.
+    /// Handles the nodes that exited or crashed during the step.
     pub fn after_step(&mut self, sim: &mut Sim<'_>, now: Duration) {
         for slot in &mut self.slots {
             let (has_left, has_fallen) =
@@ -304,7 +304,7 @@ impl SimFleet {
         }
     }
 
-    /// Takes what is new in their catalogs.
+    /// Passes the nodes' new catalogs to the checker and the models, and returns the events found in them.
     pub fn observe_catalogs(
         &mut self,
         checker: &Checker,
@@ -340,8 +340,8 @@ impl SimFleet {
         events
     }
 
-    /// Nodes that nothing is or was in the way of lately. A change shows first at the coordinator that made it
-    /// (`by`): one that was cut off itself, but for the majority that it needs, can't tell who was.
+    /// Returns the nodes that no fault has affected recently. A change appears first at the coordinator `by` that made
+    /// it. If that node was itself cut off, it cannot tell which others were, so none counts as healthy.
     fn healthy_nodes(&self, by: usize, now: Duration) -> BTreeSet<NodeId> {
         if self.slots[by].isolated_until.saturating_add(HEALTHY_AFTER) >= now {
             return BTreeSet::new();
@@ -351,7 +351,7 @@ impl SimFleet {
         healthy.filter_map(|place| Some(place.node_host.view()?.node)).collect()
     }
 
-    /// What each of them shows.
+    /// Passes the status that each node reports to the checker.
     pub fn observe_status(&mut self, checker: &Checker, injector: &FaultInjector, memory: MemoryLimits) {
         for slot in &mut self.slots {
             let Some(view) = slot.node_host.view() else { continue };
@@ -379,10 +379,10 @@ impl SimFleet {
         Facts { catalog, link, snapshot: &snapshot }.of_link()
     }
 
-    /// One Raft leader, all of them members that run and hold the same.
+    /// Checks that there is one Raft leader, and that all nodes are running members at the same applied index.
     ///
     /// # Errors
-    /// What isn't so yet.
+    /// Describes the first condition that does not hold.
     pub fn check_converged(&self) -> Result<(Arc<Applied>, NodeSnapshot), String> {
         let applied = self.applied.clone().ok_or("no node shows a catalog")?;
         let (mut facts, mut leaders) = (NodeSnapshot::default(), 0);
@@ -418,7 +418,7 @@ impl NodeSlot {
         self.disturbed_until = self.disturbed_until.max(until);
     }
 
-    /// Another node is to stand in its place.
+    /// Discards the node's disk, so that a new node joins in its slot.
     fn lose_disk(&mut self, sim: &mut Sim<'_>, now: Duration, down_for: Duration) {
         if let Some(node) = self.node_host.id() {
             self.node_host.operator.schedule_removal(node, true);
@@ -430,7 +430,7 @@ impl NodeSlot {
     }
 
     fn crash(&mut self, sim: &mut Sim<'_>, crash: Crash, now: Duration, down_for: Duration) {
-        // First, so that nothing that dies can write.
+        // The disk crashes first, so that destructors cannot write.
         self.node_host.disk.crash(crash);
         tracing::info!("node: {} is down for {down_for:?}", self.node_host.name);
         self.coverage_marks.on_node_exit();
@@ -442,7 +442,7 @@ impl NodeSlot {
         self.mark_disturbed(now + down_for);
         self.node_host.end();
         if !self.node_host.is_founded() {
-            // The product says of such a store that one begins again with an empty one.
+            // Lockstep tells the operator to replace a store whose creation did not finish with an empty one.
             self.node_host.replace(self.node_host.joins());
         }
         if is_up {

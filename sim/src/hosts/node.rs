@@ -32,14 +32,14 @@ use crate::hosts::node_handle::{self, NodeHandle, RaftStatus};
 use crate::hosts::node_relays::NodeRelays;
 use crate::model::relay::RelayModel;
 
-/// The first one founds the fleet, the others join it. A fleet has some of them.
+/// The available hosts. The first creates the fleet, and as many others as the seed needs join it.
 pub const HOSTS: [&str; 5] = ["node-1", "node-2", "node-3", "node-4", "node-5"];
 
 /// The host of a node, with the state that outlives its processes.
 pub struct NodeHost {
     pub slot: usize,
     pub name: &'static str,
-    /// Of its whole fleet.
+    /// The hosts of the whole fleet.
     pub hosts: &'static [&'static str],
     pub disk: Disk,
     pub clock: MachineClock,
@@ -50,18 +50,18 @@ pub struct NodeHost {
     snapshot_policy: (u64, u64),
     uses_up_fill_ids: bool,
     relay: Option<RelayModel>,
-    /// Its store was founded: from then on it must open whatever happens.
+    /// The store has been created, so it must open after any crash.
     founded: AtomicBool,
-    /// It is to join a fleet that there is, also the one that once founded it.
+    /// The node must join an existing fleet, even if this host once created it.
     joins: AtomicBool,
-    /// What the binary has in files: a certificate of its fleet, and where the members are.
+    /// This stands in for the binary's files with the fleet certificate and the members' addresses.
     membership: Arc<Mutex<Option<Addresses>>>,
-    /// The process has ended by itself: it was told to stop, or removed.
+    /// The process has exited without a crash, for example after a stop request or its removal.
     exited: AtomicBool,
     stop: watch::Sender<bool>,
     view: Mutex<Option<NodeHandle>>,
     id: Mutex<Option<NodeId>>,
-    /// Begun so far.
+    /// The number of processes started so far.
     processes: AtomicU64,
 }
 
@@ -78,7 +78,7 @@ pub struct SharedNodeConfig {
     pub checker: Checker,
     pub operator: Arc<dyn RemovalScheduler>,
     pub credit: CreditLimits,
-    /// Entries between snapshots, and kept behind one.
+    /// The number of Raft entries between two snapshots, and the number kept after a snapshot.
     pub snapshot_policy: (u64, u64),
     pub uses_up_fill_ids: bool,
     /// Set if the source is behind a relay.
@@ -119,11 +119,11 @@ impl NodeHost {
         })
     }
 
-    /// One process of the node, until it is crashed.
+    /// Runs one process of the node until its host is crashed.
     pub async fn run(self: Arc<Self>) -> turmoil::Result {
         let disk_handle = self.disk.handle();
         match self.run_process(&disk_handle).await {
-            // Dead already, for want of its disk; what follows is a crash, or another disk.
+            // The process failed because of its disk. A crash or a disk replacement follows.
             Err(error) if disk_handle.has_crashed() || self.disk.is_full() || self.disk.is_damaged() => {
                 tracing::info!("node: {error}");
             }
@@ -180,7 +180,7 @@ impl NodeHost {
             biased;
             started = started => match started {
                 Ok(running) => Some(running),
-                // The binary ends with this, too.
+                // The binary also exits on this error.
                 Err(error) => {
                     tracing::info!("node: can't start: {error}");
                     self.exited.store(true, Ordering::Relaxed);
@@ -231,7 +231,7 @@ impl NodeHost {
         }
     }
 
-    /// Founds, joins, or comes back; then runs the data plane.
+    /// Creates, joins or rejoins the fleet, and then starts the data plane.
     async fn start(
         &self,
         wiring: &Wiring,
@@ -312,12 +312,12 @@ impl NodeHost {
         self.view.lock().clone()
     }
 
-    /// Which one was the last to begin.
+    /// Returns the number of the most recently started process.
     pub fn last_process(&self) -> Option<u64> {
         self.processes.load(Ordering::Relaxed).checked_sub(1)
     }
 
-    /// As which it was a member last.
+    /// Returns the host's most recent node id.
     pub fn id(&self) -> Option<NodeId> {
         *self.id.lock()
     }
@@ -326,12 +326,12 @@ impl NodeHost {
         self.founded.load(Ordering::Relaxed)
     }
 
-    /// Whether it has ended by itself since the last call.
+    /// Returns true if the process has exited since the last call.
     pub fn take_exited(&self) -> bool {
         self.exited.swap(false, Ordering::Relaxed)
     }
 
-    /// As a signal does.
+    /// Requests a graceful shutdown, as a signal does.
     pub fn request_stop(&self) {
         self.stop.send_replace(true);
     }
@@ -342,7 +342,7 @@ impl NodeHost {
         self.exited.store(false, Ordering::Relaxed);
     }
 
-    /// It begins again with nothing, as another node.
+    /// Discards the disk and the membership, so that the host restarts as a new node.
     pub fn replace(&self, joins: bool) {
         self.disk.replace();
         self.founded.store(false, Ordering::Relaxed);

@@ -20,17 +20,17 @@ use turmoil::net::{TcpListener, TcpStream};
 use crate::env::rng::SharedRng;
 use crate::env::time::MachineClock;
 
-/// Where it is at every node.
+/// The port of every node's HTTP API.
 pub const PORT: u16 = 8080;
 
-/// After an error, as `axum` has it.
+/// The delay after an accept error, as in `axum`.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_secs(1);
 
 pub struct SimApiListener(TcpListener);
 
 impl SimApiListener {
     /// # Errors
-    /// As turmoil's network has them.
+    /// Returns an error if turmoil cannot bind the port.
     pub async fn bind() -> io::Result<Self> {
         Ok(Self(TcpListener::bind((Ipv4Addr::UNSPECIFIED, PORT)).await?))
     }
@@ -54,7 +54,7 @@ impl Listener for SimApiListener {
     }
 }
 
-/// As the binary makes it. Counters go nowhere: no recorder is installed.
+/// Builds the API state as the binary does. Metrics are discarded, because no recorder is installed.
 pub fn api_state(
     consensus: &Consensus,
     fleet: &StatusCollector,

@@ -12,21 +12,21 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::checks::checker::{Observation, ProcessObserver};
 
-/// How often a node looks whether it is Raft leader.
+/// The interval at which a node polls its Raft status.
 const RAFT_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// Of the operator, which asks for one after the other.
+/// The capacity of the read queue. The operator requests one read at a time.
 const READS_WAITING_MAX: usize = 1;
 
 #[derive(Clone)]
 pub struct NodeHandle {
     pub node: NodeId,
-    /// Which of the node's.
+    /// The sequence number of this process on its host.
     pub process: u64,
     pub applied: watch::Receiver<Arc<Applied>>,
-    /// Told once the judge has seen a linearizable read; dropped when that can't be had here.
+    /// The queue of linearizable reads. A sender fires once the checker has seen the read, and is dropped on failure.
     pub reads: mpsc::Sender<oneshot::Sender<()>>,
     pub raft_status: Arc<Mutex<RaftStatus>>,
-    /// None before the data plane runs.
+    /// The status registry, or `None` until the data plane runs.
     pub registry: Option<Arc<StatusRegistry>>,
 }
 
@@ -59,8 +59,8 @@ pub async fn publish_raft_status(consensus: Consensus, raft_status: Arc<Mutex<Ra
     }
 }
 
-/// The API has no linearizable read, so the judge has its own at the node that the operator talks to. It
-/// runs on the node's host, as moments of one host mean nothing on another.
+/// Serves linearizable reads for the checker, because the API has none. The task runs on the node's host, because one
+/// host's instants mean nothing on another.
 pub fn spawn_checked_reads(
     consensus: Consensus,
     checker: ProcessObserver,
@@ -71,7 +71,7 @@ pub fn spawn_checked_reads(
             match consensus.read().await {
                 Ok(applied) if !done.is_closed() => {
                     checker.observe(Observation::Settled(&applied));
-                    // Whoever asked has gone meanwhile.
+                    // The requester may have gone away.
                     let _ = done.send(());
                 }
                 Ok(_) => {}

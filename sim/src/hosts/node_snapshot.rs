@@ -40,7 +40,7 @@ impl NodeSnapshot {
         }
     }
 
-    /// As the node sees it that sees the worst.
+    /// Records the link's credit, and keeps the worst state that any node reports for it.
     fn add_link(&mut self, link: &Link, registry: &StatusRegistry) {
         let name = link.name.to_string();
         if let Some(bytes) = registry.credit_in_use_bytes(&link.id) {
