@@ -22,7 +22,7 @@ const DELETE_HORIZON: i16 = 0x40;
 pub struct StoredBatch {
     pub base_offset: i64,
     pub last_offset: i64,
-    /// Of the partition leader that appended it.
+    /// The epoch of the partition leader that appended the batch.
     pub leader_epoch: i32,
     pub producer_id: i64,
     /// Attributes, last offset delta, base and max timestamp, record count: everything in a header that
@@ -33,7 +33,7 @@ pub struct StoredBatch {
 }
 
 impl StoredBatch {
-    /// The batch at the start of `bytes`, and what follows it; None when no whole one is there.
+    /// Returns the first batch in `bytes` and the remaining bytes, or `None` if the batch is incomplete.
     pub fn read(bytes: &Bytes) -> Option<(Self, Bytes)> {
         let rest_at = |at: usize| bytes.get(at..);
         let i64_at = |at: usize| Some(i64::from_be_bytes(rest_at(at)?.get(..8)?.try_into().ok()?));
@@ -87,35 +87,36 @@ impl StoredBatch {
         Some(plain)
     }
 
-    /// A marker of a transaction, and no record.
+    /// Returns true if the batch is a transaction marker.
     pub fn is_control(&self) -> bool {
         self.header_fields.0 & CONTROL != 0
     }
 
-    /// Part of a transaction: a marker is, too.
+    /// Returns true if the batch belongs to a transaction. Markers do too.
     pub fn is_transactional(&self) -> bool {
         self.header_fields.0 & TRANSACTIONAL != 0
     }
 
-    /// Its records have the time at which it was appended, whatever they say.
+    /// Returns true if the log append time overrides the timestamps of the records.
     pub fn has_append_time(&self) -> bool {
         self.header_fields.0 & LOG_APPEND_TIME != 0
     }
 
-    /// As a broker keeps it that gives it the time of its append.
+    /// Returns the batch as a broker stores it under `LogAppendTime`.
     pub fn appended_at(mut self, time_ms: i64) -> Self {
         (self.header_fields.0, self.header_fields.3) = (self.header_fields.0 | LOG_APPEND_TIME, time_ms);
         self
     }
 
-    /// What its header says in a mirror: it is part of no transaction there, and a time of its append is its records'.
+    /// Returns the header fields expected in a mirror, where the batch is not transactional and a log append time
+    /// becomes the timestamp of the records.
     pub fn mirrored_header_fields(&self) -> (i16, i32, i64, i64, i32) {
         let (attributes, last_delta, base_ms, max_ms, count) = self.header_fields;
         let base_ms = if self.has_append_time() { max_ms } else { base_ms };
         (attributes & !(TRANSACTIONAL | LOG_APPEND_TIME), last_delta, base_ms, max_ms, count)
     }
 
-    /// Of a marker: whether its transaction was committed.
+    /// Returns whether the marker commits its transaction, or `None` if the batch is not a marker.
     pub fn is_commit_marker(&self) -> Option<bool> {
         let read = self.read_records()?;
         let [marker] = &read[..] else { return None };
@@ -124,16 +125,14 @@ impl StoredBatch {
         Some(kind[3] == 1)
     }
 
-    /// What each record says (its timestamp, key, value and headers), as a hash; None for what isn't an
-    /// uncompressed batch of whole records numbered 0, 1, 2, …
+    /// Returns each record's content hash, or `None` if the batch is compressed, is malformed or has holes.
     pub fn records(&self) -> Option<Vec<u64>> {
         let read = self.read_records()?;
         let is_whole = read.len() as i64 == self.next_offset() - self.base_offset;
         is_whole.then(|| read.iter().map(|record| record.content_hash).collect())
     }
 
-    /// The records that are there, each with its offset; None for what isn't an uncompressed batch of whole
-    /// records whose offsets rise.
+    /// Decodes the records. Returns `None` if the batch is compressed or malformed, or its offsets do not rise.
     pub fn read_records(&self) -> Option<Vec<StoredRecord>> {
         let (_, last_delta, base_ms, max_ms, count) = self.header_fields;
         if self.is_compressed() {
@@ -180,11 +179,12 @@ pub struct StoredRecord {
     pub content_hash: u64,
     pub key: Option<Vec<u8>>,
     pub is_tombstone: bool,
-    /// It says of itself that it only takes up an offset.
+    /// The record is marked as a filler, which only occupies an offset.
     pub is_filler: bool,
 }
 
-/// Of a record behind its offset: the key, whether the value is null, and whether a header says that it is a filler.
+/// Parses a record after its offset delta. Returns the key, whether the value is null, and whether a header marks the
+/// record as a filler.
 fn key_and_headers(mut rest: &[u8]) -> Option<(Option<&[u8]>, bool, bool)> {
     let key = nullable(&mut rest)?;
     let is_tombstone = nullable(&mut rest)?.is_none();
@@ -196,7 +196,7 @@ fn key_and_headers(mut rest: &[u8]) -> Option<(Option<&[u8]>, bool, bool)> {
     rest.is_empty().then_some((key, is_tombstone, is_filler))
 }
 
-/// Bytes with their length before them; None inside for a null.
+/// Reads length-prefixed bytes. Returns `Some(None)` for null.
 fn nullable<'a>(rest: &mut &'a [u8]) -> Option<Option<&'a [u8]>> {
     let Ok(length) = usize::try_from(varint(rest)?) else { return Some(None) };
     let found = rest.get(..length)?;
@@ -249,7 +249,7 @@ pub mod tests {
         assert_eq!(batch_at(0, &["b"], other).records().expect("plain"), [records[1]]);
     }
 
-    /// The end of a transaction.
+    /// Builds a transaction marker.
     pub fn marker(producer_id: i64, commits: bool) -> Bytes {
         let kind = u8::from(commits);
         let record = Record {
@@ -280,7 +280,7 @@ pub mod tests {
         );
     }
 
-    /// A batch as `broker` would store it, with these offsets in it.
+    /// Builds a stored batch in which compaction has left only the records at the indexes in `kept`.
     fn compacted_batch(kept: &[usize], values: &[&str]) -> StoredBatch {
         let whole = batch_at(7, values, BatchIdentity::NONE);
         let mut rest: &[u8] = &whole.payload;

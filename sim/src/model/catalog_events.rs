@@ -9,13 +9,13 @@ use crate::model::source_history::TopicPartition;
 pub struct CatalogEvents {
     /// A prefix is about to be filled.
     pub has_prefix: bool,
-    /// A partition between the clusters with data is to change hands.
+    /// A partition of a link between the clusters with data is about to change its owner.
     pub has_handover: bool,
     pub has_failback: bool,
     /// The partitions whose range of fillers was opened or closed.
     pub fillers_changed: Vec<TopicPartition>,
     /// Source topics of mirrors whose promotion begins to catch up.
     pub promoted: Vec<String>,
-    /// Mirrors that are to stop for good, and who sees to it.
+    /// The mirrors that are stopping permanently, each with the node that manages the stop.
     pub to_stop: Vec<(String, Option<NodeId>)>,
 }

@@ -39,15 +39,15 @@ pub struct ExpectedFailures {
     late_writes: BTreeSet<TopicPartition>,
     /// Source partitions that lost acknowledged records.
     unclean_sources: BTreeSet<TopicPartition>,
-    /// With which errors mirrors of a source partition may stop.
+    /// The errors with which the mirrors of each source partition may fail.
     sources: BTreeMap<TopicPartition, BTreeSet<&'static str>>,
-    /// With which errors a mirror topic, or one partition of it, may stop after what its broker said.
+    /// The errors with which a mirror topic or partition may fail after a non-retriable broker error.
     fatal_errors: BTreeMap<(String, Option<i32>), BTreeSet<&'static str>>,
-    /// Source topics that were deleted, and with which error their mirrors stop.
+    /// The deleted source topics, each with the error that its mirrors fail with.
     deleted: BTreeMap<String, &'static str>,
 }
 
-/// What the product says of a mirror that lost what it had acknowledged.
+/// The errors that Lockstep reports for a mirror that lost acknowledged records.
 const LOST_AT_DESTINATION: [&str; 2] = ["DESTINATION_LOG_DIVERGED", "FOREIGN_WRITE"];
 const LOST_AT_SOURCE: [&str; 2] = ["UNEXPECTED_TRUNCATION", "DESTINATION_LOG_DIVERGED"];
 
@@ -63,7 +63,7 @@ impl ExpectedFailures {
         &self.excuses
     }
 
-    /// Acknowledged records of a mirror topic's partition are gone.
+    /// Records that a mirror partition lost acknowledged records.
     pub fn record_unclean_mirror(&mut self, key: TopicPartition) {
         self.unclean_mirrors.insert(key);
     }
@@ -81,23 +81,23 @@ impl ExpectedFailures {
         self.late_writes.contains(key)
     }
 
-    /// Acknowledged records of a source partition are gone, and others may come to stand there.
+    /// Records that a source partition lost acknowledged records, whose offsets may be reused.
     pub fn record_unclean_source(&mut self, key: TopicPartition) {
         self.unclean_sources.insert(key.clone());
         self.sources.entry(key).or_default().extend(LOST_AT_SOURCE);
     }
 
-    /// Records were deleted that some mirror doesn't hold.
+    /// Records that the source deleted records that a mirror had not copied.
     pub fn record_overtaken(&mut self, key: TopicPartition) {
         self.sources.entry(key).or_default().insert("RETENTION_GAP");
     }
 
-    /// A crash gave deleted records back: also where a mirror has filled their offsets.
+    /// Records that a crash restored deleted records, whose offsets a mirror may already have filled.
     pub fn record_undeleted(&mut self, key: TopicPartition) {
         self.sources.entry(key).or_default().extend(LOST_AT_SOURCE);
     }
 
-    /// `is_followed`: another topic has its name.
+    /// Records the deletion of a source topic. `is_followed` means that a new topic reuses the name.
     pub fn record_deleted(&mut self, topic: String, is_followed: bool) {
         let error = if is_followed { "SOURCE_TOPIC_ID_CHANGED" } else { "SOURCE_TOPIC_MAY_BE_DELETED" };
         self.deleted.insert(topic, error);
@@ -119,20 +119,20 @@ impl ExpectedFailures {
         self.unclean_sources.contains(&(topic.to_owned(), partition))
     }
 
-    /// Records that were gone from a source partition may be there again.
+    /// Returns true if records that a source partition had lost may have reappeared.
     pub fn has_regained(&self, topic: &str, partition: i32) -> bool {
         let found = self.sources.get(&(topic.to_owned(), partition));
         found.is_some_and(|errors| errors.contains(LOST_AT_SOURCE[0]))
     }
 
-    /// Records were deleted before some mirror of a source partition held them: where it had others before, it has
-    /// none there.
+    /// Returns true if the source deleted records before a mirror had copied them. That mirror lacks those records,
+    /// even if it has earlier ones.
     pub fn was_overtaken(&self, topic: &str, partition: i32) -> bool {
         let found = self.sources.get(&(topic.to_owned(), partition));
         found.is_some_and(|errors| errors.contains("RETENTION_GAP"))
     }
 
-    /// Whether a mirror partition may have stopped with this error.
+    /// Returns true if a fault justifies the failure of this mirror partition with this error.
     pub fn allows(&self, mirror: &TopicPartition, source: &TopicPartition, error: &str) -> bool {
         (self.unclean_mirrors.contains(mirror) && LOST_AT_DESTINATION.contains(&error))
             || self.sources.get(source).is_some_and(|errors| errors.contains(error))

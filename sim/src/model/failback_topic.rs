@@ -4,12 +4,12 @@ use crate::model::intent::MANUAL_MIRROR_INFIX;
 
 pub const TOPIC: &str = "home";
 
-/// The mirror at the destination, by hand as all that the operator makes.
+/// Returns the name of the destination's mirror, which is marked as manual like all of the operator's mirrors.
 pub fn mirror_topic_name() -> String {
     format!("{TOPIC}{MANUAL_MIRROR_INFIX}0")
 }
 
-/// Faults that lose records or add partitions are for other topics.
+/// Returns true for the failback topic and its mirror. Faults that lose records or add partitions skip them.
 pub fn is_failback_topic(topic: &str) -> bool {
     topic == TOPIC || topic == mirror_topic_name()
 }

@@ -18,7 +18,7 @@ pub const LEGACY_MARK: &str = "lockstep";
 pub const DESTINATION_METADATA: &str = "south";
 const DEFAULT_RETENTION: i64 = -1;
 
-/// Of a group, in a partition.
+/// A group id and a partition.
 pub type GroupPartition = (String, TopicPartition);
 
 /// Returns true if the product made this commit. Only the product asks for a retention time, which a broker does
@@ -55,7 +55,7 @@ pub struct OffsetMonitor(Arc<Mutex<MonitorState>>);
 
 #[derive(Default)]
 struct MonitorState {
-    /// Positions of the consumers' own, as each connection was told of them last.
+    /// The consumers' own committed offsets, as each connection last read them.
     seen_by_connection: BTreeMap<u64, BTreeMap<GroupPartition, i64>>,
     rewinds: Vec<OffsetRewind>,
     /// The last read of each position: its connection and its result.
@@ -69,7 +69,7 @@ impl OffsetMonitor {
         let positions = Self::default();
         let told = positions.clone();
         cluster.interceptors().add(move |caller: &Caller, request: &OffsetFetchRequest| {
-            // Who asks for all of them puts no group anywhere.
+            // A request for all of a group's offsets does not lead to a commit.
             if request.groups.iter().all(|group| group.topics.is_none()) {
                 return Fault::Pass;
             }
@@ -87,7 +87,7 @@ impl OffsetMonitor {
         positions
     }
 
-    /// What was asked for since the last call.
+    /// Returns the rewinds that were requested since the last call.
     pub fn take_rewinds(&self) -> Vec<OffsetRewind> {
         std::mem::take(&mut self.state().rewinds)
     }

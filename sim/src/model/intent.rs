@@ -10,7 +10,7 @@ use catalog::{Action, Catalog, Command, Link, LinkId, MirrorKey, MirrorTopic, Pr
 
 use crate::model::lifecycle;
 
-/// In the name of every mirror that the operator asks for. One that a link makes by itself has its source's.
+/// Part of the name of every mirror that the operator creates. An auto-created mirror has its source's name.
 pub const MANUAL_MIRROR_INFIX: &str = ".mirror-";
 
 type Configs = BTreeMap<String, String>;
@@ -52,7 +52,7 @@ pub enum Intent {
     PromoteMirror(MirrorName),
     CancelPromotion(MirrorName),
     FailOverMirror(MirrorName),
-    /// The source of a mirror becomes the mirror, on this link, once that has stopped.
+    /// Turns the source of a mirror into a mirror on the link `back`, once the original mirror has stopped.
     FailBack {
         stopped: MirrorName,
         back: LinkName,
@@ -80,7 +80,7 @@ impl LinkName {
         Self { destination: link.destination.to_string(), name: link.name.to_string() }
     }
 
-    /// In a catalog that only holds what was asked for.
+    /// Returns the link's id in the model catalog.
     fn id(&self) -> LinkId {
         LinkId(format!("{}/{}", self.destination, self.name).into())
     }
@@ -91,14 +91,14 @@ impl MirrorName {
         MirrorKey { link: self.link.id(), topic: self.topic.as_str().into() }
     }
 
-    /// As some node has it.
+    /// Looks the mirror up by name in a node's catalog.
     pub fn find<'a>(&self, catalog: &'a Catalog) -> Option<&'a Arc<MirrorTopic>> {
         let link = catalog.link_on(&self.link.destination, &self.link.name)?;
         link.mirrors.get(self.topic.as_str())
     }
 }
 
-/// Its owner has found all that it needs.
+/// Completes the mirror's setup, as its owner would.
 pub fn set_up(catalog: &mut Catalog, mirror: MirrorKey) {
     let producer = ProducerIdentity { producer_id: 0, producer_epoch: 0 };
     let ready = Action::MirrorReady { mirror, destination_topic_id: TopicId::NONE, producer };
@@ -106,14 +106,14 @@ pub fn set_up(catalog: &mut Catalog, mirror: MirrorKey) {
     let _ = catalog.apply(Command { at_ms: 0, action: ready });
 }
 
-/// One of a link, as the catalog and the API name it.
+/// Formats a label that identifies a mirror in both the catalog and the API.
 pub fn mirror_label(link: &str, topic: &str, source_topic: &str) -> String {
     format!("mirror {link}/{topic} of {source_topic}")
 }
 
 impl Intent {
-    /// Does it in a catalog that only holds what was asked for; false when that can't be. `over` is what a
-    /// link's configs may have been when a change was merged with them.
+    /// Applies the command to the model catalog, and returns false if it is rejected. `base_configs` holds the link
+    /// configs with which the API may have merged a change.
     pub fn apply(&self, catalog: &mut Catalog, base_configs: &[Configs]) -> bool {
         if let Self::Several(all) = self {
             return all.iter().all(|intent| intent.apply(catalog, base_configs));
@@ -129,13 +129,13 @@ impl Intent {
         let Some(after) = take(catalog.clone()).or_else(meanwhile) else { return false };
         *catalog = after;
         if let Action::CreateMirror(new) = action {
-            // Nobody asks for its set-up.
+            // The setup happens automatically, without an operator command.
             set_up(catalog, new.mirror);
         }
         true
     }
 
-    /// What becomes of a mirror, if it is that.
+    /// Returns the mirror whose state this command changes, if any.
     pub fn mirror(&self) -> Option<&MirrorName> {
         match self {
             Self::PauseMirror(mirror)
@@ -150,7 +150,7 @@ impl Intent {
         }
     }
 
-    /// A link's configs as they are there, if this alters them.
+    /// Returns the link's configs in `catalog`, if this command alters them.
     pub fn merged_with(&self, catalog: &Catalog) -> Option<Configs> {
         let Self::AlterLink { link, .. } = self else { return None };
         Some(catalog.links.get(&link.id())?.configs.clone())
@@ -181,7 +181,7 @@ impl Intent {
                 Action::AlterLinkConfigs { link: link.id(), expected, configs }
             }
             Self::DeleteLink(link) => Action::DeleteLink { link: link.id() },
-            // Nobody is shown partitions by what was asked for: they follow the source.
+            // The model ignores the partition count, which follows the source and not the command.
             Self::CreateMirror { mirror, source_topic } => Action::CreateMirror(NewMirror {
                 mirror: key(mirror),
                 source_topic: source_topic.as_str().into(),
@@ -197,7 +197,7 @@ impl Intent {
             Self::PromoteMirror(mirror) => Action::PromoteMirror { mirror: key(mirror) },
             Self::CancelPromotion(mirror) => Action::CancelPromotion { mirror: key(mirror) },
             Self::FailOverMirror(mirror) => Action::FailOverMirror { mirror: key(mirror) },
-            // Where its logs ended is for brokers to say.
+            // The model omits the log ends, which only the brokers know.
             Self::FailBack { stopped, back, topic, way, is_paused } => Action::FailBack(FailBack {
                 stopped: key(stopped),
                 producer: catalog.mirror(&key(stopped))?.producer,

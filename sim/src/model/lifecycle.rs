@@ -10,7 +10,7 @@ use crate::model::intent::{self, Intent, LinkName, MANUAL_MIRROR_INFIX, MirrorNa
 /// A step that Lockstep takes automatically for a mirror that is stopping.
 #[derive(Clone, Copy, Debug)]
 pub enum AutomaticStep {
-    /// A partition failed while it caught up: it isn't to stop any more.
+    /// A partition failed while catching up, which cancels the stop.
     PromotionAborted,
     Fenced,
     Stopped,
@@ -35,7 +35,7 @@ pub fn phase(mirror: &MirrorTopic) -> LifecyclePhase {
     }
 }
 
-/// Does that in a catalog that only holds what was asked for; false when it can't be.
+/// Applies the step to the model catalog. Returns false if the step is not possible.
 pub fn apply_step(catalog: &mut Catalog, key: &MirrorKey, automatic_step: AutomaticStep) -> bool {
     let Some(mirror) = mirror_mut(catalog, key) else { return false };
     match (automatic_step, phase(mirror)) {
@@ -55,7 +55,8 @@ pub fn apply_step(catalog: &mut Catalog, key: &MirrorKey, automatic_step: Automa
     true
 }
 
-/// What the product may have made of a catalog by itself, least first: of this mirror, or else of all that were fenced.
+/// Returns the catalogs that automatic steps may have produced, the least advanced first. The steps apply to `mirror`
+/// or, if that is `None`, to all fenced mirrors.
 pub fn reachable_catalogs(catalog: &Catalog, mirror: Option<&MirrorName>) -> Vec<Catalog> {
     let mut there = catalog.clone();
     let Some(name) = mirror else {
@@ -82,7 +83,7 @@ fn stop_fenced(catalog: &mut Catalog) {
     }
 }
 
-/// Does of each mirror what it must have done by itself, to be as it was found.
+/// Applies the automatic steps that each mirror must have taken to reach its state in `found`.
 pub fn apply_automatic_steps(model: &mut Catalog, found: &Catalog) {
     let links: Vec<_> = model.links.values().cloned().collect();
     for link in links {
@@ -107,7 +108,7 @@ pub fn apply_automatic_steps(model: &mut Catalog, found: &Catalog) {
     }
 }
 
-/// Makes the mirrors that links must have made by themselves, for the catalog to hold what was found.
+/// Adds to the model the mirrors in `found` that their links must have auto-created.
 pub fn add_auto_created_mirrors(model: &mut Catalog, found: &Catalog) {
     for link in found.links.values() {
         for topic in link.mirrors.keys() {
@@ -116,8 +117,8 @@ pub fn add_auto_created_mirrors(model: &mut Catalog, found: &Catalog) {
     }
 }
 
-/// If its link may have made it by itself: under its source's name, and never again once a person has ended it.
-/// Or a reversal, which was asked for before.
+/// Adds the mirror if an earlier reversal or its link may have created it. A link auto-creates a mirror under its
+/// source's name, and never again after a user has deleted it.
 pub fn auto_create(model: &mut Catalog, name: &MirrorName) {
     reverse(model, |new| *new == name.key());
     let Some(link) = model.link_on(&name.link.destination, &name.link.name) else { return };
@@ -129,24 +130,24 @@ pub fn auto_create(model: &mut Catalog, name: &MirrorName) {
     }
 }
 
-/// Ends the promotions that are to go on with one of these new mirrors, and goes on.
+/// Finishes each promotion whose reversal creates a mirror selected by `is_meant`, and applies the reversal.
 pub fn reverse(model: &mut Catalog, is_meant: impl Fn(&MirrorKey) -> bool) {
     let mirrors = model.links.values().flat_map(|link| link.mirrors.values());
     let reversals = mirrors.filter_map(|mirror| mirror.stop.as_ref()?.reversal.as_deref().cloned());
     for intent in reversals.filter(|asked| is_meant(&asked.mirror.mirror)).collect::<Vec<_>>() {
         apply_step(model, &intent.stopped, AutomaticStep::Stopped);
-        // Refused where it is there already.
+        // The catalog rejects the command if the mirror already exists.
         let _ = model.apply(Command { at_ms: 0, action: Action::FailBack(intent) });
     }
 }
 
-/// A source that is to be the mirror of its mirror, and isn't set up yet. When it is, the one that has stopped is gone,
+/// Returns true if a former source is becoming a mirror and is not set up yet. The setup removes the stopped mirror,
 /// unless the topic was adopted.
 pub fn is_failing_back(mirror: &MirrorTopic) -> bool {
     (mirror.former_source.is_some() || mirror.adopted.is_some()) && mirror.producer.is_none()
 }
 
-/// Its set-up may have failed by now: then it is asked for again.
+/// Marks the setup of a failback as failed, which allows the failback to be requested again.
 pub fn fail_setup(catalog: &mut Catalog, key: &MirrorKey) {
     if let Some(mirror) = mirror_mut(catalog, key).filter(|mirror| is_failing_back(mirror)) {
         mirror.status = MirrorStatus::Failed;
@@ -171,7 +172,7 @@ pub mod tests {
         MirrorName { link, topic: "orders".into() }
     }
 
-    /// What a catalog must hold before anything can become of a mirror.
+    /// Returns the commands that create two clusters, a link and a mirror.
     pub fn setup_intents() -> Vec<Intent> {
         let cluster = |name: &str| Intent::CreateCluster {
             name: name.into(),
@@ -199,7 +200,7 @@ pub mod tests {
         name().find(catalog).map(|mirror| phase(mirror))
     }
 
-    /// Its promotion is found to have caught up.
+    /// Fences the mirror, as happens when its promotion has caught up.
     pub fn fence(catalog: &mut Catalog) {
         let mirror = key(catalog);
         let producer = name().find(catalog).and_then(|mirror| mirror.producer).expect("set up");
@@ -258,7 +259,7 @@ pub mod tests {
         assert_eq!(phase_of(&model), Some(LifecyclePhase::Running));
     }
 
-    /// The source of a mirror that was failed over is asked back, and isn't set up yet.
+    /// Returns a catalog in which a failback follows a failover and is not set up yet.
     pub fn pending_failback() -> Catalog {
         let mut catalog = after(&[Intent::FailOverMirror(name())]);
         let key = key(&catalog);

@@ -17,20 +17,20 @@ use crate::model::lifecycle;
 /// The `gap.fill` setting of a link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum FillMethod {
-    /// With markers, which no consumer sees.
+    /// Gaps hold transaction markers, which no consumer sees.
     #[default]
     Control,
-    /// With records that say that they are none.
+    /// Gaps hold records that are marked as fillers.
     Record,
-    /// With tombstones that the destination's log cleaner removes.
+    /// Gaps hold tombstones that the destination's log cleaner removes.
     Cleaner,
 }
 
 #[derive(Debug, Default)]
 pub struct MirrorModels {
-    /// By mirror topic. The operator gives no name twice.
+    /// The models by mirror topic. The operator never reuses a name.
     all: BTreeMap<Arc<str>, MirrorModel>,
-    /// The topic that has taken a deleted one's name. Histories go by names, so its own mirrors aren't judged.
+    /// The topic that reuses a deleted topic's name. Histories are keyed by name, so its mirrors are not checked.
     pub recreated_topic_id: Option<TopicId>,
     /// The result of `OffsetMonitor::remembered`.
     pub remembered_commits: BTreeSet<(GroupPartition, OffsetAndMetadata)>,
@@ -39,23 +39,22 @@ pub struct MirrorModels {
 #[derive(Debug)]
 pub struct MirrorModel {
     pub source_topic: Arc<str>,
-    /// How its link keeps offsets without a record.
     fill_method: FillMethod,
-    /// Of its records, and of its fence's markers.
+    /// The producer id of the mirror's records and fence markers.
     producer_id: Option<i64>,
-    /// What follows its fence's marker isn't the mirror's; if one stands there.
+    /// The mirror is fenced. Batches after its fence marker, if there is one, do not belong to it.
     is_fenced: bool,
-    /// Where that stands, by partition; it may be deleted since.
+    /// The offset of the fence marker in each partition. The marker may have been deleted since.
     fences: BTreeMap<i32, i64>,
     /// The log ends that a stop without a fence recorded, by partition.
     unfenced_ends: BTreeMap<i32, i64>,
-    /// Below it there are no records, by partition: the source had none any more, or they were to be left out.
+    /// The end of each partition's prefix, whose records the source had deleted or the mirror skips.
     fill_to: BTreeMap<i32, i64>,
-    /// It was made to begin elsewhere than its source.
+    /// The mirror was created with a start offset of its own.
     has_custom_start: bool,
-    /// What its source deletes is deleted there.
+    /// The mirror deletes the records that its source deletes.
     follows_log_start: bool,
-    /// Its topic is compacted, and no record of it can be deleted.
+    /// The topic is only compacted, so its log cannot be trimmed.
     is_compact_only: bool,
     cleaned: BTreeMap<i32, CleanedLog>,
 }
@@ -63,7 +62,7 @@ pub struct MirrorModel {
 /// Part of the remark of a stop that waited because it could not fence.
 const WAITED_REMARK: &str = "are not fenced";
 
-/// Of a link, and among a mirror's configs.
+/// This key appears in the configs of both links and mirrors.
 pub const START_OFFSET_KEY: &str = "mirror.start.offset.spec";
 pub const FOLLOW_LOG_START: &str = "log.start.offset.sync.enable";
 
@@ -93,15 +92,16 @@ impl MirrorModels {
         self
     }
 
-    /// Those at this cluster, of catalogs that only get newer. Whether a prefix is new, and is about to be filled.
+    /// Records the mirrors at the cluster `at`. Catalogs must be passed in order. Returns true if a new prefix is about
+    /// to be filled.
     pub fn record_catalog(&mut self, applied: &Applied, at: &ClusterSpec) -> bool {
         let mut is_new = false;
         let links = applied.catalog.links.values().filter(|link| *link.destination == *at.name);
         let mirrors = links.flat_map(|link| link.mirrors.values().map(move |mirror| (link, mirror)));
         let mirrors = mirrors.filter(|(_, mirror)| Some(mirror.source_topic_id) != self.recreated_topic_id);
-        // What was a source holds its own records until it is set up.
+        // A former source holds its own records until it is set up as a mirror.
         let mirrors: Vec<_> = mirrors.filter(|(_, mirror)| !lifecycle::is_failing_back(mirror)).collect();
-        // The topic of one that was deleted may be fenced.
+        // The topic of a deleted mirror may be fenced.
         let is_there = |name: &Arc<str>| mirrors.iter().any(|(_, mirror)| mirror.name == *name);
         self.all.iter_mut().filter(|(name, _)| !is_there(name)).for_each(|(_, gone)| gone.is_fenced = true);
         for (link, mirror) in mirrors {
@@ -131,13 +131,12 @@ impl MirrorModels {
         is_new
     }
 
-    /// Where the fence's first marker stands in each log of a mirror that is fenced: those that fill gaps are of
-    /// another producer.
+    /// Finds the first fence marker in each log of a fenced mirror. Gap markers have another producer id.
     pub fn find_fences(&mut self, destination: &State) {
         for (name, mirror) in self.all.iter_mut().filter(|(_, mirror)| mirror.is_fenced) {
             let partitions = destination.topic(name).map(|topic| &topic.partitions).into_iter().flatten();
             for (index, partition) in (0..).zip(partitions) {
-                // What wasn't replicated is lost with a leader.
+                // An unreplicated marker is lost with its leader.
                 if mirror.fences.get(&index).is_some_and(|at| *at >= partition.log.end()) {
                     mirror.fences.remove(&index);
                 }
@@ -203,12 +202,12 @@ impl MirrorModel {
         }
     }
 
-    /// Below it the source's records are left out.
+    /// Returns the offset below which the mirror skips the source's records.
     pub fn start_offset(&self, partition: i32) -> i64 {
         if self.has_custom_start { self.fill_to(partition) } else { 0 }
     }
 
-    /// It may begin where its source ends.
+    /// Returns true if the mirror has its own start offset, which may be the source's log end.
     pub fn has_custom_start(&self) -> bool {
         self.has_custom_start
     }
@@ -225,7 +224,7 @@ impl MirrorModel {
         self.is_fenced
     }
 
-    /// From there on what stands in the log isn't the mirror's.
+    /// Returns the offset from which the log no longer belongs to the mirror.
     pub fn fence(&self, partition: i32) -> Option<i64> {
         self.fences.get(&partition).or(self.unfenced_ends.get(&partition)).copied()
     }
@@ -234,7 +233,7 @@ impl MirrorModel {
         self.fill_to.get(&partition).copied().unwrap_or_default()
     }
 
-    /// Below it the log is to be cut off in the end.
+    /// Returns the offset up to which the log must eventually be trimmed.
     pub fn trim_offset(&self, partition: i32) -> i64 {
         if self.is_compact_only { 0 } else { self.fill_to(partition) }
     }

@@ -22,17 +22,17 @@ struct OracleState {
 }
 
 impl Oracle {
-    /// A batch was acknowledged at this offset, and its transaction committed, if it was part of one.
+    /// Records an acknowledged batch whose transaction, if it had one, was committed.
     pub fn record_acknowledged(&self, key: &TopicPartition, base_offset: i64, records: &[u64]) {
         add(&mut self.state().acknowledged, key, base_offset, records);
     }
 
-    /// A batch was acknowledged at this offset, and then its transaction aborted.
+    /// Records an acknowledged batch whose transaction was aborted.
     pub fn record_aborted(&self, key: &TopicPartition, base_offset: i64, records: &[u64]) {
         add(&mut self.state().aborted, key, base_offset, records);
     }
 
-    /// An unclean election took what stood from `end` on.
+    /// Forgets the records from `end` on, which an unclean election removed.
     pub fn truncate(&self, key: &TopicPartition, end: i64) {
         let mut state = self.state();
         let OracleState { acknowledged, aborted } = &mut *state;
@@ -47,7 +47,7 @@ impl Oracle {
         self.state().acknowledged.get(key).cloned().unwrap_or_default()
     }
 
-    /// Aborted records by offset: nobody must ever see them.
+    /// Returns the aborted records by offset. No consumer of a mirror may see them.
     pub fn aborted_in(&self, key: &TopicPartition) -> BTreeMap<i64, u64> {
         self.state().aborted.get(key).cloned().unwrap_or_default()
     }

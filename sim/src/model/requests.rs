@@ -16,9 +16,9 @@ pub struct ApiRequest {
     pub method: &'static str,
     pub target: String,
     pub body: Option<Value>,
-    /// What the judge makes of it: several where each is answered by itself.
+    /// The commands as the checker sees them, one for each separate result in the response.
     pub intents: Vec<Intent>,
-    /// It may be refused for what brokers say, or for what the node found out of a mirror.
+    /// Broker responses, or the node's findings about a mirror, may also cause a rejection.
     pub may_fail_for_other_reasons: bool,
 }
 
@@ -29,7 +29,7 @@ impl fmt::Display for ApiRequest {
     }
 }
 
-/// With which the fleet's members are spoken of.
+/// The API path of the fleet's members.
 const NODES: &str = "/lockstep/v1/nodes";
 const CLUSTERS: &str = "/lockstep/v1/clusters";
 pub const RELAYS: &str = "/lockstep/v1/relays";
@@ -109,7 +109,7 @@ impl ApiRequest {
         }
     }
 
-    /// Of one key, alone or among others.
+    /// Builds a request that sets one key, through the single-key route if `alone` and the batch route otherwise.
     pub fn alter_link(link: &Link, key: &str, value: String, alone: bool) -> Self {
         let (path, intent) = (format!("{}/configs", path(link)), LinkName::from_link(link));
         let (target, body) = match alone {
@@ -177,7 +177,8 @@ impl ApiRequest {
         }
     }
 
-    /// The source of a mirror that has stopped is to be the mirror, on a link that leads back. Only a reversal can be paused.
+    /// Builds a request that makes the source of a stopped mirror a mirror on the link `back`. Only a reversal can be
+    /// paused.
     pub fn fail_back(
         (link, mirror): (&Link, &str),
         (back, topic): (&Link, &str),
@@ -204,7 +205,7 @@ impl ApiRequest {
         }
     }
 
-    /// With its topic at the destination, as `--delete-topic` has it, or without.
+    /// Builds a request that deletes a mirror and optionally its topic, as `--delete-topic` does.
     pub fn delete_mirror(link: &Link, mirror: &str, with_topic: bool) -> Self {
         let target = format!("{}/mirrors/{mirror}?delete_topic={with_topic}", path(link));
         Self {
@@ -214,7 +215,7 @@ impl ApiRequest {
         }
     }
 
-    /// A mirror that waits for its fence is forgotten without.
+    /// Builds a request that removes a mirror without waiting for its pending fence.
     pub fn abandon(link: &Link, mirror: &str) -> Self {
         Self {
             intents: vec![Intent::AbandonMirror(mirror_name(link, mirror))],

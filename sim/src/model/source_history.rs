@@ -11,7 +11,7 @@ use broker::{Log, State};
 
 use crate::model::batches::StoredBatch;
 
-/// Above what any producer here writes at once.
+/// An upper bound on the records in any simulated producer's batch.
 const BATCH_RECORDS_MAX: i64 = 1_000;
 
 /// A topic name and partition index.
@@ -22,30 +22,30 @@ pub struct SourceHistory(BTreeMap<TopicPartition, PartitionHistory>);
 
 #[derive(Debug, Default)]
 pub struct PartitionHistory {
-    /// All below was taken.
+    /// The offset below which all batches have been recorded.
     recorded_to: i64,
-    /// By base offset. More than one only where an unclean election let other records come to stand there.
+    /// The batches by base offset. An offset has several only if it was reused after an unclean election.
     batches: BTreeMap<i64, Vec<StoredBatch>>,
-    /// What was shown at each offset.
+    /// The hashes of the records that were visible at each offset.
     records: BTreeMap<i64, Vec<u64>>,
-    /// How often each record was shown.
+    /// The number of times that each record became visible.
     counts: BTreeMap<u64, usize>,
-    /// Offsets without a record: of markers, of what was aborted, holes.
+    /// The offsets of markers, aborted records and holes.
     gaps: BTreeSet<i64>,
-    /// Of those, what was aborted.
+    /// The subset of `gaps` that held aborted records.
     aborted: BTreeSet<i64>,
-    /// Offsets whose record was shown, and that compaction has taken.
+    /// The offsets of once visible records that compaction has removed.
     compacted: BTreeSet<i64>,
-    /// Of those, where no unclean election has made room for other records.
+    /// The subset of `compacted` that no unclean election has freed for other records.
     gone: BTreeSet<i64>,
-    /// How often it was.
+    /// The number of times that the log was compacted.
     compactions: u64,
     transactions: TransactionTracker,
-    /// The lowest offset from which an unclean election took what stood there.
+    /// The lowest offset to which an unclean election truncated the log.
     lost_from: Option<i64>,
     /// The highest last stable offset that was seen.
     stable_to: i64,
-    /// The log start as of the last look, and all that were seen.
+    /// The log start at the last update. `starts` holds every log start seen.
     start: i64,
     starts: BTreeSet<i64>,
 }
@@ -55,14 +55,14 @@ type Records = Vec<(i64, u64)>;
 
 #[derive(Debug, Default)]
 struct TransactionTracker {
-    /// By producer id.
+    /// The records of each open transaction, by producer id.
     open: BTreeMap<i64, Records>,
-    /// With the offset of the marker, and the producer id.
+    /// The marker offset, producer id and records of each ended transaction.
     ended: Vec<(i64, i64, Records)>,
 }
 
 impl SourceHistory {
-    /// Takes what is new in these topics. Returns partitions whose deleted records are back.
+    /// Records the new batches of the source topics. Returns the partitions whose deleted records reappeared.
     pub fn update(&mut self, source: &State, is_source: impl Fn(&str) -> bool) -> Vec<TopicPartition> {
         let mut undeleted = Vec::new();
         for (name, topic) in source.topics().filter(|(name, _)| is_source(name)) {
@@ -76,7 +76,7 @@ impl SourceHistory {
                 }
                 partition_history.start = partition.log.start();
                 partition_history.starts.insert(partition_history.start);
-                // Where all that there was is deleted, the log ends where it starts.
+                // If every record was deleted, the log ends at its start.
                 partition_history.stable_to = partition_history
                     .stable_to
                     .max(partition.last_stable_offset())
@@ -98,7 +98,7 @@ impl SourceHistory {
         undeleted
     }
 
-    /// An unclean election took what stood from `end` on.
+    /// Records that an unclean election truncated the log to `end`.
     pub fn truncate(&mut self, key: &TopicPartition, end: i64) {
         if let Some(partition_history) = self.0.get_mut(key) {
             partition_history.recorded_to = partition_history.recorded_to.min(end);
@@ -123,7 +123,7 @@ impl PartitionHistory {
         let stored = batches.filter_map(|batch| Some(StoredBatch::read(&batch.bytes)?.0));
         let left = stored.filter(|stored| !stored.is_control()).filter_map(|stored| stored.read_records());
         let left: BTreeSet<i64> = left.flatten().map(|record| record.offset).collect();
-        // The log start may lie inside a batch, whose first records are there until then.
+        // The log start may lie inside a batch, whose first records remain until compaction.
         let first = log.batches().next().map_or(log.start(), |batch| batch.header.base_offset);
         let shown = self.records.range(first.min(log.start())..to).map(|(offset, _)| *offset);
         let gone: Vec<i64> = shown.filter(|offset| !left.contains(offset)).collect();
@@ -152,7 +152,7 @@ impl PartitionHistory {
         self.batches.entry(batch.base_offset).or_default().push(batch);
     }
 
-    /// A marker; of a transaction that holds nothing here, as often as not.
+    /// Handles a marker. Its transaction often has no records in this partition.
     fn end_transaction(&mut self, marker: &StoredBatch) {
         let ended = self.transactions.open.remove(&marker.producer_id).unwrap_or_default();
         if marker.is_commit_marker() == Some(true) {
@@ -167,7 +167,7 @@ impl PartitionHistory {
     fn mark_visible(&mut self, records: &[(i64, u64)]) {
         for (offset, record) in records {
             let shown = self.records.entry(*offset).or_default();
-            // An election may take a marker, and the transaction is committed again.
+            // An election may remove a marker, after which the transaction is committed again.
             if !shown.contains(record) {
                 shown.push(*record);
                 *self.counts.entry(*record).or_default() += 1;
@@ -175,53 +175,52 @@ impl PartitionHistory {
         }
     }
 
-    /// Batches that were seen to begin there.
+    /// Returns every batch that was seen with this base offset.
     pub fn batches_at(&self, base_offset: i64) -> &[StoredBatch] {
         self.batches.get(&base_offset).map_or(&[], Vec::as_slice)
     }
 
-    /// Other batches may have come to stand around this offset than those that stood there first.
+    /// Returns true if the log was truncated below `offset`, so the batches around it may have been replaced.
     pub fn has_lost_before(&self, offset: i64) -> bool {
         self.lost_from.is_some_and(|lost| lost < offset)
     }
 
-    /// Its log start was there once.
+    /// Returns true if the log has ever started at `offset`.
     pub fn had_log_start(&self, offset: i64) -> bool {
         self.starts.contains(&offset)
     }
 
-    /// That were shown there.
+    /// Returns the hashes of the records that were visible at `offset`.
     pub fn records_at(&self, offset: i64) -> &[u64] {
         self.records.get(&offset).map_or(&[], Vec::as_slice)
     }
 
-    /// Below it there may be nothing to mirror.
+    /// Returns the highest log start seen. There may be nothing to mirror below it.
     pub fn highest_start(&self) -> i64 {
         self.starts.last().copied().unwrap_or_default()
     }
 
-    /// What is mirrored lies below it.
+    /// Returns the highest last stable offset seen. Every mirrored record lies below it.
     pub fn stable_to(&self) -> i64 {
         self.stable_to
     }
 
-    /// Whether the source has shown that there is no record at this offset: a marker, an aborted record, a hole,
-    /// or what it has deleted.
+    /// Returns true if the offset holds a marker, an aborted record or a hole, or the source has deleted it.
     pub fn may_be_gap(&self, offset: i64) -> bool {
         offset < self.highest_start() || self.has_no_record_at(offset)
     }
 
-    /// The same, whatever it has deleted.
+    /// Works like `may_be_gap`, but ignores the log start.
     pub fn has_no_record_at(&self, offset: i64) -> bool {
         self.gaps.contains(&offset) || self.compacted.contains(&offset)
     }
 
-    /// Compaction may have taken no record, and what was aborted.
+    /// Returns true if the log was compacted, even if that removed only aborted records.
     pub fn was_compacted(&self) -> bool {
         self.compactions > 0
     }
 
-    /// Offsets whose record a mirror may have had or lacked once: compaction has taken it since it was shown.
+    /// Returns the offsets of once visible records that compaction removed. A mirror may or may not have copied them.
     pub fn compacted(&self) -> &BTreeSet<i64> {
         &self.compacted
     }
@@ -231,9 +230,9 @@ impl PartitionHistory {
         &self.gone
     }
 
-    /// The batches that cover this offset, as they were when they were new.
+    /// Returns the batches that cover this offset, as they were first written.
     pub fn batches_around(&self, offset: i64) -> impl Iterator<Item = &StoredBatch> {
-        // After an unclean election several may, that begin at different offsets.
+        // After an unclean election, batches with different base offsets may cover the same offset.
         let all = self.batches.range(offset - BATCH_RECORDS_MAX..=offset).rev();
         all.flat_map(|(_, versions)| versions).filter(move |batch| offset < batch.next_offset())
     }
@@ -247,8 +246,8 @@ impl PartitionHistory {
         self.counts.get(&record).copied().unwrap_or_default()
     }
 
-    /// Bytes of the batches with records that begin within these offsets, but of none that compaction has thinned: how small
-    /// those are by now isn't known.
+    /// Returns the size of the record batches that begin within `offsets`. Batches that compaction has changed do not
+    /// count, because their current size is unknown.
     pub fn bytes_within(&self, offsets: std::ops::Range<i64>) -> usize {
         if offsets.is_empty() {
             return 0;
@@ -264,7 +263,7 @@ impl PartitionHistory {
 }
 
 impl TransactionTracker {
-    /// A marker that is gone has ended nothing.
+    /// Drops the records from `end` on, and reopens the transactions whose markers were truncated.
     fn truncate(&mut self, end: i64) {
         let (gone, kept) =
             std::mem::take(&mut self.ended).into_iter().partition(|(marker, ..)| *marker >= end);

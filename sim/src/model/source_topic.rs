@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-/// The size of a source topic's batches, at most. The largest that a producer here writes has some 21 KB;
-/// the less a filler batch may hold, the longer a fill lasts.
+/// The choices for a source topic's batch size limit. The largest produced batch has about 21 KB. A lower limit means
+/// smaller filler batches and a longer fill.
 pub const BATCH_BYTES_MAX: [u64; 3] = [32_768, 32_768, 1_048_588];
 
-/// Of a record, mostly.
+/// The usual size limit of a record value.
 pub const VALUE_BYTES_MAX: u64 = 600;
 
 /// The age of a partition's records when they are sent. Destination brokers expire the producer state of
@@ -15,7 +15,7 @@ pub const VALUE_BYTES_MAX: u64 = 600;
 pub enum RecordAge {
     Fresh,
     Old,
-    /// Either, batch by batch.
+    /// Each batch is either fresh or old.
     Mixed,
     /// Fresh until this time and old afterwards.
     FreshUntil(Duration),
@@ -32,23 +32,23 @@ pub struct SourceTopic {
     pub replication: i16,
     pub in_sync_min: i16,
     pub age: RecordAge,
-    /// Producers with a producer id of their own.
+    /// The topic's producers have producer ids.
     pub is_idempotent: bool,
-    /// Between a producer's bursts, on average.
+    /// The average time between a producer's bursts.
     pub pause: Duration,
-    /// Batches in each of its partitions before anything runs, at most.
+    /// The maximum number of batches in each partition before the run starts.
     pub preloaded_max: u64,
     pub batch_bytes_max: u64,
     pub value_bytes_max: u64,
-    /// What each of its partitions has lost before anything runs, where its logs begin above zero.
+    /// The prefix deleted from each partition before the run, if the logs start above zero.
     pub deleted_prefix: Option<DeletedPrefix>,
-    /// Its brokers give each batch the time of its append.
+    /// The topic uses `LogAppendTime`.
     pub has_append_time: bool,
     pub compacted: Option<CompactionPlan>,
 }
 
 impl SourceTopic {
-    /// Of a scene: one partition, one replica, and nothing odd.
+    /// Returns a topic for a scene, with one partition, one replica and no special settings.
     pub fn plain(name: &str, pause: Duration) -> Self {
         Self {
             name: name.to_owned(),
@@ -71,7 +71,7 @@ impl SourceTopic {
 /// The settings of a topic that is compacted at the source. The destination compacts only with `gap.fill=cleaner`.
 #[derive(Clone, Copy, Debug)]
 pub struct CompactionPlan {
-    /// Its records have so many.
+    /// The number of distinct record keys.
     pub keys: u64,
     /// `cleanup.policy` is `compact,delete`.
     pub deletes: bool,
@@ -82,8 +82,8 @@ pub struct CompactionPlan {
 /// The part of a log that is deleted before the run starts.
 #[derive(Clone, Copy, Debug)]
 pub struct DeletedPrefix {
-    /// So many batches of many small records, and then of what was preloaded so many hundredths: their end
-    /// may lie inside a batch.
+    /// The number of deleted batches of many small records. After them, `percent` of the preloaded data is deleted too,
+    /// so the prefix may end inside a batch.
     pub batches: u64,
     pub percent: u64,
 }

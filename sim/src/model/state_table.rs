@@ -7,7 +7,7 @@ const STATES: &str = include_str!("../../../docs/reference/mirror-states.md");
 
 pub const REFUSED: &str = "refused";
 pub const GONE: &str = "gone";
-/// Rows that no status names alone.
+/// The names of the rows that depend on more than the status.
 pub const FENCED: &str = "PENDING_STOPPED, fenced";
 pub const FAILED_OVER: &str = "PENDING_STOPPED, failed over";
 
@@ -19,13 +19,13 @@ pub struct StateTableCell {
 }
 
 impl StateTableCell {
-    /// The event is taken, and is of some effect.
+    /// Returns true if the event is accepted and has an effect.
     pub fn is_transition(&self) -> bool {
         !["–", "stale", REFUSED].contains(&self.result)
     }
 }
 
-/// Row by row.
+/// Returns the table's cells row by row.
 pub fn cells() -> impl Iterator<Item = StateTableCell> {
     let split = |row: &'static str| row.trim_matches('|').split('|').map(str::trim);
     let mut rows = STATES.lines().filter(|line| line.starts_with("| "));
@@ -44,7 +44,7 @@ pub fn documented_result(status: &str, event: &str) -> Option<&'static str> {
     cells().find(|cell| cell.status == status && cell.event == event).map(|cell| cell.result)
 }
 
-/// In which a mirror stands.
+/// Returns the name of the row that applies to the mirror.
 pub fn row(mirror: &MirrorTopic) -> &'static str {
     match mirror.status {
         MirrorStatus::PendingStopped if mirror.is_fenced() => match &mirror.stop {

@@ -18,25 +18,25 @@ pub struct StoppedTopics(Arc<Mutex<StoppedTopicsState>>);
 
 #[derive(Debug, Default)]
 struct StoppedTopicsState {
-    /// With the number of partitions.
+    /// The partition count of each stopped topic.
     topics: BTreeMap<String, i32>,
-    /// Those that clients have come to.
+    /// The topics for which clients have been started.
     with_clients: BTreeSet<String>,
-    /// Whose producers have producer ids.
+    /// The partitions whose producers are idempotent.
     idempotent: BTreeSet<TopicPartition>,
-    /// Whether anybody said so, of those that are about to stop.
+    /// The stopping topics that have already been reported as an event.
     announced: BTreeSet<String>,
-    /// Those that a promotion still catches up.
+    /// The topics whose promotion is still catching up.
     promoting: BTreeSet<String>,
-    /// Records that clients have sent, whatever became of them.
+    /// The records that clients have sent, whether acknowledged or not.
     sent: BTreeMap<TopicPartition, BTreeSet<u64>>,
-    /// Clients that aren't done.
+    /// The number of clients that have not finished.
     active_clients: i32,
     acknowledged: Oracle,
 }
 
 impl StoppedTopics {
-    /// Tells of those that are newly promoted, or to stop.
+    /// Adds the mirrors that are newly promoted or stopping to `events`.
     pub fn record_catalog(&self, applied: &Applied, events: &mut CatalogEvents) {
         let mut state = self.state();
         let links = applied.catalog.links.values().filter(|link| *link.destination == *DESTINATION.name);
@@ -64,7 +64,7 @@ impl StoppedTopics {
         }
     }
 
-    /// Those that no client has come to yet, with the number of their partitions; each has a client now.
+    /// Returns the topics without clients and their partition counts, and counts one new client per partition.
     pub fn claim_new_topics(&self) -> Vec<(String, i32)> {
         let mut state = self.state();
         let StoppedTopicsState { topics, with_clients: visited, active_clients: at_work, .. } = &mut *state;
@@ -98,7 +98,7 @@ impl StoppedTopics {
         self.state().active_clients -= 1;
     }
 
-    /// No client writes any more, nor will.
+    /// Returns true if no client is writing or has yet to start.
     pub fn clients_are_done(&self, has_clients: bool) -> bool {
         let state = self.state();
         !has_clients || (state.active_clients == 0 && state.topics.len() == state.with_clients.len())
