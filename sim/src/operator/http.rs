@@ -10,19 +10,19 @@ use turmoil::net::TcpStream;
 use crate::hosts::node_api::PORT;
 use crate::model::requests::ApiRequest;
 
-/// Above the longest list of a simulation's mirrors.
+/// This limit exceeds the longest list of mirrors in a simulation.
 const RESPONSE_BYTES_MAX: u64 = 4 << 20;
 
 #[derive(Debug, PartialEq)]
 pub struct HttpResponse {
     pub status: u16,
     pub retry_after_seconds: Option<u64>,
-    /// Null when there is none.
+    /// The JSON body, or null if the response has none.
     pub body: Value,
 }
 
 impl HttpResponse {
-    /// Of an answer that isn't a success.
+    /// Returns the code and message of an error response.
     pub fn error(&self) -> (u64, &str) {
         let code = self.body["error_code"].as_u64().unwrap_or_default();
         (code, self.body["message"].as_str().unwrap_or_default())
@@ -34,12 +34,12 @@ impl HttpResponse {
 pub enum HttpError {
     /// Nothing was sent.
     NoConnection(io::Error),
-    /// Nobody knows what became of it.
+    /// The outcome of the request is unknown.
     NoResponse(io::Error),
 }
 
 /// # Errors
-/// As the network has them, or what isn't an answer.
+/// Returns an error if the network fails or the response is malformed.
 pub async fn send(host: &str, request: &ApiRequest) -> Result<HttpResponse, HttpError> {
     let mut stream = TcpStream::connect((host, PORT)).await.map_err(HttpError::NoConnection)?;
     let answered = async {
@@ -63,7 +63,7 @@ fn encode_request(host: &str, request: &ApiRequest) -> Vec<u8> {
     .into_bytes()
 }
 
-/// None when it is cut, or something else.
+/// Parses a response. Returns `None` if it is truncated or malformed.
 fn read(bytes: &[u8]) -> Option<HttpResponse> {
     const END: &[u8] = b"\r\n\r\n";
     let end = bytes.windows(END.len()).position(|window| window == END)?;

@@ -30,19 +30,18 @@ use crate::scenarios::options::SimOptions;
 use crate::scenarios::scripted::stage::Stage;
 use crate::scenarios::transitions::driver::TransitionDriver;
 
-/// Before a node that couldn't be read at is asked again.
+/// The delay before a failed read is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
-/// Then it goes to another node.
+/// The number of failed reads after which the operator switches to another node.
 const READS_MAX: usize = 2;
-/// Above what consensus waits for a Raft leader.
+/// This timeout exceeds the time that consensus waits for a Raft leader.
 const READ_TIMEOUT: Duration = Duration::from_secs(6);
-/// Then a person gives up what isn't answered. Above what consensus waits, below what the API may wait for
-/// brokers.
+/// The operator's request timeout. It is longer than consensus waits, and shorter than the API may wait for brokers.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
-/// Longer than this it doesn't wait before it asks another node, whatever an answer says.
+/// The longest wait before the operator tries another node, whatever `Retry-After` says.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(2);
 
-/// As the API's description has them.
+/// The error codes from the API documentation.
 const NO_LINK: u64 = 40_404;
 const NOT_FOUND: u64 = 404;
 const IN_DOUBT: u64 = 50_301;
@@ -54,7 +53,7 @@ pub struct Operator(Arc<Mutex<OperatorState>>);
 struct OperatorState {
     generator: CommandGenerator,
     is_done: bool,
-    /// Wants nothing any more.
+    /// The operator sends no further commands.
     is_stopped: bool,
 }
 
@@ -62,12 +61,12 @@ struct OperatorState {
 #[derive(Debug, PartialEq)]
 enum RequestOutcome {
     Done,
-    /// With what code, and why.
+    /// The request was rejected with this code and reason.
     Rejected(u64, String),
-    /// And it never will be.
+    /// The command was not applied and never will be.
     NotDone,
     Unknown,
-    /// What no request may be answered with.
+    /// The API must never return this response.
     InvalidResponse,
 }
 
@@ -75,7 +74,7 @@ enum RequestOutcome {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum NextNode {
     Here,
-    /// Once it is known what there is.
+    /// The same node, after a linearizable read of its catalog.
     HereAfterRead,
     Elsewhere,
 }
@@ -98,18 +97,18 @@ impl Operator {
         Self(Arc::new(Mutex::new(OperatorState { generator: wishes, is_done: false, is_stopped: false })))
     }
 
-    /// Everything it wanted was answered, and is as it wanted.
+    /// Returns true if every request was answered and the catalog is as the operator intended.
     pub fn is_done(&self) -> bool {
         self.state().is_done
     }
 
-    /// What is read now is what is judged.
+    /// Stops further commands, so that the final checks see the current state.
     pub fn stop(&self) {
         self.state().is_stopped = true;
     }
 
     /// # Errors
-    /// What no request may be answered with.
+    /// Returns an error if the API sends an invalid response.
     pub async fn run(self, node_hosts: Vec<Arc<NodeHost>>, checker: Checker) -> turmoil::Result {
         let stage = self.state().generator.stage();
         let relay = self.state().generator.relay.clone();
@@ -171,7 +170,7 @@ impl Operator {
     }
 }
 
-/// What is seen there afterwards holds whatever was acknowledged before. None when it can't be read here.
+/// Returns a handle whose catalog holds every command acknowledged so far, or `None` if the read fails.
 async fn linearizable_read(node_host: &NodeHost) -> Option<NodeHandle> {
     for _ in 0..READS_MAX {
         if let Some(view) = node_host.view() {
@@ -196,12 +195,12 @@ struct ApiSession<'a> {
 }
 
 impl ApiSession<'_> {
-    /// As applied there last.
+    /// Returns the catalog that the process applied last.
     fn catalog(&self) -> Arc<consensus::Applied> {
         self.view.applied.borrow().clone()
     }
 
-    /// Another process may have answered.
+    /// Returns true if the session's process has ended, so another process may have responded.
     fn has_process_ended(&self) -> bool {
         self.node_host.last_process() != Some(self.view.process)
     }
@@ -277,7 +276,7 @@ impl ApiSession<'_> {
                 self.checker
                     .observe(Observation::Acknowledged((!self.has_process_ended()).then_some(&*seen)));
             }
-            // A process that began meanwhile may not know yet what there is.
+            // A process that started meanwhile may not have the current catalog yet.
             RequestOutcome::Rejected(code, why)
                 if !self.has_process_ended()
                     && (!request.may_fail_for_other_reasons || [NO_LINK, NOT_FOUND].contains(code)) =>
@@ -291,7 +290,7 @@ impl ApiSession<'_> {
         }
     }
 
-    /// Of what is asked for at once each has an answer. None comes in between: the operator asks nothing else.
+    /// Reports the result of each command in a batch request. The operator sends nothing else in between.
     fn report_each_outcome(
         &self,
         request: &ApiRequest,
@@ -320,7 +319,7 @@ impl ApiSession<'_> {
         }
     }
 
-    /// Every node lists what was acknowledged before it was read at.
+    /// Reports a list of mirrors, which must reflect every command acknowledged before the linearizable read.
     fn report_list(&self, request: &ApiRequest, response: &HttpResponse) {
         if request.target != requests::MIRRORS || self.has_process_ended() {
             return;
@@ -336,7 +335,7 @@ impl ApiSession<'_> {
     }
 }
 
-/// By mirror topic: with what code each was refused, and why, if it was.
+/// Returns the error code and message, if any, for each mirror topic in the response.
 fn rows(response: &HttpResponse) -> BTreeMap<&str, Option<(u64, String)>> {
     let rows = response.body["data"].as_array().into_iter().flatten();
     let refused = |row: &serde_json::Value| {
@@ -346,7 +345,7 @@ fn rows(response: &HttpResponse) -> BTreeMap<&str, Option<(u64, String)>> {
     rows.filter_map(|row| Some((row["mirror_topic_name"].as_str()?, refused(row)))).collect()
 }
 
-/// One line an answer.
+/// Writes the response to the trace.
 fn trace_response(request: &ApiRequest, response: &HttpResponse) {
     let (status, ApiRequest { method, target, .. }) = (response.status, request);
     match outcome_of(response) {
@@ -373,7 +372,7 @@ fn outcome(response: &Result<HttpResponse, HttpError>) -> RequestOutcome {
     }
 }
 
-/// Of one mirror among several.
+/// Returns the outcome for one mirror's error in a batch response.
 fn outcome_of_error(code: u64, why: &str) -> RequestOutcome {
     match code {
         IN_DOUBT => RequestOutcome::Unknown,
@@ -384,7 +383,7 @@ fn outcome_of_error(code: u64, why: &str) -> RequestOutcome {
 
 fn outcome_of(response: &HttpResponse) -> RequestOutcome {
     let (code, message) = response.error();
-    // Of what is done to several mirrors at once, each has a row: the first tells, unless another isn't known.
+    // A batch response has one row per mirror. The first row decides, unless another is in doubt.
     let rows = response.body["data"].as_array().into_iter().flatten();
     let is_unknown = |row: &&serde_json::Value| row["error_code"] == IN_DOUBT;
     let row = rows.clone().find(is_unknown).or_else(|| rows.clone().next());

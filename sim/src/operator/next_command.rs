@@ -20,20 +20,20 @@ use crate::scenarios::options::SimOptions;
 use crate::scenarios::scripted::stage::Stage;
 use crate::scenarios::transitions::driver::TransitionDriver;
 
-/// Between two commands, at most, until there is a mirror.
+/// The longest pause between two commands until a mirror exists.
 const SETUP_PAUSE_MS: u64 = 500;
-/// Between two looks whether a mirror was left paused, once the busy time is over.
+/// The interval of checks for mirrors that were left paused after the busy period.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
-/// Between two looks whether a transition needs something.
+/// The interval at which a transition is polled for its next command.
 const TRANSITION_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Of a hundred answers, after so many it also looks at something.
+/// The percentage of responses after which the operator also sends a query.
 const QUERY_PERCENT: u64 = 25;
-/// At once, at most.
+/// The maximum number of mirrors in one request.
 const SEVERAL_MAX: u64 = 3;
-/// Of a hundred wishes, where the link is paused now and then: to pause it, and to end that.
+/// The percentages of commands that pause and resume the link, in seeds that pause it.
 const PAUSE_LINK_PERCENT: u64 = 8;
 const RESUME_LINK_PERCENT: u64 = 40;
-/// Of a hundred seeds in which mirrors stop and nothing comes back, where the link itself ends; after so much of the busy time.
+/// The percentage of seeds with stops and no failback that delete the link, and when in the busy period they do.
 const LINK_ENDS_PERCENT: u64 = 20;
 const LINK_ENDS_AFTER_PERCENT: std::ops::RangeInclusive<u64> = 30..=90;
 
@@ -41,35 +41,35 @@ pub struct CommandGenerator {
     rng: SeededRng,
     query_rng: SeededRng,
     stop_rng: SeededRng,
-    /// Of a link that is paused now and then.
+    /// The random stream for link pauses, if the seed has them.
     link_pause_rng: Option<SeededRng>,
-    /// Of a hundred wishes, about mirrors that are to stop.
+    /// The percentage of commands that concern stopping mirrors.
     stops_percent: u64,
     only_promotes: bool,
     time: SimTime,
-    /// Until then it has wishes.
+    /// The time at which random commands end.
     until: Duration,
-    /// Between two commands, on average.
+    /// The average pause between two commands.
     pause: Duration,
     client_configs: BTreeMap<String, String>,
     destination_id: &'static str,
     /// False where the script of a profile decides which mirrors exist at the end.
     needs_running_mirror: bool,
-    /// Of the link to the cluster that answers.
+    /// The configs of the link to the reachable destination.
     link_configs: BTreeMap<String, String>,
     topics: Vec<String>,
-    /// Mirrors asked for so far: no name is given twice.
+    /// The number of mirrors requested so far, which keeps their names unique.
     mirrors: u64,
     /// Nodes that are to be members no longer, and whether they are lost.
     to_remove: Vec<(NodeId, bool)>,
     failback: Option<FailbackDriver>,
-    /// Until it is over nothing else is wanted.
+    /// A transition driver chooses all commands until it has finished.
     driver: Option<TransitionDriver>,
     /// A script chooses all commands until it is complete.
     stage: Option<Stage>,
     /// Set if the source is behind a relay.
     pub relay: Option<RelayModel>,
-    /// When the link with data is to go, and which it was then.
+    /// The time at which the link with data is to be deleted, and its id at that time.
     link_ends: Option<(Duration, Option<LinkId>)>,
 }
 
@@ -91,7 +91,7 @@ impl CommandGenerator {
             stops_percent: options.stops.commands_percent,
             only_promotes: options.stops.only_promotes,
             time,
-            // Without commands it only sees to it that there is a mirror.
+            // Without random commands, the operator only ensures that a mirror exists.
             until: if options.commands == 0 { Duration::ZERO } else { options.busy },
             pause: options.busy / u32::try_from(options.commands.max(1)).unwrap_or(u32::MAX),
             client_configs: options.client_configs(),
@@ -119,7 +119,7 @@ impl CommandGenerator {
         self.to_remove.push((node, lost));
     }
 
-    /// What it wanted once takes its time.
+    /// Returns true if a removal, transition, script or failback is unfinished.
     pub fn waits(&self, catalog: &Catalog) -> bool {
         !self.to_remove.is_empty()
             || self.driver.is_some()
@@ -127,7 +127,7 @@ impl CommandGenerator {
             || self.failback.as_ref().is_some_and(|journey| !journey.is_finished(catalog))
     }
 
-    /// Before the next wish.
+    /// Returns the delay before the next command.
     pub fn next_delay(&mut self, catalog: &Catalog) -> Duration {
         if self.driver.is_some() || self.stage.is_some() {
             return TRANSITION_POLL_INTERVAL;
@@ -186,7 +186,7 @@ impl CommandGenerator {
         {
             return Some(request);
         }
-        // Mirrors run to a cluster that answers, and are asked for to the other one as well.
+        // Most commands concern the reachable destination, but the unreachable one gets mirrors too.
         let to = if self.rng.percent(90) { DESTINATION } else { UNREACHABLE };
         let link = catalog.links.values().find(|link| *link.destination == *to.name)?.clone();
         let mirrors: Vec<Arc<MirrorTopic>> = mirrors_except_failback(&link).cloned().collect();
@@ -201,11 +201,11 @@ impl CommandGenerator {
             75..83 => ApiRequest::delete_mirror(&link, &mirror, self.rng.percent(50)),
             90..95 if catalog.nodes.len() > 1 => self.toggle_drain(catalog)?,
             83..95 => self.alter_link(&link),
-            // What must be refused.
+            // These commands are meant to be rejected.
             _ => {
                 let cluster = *self.rng.pick(&clusters::ALL);
                 match self.rng.percent(50) {
-                    // Without mirrors it goes, and is made again.
+                    // A link without mirrors is deleted, and later created again.
                     true if cluster.name == UNREACHABLE.name => {
                         let is_it = |link: &&Arc<Link>| *link.destination == *UNREACHABLE.name;
                         ApiRequest::delete_link(catalog.links.values().find(is_it)?)
@@ -217,8 +217,8 @@ impl CommandGenerator {
         })
     }
 
-    /// As a person does who has no use for it any more: its mirrors are failed over, or forgotten where they aren't set up, and
-    /// then it is deleted. It is made again later.
+    /// Returns the next command to retire the link. Its mirrors are failed over, or deleted if they are not set up. The
+    /// link is then deleted, and later created again.
     fn end_link(&mut self, catalog: &Catalog, now: Duration) -> Option<ApiRequest> {
         let (at, ends) = self.link_ends.as_mut()?;
         if now < *at {
@@ -246,7 +246,7 @@ impl CommandGenerator {
         })
     }
 
-    /// The whole link, or ends that.
+    /// May return a command that pauses or resumes the whole link.
     fn pause_link(&mut self, catalog: &Catalog) -> Option<ApiRequest> {
         let rng = self.link_pause_rng.as_mut()?;
         let link = link_with_data(catalog)?;
@@ -254,18 +254,18 @@ impl CommandGenerator {
         rng.percent(percent).then(|| set_link_paused(link, !link.is_paused()))
     }
 
-    /// Promotes some mirrors, cancels that, or fails them over; now and then what makes no sense, or again.
+    /// Returns a promotion, a cancellation or a failover. Some of these commands are invalid or repeated.
     fn stop(&mut self, catalog: &Catalog) -> Option<ApiRequest> {
         let link = link_with_data(catalog)?;
         let rng = &mut self.stop_rng;
         let is_to_stop = |mirror: &&Arc<MirrorTopic>| mirror.stop.is_some();
         let (stopping, mut running): (Vec<_>, Vec<_>) = mirrors_except_failback(link).partition(is_to_stop);
-        // What isn't set up can't be stopped, and is asked for seldom.
+        // A mirror that is not set up cannot be stopped, so it is rarely chosen.
         if rng.percent(90) {
             running.retain(|mirror| mirror.producer.is_some());
         }
         let what = rng.between(0..=if self.only_promotes { 49 } else { 99 });
-        // To cancel one there must be one; to do it twice, too.
+        // A cancellation or a repeated command needs a mirror that is already stopping.
         let again_percent = if (50..65).contains(&what) { 80 } else { 20 };
         let from = if rng.percent(again_percent) { &stopping } else { &running };
         let from = if from.is_empty() { if running.is_empty() { &stopping } else { &running } } else { from };
@@ -285,7 +285,7 @@ impl CommandGenerator {
         })
     }
 
-    /// Something that changes nothing.
+    /// May return a read-only request.
     pub fn random_query(&mut self, catalog: &Catalog) -> Option<ApiRequest> {
         if !self.query_rng.percent(QUERY_PERCENT) {
             return None;
@@ -309,7 +309,7 @@ impl CommandGenerator {
         Some(ApiRequest::get(self.query_rng.pick(&paths).as_str()))
     }
 
-    /// What the next step of a removal is.
+    /// Returns the next command of a node removal.
     fn removal(&mut self, catalog: &Catalog) -> Option<ApiRequest> {
         self.to_remove.retain(|(node, _)| !catalog.fleet.removed.contains_key(node));
         let (node, lost) = *self.to_remove.first()?;
@@ -331,7 +331,7 @@ impl CommandGenerator {
         (catalog.owned_by(node) == 0).then(|| ApiRequest::remove(node, lost))
     }
 
-    /// Drains a node, or ends that.
+    /// Drains or undrains a random node.
     fn toggle_drain(&mut self, catalog: &Catalog) -> Option<ApiRequest> {
         let nodes: Vec<NodeId> = catalog.nodes.keys().copied().collect();
         let node = *self.rng.pick(&nodes);
@@ -341,7 +341,7 @@ impl CommandGenerator {
         })
     }
 
-    /// In the end every mirror is to run, and there is one that no fault has stopped.
+    /// Returns the next command towards the final state, in which nothing is paused and a mirror runs unharmed.
     fn next_cleanup_command(&mut self, catalog: &Catalog) -> Option<ApiRequest> {
         let link = link_with_data(catalog)?;
         if link.is_paused() {
@@ -364,7 +364,7 @@ impl CommandGenerator {
     }
 
     fn create_cluster(&mut self, cluster: &ClusterSpec) -> ApiRequest {
-        // The one that never answers can only be registered without being asked.
+        // The unreachable cluster can be registered only without contacting its brokers.
         let asks_brokers = self.rng.percent(50) && cluster.name != UNREACHABLE.name;
         let id = if cluster.name == DESTINATION.name { self.destination_id } else { cluster.id };
         let mut configs = self.client_configs.clone();
@@ -388,7 +388,7 @@ impl CommandGenerator {
     }
 }
 
-/// Where nothing else is known by the link: which ACLs it wrote, what it made by itself, what is on its way back.
+/// Chooses when to delete the link, unless it must remember synced ACLs, auto-created mirrors or a failback.
 fn link_ends_at(options: &SimOptions) -> Option<Duration> {
     let mut rng = SeededRng::new(options.seed, "the link's end");
     let is_free = options.stops.commands_percent > 0
@@ -400,7 +400,7 @@ fn link_ends_at(options: &SimOptions) -> Option<Duration> {
     (rng.percent(LINK_ENDS_PERCENT) && is_free).then_some(options.busy * percent / 100)
 }
 
-/// Both of whose clusters answer.
+/// Returns the link whose clusters are both reachable.
 fn link_with_data(catalog: &Catalog) -> Option<&Arc<Link>> {
     catalog.links.values().find(|link| *link.destination == *DESTINATION.name)
 }
