@@ -18,9 +18,9 @@ use crate::trace::Trace;
 /// Lines are printed this often, so that a run that hangs has said how far it came.
 const PRINT_EVERY_STEPS: u64 = 1_000;
 
-/// A seed takes some seconds of a processor's time, up to a minute of one that can't do without a long quiet.
+/// The CPU time limit. A seed needs a few seconds, or up to a minute with a long quiet period.
 const CPU_LIMIT: Duration = Duration::from_secs(300);
-/// What waits for ever uses none: also a machine that is shared by many is done by then.
+/// The wall time limit, for a hang that uses no CPU. It is long enough for a heavily shared machine.
 const WALL_LIMIT: Duration = Duration::from_secs(3_600);
 const WATCHDOG_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -58,8 +58,8 @@ pub fn run(options: SimOptions) -> Result<()> {
     }
 }
 
-/// What never ends in a moment of simulated time, no simulated limit ends: so the machine's clock does, and
-/// only then is anything decided by it.
+/// Ends a run that hangs within one simulated instant, where no simulated timeout can fire. This is the only decision
+/// that depends on the real clock.
 fn start_watchdog(seed: u64, trace: Trace) {
     std::thread::spawn(move || {
         let mut waited = Duration::ZERO;
@@ -67,21 +67,21 @@ fn start_watchdog(seed: u64, trace: Trace) {
             std::thread::sleep(WATCHDOG_INTERVAL);
             waited += WATCHDOG_INTERVAL;
         }
-        // The lock of what is printed is the run's own.
+        // The run holds the lock on stdout.
         eprint!("{}", trace.take());
         eprintln!("error: seed {seed}: hangs: it isn't over within {CPU_LIMIT:?} of a processor");
         std::process::exit(1);
     });
 }
 
-/// Of this process.
+/// Returns the CPU time that this process has used.
 fn cpu_time() -> Duration {
     let used = clock_gettime(ClockId::ProcessCPUTime);
     Duration::from_secs(used.tv_sec.unsigned_abs())
 }
 
-/// A panic fails its seed, also one that an actor's supervisor catches and lives with. On a damaged disk
-/// redb may panic: the product catches that.
+/// Makes every panic fail the seed, even if a supervisor catches it. The exception is a redb panic on a damaged disk,
+/// which Lockstep handles.
 fn install_panic_hook(forgives_redb: bool) -> Arc<AtomicBool> {
     let noted = Arc::new(AtomicBool::new(false));
     let note = noted.clone();
@@ -91,7 +91,7 @@ fn install_panic_hook(forgives_redb: bool) -> Arc<AtomicBool> {
             note.store(true, Ordering::Relaxed);
         }
         tracing::error!("{panic}");
-        // Also what ends the process at once.
+        // The panic also goes to stderr, in case it ends the process at once.
         eprintln!("{panic}");
     }));
     noted

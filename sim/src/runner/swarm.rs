@@ -11,7 +11,7 @@ use anyhow::{Context as _, Result, bail, ensure};
 
 use crate::trace::coverage::Coverage;
 
-/// Of a failed seed's trace.
+/// The number of trace lines shown for a failed seed.
 const LINES_SHOWN: usize = 60;
 
 /// Each of these must be in the traces that `meta` compares: equal traces of nothing prove nothing.
@@ -40,19 +40,19 @@ const REQUIRED_TRACE_TEXTS: [&str; 19] = [
 /// The regression seeds, each with a description of the failure that it exposed.
 const REGRESSIONS: &str = include_str!("../../regressions.txt");
 
-/// This program once more, to its end.
+/// Runs this program in a child process and waits for it.
 ///
 /// # Errors
-/// When it can't be started.
+/// Returns an error if the process cannot be started.
 pub fn run_self<'a>(arguments: impl IntoIterator<Item = &'a str>) -> Result<Output> {
     let own = std::env::current_exe().context("find this program")?;
     Command::new(own).args(arguments).output().context("start a process for a seed")
 }
 
-/// So many of a worker, until all have ended.
+/// Runs `worker` on `count` threads and waits for all of them.
 ///
 /// # Errors
-/// That of the first that has one.
+/// Returns the error of the first failed worker.
 pub fn run_workers(count: usize, worker: impl Fn() -> Result<()> + Sync) -> Result<()> {
     std::thread::scope(|scope| {
         let workers: Vec<_> = (0..count.max(1)).map(|_| scope.spawn(&worker)).collect();
@@ -84,7 +84,7 @@ struct SwarmTotals {
     simulated: Duration,
     failed: Vec<u64>,
     coverage: Coverage,
-    /// By kind.
+    /// The number of faults of each kind.
     faults: BTreeMap<String, u64>,
 }
 
@@ -92,7 +92,7 @@ struct SwarmTotals {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SeedLimit {
     Count(u64),
-    /// No further one begins after that time of the machine's.
+    /// No seed starts after this much real time.
     Elapsed(Duration),
 }
 
@@ -187,7 +187,7 @@ pub fn replay(chosen: &[u64]) -> Result<()> {
     Ok(())
 }
 
-/// With what, by seed.
+/// Returns each regression seed with the description of its failure.
 fn regression_seeds() -> Result<BTreeMap<u64, &'static str>> {
     let lines = REGRESSIONS.lines().filter(|line| !line.starts_with('#'));
     let pairs = lines.map(|line| {
@@ -197,13 +197,13 @@ fn regression_seeds() -> Result<BTreeMap<u64, &'static str>> {
     pairs.collect()
 }
 
-/// Of a fault that struck, from its line.
+/// Parses the kind of an injected fault from its trace line.
 fn fault_kind(line: &str) -> Option<&str> {
     let (_, fault) = line.split_once("sim: fault: ")?;
     Some(fault.split_once(": at ")?.0)
 }
 
-/// From the last line of a seed's output.
+/// Parses the simulated time from the last line of a seed's output.
 fn simulated_time(line: &str) -> Option<Duration> {
     let (before, _) = line.split_once(" s simulated")?;
     before.rsplit(' ').next()?.parse().ok().map(Duration::from_secs)

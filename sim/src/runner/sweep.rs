@@ -12,20 +12,20 @@ use crate::runner::swarm;
 use crate::scenarios::transitions::steps::{FaultTarget, OPEN_TO, STEP, StepFault};
 use crate::scenarios::transitions::{Transition, TransitionScenario};
 
-/// In the trace.
+/// The text that precedes the outcome in the trace.
 pub const OUTCOME: &str = "transition: in the end ";
 
 /// The steps and outcome parsed from a run's trace.
 struct RunReport {
-    /// Their numbers, and the faults that each is open to.
+    /// The number of each step and the faults that apply to it.
     steps: Vec<(u32, Vec<StepFault>)>,
     outcome: String,
 }
 
-/// `sample`: of all faults at all steps only so many, drawn from the seed.
+/// Runs the sweep. `sample` limits it to that many faults, chosen at random from the seed.
 ///
 /// # Errors
-/// When a run fails, or a fault changes how a transition ends.
+/// Returns an error if a run fails or a fault changes the outcome of a transition.
 pub fn run(seed: u64, transitions: &[Transition], sample: Option<usize>, at_once: usize) -> Result<()> {
     let begun = Instant::now();
     let plain: Vec<TransitionScenario> =
@@ -68,7 +68,7 @@ pub fn run(seed: u64, transitions: &[Transition], sample: Option<usize>, at_once
     Ok(())
 }
 
-/// None where it fails, which is told.
+/// Runs one scenario. If it fails, prints the reason and returns `None`.
 fn run_one(seed: u64, scenario: TransitionScenario, outcome: Option<&str>) -> Result<Option<RunReport>> {
     let arguments = format!("transition {scenario} --seed {seed}");
     let output = swarm::run_self(arguments.split(' '))?;
@@ -96,7 +96,7 @@ fn parse_report(trace: &str) -> Option<RunReport> {
     })
 }
 
-/// So many at once; what each gave, in their order.
+/// Applies `run` to every item on `at_once` threads, and returns the results in input order.
 pub fn map_parallel<T: Sync, R: Send>(
     all: &[T],
     at_once: usize,

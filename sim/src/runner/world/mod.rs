@@ -49,15 +49,15 @@ use crate::workload::consumers::{self, Consumers};
 use crate::workload::producer::{self, Producers};
 use crate::workload::transaction_plan;
 
-/// Hosts run this long one after the other; messages arrive between.
+/// The time for which each host runs in turn. Messages arrive between steps.
 const STEP: Duration = Duration::from_millis(5);
-/// What the node shows and what logs hold is looked at this often: each look copies some of it.
+/// The number of steps between observations of status and logs. Each observation copies data.
 const OBSERVE_EVERY_STEPS: u64 = 2;
 /// Segments that wait at a socket, at most; turmoil panics beyond it.
 const SOCKET_SEGMENTS_MAX: usize = 65_536;
-/// Whether all has come right is looked at this often.
+/// The number of steps between convergence checks.
 const END_EVERY_STEPS: u64 = 100;
-/// The verifier reads everything within that, once all has come right, be it at the last moment.
+/// The time that the verifier gets to read all logs, even if the run converges at the last moment.
 const VERIFY_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub struct World<'a> {
@@ -71,7 +71,7 @@ pub struct World<'a> {
     injector: FaultInjector,
     failback: FailbackModel,
     verifier: Verifier,
-    /// Not yet struck; the next one last.
+    /// The faults not yet injected, with the next one last.
     faults: Vec<ScheduledFault>,
     triggers: PendingTriggers,
     transition: Option<ActiveTransition>,
@@ -217,10 +217,10 @@ impl World<'_> {
         }
     }
 
-    /// One step; false when the time is over.
+    /// Runs one step. Returns false when the run is over.
     ///
     /// # Errors
-    /// A violated invariant, a host that ended, or what isn't as it must be at the end.
+    /// Returns an error if an invariant is violated, a host ends or a final check fails.
     pub fn step(&mut self) -> Result<bool> {
         let now = self.sim.elapsed();
         if self.is_over(now) {
@@ -252,7 +252,7 @@ impl World<'_> {
         }
     }
 
-    /// All has come right and was read, or the time is over. Asks the verifier to read when it is time to.
+    /// Returns true if the run has converged and its logs were read, or time is up. Starts the verifier when due.
     fn is_over(&mut self, now: Duration) -> bool {
         let (busy, quiet) = (self.options.busy, &self.options.quiet);
         if now < busy + *quiet.start() || !self.steps.is_multiple_of(END_EVERY_STEPS) {
@@ -272,7 +272,7 @@ impl World<'_> {
         now >= self.deadline() || (has_come_right && self.verifier.has_read())
     }
 
-    /// When all must have come right, and so much later where it is being read.
+    /// Returns the deadline for convergence, which is extended while the verifier reads.
     fn deadline(&self) -> Duration {
         let latest = self.options.busy + *self.options.quiet.end();
         let latest = self.progress.until().clamp(latest, latest + progress::EXTENSION_MAX);
@@ -309,7 +309,7 @@ impl World<'_> {
 
     fn inject(&mut self, fault: &ScheduledFault, now: Duration) {
         tracing::info!("fault: {}: {fault}", fault.kind.name());
-        // What stands in the logs now may be gone after it.
+        // The fault may remove records, so the logs are observed first.
         self.observe_logs();
         match fault.kind {
             FaultKind::Node { which, crash, changes, down_for } => {
@@ -405,7 +405,7 @@ impl World<'_> {
         expected_failures.record_late_writes(destination.interceptor.take_too_late());
         let is_source = |topic: &str| !self.failback.has(topic) && !expected_failures.is_deleted(topic);
         let (now, every) = (self.sim.elapsed(), self.options.compaction_every);
-        // What nobody had seen before can't be judged; and what is read in the end stays.
+        // Records must be observed before they are compacted, and the logs must not change while the verifier reads.
         let compacts = now >= self.compacts_at && !self.verifier.is_requested();
         let undeleted = source.cluster.with(|state| {
             let undeleted = history.update(state, is_source);
@@ -435,7 +435,7 @@ impl World<'_> {
         });
     }
 
-    /// After the quiet time everything has come right.
+    /// Checks that everything has converged after the quiet time.
     fn check_end(&mut self) -> Result<()> {
         ensure!(self.stage.iter().all(Stage::is_complete), "the script has not ended");
         ensure!(self.operator.is_done(), "the operator still waits for answers");
@@ -482,8 +482,8 @@ impl World<'_> {
             let compared = compared.map_err(|why| anyhow!("the verifier, on the way back: {why}"))?;
             tracing::info!("verifier: {compared} records have come back");
         }
-        // Faults may have stopped every mirror there was, or they begin where their sources have ended, or those hold
-        // nothing; nothing else may leave nothing to compare.
+        // There may be nothing to compare only if faults stopped every mirror, the mirrors start at the ends of their
+        // sources, or the sources are empty.
         let has_nothing = |(topic, partition): &TopicPartition| {
             let holds_none = |mirror: &MirrorModel| self.verifier.was_empty(&mirror.source_topic, *partition);
             mirrors.get(topic).is_some_and(|mirror| mirror.has_custom_start() || holds_none(mirror))
@@ -532,7 +532,7 @@ fn running_partitions(applied: &Applied, successor: Option<TopicId>) -> Vec<Topi
     partitions.collect()
 }
 
-/// Partitions that were mirrors between the two clusters with data, and where they ended as that.
+/// Returns the partitions of stopped mirrors between the clusters with data, with their recorded ends.
 fn stopped_partitions(applied: &Applied) -> Vec<StoppedMirrorPartition> {
     let links = applied.catalog.links.values().filter(|link| *link.destination == *DESTINATION.name);
     let mirrors = links.flat_map(|link| link.mirrors.values());

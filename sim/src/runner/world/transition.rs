@@ -18,11 +18,11 @@ pub struct ActiveTransition {
     scenario: TransitionScenario,
     pub driver: TransitionDriver,
     steps: StepCounter,
-    /// Of the catalog that was seen last.
+    /// The applied index of the last catalog seen.
     index: u64,
-    /// The last that there was.
+    /// The mirror's most recent owner.
     owner: Option<NodeId>,
-    /// With the number that ends it.
+    /// The active forced error and the number that ends it in the interceptor.
     forced_error: Option<(ForcedError, u64)>,
 }
 
@@ -44,7 +44,7 @@ impl ActiveTransition {
     }
 
     /// # Errors
-    /// The step that was aimed at never came.
+    /// Returns an error if the target step never occurred.
     pub fn end(&self, catalog: &Catalog) -> Result<()> {
         ensure!(
             self.scenario.target.is_some() == self.steps.has_injected(),
@@ -58,7 +58,7 @@ impl ActiveTransition {
 
 impl World<'_> {
     /// # Errors
-    /// The scene isn't what it should be.
+    /// Returns an error if the scenario does not proceed as expected.
     pub(super) fn advance_transition(&mut self) -> Result<()> {
         let (Some(staged), Some(applied)) = (&mut self.transition, &self.fleet.applied) else {
             return Ok(());
@@ -80,7 +80,7 @@ impl World<'_> {
         let Some((step, fault)) = steps.take_hit() else { return Ok(()) };
         ensure!(now + LASTS <= self.options.busy, "the scene is too short for a fault at {now:?}");
         let leader = self.fleet.leader_slot().context("no Raft leader, and no fault yet")?;
-        // Before there was any owner the Raft leader sees to the mirror.
+        // The Raft leader manages the mirror until it has an owner.
         let owner = owner.and_then(|owner| self.fleet.slot_of(owner)).unwrap_or(leader);
         if let Some(kind) = fault.kind(step, owner, leader) {
             self.insert(ScheduledFault { at: now, kind });

@@ -11,7 +11,7 @@ use crate::faults::plan::{ScheduledFault, TriggeredFault};
 use crate::model::source_history::TopicPartition;
 use crate::scenarios::options::SimOptions;
 
-/// Between two of a kind: one fault's effects are over before the next, as often as not.
+/// The minimum time between two triggers of one kind, so that one fault is often over before the next.
 const TRIGGER_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Longer than a cut lasts, so that two cuts do not overlap.
@@ -49,7 +49,7 @@ impl PendingTriggers {
 }
 
 impl World<'_> {
-    /// A prefix is about to be filled.
+    /// Schedules a fault when a prefix is about to be filled.
     pub(super) fn trigger_on_prefix_fill(&mut self) {
         let (now, last) = (self.sim.elapsed(), self.options.busy);
         let PendingTriggers { fills, fills_from: from, .. } = &mut self.triggers;
@@ -62,7 +62,7 @@ impl World<'_> {
         self.insert(ScheduledFault { at: now + trigger.after, kind: trigger.kind });
     }
 
-    /// A partition is about to change hands.
+    /// Schedules a fault when a partition is about to change its owner.
     pub(super) fn trigger_on_handover(&mut self) {
         let (now, last) = (self.sim.elapsed(), self.options.busy);
         let PendingTriggers { handovers: hand_overs, handovers_from: from, .. } = &mut self.triggers;
@@ -75,7 +75,7 @@ impl World<'_> {
         self.insert(ScheduledFault { at: now + trigger.after, kind: trigger.kind });
     }
 
-    /// A mirror of this topic begins to catch up for its promotion.
+    /// Schedules faults when a mirror of this topic begins to catch up for its promotion.
     pub(super) fn trigger_on_promotion(&mut self, source_topic: String) {
         let (now, last) = (self.sim.elapsed(), self.options.busy);
         let Some(place) = self.injector.selector_of(Side::Source, &(source_topic, 0)) else { return };
@@ -97,7 +97,7 @@ impl World<'_> {
         self.insert(ScheduledFault { at: now + trigger.after, kind: trigger.kind });
     }
 
-    /// A mirror is about to be fenced.
+    /// Schedules a fault when a mirror is about to be fenced.
     pub(super) fn trigger_on_stop(&mut self, topic: &str, owner: Option<NodeId>) {
         let (now, last) = (self.sim.elapsed(), self.options.busy);
         if self.injector.is_disturbed() || self.fleet.is_any_down() {
@@ -111,7 +111,7 @@ impl World<'_> {
         self.insert(ScheduledFault { at: now + trigger.after, kind: trigger.kind });
     }
 
-    /// A topic is taken back.
+    /// Schedules faults when a failback begins.
     pub(super) fn trigger_on_failback(&mut self) {
         let (now, last) = (self.sim.elapsed(), self.options.busy);
         let all = self.options.failback.iter().flat_map(|trip| trip.triggers.clone());
@@ -121,7 +121,7 @@ impl World<'_> {
         }
     }
 
-    /// Somebody asks for markers there, or begins or ends a range of fillers.
+    /// Schedules a fault when a node requests markers for the partition, or opens or closes a range of fillers.
     pub(super) fn trigger_on_gap_fill(&mut self, key: &TopicPartition) {
         let (now, last) = (self.sim.elapsed(), self.options.busy);
         let PendingTriggers { gaps, gaps_from: from, .. } = &mut self.triggers;
@@ -140,7 +140,7 @@ impl World<'_> {
         self.insert(ScheduledFault { at: now + trigger.after, kind: trigger.kind });
     }
 
-    /// Of a mirror partition, as the furthest catalog has it.
+    /// Returns the owner of a mirror partition in the newest catalog.
     fn owner_of(&self, (topic, partition): &TopicPartition) -> Option<NodeId> {
         let catalog = &self.fleet.applied.as_ref()?.catalog;
         let mut links = catalog.links.values().filter(|link| *link.destination == *DESTINATION.name);
