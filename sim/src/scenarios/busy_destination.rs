@@ -22,39 +22,39 @@ use crate::workload::promotions::StopPlan;
 
 pub const HOST: &str = "crowd";
 
-/// Of a hundred seeds.
+/// The percentage of seeds with this scenario.
 const PERCENT: u64 = 3;
-/// Each node begins with more than these brokers can do: the more there are, the longer it takes until all yield.
+/// Each node starts above the brokers' capacity, so a larger fleet takes longer to yield.
 const NODES_MAX: u64 = 3;
-/// Of Produce requests, that each of the destination's brokers can do: several times what is mirrored in any case,
-/// and so little that a backlog lasts which fits into memory.
+/// The produce throughput of each destination broker. It is several times the guaranteed mirroring rate, and low enough
+/// that a backlog that fits in memory lasts a while.
 pub const BYTES_PER_SECOND: u64 = 3 * 1024 * 1024;
-/// Clients are there from the beginning on. Mirrors run some five seconds later.
+/// The time at which the clients stop. They write from the start, about five seconds before mirrors run.
 const LEAVE_S: RangeInclusive<u64> = 20..=30;
 const PAUSE: Duration = Duration::from_millis(50);
-/// Of a hundred scenes. Delays alone hardly ever press the budget down to its floor; throttle times that go on do.
+/// The percentage of runs with a quota. Sustained throttling pushes the budget to its floor, which delays rarely do.
 const QUOTA_PERCENT: u64 = 50;
-/// Mirroring has found out by then what the brokers can do.
+/// The quota starts after Lockstep has estimated the brokers' capacity.
 const QUOTA_FROM: Duration = Duration::from_secs(8);
 const THROTTLE_TIME_MS: u16 = 20;
 
-/// What is mirrored: some 80 MB, in batches that a broker works on for a while.
+/// The backlog has about 80 MB, in batches that each keep a broker busy for a while.
 const PARTITIONS: i32 = 20;
 const BATCHES_MAX: u64 = 32;
 const LARGE_VALUE_BYTES_MAX: u64 = 32_000;
 
-/// Longer than all that waits at a broker when nobody yields: what is slow here is no reason to give a request up.
+/// The timeout outlasts a broker's queue even if no node yields, so slowness alone fails no request.
 const REQUEST_TIMEOUT_MS: u64 = 30_000;
 
 #[derive(Clone, Debug)]
 pub struct BusyDestination {
-    /// Clients write there.
+    /// The topic that the clients write to.
     topic: SourceTopic,
-    /// While mirroring is told a throttle time for each request, however little it sends.
+    /// The period in which every mirroring request is throttled, however small it is.
     quota: Option<Range<Duration>>,
 }
 
-/// In some seeds the scene takes the place of all that was drawn but the fleet and its network.
+/// In some seeds, replaces all options except the fleet and its network with this scenario.
 pub fn apply_scenario(options: SimOptions, rng: &mut SeededRng) -> SimOptions {
     if options.nodes > NODES_MAX || !rng.percent(PERCENT) {
         return options;
@@ -105,8 +105,8 @@ impl BusyDestination {
         });
     }
 
-    /// The clients' host: one of each partition, so that every broker has one. `on_latency` receives
-    /// the latency of each acknowledged batch.
+    /// Runs one client per partition, so that every broker has one. `on_latency` receives the latency of each
+    /// acknowledged batch.
     pub async fn run(
         self,
         all: Producers,

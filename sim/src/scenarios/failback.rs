@@ -20,14 +20,14 @@ use crate::model::requests::ApiRequest;
 use crate::model::source_topic::SourceTopic;
 use crate::workload::promotions;
 
-/// In so many seeds of a hundred that could have one.
+/// The percentage of eligible seeds with a failback.
 const PERCENT: u64 = 60;
-/// When its producers end and when its mirror is to stop, of the busy time.
+/// The part of the busy period in which the producers finish and the mirror is stopped.
 const WITHIN_PERCENT: std::ops::RangeInclusive<u64> = 5..=50;
-/// So much longer is the busy time, for faults to meet it on its way back.
+/// The extension of the busy period that lets faults hit the failback.
 pub const EXTRA_BUSY_TIME: Duration = Duration::from_secs(40);
 const TRIGGERS_MAX: u64 = 4;
-/// What is asked of the cluster that the topic comes back to.
+/// The request types that a failback sends to the original source cluster.
 const APIS: [ApiKey; 10] = [
     ApiKey::CreateTopics,
     ApiKey::DeleteTopics,
@@ -40,9 +40,9 @@ const APIS: [ApiKey; 10] = [
     ApiKey::Produce,
     ApiKey::WriteTxnMarkers,
 ];
-/// Between two requests about it.
+/// The minimum time between two operator requests about the topic.
 const REQUEST_INTERVAL: Duration = Duration::from_secs(3);
-/// What its producers have sent has arrived by then, or never does.
+/// The time after which a producer's request has either arrived or never will.
 const IN_FLIGHT_MAX: Duration = Duration::from_secs(15);
 
 #[derive(Clone, Debug)]
@@ -51,12 +51,12 @@ pub struct FailbackScenario {
     pub quiet_from: Duration,
     stops_from: Duration,
     fails_over: bool,
-    /// What is asked for first, and where that is refused, a restore.
+    /// The mode that the operator requests first. If it is rejected, the operator requests a restore.
     mode: FailbackMode,
     trigger: FailbackTrigger,
-    /// Of the link that leads back.
+    /// The configs of the reverse link.
     configs: BTreeMap<String, String>,
-    /// Each waits for the topic to be taken back.
+    /// The faults that the start of the failback triggers.
     pub triggers: Vec<TriggeredFault>,
     producers: Arc<Mutex<ProducerProgress>>,
 }
@@ -65,9 +65,10 @@ pub struct FailbackScenario {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum FailbackTrigger {
     OnceStopped,
-    /// For a reversal of the mirror that still runs.
+    /// The operator requests a reversal while the mirror still runs.
     WhileItRuns,
-    /// As if nothing were known of its past (ADR 17): it must fail where a failover has lost something.
+    /// The operator adopts the topic as if its history were unknown (ADR 17). This must fail if a failover lost
+    /// records.
     ForAdoption,
 }
 
@@ -75,7 +76,7 @@ enum FailbackTrigger {
 struct ProducerProgress {
     done: i32,
     last_at: Duration,
-    /// The mirror was failed over: what it hadn't got is lost when the topic is restored.
+    /// The mirror was failed over, so a restore loses the records that it had not copied.
     may_lose: bool,
 }
 
@@ -125,7 +126,7 @@ impl FailbackScenario {
         })
     }
 
-    /// One for each partition.
+    /// Records that the producer of one partition has finished.
     pub fn producer_is_done(&self, now: Duration) {
         let mut producers = self.producers.lock();
         producers.done += 1;
@@ -138,12 +139,12 @@ impl FailbackScenario {
         self.quiet_from > self.stops_from
     }
 
-    /// Its mirror was to get everything.
+    /// Returns true if the mirror was not failed over, so it must have every record.
     pub fn was_promoted(&self) -> bool {
         !self.producers.lock().may_lose
     }
 
-    /// Nobody but the product writes to the topic any more.
+    /// Returns true if only Lockstep can still write to the topic.
     fn producers_are_done(&self, now: Duration) -> bool {
         let producers = self.producers.lock();
         producers.done == self.topic.partitions && producers.last_at + IN_FLIGHT_MAX <= now
@@ -173,7 +174,7 @@ pub struct FailbackDriver {
     scenario: FailbackScenario,
     requested_at: Option<Duration>,
     has_requested_failback: bool,
-    /// After a set-up that failed, next.
+    /// The next command after a failed setup is a resume.
     resumes: bool,
 }
 
@@ -191,7 +192,7 @@ impl FailbackDriver {
         Some(wish)
     }
 
-    /// The topic is a mirror, and runs.
+    /// Returns true if the original topic is an active mirror.
     pub fn is_finished(&self, catalog: &Catalog) -> bool {
         let home = link(catalog, &DESTINATION, &SOURCE).and_then(|back| back.mirrors.get(TOPIC));
         home.is_some_and(|home| home.status == MirrorStatus::Active)
@@ -210,7 +211,7 @@ impl FailbackDriver {
             {
                 Some(ApiRequest::delete_mirror(back, TOPIC, false))
             }
-            // Its topic may be deleted by now, and then there is none to ask back.
+            // The topic may have been deleted by now, which leaves nothing to request a failback for.
             (Some(_), Some(MirrorStatus::Failed)) if self.resumes => {
                 self.resumes = false;
                 Some(ApiRequest::resume(back, TOPIC))

@@ -11,11 +11,11 @@ use crate::faults::plan::{FaultKind, FleetFault, ScheduledFault};
 use crate::model::source_topic::RecordAge;
 use crate::scenarios::options::SimOptions;
 
-/// Of the seeds with three nodes and no topic that comes back.
+/// The percentage of seeds with this scenario, among those with three nodes and no failback.
 const PERCENT: u64 = 8;
-/// By then mirrors run.
+/// The cut starts once mirrors are running.
 const FROM_MS: RangeInclusive<u64> = 12_000..=20_000;
-/// The other goes on after some 33 s.
+/// The cut outlasts the takeover, which takes about 33 s.
 const LASTS_MS: RangeInclusive<u64> = 42_000..=55_000;
 const PRODUCER_CHECK_MS: i64 = 10;
 
@@ -32,7 +32,7 @@ pub fn apply_scenario(options: &mut SimOptions, rng: &mut SeededRng) {
         FleetFault::Cut { which: rng.next(), from: CutTarget::Peers, direction: CutDirection::Both, lasts };
     options.faults.push(ScheduledFault { at, kind: FaultKind::Fleet(cut) });
     options.busy = options.busy.max(at + lasts);
-    // What both append is refused as long as brokers remember what one of them did.
+    // Brokers must expire producer state quickly, or they would reject the second owner's duplicate appends.
     options.producer_check_ms = PRODUCER_CHECK_MS;
     for topic in options.topics.iter_mut().filter(|topic| topic.compacted.is_none()) {
         topic.age = RecordAge::Old;

@@ -65,7 +65,7 @@ pub struct Mute {
     end: MuteBehavior,
 }
 
-/// What the client sees of the connection that is muted.
+/// The behaviour of a muted connection, as the client sees it.
 #[derive(Clone, Copy, Debug)]
 enum MuteBehavior {
     StaysOpen,

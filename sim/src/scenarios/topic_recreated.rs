@@ -6,7 +6,7 @@ use crate::faults::plan::{FaultKind, ScheduledFault};
 use crate::faults::recreated_topic::RecreatedLogs;
 use crate::scenarios::options::SimOptions;
 
-/// Of the seeds with several topics, none of which comes back.
+/// The percentage of seeds with this scenario, among those with several topics and no failback.
 const PERCENT: u64 = 12;
 const RECREATED_PERCENT: u64 = 75;
 /// Longer than any fault hides a topic, shorter than the quiet time.

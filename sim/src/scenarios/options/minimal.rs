@@ -10,7 +10,7 @@ use crate::workload::promotions::StopPlan;
 use crate::workload::transaction_plan::TransactionPlan;
 
 impl SimOptions {
-    /// For a scene: of all that was drawn only the fleet and its network. No topic, no wish, no fault.
+    /// Keeps only the fleet and its network, and removes all topics, commands and faults.
     pub fn minimal(self) -> Self {
         Self {
             commands: 0,

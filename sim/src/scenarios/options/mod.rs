@@ -45,38 +45,37 @@ use crate::workload::transaction_plan::TransactionPlan;
 /// Time for the operator, for producers and for faults; what follows is quiet.
 const BUSY: RangeInclusive<u64> = 15..=45;
 
-/// Mostly three.
+/// The fleet sizes to choose from.
 const NODES: [u64; 10] = [1, 1, 3, 3, 3, 3, 3, 2, 3, 5];
 
-/// As in production, and so that members that were away are sent a snapshot.
+/// The snapshot policies. The first is as in production, and the others make returning members need a snapshot.
 const SNAPSHOTS: [(u64, u64); 4] = [(5_000, 1_000), (100, 20), (20, 5), (8, 1)];
 
 /// Some fleets have more time: an unclean takeover of an unguarded partition takes half a minute.
 const LONG_PERCENT: u64 = 30;
 const EXTRA_BUSY_TIME: Duration = Duration::from_secs(40);
 
-/// Without faults, at the end, at least: what was under way may still arrive for 12 s, and the product
-/// waits for 20 s where it is in doubt.
+/// The shortest fault-free period at the end. In-flight requests may arrive for 12 s, and the ambiguity wait is 20 s.
 const QUIET_MIN: Duration = Duration::from_secs(25);
-/// And at most: longer than the slowest thing that must then come right. That is a request to the destination
-/// on a connection that lost a message (30 s at most), then the longest wait before the next look (30 s), both
-/// again for the source, then the ambiguity wait (20 s), then the records themselves.
+/// The longest fault-free period. It exceeds the slowest recovery: a destination request on a connection that lost a
+/// message (up to 30 s), the longest backoff (30 s), both again for the source, the ambiguity wait (20 s), and copying
+/// the records.
 const QUIET_MAX: Duration = Duration::from_secs(170);
 
-/// Commands of the operator, beside those that found clusters and links.
+/// The number of operator commands, besides those that create clusters and links.
 const COMMANDS: RangeInclusive<u64> = 8..=40;
 
-/// One way, between any two hosts.
+/// The one-way latency between any two hosts.
 const LATENCY_MS: RangeInclusive<u64> = 5..=60;
 
-/// How soon a broker notices that it may forget a producer. Kafka's default is ten minutes; between two
-/// requests in flight it happens seldom then, and often here.
+/// The intervals at which a broker expires producer state. They are far below Kafka's default of ten minutes, so that
+/// the state often expires between two in-flight requests.
 const PRODUCER_CHECK_MS: [i64; 4] = [10, 50, 1_000, 20_000];
 
 /// Percent of seeds in which acknowledged records may be lost, for either cluster.
 const UNCLEAN_PERCENT: u64 = 12;
 
-/// Percent of seeds in which produce requests come when they do most harm, now and then.
+/// The percentage of seeds that hold some produce requests until the most harmful moment.
 const HELD_REQUESTS_PERCENT: u64 = 50;
 
 /// Percent of topics whose logs begin above zero: a mirror's prefix must be filled.
@@ -91,8 +90,8 @@ const COMPACTION_MS: [u64; 3] = [300, 2_000, 8_000];
 /// Percent of topics whose records have the time of their append.
 const APPEND_TIME_PERCENT: u64 = 15;
 
-/// What a link may hold in memory, and what a partition, where they aren't as in production. Smaller than
-/// what a fetch waits for and what its source has ready; large enough for two fetches a destination broker.
+/// The non-default memory limits of a link and a partition. They are smaller than the data that a fetch waits for and
+/// that the source has ready, but allow two fetches per destination broker.
 const LINK_BYTES_MAX: [usize; 3] = [288 << 10, 512 << 10, 2 << 20];
 const PARTITION_BYTES_MAX: [usize; 3] = [16 << 10, 64 << 10, 16 << 20];
 
@@ -100,41 +99,41 @@ const PARTITION_BYTES_MAX: [usize; 3] = [16 << 10, 64 << 10, 16 << 20];
 const RESPONSE_BYTES_MAX: [usize; 2] = [8 << 20, 64 << 10];
 /// `replica.fetch.max.bytes`; a batch may be larger, and comes whole then.
 const PARTITION_RESPONSE_BYTES_MAX: [u64; 3] = [1 << 20, 64 << 10, 32 << 10];
-/// `replica.fetch.wait.max.ms`. Where little credit is shared, fetches that wait for data keep others from
-/// theirs: it is always short there.
+/// The values of `replica.fetch.wait.max.ms`. With little credit the wait is always short, because a waiting fetch
+/// holds credit that others need.
 const FETCH_WAIT_MAX_MS: [u64; 2] = [50, 500];
 
-/// In so many seeds of a hundred no batches are joined.
+/// The percentage of seeds that do not coalesce batches.
 const NO_COALESCING_PERCENT: u64 = 20;
 
-/// In so many seeds of a hundred there are consumer groups, and they are synced.
+/// The percentage of seeds with synced consumer groups.
 const GROUPS_PERCENT: u64 = 50;
 const GROUPS_MAX: u64 = 3;
 const EVERY_GROUP: &str = r#"{"groupFilters":[{"name":"*","patternType":"LITERAL","filterType":"INCLUDE"}]}"#;
 
-/// In so many seeds of a hundred mirrors begin elsewhere than their sources, and lose what those delete.
+/// The percentages of seeds with a custom start offset, and with log start sync.
 const STARTS_PERCENT: u64 = 25;
 const LOG_START_SYNC_PERCENT: u64 = 30;
-/// In so many a link makes mirrors by itself, and in so many people pause it.
+/// The percentages of seeds in which the link auto-creates mirrors, and in which the operator pauses it.
 const AUTO_CREATE_PERCENT: u64 = 15;
 const LINK_PAUSES_PERCENT: u64 = 20;
 /// `gap.fill.markers.max`, where it isn't the default.
 const MARKERS_MAX: [Option<u64>; 3] = [None, Some(0), Some(30)];
 const EVERY_TOPIC: &str = r#"{"topicFilters":[{"name":"*","patternType":"LITERAL","filterType":"INCLUDE"}]}"#;
-/// The second is before anything runs, the third within the run.
+/// The start offset specs. The first timestamp lies before the run, and the second within it.
 const STARTS: [&str; 4] = ["latest", "latest", "2025-12-31T00:00:00Z", "2026-01-01T00:00:20Z"];
 
 #[derive(Clone, Debug)]
 pub struct SimOptions {
     pub seed: u64,
-    /// So many nodes are the fleet.
+    /// The number of nodes in the fleet.
     pub nodes: u64,
-    /// How their machines' clocks run.
+    /// The clock rate of each node.
     pub clock_rates: Vec<ClockRate>,
-    /// Entries between two snapshots of the catalog, and kept behind one.
+    /// The number of Raft entries between two snapshots, and the number kept after a snapshot.
     pub snapshot_policy: (u64, u64),
     pub busy: Duration,
-    /// The run ends when all has come right, at the earliest and at the latest so long after.
+    /// The shortest and longest time after the busy period. Within it, the run ends once it has converged.
     pub quiet: RangeInclusive<Duration>,
     pub latency_max: Duration,
     pub commands: u64,
@@ -145,23 +144,23 @@ pub struct SimOptions {
     pub compaction_every: Duration,
     /// The interval of the destination's log cleaner, if it runs.
     pub cleaning_every: Option<Duration>,
-    /// Of the cluster that never answers.
+    /// The behaviour of the unreachable cluster.
     pub unreachable_mode: UnreachableMode,
     pub memory: MemoryLimits,
-    /// Of the link between the clusters with data.
+    /// The configs of the link between the clusters with data.
     pub link_configs: BTreeMap<String, String>,
-    /// It is paused now and then.
+    /// The operator sometimes pauses the link.
     pub pauses_link: bool,
     /// The source topic of each consumer group.
     pub groups: Vec<String>,
-    /// In the order in which they happen.
+    /// The scheduled faults in time order.
     pub faults: Vec<ScheduledFault>,
-    /// Each waits for a prefix that is being filled.
+    /// The faults that prefix fills trigger.
     pub prefix_triggers: Vec<TriggeredFault>,
-    /// Each waits for a partition that is to change hands.
+    /// The faults that handovers trigger.
     pub handover_triggers: Vec<TriggeredFault>,
     pub stops: StopPlan,
-    /// At the source.
+    /// The transactions at the source.
     pub transactions: TransactionPlan,
     pub acls: Option<AclPlan>,
     pub failback: Option<FailbackScenario>,
@@ -264,11 +263,12 @@ impl SimOptions {
         ));
         let topics: Vec<String> = options.topics.iter().map(|topic| topic.name.clone()).collect();
         options.stops = StopPlan::from_seed(seed, busy, &topics);
-        // A mirror that has stopped gives what clients write then its source's kind of time, and they couldn't be told of.
+        // A stopped mirror gets its source's timestamp type. With `LogAppendTime`, the checks could not recognize the
+        // records that clients then write.
         options.topics.iter_mut().for_each(|topic| topic.has_append_time &= !options.stops.has_clients);
         options.transactions = TransactionPlan::from_seed(seed, busy, &topics);
         options.transactions.configure(&mut options.link_configs);
-        // Of topics that are only compacted: most begin with markers, some are cut.
+        // Most mirrors of topics that are only compacted begin with markers, and some are trimmed.
         if let Some(markers_max) = SeededRng::new(seed, "beginnings").pick(&MARKERS_MAX) {
             options.link_configs.insert("gap.fill.markers.max".to_owned(), markers_max.to_string());
         }
@@ -332,7 +332,7 @@ impl SimOptions {
         }
     }
 
-    /// Whatever producers were told of is in the topic that comes back.
+    /// Returns true if the failed-back topic must hold every acknowledged record.
     pub fn failback_is_lossless(&self) -> bool {
         self.failback.as_ref().is_some_and(FailbackScenario::was_promoted)
             || self.transition.is_some_and(TransitionScenario::failback_is_lossless)
@@ -352,7 +352,7 @@ impl SimOptions {
         self.sync_groups((0..rng.between(1..=GROUPS_MAX)).map(|_| rng.pick(&names).clone()).collect());
     }
 
-    /// One for each of these source topics.
+    /// Adds one synced consumer group for each of these source topics.
     pub fn sync_groups(&mut self, topics: Vec<String>) {
         self.groups = topics;
         let synced = [
@@ -379,7 +379,7 @@ impl SimOptions {
         self.pauses_link = rng.percent(LINK_PAUSES_PERCENT);
     }
 
-    /// Where mirrors stop, and hold all that their sources have.
+    /// May add a failback, if the seed stops mirrors and they hold all of their sources' records.
     fn generate_failback(&mut self, rng: &mut SeededRng) {
         let holds_all = !self.link_configs.contains_key(START_OFFSET_KEY)
             && !self.link_configs.contains_key(Link::AUTO_CREATE_KEY);
@@ -452,10 +452,10 @@ fn topic(number: u64, seed: u64, rng: &mut SeededRng) -> SourceTopic {
         compacted: None,
     };
     if later.percent(COMPACTED_PERCENT) {
-        // Where records can't be deleted, what is gone is filled with markers, one an offset.
+        // If records could not be deleted, the prefix would be filled with one marker per offset.
         let deletes = later.percent(50) || topic.deleted_prefix.is_some();
         topic.compacted = Some(CompactionPlan { keys: later.between(KEYS), deletes, overwritten_batches: 0 });
-        // What is compacted as soon as it is written is never seen here.
+        // Old records would be compacted at once, before the simulation observes them.
         topic.age = RecordAge::Fresh;
     }
     topic

@@ -19,9 +19,9 @@ use crate::model::requests::ApiRequest;
 use crate::model::state_table;
 use crate::scenarios::failback::link;
 
-/// In each status that somebody has to lead it out of.
+/// The time that the mirror spends in each status that it does not leave automatically.
 const DWELL_TIME: Duration = Duration::from_secs(1);
-/// What the new status sets off has begun by then, and is over unless it is a transition of its own.
+/// The time within which the work that a new status causes has begun, and has ended unless it is itself a transition.
 const SETTLE_TIME: Duration = Duration::from_millis(500);
 
 /// A request type and the error code that all such requests get.
@@ -30,9 +30,9 @@ pub type ForcedError = (ApiKey, i16);
 const HOLDS_SET_UP: ForcedError = (ApiKey::InitProducerId, 14);
 /// REQUEST_TIMED_OUT keeps a stop from finishing. Every stop resets the held configs, whether or not it needs a fence.
 const HOLDS_STOP: ForcedError = (ApiKey::IncrementalAlterConfigs, 7);
-/// INVALID_CONFIG.
+/// INVALID_CONFIG fails a setup.
 const FAILS_SET_UP: ForcedError = (ApiKey::CreateTopics, 40);
-/// UNSUPPORTED_FOR_MESSAGE_FORMAT.
+/// UNSUPPORTED_FOR_MESSAGE_FORMAT fails the partitions.
 const FAILS_PARTITIONS: ForcedError = (ApiKey::Produce, 43);
 
 /// Drives one transition. Clones share their state.
@@ -41,14 +41,14 @@ pub struct TransitionDriver(Arc<Mutex<DriverState>>);
 
 struct DriverState {
     transition: Transition,
-    /// Still to happen.
+    /// The events that have yet to happen.
     events: VecDeque<MirrorEvent>,
-    /// Before the first of them; None until the mirror is there.
+    /// The mirror's row in the state table before the next event, or `None` until the mirror exists.
     row: Option<&'static str>,
-    /// When the first of them may; after the last, when all has settled.
+    /// The earliest time of the next event or, after the last event, the time at which everything has settled.
     due: Duration,
     now: Duration,
-    /// Its source is to come back, and hasn't.
+    /// A failback is expected and has not finished.
     awaits_failback: bool,
 }
 
@@ -65,10 +65,11 @@ impl TransitionDriver {
         })))
     }
 
-    /// At the furthest catalog.
+    /// Advances the driver to the newest catalog.
     ///
     /// # Errors
-    /// The transition has begun or ended elsewhere than the table says, and no fault excuses that.
+    /// Returns an error if the transition began or ended in another status than the table says, and no fault excuses
+    /// that.
     pub fn advance(&self, catalog: &Catalog, now: Duration, fault_injected: bool) -> Result<(), String> {
         let mut state = self.state();
         state.now = now;
@@ -110,7 +111,7 @@ impl TransitionDriver {
         }
     }
 
-    /// The transition itself is under way, or what it has set off.
+    /// Returns true while the transition, or the work that it caused, is in progress.
     pub fn is_in_progress(&self) -> bool {
         let state = self.state();
         match state.events.len() {
@@ -120,13 +121,13 @@ impl TransitionDriver {
         }
     }
 
-    /// And so is a fault at its last step: until then the mirror is left as the transition has left it.
+    /// Returns true once the transition and any fault at its last step are over. The mirror is left alone until then.
     pub fn is_finished(&self) -> bool {
         let state = self.state();
         state.events.is_empty() && !state.awaits_failback && state.now >= state.due + LASTS
     }
 
-    /// At the destination, for now.
+    /// Returns the error that the destination must currently return, if any.
     pub fn forced_error(&self) -> Option<ForcedError> {
         let state = self.state();
         let cell = state.transition.0;
@@ -142,7 +143,7 @@ impl TransitionDriver {
         }
     }
 
-    /// Of the operator, by the catalog that it finds.
+    /// Returns the operator's next command for this catalog.
     pub fn next_request(&self, catalog: &Catalog) -> Option<ApiRequest> {
         let state = self.state();
         let (there, back) = (link(catalog, &SOURCE, &DESTINATION)?, link(catalog, &DESTINATION, &SOURCE));
@@ -167,7 +168,7 @@ impl TransitionDriver {
             MirrorEvent::Promote => ApiRequest::promote(there, &[&name]),
             MirrorEvent::Cancel => ApiRequest::cancel_promotion(there, &[&name]),
             MirrorEvent::FailOver => ApiRequest::fail_over(there, &[&name]),
-            // A topic that stays is fenced; one of a mirror that has failed is of no use.
+            // The topic of a failed mirror is useless and is deleted. Any other topic stays and is fenced.
             MirrorEvent::Delete => ApiRequest::delete_mirror(there, &name, state.row == Some("FAILED")),
             MirrorEvent::Abandon => ApiRequest::abandon(there, &name),
             MirrorEvent::Reverse => {
@@ -185,18 +186,18 @@ impl TransitionDriver {
 }
 
 impl DriverState {
-    /// If it is time for it.
+    /// Returns the next event if it is due.
     fn next(&self) -> Option<MirrorEvent> {
         self.events.front().copied().filter(|_| self.row.is_some() && self.now >= self.due)
     }
 }
 
-/// Who sees to the mirror; or to its source, once that is to come back.
+/// Returns the node that manages the mirror or, once a failback has begun, the reverse mirror.
 pub fn owner(catalog: &Catalog) -> Option<NodeId> {
     Some(reverse_mirror(catalog).or(forward_mirror(catalog))?.first_assignment()?.node)
 }
 
-/// Of both topics, in words: no fault may change how they end.
+/// Describes the final states of both mirrors. A fault must not change them.
 pub fn outcome(catalog: &Catalog) -> String {
     let [away, home] = [forward_mirror(catalog), reverse_mirror(catalog)]
         .map(|mirror| mirror.map_or("no mirror", state_table::row));

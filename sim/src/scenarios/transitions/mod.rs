@@ -25,19 +25,19 @@ use crate::workload::promotions::StopPlan;
 
 const NODES: u64 = 3;
 const LATENCY_MAX: Duration = Duration::from_millis(10);
-/// Shorter than a fault lasts: a node gives a request up, and goes on before it has arrived.
+/// The timeout is shorter than a fault, so a node abandons a request and continues before it arrives.
 const REQUEST_TIMEOUT_MS: u64 = 5_000;
-/// Where a source has to be quiet, its producers end then.
+/// The time at which the producers stop, if the transition needs a quiet source.
 const QUIET_FROM: Duration = Duration::from_secs(8);
-/// Between a producer's bursts, on average.
+/// The average time between a producer's bursts.
 const PAUSE: Duration = Duration::from_millis(800);
-/// The last bursts follow their pauses, and are over then.
+/// The time by which the producers have finished their last pause and burst.
 const WRITTEN_BY: Duration = Duration::from_secs(11);
-/// Until the last step, and a fault at it, are over: without and with a promotion's quiet time.
+/// The busy periods without and with a promotion's quiet time. Each covers the last step and a fault at it.
 const BUSY: Duration = Duration::from_secs(20);
 const BUSY_WITH_QUIET: Duration = Duration::from_secs(36);
 
-/// Cells of the table that lead on, and have no scene.
+/// The transitions of the state table that have no scenario.
 const LEFT_OUT: [(&str, &str); 3] = [
     // No partition runs before its mirror is set up.
     ("PENDING_MIRROR", "failed"),
@@ -67,7 +67,7 @@ pub enum MirrorEvent {
 
 impl MirrorEvent {
     /// # Panics
-    /// The table has a new one, which needs a scene.
+    /// Panics if the table has a new column, which needs a scenario.
     fn from_column(column: &str) -> Self {
         match column {
             "ready" => Self::Ready,
@@ -88,7 +88,7 @@ impl MirrorEvent {
         }
     }
 
-    /// It happens without anybody's doing.
+    /// Returns true if the event needs neither a command nor a fault.
     fn is_automatic(self) -> bool {
         matches!(self, Self::Ready | Self::CaughtUp | Self::Fenced)
     }
@@ -113,7 +113,7 @@ impl Transition {
         MirrorEvent::from_column(self.0.event)
     }
 
-    /// What happens to a new mirror, up to this.
+    /// Returns the events that lead a new mirror to and through this transition.
     fn event_path(self) -> Vec<MirrorEvent> {
         use MirrorEvent::{CaughtUp, FailOver, Failed, Fenced, Pause, Promote, Ready, Restore};
         let before: &[MirrorEvent] = match (self.0.status, self.event()) {
@@ -124,7 +124,7 @@ impl Transition {
             ("PENDING_STOPPED", _) => &[Ready, Promote],
             (state_table::FENCED, _) => &[Ready, Promote, CaughtUp],
             (state_table::FAILED_OVER, _) => &[Ready, FailOver],
-            // So that its source has a tail of its own.
+            // A failover leaves the source with records that the mirror lacks.
             ("STOPPED", Restore) => &[Ready, FailOver, Fenced],
             ("STOPPED", _) => &[Ready, Promote, CaughtUp, Fenced],
             (other, _) => panic!("nothing here brings a mirror to {other}"),
@@ -159,7 +159,7 @@ impl FromStr for Transition {
 #[derive(Clone, Copy, Debug)]
 pub struct TransitionScenario {
     pub transition: Transition,
-    /// None in the run that tells the steps.
+    /// The fault and its step, or `None` in the run that lists the steps.
     pub target: Option<FaultTarget>,
 }
 
@@ -176,7 +176,7 @@ impl TransitionScenario {
         };
         let needs_quiet = self.transition.needs_quiet();
         let quiet_from = needs_quiet.then(|| (failback_topic::TOPIC.to_owned(), QUIET_FROM));
-        // Mirrored once the play is over: the link must still work.
+        // This topic is mirrored after the transition, to show that the link still works.
         let other = SourceTopic { partitions: 1, ..topic("topic-1") };
         let acls = AclPlan::synced(Duration::from_secs(3), 30, 5_000, "owned");
         let mut options = SimOptions {
@@ -196,14 +196,14 @@ impl TransitionScenario {
             transition: Some(self),
             ..SimOptions::from_seed(seed).minimal()
         };
-        // Groups on a topic that comes back aren't judged.
+        // Consumer groups are not checked on a topic that fails back.
         if !self.transition.event().is_failback() {
             options.sync_groups(vec![failback_topic::TOPIC.to_owned()]);
         }
         options
     }
 
-    /// Whatever producers were told of is in the topic that comes back.
+    /// Returns true if the failed-back topic must hold every acknowledged record.
     pub fn failback_is_lossless(self) -> bool {
         self.transition.event() == MirrorEvent::Reverse
     }

@@ -19,16 +19,16 @@ use crate::faults::fleet::{CutDirection, CutTarget};
 use crate::faults::interceptor::RequestFault;
 use crate::faults::plan::{FaultKind, FleetFault};
 
-/// Long enough for another node to take over, and to finish what was begun.
+/// The duration of a fault. It lets another node take over and finish the work in progress.
 pub const LASTS: Duration = Duration::from_secs(8);
-/// Too short for that.
+/// A duration that is too short for a takeover.
 const BRIEFLY: Duration = Duration::from_secs(1);
 
-/// In the trace: before a step, and behind it before the faults that may strike there.
+/// The texts that precede a step, and the list of its possible faults, in the trace.
 pub const STEP: &str = "sim: step ";
 pub const OPEN_TO: &str = "; open to ";
 
-/// Whatever they change, they come whether or not a transition is under way.
+/// The write requests that nodes send whether or not a transition is in progress.
 const ROUTINE: [ApiKey; 4] = [ApiKey::Produce, ApiKey::OffsetCommit, ApiKey::CreateAcls, ApiKey::DeleteAcls];
 const READS: [ApiKey; 10] = [
     ApiKey::Fetch,
@@ -64,7 +64,7 @@ pub enum StepFault {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FaultTarget {
-    /// Its number in the trace. What is asked again has numbers, too.
+    /// The step's number in the trace. Repeated requests are numbered too.
     pub step: u32,
     pub fault: StepFault,
 }
@@ -85,11 +85,11 @@ struct CounterState {
     target: Option<FaultTarget>,
     is_counting: bool,
     count: u32,
-    /// Since the last change.
+    /// The requests seen since the last change.
     requested: Vec<(Side, ApiKey)>,
-    /// With its number, unless it was told as a step.
+    /// The last read of log ends and its number, unless it was already traced as a step.
     last_read: Option<(u32, Step)>,
-    /// The step that was aimed at, until the world has heard of it.
+    /// The target step, from when it occurs until the world takes it.
     hit: Option<Step>,
     has_injected: bool,
 }
@@ -104,7 +104,7 @@ impl Step {
         !matches!(self, Self::Request { api, .. } if READS.contains(&api) || ROUTINE.contains(&api))
     }
 
-    /// A node that ends behind a read leaves what it left behind the step before.
+    /// Returns the faults that apply to this step. A crash after a read would equal a crash after the previous step.
     fn faults(self) -> &'static [StepFault] {
         use StepFault::{AnswerLost, OwnerCutOff, OwnerKilled, OwnerPaused, PowerCut, RaftLeaderKilled};
         match self {
@@ -118,7 +118,7 @@ impl Step {
 }
 
 impl StepFault {
-    /// With the places of the two nodes. None where it is the request's own fate.
+    /// Returns the fault to inject, or `None` if it affects only the request. `owner` and `leader` are node slots.
     pub fn kind(self, step: Step, owner: u64, leader: u64) -> Option<FaultKind> {
         let killed = |which| FaultKind::Node { which, crash: Crash::Kill, changes: None, down_for: LASTS };
         let cut = |from, way| {
@@ -148,7 +148,7 @@ impl StepCounter {
         Self(Arc::new(Mutex::new(CounterState { target, ..CounterState::default() })))
     }
 
-    /// From now on, or no longer.
+    /// Starts or stops counting steps.
     pub fn set_counting(&self, is_counting: bool) {
         let mut state = self.state();
         if !std::mem::replace(&mut state.is_counting, is_counting) {
@@ -160,7 +160,7 @@ impl StepCounter {
         self.state().take(Step::Entry);
     }
 
-    /// What becomes of it.
+    /// Counts a node's request, and returns the fault to apply to it, if any.
     pub fn request(&self, side: Side, caller: &Caller) -> Option<RequestFault> {
         if !caller.client_id.starts_with(CLIENT_ID_DEFAULT) {
             return None;
@@ -172,7 +172,7 @@ impl StepCounter {
         }
     }
 
-    /// Once, when the step that was aimed at has come.
+    /// Returns the target step and its fault once, after the step has occurred.
     pub fn take_hit(&self) -> Option<(Step, StepFault)> {
         let mut state = self.state();
         state.has_injected |= state.hit.is_some();
@@ -189,7 +189,7 @@ impl StepCounter {
 }
 
 impl CounterState {
-    /// The fault that strikes at it, if it is the one that is aimed at.
+    /// Counts a step, and returns the fault if it is the target step.
     fn take(&mut self, step: Step) -> Option<StepFault> {
         if !self.is_counting {
             return None;
