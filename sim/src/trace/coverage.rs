@@ -16,8 +16,8 @@ const fn path(name: &'static str, line: &'static [&'static str]) -> CoveredPath 
     CoveredPath { name, line }
 }
 
-/// Transactions at the source, and what mirrors keep their offsets with. What the product says stands last: its
-/// lines may be put otherwise.
+/// The paths of source transactions and gap fills. Those that match Lockstep's own log lines come last, because the
+/// wording of those lines may change.
 const GAP_PATHS: [CoveredPath; 31] = [
     path("transaction committed", &["sim: transaction of ", ": commit of ", "(told)"]),
     path("transaction aborted", &["sim: transaction of ", ": abort of ", "(told)"]),
@@ -181,14 +181,14 @@ fn paths() -> impl Iterator<Item = &'static CoveredPath> {
     PATHS.iter().chain(&GAP_PATHS)
 }
 
-/// Fewer seeds than this, of a hundred, are too few to count on.
+/// A path that fewer than this percentage of seeds reach is not reliably covered.
 const RARE_PERCENT: u64 = 2;
 
 #[derive(Debug)]
 pub struct Coverage {
     seeds: u64,
     seed_counts: [u64; ALL],
-    /// That a broker answered with, whatever was asked.
+    /// The error codes that brokers returned, for any request type.
     codes: BTreeSet<i16>,
 }
 
@@ -199,7 +199,7 @@ impl Default for Coverage {
 }
 
 impl Coverage {
-    /// One seed's trace.
+    /// Adds the trace of one seed.
     pub fn add(&mut self, trace: &str) {
         self.seeds += 1;
         let mut covered = [false; ALL];
@@ -228,7 +228,7 @@ impl fmt::Display for Coverage {
     }
 }
 
-/// With which a request was refused.
+/// Parses the error code of a rejected request from a trace line.
 fn code(line: &str) -> Option<i16> {
     let (_, code) = line.split_once("mischief: ")?.1.split_once(" are answered with error ")?;
     code.parse().ok()

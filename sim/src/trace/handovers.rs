@@ -5,8 +5,8 @@ use consensus::Applied;
 
 use crate::env::clusters::DESTINATION;
 
-/// Whether one between the clusters with data is about to that wasn't before, or some will be in a moment: an owner stops
-/// within milliseconds of when it hears of it.
+/// Returns true if a handover between the clusters with data is new or imminent. Imminent ones count because an owner
+/// stops within milliseconds of learning of a handover.
 pub fn detect(before: Option<&Applied>, now: &Applied) -> bool {
     let Some(before) = before.map(|before| &before.catalog) else { return false };
     let now = &now.catalog;

@@ -15,14 +15,14 @@ const SMALLEST_RESPONSE_BYTES: usize = 66 << 10;
 
 #[derive(Default)]
 pub struct CoverageMarks {
-    /// What was told: each thing once.
+    /// The lines already written, so that each appears once.
     emitted: BTreeSet<String>,
-    /// Whether a partition runs, and has bytes in flight, as of the last look.
+    /// A partition was running at the last observation.
     has_running_partition: bool,
     has_bytes_in_flight: bool,
-    /// It sees to the stop of a mirror.
+    /// The node manages the stop of a mirror.
     is_stopping_mirror: bool,
-    /// Where mirrors start.
+    /// The log start of each mirror partition.
     starts: BTreeMap<TopicPartition, i64>,
     gaps: BTreeMap<TopicPartition, GapScan>,
 }
@@ -62,7 +62,7 @@ impl CoverageMarks {
         });
     }
 
-    /// The node ends, in whatever it was at.
+    /// Traces what the node was doing when it went down.
     pub fn on_node_exit(&mut self) {
         if self.has_running_partition {
             tracing::info!("walked: the node ends while a partition runs");
@@ -91,7 +91,7 @@ impl CoverageMarks {
         }
     }
 
-    /// What is new where the source has no record.
+    /// Traces the mirror's new batches at offsets where the source has no record.
     fn scan_gaps(&mut self, mirror_log: &MirrorLog<'_>) {
         let (topic, partition) = &mirror_log.key;
         let mut gaps = self.gaps.remove(&mirror_log.key).unwrap_or_default();
@@ -165,14 +165,14 @@ fn has_append_time(mirror_log: &MirrorLog<'_>, stored: &StoredBatch) -> bool {
     mirror_log.source.batches_at(stored.base_offset).iter().any(StoredBatch::has_append_time)
 }
 
-/// Of one that was longer when it was new.
+/// Returns true if the batch is part of a source batch that was originally longer.
 fn is_partial_batch(mirror_log: &MirrorLog<'_>, stored: &StoredBatch) -> bool {
     let length = |of: &StoredBatch| of.next_offset() - of.base_offset;
     let mut theirs = mirror_log.source.batches_around(stored.base_offset).peekable();
     theirs.peek().is_some() && theirs.all(|theirs| length(theirs) > length(stored))
 }
 
-/// The source has none there that is as long.
+/// Returns true if the batch is longer than every source batch with the same base offset.
 fn is_coalesced(mirror_log: &MirrorLog<'_>, stored: &StoredBatch) -> bool {
     let theirs = mirror_log.source.batches_at(stored.base_offset);
     !theirs.is_empty() && theirs.iter().all(|theirs| theirs.last_offset < stored.last_offset)

@@ -35,15 +35,15 @@ struct Inner {
     /// Lines that weren't taken yet.
     text: Mutex<String>,
     hosts: Mutex<Vec<String>>,
-    /// Place in `hosts` and one; 0 outside of hosts.
+    /// The current host's index in `hosts` plus one, or 0 outside any host.
     host: AtomicU64,
 }
 
 impl Trace {
-    /// Everything that is logged in this process from now on goes to the trace.
+    /// Sends all further logs of this process to the trace.
     ///
     /// # Errors
-    /// When something else takes the logs of this process.
+    /// Returns an error if a global subscriber is already set.
     pub fn install(time: SimTime) -> anyhow::Result<Self> {
         let trace = Self(Arc::new(Inner {
             time,
@@ -115,7 +115,7 @@ impl Subscriber for Trace {
 
 #[derive(Default)]
 struct Fields {
-    /// Of an event its message, of a host's span its name.
+    /// The message of an event, or the name of a host's span.
     message: String,
     others: String,
 }

@@ -10,7 +10,7 @@ use consensus::Applied;
 pub struct StatusChangeLog(BTreeMap<String, String>);
 
 impl StatusChangeLog {
-    /// Tells what is new since the last look.
+    /// Traces the status changes since the last call.
     pub fn trace_changes(&mut self, node: &str, applied: &Applied, registry: Option<&StatusRegistry>) {
         let now = registry.map(|node_status| states(applied, node_status)).unwrap_or_default();
         for (what, state) in &now {
