@@ -19,7 +19,7 @@ use crate::model::intent::MANUAL_MIRROR_INFIX;
 
 pub const HOST: &str = "administrator";
 
-/// In so many seeds of a hundred they are synced.
+/// The percentage of seeds that sync ACLs.
 const PERCENT: u64 = 30;
 const PAUSE_MS: RangeInclusive<u64> = 300..=3_000;
 const INITIAL_COUNT: RangeInclusive<u64> = 0..=40;
@@ -32,17 +32,18 @@ const LASTS_MS: RangeInclusive<u64> = 50..=8_000;
 const LATE_MS: RangeInclusive<u64> = 1..=12_000;
 const APIS: [ApiKey; 4] =
     [ApiKey::DescribeAcls, ApiKey::DescribeAcls, ApiKey::CreateAcls, ApiKey::DeleteAcls];
-/// Unknown, timed out, not controller, not allowed, invalid request, no authorizer.
+/// UNKNOWN_SERVER_ERROR, REQUEST_TIMED_OUT, NOT_CONTROLLER, CLUSTER_AUTHORIZATION_FAILED, INVALID_REQUEST and
+/// SECURITY_DISABLED.
 const CODES: [i16; 6] = [-1, 7, 41, 31, 42, 54];
-/// One broker at a time is behind the others, and for less than there is between two rounds: what two brokers lack,
-/// or one for long, is gone as far as anybody can tell.
+/// Only one broker lags at a time, and for less than a sync interval. An ACL that two brokers lack, or that one lacks
+/// for long, is indistinguishable from a deleted ACL.
 const BEHIND_EVERY: Duration = Duration::from_secs(4);
-/// Mostly the one that the product asks first.
+/// The lagging broker is usually the one that Lockstep asks first.
 const BEHIND: [i32; 5] = [1, 1, 1, 2, 3];
 const BEHIND_AFTER_MS: RangeInclusive<u64> = 0..=3_000;
 const BEHIND_MS: RangeInclusive<u64> = 100..=900;
 
-/// Kafka's codes.
+/// Kafka's codes for resource types, pattern types, operations and permissions.
 const TOPIC: i8 = 2;
 const GROUP: i8 = 3;
 const LITERAL: i8 = 3;
@@ -56,9 +57,9 @@ const ALLOW: i8 = 3;
 
 #[derive(Clone, Debug)]
 pub struct AclPlan {
-    /// Between two changes at the source, on average.
+    /// The average time between two ACL changes at the source.
     pub pause: Duration,
-    /// There from the beginning.
+    /// The number of ACLs generated before the run starts.
     pub initial_count: u64,
     pub configs: BTreeMap<String, String>,
     pub faults: Vec<ScheduledFault>,
@@ -76,7 +77,7 @@ impl AclPlan {
         Some(Self { faults: random_faults(&mut rng, busy), ..synced })
     }
 
-    /// All of them, with nothing in the way.
+    /// Returns a plan that syncs all ACLs and has no faults.
     pub fn synced(pause: Duration, first: u64, sync_ms: u64, mode: &str) -> Self {
         let configs = [
             ("acl.sync.enable", "true".to_owned()),
@@ -163,7 +164,7 @@ pub fn allows_write_to(acl: &Acl, topic: &str) -> bool {
     acl.permission == ALLOW && [ALL, WRITE].contains(&acl.operation) && matches_topic(acl, topic)
 }
 
-/// No mirror is in its way.
+/// Returns true for a group ACL, which is never withheld because of a mirror.
 pub fn is_group_acl(acl: &Acl) -> bool {
     acl.resource_type == GROUP
 }
@@ -180,7 +181,7 @@ pub struct AclAdmin {
 }
 
 impl AclAdmin {
-    /// Before anything runs.
+    /// Creates the source's ACLs before the run starts.
     pub fn create_initial_acls(&self, destination: &SimCluster) {
         let mut rng = SeededRng::new(self.seed, "first acls");
         let first = (0..self.acls.initial_count).map(|_| self.random_acl(&mut rng)).collect();
@@ -188,7 +189,7 @@ impl AclAdmin {
         destination.cluster.with(|state| state.acls = Some(BTreeSet::new()));
     }
 
-    /// Its host, as long as the busy time lasts.
+    /// Runs the administrator's host, which changes ACLs during the busy period.
     pub async fn run(self) -> turmoil::Result {
         let mut rng = SeededRng::new(self.seed, HOST);
         let twice_ms = u64::try_from(self.acls.pause.as_millis() * 2).unwrap_or(u64::MAX);
@@ -210,7 +211,7 @@ impl AclAdmin {
         std::future::pending().await
     }
 
-    /// Mirrors have names of their own, so that some ACLs of the source are about them.
+    /// Generates an ACL. Mirrors are named differently from their sources, so some ACLs name a mirror topic.
     fn random_acl(&self, rng: &mut SeededRng) -> Acl {
         let topic = rng.pick(&self.topics).clone();
         let (resource_type, pattern_type, resource_name) = match rng.between(0..=9) {

@@ -9,7 +9,7 @@ use crate::faults::cluster::SimCluster;
 pub const KEY: &str = "segment.bytes";
 const VALUES: [&str; 4] = ["268435456", "402653184", "536870912", "805306368"];
 const EVERY_MS: std::ops::RangeInclusive<u64> = 2_000..=20_000;
-/// Also long after mirrors have stopped: what still follows then is seen.
+/// Changes continue long after mirrors have stopped, which exposes a stopped mirror that still follows them.
 const EXTRA_TIME: Duration = Duration::from_secs(60);
 
 pub struct ConfigAdmin {

@@ -31,20 +31,20 @@ use crate::workload::options::WorkloadOptions;
 
 pub const HOST: &str = "consumers";
 
-/// The least that Kafka takes.
+/// The shortest session timeout that Kafka accepts by default.
 const SESSION_TIMEOUT_MS: i32 = 6_000;
 const REBALANCE_TIMEOUT_MS: i32 = 3_000;
-/// Between two commits of a member; well within its session.
+/// The time between two commits of a member, which is well within its session timeout.
 const COMMIT_EVERY_MS: std::ops::RangeInclusive<u64> = 50..=1_500;
 const COMMITS_MAX: u64 = 20;
-/// Between two sessions of a group.
+/// The pause between two sessions of a group.
 const PAUSE_MS: std::ops::RangeInclusive<u64> = 100..=4_000;
-/// Of a hundred sessions so many are at the destination, and so many begin with a reset.
+/// The percentages of sessions that run at the destination, and that begin with an offset reset.
 const AT_DESTINATION_PERCENT: u64 = 25;
 const RESET_PERCENT: u64 = 20;
 /// The share of groups that end with a reset at the source.
 const LAST_RESET_PERCENT: u64 = 70;
-/// Who isn't a member commits so.
+/// The generation id in a commit from outside the group.
 const NO_GENERATION: i32 = -1;
 /// The first version of OffsetCommit with a leader epoch.
 const COMMIT_VERSION: i16 = 6;
@@ -60,7 +60,7 @@ pub struct Consumers {
 
 struct Group {
     name: String,
-    /// Of the source.
+    /// The source topic that the group consumes.
     topic: String,
     rng: SeededRng,
     /// Draws the metadata and the leader epochs of commits.
@@ -76,7 +76,7 @@ struct Member {
 }
 
 impl Consumers {
-    /// Their host, as long as the busy time lasts.
+    /// Runs the consumers' host. The groups are active during the busy period.
     pub async fn run(self) -> turmoil::Result {
         for (number, topic) in (1..).zip(&self.options.groups) {
             tokio::task::spawn_local(self.group(format!("app-{number}"), topic).run());
@@ -125,7 +125,7 @@ impl Group {
                     break;
                 }
             }
-            // Otherwise it is missed when its session is over.
+            // A member that does not leave is removed when its session expires.
             if self.rng.percent(70) {
                 self.leave(&mut member).await;
             }
@@ -136,7 +136,7 @@ impl Group {
         }
     }
 
-    /// Its own, or one of that one's mirrors.
+    /// Returns the group's topic at the source, or a random mirror of it at the destination.
     fn topic_at(&mut self, side: Side) -> Option<String> {
         if side == Side::Source {
             return Some(self.topic.clone());
@@ -149,7 +149,7 @@ impl Group {
         (!found.is_empty()).then(|| self.rng.pick(&found).clone())
     }
 
-    /// Somewhere between where it stands, or the log start, and the end of what may be read.
+    /// Returns a random offset from the committed offset, or the log start, up to the high watermark.
     fn random_offset(&mut self, side: Side, topic: &str, partition: i32, may_go_back: bool) -> Option<i64> {
         let (from, to) = self.shared.side(side).cluster.with(|state| {
             let found = state.partition(topic, partition)?;
@@ -201,7 +201,7 @@ impl Group {
         Some(Member { connection, id, generation })
     }
 
-    /// Commits where it stands now, and shows that it lives. None when it isn't a member any more.
+    /// Commits offsets and sends a heartbeat. Returns `None` if either fails, as when the membership has ended.
     async fn commit_and_heartbeat(&mut self, side: Side, topic: &str, member: &mut Member) -> Option<()> {
         let may_go_back = side == Side::Destination && self.rng.percent(10);
         let request = self.commit(side, topic, member.generation, member.id.clone(), may_go_back)?;
@@ -216,7 +216,7 @@ impl Group {
         (lives && !is_refused).then_some(())
     }
 
-    /// By hand, while nobody is a member.
+    /// Resets the source offsets as an administrator would, while the group has no member.
     async fn reset(&mut self, topic: &str) {
         let Some(mut connection) = self.coordinator(Side::Source).await else { return };
         let Some(request) = self.commit(Side::Source, topic, NO_GENERATION, StrBytes::default(), true) else {

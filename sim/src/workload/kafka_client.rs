@@ -10,7 +10,7 @@ use turmoil::net::TcpStream;
 
 use crate::env::clusters::BROKER_PORT;
 
-/// Longer than any way there and back; a broker that waits for its followers is given up.
+/// The timeout exceeds any round trip. A request may still time out while its broker waits for followers.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A connection to one broker. It cannot be used after an error.
@@ -18,7 +18,7 @@ pub struct KafkaConnection(Connection<TcpStream>);
 
 impl KafkaConnection {
     /// # Errors
-    /// When nobody listens, or answers in time.
+    /// Returns an error if the connection is refused or times out.
     pub async fn connect(host: &str, client: &'static str) -> io::Result<Self> {
         let address = format!("{host}:{BROKER_PORT}");
         let stream = tokio::time::timeout(RESPONSE_TIMEOUT, TcpStream::connect(address)).await??;
@@ -26,7 +26,7 @@ impl KafkaConnection {
     }
 
     /// # Errors
-    /// When no answer comes, or not in time. The request may have taken effect all the same.
+    /// Returns an error if no response arrives in time. The request may still have taken effect.
     pub async fn call<Q: Request>(&mut self, version: i16, request: &Q) -> io::Result<Q::Response> {
         tokio::time::timeout(RESPONSE_TIMEOUT, self.0.call(version, request)).await?
     }

@@ -8,23 +8,23 @@ use crate::env::rng::SeededRng;
 use crate::faults::cluster::SimCluster;
 use crate::workload::producer::{AppendPosition, Producer, Producers};
 
-/// Of a batch that is gone before anything runs.
+/// The number of records in a preloaded batch of small records.
 const SMALL_RECORDS: usize = 500;
 
-/// Transactions of what stands there before anything runs: no broker gives such a producer id.
+/// The base of the producer ids of preloaded transactions. No broker assigns such an id.
 const PRELOADED_PRODUCER_ID: i64 = 1 << 40;
-/// After so many of a hundred batches comes one, and of these so many are aborted.
+/// The percentage of preloaded batches that a transaction follows, and the percentage of those that abort.
 const PRELOADED_PERCENT: u64 = 40;
 const PRELOADED_ABORTED_PERCENT: u64 = 30;
 const PRELOADED_BATCHES_MAX: u64 = 3;
 
 impl Producers {
-    /// What stands in the source before anything runs.
+    /// Writes the source's initial records before the run starts.
     pub fn preload(&self, source: &SimCluster) {
         for topic in &self.options.topics {
             for partition in 0..topic.partitions {
                 let mut producer = self.producer(topic, partition);
-                // Its records are none of those that the producer will write.
+                // The preloaded records must differ from those that the producer writes later.
                 producer.rng =
                     SeededRng::new(self.options.seed, &format!("before {} {partition}", topic.name));
                 producer.written = 1 << 32;
@@ -73,7 +73,7 @@ impl Producer {
         }
     }
 
-    /// In the order of its batches, none of which is another producer's.
+    /// Appends one transaction, with no other producer's batch in between.
     fn preload_transaction(&mut self, source: &SimCluster, rng: &mut SeededRng) {
         let commits = !rng.percent(PRELOADED_ABORTED_PERCENT);
         let (key, now_ms) = (self.key(), self.time.wall_ms());
@@ -103,7 +103,7 @@ impl Producer {
         told.iter().for_each(|(place, batch)| self.record_in_oracle(*place, batch, commits));
     }
 
-    /// Many offsets in few bytes.
+    /// Appends a batch that covers many offsets in few bytes.
     fn preload_small(&mut self, source: &SimCluster) {
         let timestamp_ms = self.time.wall_ms();
         let key = self.topic.compacted.map(|_| Vec::new());
@@ -116,8 +116,7 @@ impl Producer {
         source.cluster.with(|state| state.partition(&key.0, key.1).map_or(0, |found| found.log.end()))
     }
 
-    /// The log loses all below `from`, and of what is above so many hundredths. Long ago: no crash gives it
-    /// back.
+    /// Deletes the records below `from` and `percent` of the rest. The log start is saved, so no crash undoes it.
     fn delete_prefix(&self, source: &SimCluster, from: i64, percent: u64) {
         let key = self.key();
         source.cluster.with(|state| {

@@ -30,17 +30,17 @@ use crate::workload::transactional_producer::{self, TransactionalProducer};
 pub const HOST: &str = "producer";
 
 const HOUR_MS: u64 = 3_600_000;
-/// Older than brokers remember a producer, and up to a month.
+/// The age of old records, from beyond the brokers' producer state expiry up to a month.
 const OLD_HOURS: std::ops::RangeInclusive<u64> = 25..=720;
 const RECORDS_MAX: u64 = 30;
-/// Of a topic that is compacted.
+/// The percentage of tombstones in a compacted topic.
 const TOMBSTONES_PERCENT: u64 = 15;
 const BURST_MAX: u64 = 8;
-/// Between two tries of a batch.
+/// The delay between two attempts to send a batch.
 pub const RETRY_DELAY_MS: std::ops::RangeInclusive<u64> = 50..=800;
-/// Then a batch is given up, and whether it was appended stays unknown.
+/// The number of attempts after which a batch is abandoned with an unknown outcome.
 pub const TRIES_MAX: u32 = 12;
-/// How often partitions that were added are looked for.
+/// The interval of checks for added partitions.
 const METADATA_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a broker may wait for its followers.
 const PRODUCE_TIMEOUT_MS: i32 = 3_000;
@@ -62,7 +62,7 @@ pub struct Producers {
 #[derive(Clone, Copy, Debug)]
 pub struct AppendPosition {
     pub base_offset: i64,
-    /// Of its append, ms since 1970: what its records have where their topic says so.
+    /// The append time in Unix milliseconds, which is the records' timestamp under `LogAppendTime`.
     pub time_ms: i64,
 }
 
@@ -77,16 +77,16 @@ pub struct Producer {
     until: Duration,
     connection: Option<KafkaConnection>,
     pub identity: BatchIdentity,
-    /// Who writes in transactions says so with each batch.
+    /// The id that a transactional producer sends with each batch.
     pub transactional_id: Option<String>,
-    /// Records, acknowledged or not.
+    /// A counter of the generated records, whether acknowledged or not.
     pub written: u64,
-    /// One batch was acknowledged.
+    /// At least one batch was acknowledged.
     has_written: bool,
 }
 
 impl Producers {
-    /// Their host, as long as the busy time lasts.
+    /// Runs the producers' host. Source producers write during the busy period.
     pub async fn run(self) -> turmoil::Result {
         for (number, of) in (1..).zip(&self.options.transactions.producers) {
             tokio::task::spawn_local(TransactionalProducer::new(&self, number, of).run());
@@ -149,7 +149,7 @@ impl Producer {
         self.record_in_oracle(position, batch, true);
     }
 
-    /// That it stands there, and whether anybody is to see it.
+    /// Records the batch's position in the oracle, as committed or aborted.
     pub fn record_in_oracle(
         &self,
         AppendPosition { base_offset, time_ms }: AppendPosition,
@@ -208,7 +208,7 @@ impl Producer {
         }
     }
 
-    /// Until it is acknowledged; false when it can't be, or is given up.
+    /// Sends the records until they are acknowledged. Returns false if they are rejected or abandoned.
     pub async fn send(&mut self, records: &[Record]) -> bool {
         if self.topic.is_idempotent && self.identity == BatchIdentity::NONE {
             let Some(identity) = self.init_producer_id().await else { return false };
@@ -236,12 +236,13 @@ impl Producer {
             let pause = Duration::from_millis(self.rng.between(RETRY_DELAY_MS));
             tokio::time::sleep(pause).await;
         }
-        // A plain one goes on as if nothing were; an idempotent one begins anew.
+        // After it gives up a batch, an idempotent producer requests a new producer id. A plain one just continues.
         self.identity = BatchIdentity::NONE;
         false
     }
 
-    /// A batch that was written elsewhere, as part of a transaction or alone: where it was appended. None when it wasn't, or nobody knows.
+    /// Sends a batch that the caller has encoded, and returns its position. Returns `None` if the batch was rejected or
+    /// its outcome is unknown.
     pub async fn send_batch(&mut self, batch: &Bytes, records: usize) -> Option<AppendPosition> {
         for _ in 0..TRIES_MAX {
             match self.try_once(batch).await {
@@ -258,7 +259,7 @@ impl Producer {
         None
     }
 
-    /// With what code it was answered.
+    /// Sends the batch once, and returns the error code and position from the response.
     async fn try_once(&mut self, batch: &Bytes) -> Option<(i16, AppendPosition)> {
         let mut connection = match self.connection.take() {
             Some(wire) => wire,

@@ -13,7 +13,7 @@ use crate::model::stopped_topics::StoppedTopics;
 use crate::workload::producer::{Producer, Producers};
 
 const BATCHES_MAX: u64 = 15;
-/// Then its topic may be deleted.
+/// The number of failed batches after which a client gives up, because its topic may have been deleted.
 const FAILURES_MAX: u64 = 3;
 const PAUSE_MS: std::ops::RangeInclusive<u64> = 0..=500;
 
@@ -23,7 +23,7 @@ struct PromotedTopicClient {
     stopped: StoppedTopics,
 }
 
-/// In seeds that have any.
+/// Starts clients for newly stopped topics, if the seed has such clients.
 pub fn spawn_for_stopped_topics(all: &Producers) {
     if !all.options.stops.has_clients {
         return;
@@ -50,7 +50,7 @@ fn client(all: &Producers, topic: &str, partition: i32) -> PromotedTopicClient {
         value_bytes_max: VALUE_BYTES_MAX,
         deleted_prefix: None,
         has_append_time: false,
-        // Its topic may be, and takes no record without a key then.
+        // The topic may be compacted, in which case it rejects records without a key.
         compacted: Some(CompactionPlan { keys: u64::MAX, deletes: false, overwritten_batches: 0 }),
     };
     let batches = rng.between(1..=BATCHES_MAX);
@@ -65,7 +65,7 @@ fn client(all: &Producers, topic: &str, partition: i32) -> PromotedTopicClient {
 }
 
 impl PromotedTopicClient {
-    /// So many batches, or fewer if some can't be written.
+    /// Writes the planned number of batches, or fewer if writes fail.
     async fn run(mut self) {
         let key = self.producer.key();
         let mut misses = 0;

@@ -13,16 +13,15 @@ use crate::faults::cluster::MarkerPlan;
 use crate::faults::interceptor::RequestFault;
 use crate::faults::plan::{FaultKind, TriggeredFault};
 
-/// In so many seeds of a hundred mirrors are to stop.
+/// The percentage of seeds that stop mirrors.
 const PERCENT: u64 = 40;
-/// Of a hundred wishes so many are about that then.
+/// The percentage of commands that concern stops in those seeds.
 const COMMANDS_PERCENT: [u64; 3] = [20, 40, 60];
-/// So many of a hundred topics aren't written to any more in the rest of the busy time: only a quiet source's
-/// promotion ends.
+/// The percentage of topics whose producers stop early. A promotion finishes only if its source is quiet.
 const ENDS_EARLY_PERCENT: u64 = 75;
-/// So many of a hundred seeds have clients that write to what has stopped.
+/// The percentage of seeds with stops in which clients write to the stopped topics.
 const CLIENTS_PERCENT: u64 = 70;
-/// In so many of a hundred seeds with stops the source of the first promotion loses records.
+/// The percentage of seeds with stops in which the source of the first promotion loses records.
 const LOSS_PERCENT: u64 = 35;
 const TRIGGERS_MAX: u64 = 5;
 /// A stop lasts some round trips.
@@ -30,7 +29,7 @@ const TRIGGER_DELAY_MS: std::ops::RangeInclusive<u64> = 0..=400;
 const DOWN_MS: std::ops::RangeInclusive<u64> = 1..=5_000;
 const LASTS_MS: std::ops::RangeInclusive<u64> = 50..=8_000;
 const LATE_MS: std::ops::RangeInclusive<u64> = 1..=12_000;
-/// What a stop asks the destination.
+/// The request types that a stop sends to the destination.
 const APIS: [ApiKey; 8] = [
     ApiKey::InitProducerId,
     ApiKey::AddPartitionsToTxn,
@@ -46,16 +45,16 @@ const CODES: [i16; 5] = [16, 51, 7, 14, -1];
 
 #[derive(Clone, Debug, Default)]
 pub struct StopPlan {
-    /// Of a hundred wishes; none in most seeds.
+    /// The percentage of commands that concern stops. It is zero in most seeds.
     pub commands_percent: u64,
-    /// When a source topic's producers end, where that is before the busy time does.
+    /// The time at which each source topic's producers stop, if that is before the busy period ends.
     pub quiet_from: BTreeMap<String, Duration>,
     pub has_clients: bool,
-    /// Of the fences' transactions.
+    /// The marker plan for the transactions that fence mirrors.
     pub markers: Option<MarkerPlan>,
-    /// Each waits for a mirror that is to stop.
+    /// The faults that the stop of a mirror triggers.
     pub triggers: Vec<TriggeredFault>,
-    /// Waits for a promotion, whose source loses records while it catches up.
+    /// The fault that makes a source lose records while its promotion catches up.
     pub loss: Option<TriggeredFault>,
     /// Each waits for a promotion, and cuts a source broker off from its controller.
     pub cut_offs: Vec<TriggeredFault>,
@@ -103,7 +102,7 @@ fn milliseconds(rng: &mut SeededRng, range: std::ops::RangeInclusive<u64>) -> Du
     Duration::from_millis(rng.between(range))
 }
 
-/// Of who sees to a mirror at this cluster, with requests of these kinds.
+/// Generates a fault for a mirror's managing node, the cluster `side`, or requests of the types in `apis`.
 pub fn random_trigger(rng: &mut SeededRng, side: Side, apis: &[ApiKey]) -> TriggeredFault {
     let kind = match rng.between(0..=11) {
         0..3 => FaultKind::Node {
@@ -135,7 +134,7 @@ fn random_request_fault(rng: &mut SeededRng, side: Side, apis: &[ApiKey]) -> Fau
         3 => RequestFault::LoseResponse,
         _ => RequestFault::Reject(*rng.pick(&CODES)),
     };
-    // A change of configs that is late may come behind STOPPED (ADR 8).
+    // A late config change could arrive after STOPPED (ADR 8).
     let is_late = matches!(request_fault, RequestFault::Delay(_) | RequestFault::DelayAfterDisconnect(_));
     let trick = if is_late && api == ApiKey::IncrementalAlterConfigs {
         RequestFault::LoseResponse

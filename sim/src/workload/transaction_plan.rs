@@ -18,22 +18,22 @@ use crate::faults::interceptor::{ERRORS_AFTER_APPEND, RequestFault};
 use crate::faults::plan::{FaultKind, ScheduledFault, TriggeredFault};
 use crate::model::source_history::TopicPartition;
 
-/// In so many seeds of a hundred there are transactions.
+/// The percentage of seeds with transactions.
 const PERCENT: u64 = 35;
-/// Of a hundred topics of those seeds so many have them; one at least.
+/// The percentage of topics with transactions in those seeds. At least one topic has them.
 const TOPIC_PERCENT: u64 = 60;
-/// And of these so many are written to by nobody else.
+/// The percentage of those topics that have only transactional producers.
 const ALONE_PERCENT: u64 = 40;
 const PRODUCERS_MAX: u64 = 3;
-/// `transaction.timeout.ms`. A coordinator looks for what is over it every ten seconds.
+/// The values of `transaction.timeout.ms`. A coordinator checks for expired transactions every ten seconds.
 const TIMEOUT_MS: [i32; 3] = [2_000, 5_000, 15_000];
 const PAUSE_MS: RangeInclusive<u64> = 20..=1_500;
 
-/// `gap.fill` of the link; none: the default, `auto`.
+/// The link's `gap.fill` key and its values. `None` keeps the default, `auto`.
 const GAP_FILL: &str = "gap.fill";
 const FILL_METHODS: [Option<&str>; 5] = [None, None, Some("control"), Some("control"), Some("record")];
 
-/// Of a hundred seeds with transactions.
+/// The percentage of seeds with transactions that exhaust the producer id for gap markers.
 const USES_UP_FILL_IDS_PERCENT: u64 = 30;
 
 const SOURCE_FAULTS_MAX: u64 = 4;
@@ -44,17 +44,17 @@ const TRIGGER_DELAY_MS: RangeInclusive<u64> = 0..=400;
 const DOWN_MS: RangeInclusive<u64> = 1..=5_000;
 const LASTS_MS: RangeInclusive<u64> = 50..=8_000;
 const LATE_MS: RangeInclusive<u64> = 1..=12_000;
-/// Markers that come late into what is filled anew, and for how long those that are written do.
+/// The maximum number and the duration of faults that hold markers until their gap is filled again.
 const HOLDS_MAX: u64 = 3;
 const HOLD_MS: RangeInclusive<u64> = 50..=500;
-/// Markers that are written, which nobody is told, and for how long.
+/// The maximum number and the duration of faults in which markers are written but not acknowledged.
 const IN_DOUBT_FAULTS_MAX: u64 = 3;
 const IN_DOUBT_MS: RangeInclusive<u64> = 500..=5_000;
-/// Followers may stand still in the middle of what is about to be written, and longer than anybody waits for them.
+/// Followers may stall in the middle of the next write, and for longer than any request waits for them.
 const FURTHER_MAX: u64 = 4;
 const HELD_MS: RangeInclusive<u64> = 50..=25_000;
 
-/// What a transactional producer asks for.
+/// The request types that a transactional producer sends.
 const SOURCE_APIS: [ApiKey; 7] = [
     ApiKey::Produce,
     ApiKey::Produce,
@@ -66,7 +66,7 @@ const SOURCE_APIS: [ApiKey; 7] = [
 ];
 /// Not coordinator, concurrent transactions, timed out, coordinator loading, unknown.
 const SOURCE_CODES: [i16; 5] = [16, 51, 7, 14, -1];
-/// What a fill asks for, markers most of all.
+/// The request types that a gap fill sends, weighted towards markers.
 const FILL_APIS: [ApiKey; 7] = [
     ApiKey::WriteTxnMarkers,
     ApiKey::WriteTxnMarkers,
@@ -76,10 +76,10 @@ const FILL_APIS: [ApiKey; 7] = [
     ApiKey::DescribeProducers,
     ApiKey::InitProducerId,
 ];
-/// Unknown partition, not leader, timed out, not enough replicas, the same after the append, an epoch that is past,
-/// a disk that failed, unknown.
+/// UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT, NOT_ENOUGH_REPLICAS,
+/// NOT_ENOUGH_REPLICAS_AFTER_APPEND, INVALID_PRODUCER_EPOCH, KAFKA_STORAGE_ERROR and UNKNOWN_SERVER_ERROR.
 const FILL_CODES: [i16; 8] = [3, 6, 7, 19, 20, 47, 56, -1];
-/// And one that only a person can mend: who asks isn't allowed to.
+/// The error for a missing permission, which only an operator can fix.
 const CLUSTER_AUTHORIZATION_FAILED: i16 = 31;
 const NOT_ALLOWED_PERCENT: u64 = 5;
 
@@ -87,14 +87,14 @@ const NOT_ALLOWED_PERCENT: u64 = 5;
 pub struct TransactionPlan {
     pub topics: BTreeMap<String, ProducerMix>,
     pub producers: Vec<TransactionalProducerPlan>,
-    /// None: as a cluster's coordinators do it by themselves.
+    /// The source's marker plan. `None` keeps the coordinators' defaults.
     pub markers: Option<MarkerPlan>,
-    /// For the link, if it is to be set.
+    /// The link's `gap.fill` value, if it is set.
     pub gap_fill: Option<&'static str>,
     /// True if an owner exhausts the epochs of the producer id that writes gap markers.
     pub uses_up_fill_ids: bool,
     pub faults: Vec<ScheduledFault>,
-    /// Each waits for a gap that is being filled.
+    /// The faults that gap fills trigger.
     pub triggers: Vec<TriggeredFault>,
 }
 
@@ -106,10 +106,10 @@ pub enum ProducerMix {
 
 #[derive(Clone, Debug)]
 pub struct TransactionalProducerPlan {
-    /// It writes to any of their partitions, as often as not to several at once.
+    /// The topics to whose partitions the producer writes, often to several in one transaction.
     pub topics: Vec<String>,
     pub timeout_ms: i32,
-    /// Between two transactions, on average.
+    /// The average pause between two transactions.
     pub pause: Duration,
 }
 
@@ -154,14 +154,14 @@ impl TransactionPlan {
         self.topics.contains_key(topic)
     }
 
-    /// Whether nobody writes to it but in transactions.
+    /// Returns true if only transactional producers write to the topic.
     pub fn is_only_transactional(&self, topic: &str) -> bool {
         self.topics.get(topic) == Some(&ProducerMix::Alone)
     }
 }
 
-/// No coordinator is about to write a marker, nor will be for a transaction that is open. One whose partition takes
-/// nothing, for want of replicas in sync, is waited for in vain.
+/// Returns true if no transaction is open and no coordinator is about to write a marker. A pending marker does not
+/// count if its partition cannot accept writes, for example with too few in-sync replicas.
 pub fn all_transactions_ended(source: &State) -> bool {
     let takes_nothing = |key: &TopicPartition| {
         let Some(topic) = source.topic(&key.0) else { return true };
@@ -223,7 +223,7 @@ fn random_request_fault(rng: &mut SeededRng, side: Side, api: ApiKey, codes: &[i
         5 => RequestFault::ErrorAfterEffect(*rng.pick(&ERRORS_AFTER_APPEND)),
         _ => RequestFault::Reject(code),
     };
-    // What a person must see to is only so where nothing was done.
+    // A broker returns an authorization error only for a request that had no effect.
     let trick = if code == CLUSTER_AUTHORIZATION_FAILED { RequestFault::Reject(code) } else { request_fault };
     let percent = *rng.pick(&[20, 50, 100]);
     FaultKind::Requests { side, api, trick, percent, lasts: milliseconds(rng, LASTS_MS) }
@@ -251,7 +251,7 @@ fn random_triggers(rng: &mut SeededRng, later: &mut SeededRng) -> Vec<TriggeredF
     triggers
 }
 
-/// All are for the destination or the node that fills.
+/// Generates a fault for the destination or for the node that fills a gap.
 fn random_trigger(rng: &mut SeededRng) -> TriggeredFault {
     let (side, which) = (Side::Destination, 0);
     let kind = match rng.between(0..=13) {

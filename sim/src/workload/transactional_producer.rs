@@ -26,13 +26,13 @@ use crate::workload::kafka_client::KafkaConnection;
 use crate::workload::producer::{self, AppendPosition, HOST, Producer, Producers, RETRY_DELAY_MS, TRIES_MAX};
 use crate::workload::transaction_plan::TransactionalProducerPlan;
 
-/// Of a hundred transactions: those that nobody ends, and with them those that are aborted.
+/// The percentage of transactions that are abandoned, and the percentage that are abandoned or aborted.
 const CRASH_PERCENT: u64 = 4;
 const NOT_COMMITTED_PERCENT: u64 = 14;
 const LONG_PERCENT: u64 = 8;
 const ONE_RECORD_PERCENT: u64 = 30;
 const EMPTY_PERCENT: u64 = 4;
-/// Of a hundred that were aborted, so many are written again.
+/// The percentage of aborted transactions that are written again.
 const REWRITE_PERCENT: u64 = 60;
 const SAME_ID_PERCENT: u64 = 50;
 
@@ -47,7 +47,7 @@ const NOT_COORDINATOR: i16 = 16;
 /// fenced, transaction abortable: to ask again would change nothing.
 const FATAL_CODES: [i16; 7] = [45, 47, 48, 49, 59, 90, 120];
 
-/// The producer has to begin anew.
+/// Returns true if the producer must reinitialize after this error.
 pub fn is_fatal(code: i16) -> bool {
     FATAL_CODES.contains(&code)
 }
@@ -56,7 +56,7 @@ pub fn is_fatal(code: i16) -> bool {
 enum TransactionEnd {
     Commits,
     Aborts,
-    /// Nobody ends it.
+    /// The producer leaves the transaction open.
     Crashes,
 }
 
@@ -66,20 +66,20 @@ pub struct TransactionalProducer {
     rng: SeededRng,
     until: Duration,
     number: u64,
-    /// How often it came back as another.
+    /// The number of restarts with a new transactional id.
     incarnation: u64,
     coordinator: Option<KafkaConnection>,
     /// Producer id and epoch.
     identity: Option<(i64, i16)>,
-    /// One for each partition that it has ever seen.
+    /// One producer for each partition discovered so far.
     partition_producers: BTreeMap<TopicPartition, Producer>,
-    /// What was aborted and is to be written again.
+    /// The aborted records that will be written again.
     to_rewrite: Vec<(TopicPartition, Vec<Record>)>,
 }
 
 impl TransactionalProducer {
     pub fn new(all: &Producers, number: u64, plan: &TransactionalProducerPlan) -> Self {
-        // It is quiet when the first of its topics is to be.
+        // The producer stops as soon as any of its topics must be quiet.
         let quiet_from = plan.topics.iter().filter_map(|topic| all.options.stops.quiet_from.get(topic)).min();
         Self {
             plan: plan.clone(),
@@ -95,7 +95,7 @@ impl TransactionalProducer {
         }
     }
 
-    /// As long as the busy time lasts. What is open then is ended.
+    /// Runs transactions until the producer's time is up. The transaction in progress is then completed.
     pub async fn run(mut self) {
         while self.shared.time.elapsed() < self.until {
             let twice_ms = u64::try_from(self.plan.pause.as_millis() * 2).unwrap_or(u64::MAX);
@@ -129,7 +129,7 @@ impl TransactionalProducer {
                 let mut line = self.shared.producer(topic, partition);
                 let purpose = format!("transactional producer {} of {name} {partition}", self.number);
                 line.rng = SeededRng::new(self.shared.options.seed, &purpose);
-                // Its records are nobody else's.
+                // A separate counter range keeps these records distinct from those of other producers.
                 line.written = (1 + self.number) << 40;
                 self.partition_producers.insert(key, line);
             }
@@ -137,7 +137,7 @@ impl TransactionalProducer {
         self.reset_sequences();
     }
 
-    /// Sequences begin anew with each epoch.
+    /// Restarts the sequence numbers if the producer id or epoch has changed.
     fn reset_sequences(&mut self) {
         let Some((producer_id, producer_epoch)) = self.identity else { return };
         let id = self.id();
@@ -166,7 +166,7 @@ impl TransactionalProducer {
             false => None,
         };
         let Some(sent) = sent else {
-            // As a client does that can't go on; then it has the coordinator abort it.
+            // Like a real client that cannot continue, the producer asks the coordinator to abort.
             let confirmed = self.end(false).await;
             tracing::info!("transaction of {}: broke off ({})", self.id(), outcome_label(confirmed));
             self.identity = None;
@@ -198,7 +198,7 @@ impl TransactionalProducer {
         }
     }
 
-    /// What is to be written, in its order.
+    /// Returns the batches of the next transaction in order.
     fn random_batches(&mut self) -> Vec<(TopicPartition, Vec<Record>)> {
         if !self.to_rewrite.is_empty() {
             return std::mem::take(&mut self.to_rewrite);
@@ -225,7 +225,7 @@ impl TransactionalProducer {
         parts
     }
 
-    /// Each batch after the one before: where they stand.
+    /// Sends the batches one after another, and returns their positions.
     async fn send(
         &mut self,
         parts: &[(TopicPartition, Vec<Record>)],
@@ -240,7 +240,7 @@ impl TransactionalProducer {
         Some(sent)
     }
 
-    /// Goes, and its transaction stays open until it comes back or a coordinator has waited long enough.
+    /// Simulates a crash. The transaction stays open until the producer returns or the coordinator times it out.
     async fn crash(&mut self) {
         let comes_back = self.rng.percent(SAME_ID_PERCENT);
         tracing::info!("transaction of {}: is left open", self.id());
@@ -250,7 +250,7 @@ impl TransactionalProducer {
         tokio::time::sleep(Duration::from_millis(away)).await;
     }
 
-    /// A producer id with an epoch of its own; what was open under it is aborted by that.
+    /// Requests a producer id and a new epoch, which aborts any open transaction of this transactional id.
     async fn init_producer_id(&mut self) -> bool {
         let request = InitProducerIdRequest::default()
             .with_transactional_id(Some(self.transactional_id()))
@@ -306,7 +306,8 @@ impl TransactionalProducer {
         false
     }
 
-    /// Whether it was told that it is so. A transaction that nothing was added to can't be ended.
+    /// Ends the transaction, and returns true if the coordinator confirms it. A transaction without partitions cannot
+    /// be ended.
     async fn end(&mut self, commits: bool) -> bool {
         let Some((producer_id, epoch)) = self.identity else { return false };
         let request = EndTxnRequest::default()
