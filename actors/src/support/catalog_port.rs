@@ -122,18 +122,24 @@ impl dyn CatalogPort + '_ {
         partition.and_then(|p| p.prefix).is_some_and(|prefix| prefix.settled && prefix.log_start == log_start)
     }
 
+    /// Returns the commands for those changes that the catalog lacks and can store.
+    pub(crate) fn risk_commands(&self, link: &LinkId, mut changes: Vec<RiskChange>) -> Vec<Action> {
+        let applied = self.applied();
+        let known = applied.catalog.links.get(link).filter(|_| applied.catalog.level() >= RISKS_FROM_LEVEL);
+        changes.retain(|change| known.is_some_and(|link| change.changes(link)));
+        let chunks = changes.chunks(RISK_CHANGES_MAX);
+        chunks.map(|changes| Action::RecordRisks { link: link.clone(), changes: changes.to_vec() }).collect()
+    }
+
     /// Records the changes that the catalog does not have yet, so a task can pass all its observations in each round.
     ///
     /// A fleet with an older node records nothing. The assessment of its links says so.
     ///
     /// # Errors
     /// Fails if the catalog is unavailable or the link was deleted.
-    pub async fn record_risks(&self, link: &LinkId, mut changes: Vec<RiskChange>) -> Result<(), SubmitError> {
-        let applied = self.applied();
-        let known = applied.catalog.links.get(link).filter(|_| applied.catalog.level() >= RISKS_FROM_LEVEL);
-        changes.retain(|change| known.is_some_and(|link| change.changes(link)));
-        for changes in changes.chunks(RISK_CHANGES_MAX) {
-            self.submit(Action::RecordRisks { link: link.clone(), changes: changes.to_vec() }).await?;
+    pub async fn record_risks(&self, link: &LinkId, changes: Vec<RiskChange>) -> Result<(), SubmitError> {
+        for action in self.risk_commands(link, changes) {
+            self.submit(action).await?;
         }
         Ok(())
     }

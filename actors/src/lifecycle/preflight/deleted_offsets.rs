@@ -129,15 +129,8 @@ fn unread(cluster: &str, topic: &str, error: &TaskError) -> String {
 }
 
 /// Returns text such as `groups 'a', 'b' and 7 more`.
-pub fn named_groups<'a>(mut groups: impl Iterator<Item = &'a String>) -> String {
-    let named: Vec<String> = groups.by_ref().take(NAMED_MAX).map(|group| format!("'{group}'")).collect();
-    let more = Some(groups.count()).filter(|more| *more > 0).map(|more| format!(" and {more} more"));
-    format!(
-        "group{} {}{}",
-        if named.len() == 1 { "" } else { "s" },
-        named.join(", "),
-        more.unwrap_or_default()
-    )
+pub fn named_groups<'a>(groups: impl Iterator<Item = &'a String>) -> String {
+    crate::support::names::groups(groups, NAMED_MAX)
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Records the risks that a stop observes.
 
-use catalog::risks::{RISKS_FROM_LEVEL, RiskChange, RiskKind};
-use catalog::{Action, MirrorTopic};
+use catalog::MirrorTopic;
+use catalog::risks::{RiskChange, RiskKind};
 
 use super::{SOURCE_LIMIT, StopJob};
 use crate::sync::group_offsets::settings::OffsetSettings;
@@ -19,18 +19,11 @@ impl StopJob {
     }
 
     /// Waits until the catalog has the changes. The stop could not end without the catalog either.
-    pub(super) async fn record_risks(&self, mut changes: Vec<RiskChange>) {
-        let applied = self.catalog.applied();
-        let link =
-            applied.catalog.links.get(&self.key.link).filter(|_| applied.catalog.level() >= RISKS_FROM_LEVEL);
-        changes.retain(|change| link.is_some_and(|link| change.changes(link)));
-        drop(applied);
-        if changes.is_empty() {
-            return;
-        }
-        let action = Action::RecordRisks { link: self.key.link.clone(), changes };
-        if let Err(refusal) = self.catalog.submit_with_retry(action).await {
-            tracing::info!(topic = %self.key.topic, %refusal, "the catalog rejected the risks of the stop");
+    pub(super) async fn record_risks(&self, changes: Vec<RiskChange>) {
+        for action in self.catalog.risk_commands(&self.key.link, changes) {
+            if let Err(refusal) = self.catalog.submit_with_retry(action).await {
+                tracing::info!(topic = %self.key.topic, %refusal, "the catalog rejected the risks of the stop");
+            }
         }
     }
 }

@@ -78,12 +78,7 @@ pub fn hold_reason(readers: &[&str], no_markers: &str) -> String {
 }
 
 pub fn name_groups(groups: &[&str]) -> String {
-    let named = groups[..groups.len().min(NAMED_MAX)].join("', '");
-    match groups.len() {
-        1 => format!("group '{named}'"),
-        count if count <= NAMED_MAX => format!("groups '{named}'"),
-        count => format!("groups '{named}' and {} more", count - NAMED_MAX),
-    }
+    crate::support::names::groups(groups.iter(), NAMED_MAX)
 }
 
 #[cfg(test)]

@@ -18,13 +18,24 @@ const PREFIX_FILL_FROM_LEVEL: u32 = 19;
 
 /// Checks a link's validated configs against the command level of the fleet.
 pub fn check_level(configs: &BTreeMap<String, String>, level: u32) -> ApiResult<()> {
-    let keys = [(REPLICATION_FACTOR.name, FACTOR_FROM_LEVEL), (GAP_FILL_PREFIX.name, PREFIX_FILL_FROM_LEVEL)];
-    if let Some((key, _)) = keys.into_iter().find(|(key, from)| level < *from && configs.contains_key(*key)) {
-        let message = "a node runs a version of lockstep that does not know this key; finish the upgrade of all nodes first";
-        return Err(ApiError::invalid(key, message));
+    let key = |name: &'static str, from| (name, from, "this key", configs.contains_key(name));
+    let keeps_destination = OFFSET_SYNC_POLICY.keyword(configs) == KEEP_DESTINATION;
+    let acl_filters = configs.get(ACL_FILTERS.name).and_then(|json| AclFilters::parse(json).ok());
+    let has_exact_name = acl_filters.is_some_and(|filters| filters.has_exact_name());
+    for (name, from, feature, is_used) in [
+        key(REPLICATION_FACTOR.name, FACTOR_FROM_LEVEL),
+        key(GAP_FILL_PREFIX.name, PREFIX_FILL_FROM_LEVEL),
+        key(OFFSET_SYNC_BACK_ENABLE.name, OTHER_CLIENTS_FROM_LEVEL),
+        (OFFSET_SYNC_POLICY.name, OTHER_CLIENTS_FROM_LEVEL, "this setting", keeps_destination),
+        (ACL_FILTERS.name, EXACT_NAME_FROM_LEVEL, "exactName", has_exact_name),
+    ] {
+        if is_used && level < from {
+            let message = format!(
+                "a node runs a version of lockstep that does not know {feature}; finish the upgrade of all nodes first"
+            );
+            return Err(ApiError::invalid(name, message));
+        }
     }
-    check_offset_keys(configs, level)?;
-    check_acl_filters(configs, level)?;
     if level >= REGEX_FROM_LEVEL {
         return Ok(());
     }
@@ -38,30 +49,6 @@ pub fn check_level(configs: &BTreeMap<String, String>, level: u32) -> ApiResult<
                  of all nodes first, or use LITERAL and PREFIXED";
             return Err(ApiError::invalid(key, message));
         }
-    }
-    Ok(())
-}
-
-fn check_offset_keys(configs: &BTreeMap<String, String>, level: u32) -> ApiResult<()> {
-    for (key, is_new) in [
-        (OFFSET_SYNC_BACK_ENABLE.name, configs.contains_key(OFFSET_SYNC_BACK_ENABLE.name)),
-        (OFFSET_SYNC_POLICY.name, OFFSET_SYNC_POLICY.keyword(configs) == KEEP_DESTINATION),
-    ] {
-        if is_new && level < OTHER_CLIENTS_FROM_LEVEL {
-            let message = "a node runs a version of lockstep that does not know this setting; finish the upgrade \
-                 of all nodes first";
-            return Err(ApiError::invalid(key, message));
-        }
-    }
-    Ok(())
-}
-
-fn check_acl_filters(configs: &BTreeMap<String, String>, level: u32) -> ApiResult<()> {
-    let has_exact_name =
-        |json: &String| AclFilters::parse(json).is_ok_and(|filters| filters.has_exact_name());
-    if level < EXACT_NAME_FROM_LEVEL && configs.get(ACL_FILTERS.name).is_some_and(has_exact_name) {
-        let message = "a node runs a version of lockstep that does not know exactName; finish the upgrade of all nodes first";
-        return Err(ApiError::invalid(ACL_FILTERS.name, message));
     }
     Ok(())
 }
