@@ -12,6 +12,7 @@ mod fillers;
 mod fleet;
 mod lifecycle;
 mod ownership;
+mod risks;
 mod writers;
 
 use std::ops::Range;
@@ -59,16 +60,6 @@ impl Catalog {
             self.continue_reversal(&mirror, at_ms);
         }
         Ok(outcome)
-    }
-
-    fn dismiss_foreign_config(&mut self, key: &MirrorKey) -> ApplyResult {
-        let mirror = self.mirror_mut(key)?;
-        let kind = crate::risks::RiskKind::ForeignConfig;
-        if mirror.is_fenced() && mirror.risks.contains_key(&kind) {
-            let message = format!("the stop of '{}' is final, and its result keeps its risks", key.topic);
-            return Err(CommandError::Invalid { field: "mirror_topic_names".into(), message });
-        }
-        Ok(mirror.risks.remove(&kind).map_or(Outcome::Unchanged, |_| Outcome::Done))
     }
 
     fn apply_action(&mut self, action: Action, at_ms: i64) -> ApplyResult {
@@ -158,14 +149,8 @@ impl Catalog {
                 self.owned_partition(&mirror, 0, assignment_epoch)?;
                 Ok(replace(&mut self.mirror_mut(&mirror)?.overridden_source_configs, at_source))
             }
-            Action::RecordRisks { link, changes } => {
-                let has_changed = self.link_mut(&link)?.record_risks(changes, at_ms);
-                Ok(if has_changed { Outcome::Done } else { Outcome::Unchanged })
-            }
-            Action::RecordTopicChecks { link, checks } => {
-                let has_changed = self.link_mut(&link)?.record_topic_checks(checks, at_ms);
-                Ok(if has_changed { Outcome::Done } else { Outcome::Unchanged })
-            }
+            Action::RecordRisks { link, changes } => self.record_risks(&link, changes, at_ms),
+            Action::RecordTopicChecks { link, checks } => self.record_topic_checks(&link, checks, at_ms),
             Action::DismissForeignConfig { mirror } => self.dismiss_foreign_config(&mirror),
             Action::RecordLags { node, lags } => Ok(self.record_lags(node, lags)),
             Action::ReportLink { link, report, .. } => self.report_link(&link, report.state),

@@ -6,6 +6,7 @@ pub(crate) mod capabilities;
 mod creation;
 pub(crate) mod gaps;
 pub(crate) mod omissions;
+mod partitions;
 pub(crate) mod relays;
 pub(crate) mod stop_result;
 
@@ -13,7 +14,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
-use actors::status::registry::{FilledCounts, PartitionView};
 use actors::sync::acls::settings::AclSettings;
 use actors::sync::group_offsets::settings::OffsetSettings;
 use actors::sync::log_starts;
@@ -22,6 +22,8 @@ use catalog::{
     Capabilities, Catalog, Cluster, Link, LostOffsets, MirrorStatus, MirrorTopic, MissedDeletions,
 };
 
+pub use self::partitions::observed;
+use self::partitions::unobserved;
 use super::routes::events;
 use super::secrets;
 use super::types::{
@@ -424,77 +426,6 @@ fn transition_errors(mirror: &MirrorTopic) -> Vec<TransitionErrorRow> {
         time_ms: mirror.status_since_ms,
     };
     remarks.map(row).collect()
-}
-
-/// Converts an owner's view of a partition to a row. The caller fills in the owner from the catalog.
-pub fn observed(view: PartitionView) -> LagRow {
-    let assessed = health::of_view(&view);
-    let (error, error_message) = view.error.map(|(name, message)| (name.to_owned(), message)).unzip();
-    let FilledCounts { prefix, control, record } = view.filled;
-    LagRow {
-        partition: view.partition,
-        lag: view.lag,
-        last_source_fetch_offset: view.last_source_fetch_offset,
-        lag_ms: view.lag_ms,
-        last_known_lag: view.last_known_lag,
-        last_known_at: view.last_known_ms.and_then(rfc3339),
-        source_end_offset: view.source_end_offset,
-        source_last_stable_offset: view.source_last_stable_offset,
-        mirror_end_offset: view.mirror_end_offset,
-        node: None,
-        state: view.state.to_owned(),
-        health: Some(assessed.health.name().to_owned()),
-        health_reason: assessed.reason,
-        guarded: view.guarded,
-        unclean: false,
-        fills_to: view.fills_to,
-        gap_offsets_filled: Some(FilledOffsets { prefix, control, record }),
-        error,
-        error_message,
-        since: rfc3339(view.since_ms),
-        retry_at: view.retry_at_ms.and_then(rfc3339),
-    }
-}
-
-/// Returns the row for a partition that no node has reported.
-fn unobserved(
-    partition: u32,
-    status: MirrorStatus,
-    paused: bool,
-    assigned: bool,
-    owner_error: Option<String>,
-) -> LagRow {
-    let state = match status {
-        MirrorStatus::PendingMirror => "PENDING",
-        MirrorStatus::Paused => "PAUSED",
-        MirrorStatus::Stopped => "STOPPED",
-        _ if paused => "PAUSED",
-        _ if !assigned => "UNASSIGNED",
-        _ => "UNKNOWN",
-    };
-    LagRow {
-        partition,
-        lag: None,
-        last_source_fetch_offset: None,
-        lag_ms: None,
-        last_known_lag: None,
-        last_known_at: None,
-        source_end_offset: None,
-        source_last_stable_offset: None,
-        mirror_end_offset: None,
-        node: None,
-        state: state.to_owned(),
-        health: None,
-        health_reason: None,
-        guarded: None,
-        unclean: false,
-        fills_to: None,
-        gap_offsets_filled: None,
-        error: None,
-        error_message: owner_error,
-        since: None,
-        retry_at: None,
-    }
 }
 
 /// Formats milliseconds since the Unix epoch as RFC 3339. Returns `None` if the time is negative or out of
