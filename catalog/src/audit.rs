@@ -94,7 +94,7 @@ pub enum Change {
     TrialRequested {
         cluster: Arc<str>,
     },
-    /// An operator has ended the doubt that a foreign config left on a mirror topic.
+    /// An operator has dismissed the risk `FOREIGN_CONFIG` of a mirror topic.
     ForeignConfigDismissed {
         link: LinkName,
         topic: Arc<str>,

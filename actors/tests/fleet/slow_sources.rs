@@ -92,7 +92,7 @@ async fn a_promotion_that_waits_for_a_removed_tail_names_the_write_that_ends_it(
         });
     };
     write();
-    // No fetch returns the batch at offset 0. The mute stands in for the wait of a broker that has nothing to return.
+    // No fetch returns the batch at offset 0. The throttle simulates the wait of a broker that has nothing to return.
     world.east.interceptors().add(|_: &Caller, _: &FetchRequest| {
         Fault::Throttle(
             SECOND / 2,

@@ -20,7 +20,7 @@ pub struct Joiner {
     pub id_suffix: String,
     /// A new member is given an id and has to join again with it (KIP-394).
     pub must_know_id: bool,
-    /// True if a rejoining static leader can be told to skip the assignment (KIP-814).
+    /// True if the response to a rejoining static leader can set `skip_assignment` (KIP-814).
     pub can_skip_assignment: bool,
 }
 

@@ -71,7 +71,7 @@ mod tests {
     use crate::net::machine::Machine;
 
     #[test]
-    fn concatenated_pem_files_lose_each_mark() {
+    fn concatenated_pem_files_lose_each_byte_order_mark() {
         assert_eq!(decode("\u{feff}a\r\n\u{feff}-----BEGIN\r".as_bytes()), "a\n-----BEGIN\n");
     }
 

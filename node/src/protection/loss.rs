@@ -108,7 +108,7 @@ fn from_row(partition: &MirrorPartition, row: &LagRow, is_source_readable: bool)
     }
 }
 
-/// Returns the loss of a mirror that has not stopped. Only the owner of a partition is believed.
+/// Returns the loss of a mirror that has not stopped. Only the report of a partition's owner counts.
 pub(super) fn of_running(link: &Link, mirror: &MirrorTopic, snapshot: &FleetSnapshot) -> Loss {
     let key = link.key(&mirror.name);
     let is_source_readable = !snapshot.unreadable_sources.contains(&key);

@@ -96,7 +96,7 @@ fn partitions_where(mirror: &MirrorTopic, is_match: impl Fn(&MirrorPartition) ->
 /// Returns each difference between the mirror and its source before the end of the log.
 fn missing_records(mirror: &MirrorTopic) -> Vec<Finding> {
     let mut found = Vec::new();
-    // No person can bring these records back, so they do not lower the health for good.
+    // Nobody can recover these records, so an error would leave the mirror DEGRADED permanently.
     let lasting = |detail: String| Finding::new(RecordsMissing, detail).with_severity(Warning);
     match loss::expired(mirror) {
         0 => {}

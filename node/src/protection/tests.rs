@@ -112,7 +112,7 @@ impl Case {
 }
 
 #[test]
-fn a_sound_link_is_protected_and_loses_its_lag() {
+fn a_healthy_link_reports_its_lag_as_the_failover_loss() {
     let mut case = Case::new(&["a", "b"], &AUTO_CREATE);
     assert_eq!(case.check(Protected, "OK", Some(0)).summary, "a failover now loses 0 records");
     case.report["healthy_lags"] = json!([[7, 20]]);

@@ -18,7 +18,7 @@ use crate::sync::is_checked_by;
 
 /// The interval between two checks. It equals the default interval of the sync.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// The pause before the next look at the catalog. It merges the first checks of mirrors that are created together.
+/// The pause before the next read of the catalog. It merges the first checks of mirrors that are created together.
 const PAUSE: Duration = Duration::from_millis(250);
 /// The time after which a check goes on without the source.
 const SOURCE_LIMIT: Duration = Duration::from_secs(5);

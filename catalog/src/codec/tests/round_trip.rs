@@ -19,7 +19,7 @@ proptest! {
 
     /// A node must be able to read the snapshots of a newer leader that has not used any newer field.
     #[test]
-    fn a_released_snapshot_is_never_rewritten_in_a_newer_format(
+    fn a_snapshot_keeps_a_released_format_while_a_member_runs_a_release(
         seed in any::<u64>(),
         len_max in 0..4_u64,
         version in 4..=released::VERSION,

@@ -1,4 +1,4 @@
-//! Lets an operator end the doubt that a foreign config has left on a mirror topic.
+//! Lets an operator dismiss the risk `FOREIGN_CONFIG` of a mirror topic.
 
 use axum::http::Uri;
 use catalog::Action;

@@ -105,7 +105,7 @@ fn check_expired_aws_key(logins: &Logins<'_>) -> Result<()> {
     for mechanism in [IAM, IAM_BEARER] {
         let role = mechanism.replace("required;", "required awsRoleArn=\"arn:aws:iam::1:role/stale\";");
         if let Some(error) = logins.register(&role)? {
-            bail!("the broker was not left to decide about an expired key: {error}");
+            bail!("the login with an expired key failed about an expired key: {error}");
         }
         logins.refused(&format!("{role}sasl.aws.region=us-east-2"), "has expired by this machine's clock")?;
     }

@@ -15,22 +15,22 @@ const LIMIT: Duration = Duration::from_secs(90);
 const REPARTITION: &str = "app-by-key-repartition";
 const SELECTS_LEDGER: &str = r#"auto.create.mirror.topics.filters={"topicFilters":[{"name":"ledger","patternType":"LITERAL","filterType":"INCLUDE"}]}"#;
 
-struct Desk(LinkFixture);
+struct Fixture(LinkFixture);
 
 #[test]
 fn every_view_states_the_true_loss_and_the_risks() {
     Scenario::share("protection", |scenario| {
-        let mut desk = Desk(LinkFixture::start(scenario, KAFKA_DEFAULT, scenario.directory(), &[])?);
-        // Each case runs even if an earlier one fails, so that one run shows all wrong answers.
+        let mut fixture = Fixture(LinkFixture::start(scenario, KAFKA_DEFAULT, scenario.directory(), &[])?);
+        // Each case runs even if an earlier one fails, so that one run shows all failures.
         let results = [
-            ("a sound link", desk.sound_link()),
-            ("a sync without filters", desk.sync_without_filters()),
-            ("a selected topic without a mirror", desk.unmirrored_topic()),
-            ("foreign records", desk.foreign_records()),
-            ("foreign records during a pause", desk.foreign_records_during_a_pause()),
-            ("a trimmed mirror that is behind", desk.trimmed_and_behind()),
-            ("a purged repartition topic", desk.purge()),
-            ("an outage and a failover", desk.outage_and_failover()),
+            ("a sound link", fixture.sound_link()),
+            ("a sync without filters", fixture.sync_without_filters()),
+            ("a selected topic without a mirror", fixture.unmirrored_topic()),
+            ("foreign records", fixture.foreign_records()),
+            ("foreign records during a pause", fixture.foreign_records_during_a_pause()),
+            ("a trimmed mirror that is behind", fixture.trimmed_and_behind()),
+            ("a purged repartition topic", fixture.purge()),
+            ("an outage and a failover", fixture.outage_and_failover()),
         ];
         let failed =
             results.into_iter().filter_map(|(case, result)| Some(format!("{case}: {:#}", result.err()?)));
@@ -40,7 +40,7 @@ fn every_view_states_the_true_loss_and_the_risks() {
     });
 }
 
-impl Desk {
+impl Fixture {
     /// Runs a command line of words without spaces, and returns its whole output on one line.
     fn run(&self, line: &str) -> Result<String> {
         let output = self.0.node.cli_output(&line.split(' ').collect::<Vec<_>>())?;
@@ -98,7 +98,7 @@ impl Desk {
             .and(self.expect(&format!("mirror failover {topic} --link {LINK} --yes --wait=90s"), &[result]))
     }
 
-    /// Checks that each human view of the link has these texts.
+    /// Checks that each command that shows the link prints these texts.
     fn expect_everywhere(&self, texts: &[&str]) -> Result<()> {
         let views = [
             "status".to_owned(),
@@ -175,7 +175,7 @@ impl Desk {
                 &["a failover now loses 4 records"],
             )
         })?;
-        // The dry run does not wait for the owner's next look at the source.
+        // The dry run does not wait for the owner's next poll of the source.
         self.write_east("trimmed", 3)?;
         self.expect_failover(
             "trimmed",

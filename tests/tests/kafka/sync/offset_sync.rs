@@ -167,7 +167,7 @@ impl Fixture {
         let tasks = self.tasks()?;
         ensure!(tasks.contains("'deleted': OBSOLETE") && !tasks.contains("IN_ERROR"), "{tasks}");
         self.commit_at_source("deleted", &[(0, 20)])?;
-        self.wait_committed_offsets("deleted", &[(0, 20), (1, 70)]).context("made anew")?;
+        self.wait_committed_offsets("deleted", &[(0, 20), (1, 70)]).context("the group was created again")?;
         self.node.cli(&["link", "sync-offsets", LINK, "--reset", "deleted"])?;
         self.wait_committed_offsets("deleted", &[(0, 20)])
     }

@@ -62,7 +62,7 @@ async fn a_promotion_records_a_deny_that_no_round_has_seen() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_operators_guard_is_a_chosen_risk_until_the_stop_reads_it_again() {
+async fn an_operators_deny_acl_is_a_chosen_risk_until_the_stop_reads_it_again() {
     for is_sync_on in ["true", "false"] {
         for (at_stop, expected) in [(&[BLOCK][..], Some(false)), (&[], None)] {
             let mut world = world(1, &[]);

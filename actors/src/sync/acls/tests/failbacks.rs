@@ -24,7 +24,7 @@ fn remember_stopped(world: &World, topic: &str, kind: StopKind) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn derived_acls_go_despite_their_number_the_filters_and_another_failover() {
+async fn derived_acls_are_deleted_despite_the_deletion_limit_the_filters_and_another_failover() {
     let prefixed = r#"{"aclFilters":[{"resourceFilter":{"patternType":"PREFIXED"},"accessFilter":{}}]}"#;
     let derived: Vec<_> = (0..12).map(|i| format!("ALLOW User:u{i} WRITE TOPIC LITERAL orders *")).collect();
     let derived: Vec<&str> = derived.iter().map(String::as_str).collect();

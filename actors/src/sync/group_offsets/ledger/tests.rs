@@ -168,7 +168,7 @@ async fn only_a_commit_over_another_clients_is_a_forward_move() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_commit_from_before_a_reversal_is_told_from_a_later_one() {
+async fn a_commit_from_before_a_reversal_is_distinguished_from_a_later_one() {
     let mut world = World::new();
     world.ledger.mirrors.get_mut("orders").expect("open").has_history = true;
     let authors = [5, 5, 6].map(|at| world.observe(&GroupOffset { has_leader_epoch: true, ..position(at) }));

@@ -127,7 +127,7 @@ fn temporary_values_and_keys_that_are_not_synced_are_no_risk() {
 }
 
 #[test]
-fn log_starts_end_the_doubt_about_retention_but_not_about_compaction() {
+fn intact_log_starts_clear_the_risk_about_retention_but_not_about_compaction() {
     let intact = |actual| Reading { has_intact_starts: true, ..reading(Some(""), actual) };
     let mut checked = Checked::new("");
     assert_eq!(checked.check(&intact("retention.ms=1"), NextStep::Sync), [ForeignConfig]);
@@ -191,7 +191,7 @@ fn lower_durability_is_chosen_only_as_far_as_an_operator_set_it() {
 }
 
 #[test]
-fn a_stop_keeps_only_the_blocks_that_the_topic_gets() {
+fn a_stop_reports_only_the_write_blocking_configs_that_the_topic_gets() {
     const SIZE: &str = "max.message.bytes=0";
     let mut checked = Checked::new("");
     assert_eq!(checked.sync(SIZE, ""), [UnwritableConfig]);

@@ -122,7 +122,7 @@ fn doubts(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<String> {
     found
 }
 
-/// Returns what only the doctor's own questions to the brokers show.
+/// Returns what only the doctor's own requests to the brokers show.
 fn remarks(scope: &Scope<'_>, facts: &LinkFacts) -> Vec<String> {
     let mut found = Vec::new();
     // The sync's last round knows the share groups even while the source is down.
