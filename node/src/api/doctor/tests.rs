@@ -207,6 +207,11 @@ fn the_forecast_never_takes_unknown_for_good() {
     assert_eq!(forecast(|_| ()), (Ready, Some(14), 14));
     assert_eq!(forecast(|facts| facts.source = ClusterFacts::default()), (Ready, None, 14));
     assert_eq!(forecast(|facts| facts.mirrors[0].mirror_lags[0].lag = None), (Ready, None, 14));
+    let never_measured = |facts: &mut LinkFacts| {
+        let row = &mut facts.mirrors[0].mirror_lags[0];
+        (row.lag, row.last_known_lag) = (None, None);
+    };
+    assert_eq!(forecast(never_measured), (Ready, None, 7));
     assert_eq!(
         forecast(|facts| drop(facts.source.topics.insert("t0".into(), Ok(topic(2, Some(1)))))).1,
         None

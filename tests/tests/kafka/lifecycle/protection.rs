@@ -56,9 +56,7 @@ impl Fixture {
     fn wait_for_link(&self, level: &str, health: &str) -> Result<()> {
         wait_until(&format!("the link is {level} and {health}"), LIMIT, || {
             let link = self.0.node.get_json(&format!("/kafka/v3/clusters/{WEST}/links/{LINK}"))?;
-            // A missing assessment will not appear later, and fails the check that follows.
-            let is_expected = link["protection"]["level"] == level && link["health"] == health;
-            ensure!(is_expected || link["protection"].is_null(), "{link:#}");
+            ensure!(link["protection"]["level"] == level && link["health"] == health, "{link:#}");
             Ok(())
         })
     }
