@@ -80,8 +80,10 @@ fn declarations_follow_the_prometheus_conventions() {
 /// Returns the path and text of each source file of the product's crates, except this file.
 fn product_sources() -> Vec<(PathBuf, String)> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
-    let crates = ["actors", "broker", "catalog", "consensus", "kafka", "node", "peers", "relay"];
-    let (mut pending, mut sources) = (crates.map(|name| root.join(name).join("src")).to_vec(), Vec::new());
+    let mut crates = ["actors", "consensus", "node"].map(|name| root.join(name)).to_vec();
+    crates.extend(fs::read_dir(root.join("crates")).unwrap().map(|entry| entry.unwrap().path()));
+    let mut pending: Vec<_> = crates.iter().map(|folder| folder.join("src")).collect();
+    let mut sources = Vec::new();
     while let Some(path) = pending.pop() {
         if path.is_dir() {
             pending.extend(fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()));

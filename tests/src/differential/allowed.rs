@@ -71,7 +71,7 @@ pub const ALLOWANCES: &[Allowance] = &[
     },
     Allowance {
         name: "versions",
-        reason: "the embedded cluster advertises what it models (broker/README.md)",
+        reason: "the embedded cluster advertises what it models (crates/broker/README.md)",
         apply: versions,
     },
 ];

@@ -14,7 +14,7 @@ const MODULE: &str = "real_kafka_security::";
 /// # Errors
 /// A test fails, or no test runs.
 pub fn run() -> Result<()> {
-    let folder = workspace_root().join("kafka");
+    let folder = workspace_root().join("crates/kafka");
     let is_wanted = |tests: &TestBinary| tests.name == "it" && tests.folder == folder;
     let tests = build::unit_tests()?.into_iter().find(is_wanted);
     let tests = tests.context("the build produced no test binary 'it' of the package 'kafka'")?;

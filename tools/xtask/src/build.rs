@@ -20,7 +20,7 @@ pub const AUDIT: [&str; 2] = ["--features", "lockstep/audit"];
 /// longer build costs more than that saves.
 pub const LONG_SIMULATION: [&str; 2] = ["--config", "profile.sim.package.lockstep.opt-level=1"];
 /// A rustc wrapper that turns optimisation off for test binaries. A profile cannot express that.
-const UNOPTIMISED_TESTS: &str = "xtask/unoptimised-tests";
+const UNOPTIMISED_TESTS: &str = "tools/xtask/unoptimised-tests";
 const LOCKSTEP: &str = "lockstep";
 /// The test target that runs against real Kafka.
 const KAFKA_TESTS: &str = "kafka";

@@ -1,4 +1,4 @@
-//! The helpers that `cargo xtask` shares with the benchmark runner in `bench/runner`.
+//! The helpers that `cargo xtask` shares with the benchmark runner in `tools/bench/runner`.
 
 pub mod build;
 pub mod checkouts;

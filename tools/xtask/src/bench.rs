@@ -1,4 +1,4 @@
-//! `cargo xtask bench`: builds the runner in `bench/runner` and starts it.
+//! `cargo xtask bench`: builds the runner in `tools/bench/runner` and starts it.
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;

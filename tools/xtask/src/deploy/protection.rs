@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn the_systemd_example_is_protected_until_a_setting_is_changed() {
-        let example = include_str!("../../../deploy/systemd/lockstep.toml");
+        let example = include_str!("../../../../deploy/systemd/lockstep.toml");
         assert!(problems(example).is_empty(), "{:?}", problems(example));
         assert_eq!(problems(&format!("insecure = true\n{example}")), ["insecure is set"]);
         assert_eq!(

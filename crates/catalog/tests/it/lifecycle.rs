@@ -6,7 +6,7 @@ use catalog::fail_back::{FailBack, FailbackMode};
 use catalog::stop::{StopKind, StoppedPartition};
 use catalog::*;
 
-const TABLE: &str = include_str!("../../../docs/reference/mirror-states.md");
+const TABLE: &str = include_str!("../../../../docs/reference/mirror-states.md");
 const NODE: NodeId = NodeId(7);
 const PRODUCER: ProducerIdentity = ProducerIdentity { producer_id: 1000, producer_epoch: 3 };
 const PARTITIONS: u32 = 2;
