@@ -40,8 +40,9 @@ impl Replica<'_> {
         Ok(response.base_offset.map_err(|(code, _)| code))
     }
 
-    /// Advances the start of `offsets` toward the replica's first filler in that range.
-    pub async fn scan(&self, offsets: &mut Range<i64>) -> Result<(), Error> {
+    /// Advances the start of `offsets` toward the replica's first filler in that range. `log_end` is a log end offset
+    /// that the leader reported before this call.
+    pub async fn scan(&self, offsets: &mut Range<i64>, log_end: i64) -> Result<(), Error> {
         let connection = self.client.control(self.broker).await?;
         let unreadable = |reason| Error::Protocol { address: connection.address().to_owned(), reason };
         for fetches in 0..SCAN_FETCHES_MAX {
@@ -56,8 +57,11 @@ impl Replica<'_> {
             let fetched = fetch::fetch_once(&connection, self.partition, position, bytes_max).await?;
             let fetched = check_fetch_error(fetched, offset)?;
             if fetched.records.is_empty() {
-                // The cleaner has removed everything up to the high watermark.
-                offsets.start = fetched.high_watermark.clamp(offset, offsets.end);
+                // Either the cleaner has removed everything, or the high watermark lies inside the next batch, which a
+                // broker then withholds. No batch spans a log end, so only the first can be true below `log_end`.
+                if fetched.high_watermark >= log_end {
+                    offsets.start = log_end.clamp(offset, offsets.end);
+                }
                 break;
             }
             for batch in batch::all(&fetched.records) {

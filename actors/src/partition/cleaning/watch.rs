@@ -218,7 +218,8 @@ impl CleaningWatch {
             let from = from.max(ends.start_offset).max(self.clean_to.get(&broker).copied().unwrap_or(0));
             let mut unread = from..fillers.to.unwrap_or(ends.high_watermark);
             if let Ok(Err(error)) =
-                tokio::time::timeout(SCAN_TIMEOUT, self.replica(broker).scan(&mut unread)).await
+                tokio::time::timeout(SCAN_TIMEOUT, self.replica(broker).scan(&mut unread, ends.end_offset))
+                    .await
             {
                 let TopicPartition { topic, partition } = &self.partition;
                 tracing::debug!(%topic, partition, broker, %error, "cannot read a replica for cleaner fillers");
