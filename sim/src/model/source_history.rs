@@ -34,6 +34,8 @@ pub struct PartitionHistory {
     gaps: BTreeSet<i64>,
     /// The subset of `gaps` that held aborted records.
     aborted: BTreeSet<i64>,
+    /// The records whose latest marker aborted them. An earlier marker, lost in an election, may have committed them.
+    last_aborted: BTreeSet<(i64, u64)>,
     /// The offsets of once visible records that compaction has removed.
     compacted: BTreeSet<i64>,
     /// The subset of `compacted` that no unclean election has freed for other records.
@@ -159,6 +161,7 @@ impl PartitionHistory {
             self.mark_visible(&ended);
         } else {
             self.gaps.extend(ended.iter().map(|(offset, _)| *offset));
+            self.last_aborted.extend(&ended);
             self.aborted.extend(ended.iter().map(|(offset, _)| *offset));
         }
         self.transactions.ended.push((marker.base_offset, marker.producer_id, ended));
@@ -166,6 +169,7 @@ impl PartitionHistory {
 
     fn mark_visible(&mut self, records: &[(i64, u64)]) {
         for (offset, record) in records {
+            self.last_aborted.remove(&(*offset, *record));
             let shown = self.records.entry(*offset).or_default();
             // An election may remove a marker, after which the transaction is committed again.
             if !shown.contains(record) {
@@ -193,6 +197,11 @@ impl PartitionHistory {
     /// Returns the hashes of the records that were visible at `offset`.
     pub fn records_at(&self, offset: i64) -> &[u64] {
         self.records.get(&offset).map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns true if the record became visible at `offset`, and no later marker has aborted it.
+    pub fn is_committed(&self, offset: i64, record: u64) -> bool {
+        self.records_at(offset).contains(&record) && !self.last_aborted.contains(&(offset, record))
     }
 
     /// Returns the highest log start seen. There may be nothing to mirror below it.

@@ -122,7 +122,7 @@ fn at_source(logs: &ClusterLogs<'_>, mirror: &MirrorTopic) -> Records {
         // A crash of the source can bring back records that it had deleted.
         let offsets = history.highest_start().max(model.start_offset(index))..partition.last_stable_offset();
         records.extend(records_of(index, partition.log.batches()).filter(|(_, offset, content)| {
-            offsets.contains(offset) && history.records_at(*offset).contains(content)
+            offsets.contains(offset) && history.is_committed(*offset, *content)
         }));
     }
     records
