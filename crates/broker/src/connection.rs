@@ -132,7 +132,9 @@ async fn handle_frame(
         if api == ApiKey::ApiVersions {
             return api::api_versions::unsupported_version(correlation_id);
         }
-        return Err(ConnectionError(format!("{api:?} version {version} isn't modelled (crates/broker/README.md)")));
+        return Err(ConnectionError(format!(
+            "{api:?} version {version} isn't modelled (crates/broker/README.md)"
+        )));
     };
     // A client cannot know the offered versions before its first ApiVersions request.
     if api != ApiKey::ApiVersions && !profile.offers_version(api, version) {

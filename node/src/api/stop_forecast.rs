@@ -117,8 +117,8 @@ pub async fn observe(
         tokio::time::timeout((deadline - Instant::now()) / 2, topics).await.ok().and_then(Result::ok);
     observed.risks.extend(topics.unwrap_or_else(|| not_checked(mirrors, "topic configs")));
     let denies = denied_writes::forecast((&source, &destination), catalog, link, mirrors, stop.is_some());
-    let denies = tokio::time::timeout((deadline - Instant::now()) / 2, denies).await;
-    observed.risks.extend(denies.unwrap_or_else(|_| not_checked(mirrors, "ACLs")));
+    let denies = tokio::time::timeout((deadline - Instant::now()) / 2, denies).await.ok().flatten();
+    observed.risks.extend(denies.unwrap_or_else(|| not_checked(mirrors, "ACLs")));
     observed.risks.extend(unseen_topics((&source, &destination), (catalog, link), deadline).await);
     if let Some(kind) = stop {
         observed.risks.extend(

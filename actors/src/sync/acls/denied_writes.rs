@@ -77,20 +77,19 @@ impl BlanketDenies {
 }
 
 /// Reads the DENY ACLs of both clusters, and returns the risks that the next round would record. With `is_stop`, an
-/// operator's own DENY counts as it does at a stop. If the sync is off or a read fails, the recorded risks stand.
+/// operator's own DENY counts as it does at a stop. If the sync is off, the recorded risks stand.
+/// Returns `None` if a read fails.
 pub async fn forecast(
     (source, destination): (&Client, &Client),
     catalog: &Catalog,
     link: &Link,
     mirrors: &[&MirrorTopic],
     is_stop: bool,
-) -> Vec<RiskChange> {
-    let Some(settings) = AclSettings::of(&link.configs) else { return Vec::new() };
+) -> Option<Vec<RiskChange>> {
+    let Some(settings) = AclSettings::of(&link.configs) else { return Some(Vec::new()) };
     let scope = Scope::DeniesAnd(BTreeSet::new());
     let scopes = Scopes { source: scope.clone(), destination: scope };
-    let Ok(snapshot) = read_both(source, destination, &scopes, &BTreeSet::new(), 0).await else {
-        return Vec::new();
-    };
+    let snapshot = read_both(source, destination, &scopes, &BTreeSet::new(), 0).await.ok()?;
     let at_destination = &snapshot.lists.destination.acls;
     let at_source =
         &settings.prefix.at_destination(&snapshot.lists.source.acls) - &acls_from_destination(catalog, link);
@@ -100,7 +99,7 @@ pub async fn forecast(
         .filter(|acl| settings.selects(acl) || recorded.contains_key(*acl));
     let denies = BlanketDenies::new(at_destination, coming);
     let guards = denies.guards(catalog);
-    mirrors.iter().map(|mirror| denies.risk(mirror, |acl| !is_stop && guards.contains(acl))).collect()
+    Some(mirrors.iter().map(|mirror| denies.risk(mirror, |acl| !is_stop && guards.contains(acl))).collect())
 }
 
 fn describe(acl: &Acl, side: &str) -> String {

@@ -55,7 +55,12 @@ pub fn table(rows: &[MirrorRow]) -> String {
             row.link_name.clone(),
             row.destination_cluster.clone(),
             row.mirror_status.clone(),
-            super::layout::partitions(row),
+            // Scripts split a piped list at spaces.
+            if terminal::stdout_size().is_some() {
+                super::layout::partitions(row)
+            } else {
+                row.num_partitions.to_string()
+            },
             or_unknown(total_lag(&row.mirror_lags)),
             or_dash(error),
             output::health(row.health.as_ref(), row.health_reason.as_ref()),

@@ -24,6 +24,7 @@ fn every_view_states_the_true_loss_and_the_risks() {
         // Each case runs even if an earlier one fails, so that one run shows all failures.
         let results = [
             ("a sound link", fixture.sound_link()),
+            ("unreadable ACLs", fixture.unreadable_acls()),
             ("a sync without filters", fixture.sync_without_filters()),
             ("a selected topic without a mirror", fixture.unmirrored_topic()),
             ("foreign records", fixture.foreign_records()),
@@ -113,6 +114,26 @@ impl Fixture {
         self.wait_for_link("PROTECTED", "OK")?;
         self.expect_everywhere(&[" PROTECTED: a failover now loses 0 records"])?;
         self.expect(&format!("doctor --link {LINK}"), &["now: READY", " 0 errors"])
+    }
+
+    /// The clusters have no authorizer, so they refuse to list ACLs.
+    fn unreadable_acls(&self) -> Result<()> {
+        let filters = r#"acl.filters={"aclFilters":[{"resourceFilter":{},"accessFilter":{}}]}"#;
+        self.0.node.cli(&[
+            "link",
+            "update",
+            LINK,
+            "--config",
+            "acl.sync.enable=true",
+            "--config",
+            filters,
+        ])?;
+        let dry_run = self.expect(
+            &format!("mirror promote orders --link {LINK} --dry-run"),
+            &["the ACLs could not be read"],
+        );
+        self.0.node.cli(&["link", "update", LINK, "--config", "acl.sync.enable=false"])?;
+        dry_run.and(self.wait_for_link("PROTECTED", "OK"))
     }
 
     fn sync_without_filters(&self) -> Result<()> {

@@ -126,7 +126,14 @@ fn partitions_and_blocks(fixture: &LinkFixture) -> Result<()> {
     }
     wait_at_risk(node, "grown", "MISSING_PARTITIONS")?;
     let list = mirror_command(node, &["list"])?;
-    ensure!(list.contains("1 (source: 3)") && list.contains("1 (destination: 2)"), "{list}");
+    ensure!(
+        !list.contains("(source: ") && !list.contains("(destination: "),
+        "a piped list has shifted columns: {list}"
+    );
+    for (topic, partitions) in [("grown", "1 (source: 3)"), ("wider", "1 (destination: 2)")] {
+        let described = mirror_command(node, &["describe", topic])?;
+        ensure!(described.contains(partitions), "{described}");
+    }
     stop(node, "promote", &risks.map(|(topic, kind)| (topic, Some(kind))))?;
     for (topic, kind) in risks {
         let end = || RawReader::new(&west)?.log_end(topic, 0);
