@@ -1,4 +1,4 @@
-//! Installs broker plug-ins that check the logins of hosted services (`tests/java/HostedLogins.java`).
+//! Installs broker plug-ins that check the logins of hosted services (`tests/clients/java/HostedLogins.java`).
 
 use std::process::Command;
 
@@ -17,7 +17,7 @@ pub fn with_hosted_logins(mut config: KafkaConfig, listener: &str) -> Result<Kaf
     let output = Command::new("javac")
         .args(["-proc:none", "-cp", &class_path, "-d"])
         .arg(&classes)
-        .arg(workspace_root().join("tests/java/HostedLogins.java"))
+        .arg(workspace_root().join("tests/clients/java/HostedLogins.java"))
         .output()
         .context("run javac; install a JDK of 17 or later")?;
     ensure!(output.status.success(), "javac failed: {}", String::from_utf8_lossy(&output.stderr));

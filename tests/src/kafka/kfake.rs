@@ -1,5 +1,5 @@
 //! Builds and runs franz-go's kfake, a broker that shares no code with Apache Kafka or with this project.
-//! `tests/kfake/go.mod` pins its version.
+//! `tests/clients/kfake/go.mod` pins its version.
 
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
@@ -56,6 +56,6 @@ pub fn go_home() -> PathBuf {
 pub fn go() -> Command {
     let installed = go_home().join("bin/go");
     let mut command = Command::new(if installed.is_file() { installed } else { "go".into() });
-    command.current_dir(workspace_root().join("tests/kfake")).env("CGO_ENABLED", "0");
+    command.current_dir(workspace_root().join("tests/clients/kfake")).env("CGO_ENABLED", "0");
     command
 }

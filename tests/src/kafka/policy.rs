@@ -1,4 +1,4 @@
-//! Installs a broker plug-in that restricts topic configs (`tests/java/TopicPolicy.java`).
+//! Installs a broker plug-in that restricts topic configs (`tests/clients/java/TopicPolicy.java`).
 
 use std::process::Command;
 
@@ -14,7 +14,7 @@ pub fn with_topic_policy(mut config: KafkaConfig) -> Result<KafkaConfig> {
     let output = Command::new("javac")
         .args(["-proc:none", "-cp", &Artifacts::ensure(&config.version)?.class_path(), "-d"])
         .arg(&classes)
-        .arg(workspace_root().join("tests/java/TopicPolicy.java"))
+        .arg(workspace_root().join("tests/clients/java/TopicPolicy.java"))
         .output()
         .context("run javac; install a JDK of 17 or later")?;
     ensure!(output.status.success(), "javac failed: {}", String::from_utf8_lossy(&output.stderr));

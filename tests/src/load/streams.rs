@@ -1,4 +1,4 @@
-//! Runs a Kafka Streams application with exactly-once semantics (`tests/java/Counts.java`).
+//! Runs a Kafka Streams application with exactly-once semantics (`tests/clients/java/Counts.java`).
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -56,7 +56,7 @@ fn spawn(artifacts: &Artifacts, arguments: &[String], directory: &Path) -> Resul
     let mut command = Command::new("java");
     command
         .args(["-Xmx256m", "-cp", &artifacts.class_path()])
-        .arg(workspace_root().join("tests/java/Counts.java"))
+        .arg(workspace_root().join("tests/clients/java/Counts.java"))
         .args(arguments)
         .arg(directory.join("state"));
     Process::spawn("Kafka Streams", command, &directory.join("streams.log"))

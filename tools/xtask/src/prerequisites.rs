@@ -18,7 +18,7 @@ const DEBIAN_PACKAGES: [&str; 7] =
 const FIREWALL_PACKAGES: [&str; 2] = ["iproute2", "nftables"];
 /// The oldest Java that runs every Kafka version of the tests.
 const JAVA_VERSION_MIN: u32 = 17;
-/// The version that `tests/kfake/go.mod` requires.
+/// The version that `tests/clients/kfake/go.mod` requires.
 const GO_VERSION_MIN: &str = "1.26";
 
 pub fn ensure_all() -> Result<()> {

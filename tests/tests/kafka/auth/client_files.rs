@@ -263,7 +263,7 @@ impl Fixture<'_> {
             .zip(1..)
             .map(|(sample, number): (_, u32)| self.write(&format!("syntax-{number}.properties"), sample));
         let files = files.collect::<Result<Vec<String>>>()?;
-        let program = workspace_root().join("tests/java/ReadProperty.java");
+        let program = workspace_root().join("tests/clients/java/ReadProperty.java");
         let java = Command::new("java").arg(program).arg("client.id").args(&files).output()?;
         let values = String::from_utf8(java.stdout)?;
         ensure!(values.lines().count() == files.len(), "{}", String::from_utf8_lossy(&java.stderr));

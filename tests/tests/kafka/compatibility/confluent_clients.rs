@@ -1,5 +1,5 @@
 //! Tests the address for Confluent's clients with their Go SDK, and with the calls of their Terraform provider and
-//! command line. The calls are in `tests/confluent-clients/`.
+//! command line. The calls are in `tests/clients/confluent/`.
 
 use std::fs;
 use std::process::Command;
@@ -28,7 +28,7 @@ fn the_provider_the_command_line_and_the_sdk_work_unchanged() {
         let directory = scenario.directory();
         let program = directory.join("confluent-clients");
         let mut build = go();
-        build.current_dir(workspace_root().join("tests/confluent-clients"));
+        build.current_dir(workspace_root().join("tests/clients/confluent"));
         let built = build.args(["build", "-buildvcs=false", "-mod=readonly", "-o"]).arg(&program).output();
         let built = built.context("run Go, which builds the clients")?;
         ensure!(

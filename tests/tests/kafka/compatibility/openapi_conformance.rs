@@ -1,4 +1,4 @@
-//! Checks `/openapi.json` against a running node with schemathesis. The requests are in `tests/schemathesis/`.
+//! Checks `/openapi.json` against a running node with schemathesis. The requests are in `tests/clients/schemathesis/`.
 //!
 //! A generated request can tell the node to connect to any address. The node, its clusters and schemathesis
 //! therefore run in a network namespace that has only a loopback interface.
@@ -24,7 +24,7 @@ const RUN_LIMIT: Duration = Duration::from_secs(1_200);
 #[test]
 fn responses_and_refusals_match_the_description() {
     Scenario::share("openapi-conformance", |scenario| {
-        let sources = workspace_root().join("tests/schemathesis");
+        let sources = workspace_root().join("tests/clients/schemathesis");
         let python = install(&sources.join("requirements.txt"))?;
         let directory = scenario.directory();
         Namespace::create()?.run(|| check(&python, &sources, directory))
