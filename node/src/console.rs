@@ -1,7 +1,7 @@
 //! Serves the web console: `/` and the files under `/console/`. See `docs/guides/console.md`.
 //!
 //! The console is plain JavaScript modules and CSS, which are compiled into the binary as they are. It uses only the
-//! REST API. Its files hold no data, so they need no API key.
+//! REST API. Its files hold no data, so they need no API key. They are in `node/console/`:
 //!
 //! - `main.js` signs in and routes, and `api.js` sends every request.
 //! - `pages/` has one module for each page or tab, and `actions/` has the dialogs that change something.
@@ -26,7 +26,7 @@ const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; i
      require-trusted-types-for 'script'; trusted-types 'none'";
 
 macro_rules! files {
-    ($($name:literal,)*) => { &[$(($name, include_str!($name)),)*] };
+    ($($name:literal,)*) => { &[$(($name, include_str!(concat!("../console/", $name))),)*] };
 }
 
 /// The name and the text of each file under `/console/`.
@@ -61,7 +61,7 @@ const FILES: &[(&str, &str)] = files![
 ];
 
 pub fn routes() -> Router {
-    let page = || async { respond("text/html; charset=utf-8", include_str!("index.html")) };
+    let page = || async { respond("text/html; charset=utf-8", include_str!("../console/index.html")) };
     Router::new().route(PAGE_PATH, get(page)).route(FILE_PATH, get(file))
 }
 
