@@ -54,11 +54,6 @@ pub struct Catalog {
 }
 
 impl Catalog {
-    /// Returns the links with this name. There can be one per destination.
-    pub fn links_named<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Arc<Link>> {
-        self.links.values().filter(move |link| &*link.name == name)
-    }
-
     /// Returns the link with this name on a destination, which is given by registered name or Kafka cluster
     /// id.
     pub fn link_on(&self, destination: &str, name: &str) -> Option<&Arc<Link>> {
