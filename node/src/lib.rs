@@ -14,6 +14,7 @@ mod cli;
 mod config;
 mod console;
 mod demo;
+mod doctor;
 mod https;
 pub mod metrics;
 pub mod peering;

@@ -10,7 +10,7 @@
 //! - `types` defines the request and response bodies, which the CLI shares. `error` defines error responses.
 //! - `extract`, `names`, `keys`, `alter` and `paging` parse and validate requests.
 //! - `views` builds response rows from the catalog and the observed state. `secrets` encrypts and hides secrets.
-//! - `doctor` checks links and clusters, and `stop_forecast` gathers the facts for the dry run of a stop.
+//! - `stop_forecast` gathers the facts for the dry run of a stop.
 //! - [`entropy`] provides random bytes.
 
 // The simulation runs this module, so randomness and time must come from injected dependencies.
@@ -21,7 +21,6 @@ pub mod audit;
 pub mod auth;
 mod capabilities;
 mod confluent;
-pub(crate) mod doctor;
 pub mod entropy;
 pub(crate) mod error;
 pub(crate) mod extract;
@@ -30,11 +29,11 @@ pub(crate) mod names;
 pub(crate) mod openapi;
 pub(crate) mod paging;
 pub mod preflight;
-mod rebuilt_cluster;
+pub(crate) mod rebuilt_cluster;
 mod reverse_syncs;
 pub(crate) mod routes;
 pub(crate) mod secrets;
-mod stop_forecast;
+pub(crate) mod stop_forecast;
 #[cfg(test)]
 mod tests;
 pub(crate) mod types;
@@ -100,7 +99,7 @@ impl Api {
     ///
     /// It contains every change that this node has acknowledged. If the read barrier succeeded, it also
     /// contains every change that any node acknowledged before the request arrived.
-    fn catalog(&self) -> Arc<consensus::Applied> {
+    pub(crate) fn catalog(&self) -> Arc<consensus::Applied> {
         self.consensus.watch().borrow().clone()
     }
 

@@ -3,8 +3,8 @@
 use catalog::{Catalog, Cluster};
 
 use super::Api;
-use super::doctor::shell::{flag, lockstep};
 use super::routes::clusters::PROBE_TIMEOUT;
+use crate::doctor::shell::{flag, lockstep};
 
 /// Returns the Kafka cluster id that the brokers at the cluster's address report, if they respond in time.
 pub async fn reported_id(api: &Api, cluster: &Cluster) -> Option<String> {

@@ -7,7 +7,7 @@ use actors::sync::filters::EVERY_GROUP;
 use catalog::Link;
 use serde_json::Value;
 
-use super::doctor::shell::{flag, lockstep};
+use crate::doctor::shell::{flag, lockstep};
 
 struct LinkSync {
     subject: &'static str,

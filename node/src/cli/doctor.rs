@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use super::client::{escaped, typed};
 use super::failure::Failure;
 use super::{Remote, Scope, link, output, protection, terminal};
-use crate::api::doctor::shell::printable;
 use crate::api::types::{DoctorReport, FailoverForecast, Finding, Readiness, Severity};
+use crate::doctor::shell::printable;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -12,7 +12,7 @@ use serde_json::Value;
 
 use super::failure::Failure;
 use super::terminal::{self, fit, progress};
-use crate::api::doctor::shell::{is_unprintable, printable};
+use crate::doctor::shell::{is_unprintable, printable};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Format {

@@ -9,7 +9,7 @@ use consensus::Consensus;
 use kafka::client::Dial;
 use peers::{Serve, ServeFuture, Service};
 
-use crate::api::doctor::reach;
+use crate::doctor::reach;
 use crate::secrets::FleetKeys;
 use crate::status::StatusCollector;
 

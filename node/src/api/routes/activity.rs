@@ -11,13 +11,13 @@ use futures_util::future::join;
 use kafka::Client;
 use tokio::time::Instant;
 
-use crate::api::doctor::{self, Scope};
 use crate::api::error::ApiResult;
 use crate::api::extract::{ApiPath, ApiQuery, LinkPath, NoParameters};
 use crate::api::types::{
     LinkHistory, LinkLag, LinkLags, LinkTopics, NodeThrottle, TopicSummary, UnmirroredTopic, UnmirroredTopics,
 };
 use crate::api::{Api, find_link, views, visible_links};
+use crate::doctor::{self, Scope};
 use crate::protection::Facts;
 use crate::status::snapshot::node_name;
 use crate::status::{health, history, measures};

@@ -12,7 +12,8 @@ use crate::api::error::{ApiError, ApiResult};
 use crate::api::extract::{ApiPath, ApiQuery, ClusterPath, LinkPath};
 use crate::api::names::check_topic;
 use crate::api::types::DoctorReport;
-use crate::api::{Api, doctor, find_cluster, find_link};
+use crate::api::{Api, find_cluster, find_link};
+use crate::doctor;
 
 /// A check holds up to two of the eight status calls that may be in flight to a peer. The others must stay free.
 static RUNNING: Semaphore = Semaphore::const_new(3);

@@ -5,8 +5,8 @@ use std::fmt;
 use serde_json::{Value, json};
 
 use super::model::LinkName;
-use crate::api::doctor::shell::printable;
 use crate::api::secrets::redact;
+use crate::doctor::shell::printable;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Object {

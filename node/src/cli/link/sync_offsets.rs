@@ -11,9 +11,9 @@ use clap::Args;
 use serde_json::json;
 
 use super::{Client, Failure, Remote, Scope, find, output, print_message, typed};
-use crate::api::doctor::shell::{printable, quote};
 use crate::api::types::{GroupOffsetRow, GroupOffsets, ResetGroup};
 use crate::cli::terminal::progress::{ProgressBar, Share};
+use crate::doctor::shell::{printable, quote};
 
 /// The time to wait. It covers several sync rounds, because the link reads the destination's committed
 /// offsets every ten seconds.

@@ -5,10 +5,10 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::{Client, Failure, MirrorRow, print_message, typed};
-use crate::api::doctor::shell::printable;
 use crate::api::types::{LagRow, PlannedPartition};
 use crate::cli::output;
 use crate::cli::terminal::progress::{ProgressBar, Share};
+use crate::doctor::shell::printable;
 
 const POLL: Duration = Duration::from_millis(500);
 

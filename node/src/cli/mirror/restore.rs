@@ -14,8 +14,8 @@ use serde::Serialize;
 
 use super::stop::{abbreviated_list, print_rejected, started_stops, wait_for};
 use super::{Client, Failure, Remote, TopicSelection, escaped, output, print_message, print_warnings, typed};
-use crate::api::doctor::shell::printable;
 use crate::api::types::{AlterMirrorRow, DivergentPartition, DivergentRecords, RecordRow, RestoreMirrors};
+use crate::doctor::shell::printable;
 
 #[derive(Debug, Args)]
 pub struct Restore {

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use super::stop::{StartedStops, get_mirror, stop_summary, with_transition_errors};
 use super::{Client, Failure, MirrorRow, print_message, typed};
-use crate::api::doctor::shell::printable;
 use crate::cli::terminal::progress::{ProgressBar, Share};
+use crate::doctor::shell::printable;
 
 const POLL: Duration = Duration::from_millis(500);
 

@@ -8,13 +8,13 @@ use std::time::{Duration, SystemTime};
 use serde_json::Value;
 
 use super::display;
-use crate::api::doctor::shell::printable;
 use crate::api::types::MirrorRow;
 use crate::cli::client::{Client, typed_all};
 use crate::cli::failure::Failure;
 use crate::cli::output::{self, Format};
 use crate::cli::terminal::progress::Share;
 use crate::cli::terminal::{self, Size, fit};
+use crate::doctor::shell::printable;
 use crate::status::health::Health;
 
 /// Each list makes the node query the whole fleet.

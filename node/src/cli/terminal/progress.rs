@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use super::fit;
-use crate::api::doctor::shell::printable;
+use crate::doctor::shell::printable;
 
 /// The least time between two drawings. A wait that is shorter shows no bar.
 const REDRAW_AFTER: Duration = Duration::from_millis(400);

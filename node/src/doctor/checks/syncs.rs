@@ -12,11 +12,11 @@ use actors::sync::group_offsets::settings::OffsetSettings;
 use kafka::api::acls::{Operation, ResourceType};
 
 use super::{count, named, or_ok};
-use crate::api::doctor::facts::{LinkFacts, Scope};
-use crate::api::doctor::needs::{self, Resource};
-use crate::api::doctor::shell::flag;
 use crate::api::types::Finding;
 use crate::api::types::Severity::{self, Error, NotChecked, Warning};
+use crate::doctor::facts::{LinkFacts, Scope};
+use crate::doctor::needs::{self, Resource};
+use crate::doctor::shell::flag;
 
 const FILTERS: &str = "filters";
 const GROUPS: &str = "groups";

@@ -1,10 +1,10 @@
 //! Checks the relay through which the nodes reach a cluster.
 
 use super::{count, named};
-use crate::api::doctor::facts::ClusterFacts;
-use crate::api::doctor::shell::{self, flag};
 use crate::api::types::Severity::{self, Error, Warning};
 use crate::api::types::{Finding, RelayRow, RelayState};
+use crate::doctor::facts::ClusterFacts;
+use crate::doctor::shell::{self, flag};
 
 const RELAY: &str = "relay";
 

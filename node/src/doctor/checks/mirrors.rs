@@ -9,10 +9,10 @@ use catalog::{MirrorError, MirrorStatus, MirrorTopic, NodeState};
 use kafka::PartitionMetadata;
 
 use super::{NAMES_MAX, count, named, or_ok};
-use crate::api::doctor::facts::{ClusterFacts, LinkFacts, REQUEST_BYTES, Scope};
-use crate::api::doctor::shell::flag;
 use crate::api::types::Severity::{Error, NotChecked, Warning};
 use crate::api::types::{Finding, MirrorRow};
+use crate::doctor::facts::{ClusterFacts, LinkFacts, REQUEST_BYTES, Scope};
+use crate::doctor::shell::flag;
 use crate::protection::BEHIND_FROM_MS;
 use crate::status::health::Health;
 use crate::status::snapshot::ObservedLink;

@@ -3,6 +3,9 @@
 //! `reach` and `gather` ask nodes and brokers, within fixed time limits. The other modules are pure: `facts` holds the
 //! responses, `needs` lists the required permissions, `checks` derives the findings, and `shell` writes their commands.
 
+// The simulation runs this module, so randomness and time must come from injected dependencies.
+#![warn(clippy::disallowed_methods)]
+
 mod checks;
 mod facts;
 mod gather;
@@ -30,9 +33,9 @@ pub(super) use self::facts::Scope;
 use self::facts::{ClusterFacts, LinkFacts};
 pub(super) use self::gather::{topics as list_topics, within};
 use self::reach::Target;
-use super::error::ApiResult;
-use super::types::DoctorReport;
-use super::{Api, stop_forecast, views};
+use crate::api::error::ApiResult;
+use crate::api::types::DoctorReport;
+use crate::api::{Api, stop_forecast, views};
 
 /// The limit for all questions to brokers after the connection check. All limits add up to less than the CLI's 60 s.
 const QUESTIONS_TIMEOUT: Duration = Duration::from_secs(15);
@@ -135,7 +138,7 @@ async fn ask_clusters(
     };
     let offsets = async {
         if reaches_both && syncs_groups {
-            let report = super::routes::group_offsets::compare(api, catalog, link);
+            let report = crate::api::routes::group_offsets::compare(api, catalog, link);
             facts.offsets = Some(within(deadline, report).await);
         }
     };

@@ -8,8 +8,8 @@ use actors::sync::group_offsets::{TASK, share_groups};
 use catalog::risks::RiskKind;
 
 use super::{count, mirrors, named, syncs};
-use crate::api::doctor::facts::{LinkFacts, Scope};
 use crate::api::types::{FailoverForecast, Finding, Protection, Readiness, RiskSeverity, Severity};
+use crate::doctor::facts::{LinkFacts, Scope};
 use crate::protection::{Assessment, Effect};
 
 const NO_MAJORITY: &str = "no majority of the fleet's voters responds, so the fleet accepts no command";

@@ -6,10 +6,10 @@ use kafka::ErrorCode;
 use kafka::api::acls::{Acl, Operation, Permission, ResourceType};
 
 use super::{count, named, or_ok};
-use crate::api::doctor::facts::{ClusterFacts, Scope};
-use crate::api::doctor::needs::{Need, Resource};
 use crate::api::types::Finding;
 use crate::api::types::Severity::{NotChecked, Warning};
+use crate::doctor::facts::{ClusterFacts, Scope};
+use crate::doctor::needs::{Need, Resource};
 
 const PERMISSIONS: &str = "permissions";
 const WRITERS: &str = "writers";
