@@ -17,6 +17,7 @@ mod demo;
 mod doctor;
 mod https;
 pub mod metrics;
+mod operations;
 pub mod peering;
 pub mod protection;
 #[cfg(test)]

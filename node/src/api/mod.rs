@@ -1,16 +1,14 @@
 //! The HTTP API: the router and the state that all handlers share.
 //!
-//! The API validates requests and translates them into catalog commands. The catalog decides whether a
-//! command is allowed, and the handler returns its error to the client. Handlers contact brokers only through
-//! [`preflight`].
+//! A handler extracts the request, calls a function of `operations` or `doctor`, and renders the result.
+//! [`preflight`] gives the operations their access to brokers.
 //!
 //! - `documented_routes` contains the handlers, and `openapi` generates their description.
-//! - `confluent` serves the same handlers to Confluent's own clients.
+//! - `confluent` serves the same operations to Confluent's own clients.
 //! - [`auth`] identifies the caller and checks its permissions.
 //! - `types` defines the request and response bodies, which the CLI shares. `error` defines error responses.
 //! - `extract`, `names`, `keys`, `alter` and `paging` parse and validate requests.
 //! - `views` builds response rows from the catalog and the observed state. `secrets` encrypts and hides secrets.
-//! - `stop_forecast` gathers the facts for the dry run of a stop.
 //! - [`entropy`] provides random bytes.
 
 // The simulation runs this module, so randomness and time must come from injected dependencies.
@@ -19,7 +17,6 @@
 pub(crate) mod alter;
 pub mod audit;
 pub mod auth;
-mod capabilities;
 mod confluent;
 pub mod entropy;
 pub(crate) mod error;
@@ -29,11 +26,8 @@ pub(crate) mod names;
 pub(crate) mod openapi;
 pub(crate) mod paging;
 pub mod preflight;
-pub(crate) mod rebuilt_cluster;
-mod reverse_syncs;
 pub(crate) mod routes;
 pub(crate) mod secrets;
-pub(crate) mod stop_forecast;
 #[cfg(test)]
 mod tests;
 pub(crate) mod types;
@@ -109,12 +103,17 @@ impl Api {
     }
 
     /// Proposes a change. With `validate_only`, applies the change to a copy of the catalog instead.
-    async fn submit(&self, action: Action, validate_only: bool) -> ApiResult<()> {
+    pub(crate) async fn submit(&self, action: Action, validate_only: bool) -> ApiResult<()> {
         self.submit_with(action, None, validate_only).await
     }
 
     /// Works like [`Self::submit`]. The same command also records `note` in the audit trail.
-    async fn submit_with(&self, action: Action, note: Option<Change>, validate_only: bool) -> ApiResult<()> {
+    pub(crate) async fn submit_with(
+        &self,
+        action: Action,
+        note: Option<Change>,
+        validate_only: bool,
+    ) -> ApiResult<()> {
         // Check the command here, because a Raft leader that runs an older version cannot validate it.
         self.catalog().catalog.may_propose(&action)?;
         if validate_only {
@@ -125,34 +124,38 @@ impl Api {
     }
 
     /// Proposes a change, and records the caller and this node in its event and in the log.
-    async fn propose(&self, action: Action) -> Result<Outcome, SubmitError> {
+    pub(crate) async fn propose(&self, action: Action) -> Result<Outcome, SubmitError> {
         self.propose_with(action, None).await
     }
 
     /// Checks that `catalog` would accept `action`, without changing anything.
-    fn dry_run(&self, catalog: &Catalog, action: Action) -> ApiResult<()> {
+    pub(crate) fn dry_run(&self, catalog: &Catalog, action: Action) -> ApiResult<()> {
         dry_run(catalog, self.clock.now_ms(), action)
     }
 }
 
-fn dry_run(catalog: &Catalog, at_ms: i64, action: Action) -> ApiResult<()> {
+pub(crate) fn dry_run(catalog: &Catalog, at_ms: i64, action: Action) -> ApiResult<()> {
     // The clone copies only maps of pointers.
     catalog.clone().apply(Command { at_ms, action })?;
     Ok(())
 }
 
-fn find_cluster<'a>(catalog: &'a Catalog, name_or_id: &str) -> ApiResult<&'a Arc<Cluster>> {
+pub(crate) fn find_cluster<'a>(catalog: &'a Catalog, name_or_id: &str) -> ApiResult<&'a Arc<Cluster>> {
     catalog.cluster(name_or_id).ok_or_else(|| ApiError::no_cluster(name_or_id))
 }
 
 /// Finds a link on a destination cluster, which is given by registered name or Kafka cluster id.
-fn find_link<'a>(catalog: &'a Catalog, cluster: &str, link: &str) -> ApiResult<&'a Arc<Link>> {
+pub(crate) fn find_link<'a>(catalog: &'a Catalog, cluster: &str, link: &str) -> ApiResult<&'a Arc<Link>> {
     let cluster = find_cluster(catalog, cluster)?;
     catalog.link_on(&cluster.name, link).ok_or_else(|| ApiError::no_link(link, &cluster.name))
 }
 
 /// Returns the links on one destination cluster, or on all of the caller's clusters for [`ALL`].
-fn links_on<'a>(catalog: &'a Catalog, caller: &Caller, cluster: &str) -> ApiResult<Vec<&'a Arc<Link>>> {
+pub(crate) fn links_on<'a>(
+    catalog: &'a Catalog,
+    caller: &Caller,
+    cluster: &str,
+) -> ApiResult<Vec<&'a Arc<Link>>> {
     if cluster == ALL {
         return Ok(visible_links(catalog, caller));
     }

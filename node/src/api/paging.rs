@@ -69,6 +69,10 @@ impl<T> SelectedPage<T> {
         &self.items
     }
 
+    pub fn map<U>(self, convert: impl FnMut(T) -> U) -> SelectedPage<U> {
+        SelectedPage { items: self.items.into_iter().map(convert).collect(), next_token: self.next_token }
+    }
+
     pub fn into_page<U>(self, kind: &str, uri: &Uri, row: impl FnMut(T) -> Resource<U>) -> Page<U> {
         let path = uri.to_string();
         let next = self.next_token.map(|token| {

@@ -1,6 +1,6 @@
 //! The API's access to Kafka clusters, mostly for checks that precede a catalog change.
 //!
-//! Handlers use the [`Preflight`] trait, so that the API can be tested without brokers.
+//! Operations use the [`Preflight`] trait, so that the API can be tested without brokers.
 
 use std::collections::BTreeMap;
 use std::pin::Pin;

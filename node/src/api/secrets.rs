@@ -45,7 +45,7 @@ pub fn redact(key: &str, value: &str) -> String {
 }
 
 impl Api {
-    pub(super) fn fleet_keys(&self) -> FleetKeys {
+    pub(crate) fn fleet_keys(&self) -> FleetKeys {
         FleetKeys {
             store: self.secrets.clone(),
             consensus: self.consensus.clone(),
@@ -54,7 +54,7 @@ impl Api {
     }
 
     /// Checks the values that differ from `previous`. Call this before the configs are used to connect.
-    pub(super) async fn check_secrets(&self, configs: &Configs, previous: &Configs) -> ApiResult<()> {
+    pub(crate) async fn check_secrets(&self, configs: &Configs, previous: &Configs) -> ApiResult<()> {
         if configs.get(SASL_JAAS_CONFIG.name) != previous.get(SASL_JAAS_CONFIG.name) {
             // Without the access key in its JAAS line, a cloud login falls back to the node's identity.
             let login = [SASL_MECHANISM.name, SASL_LOGIN_HANDLER.name].into_iter();
@@ -98,7 +98,7 @@ impl Api {
 
     /// Replaces each inline secret with its ciphertext. A secret that `previous` already holds keeps its
     /// ciphertext, so that no link restarts. With `validate_only`, no key is created and new secrets stay plain.
-    pub(super) async fn encrypt_secrets(
+    pub(crate) async fn encrypt_secrets(
         &self,
         configs: &mut Configs,
         previous: &Configs,

@@ -17,8 +17,8 @@ use tokio::time::{Instant, timeout_at};
 use super::facts::{ClusterFacts, REQUEST_BYTES, SEND_BUFFER};
 use super::needs::Resource;
 use super::reach::{self, Target};
-use crate::api::routes::relays;
 use crate::api::{Api, views};
+use crate::operations::relays;
 use crate::status::snapshot::node_name;
 
 /// This keeps a response far below its size limit, and 10,000 mirrors take 20 round trips.

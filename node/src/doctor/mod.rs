@@ -1,5 +1,6 @@
 //! Checks a link or a cluster for `lockstep doctor`.
 //!
+//! `requests` has the entry points.
 //! `reach` and `gather` ask nodes and brokers, within fixed time limits. The other modules are pure: `facts` holds the
 //! responses, `needs` lists the required permissions, `checks` derives the findings, and `shell` writes their commands.
 
@@ -11,6 +12,7 @@ mod facts;
 mod gather;
 mod needs;
 pub(crate) mod reach;
+pub(crate) mod requests;
 pub(crate) mod shell;
 #[cfg(test)]
 mod tests;
@@ -28,14 +30,13 @@ use catalog::{Catalog, Cluster, Link};
 use kafka::{Client, ClientConfig};
 use tokio::time::{Instant, timeout, timeout_at};
 
-pub(super) use self::checks::mirrors::why_unmirrored;
-pub(super) use self::facts::Scope;
-use self::facts::{ClusterFacts, LinkFacts};
-pub(super) use self::gather::{topics as list_topics, within};
+use self::facts::{ClusterFacts, LinkFacts, Scope};
+use self::gather::within;
 use self::reach::Target;
 use crate::api::error::ApiResult;
 use crate::api::types::DoctorReport;
-use crate::api::{Api, stop_forecast, views};
+use crate::api::{Api, views};
+use crate::operations::{group_offsets, stop_forecast};
 
 /// The limit for all questions to brokers after the connection check. All limits add up to less than the CLI's 60 s.
 const QUESTIONS_TIMEOUT: Duration = Duration::from_secs(15);
@@ -45,12 +46,7 @@ const TRIAL_TIMEOUT: Duration = Duration::from_secs(24);
 const MAJORITY_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Checks a link, or only what concerns `topic`, which names a mirror topic or a source topic.
-pub(super) async fn link(
-    api: &Api,
-    catalog: &Catalog,
-    link: &Link,
-    topic: Option<&str>,
-) -> ApiResult<DoctorReport> {
+async fn link(api: &Api, catalog: &Catalog, link: &Link, topic: Option<&str>) -> ApiResult<DoctorReport> {
     let scope = Scope::new(catalog, link, topic);
     let (source, destination) = client_configs(catalog, link).map_err(PreflightError::from)?;
     let source = Client::for_cluster(source, api.preflight.dial(), link.source_cluster_id.clone());
@@ -78,7 +74,7 @@ pub(super) async fn link(
         }
     };
     let (mut observed, ()) =
-        tokio::join!(observe, ask_clusters(api, &scope, (&source, &destination), &mut facts));
+        tokio::join!(observe, ask_clusters(api, &scope, &source, &destination, &mut facts));
     observed.unreadable_sources.extend(facts.unreadable_sources(&scope));
 
     let mirrors: Vec<_> = running.iter().map(|mirror| (link, *mirror)).collect();
@@ -98,7 +94,8 @@ pub(super) async fn link(
 async fn ask_clusters(
     api: &Api,
     scope: &Scope<'_>,
-    (source, destination): (&Client, &Client),
+    source: &Client,
+    destination: &Client,
     facts: &mut LinkFacts,
 ) {
     let Scope { catalog, link, .. } = *scope;
@@ -138,7 +135,7 @@ async fn ask_clusters(
     };
     let offsets = async {
         if reaches_both && syncs_groups {
-            let report = crate::api::routes::group_offsets::compare(api, catalog, link);
+            let report = group_offsets::compare(api, catalog, link);
             facts.offsets = Some(within(deadline, report).await);
         }
     };
@@ -151,7 +148,7 @@ async fn ask_clusters(
 }
 
 /// Checks a cluster. With `runs_trial`, it also tries the cluster and stores the result.
-pub(super) async fn cluster(
+async fn cluster(
     api: &Api,
     catalog: &Catalog,
     cluster: &Cluster,

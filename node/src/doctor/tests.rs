@@ -16,7 +16,8 @@ use super::{checks, shell};
 use crate::api::types::{
     DoctorReport, ErrorRow, Finding, Readiness, RelayProcess, RelayRow, RelayState, Severity,
 };
-use crate::api::{stop_forecast, views};
+use crate::api::views;
+use crate::operations::stop_forecast;
 use crate::status::FleetSnapshot;
 use crate::status::snapshot::{ObservedLink, ObservedMirror, StatusRequest, StatusResponse};
 

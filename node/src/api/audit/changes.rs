@@ -11,7 +11,7 @@ use peers::pki::authority::fingerprint;
 use super::LOG_TARGET;
 use crate::api::Api;
 use crate::api::error::ApiResult;
-use crate::api::routes::events::describe;
+use crate::api::views::events::describe;
 
 impl Api {
     /// Proposes `action` with the name of the caller's key, and logs the result. `note` is a further change

@@ -1,6 +1,6 @@
 //! Records who changed what through the API, and who was refused (`docs/operations/audit.md`).
 //!
-//! - `changes` proposes a change together with the name of the caller's key, and logs it. Handlers use
+//! - `changes` proposes a change together with the name of the caller's key, and logs it. Operations use
 //!   `Api::submit` or `Api::propose`. A change that has no command of its own uses `Api::record_change`.
 //! - `refusals` merges refused attempts, so that their log lines and commands are bounded.
 //! - `rows` formats the events of both.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use actors::config::cluster_keys::BOOTSTRAP_SERVERS;
 use actors::config::link_keys::{self, CONNECTION_MODE, LINK_MODE};
 use axum::Json;
-use axum::http::{HeaderMap, StatusCode, Uri};
+use axum::http::{HeaderMap, StatusCode};
 use catalog::{Catalog, Link};
 
 use super::address::Address;
@@ -17,13 +17,16 @@ use crate::api::extract::{
 use crate::api::keys::lookup::canonical_name;
 use crate::api::keys::{self, Dialect, SOURCE_CLUSTER, spelling};
 use crate::api::paging::PageQuery;
-use crate::api::routes::link_configs::{self, ChangeQuery, warning_headers};
-use crate::api::routes::{link_deletion, links};
+use crate::api::routes::link_configs::{ChangeQuery, warning_headers};
+use crate::api::routes::link_deletion::DeleteQuery;
+use crate::api::routes::links::{CreateQuery, ShowQuery};
 use crate::api::types::{
     AlterConfigsRequest, ConfigChange, ConfigEntry, ConfigOperation, CreateLinkRequest, LinkConfigRow,
     LinkRow, Page, Resource, SetConfig,
 };
 use crate::api::{Api, find_link};
+use crate::operations::links::{self, ExpectedSource};
+use crate::operations::{link_configs, link_deletion};
 
 /// A response without a body. Its headers carry the warnings.
 type Done = ApiResult<(StatusCode, HeaderMap)>;
@@ -31,11 +34,12 @@ type Done = ApiResult<(StatusCode, HeaderMap)>;
 pub async fn create(
     api: Api,
     address: Address,
-    ApiQuery(query): ApiQuery<links::CreateQuery>,
+    ApiQuery(query): ApiQuery<CreateQuery>,
     ApiJson(mut body): ApiJson<CreateLinkRequest>,
 ) -> Done {
     let mut warnings = choose_source(&api.catalog().catalog, &mut body)?;
-    let created = links::create_link(&api, &address.cluster.name, &query, body, Dialect::Confluent).await?;
+    let (name, options) = (query.link_name.as_deref(), query.options(Dialect::Confluent));
+    let created = links::create(&api, &address.cluster.name, name, body, options).await?;
     warnings.extend(created.body.warnings);
     Ok((StatusCode::NO_CONTENT, warning_headers(&warnings)))
 }
@@ -55,7 +59,7 @@ fn choose_source(catalog: &Catalog, body: &mut CreateLinkRequest) -> ApiResult<V
     if has_source || value(LINK_MODE.name).eq_ignore_ascii_case("SOURCE") {
         return Ok(Vec::new());
     }
-    let (field, Some(id)) = links::expected_source(body)? else {
+    let ExpectedSource { field, id: Some(id) } = links::expected_source(body)? else {
         let message = "is required for a link that is INBOUND or has no bootstrap.servers";
         return Err(ApiError::invalid("source_cluster_id or remote_cluster_id", message));
     };
@@ -95,28 +99,31 @@ fn link_row(catalog: &Catalog, address: &Address, row: Resource<LinkRow>) -> Res
 pub async fn list(
     api: Api,
     address: Address,
-    uri: Uri,
-    path: ApiPath<DestinationPath>,
+    ApiPath(DestinationPath { cluster }): ApiPath<DestinationPath>,
     ApiQuery(NoParameters {}): ApiQuery<NoParameters>,
 ) -> ApiResult<Json<Page<LinkRow>>> {
-    let Json(page) = links::list(api.clone(), uri, path, ApiQuery(PageQuery::default())).await?;
+    let page = links::list(&api, &cluster, &PageQuery::default()).await?;
     let applied = api.catalog();
-    let rows = page.data.into_iter().map(|row| link_row(&applied.catalog, &address, row));
-    Ok(Json(address.list(&page.kind, rows.collect())))
+    let rows = page.items.into_iter().map(|row| link_row(&applied.catalog, &address, row));
+    Ok(Json(address.list("KafkaLinkDataList", rows.collect())))
 }
 
 pub async fn show(
     api: Api,
     address: Address,
-    path: ApiPath<LinkPath>,
-    query: ApiQuery<links::ShowQuery>,
+    ApiPath(LinkPath { cluster, link }): ApiPath<LinkPath>,
+    ApiQuery(query): ApiQuery<ShowQuery>,
 ) -> ApiResult<Json<Resource<LinkRow>>> {
-    let Json(row) = links::show(api.clone(), path, query).await?;
+    let row = links::describe(&api, &cluster, &link, query.include_tasks).await?;
     Ok(Json(link_row(&api.catalog().catalog, &address, row)))
 }
 
-pub async fn delete(api: Api, path: ApiPath<LinkPath>, query: ApiQuery<link_deletion::DeleteQuery>) -> Done {
-    let Json(deleted) = link_deletion::delete(api, path, query).await?;
+pub async fn delete(
+    api: Api,
+    ApiPath(LinkPath { cluster, link }): ApiPath<LinkPath>,
+    ApiQuery(query): ApiQuery<DeleteQuery>,
+) -> Done {
+    let deleted = link_deletion::delete(&api, &cluster, &link, query.options()).await?;
     Ok((StatusCode::NO_CONTENT, warning_headers(&deleted.body.warnings)))
 }
 
@@ -147,13 +154,13 @@ pub async fn show_config(
     api: Api,
     address: Address,
     ApiPath(path): ApiPath<LinkConfigPath>,
-    query: ApiQuery<NoParameters>,
+    ApiQuery(NoParameters {}): ApiQuery<NoParameters>,
 ) -> ApiResult<Json<Resource<LinkConfigRow>>> {
     let rows = config_rows(&address, find_link(&api.catalog().catalog, &path.cluster, &path.link)?);
     match rows.into_iter().find(|row| row.body.name == path.name) {
         Some(row) => Ok(Json(row)),
-        // The handler explains why there is no such row.
-        None => link_configs::show(api, ApiPath(path), query).await,
+        // The operation explains why there is no such row.
+        None => link_configs::describe(&api, &path.cluster, &path.link, &path.name).map(Json),
     }
 }
 
@@ -163,7 +170,7 @@ pub async fn alter_configs(
     ApiQuery(query): ApiQuery<ChangeQuery>,
     ApiJson(body): ApiJson<AlterConfigsRequest>,
 ) -> Done {
-    change(&api, (&cluster, &link), &query.with_body(&body), body.data).await
+    change(&api, &cluster, &link, &query.with_body(&body), body.data).await
 }
 
 pub async fn set_config(
@@ -173,7 +180,7 @@ pub async fn set_config(
     ApiJson(body): ApiJson<SetConfig>,
 ) -> Done {
     let set = ConfigChange { name, value: Some(body.value), operation: ConfigOperation::Set };
-    change(&api, (&cluster, &link), &query, vec![set]).await
+    change(&api, &cluster, &link, &query, vec![set]).await
 }
 
 pub async fn delete_config(
@@ -182,18 +189,19 @@ pub async fn delete_config(
     ApiQuery(query): ApiQuery<ChangeQuery>,
 ) -> Done {
     let reset = ConfigChange { name, value: None, operation: ConfigOperation::Delete };
-    change(&api, (&cluster, &link), &query, vec![reset]).await
+    change(&api, &cluster, &link, &query, vec![reset]).await
 }
 
 /// Applies config changes. An INBOUND link ignores client keys, as it did at its creation.
 async fn change(
     api: &Api,
-    target: (&str, &str),
+    cluster: &str,
+    name: &str,
     query: &ChangeQuery,
     mut changes: Vec<ConfigChange>,
 ) -> Done {
     let applied = api.catalog();
-    let link = find_link(&applied.catalog, target.0, target.1)?;
+    let link = find_link(&applied.catalog, cluster, name)?;
     let mut warnings = Vec::new();
     if let Some(source) =
         link.source.as_deref().filter(|_| CONNECTION_MODE.keyword(&link.configs) == "INBOUND")
@@ -202,8 +210,9 @@ async fn change(
     }
     let is_all_ignored = changes.is_empty() && !warnings.is_empty();
     if !is_all_ignored {
-        let (_, checked) = link_configs::change(api, target, query, &changes, Dialect::Confluent).await?;
-        warnings.extend(checked.warnings);
+        let altered =
+            link_configs::change(api, cluster, name, &changes, query.options(), Dialect::Confluent).await?;
+        warnings.extend(altered.warnings);
     }
     Ok((StatusCode::NO_CONTENT, warning_headers(&warnings)))
 }

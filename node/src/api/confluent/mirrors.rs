@@ -1,7 +1,7 @@
 //! Mirror topics and the actions on them.
 
 use axum::Json;
-use axum::http::{HeaderMap, StatusCode, Uri};
+use axum::http::{HeaderMap, StatusCode};
 use catalog::{Link, MirrorTopic};
 use serde::Deserialize;
 
@@ -9,25 +9,30 @@ use super::address::Address;
 use super::rows::{ActionResult, Lag, Mirror};
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::extract::{ApiJson, ApiPath, ApiQuery, LinkPath, MirrorPath};
-use crate::api::routes::fail_back::{self, FailBackQuery};
+use crate::api::paging::PageQuery;
+use crate::api::routes::fail_back::FailBackQuery;
 use crate::api::routes::link_configs::warning_headers;
-use crate::api::routes::mirror_actions::{self, ActionQuery, PromoteQuery};
-use crate::api::routes::mirrors;
+use crate::api::routes::mirror_actions::{ActionQuery, PromoteQuery};
+use crate::api::routes::mirrors::{CreateQuery, ShowQuery, parse_status};
 use crate::api::types::{AlterMirrorRow, AlterMirrors, CreateMirror, Page, Resource};
 use crate::api::{Api, find_link, views};
+use crate::operations::fail_back::{self, ReverseOptions};
+use crate::operations::mirror_actions::{self, MirrorAction};
+use crate::operations::mirrors;
+use crate::operations::topic_results::TopicOutcomes;
 
 pub async fn create(
     api: Api,
     address: Address,
     ApiPath(path): ApiPath<LinkPath>,
-    ApiQuery(query): ApiQuery<mirrors::CreateQuery>,
+    ApiQuery(query): ApiQuery<CreateQuery>,
     ApiJson(body): ApiJson<CreateMirror>,
 ) -> ApiResult<(StatusCode, HeaderMap)> {
     if address.is_terraform {
         require_prefixed_name(find_link(&api.catalog().catalog, &path.cluster, &path.link)?, &body)?;
     }
-    let (_, warnings) = mirrors::create_mirror(api, path, query, body).await?;
-    Ok((StatusCode::NO_CONTENT, warning_headers(&warnings)))
+    let creation = mirrors::create(&api, &path.cluster, &path.link, body, query.validate_only).await?;
+    Ok((StatusCode::NO_CONTENT, warning_headers(creation.warnings())))
 }
 
 /// Without `mirror_topic_name`, the provider reads the mirror back under the source's name. With a prefix, its
@@ -64,56 +69,111 @@ pub struct ListQuery {
 pub async fn list(
     api: Api,
     address: Address,
-    uri: Uri,
-    path: ApiPath<LinkPath>,
+    ApiPath(LinkPath { cluster, link }): ApiPath<LinkPath>,
     ApiQuery(query): ApiQuery<ListQuery>,
 ) -> ApiResult<Json<Page<Mirror>>> {
-    let wanted = query.mirror_status.as_deref().map(mirrors::parse_status).transpose()?;
-    let Json(page) = mirrors::list(api, uri, path, ApiQuery(mirrors::ListQuery::default())).await?;
+    let wanted = query.mirror_status.as_deref().map(parse_status).transpose()?;
+    let page = mirrors::list(&api, &cluster, &link, None, &PageQuery::default()).await?;
     let rows =
-        page.data.into_iter().map(|row| address.resource(row, |row| Mirror::of(row, address.statuses)));
+        page.items.into_iter().map(|row| address.resource(row, |row| Mirror::of(row, address.statuses)));
     let rows = rows.filter(|row| wanted.is_none_or(|wanted| row.body.mirror_status == wanted));
-    Ok(Json(address.list(&page.kind, rows.collect())))
+    Ok(Json(address.list("KafkaMirrorDataList", rows.collect())))
 }
 
 pub async fn show(
     api: Api,
     address: Address,
-    path: ApiPath<MirrorPath>,
-    query: ApiQuery<mirrors::ShowQuery>,
+    ApiPath(MirrorPath { cluster, link, topic }): ApiPath<MirrorPath>,
+    ApiQuery(query): ApiQuery<ShowQuery>,
 ) -> ApiResult<Json<Resource<Mirror>>> {
-    let Json(row) = mirrors::show(api, path, query).await?;
+    let row = mirrors::describe(&api, &cluster, &link, &topic, query.include_state_transition_errors).await?;
     Ok(Json(address.resource(row, |row| Mirror::of(row, address.statuses))))
 }
 
-/// Declares handlers that call the handler of the same name, and add the lags to its results.
-macro_rules! actions {
-    ($($module:ident::$name:ident($query:ty);)*) => {$(
-        pub async fn $name(
-            api: Api,
-            address: Address,
-            uri: Uri,
-            path: ApiPath<LinkPath>,
-            query: ApiQuery<$query>,
-            body: ApiJson<AlterMirrors>,
-        ) -> ApiResult<Json<Page<ActionResult>>> {
-            let link = path.0.link.clone();
-            let Json(page) = $module::$name(api.clone(), uri, path, query, body).await?;
-            if address.is_terraform {
-                require_accepted(&page.data)?;
-            }
-            Ok(Json(with_lags(&api, &address, &link, page.data).await))
-        }
-    )*};
+pub async fn pause(
+    api: Api,
+    address: Address,
+    ApiPath(LinkPath { cluster, link }): ApiPath<LinkPath>,
+    ApiQuery(query): ApiQuery<ActionQuery>,
+    ApiJson(body): ApiJson<AlterMirrors>,
+) -> ApiResult<Json<Page<ActionResult>>> {
+    let outcomes =
+        mirror_actions::apply(&api, &cluster, &link, &body, MirrorAction::Pause, query.validate_only).await?;
+    respond(&api, &address, &link, outcomes).await
 }
 
-actions! {
-    mirror_actions::pause(ActionQuery);
-    mirror_actions::resume(ActionQuery);
-    mirror_actions::promote(PromoteQuery);
-    mirror_actions::failover(ActionQuery);
-    fail_back::reverse_and_start(FailBackQuery);
-    fail_back::reverse_and_pause(FailBackQuery);
+pub async fn resume(
+    api: Api,
+    address: Address,
+    ApiPath(LinkPath { cluster, link }): ApiPath<LinkPath>,
+    ApiQuery(query): ApiQuery<ActionQuery>,
+    ApiJson(body): ApiJson<AlterMirrors>,
+) -> ApiResult<Json<Page<ActionResult>>> {
+    let outcomes =
+        mirror_actions::apply(&api, &cluster, &link, &body, MirrorAction::Resume, query.validate_only)
+            .await?;
+    respond(&api, &address, &link, outcomes).await
+}
+
+pub async fn promote(
+    api: Api,
+    address: Address,
+    ApiPath(LinkPath { cluster, link }): ApiPath<LinkPath>,
+    ApiQuery(query): ApiQuery<PromoteQuery>,
+    ApiJson(body): ApiJson<AlterMirrors>,
+) -> ApiResult<Json<Page<ActionResult>>> {
+    let outcomes =
+        mirror_actions::apply(&api, &cluster, &link, &body, query.action(), query.validate_only).await?;
+    respond(&api, &address, &link, outcomes).await
+}
+
+pub async fn failover(
+    api: Api,
+    address: Address,
+    ApiPath(LinkPath { cluster, link }): ApiPath<LinkPath>,
+    ApiQuery(query): ApiQuery<ActionQuery>,
+    ApiJson(body): ApiJson<AlterMirrors>,
+) -> ApiResult<Json<Page<ActionResult>>> {
+    let outcomes =
+        mirror_actions::apply(&api, &cluster, &link, &body, MirrorAction::FailOver, query.validate_only)
+            .await?;
+    respond(&api, &address, &link, outcomes).await
+}
+
+pub async fn reverse_and_start(
+    api: Api,
+    address: Address,
+    ApiPath(LinkPath { cluster, link }): ApiPath<LinkPath>,
+    ApiQuery(query): ApiQuery<FailBackQuery>,
+    ApiJson(body): ApiJson<AlterMirrors>,
+) -> ApiResult<Json<Page<ActionResult>>> {
+    let options = query.options();
+    let outcomes = fail_back::reverse(&api, &cluster, &link, &body, options).await?;
+    respond(&api, &address, &link, outcomes).await
+}
+
+pub async fn reverse_and_pause(
+    api: Api,
+    address: Address,
+    ApiPath(LinkPath { cluster, link }): ApiPath<LinkPath>,
+    ApiQuery(query): ApiQuery<FailBackQuery>,
+    ApiJson(body): ApiJson<AlterMirrors>,
+) -> ApiResult<Json<Page<ActionResult>>> {
+    let options = ReverseOptions { is_paused: true, ..query.options() };
+    let outcomes = fail_back::reverse(&api, &cluster, &link, &body, options).await?;
+    respond(&api, &address, &link, outcomes).await
+}
+
+async fn respond(
+    api: &Api,
+    address: &Address,
+    link: &str,
+    outcomes: TopicOutcomes,
+) -> ApiResult<Json<Page<ActionResult>>> {
+    if address.is_terraform {
+        require_accepted(&outcomes.rows)?;
+    }
+    Ok(Json(with_lags(api, address, link, outcomes.rows).await))
 }
 
 /// Translates the results of an action on the mirror topics of `link`, and adds their current lags.

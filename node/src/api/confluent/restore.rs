@@ -1,12 +1,11 @@
 //! `mirrors:truncate-and-restore`, which Confluent's clients send to the cluster whose topic is cut.
 //!
-//! That cluster is the former source. The handler under `/kafka/v3` takes the request at the other cluster, where
-//! the stopped mirror is. The link in this path is therefore that handler's `back_link`.
+//! That cluster is the former source. The operation takes the request at the other cluster, where
+//! the stopped mirror is. The link in this path is therefore the operation's `back_link`.
 
 use std::collections::BTreeMap;
 
 use axum::Json;
-use axum::http::{StatusCode, Uri};
 use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
 use serde::Deserialize;
 
@@ -15,10 +14,10 @@ use super::mirrors::with_lags;
 use super::rows::ActionResult;
 use crate::api::error::{ApiError, ApiResult};
 use crate::api::extract::{ApiJson, ApiPath, ApiQuery, LinkPath};
-use crate::api::routes::mirror_actions::select_names;
-use crate::api::routes::restore::{self, RestoreQuery};
 use crate::api::types::{AlterMirrorRow, AlterMirrors, Page, RestoreMirrors};
 use crate::api::{Api, find_link, views};
+use crate::operations::restore::{self, RestoreOptions};
+use crate::operations::topic_results::select_names;
 
 #[derive(Default, Deserialize)]
 #[serde(deny_unknown_fields, default)]
@@ -33,7 +32,6 @@ type StoppedMirrors<'a> = BTreeMap<&'a str, Vec<(&'a Link, &'a MirrorTopic)>>;
 pub async fn truncate_and_restore(
     api: Api,
     address: Address,
-    uri: Uri,
     ApiPath(LinkPath { cluster, link }): ApiPath<LinkPath>,
     ApiQuery(query): ApiQuery<Query>,
     ApiJson(body): ApiJson<AlterMirrors>,
@@ -57,21 +55,18 @@ pub async fn truncate_and_restore(
             }
         }
     }
+    let options = RestoreOptions {
+        validate_only: query.validate_only,
+        back_link: Some(&link),
+        reports_partitions: query.include_partition_level_truncation_data,
+    };
     let is_only_request = requests.len() == 1;
     for ((cluster, forward), mut topics) in requests {
-        let path = LinkPath { cluster: cluster.to_owned(), link: forward.to_owned() };
-        let query = RestoreQuery {
-            validate_only: query.validate_only,
-            back_link: Some(link.clone()),
-            include_partition_level_truncation_data: query.include_partition_level_truncation_data,
-        };
         let mirror_topic_names = Some(topics.keys().cloned().collect());
-        let body = ApiJson(RestoreMirrors { mirror_topic_names, ..RestoreMirrors::default() });
-        match restore::truncate_and_restore(api.clone(), uri.clone(), ApiPath(path), ApiQuery(query), body)
-            .await
-        {
-            Ok(Json(page)) => {
-                for row in page.data {
+        let body = RestoreMirrors { mirror_topic_names, ..RestoreMirrors::default() };
+        match restore::truncate_and_restore(&api, cluster, forward, body, options).await {
+            Ok(outcomes) => {
+                for row in outcomes.rows {
                     results.extend(
                         topics.remove(&row.body.mirror_topic_name).map(|topic| (topic, Ok(row.body))),
                     );
@@ -132,7 +127,7 @@ fn choose_mirror<'a>(
                  mirror truncate-and-restore'",
                 back.name
             );
-            Err(ApiError::new(StatusCode::CONFLICT, message))
+            Err(ApiError::conflict(message))
         }
     }
 }

@@ -1,30 +1,21 @@
 //! Summaries that are small enough to poll: the lag of all links, and a link's history and topics.
 
-use std::collections::BTreeSet;
-use std::time::Duration;
-
-use actors::config::client::client_configs;
-use actors::lifecycle::preflight::PreflightError;
 use axum::Json;
 use catalog::{MirrorStatus, MirrorTopic};
 use futures_util::future::join;
-use kafka::Client;
-use tokio::time::Instant;
 
 use crate::api::error::ApiResult;
 use crate::api::extract::{ApiPath, ApiQuery, LinkPath, NoParameters};
 use crate::api::types::{
-    LinkHistory, LinkLag, LinkLags, LinkTopics, NodeThrottle, TopicSummary, UnmirroredTopic, UnmirroredTopics,
+    LinkHistory, LinkLag, LinkLags, LinkTopics, NodeThrottle, TopicSummary, UnmirroredTopics,
 };
 use crate::api::{Api, find_link, views, visible_links};
-use crate::doctor::{self, Scope};
+use crate::doctor::requests;
 use crate::protection::Facts;
 use crate::status::snapshot::node_name;
 use crate::status::{health, history, measures};
 
 const RECENT_SAMPLES: usize = 60;
-const UNMIRRORED_MAX: usize = 10_000;
-const SOURCE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Returns the lag of each link.
 #[utoipa::path(
@@ -132,23 +123,5 @@ pub async fn unmirrored(
     ApiPath(LinkPath { cluster, link }): ApiPath<LinkPath>,
     ApiQuery(NoParameters {}): ApiQuery<NoParameters>,
 ) -> ApiResult<Json<UnmirroredTopics>> {
-    let applied = api.catalog();
-    let catalog = &applied.catalog;
-    let link = find_link(catalog, &cluster, &link)?;
-    let (source, _) = client_configs(catalog, link).map_err(PreflightError::from)?;
-    let source = Client::for_cluster(source, api.preflight.dial(), link.source_cluster_id.clone());
-    let _permit = super::doctor::permit().await?;
-    let listing = doctor::within(Instant::now() + SOURCE_TIMEOUT, Box::pin(doctor::list_topics(&source)));
-    let (names, snapshot) = join(listing, api.fleet.links(catalog, std::iter::once(link))).await;
-    let cluster = format!("the source of link '{}'", link.name);
-    let mut names = names.map_err(|message| PreflightError::Unreachable { cluster, message })?;
-    let mirrored: BTreeSet<&str> = link.mirrors.values().map(|mirror| &*mirror.source_topic).collect();
-    names.retain(|name| !mirrored.contains(name.as_str()));
-    let more = names.len().saturating_sub(UNMIRRORED_MAX) as u64;
-    let (filters, observed) = (Scope::new(catalog, link, None).topic_filters(), snapshot.link(link));
-    let row = |name: String| UnmirroredTopic {
-        reason: doctor::why_unmirrored(link, filters.as_ref(), observed.as_ref(), &name),
-        source_topic_name: name,
-    };
-    Ok(Json(UnmirroredTopics { topics: names.into_iter().take(UNMIRRORED_MAX).map(row).collect(), more }))
+    requests::unmirrored_topics(&api, &cluster, &link).await.map(Json)
 }

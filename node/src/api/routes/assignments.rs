@@ -8,11 +8,10 @@ use utoipa::IntoParams;
 
 use crate::api::error::ApiResult;
 use crate::api::extract::ApiQuery;
-use crate::api::paging;
-use crate::api::routes::nodes;
 use crate::api::types::{AssignmentRow, Page};
 use crate::api::views::resource;
-use crate::api::{ALL, Api, links_on};
+use crate::api::{ALL, Api, links_on, paging};
+use crate::operations::nodes;
 
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields, default)]

@@ -1,25 +1,20 @@
 //! Lists the fleet's events, each with its time, cause and initiator: `/lockstep/v1/events`.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use axum::Json;
 use axum::http::Uri;
-use catalog::events::{
-    Event, EventKind, History, Initiator, LinkChange, LinkName, LinkState, NodeChange, StatusChange,
-    Transition, TransitionCause,
-};
-use catalog::{Catalog, Link, MirrorStatus};
+use catalog::Catalog;
+use catalog::events::{Event, EventKind, Initiator, LinkName, Transition};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-use crate::api::audit::rows;
 use crate::api::error::ApiResult;
 use crate::api::extract::ApiQuery;
-use crate::api::paging;
-use crate::api::types::{EventRow, Page, TransitionErrorRow};
+use crate::api::types::{EventRow, Page};
+use crate::api::views::events::describe;
 use crate::api::views::resource;
-use crate::api::{ALL, Api};
+use crate::api::{ALL, Api, paging};
 
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields, default)]
@@ -144,162 +139,4 @@ fn row(event: &Event) -> EventRow {
         key,
         ..describe(&event.kind)
     }
-}
-
-/// Returns a row with the kind, subject and cause of an event. Its number, time and initiator are not set.
-pub(crate) fn describe(what: &EventKind) -> EventRow {
-    let row = EventRow { kind: kind(what).to_owned(), ..EventRow::default() };
-    let cluster_and_name =
-        |link: &LinkName| (Some(link.destination.to_string()), Some(link.name.to_string()));
-    match what {
-        EventKind::Link { link, change } => {
-            let (cluster, link) = cluster_and_name(link);
-            let found = match change {
-                LinkChange::StateReported(report) => Some(report),
-                _ => None,
-            };
-            EventRow {
-                cluster,
-                link,
-                cause: found
-                    .filter(|report| report.state != LinkState::Active)
-                    .map(|report| report.error.to_string()),
-                cause_message: found
-                    .map(|report| report.message.to_string())
-                    .filter(|message| !message.is_empty()),
-                ..row
-            }
-        }
-        EventKind::Mirror { link, topic, change: step @ StatusChange { from, to, cause } } => {
-            let (cluster, link) = cluster_and_name(link);
-            let name = |status: MirrorStatus| status.name().to_owned();
-            EventRow {
-                cluster,
-                link,
-                topic: Some(topic.to_string()),
-                from: from.map(name),
-                to: to.map(name),
-                cause: Some(cause.name().to_owned()),
-                cause_message: cause_message(step),
-                ..row
-            }
-        }
-        EventKind::Node { node, change } => {
-            EventRow { node: Some(node.to_string()), cause_message: node_change_message(change), ..row }
-        }
-        EventKind::Change(change) => rows::with_change(row, change),
-        EventKind::Refused { request, count } => rows::with_refusal(row, request.as_ref(), *count),
-    }
-}
-
-fn kind(what: &EventKind) -> &'static str {
-    match what {
-        EventKind::Link { change: LinkChange::Created, .. } => "LINK_CREATED",
-        EventKind::Link { change: LinkChange::Paused, .. } => "LINK_PAUSED",
-        EventKind::Link { change: LinkChange::Resumed, .. } => "LINK_RESUMED",
-        EventKind::Link { change: LinkChange::Deleted, .. } => "LINK_DELETED",
-        EventKind::Link { change: LinkChange::StateReported(report), .. } => match report.state {
-            LinkState::Active => "LINK_AVAILABLE",
-            LinkState::Unavailable => "LINK_UNAVAILABLE",
-            LinkState::Failed => "LINK_FAILED",
-        },
-        EventKind::Mirror { change: StatusChange { from: None, .. }, .. } => "MIRROR_CREATED",
-        EventKind::Mirror { change: StatusChange { to: None, .. }, .. } => "MIRROR_DELETED",
-        EventKind::Mirror { .. } => "MIRROR_CHANGED",
-        EventKind::Node { change, .. } => match change {
-            NodeChange::Joined => "NODE_JOINED",
-            NodeChange::Started { .. } => "NODE_STARTED",
-            NodeChange::Draining => "NODE_DRAINS",
-            NodeChange::Undrained => "NODE_UNDRAINED",
-            NodeChange::Stopping => "NODE_STOPS",
-            NodeChange::Lost { .. } => "NODE_LOST",
-            NodeChange::Removed { .. } => "NODE_REMOVED",
-        },
-        EventKind::Change(change) => rows::change_kind(change),
-        EventKind::Refused { .. } => "REQUEST_REFUSED",
-    }
-}
-
-fn cause_message(step: &StatusChange) -> Option<String> {
-    match &step.cause {
-        TransitionCause::Failed { partition, offset, message, .. } => {
-            let place = partition.map(|index| format!("partition {index} at offset {offset}: "));
-            Some(format!("{}{message}", place.unwrap_or_default()))
-        }
-        TransitionCause::Stopped { lost: Some(0), .. } => {
-            Some("the topic ends at the same offsets as the source".into())
-        }
-        TransitionCause::Stopped { lost: Some(lost), .. } => {
-            Some(format!("{lost} offsets of the source are missing from the topic"))
-        }
-        TransitionCause::Stopped { lost: None, .. } => {
-            Some("the source did not respond, so the number of missing offsets is unknown".into())
-        }
-        TransitionCause::ReverseRequested => Some(
-            "this topic was the source of the stopped mirror; mirroring continues from the end of its \
-                 log"
-            .into(),
-        ),
-        TransitionCause::RestoreRequested => {
-            Some("this topic was the source of the stopped mirror; it is deleted and mirrored again".into())
-        }
-        TransitionCause::AdoptRequested => {
-            Some("the destination topic already exists and is compared with the source first".into())
-        }
-        TransitionCause::CaughtUp => {
-            Some("the mirror has caught up and is stopping; the promotion can no longer be canceled".into())
-        }
-        // In this status, the catalog accepts a deletion only if it abandons the stop.
-        TransitionCause::DeleteRequested if step.from == Some(MirrorStatus::PendingStopped) => Some(
-            "the stop was abandoned: the topic may be unfenced, may still have its mirror configs, and may \
-             lack the withheld ACLs"
-                .into(),
-        ),
-        _ => None,
-    }
-}
-
-fn node_change_message(change: &NodeChange) -> Option<String> {
-    match change {
-        NodeChange::Started { version } => Some(format!("version {version}")),
-        NodeChange::Lost { partitions } => {
-            Some(format!("the node did not respond; {partitions} of its mirror partitions were reassigned"))
-        }
-        NodeChange::Removed { lost: true } => Some("removed as permanently lost".into()),
-        _ => None,
-    }
-}
-
-/// Returns when the link was last paused, in milliseconds since the Unix epoch. Returns `None` if the fleet's
-/// latest events do not include a pause.
-pub fn paused_at(catalog: &Catalog, link: &Link) -> Option<i64> {
-    last_change(catalog, link, |change| matches!(change, LinkChange::Paused))
-}
-
-/// Returns when the link was last resumed or last became available again, with the same unit and limit as
-/// [`paused_at`].
-pub fn resumed_at(catalog: &Catalog, link: &Link) -> Option<i64> {
-    last_change(catalog, link, |change| match change {
-        LinkChange::StateReported(report) => report.state == LinkState::Active,
-        other => matches!(other, LinkChange::Resumed),
-    })
-}
-
-fn last_change(catalog: &Catalog, link: &Link, is_match: fn(&LinkChange) -> bool) -> Option<i64> {
-    let is_same_link = |other: &LinkName| other.name == link.name && other.destination == link.destination;
-    let is_wanted = |event: &&Arc<Event>| matches!(&event.kind, EventKind::Link { link, change } if is_match(change) && is_same_link(link));
-    catalog.events.newest.iter().rev().find(is_wanted).map(|event| event.at_ms)
-}
-
-/// Returns the failures in a mirror topic's history, newest first.
-pub fn failures(history: &History) -> Vec<TransitionErrorRow> {
-    let failure = |transition: &Transition| match &transition.change.cause {
-        cause @ TransitionCause::Failed { .. } => Some(TransitionErrorRow {
-            error_code: cause.name().to_owned(),
-            error_message: cause_message(&transition.change).unwrap_or_default(),
-            time_ms: transition.at_ms,
-        }),
-        _ => None,
-    };
-    history.iter().rev().filter_map(failure).collect()
 }

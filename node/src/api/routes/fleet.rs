@@ -4,9 +4,9 @@ use axum::Json;
 use futures_util::future::join;
 
 use crate::api::extract::{ApiQuery, NoParameters};
-use crate::api::routes::{nodes, relays};
 use crate::api::types::FleetBody;
 use crate::api::{Api, visible_links};
+use crate::operations::{nodes, relays};
 
 /// Returns a summary of the fleet, as seen by the node that handles the request.
 #[utoipa::path(

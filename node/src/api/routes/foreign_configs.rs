@@ -1,12 +1,12 @@
 //! Lets an operator dismiss the risk `FOREIGN_CONFIG` of a mirror topic.
 
 use axum::http::Uri;
-use catalog::Action;
 
-use super::mirror_actions::{ActionQuery, AlterMirrorsResult, LinkTarget, alter};
+use super::mirror_actions::{ActionQuery, AlterMirrorsResult, page_of};
 use crate::api::Api;
-use crate::api::extract::{ApiJson, ApiQuery, LinkPath};
+use crate::api::extract::{ApiJson, ApiPath, ApiQuery, LinkPath};
 use crate::api::types::{AlterMirrors, AlteredMirrors};
+use crate::operations::mirror_actions::{self, MirrorAction};
 
 /// Removes the risk `FOREIGN_CONFIG` from mirror topics, after you have compared their records or accepted the loss.
 ///
@@ -23,9 +23,11 @@ use crate::api::types::{AlterMirrors, AlteredMirrors};
 pub async fn dismiss(
     api: Api,
     uri: Uri,
-    target: LinkTarget,
+    ApiPath(LinkPath { cluster, link }): ApiPath<LinkPath>,
     ApiQuery(query): ApiQuery<ActionQuery>,
     ApiJson(body): ApiJson<AlterMirrors>,
 ) -> AlterMirrorsResult {
-    alter(&api, &uri, target, query, &body, None, |mirror| Action::DismissForeignConfig { mirror }).await
+    let action = MirrorAction::DismissForeignConfig;
+    let outcomes = mirror_actions::apply(&api, &cluster, &link, &body, action, query.validate_only).await?;
+    Ok(page_of(&uri, outcomes))
 }

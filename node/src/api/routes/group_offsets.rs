@@ -1,25 +1,16 @@
 //! Compares and resets the committed offsets of the consumer groups that a link syncs:
 //! `/lockstep/v1/clusters/{cluster}/links/{link}/consumer-offsets`.
-//!
-//! The link's offset sync task copies the offsets. It leaves a group alone that is ahead because of its own
-//! commits at the destination. A reset makes the task sync that group again.
 
-use actors::lifecycle::preflight::PreflightError;
-use actors::sync::group_offsets::moved;
 use actors::sync::group_offsets::report::{OffsetReport, OutOfSyncOffset};
 use actors::sync::group_offsets::reset::NO_OFFSET;
 use axum::Json;
 use axum::http::StatusCode;
-use catalog::audit::Change;
-use catalog::events::LinkName;
-use catalog::positions::UPDATES_MAX;
-use catalog::risks::RISK_CHANGES_MAX;
-use catalog::{Action, Catalog, Link};
 
 use crate::api::error::ApiResult;
 use crate::api::extract::{ApiJson, ApiPath, LinkPath};
 use crate::api::types::{GroupOffsetRow, GroupOffsets, ResetGroup};
 use crate::api::{Api, find_link};
+use crate::operations::group_offsets;
 
 /// Lists the committed offsets that differ between the source and the destination.
 #[utoipa::path(
@@ -37,7 +28,7 @@ pub async fn show(
     let applied = api.catalog();
     let link = find_link(&applied.catalog, &cluster, &link)?;
     let OffsetReport { groups, out_of_sync: out_of_step, more, errors, remarks } =
-        compare(&api, &applied.catalog, link).await?;
+        group_offsets::compare(&api, &applied.catalog, link).await?;
     Ok(Json(GroupOffsets {
         consumer_groups: groups,
         out_of_step: out_of_step.into_iter().map(row).collect(),
@@ -65,33 +56,8 @@ pub async fn reset(
     ApiPath(LinkPath { cluster, link }): ApiPath<LinkPath>,
     ApiJson(body): ApiJson<ResetGroup>,
 ) -> ApiResult<StatusCode> {
-    let applied = api.catalog();
-    let link = find_link(&applied.catalog, &cluster, &link)?;
-    let positions = api.preflight.reset_group(&applied.catalog, link, &body.consumer_group_id).await?;
-    for changes in moved::acknowledge(link, &body.consumer_group_id).chunks(RISK_CHANGES_MAX) {
-        api.submit(Action::RecordRisks { link: link.id.clone(), changes: changes.to_vec() }, false).await?;
-    }
-    let mut note =
-        Some(Change::GroupReset { link: LinkName::of(link), group: body.consumer_group_id.into() });
-    for updates in positions.chunks(UPDATES_MAX) {
-        let action = Action::SavePositions { link: link.id.clone(), updates: updates.to_vec() };
-        api.submit_with(action, note.take(), false).await?;
-    }
-    if let Some(change) = note {
-        api.record_change(change).await?;
-    }
+    group_offsets::reset(&api, &cluster, &link, &body.consumer_group_id).await?;
     Ok(StatusCode::NO_CONTENT)
-}
-
-/// Compares the offsets of both clusters, with the help of the nodes that sync them.
-pub(crate) async fn compare(
-    api: &Api,
-    catalog: &Catalog,
-    link: &Link,
-) -> Result<OffsetReport, PreflightError> {
-    let mut snapshot = api.fleet.links(catalog, catalog.links.get(&link.id).into_iter()).await;
-    let owners = snapshot.links.remove(&link.id).and_then(|link| link.group_states).unwrap_or_default();
-    api.preflight.compare_group_offsets(catalog, link, &owners, api.clock.now_ms()).await
 }
 
 fn row(OutOfSyncOffset { group, mirror, wanted, found, state }: OutOfSyncOffset) -> GroupOffsetRow {

@@ -1,26 +1,22 @@
 //! Reads and changes a link's configuration: `/kafka/v3/clusters/{cluster}/links/{link}/configs`. Changes
 //! apply without a restart.
 
-use std::collections::BTreeMap;
-
-use actors::config::link_keys;
 use axum::Json;
 use axum::http::{HeaderMap, HeaderValue, StatusCode, Uri, header};
-use catalog::{Action, Link};
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-use crate::api::error::{ApiError, ApiResult};
+use crate::api::error::ApiResult;
 use crate::api::extract::{ApiJson, ApiPath, ApiQuery, LinkConfigPath, LinkPath, NoParameters};
-use crate::api::keys::{self, Dialect, ValidatedConfigs, spelling};
-use crate::api::routes::clusters::check_cluster_id;
+use crate::api::keys::{self, Dialect};
 use crate::api::types::{
     AlterConfigsRequest, AlteredConfigs, ConfigChange, ConfigOperation, LinkConfigRow, Page, PageMetadata,
     Resource, SetConfig,
 };
-use crate::api::{Api, alter, find_link, paging, secrets, views};
+use crate::api::{Api, find_link, paging};
+use crate::operations::ChangeOptions;
+use crate::operations::link_configs::{self, KIND, config_rows};
 
-const KIND: &str = "KafkaLinkConfigData";
 /// Proxies limit the size of a response's headers.
 const WARNING_HEADERS_MAX: usize = 10;
 
@@ -59,45 +55,7 @@ pub async fn show(
     ApiPath(LinkConfigPath { cluster, link, name }): ApiPath<LinkConfigPath>,
     ApiQuery(NoParameters {}): ApiQuery<NoParameters>,
 ) -> ApiResult<Json<Resource<LinkConfigRow>>> {
-    let applied = api.catalog();
-    let link = find_link(&applied.catalog, &cluster, &link)?;
-    if let Some(row) = config_rows(link).into_iter().find(|row| row.body.name == name) {
-        return Ok(Json(row));
-    }
-    let unknown = |error: ApiError| ApiError::new(StatusCode::NOT_FOUND, error.message);
-    keys::link_key(&name).map_err(unknown)?;
-    let message = format!("'{name}' is not set on link '{}' and has no default", link.name);
-    Err(ApiError::new(StatusCode::NOT_FOUND, message))
-}
-
-/// Returns the keys that were set, and the defaults of the other link keys.
-pub fn config_rows(link: &Link) -> Vec<Resource<LinkConfigRow>> {
-    let defaults: Vec<_> = link_keys::all().filter_map(|key| Some((key.name, key.default_text()?))).collect();
-    let mut values: BTreeMap<&str, (&str, bool)> = BTreeMap::new();
-    values.extend(defaults.iter().map(|(name, default)| (*name, (default.as_str(), false))));
-    values.extend(link.source.as_deref().map(|source| (keys::SOURCE_CLUSTER, (source, true))));
-    let set = link.configs.iter().filter(|(key, _)| !spelling::is_spelling(key));
-    values.extend(set.map(|(key, value)| (key.as_str(), (value.as_str(), true))));
-    values.into_iter().map(|(name, (value, was_set))| config_row(link, name, value, was_set)).collect()
-}
-
-pub fn config_row(link: &Link, name: &str, value: &str, was_set: bool) -> Resource<LinkConfigRow> {
-    let (read_only, value) = (link_keys::is_immutable(name), secrets::redact(name, value));
-    let sensitive = secrets::is_sensitive(name) || value == secrets::HIDDEN;
-    let row = LinkConfigRow {
-        cluster_id: link.destination_cluster_id.to_string(),
-        link_name: link.name.to_string(),
-        name: name.to_owned(),
-        value,
-        read_only,
-        sensitive,
-        is_default: !was_set,
-        is_read_only: read_only,
-        is_sensitive: sensitive,
-        source: if was_set { "DYNAMIC_CLUSTER_LINK_CONFIG" } else { "DEFAULT_CONFIG" }.to_owned(),
-        synonyms: Vec::new(),
-    };
-    views::resource(KIND, format!("{}/configs/{name}", views::link_path(link)), row)
+    link_configs::describe(&api, &cluster, &link, &name).map(Json)
 }
 
 #[derive(Debug, Default, Deserialize, IntoParams)]
@@ -111,6 +69,10 @@ pub struct ChangeQuery {
 }
 
 impl ChangeQuery {
+    pub fn options(&self) -> ChangeOptions {
+        ChangeOptions { validate_only: self.validate_only, should_probe: self.validate_link.unwrap_or(true) }
+    }
+
     /// Adds the body's `validate_only`.
     pub fn with_body(self, body: &AlterConfigsRequest) -> Self {
         Self { validate_only: self.validate_only || body.validate_only == Some(true), ..self }
@@ -134,17 +96,16 @@ pub async fn alter(
     ApiQuery(query): ApiQuery<ChangeQuery>,
     ApiJson(body): ApiJson<AlterConfigsRequest>,
 ) -> ApiResult<Json<AlteredConfigs>> {
-    let query = query.with_body(&body);
-    let (link, checked) = change(&api, (&cluster, &link), &query, &body.data, Dialect::Lockstep).await?;
-    let altered = Link { configs: checked.configs, ..link };
+    let options = query.with_body(&body).options();
+    let altered = link_configs::change(&api, &cluster, &link, &body.data, options, Dialect::Lockstep).await?;
     let named = |row: &Resource<LinkConfigRow>| {
         body.data.iter().any(|change| keys::lookup::canonical_name(&change.name) == row.body.name)
     };
     Ok(Json(AlteredConfigs {
         kind: format!("{KIND}List"),
         metadata: PageMetadata { path: uri.to_string(), next: None },
-        data: config_rows(&altered).into_iter().filter(named).collect(),
-        warnings: checked.warnings,
+        data: config_rows(&altered.link).into_iter().filter(named).collect(),
+        warnings: altered.warnings,
     }))
 }
 
@@ -165,7 +126,8 @@ pub async fn set(
     ApiJson(body): ApiJson<SetConfig>,
 ) -> ApiResult<(StatusCode, HeaderMap)> {
     let change = ConfigChange { name, value: Some(body.value), operation: ConfigOperation::Set };
-    change_one(&api, (&cluster, &link), &query, change).await
+    let altered = link_configs::change_one(&api, &cluster, &link, change, query.options()).await?;
+    Ok((StatusCode::NO_CONTENT, warning_headers(&altered.warnings)))
 }
 
 /// Resets one config of a link to its default.
@@ -183,20 +145,8 @@ pub async fn delete(
     ApiQuery(query): ApiQuery<ChangeQuery>,
 ) -> ApiResult<(StatusCode, HeaderMap)> {
     let change = ConfigChange { name, value: None, operation: ConfigOperation::Delete };
-    change_one(&api, (&cluster, &link), &query, change).await
-}
-
-async fn change_one(
-    api: &Api,
-    target: (&str, &str),
-    query: &ChangeQuery,
-    change: ConfigChange,
-) -> ApiResult<(StatusCode, HeaderMap)> {
-    if keys::link_key(&change.name)?.is_none() {
-        return Err(ApiError::invalid(&change.name, "has no effect in Lockstep"));
-    }
-    let (_, checked) = self::change(api, target, query, &[change], Dialect::Lockstep).await?;
-    Ok((StatusCode::NO_CONTENT, warning_headers(&checked.warnings)))
+    let altered = link_configs::change_one(&api, &cluster, &link, change, query.options()).await?;
+    Ok((StatusCode::NO_CONTENT, warning_headers(&altered.warnings)))
 }
 
 /// Returns the `Warning` headers for a response without a body.
@@ -208,48 +158,4 @@ pub fn warning_headers(warnings: &[String]) -> HeaderMap {
         }
     }
     headers
-}
-
-/// Validates and submits `changes`. Returns the link before the change, and its new configs.
-pub async fn change(
-    api: &Api,
-    (cluster, link): (&str, &str),
-    query: &ChangeQuery,
-    changes: &[ConfigChange],
-    dialect: Dialect,
-) -> ApiResult<(Link, ValidatedConfigs)> {
-    api.caller.require_link_keys(changes.iter().map(|change| change.name.as_str()))?;
-    api.caller.require_inline_values(changes.iter().map(ConfigChange::name_and_value))?;
-    let applied = api.catalog();
-    let link = find_link(&applied.catalog, cluster, link)?;
-    let mut checked = alter::link(link, changes)?;
-    keys::check_level(&checked.configs, applied.catalog.level())?;
-    // The filters decide which groups receive commits at the source.
-    if changes.iter().any(|change| link_keys::OFFSET_SYNC_KEYS.contains(&change.name))
-        && super::links::check_sync_back(&applied.catalog, link.source.as_deref(), &checked.configs)?
-    {
-        api.caller.require_source(&applied.catalog, link)?;
-    }
-    api.check_secrets(&checked.configs, &link.configs).await?;
-    let changes_client_keys = changes.iter().any(|change| keys::is_client_key(&change.name));
-    if changes_client_keys && query.validate_link.unwrap_or(true) {
-        let info = api.preflight.probe("source", &checked.configs).await.map_err(ApiError::from_probe)?;
-        check_cluster_id("bootstrap.servers", Some(&link.source_cluster_id), &info.cluster_id)?;
-    }
-    api.encrypt_secrets(&mut checked.configs, &link.configs, query.validate_only).await?;
-    if dialect == Dialect::Confluent {
-        let sent = changes.iter().map(|change| (change.name.as_str(), change.value.as_deref()));
-        spelling::remember(&mut checked.configs, sent);
-    }
-    let action = Action::AlterLinkConfigs {
-        link: link.id.clone(),
-        expected: link.configs.clone(),
-        configs: checked.configs.clone(),
-    };
-    api.submit(action, query.validate_only).await?;
-    if query.validate_only && changes.iter().any(|change| link_keys::ACL_SYNC_KEYS.contains(&change.name)) {
-        let altered = Link { configs: checked.configs.clone(), ..Link::clone(link) };
-        checked.warnings.extend(api.preflight.preview_acl_sync(&applied.catalog, &altered).await);
-    }
-    Ok((Link::clone(link), checked))
 }

@@ -2,18 +2,16 @@
 
 use axum::Json;
 use axum::http::{StatusCode, Uri};
-use catalog::{Action, Catalog};
-use relay::Token;
 use serde::Deserialize;
 use utoipa::IntoParams;
 
 use crate::api::Api;
 use crate::api::error::ApiResult;
 use crate::api::extract::{ApiJson, ApiPath, ApiQuery, NoParameters};
-use crate::api::names::check_name;
 use crate::api::paging::{self, PageQuery};
-use crate::api::types::{CreateRelay, CreatedRelay, Page, RelayRow, RelayState, Resource};
-use crate::api::views::{self, resource};
+use crate::api::types::{CreateRelay, CreatedRelay, Page, RelayRow, Resource};
+use crate::api::views::resource;
+use crate::operations::relays;
 
 const KIND: &str = "LockstepRelay";
 
@@ -22,16 +20,6 @@ const KIND: &str = "LockstepRelay";
 pub struct RelayPath {
     /// The name of the relay.
     relay: String,
-}
-
-/// Returns the relays that the caller may see. The nodes are asked only if there is one.
-pub(crate) async fn collect_rows(api: &Api, catalog: &Catalog) -> Vec<RelayRow> {
-    let rows = views::relays::registered(catalog, &api.caller);
-    if rows.is_empty() {
-        return rows;
-    }
-    let snapshot = api.fleet.relay_hubs(catalog).await;
-    rows.into_iter().map(|row| views::relays::observed(row, catalog, &snapshot)).collect()
 }
 
 fn relay_path(name: &str) -> String {
@@ -52,8 +40,10 @@ pub async fn list(
     uri: Uri,
     ApiQuery(query): ApiQuery<PageQuery>,
 ) -> ApiResult<Json<Page<RelayRow>>> {
-    let rows =
-        collect_rows(&api, &api.catalog().catalog).await.into_iter().map(|row| (row.name.clone(), row));
+    let rows = relays::collect_rows(&api, &api.catalog().catalog)
+        .await
+        .into_iter()
+        .map(|row| (row.name.clone(), row));
     let page = paging::select(rows, query.page_size, query.page_token.as_deref())?;
     Ok(Json(page.into_page(KIND, &uri, |row| resource(KIND, relay_path(&row.name), row))))
 }
@@ -72,24 +62,7 @@ pub async fn create(
     ApiQuery(NoParameters {}): ApiQuery<NoParameters>,
     ApiJson(CreateRelay { name }): ApiJson<CreateRelay>,
 ) -> ApiResult<(StatusCode, Json<Resource<CreatedRelay>>)> {
-    check_name("name", &name)?;
-    let token = Token::new(name.as_str().into(), api.entropy.bytes());
-    api.submit(Action::CreateRelay { name: token.name.clone(), keys: token.keys() }, false).await?;
-    let applied = api.catalog();
-    let addresses = &applied.catalog.relays.node_addresses;
-    let silent = applied.catalog.nodes.iter().filter(|(id, _)| !addresses.contains_key(id));
-    let warn = |node: &str| {
-        format!(
-            "node '{node}' announces no address for relays; start it with --relay-listen, and with \
-             --relay-advertise if that is a wildcard address"
-        )
-    };
-    let created = CreatedRelay {
-        token: token.reveal(),
-        addresses: addresses.values().map(ToString::to_string).collect(),
-        warnings: silent.map(|(_, node)| warn(&node.name)).collect(),
-        name,
-    };
+    let created = relays::create(&api, name).await?;
     Ok((StatusCode::CREATED, Json(resource(KIND, relay_path(&created.name), created))))
 }
 
@@ -108,10 +81,6 @@ pub async fn delete(
     ApiPath(RelayPath { relay: name }): ApiPath<RelayPath>,
     ApiQuery(NoParameters {}): ApiQuery<NoParameters>,
 ) -> ApiResult<Json<Resource<RelayRow>>> {
-    api.submit(Action::DeleteRelay { name: name.as_str().into() }, false).await?;
-    let users = views::relays::registered(&api.catalog().catalog, &api.caller)
-        .into_iter()
-        .find(|row| row.name == name);
-    let row = RelayRow { name, state: RelayState::Deleted, ..users.unwrap_or_default() };
+    let row = relays::delete(&api, name).await?;
     Ok(Json(resource(KIND, relay_path(&row.name), row)))
 }

@@ -1,29 +1,16 @@
 //! Failback after a disaster: `mirrors:truncate-and-restore`.
-//!
-//! The former source topic has records that its mirror never received, so it is deleted and mirrored again.
-//! These divergent records can be exported first.
 
-use actors::lifecycle::preflight::divergent::ExportedRecord;
-use actors::lifecycle::preflight::fail_back::{FailbackOptions, FailbackPlan, Overlap};
 use axum::Json;
-use axum::http::{StatusCode, Uri};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use catalog::Action;
-use catalog::fail_back::FailbackMode;
+use axum::http::Uri;
 use serde::Deserialize;
 use utoipa::IntoParams;
 
-use crate::api::error::{ApiError, ApiResult};
+use crate::api::Api;
+use crate::api::error::ApiResult;
 use crate::api::extract::{ApiJson, ApiPath, ApiQuery, LinkPath, MirrorPath};
-use crate::api::routes::fail_back::{PlanWarnings, find_sides, plan_fail_back};
-use crate::api::routes::mirror_actions::{AlterMirrorsResult, LinkTarget, TopicResults, select_topics};
-use crate::api::types::{
-    AlterMirrors, AlteredMirrors, DivergentPartition, DivergentRecords, RecordHeader, RecordRow,
-    RestoreMirrors, TruncatedPartition,
-};
-use crate::api::views::mirror_path_by_key;
-use crate::api::{Api, find_link};
+use crate::api::routes::mirror_actions::{AlterMirrorsResult, page_of};
+use crate::api::types::{AlteredMirrors, DivergentRecords, RestoreMirrors};
+use crate::operations::restore::{self, RestoreOptions};
 
 #[derive(Debug, Default, Deserialize, IntoParams)]
 #[serde(deny_unknown_fields, default)]
@@ -53,69 +40,16 @@ pub struct RestoreQuery {
 pub async fn truncate_and_restore(
     api: Api,
     uri: Uri,
-    ApiPath(LinkPath { cluster, link }): LinkTarget,
+    ApiPath(LinkPath { cluster, link }): ApiPath<LinkPath>,
     ApiQuery(query): ApiQuery<RestoreQuery>,
     ApiJson(body): ApiJson<RestoreMirrors>,
 ) -> AlterMirrorsResult {
-    let RestoreMirrors { mirror_topic_names, mirror_topic_name_pattern, source_log_ends, skip_comparison } =
-        body;
-    let applied = api.catalog();
-    let (catalog, validate_only) = (&applied.catalog, query.validate_only);
-    let link = find_link(catalog, &cluster, &link)?;
-    api.caller.require_source(catalog, link)?;
-    let topics = select_topics(link, &AlterMirrors { mirror_topic_names, mirror_topic_name_pattern }, false)?;
-    let mut rows = TopicResults::new(&api, (catalog, link), validate_only, topics.len());
-    let options = FailbackOptions { mode: FailbackMode::Restore, compare_logs: !skip_comparison };
-    let mut warnings = PlanWarnings::default();
-    for (topic, plan) in
-        plan_fail_back(&api, catalog, link, topics, query.back_link.as_deref(), options).await
-    {
-        let source_partitions = plan.as_ref().ok().map(partitions);
-        let new_mirror = plan
-            .as_ref()
-            .ok()
-            .and_then(|planned| mirror_path_by_key(catalog, &planned.command.mirror.mirror));
-        let warnings = warnings.of(catalog, link, &plan);
-        let groups: Vec<String> = plan.iter().flat_map(|plan| plan.offsets.kept.keys().cloned()).collect();
-        let command = plan.and_then(|FailbackPlan { command: requested, offsets, .. }| match source_log_ends
-            .get(&topic)
-        {
-            Some(ends) if *ends != requested.ends => Err(ApiError::new(
-                StatusCode::CONFLICT,
-                format!(
-                    "the source of mirror topic '{topic}' has changed since the preview; check again which \
-                     records would be deleted"
-                ),
-            )),
-            _ if offsets.kept.is_empty() => Ok(Action::FailBack(requested)),
-            _ => Ok(Action::RestoreWithOffsets { request: requested, offsets: offsets.kept }),
-        });
-        rows.submit(topic, command).await?;
-        if let Some(row) = rows.data.last_mut() {
-            if let Some(cut) = source_partitions.as_ref().filter(|_| row.body.error_code.is_none()) {
-                (row.body.warnings, row.body.restored_groups) = (warnings, groups);
-                row.body.messages_truncated = Some(cut.iter().map(DivergentPartition::offsets).sum());
-                if query.include_partition_level_truncation_data {
-                    row.body.partition_level_truncation_data =
-                        cut.iter().map(TruncatedPartition::from).collect();
-                }
-            }
-            row.body.source_partitions = source_partitions;
-            row.body.reversed_mirror = new_mirror.filter(|_| row.body.error_code.is_none());
-        }
-    }
-    Ok(rows.into_page(&uri))
-}
-
-fn partitions(FailbackPlan { command: requested, overlaps, .. }: &FailbackPlan) -> Vec<DivergentPartition> {
-    let partition = |(partition, (overlap, end)): (u32, (&Overlap, &i64))| DivergentPartition {
-        partition,
-        log_start_offset: overlap.log_start,
-        mirrored_start_offset: overlap.mirrored.start,
-        mirrored_end_offset: overlap.mirrored.end,
-        log_end_offset: *end,
+    let options = RestoreOptions {
+        validate_only: query.validate_only,
+        back_link: query.back_link.as_deref(),
+        reports_partitions: query.include_partition_level_truncation_data,
     };
-    (0..).zip(overlaps.iter().zip(&requested.ends)).map(partition).collect()
+    Ok(page_of(&uri, restore::truncate_and_restore(&api, &cluster, &link, body, options).await?))
 }
 
 #[derive(Debug, Default, Deserialize, IntoParams)]
@@ -144,29 +78,6 @@ pub async fn divergent_records(
     ApiPath(MirrorPath { cluster, link, topic }): ApiPath<MirrorPath>,
     ApiQuery(DivergentQuery { partition, offset, back_link }): ApiQuery<DivergentQuery>,
 ) -> ApiResult<Json<DivergentRecords>> {
-    let applied = api.catalog();
-    let link = find_link(&applied.catalog, &cluster, &link)?;
-    api.caller.require_source(&applied.catalog, link)?;
-    let route = find_sides(&applied.catalog, link, &topic, back_link.as_deref(), FailbackMode::Restore)?;
-    let found = api.preflight.read_divergent_records(&applied.catalog, route, partition, offset).await?;
-    let records = found.records.into_iter().map(|record| row(partition, record)).collect();
-    Ok(Json(DivergentRecords { records, next_offset: found.next_offset }))
-}
-
-fn row(partition: u32, record: ExportedRecord) -> RecordRow {
-    let ExportedRecord { offset, timestamp_ms, key, value, headers, is_transactional } = record;
-    let text = |bytes: Vec<u8>| STANDARD.encode(bytes);
-    let header = |(key, value): (Vec<u8>, Option<Vec<u8>>)| RecordHeader {
-        key: String::from_utf8_lossy(&key).into_owned(),
-        value: value.map(text),
-    };
-    RecordRow {
-        partition,
-        offset,
-        timestamp_ms,
-        key: key.map(text),
-        value: value.map(text),
-        headers: headers.into_iter().map(header).collect(),
-        transactional: is_transactional,
-    }
+    let back_link = back_link.as_deref();
+    restore::divergent_records(&api, &cluster, &link, &topic, back_link, partition, offset).await.map(Json)
 }

@@ -9,7 +9,7 @@ use peers::tls::{Tls, TlsMaterial};
 use serde_json::{Value, json};
 
 use super::TestNode;
-use crate::api::routes::authorities::{authority_rows, check_removable};
+use crate::operations::authorities::{authority_rows, check_removable};
 use crate::peering::{now_ms, trust};
 use crate::status::FleetSnapshot;
 use crate::status::snapshot::ObservedTrust;

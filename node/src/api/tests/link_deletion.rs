@@ -8,8 +8,8 @@ use catalog::{Action, Link, MirrorStatus, ProducerIdentity};
 use serde_json::json;
 
 use super::super::error::STILL_STOPPING;
-use super::super::routes::link_deletion::force_delete;
 use super::{LINKS, MIRRORS, TestNode};
+use crate::operations::link_deletion::force_delete;
 
 const FORCED: &str = "/kafka/v3/clusters/west/links/east-west?force=true";
 const PRODUCER: ProducerIdentity = ProducerIdentity { producer_id: 1, producer_epoch: 0 };

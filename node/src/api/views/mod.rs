@@ -4,6 +4,7 @@
 
 pub(crate) mod capabilities;
 mod creation;
+pub(crate) mod events;
 pub(crate) mod gaps;
 pub(crate) mod omissions;
 mod partitions;
@@ -24,7 +25,6 @@ use catalog::{
 
 pub use self::partitions::observed;
 use self::partitions::unobserved;
-use super::routes::events;
 use super::secrets;
 use super::types::{
     CategoryCount, ClusterRow, ConfigEntry, ErrorRow, FilledOffsets, HealthCount, LagRow, LinkRow, MirrorRow,

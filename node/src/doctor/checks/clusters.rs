@@ -7,12 +7,12 @@ use actors::config::link_keys::{ACL_SYNC_ENABLE, LOG_START_SYNC_ENABLE, OFFSET_S
 use catalog::{Capabilities, Capability, Catalog, Cluster};
 
 use super::{count, named, or_ok, relays};
-use crate::api::rebuilt_cluster;
 use crate::api::types::Finding;
 use crate::api::types::Severity::{self, Error, NotChecked, Warning};
 use crate::doctor::facts::{ClusterFacts, LinkFacts, SEND_BUFFER, Scope};
 use crate::doctor::reach::{Cause, Problem};
 use crate::doctor::shell::{self, flag, quote};
+use crate::operations::rebuilt_cluster;
 
 const CONNECTION: &str = "connection";
 const CAPABILITIES: &str = "capabilities";

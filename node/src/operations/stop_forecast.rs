@@ -16,7 +16,7 @@ use kafka::api::fetch::TopicPartition;
 use kafka::{Client, Metadata};
 use tokio::time::{Instant, timeout_at};
 
-use super::Api;
+use crate::api::Api;
 use crate::status::FleetSnapshot;
 
 /// A failover is urgent, and its source may be silent.

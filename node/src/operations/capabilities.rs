@@ -5,7 +5,7 @@ use std::sync::Arc;
 use actors::clusters::capabilities;
 use catalog::Capabilities;
 
-use super::Api;
+use crate::api::Api;
 
 impl Api {
     /// Returns the capabilities that a probe has read, with the stored results of a trial. Without a probe, it returns

@@ -2,8 +2,8 @@
 
 use catalog::{Catalog, Cluster};
 
-use super::Api;
-use super::routes::clusters::PROBE_TIMEOUT;
+use super::clusters::PROBE_TIMEOUT;
+use crate::api::Api;
 use crate::doctor::shell::{flag, lockstep};
 
 /// Returns the Kafka cluster id that the brokers at the cluster's address report, if they respond in time.
