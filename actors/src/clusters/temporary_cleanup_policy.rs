@@ -12,13 +12,10 @@
 
 use std::collections::BTreeMap;
 
-use catalog::{Catalog, LinkId, MirrorTopic};
+use catalog::{Catalog, Feature, LinkId, MirrorTopic};
 use kafka::api::topics::ConfigValue;
 
 use crate::config::link_keys::GAP_FILL_MARKERS_MAX;
-
-/// A node below this level would append source records before the topic has its own policy back.
-const KNOWN_FROM_LEVEL: u32 = 12;
 
 const POLICY: &str = "cleanup.policy";
 const RETENTIONS: [&str; 2] = ["retention.ms", "retention.bytes"];
@@ -33,7 +30,7 @@ pub const CONFIGS: [(&str, &str); 3] =
 pub fn should_use(catalog: &Catalog, link: &LinkId, mut first_offsets: impl Iterator<Item = i64>) -> bool {
     let Some(link) = catalog.links.get(link) else { return false };
     let markers_max = markers_max(&link.configs);
-    catalog.level() >= KNOWN_FROM_LEVEL && first_offsets.any(|first| first > markers_max)
+    catalog.supports(Feature::TemporaryCleanupPolicy) && first_offsets.any(|first| first > markers_max)
 }
 
 /// Returns a copy of the mirror with the temporary configs, for creating its topic.

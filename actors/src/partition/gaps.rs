@@ -2,7 +2,9 @@
 //! first gap has appeared.
 
 use catalog::writers::{FenceDecision, FenceReason};
-use catalog::{Action, Capability, Catalog, Fill, FillIdentity, MirrorError, MirrorKey, MirrorTopic};
+use catalog::{
+    Action, Capability, Catalog, Feature, Fill, FillIdentity, MirrorError, MirrorKey, MirrorTopic,
+};
 use kafka::api::fetch::TopicPartition;
 use kafka::api::versions::{self, ApiKey};
 use kafka::api::{producers, topics};
@@ -17,9 +19,6 @@ use crate::partition::resume::point::{ResumePoint, on_error, retry};
 use crate::pipeline::Pipeline;
 use crate::pipeline::append_queue::{EarlyFill, GapFillMethod};
 use crate::support::catalog_port::CatalogPort;
-
-/// The first command level at which every owner writes the last offset of a gap in a request of its own.
-const EARLY_FILLS_FROM_LEVEL: u32 = 18;
 
 /// The `cleanup.policy` of a mirror topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,7 +110,7 @@ pub fn early_fill(
         || context.has_used_cleaner
         || catalog.links.get(&mirror.link).is_none_or(|link| link.has_used_filler_records);
     match (resume_point.queue_start.fill_method, &context.fill) {
-        _ if may_have_sent_fillers || catalog.level() < EARLY_FILLS_FROM_LEVEL => EarlyFill::Never,
+        _ if may_have_sent_fillers || !catalog.supports(Feature::EarlyFills) => EarlyFill::Never,
         _ if catalog.mirror(mirror).is_none_or(|mirror| may_have_had_older_owner(mirror)) => {
             EarlyFill::WithoutFence
         }

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use catalog::{Action, KeylessRecords, MirrorError};
+use catalog::{Action, Feature, KeylessRecords, MirrorError};
 use kafka::api::fetch::{self, FetchPosition, TopicPartition};
 use kafka::api::topics;
 use kafka::record::batch::RawBatch;
@@ -29,9 +29,6 @@ use crate::partition::resume::context::ResumeContext;
 use crate::partition::resume::point::{Feed, ResumePoint, on_error, retry};
 use crate::pipeline::append_queue::QueueStopReason;
 use crate::support::catalog_port::CatalogPort;
-
-/// The command level from which the catalog counts records without a key.
-pub const COUNTED_FROM_LEVEL: u32 = 18;
 
 /// One scan ends after this many fetches or this much time. The next refused batch starts another scan.
 const SCAN_FETCHES_MAX: usize = 32;
@@ -146,7 +143,7 @@ fn skip_blocker(source_is_compacted: bool, gap_fill: GapFill, level: u32) -> Opt
         )
     } else if gap_fill == GapFill::Fail {
         Some("Leaving them out makes gaps, and the link has gap.fill=fail. Set gap.fill=auto to continue.")
-    } else if level < COUNTED_FROM_LEVEL {
+    } else if level < Feature::KeylessRecords.level() {
         Some("Lockstep leaves them out once all nodes are upgraded. Upgrade the remaining nodes to continue.")
     } else {
         None

@@ -5,9 +5,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::risks::{RISK_CHANGES_MAX, RISKS_FROM_LEVEL, RiskChange};
+use catalog::risks::{RISK_CHANGES_MAX, RiskChange};
 use catalog::voters::{MembershipChange, RaftMembers};
-use catalog::{Action, Capabilities, CommandError, Fill, LinkId, MirrorKey, NodeId, Outcome};
+use catalog::{Action, Capabilities, CommandError, Feature, Fill, LinkId, MirrorKey, NodeId, Outcome};
 use consensus::{Applied, Consensus, MemberError, Status, SubmitError};
 use tokio::sync::watch;
 
@@ -125,7 +125,7 @@ impl dyn CatalogPort + '_ {
     /// Returns the commands for those changes that the catalog lacks and can store.
     pub(crate) fn risk_commands(&self, link: &LinkId, mut changes: Vec<RiskChange>) -> Vec<Action> {
         let applied = self.applied();
-        let known = applied.catalog.links.get(link).filter(|_| applied.catalog.level() >= RISKS_FROM_LEVEL);
+        let known = applied.catalog.links.get(link).filter(|_| applied.catalog.supports(Feature::Risks));
         changes.retain(|change| known.is_some_and(|link| change.changes(link)));
         let chunks = changes.chunks(RISK_CHANGES_MAX);
         chunks.map(|changes| Action::RecordRisks { link: link.clone(), changes: changes.to_vec() }).collect()

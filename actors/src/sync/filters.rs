@@ -19,8 +19,6 @@ pub const EVERY_TOPIC: &str =
 pub const FILTERS_MAX: usize = 1_000;
 /// The maximum number of REGEX filters among them.
 pub const REGEX_FILTERS_MAX: usize = 100;
-/// The command level from which every node parses REGEX filters. An older node would select no name at all.
-pub const REGEX_FROM_LEVEL: u32 = 18;
 
 /// A list of filters. An empty list matches nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

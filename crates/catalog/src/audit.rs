@@ -9,12 +9,10 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::Feature;
 use crate::command::Action;
 use crate::events::{Event, LinkName, truncate_message};
 use crate::model::{Catalog, NodeId};
-
-/// The first command level that keeps an audit trail and supports [`Action::AuditedRequest`].
-pub(crate) const AUDIT_FROM_LEVEL: u32 = 18;
 
 /// The maximum number of requested changes in the trail.
 pub const CHANGES_MAX: usize = 1_000;
@@ -177,7 +175,7 @@ impl Catalog {
     /// Returns true if every member keeps an audit trail. Without members, `level` returns this build's own
     /// level, which the fleet has not agreed on.
     pub fn keeps_audit_trail(&self) -> bool {
-        !self.nodes.is_empty() && self.level() >= AUDIT_FROM_LEVEL
+        !self.nodes.is_empty() && self.supports(Feature::AuditTrail)
     }
 
     /// Wraps `action` as a request that `via_node` received with the named key. The key and the note are left

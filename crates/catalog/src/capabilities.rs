@@ -8,9 +8,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::Catalog;
 
-/// The command level from which the catalog stores capabilities.
-pub const CAPABILITIES_FROM_LEVEL: u32 = 18;
-
 /// One thing that Lockstep may need from a cluster. A new variant goes at the end, because the order is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Capability {

@@ -17,9 +17,6 @@ use crate::audit::{Change, RefusedRequest, push_bounded};
 use crate::model::{Link, MirrorError, MirrorStatus};
 use crate::stop::StopKind;
 
-/// The first command level that keeps an event history and supports [`crate::Action::OperatorRequest`].
-pub(crate) const EVENTS_FROM_LEVEL: u32 = 6;
-
 /// The maximum number of events in the fleet's list.
 pub const EVENTS_MAX: usize = 1_000;
 /// The maximum number of transitions in the history of one mirror topic.

@@ -8,9 +8,6 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// The first command level at which the catalog tracks fillers.
-pub const FILLERS_FROM_LEVEL: u32 = 18;
-
 /// The offsets of one mirror partition that may hold fillers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fillers {

@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::Feature;
 use crate::command::{Action, CommandError};
-use crate::events::EVENTS_FROM_LEVEL;
 use crate::model::{Catalog, MirrorKey, NodeId};
 
 /// The command level of this build. `apply` must have the same result on every member, so a command is
@@ -187,9 +187,9 @@ impl Catalog {
     /// Wraps `action` as an operator request received by `via_node`. Returns it unwrapped while any member
     /// lacks support for the wrapper.
     pub fn operator_request(&self, via_node: NodeId, action: Action) -> Action {
-        match self.level() < EVENTS_FROM_LEVEL {
-            true => action,
-            false => Action::OperatorRequest { via_node, action: Box::new(action) },
+        match self.supports(Feature::Events) {
+            true => Action::OperatorRequest { via_node, action: Box::new(action) },
+            false => action,
         }
     }
 

@@ -3,6 +3,7 @@
 //! - [`model`]: the stored clusters, links, mirror topics and assignments.
 //! - [`fleet`]: members, certificate authorities, join tokens and handovers.
 //! - [`command`]: the commands that change the catalog.
+//! - [`Feature`]: the behaviours that need an upgraded fleet, and their command levels.
 //! - [`apply`](Catalog::apply): applies a command. It is deterministic and never panics.
 //! - [`placement`]: plans which node runs each mirror partition.
 //! - [`events`]: the history of changes, with their causes and initiators.
@@ -37,6 +38,7 @@ pub mod codec;
 pub mod command;
 pub mod events;
 pub mod fail_back;
+mod feature;
 pub mod fill;
 pub mod fillers;
 pub mod fleet;
@@ -55,6 +57,7 @@ pub mod writers;
 
 pub use capabilities::{Capabilities, Capability};
 pub use command::{Action, Command, CommandError, Outcome};
+pub use feature::Feature;
 pub use fill::{Fill, FillIdentity};
 pub use fillers::Fillers;
 pub use fleet::{FleetId, Node, NodeState, PartitionKey};

@@ -15,8 +15,6 @@ use serde::{Deserialize, Serialize};
 use crate::command::{CommandError, Outcome};
 use crate::model::{Catalog, LinkId, MirrorKey, MirrorStatus, MirrorTopic, ProducerIdentity};
 
-/// The first command level at which positions can be saved, and at which no node writes the legacy commit mark.
-pub const SAVED_FROM_LEVEL: u32 = 18;
 /// The largest number of positions in one command.
 pub const UPDATES_MAX: usize = 1_000;
 /// The longest group id whose positions are saved.

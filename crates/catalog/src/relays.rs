@@ -12,9 +12,6 @@ use serde::{Deserialize, Serialize};
 use crate::command::{CommandError, Outcome};
 use crate::model::{Catalog, Cluster, Link, NodeId};
 
-/// The first command level with relays.
-pub const RELAYS_FROM_LEVEL: u32 = 18;
-
 /// The client config key that names the relay of a cluster.
 pub const RELAY_KEY: &str = "connection.relay";
 

@@ -6,8 +6,6 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// The first command level at which a restore keeps committed offsets.
-pub const RESTORED_FROM_LEVEL: u32 = 19;
 /// The limit for the offsets of one topic. It allows about 40,000 offsets, in a command that any node can forward.
 pub const TOPIC_BYTES_MAX: usize = 1024 * 1024;
 /// The limit for all unfinished restores, which is an eighth of the largest snapshot.

@@ -10,8 +10,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::model::{Link, MirrorStatus, MirrorTopic, ProducerIdentity};
 
-/// The first command level at which risks are recorded.
-pub const RISKS_FROM_LEVEL: u32 = 19;
 /// The maximum number of changes in one command.
 pub const RISK_CHANGES_MAX: usize = 200;
 /// The maximum number of topics or groups that one risk names. The others are only counted.

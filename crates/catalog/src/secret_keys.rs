@@ -12,9 +12,6 @@ use serde::{Deserialize, Serialize};
 use crate::command::{Action, CommandError, Outcome};
 use crate::model::{Catalog, Cluster, Link};
 
-/// The first command level with stored secrets and the peer service for their keys.
-pub const SECRETS_FROM_LEVEL: u32 = 18;
-
 const PREFIX: &str = "lockstep-encrypted:1:";
 
 /// The key that encrypts new secrets.

@@ -14,13 +14,11 @@ use serde::{Deserialize, Serialize};
 use crate::model::{MirrorKey, MirrorStatus, MirrorTopic, NodeId, ProducerIdentity};
 use crate::stop::StoppedPartition;
 
-/// The first command level at which the catalog tracks writers and nodes acknowledge stops.
-pub const WRITERS_FROM_LEVEL: u32 = 18;
-
 /// The most mirror topics in one [`crate::Action::AcknowledgeStops`].
 pub const ACKNOWLEDGEMENTS_MAX: usize = 1_024;
 
-/// The writers of one mirror topic. The default describes a mirror that was created below [`WRITERS_FROM_LEVEL`].
+/// The writers of one mirror topic. The default describes a mirror that was created without
+/// [`crate::Feature::Writers`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Writers {
     /// Every node that has owned a partition. The map is emptied once the fence is decided.

@@ -8,7 +8,7 @@ use std::path::Path;
 
 use actors::config::cluster_keys::{CLIENT_KEYS, SASL_JAAS_CONFIG, SASL_LOGIN_HANDLER, SASL_MECHANISM};
 use axum::http::StatusCode;
-use catalog::secret_keys::SECRETS_FROM_LEVEL;
+use catalog::Feature;
 use kafka::ConfigError;
 use kafka::config::access::SecretAccess;
 use kafka::config::secret::{SecretValue, is_reference, is_stored};
@@ -21,7 +21,7 @@ use crate::secrets::{FleetKeys, KeyError};
 pub const HIDDEN: &str = "[hidden]";
 
 const CA_KEY: &str = "https.ca.pem";
-/// The keys whose file must be PEM for a member below [`SECRETS_FROM_LEVEL`].
+/// The keys whose file must be PEM for a member without [`Feature::StoredSecrets`].
 const STORE_KEYS: [&str; 5] = [
     "ssl.truststore.location",
     "ssl.truststore.certificates",
@@ -89,7 +89,7 @@ impl Api {
         if changed.is_empty() {
             return Ok(());
         }
-        let is_upgraded = self.catalog().catalog.level() >= SECRETS_FROM_LEVEL;
+        let is_upgraded = self.catalog().catalog.supports(Feature::StoredSecrets);
         let checked = self.secrets.check(move |access| {
             changed.iter().try_for_each(|(name, value)| check_reference(name, value, access, is_upgraded))
         });

@@ -11,10 +11,10 @@ use actors::sync::acls::settings::AclSettings;
 use actors::sync::filters::Filters;
 use actors::sync::group_offsets::settings::OffsetSettings;
 use actors::sync::{acls, group_offsets, log_starts, restored_offsets, topic_configs};
+use catalog::risks::Names;
 use catalog::risks::RiskKind::*;
-use catalog::risks::{Names, RISKS_FROM_LEVEL};
 use catalog::stop::StopKind;
-use catalog::{Link, MirrorStatus, MirrorTopic};
+use catalog::{Feature, Link, MirrorStatus, MirrorTopic};
 
 use super::Facts;
 use super::finding::Finding;
@@ -104,7 +104,7 @@ pub(super) fn not_checked(Facts { catalog, link, snapshot }: Facts<'_>) -> impl 
         Some((_, view)) if !view.source_available => Some("the source is unavailable"),
         Some(_) => Some("the nodes cannot use both clusters"),
     };
-    let upgrade = (catalog.level() < RISKS_FROM_LEVEL)
+    let upgrade = (!catalog.supports(Feature::Risks))
         .then_some("most risks are not looked for until every node runs this version");
     outage.into_iter().chain(upgrade).map(|detail| Finding::new(NotChecked, detail))
 }

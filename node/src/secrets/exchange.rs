@@ -7,8 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use catalog::NodeId;
-use catalog::secret_keys::SECRETS_FROM_LEVEL;
+use catalog::{Feature, NodeId};
 use futures_util::stream::FuturesUnordered;
 use kafka::config::secret::KeyId;
 use peers::Service;
@@ -55,7 +54,7 @@ impl FleetKeys {
     ) -> FuturesUnordered<impl Future<Output = (NodeId, Response)> + Send + use<>> {
         let (applied, me, request) = (self.applied(), self.consensus.node_id(), encode(request));
         let members = applied.catalog.nodes.iter();
-        let members = members.filter(|(id, node)| **id != me && node.level >= SECRETS_FROM_LEVEL);
+        let members = members.filter(|(id, node)| **id != me && node.level >= Feature::StoredSecrets.level());
         let calls = FuturesUnordered::new();
         for id in members.map(|(id, _)| *id) {
             let call = self.peers.call(id, Service::Secrets, request.clone(), CALL_TIMEOUT);

@@ -4,15 +4,10 @@ use std::collections::BTreeMap;
 
 use actors::config::cluster_keys::{CLIENT_KEYS, OAUTH_TOKEN_ENDPOINT_URL};
 use actors::config::key::ValueType;
-use catalog::Action;
-use catalog::secret_keys::SECRETS_FROM_LEVEL;
+use catalog::{Action, Feature};
 use kafka::config::secret::{is_reference, is_stored};
 
 use super::{FleetKeys, KeyError};
-
-/// The first command level at which stored plain text is replaced. The change restarts links, so it waits for the
-/// end of an upgrade.
-const REPLACED_FROM_LEVEL: u32 = 19;
 
 /// These keys are public, but a pasted PEM bundle may also contain the private key.
 const CERTIFICATE_KEYS: [&str; 2] = ["ssl.keystore.certificate.chain", "ssl.truststore.certificates"];
@@ -41,7 +36,8 @@ pub fn is_url_with_query(name: &str, value: &str) -> bool {
 /// Returns true if the value is a secret in plain text, which a fleet at this command level stores encrypted.
 pub fn needs_encryption(name: &str, value: &str, level: u32) -> bool {
     // An older member accepts a private key among certificates, and could not read its ciphertext.
-    let is_bundle = level >= SECRETS_FROM_LEVEL && CERTIFICATE_KEYS.contains(&name) && has_private_key(value);
+    let is_bundle =
+        level >= Feature::StoredSecrets.level() && CERTIFICATE_KEYS.contains(&name) && has_private_key(value);
     let is_secret = is_secret_key(name) || is_bundle || is_url_with_query(name, value);
     is_secret && !value.is_empty() && !is_reference(value) && !is_stored(value)
 }
@@ -52,7 +48,7 @@ impl FleetKeys {
     pub(super) async fn encrypt_plain_secrets(&self) -> Result<(), KeyError> {
         let applied = self.applied();
         let level = applied.catalog.level();
-        if level < REPLACED_FROM_LEVEL {
+        if level < Feature::PlainSecretsReplaced.level() {
             return Ok(());
         }
         for cluster in applied.catalog.clusters.values() {

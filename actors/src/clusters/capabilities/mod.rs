@@ -9,8 +9,8 @@ mod trial;
 
 use std::sync::Arc;
 
-use catalog::capabilities::{CAPABILITIES_FROM_LEVEL, Support};
-use catalog::{Action, Capabilities, Capability, CommandError, Link};
+use catalog::capabilities::Support;
+use catalog::{Action, Capabilities, Capability, CommandError, Feature, Link};
 use consensus::SubmitError;
 use kafka::api::versions;
 use kafka::{Client, Error};
@@ -54,7 +54,7 @@ pub async fn record(
     if *applied.catalog.capabilities_of(cluster_id) == capabilities {
         return Ok(());
     }
-    if applied.catalog.level() < CAPABILITIES_FROM_LEVEL {
+    if !applied.catalog.supports(Feature::Capabilities) {
         return Err("capabilities cannot be stored until all nodes are upgraded".into());
     }
     match catalog.submit(Action::RecordCapabilities { cluster_id: cluster_id.clone(), capabilities }).await {
@@ -77,7 +77,7 @@ pub async fn prepare_destination(
     let known = applied.catalog.capabilities_of(id);
     // Partitions go by the stored capabilities, and upgraded brokers may offer a request that was missing.
     let may_have_gained = known.support.values().any(|support| matches!(support, Support::NotOffered(_)));
-    if applied.catalog.level() < CAPABILITIES_FROM_LEVEL
+    if !applied.catalog.supports(Feature::Capabilities)
         || (known.is_read() && !known.needs_trial() && !may_have_gained)
     {
         return Ok(());

@@ -10,9 +10,6 @@ use crate::config::link_keys::REPLICATION_FACTOR;
 
 pub const MIN_IN_SYNC: &str = "min.insync.replicas";
 
-/// A node below this level would ignore `mirror.replication.factor`.
-pub const FACTOR_FROM_LEVEL: u32 = 19;
-
 /// A value of the link key `mirror.replication.factor`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LinkFactor {

@@ -12,9 +12,6 @@ use super::Values;
 /// The entry among a mirror's configs that lists the overridden keys, separated by commas.
 pub const KEY: &str = "mirror.overridden.configs";
 
-/// A node below this level would send [`KEY`] to the destination and reset the overrides to the source's values.
-pub const KNOWN_FROM_LEVEL: u32 = 18;
-
 /// Records in a mirror's `configs` that a user has set the value of `key`.
 pub fn add(configs: &mut Values, key: &str) {
     configs

@@ -23,7 +23,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Action, Catalog, CommandError, Link, LinkId, NodeId, NodeState};
+use catalog::{Action, Catalog, CommandError, Feature, Link, LinkId, NodeId, NodeState};
 use consensus::SubmitError;
 use kafka::{Client, Metadata};
 use tokio::sync::Semaphore;
@@ -65,8 +65,6 @@ const AT_ONCE: usize = 100;
 const REPORTED_MAX: usize = 200;
 /// Kafka's limit on the length of a topic name.
 const TOPIC_CHARS_MAX: usize = 249;
-/// Nodes below this level expect the link task owner, not the Raft leader, to create a link's first mirrors.
-const LEADER_CREATES_FROM_LEVEL: u32 = 17;
 
 pub struct AutoCreate {
     pub link: LinkId,
@@ -283,10 +281,9 @@ fn no_response() -> TaskError {
 /// the link. A Raft leader exists whenever a mirror can be created at all.
 fn task_owner(catalog: &Catalog, link: &Link, raft_leader: Option<NodeId>) -> Option<NodeId> {
     let can_create = |node: &NodeId| {
-        catalog
-            .nodes
-            .get(node)
-            .is_some_and(|node| node.state == NodeState::Active && node.level >= LEADER_CREATES_FROM_LEVEL)
+        catalog.nodes.get(node).is_some_and(|node| {
+            node.state == NodeState::Active && node.level >= Feature::LeaderAutoCreates.level()
+        })
     };
     first_owner(link).or(raft_leader.filter(can_create)).or_else(|| link_task_owner(catalog, link))
 }

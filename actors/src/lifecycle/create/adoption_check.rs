@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
 use catalog::adoption::ExistingTopicState;
-use catalog::{Action, KeylessRecords, MirrorError, MirrorKey, MirrorTopic};
+use catalog::{Action, Feature, KeylessRecords, MirrorError, MirrorKey, MirrorTopic};
 use parking_lot::Mutex;
 
 use super::{SetupError, take_over};
@@ -85,7 +85,7 @@ impl<'a> AdoptionCheck<'a> {
     ) -> Result<(), SetupError> {
         let Self { clusters, mirror, .. } = *self;
         let may_lack_keyless = topic::is_compacted(&mirror.configs)
-            && catalog.applied().catalog.level() >= keyless::COUNTED_FROM_LEVEL;
+            && catalog.applied().catalog.supports(Feature::KeylessRecords);
         let (topic, logs, source) = take_over::check_unchanged(clusters, mirror, adopted).await?;
         let source_logs =
             partition_leaders::log_ends(clusters.source(), &mirror.source_topic, &source.partitions).await;

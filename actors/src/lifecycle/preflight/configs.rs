@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use catalog::Feature;
 use kafka::api::topics;
 use kafka::{Client, ErrorCode};
 
@@ -101,7 +102,7 @@ pub(super) async fn check_reversal(
 /// Refuses overrides while the fleet has a node that would reset them.
 pub(super) fn check_level(configs: &Values, level: u32) -> Result<(), PreflightError> {
     match overrides::keys(configs).next() {
-        Some(key) if level < overrides::KNOWN_FROM_LEVEL => {
+        Some(key) if level < Feature::ConfigOverrides.level() => {
             let message = format!(
                 "'{key}' cannot be set for one mirror until all nodes are upgraded. Upgrade them, or leave the key out \
                  of the link's {TOPIC_CONFIG_SYNC_INCLUDE} first."

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use catalog::command::NewMirror;
 use catalog::fail_back::{FailBack, FailbackMode};
-use catalog::restored_offsets::RESTORED_FROM_LEVEL;
-use catalog::{Capabilities, Catalog, Link, MirrorStatus, MirrorTopic, TopicId};
+use catalog::{Capabilities, Catalog, Feature, Link, MirrorStatus, MirrorTopic, TopicId};
 use kafka::api::offsets::LogEnds;
 use kafka::api::topics::ConfigSource;
 use kafka::client::{Client, Dial};
@@ -104,7 +103,7 @@ impl FailbackClients {
         let source = Client::for_cluster(source, dial.clone(), back.source_cluster_id.clone());
         let destination = Client::for_cluster(destination, dial, back.destination_cluster_id.clone());
         let destination_capabilities = catalog.capabilities_of(&back.destination_cluster_id).clone();
-        let can_save_offsets = catalog.level() >= RESTORED_FROM_LEVEL;
+        let can_save_offsets = catalog.supports(Feature::RestoredOffsets);
         Ok(Self { source, destination, destination_capabilities, can_save_offsets, groups: OnceCell::new() })
     }
 

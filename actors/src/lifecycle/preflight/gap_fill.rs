@@ -1,6 +1,6 @@
 //! Checks the value of `gap.fill` that a request sets for one mirror.
 
-use catalog::fillers::FILLERS_FROM_LEVEL;
+use catalog::Feature;
 
 use super::PreflightError;
 use crate::config::link_keys::{GAP_FILL, GAP_FILL_METHODS};
@@ -13,7 +13,7 @@ pub(super) fn check(configs: &mut Values, level: u32) -> Result<(), PreflightErr
     *method = method.trim().to_ascii_lowercase();
     let message = if !GAP_FILL_METHODS.contains(&method.as_str()) {
         format!("{GAP_FILL} must be one of: {}", GAP_FILL_METHODS.join(", "))
-    } else if level < FILLERS_FROM_LEVEL {
+    } else if level < Feature::Fillers.level() {
         format!(
             "{GAP_FILL} cannot be set for one mirror until all nodes are upgraded. Upgrade them, or leave the key out."
         )

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::stop::StopKind;
-use catalog::{Action, MirrorTopic};
+use catalog::{Action, Feature, MirrorTopic};
 use consensus::Applied;
 
 use super::StopJob;
@@ -20,7 +20,7 @@ impl StopJob {
     pub(super) async fn await_fence_decision(&self) {
         let Some(mirror) = self.mirror(true) else { return };
         let (Some(producer), Some(stop)) = (mirror.producer, &mirror.stop) else { return };
-        let is_tracked = self.catalog.applied().catalog.level() >= catalog::writers::WRITERS_FROM_LEVEL;
+        let is_tracked = self.catalog.applied().catalog.supports(Feature::Writers);
         // The acknowledgements of a failover bring the last known lag, even when the fence is decided already.
         let wants_lag = is_tracked && stop.kind == StopKind::FailOver;
         let limit = match stop.kind {

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use catalog::command::LAGS_MAX;
 use catalog::stop::StopKind;
-use catalog::writers::{ACKNOWLEDGEMENTS_MAX, StopAcknowledgement, WRITERS_FROM_LEVEL};
-use catalog::{Action, MirrorTopic, NodeId, ProducerIdentity};
+use catalog::writers::{ACKNOWLEDGEMENTS_MAX, StopAcknowledgement};
+use catalog::{Action, Feature, MirrorTopic, NodeId, ProducerIdentity};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -36,7 +36,7 @@ impl LinkSupervisorState {
         for mirror in self.link.mirrors.values().filter(|mirror| mirror.unacknowledged().contains(node)) {
             let (topic, Some(producer)) = (&mirror.name, mirror.producer) else { continue };
             let runs = self.partitions.range((topic.clone(), 0)..=(topic.clone(), u32::MAX)).next().is_some();
-            if runs || catalog.applied().catalog.level() < WRITERS_FROM_LEVEL {
+            if runs || !catalog.applied().catalog.supports(Feature::Writers) {
                 continue;
             }
             submitted.insert(topic.clone(), producer);

@@ -8,9 +8,6 @@ use serde::Deserialize;
 /// The maximum number of filters in the config value.
 pub const FILTERS_MAX: usize = 1_000;
 
-/// The first command level at which every node knows the field `exactName`.
-pub const EXACT_NAME_FROM_LEVEL: u32 = 19;
-
 pub(super) const NAME_ANY_WARNING: &str = "has the name 'any', which matches every name; write '*' for every name, \
      or use the field exactName instead of name for the resource that is called 'any'";
 

@@ -12,7 +12,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::{Action, EarlyDeletion, Link, LinkId, MirrorTopic, NodeId};
+use catalog::{Action, EarlyDeletion, Feature, Link, LinkId, MirrorTopic, NodeId};
 use kafka::api::fetch::TopicPartition;
 use kafka::api::topics;
 use kafka::{Client, Error};
@@ -31,9 +31,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(15);
 
 /// One round reads records of at most this many partitions. The other partitions wait for a later round.
 const EXAMINED_MAX: usize = 500;
-
-/// The command level from which the catalog keeps early deletions.
-const RECORDED_FROM_LEVEL: u32 = 18;
 
 pub struct EarlyDeletionWatch {
     pub link: LinkId,
@@ -219,7 +216,8 @@ impl EarlyDeletionWatch {
 
     /// Submits the changed ranges once. The next round resubmits any that the catalog did not record.
     async fn record(&self, link: &Link, topic: &MirrorTopic, changes: Vec<(u32, Option<Range<i64>>)>) {
-        let can_record = !changes.is_empty() && self.catalog.applied().catalog.level() >= RECORDED_FROM_LEVEL;
+        let can_record =
+            !changes.is_empty() && self.catalog.applied().catalog.supports(Feature::EarlyDeletions);
         let Some(producer) = topic.producer.filter(|_| can_record) else { return };
         let deletion = |offsets: Range<i64>| EarlyDeletion { from: offsets.start, to: offsets.end };
         let partitions = changes.into_iter().map(|(index, offsets)| (index, offsets.map(deletion))).collect();

@@ -2,8 +2,7 @@
 
 use std::time::Duration;
 
-use catalog::positions::SAVED_FROM_LEVEL;
-use catalog::{Action, Link};
+use catalog::{Action, Feature, Link};
 use tokio::time::Instant;
 
 use super::legacy_marks::{self, Remaining, Schedule};
@@ -33,7 +32,7 @@ impl Maintenance {
         self.checked_at = Some(Instant::now());
         let context = sync.context();
         let Some(link) = context.applied.catalog.links.get(&sync.link) else { return false };
-        let is_upgraded = context.applied.catalog.level() >= SAVED_FROM_LEVEL;
+        let is_upgraded = context.applied.catalog.supports(Feature::SavedPositions);
         if is_urgent || self.saved_at.is_none_or(|at| at.elapsed() >= SAVE_EVERY) {
             let is_owned = |topic: &str| link.mirrors.get(topic).is_some_and(|m| m.is_managed_by(sync.node));
             sync.locks.commit_ledger().prune(is_owned, Instant::now());

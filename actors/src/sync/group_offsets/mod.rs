@@ -58,9 +58,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::positions::{SAVED_FROM_LEVEL, SavedPosition};
+use catalog::positions::SavedPosition;
 use catalog::risks::RiskChange;
-use catalog::{Link, LinkId, MirrorKey, MirrorStatus, MirrorTopic, NodeId};
+use catalog::{Feature, Link, LinkId, MirrorKey, MirrorStatus, MirrorTopic, NodeId};
 use consensus::Applied;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::GroupOffset;
@@ -198,8 +198,8 @@ impl OffsetSync {
             tokio::time::sleep(wait.unwrap_or(POLL_INTERVAL).min(POLL_INTERVAL)).await;
             let context = self.context();
             // A marked position cannot be renewed without replacing its mark, and it must not expire.
-            let keeps_marks =
-                context.applied.catalog.level() < SAVED_FROM_LEVEL && started.elapsed() < RENEW_INTERVAL;
+            let keeps_marks = !context.applied.catalog.supports(Feature::SavedPositions)
+                && started.elapsed() < RENEW_INTERVAL;
             let is_new_rule = kept_marks.replace(keeps_marks) != Some(keeps_marks);
             let link = context.applied.catalog.links.get(&self.link).cloned();
             let enabled =

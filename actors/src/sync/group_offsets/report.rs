@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use catalog::positions::{SAVED_FROM_LEVEL, SavedPosition};
+use catalog::positions::SavedPosition;
 use catalog::risks::RiskKind;
-use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
+use catalog::{Catalog, Feature, Link, MirrorStatus, MirrorTopic};
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{GroupOffset, GroupOffsets};
 use kafka::client::{Client, Dial};
@@ -129,8 +129,11 @@ pub async fn compare(
     }
     let (current, errors) =
         read::named_groups((Side::Destination, &destination), &wanted, &mut BTreeMap::new()).await;
-    let rules =
-        Rules { policy: settings.policy, renews: false, keeps_marks: catalog.level() < SAVED_FROM_LEVEL };
+    let rules = Rules {
+        policy: settings.policy,
+        renews: false,
+        keeps_marks: !catalog.supports(Feature::SavedPositions),
+    };
     let comparison = Comparison { link, rules, syncs_back: settings.syncs_back, owners, now_ms };
     let mut differences = Differences::default();
     for (group, current) in &current {

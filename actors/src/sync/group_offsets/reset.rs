@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use catalog::positions::{PositionUpdate, SAVED_FROM_LEVEL};
-use catalog::{Catalog, Link, MirrorStatus, MirrorTopic};
+use catalog::positions::PositionUpdate;
+use catalog::{Catalog, Feature, Link, MirrorStatus, MirrorTopic};
 use kafka::api::coordinator;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{self, GroupOffset, GroupOffsets, OffsetQuery};
@@ -54,7 +54,7 @@ pub async fn reset(
     let mut mirrors = mirrors(link);
     mirrors.retain(|mirror| !mirror.is_fenced());
     let failed = |error| destination_error(link, group, &error);
-    if catalog.level() < SAVED_FROM_LEVEL {
+    if !catalog.supports(Feature::SavedPositions) {
         // No gate guards this commit, so it leaves out mirrors that are about to stop.
         mirrors.retain(|mirror| link.is_mirroring(mirror) && mirror.status != MirrorStatus::PendingStopped);
         let mut targets = targets(&source, &destination, &mirrors, source_group)

@@ -10,8 +10,6 @@ use super::plan::OffsetSyncPolicy;
 use crate::config::link_keys;
 use crate::sync::filters::Filters;
 
-/// The first command level at which every node knows [`KEEP_DESTINATION`] and can sync offsets back.
-pub const OTHER_CLIENTS_FROM_LEVEL: u32 = 19;
 /// The policy that leaves the destination's own commits alone.
 pub const KEEP_DESTINATION: &str = "keep-destination";
 

@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::risks::RISKS_FROM_LEVEL;
-use catalog::{Link, MirrorTopic};
+use catalog::{Feature, Link, MirrorTopic};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -41,7 +40,7 @@ impl ConfigSync {
                     mirrors.push(mirror);
                 }
             }
-            if current.catalog.level() >= RISKS_FROM_LEVEL {
+            if current.catalog.supports(Feature::Risks) {
                 for chunk in mirrors.chunks(TOPICS_PER_REQUEST) {
                     self.check(link, chunk).await;
                 }

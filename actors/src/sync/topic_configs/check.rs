@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use catalog::risks::{RISKS_FROM_LEVEL, RiskKind};
+use catalog::risks::RiskKind;
 use catalog::topic_checks::TopicCheck;
-use catalog::{Action, Catalog, Link, LinkId, MirrorTopic};
+use catalog::{Action, Catalog, Feature, Link, LinkId, MirrorTopic};
 
 use super::findings::{self, NextStep, Reading};
 use super::read::{self, TopicState};
@@ -89,8 +89,7 @@ impl TopicChecker<'_> {
             tokio::time::timeout(LOG_STARTS_LIMIT, self.intact_starts(topics)).await.unwrap_or_default();
         let (mut checks, mut unrecorded) = (Vec::new(), BTreeSet::new());
         let applied = self.catalog.applied();
-        let link =
-            applied.catalog.links.get(self.link).filter(|_| applied.catalog.level() >= RISKS_FROM_LEVEL);
+        let link = applied.catalog.links.get(self.link).filter(|_| applied.catalog.supports(Feature::Risks));
         let Some(link) = link else { return unrecorded };
         for read in topics {
             let version = |mirror: &MirrorTopic| (mirror.producer, mirror.facts.revision, mirror.is_fenced());

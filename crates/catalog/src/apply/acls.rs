@@ -4,18 +4,13 @@
 use std::sync::Arc;
 
 use super::ApplyResult;
+use crate::Feature;
 use crate::acls::{
     ACL_CHANGES_MAX, ACL_NAME_BYTES_MAX, ACLS_MAX, AclChange, AclRecord, AclState, STOPPED_MAX,
 };
 use crate::command::{CommandError, Outcome};
 use crate::model::{Catalog, LinkId, MirrorKey};
 use crate::stop::StopKind;
-
-/// The first command level at which stopped mirrors are recorded. Older members do not record them, and
-/// `apply` must have the same result on every member.
-const STOPPED_RECORDED_FROM_LEVEL: u32 = 5;
-/// The first command level at which a link still knows the ACLs that it wrote for a stopped and deleted mirror.
-const OWNERSHIP_KEPT_FROM_LEVEL: u32 = 19;
 
 impl Catalog {
     pub(super) fn record_acls(
@@ -50,7 +45,7 @@ impl Catalog {
                 None => drop(record.acls.remove(&acl)),
             }
         }
-        if self.level() >= OWNERSHIP_KEPT_FROM_LEVEL {
+        if self.supports(Feature::AclOwnershipKept) {
             record.make_room();
         }
         if record.acls.len() > ACLS_MAX {
@@ -67,11 +62,11 @@ impl Catalog {
     /// Records a stopped mirror that is being deleted, so that the ACL sync keeps treating its topic as the
     /// destination's own. The ACLs that the link wrote stay recorded, because the topic may become a mirror again.
     pub(super) fn remember_stopped(&mut self, key: &MirrorKey, kind: StopKind) {
-        if self.level() < STOPPED_RECORDED_FROM_LEVEL {
+        if !self.supports(Feature::StoppedMirrorAcls) {
             return;
         }
         let mut record = self.acls.get(&key.link).map(|record| AclRecord::clone(record)).unwrap_or_default();
-        let keeps_written = self.level() >= OWNERSHIP_KEPT_FROM_LEVEL;
+        let keeps_written = self.supports(Feature::AclOwnershipKept);
         record.acls.retain(|acl, state| {
             !acl.is_literal_for(&key.topic) || (keeps_written && *state != AclState::Withheld)
         });
@@ -87,7 +82,7 @@ impl Catalog {
     /// the ACLs that the link wrote.
     pub(super) fn remember_abandoned_failback(&mut self, key: &MirrorKey) {
         let has_acls = |record: &Arc<AclRecord>| record.written().any(|acl| acl.is_literal_for(&key.topic));
-        if self.level() >= OWNERSHIP_KEPT_FROM_LEVEL && self.acls.get(&key.link).is_some_and(has_acls) {
+        if self.supports(Feature::AclOwnershipKept) && self.acls.get(&key.link).is_some_and(has_acls) {
             self.remember_stopped(key, StopKind::Promote);
         }
     }

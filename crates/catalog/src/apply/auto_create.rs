@@ -3,17 +3,13 @@
 use std::sync::Arc;
 
 use super::ApplyResult;
+use crate::Feature;
 use crate::command::{CommandError, NewMirror};
 use crate::model::{Catalog, Link, LinkId};
 
 /// The maximum number of source topics that one link excludes from auto-creation because their mirrors were
 /// deleted.
 pub const DELETED_MIRRORS_MAX: usize = 20_000;
-
-/// The first command level with auto-creation. Older members do not track deleted mirrors.
-const TRACKED_FROM_LEVEL: u32 = 4;
-/// The first command level at which deleted mirrors stay tracked while auto-creation is disabled.
-const KEPT_WHILE_OFF_FROM_LEVEL: u32 = 13;
 
 impl Catalog {
     pub(super) fn auto_create_mirror(&mut self, new: NewMirror, at_ms: i64) -> ApplyResult {
@@ -41,10 +37,12 @@ impl Catalog {
     /// Returns true if the link tracks its deleted mirrors. It does so while it has auto-create filters, even
     /// if auto-creation is disabled.
     pub(super) fn tracks_deleted_mirrors(&self, id: &LinkId) -> bool {
-        self.links.get(id).is_some_and(|link| match self.level() {
-            ..TRACKED_FROM_LEVEL => false,
-            TRACKED_FROM_LEVEL..KEPT_WHILE_OFF_FROM_LEVEL => link.auto_creates_mirrors(),
-            _ => link.configs.contains_key(Link::AUTO_CREATE_FILTERS_KEY),
+        self.links.get(id).is_some_and(|link| {
+            if self.supports(Feature::DeletedMirrorsWhileDisabled) {
+                link.configs.contains_key(Link::AUTO_CREATE_FILTERS_KEY)
+            } else {
+                self.supports(Feature::DeletedMirrors) && link.auto_creates_mirrors()
+            }
         })
     }
 

@@ -3,17 +3,12 @@
 use std::sync::Arc;
 
 use super::ApplyResult;
+use crate::Feature;
 use crate::command::{Action, Command, CommandError, Outcome};
 use crate::fail_back::{FailBack, FailbackMode, FormerSource};
 use crate::model::{Catalog, MirrorKey, MirrorStatus, MirrorTopic, ProducerIdentity};
 use crate::restored_offsets::{FLEET_BYTES_MAX, RestoredOffsets, group_bytes};
 use crate::stop::{Stop, StopKind};
-
-/// The first command level at which a completed failback clears the record of the failover.
-const FAILOVER_CLEARED_FROM_LEVEL: u32 = 15;
-/// The first command level at which reversing a running mirror promotes it first. Older builds reverse only a
-/// stopped mirror.
-const PROMOTES_FROM_LEVEL: u32 = 16;
 
 impl MirrorTopic {
     /// Returns true if a failback created the mirror and has not taken over the former source topic yet.
@@ -92,7 +87,7 @@ impl Catalog {
     pub(super) fn promotes_first(&self, request: &FailBack) -> bool {
         let is_running =
             self.mirror(&request.stopped).is_some_and(|mirror| mirror.status != MirrorStatus::Stopped);
-        is_running && request.mode == FailbackMode::Reverse && self.level() >= PROMOTES_FROM_LEVEL
+        is_running && request.mode == FailbackMode::Reverse && self.supports(Feature::ReversePromotes)
     }
 
     fn promote_to_reverse(&mut self, request: FailBack, at_ms: i64) -> Result<(), CommandError> {
@@ -202,7 +197,7 @@ impl Catalog {
         };
         // The two topics match again, as after a promotion, so the failover must no longer block ACL
         // deletions.
-        let kind = match self.level() >= FAILOVER_CLEARED_FROM_LEVEL {
+        let kind = match self.supports(Feature::FailbackClearsFailover) {
             true => StopKind::Promote,
             false => stopped.stopped()?.kind,
         };

@@ -4,15 +4,13 @@
 use std::sync::Arc;
 
 use super::ApplyResult;
+use crate::Feature;
 use crate::command::{CommandError, Outcome};
 use crate::fail_back::FailbackMode;
 use crate::model::{
     Catalog, Divergence, Failure, MirrorKey, MirrorStatus, MirrorTopic, ProducerIdentity, TopicId,
 };
 use crate::stop::{Stop, StopKind, StoppedPartition};
-
-/// The first command level at which the catalog stores where a partition diverged from its source.
-const DIVERGENCE_FROM_LEVEL: u32 = 13;
 
 impl Catalog {
     pub(super) fn mirror_ready(
@@ -48,7 +46,7 @@ impl Catalog {
         failure: Failure,
         at_ms: i64,
     ) -> ApplyResult {
-        let stores_divergence = self.level() >= DIVERGENCE_FROM_LEVEL;
+        let stores_divergence = self.supports(Feature::Divergence);
         let mirror = self.mirror_mut(key)?;
         let is_fenced = mirror.is_fenced();
         let stale = CommandError::Stale(format!("mirror topic '{}' partition {index}", key.topic));
@@ -99,7 +97,7 @@ impl Catalog {
     }
 
     pub(super) fn resume_mirror(&mut self, key: &MirrorKey, at_ms: i64) -> ApplyResult {
-        let stores_divergence = self.level() >= DIVERGENCE_FROM_LEVEL;
+        let stores_divergence = self.supports(Feature::Divergence);
         let mirror = self.mirror_mut(key)?;
         // Do not retry a rejected adoption. The source may have deleted the differing records since, and a
         // second check would then pass.

@@ -18,9 +18,9 @@ mod writers;
 use std::ops::Range;
 use std::sync::Arc;
 
+use crate::Feature;
 use crate::command::{Action, Command, CommandError, NewLink, NewMirror, Outcome};
 use crate::fill::{Fill, FillIdentity};
-use crate::fillers::FILLERS_FROM_LEVEL;
 use crate::model::{
     Catalog, Cluster, Divergence, KeylessRecords, Link, LinkId, LostOffsets, MirrorKey, MirrorPartition,
     MirrorStatus, MirrorTopic, Prefix, TopicId,
@@ -33,11 +33,6 @@ pub use fleet::{JOIN_TOKENS_MAX, REMOVED_MAX};
 /// The maximum number of partitions in a mirror topic. It is enough for any reasonable Kafka topic, and it
 /// bounds how much one command can add to the catalog.
 pub const PARTITIONS_MAX: u32 = 100_000;
-
-/// The first command level at which every member enforces the limit on links per destination.
-const LINK_LIMIT_FROM_LEVEL: u32 = 4;
-/// The first command level at which a fenced mirror cannot acquire new fill identities.
-const FILLS_END_FROM_LEVEL: u32 = 10;
 
 type ApplyResult = Result<Outcome, CommandError>;
 
@@ -86,7 +81,7 @@ impl Catalog {
                 self.create_link_both_ways(forward, reverse)
             }
             Action::AlterLinkConfigs { link: id, expected, configs } => {
-                let tracks_fillers = self.level() >= FILLERS_FROM_LEVEL;
+                let tracks_fillers = self.supports(Feature::Fillers);
                 let link = self.link_mut(&id)?;
                 if link.configs != expected {
                     return Err(CommandError::Stale(format!("link '{}'", link.name)));
@@ -283,7 +278,7 @@ impl Catalog {
         let destination_cluster_id = destination.cluster_id.clone();
         let links = self.links.values().filter(|link| link.destination == new.destination).count();
         // Members that run older builds do not enforce the limit.
-        if links >= destination.links_max() && self.level() >= LINK_LIMIT_FROM_LEVEL {
+        if links >= destination.links_max() && self.supports(Feature::LinkLimit) {
             return Err(CommandError::Illegal(format!(
                 "cluster '{}' is already the destination of {links} links, and the limit is {}: raise its \
                  {} (lockstep cluster update {} --config {}=N)",
@@ -435,7 +430,7 @@ impl Catalog {
     ) -> ApplyResult {
         // A stop in progress fences only the identities that existed when it began.
         let is_fenced = self.mirror(key).is_some_and(|mirror| mirror.is_fenced());
-        if is_fenced && self.level() >= FILLS_END_FROM_LEVEL {
+        if is_fenced && self.supports(Feature::FillsEndAtFence) {
             return Err(stale_partition(key, index));
         }
         let partition = self.owned_partition(key, index, assignment_epoch)?;

@@ -3,15 +3,16 @@
 use std::sync::Arc;
 
 use super::ApplyResult;
+use crate::Feature;
 use crate::command::{CommandError, Outcome};
 use crate::model::{Catalog, MirrorKey, MirrorTopic, NodeId, ProducerIdentity};
-use crate::writers::{FenceDecision, FenceReason, StopAcknowledgement, WRITERS_FROM_LEVEL, Writers};
+use crate::writers::{FenceDecision, FenceReason, StopAcknowledgement, Writers};
 
 impl Catalog {
     /// Returns the writers of a mirror topic that is created now.
     pub(super) fn new_writers(&self) -> Writers {
         // Without members the level is that of this build, which the other builds would not agree on.
-        match !self.nodes.is_empty() && self.level() >= WRITERS_FROM_LEVEL {
+        match !self.nodes.is_empty() && self.supports(Feature::Writers) {
             true => Writers::tracked(),
             false => Writers::default(),
         }

@@ -1,4 +1,4 @@
-//! Finds the Kafka client configs that a member below [`SECRETS_FROM_LEVEL`] would reject or misread.
+//! Finds the Kafka client configs that a member without [`Feature::StoredSecrets`] would reject or misread.
 //!
 //! Such a member knows PLAIN and SCRAM, PEM files, and secrets only as `file:PATH` or `env:NAME`. It would send
 //! a ciphertext or a `${…}` reference to a broker as the password.
@@ -6,9 +6,8 @@
 use std::collections::BTreeMap;
 
 use super::CommandError;
-use crate::fillers::FILLERS_FROM_LEVEL;
+use crate::Feature;
 use crate::model::{Catalog, Link};
-use crate::secret_keys::SECRETS_FROM_LEVEL;
 
 const GENERAL_KEYS: [&str; 5] = [
     "bootstrap.servers",
@@ -98,9 +97,9 @@ impl Catalog {
         let below = |level| self.nodes.values().find(|node| node.level < level);
         let cleaner =
             Link::fills_gaps_by(configs, "cleaner").then_some((Link::GAP_FILL_KEY, "the value 'cleaner'"));
-        let client_config =
-            below(SECRETS_FROM_LEVEL).and_then(|node| Some((node, newer_client_config(configs)?)));
-        match client_config.or(below(FILLERS_FROM_LEVEL).zip(cleaner)) {
+        let client_config = below(Feature::StoredSecrets.level())
+            .and_then(|node| Some((node, newer_client_config(configs)?)));
+        match client_config.or(below(Feature::Fillers.level()).zip(cleaner)) {
             None => Ok(()),
             Some((node, (key, part))) => Err(CommandError::Illegal(format!(
                 "{key}: node '{}' runs a version of lockstep that does not support {part}; finish the upgrade \

@@ -4,13 +4,9 @@ use std::collections::BTreeMap;
 
 use super::client_level::newer_client_config;
 use super::{Action, NewLink};
-use crate::audit::{AUDIT_FROM_LEVEL, Change};
-use crate::capabilities::CAPABILITIES_FROM_LEVEL;
-use crate::events::EVENTS_FROM_LEVEL;
-use crate::fillers::FILLERS_FROM_LEVEL;
+use crate::Feature;
+use crate::audit::Change;
 use crate::model::{Link, is_enabled};
-use crate::relays::RELAYS_FROM_LEVEL;
-use crate::secret_keys::SECRETS_FROM_LEVEL;
 
 impl Action {
     /// Returns the [`crate::fleet::LEVEL`] that a member needs to apply this action.
@@ -18,8 +14,8 @@ impl Action {
         let has_newer_config =
             self.configs().into_iter().any(|configs| newer_client_config(configs).is_some());
         self.level_of_kind()
-            .max(if has_newer_config { SECRETS_FROM_LEVEL } else { 1 })
-            .max(if self.has_newer_gap_fill() { FILLERS_FROM_LEVEL } else { 1 })
+            .max(if has_newer_config { Feature::StoredSecrets.level() } else { 1 })
+            .max(if self.has_newer_gap_fill() { Feature::Fillers.level() } else { 1 })
     }
 
     /// Returns true if the action sets `gap.fill=cleaner` on a link, or any `gap.fill` on a mirror. An older node
@@ -35,7 +31,7 @@ impl Action {
 
     fn level_of_kind(&self) -> u32 {
         match self {
-            Self::UseSecretKey { .. } | Self::ReplaceSecret { .. } => SECRETS_FROM_LEVEL,
+            Self::UseSecretKey { .. } | Self::ReplaceSecret { .. } => Feature::StoredSecrets.level(),
             Self::CreateLink(NewLink { configs, .. }) | Self::AlterLinkConfigs { configs, .. } => {
                 required_level(configs)
             }
@@ -75,7 +71,7 @@ impl Action {
             Self::BeginFill { .. } => 7,
             Self::FailBack(_) => 8,
             Self::RestoreWithOffsets { .. } | Self::OffsetsRestored { .. } => {
-                crate::restored_offsets::RESTORED_FROM_LEVEL
+                Feature::RestoredOffsets.level()
             }
             Self::RecordMissedDeletions { .. } => 9,
             Self::ReportLink { .. }
@@ -92,19 +88,17 @@ impl Action {
             | Self::SavePositions { .. }
             | Self::RecordEarlyDeletions { .. }
             | Self::SkipKeylessRecords { .. } => 18,
-            Self::SetFillers { .. } | Self::RecordReplacedConfigs { .. } => FILLERS_FROM_LEVEL,
-            Self::RecordCapabilities { .. } => CAPABILITIES_FROM_LEVEL,
+            Self::SetFillers { .. } | Self::RecordReplacedConfigs { .. } => Feature::Fillers.level(),
+            Self::RecordCapabilities { .. } => Feature::Capabilities.level(),
             Self::CreateRelay { .. } | Self::DeleteRelay { .. } | Self::SetRelayAddress { .. } => {
-                RELAYS_FROM_LEVEL
+                Feature::Relays.level()
             }
-            Self::RecordRisks { .. } => crate::risks::RISKS_FROM_LEVEL,
-            Self::RecordTopicChecks { .. } | Self::DismissForeignConfig { .. } => {
-                crate::risks::RISKS_FROM_LEVEL
-            }
-            Self::OperatorRequest { action, .. } => action.level().max(EVENTS_FROM_LEVEL),
-            Self::AuditedRequest { action, .. } => action.level().max(AUDIT_FROM_LEVEL),
-            Self::RecordChange(Change::TrialRequested { .. }) => CAPABILITIES_FROM_LEVEL,
-            Self::RecordChange(_) | Self::RecordRefusals { .. } => AUDIT_FROM_LEVEL,
+            Self::RecordRisks { .. } => Feature::Risks.level(),
+            Self::RecordTopicChecks { .. } | Self::DismissForeignConfig { .. } => Feature::Risks.level(),
+            Self::OperatorRequest { action, .. } => action.level().max(Feature::Events.level()),
+            Self::AuditedRequest { action, .. } => action.level().max(Feature::AuditTrail.level()),
+            Self::RecordChange(Change::TrialRequested { .. }) => Feature::Capabilities.level(),
+            Self::RecordChange(_) | Self::RecordRefusals { .. } => Feature::AuditTrail.level(),
         }
     }
 }

@@ -1,9 +1,10 @@
 //! Tests of the fence decision. A stop needs no fence only if every node that ever owned a partition has
 //! acknowledged the stop with no request in doubt.
 
+use catalog::Feature;
 use catalog::command::{Move, NodeDescription, ObservedEnd, ReleasedPartition};
 use catalog::model::SourceObservation;
-use catalog::writers::{FenceDecision, FenceReason, StopAcknowledgement, WRITERS_FROM_LEVEL};
+use catalog::writers::{FenceDecision, FenceReason, StopAcknowledgement};
 use catalog::*;
 
 use crate::support::{NODE, apply, founded, key, new_link, new_mirror};
@@ -156,7 +157,7 @@ fn a_removed_owner_needs_a_fence_and_so_does_any_lost_node() {
 
 #[test]
 fn a_mirror_of_the_released_version_is_fenced_after_the_upgrade() {
-    let mut catalog = fleet_of(WRITERS_FROM_LEVEL - 1);
+    let mut catalog = fleet_of(Feature::Writers.level() - 1);
     assert!(codec::encode_catalog(&catalog)[0] <= 15, "released nodes must read the snapshot");
     for (node, name) in [(NODE, "n"), (OTHER, "other"), (IDLE, "idle")] {
         apply_ok(&mut catalog, Action::RecordStart { node, description: description(name, fleet::LEVEL) });

@@ -6,15 +6,12 @@ use actors::config::link_keys::{
     ACL_FILTERS, AUTO_CREATE_FILTERS, GAP_FILL_PREFIX, OFFSET_GROUP_FILTERS, OFFSET_SYNC_BACK_ENABLE,
     OFFSET_SYNC_POLICY, REPLICATION_FACTOR,
 };
-use actors::config::topic::durability::FACTOR_FROM_LEVEL;
-use actors::sync::acls::filters::{AclFilters, EXACT_NAME_FROM_LEVEL};
-use actors::sync::filters::{Filters, REGEX_FROM_LEVEL};
-use actors::sync::group_offsets::settings::{KEEP_DESTINATION, OTHER_CLIENTS_FROM_LEVEL};
+use actors::sync::acls::filters::AclFilters;
+use actors::sync::filters::Filters;
+use actors::sync::group_offsets::settings::KEEP_DESTINATION;
+use catalog::Feature;
 
 use crate::api::error::{ApiError, ApiResult};
-
-/// The first command level at which every node knows `gap.fill.prefix`.
-const PREFIX_FILL_FROM_LEVEL: u32 = 19;
 
 /// Checks a link's validated configs against the command level of the fleet.
 pub fn check_level(configs: &BTreeMap<String, String>, level: u32) -> ApiResult<()> {
@@ -23,11 +20,11 @@ pub fn check_level(configs: &BTreeMap<String, String>, level: u32) -> ApiResult<
     let acl_filters = configs.get(ACL_FILTERS.name).and_then(|json| AclFilters::parse(json).ok());
     let has_exact_name = acl_filters.is_some_and(|filters| filters.has_exact_name());
     for (name, from, feature, is_used) in [
-        key(REPLICATION_FACTOR.name, FACTOR_FROM_LEVEL),
-        key(GAP_FILL_PREFIX.name, PREFIX_FILL_FROM_LEVEL),
-        key(OFFSET_SYNC_BACK_ENABLE.name, OTHER_CLIENTS_FROM_LEVEL),
-        (OFFSET_SYNC_POLICY.name, OTHER_CLIENTS_FROM_LEVEL, "this setting", keeps_destination),
-        (ACL_FILTERS.name, EXACT_NAME_FROM_LEVEL, "exactName", has_exact_name),
+        key(REPLICATION_FACTOR.name, Feature::ReplicationFactorKey.level()),
+        key(GAP_FILL_PREFIX.name, Feature::PrefixFillKey.level()),
+        key(OFFSET_SYNC_BACK_ENABLE.name, Feature::OffsetSyncOptions.level()),
+        (OFFSET_SYNC_POLICY.name, Feature::OffsetSyncOptions.level(), "this setting", keeps_destination),
+        (ACL_FILTERS.name, Feature::AclExactName.level(), "exactName", has_exact_name),
     ] {
         if is_used && level < from {
             let message = format!(
@@ -36,7 +33,7 @@ pub fn check_level(configs: &BTreeMap<String, String>, level: u32) -> ApiResult<
             return Err(ApiError::invalid(name, message));
         }
     }
-    if level >= REGEX_FROM_LEVEL {
+    if level >= Feature::RegexFilters.level() {
         return Ok(());
     }
     let (topics, groups) = (AUTO_CREATE_FILTERS.name, OFFSET_GROUP_FILTERS.name);
@@ -85,10 +82,10 @@ mod tests {
         {
             let configs = |json: &str| BTreeMap::from([(key.to_owned(), json.to_owned())]);
             let regex = configs(&every.replace('*', ".*").replace("LITERAL", "REGEX"));
-            let error = check_level(&regex, REGEX_FROM_LEVEL - 1).expect_err("an older node");
+            let error = check_level(&regex, Feature::RegexFilters.level() - 1).expect_err("an older node");
             assert!(error.message.starts_with(key), "{}", error.message);
             assert!(check_level(&regex, catalog::fleet::LEVEL).is_ok());
-            assert!(check_level(&configs(every), REGEX_FROM_LEVEL - 1).is_ok());
+            assert!(check_level(&configs(every), Feature::RegexFilters.level() - 1).is_ok());
         }
     }
 

@@ -1,0 +1,154 @@
+//! The behaviours that must wait until every member of the fleet has been upgraded.
+
+use crate::Catalog;
+
+/// A behaviour that older builds lack.
+///
+/// The level of a released feature never changes, because a command must have the same result on every member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Feature {
+    /// The catalog tracks deleted mirrors, so that they are not auto-created again.
+    DeletedMirrors,
+    /// Every member enforces the limit on links per destination.
+    LinkLimit,
+    /// The catalog records stopped mirrors for ACL sync.
+    StoppedMirrorAcls,
+    /// The catalog keeps an event history and supports [`crate::Action::OperatorRequest`].
+    Events,
+    /// A fenced mirror cannot acquire new fill identities.
+    FillsEndAtFence,
+    /// A topic can have a temporary cleanup policy. An older node would append source records before the topic
+    /// has its own policy back.
+    TemporaryCleanupPolicy,
+    /// Deleted mirrors stay tracked while auto-creation is disabled.
+    DeletedMirrorsWhileDisabled,
+    /// The catalog stores where a partition diverged from its source.
+    Divergence,
+    /// A completed failback clears the record of the failover.
+    FailbackClearsFailover,
+    /// Reversing a running mirror promotes it first. Older builds reverse only a stopped mirror.
+    ReversePromotes,
+    /// The Raft leader creates a link's first mirrors. An older node expects the link task owner to do so.
+    LeaderAutoCreates,
+    /// The catalog keeps an audit trail and supports [`crate::Action::AuditedRequest`].
+    AuditTrail,
+    /// The catalog stores the capabilities of clusters.
+    Capabilities,
+    /// A mirror can override topic configs. An older node would send `mirror.overridden.configs` to the
+    /// destination and reset the overrides to the source's values.
+    ConfigOverrides,
+    /// The catalog keeps early deletions.
+    EarlyDeletions,
+    /// Every owner writes the last offset of a gap in a request of its own.
+    EarlyFills,
+    /// The catalog tracks fillers.
+    Fillers,
+    /// The catalog counts records without a key.
+    KeylessRecords,
+    /// Every node parses REGEX filters. An older node would select no name at all.
+    RegexFilters,
+    /// A source can be reached through a relay.
+    Relays,
+    /// The catalog saves positions, and no node writes the legacy commit mark.
+    SavedPositions,
+    /// The catalog stores secrets, and every node has the peer service for their keys.
+    StoredSecrets,
+    /// The catalog tracks writers, and nodes acknowledge stops.
+    Writers,
+    /// Every node knows the field `exactName` of an ACL filter.
+    AclExactName,
+    /// A link still knows the ACLs that it wrote for a stopped and deleted mirror.
+    AclOwnershipKept,
+    /// Every node can sync offsets back, and knows the policy that keeps the destination's offsets.
+    OffsetSyncOptions,
+    /// Stored plain text is replaced. The change restarts links, so it waits for the end of an upgrade.
+    PlainSecretsReplaced,
+    /// Every node knows `gap.fill.prefix`.
+    PrefixFillKey,
+    /// Every node knows `mirror.replication.factor`. An older node would ignore it.
+    ReplicationFactorKey,
+    /// A restore keeps committed offsets.
+    RestoredOffsets,
+    /// The catalog records risks.
+    Risks,
+}
+
+impl Feature {
+    /// Returns the first [command level](crate::fleet::LEVEL) with this feature.
+    pub const fn level(self) -> u32 {
+        match self {
+            Self::DeletedMirrors | Self::LinkLimit => 4,
+            Self::StoppedMirrorAcls => 5,
+            Self::Events => 6,
+            Self::FillsEndAtFence => 10,
+            Self::TemporaryCleanupPolicy => 12,
+            Self::DeletedMirrorsWhileDisabled | Self::Divergence => 13,
+            Self::FailbackClearsFailover => 15,
+            Self::ReversePromotes => 16,
+            Self::LeaderAutoCreates => 17,
+            Self::AuditTrail
+            | Self::Capabilities
+            | Self::ConfigOverrides
+            | Self::EarlyDeletions
+            | Self::EarlyFills
+            | Self::Fillers
+            | Self::KeylessRecords
+            | Self::RegexFilters
+            | Self::Relays
+            | Self::SavedPositions
+            | Self::StoredSecrets
+            | Self::Writers => 18,
+            Self::AclExactName
+            | Self::AclOwnershipKept
+            | Self::OffsetSyncOptions
+            | Self::PlainSecretsReplaced
+            | Self::PrefixFillKey
+            | Self::ReplicationFactorKey
+            | Self::RestoredOffsets
+            | Self::Risks => 19,
+        }
+    }
+}
+
+impl Catalog {
+    /// Returns true if every member has the feature.
+    pub fn supports(&self, feature: Feature) -> bool {
+        self.level() >= feature.level()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn released_features_keep_their_levels() {
+        for (feature, level) in [
+            (Feature::DeletedMirrors, 4),
+            (Feature::LinkLimit, 4),
+            (Feature::StoppedMirrorAcls, 5),
+            (Feature::Events, 6),
+            (Feature::FillsEndAtFence, 10),
+            (Feature::TemporaryCleanupPolicy, 12),
+            (Feature::DeletedMirrorsWhileDisabled, 13),
+            (Feature::Divergence, 13),
+            (Feature::FailbackClearsFailover, 15),
+            (Feature::ReversePromotes, 16),
+            (Feature::LeaderAutoCreates, 17),
+            (Feature::AuditTrail, 18),
+            (Feature::Capabilities, 18),
+            (Feature::ConfigOverrides, 18),
+            (Feature::EarlyDeletions, 18),
+            (Feature::EarlyFills, 18),
+            (Feature::Fillers, 18),
+            (Feature::KeylessRecords, 18),
+            (Feature::RegexFilters, 18),
+            (Feature::Relays, 18),
+            (Feature::SavedPositions, 18),
+            (Feature::StoredSecrets, 18),
+            (Feature::Writers, 18),
+        ] {
+            assert_eq!(feature.level(), level, "{feature:?}");
+        }
+    }
+}
