@@ -159,6 +159,8 @@ fn steps(text: &str) -> Result<Vec<Step>> {
         match line.trim() {
             "```sh" => steps.push(Step::Run(block())),
             "```sh terminal" => steps.push(Step::Start(block())),
+            // The test starts its own clusters and node, on free ports.
+            "```sh setup" => drop(block()),
             "<!-- terminal ends -->" => steps.push(Step::Kill),
             "```text" => steps.push(Step::ExpectOutput(block().lines().map(str::to_owned).collect())),
             "<!-- east ends -->" => steps.push(Step::StopEast),
@@ -216,5 +218,6 @@ fn blocks_are_steps() {
     let text = "# A\n\n```sh\na\nb\n```\n\n```text\nc\n```\n<!-- east ends -->\n";
     let found = steps(text).expect("steps");
     assert_eq!(found, [Step::Run("a\nb\n".into()), Step::ExpectOutput(vec!["c".into()]), Step::StopEast]);
+    assert_eq!(steps("```sh setup\na\n```\n```sh\nb\n```\n").expect("steps"), [Step::Run("b\n".into())]);
     assert!(steps("```rust\n```\n").is_err());
 }
