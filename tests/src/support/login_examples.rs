@@ -1,4 +1,4 @@
-//! Reads the examples of `docs/security.md`, so that tests sign in with the files that users copy. An example
+//! Reads the examples of the login guides, so that tests sign in with the files that users copy. An example
 //! is a `properties` block whose opening fence also has a name.
 
 use std::fs;
@@ -6,7 +6,11 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 
-const PAGE: &str = include_str!("../../../docs/security.md");
+const GUIDES: [&str; 3] = [
+    include_str!("../../../docs/guides/tls-and-sasl.md"),
+    include_str!("../../../docs/guides/oauth.md"),
+    include_str!("../../../docs/guides/hosted-kafka.md"),
+];
 /// The folder of every file that an example names.
 const FOLDER: &str = "/etc/lockstep/secrets";
 
@@ -15,7 +19,7 @@ const FOLDER: &str = "/etc/lockstep/secrets";
 /// placeholder and its value.
 ///
 /// # Errors
-/// Fails if the page has no such example, or if the result could reach another machine.
+/// Fails if no guide has such an example, or if the result could reach another machine.
 pub fn write_login_example(
     name: &str,
     address: &str,
@@ -24,7 +28,7 @@ pub fn write_login_example(
 ) -> Result<String> {
     let (_, block) = examples()
         .find(|(found, _)| *found == name)
-        .with_context(|| format!("docs/security.md has no example {name}"))?;
+        .with_context(|| format!("no login guide has the example {name}"))?;
     let (first, rest) = block.split_once('\n').unwrap_or_default();
     ensure!(first.starts_with("bootstrap.servers="), "the example {name} must start with bootstrap.servers");
     let mut keys = rest.replace(FOLDER, &folder.display().to_string());
@@ -38,12 +42,13 @@ pub fn write_login_example(
     Ok(path.display().to_string())
 }
 
-/// Returns the name and the text of each `properties` block. A block without a name has an empty name.
+/// Returns the name and the text of each example. A block without a name shows only a part of a file.
 fn examples() -> impl Iterator<Item = (&'static str, &'static str)> {
-    let blocks = PAGE.split("```").skip(1).step_by(2);
+    let blocks = GUIDES.into_iter().flat_map(|guide| guide.split("```").skip(1).step_by(2));
     blocks
         .filter_map(|block| block.strip_prefix("properties")?.split_once('\n'))
         .map(|(name, text)| (name.trim(), text))
+        .filter(|(name, _)| !name.is_empty())
 }
 
 #[cfg(test)]
@@ -63,6 +68,7 @@ mod tests {
             assert!(names.insert(name), "two examples are named {name}");
             assert!(sources.contains(&format!("\"{name}\"")), "no test uses the example {name}");
         }
-        assert_eq!(names.len(), PAGE.matches("\nbootstrap.servers=").count(), "an example was not found");
+        let complete_files = GUIDES.concat().matches("\nbootstrap.servers=").count();
+        assert_eq!(names.len(), complete_files, "each block with bootstrap.servers needs a name");
     }
 }
