@@ -67,6 +67,7 @@ pub enum Command {
 /// Kafka's tools, named like its scripts without `kafka-` and `.sh`.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum Tool {
+    Configs,
     ConsoleConsumer,
     ConsoleProducer,
     ConsumerGroups,
@@ -78,6 +79,7 @@ pub enum Tool {
 impl Tool {
     fn class(self) -> &'static str {
         match self {
+            Tool::Configs => "org.apache.kafka.tools.ConfigCommand",
             Tool::ConsoleConsumer => "org.apache.kafka.tools.consumer.ConsoleConsumer",
             Tool::ConsoleProducer => "org.apache.kafka.tools.ConsoleProducer",
             Tool::ConsumerGroups => "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand",
