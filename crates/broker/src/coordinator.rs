@@ -55,7 +55,7 @@ mod tests {
 
     #[test]
     fn keys_hash_as_in_java() {
-        // `"group".hashCode()` is 98629247; `"polygenelubricants".hashCode()` is the smallest number.
+        // `"group".hashCode()` is 98629247, and `"polygenelubricants".hashCode()` is `i32::MIN`.
         assert_eq!(coordinator_partition("group"), 98_629_247 % COORDINATOR_PARTITIONS);
         assert_eq!(coordinator_partition("polygenelubricants"), 0);
     }

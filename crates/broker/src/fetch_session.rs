@@ -9,7 +9,7 @@ use kafka_protocol::messages::fetch_request::FetchRequest;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use uuid::Uuid;
 
-/// `max.incremental.fetch.session.cache.slots`; a fetcher beyond it gets no session.
+/// `max.incremental.fetch.session.cache.slots`. Further fetchers get no session.
 const SESSIONS_MAX: usize = 1_000;
 
 const NO_SESSION: i32 = 0;

@@ -16,7 +16,7 @@ pub(crate) struct NetworkPath {
     used_at: Instant,
 }
 
-/// What the path does with a request.
+/// The outcome of sending a request over the network path.
 pub(crate) enum Delivery {
     Arrives,
     Closes(&'static str),

@@ -301,7 +301,7 @@ impl State {
         self.profile.has(Quirk::AnyBrokerLeads) && partition.leader.is_some()
     }
 
-    /// As [`State::leader_partition`], but any replica will do.
+    /// Like [`State::leader_partition`], but accepts any replica.
     pub(crate) fn replica(
         &self,
         broker: i32,
@@ -362,7 +362,7 @@ impl State {
         brokers
     }
 
-    /// Creates a topic with these replicas for each partition; the first that is up leads.
+    /// Creates a topic with these replicas for each partition. The first live replica becomes the leader.
     pub fn create_assigned(&mut self, name: &str, assignment: Vec<Vec<i32>>, configs: TopicConfigs) -> Uuid {
         let id = self.random_id();
         let partitions = assignment.into_iter().map(|replicas| self.new_partition(replicas)).collect();

@@ -28,10 +28,10 @@ pub struct TcpCluster {
 }
 
 impl TcpCluster {
-    /// Binds a port for each broker (0: any that is free) and serves.
+    /// Binds a port for each broker and starts serving. Port 0 selects a free port.
     ///
     /// # Errors
-    /// When a port can't be bound; the error names it.
+    /// Fails if a port cannot be bound. The error names the port.
     pub async fn listen(
         ip: IpAddr,
         ports: &[u16],

@@ -22,7 +22,7 @@ pub struct ResponseContext<'a> {
     pub prefix: &'a str,
     /// True if the reference cluster runs Kafka 3.
     pub kafka_3: bool,
-    /// Whether the request names an older epoch than its producer is known to have.
+    /// True if the request's epoch is older than the producer's known epoch.
     pub old_epoch: bool,
 }
 

@@ -18,7 +18,7 @@ pub struct Record {
     pub headers: usize,
 }
 
-/// Every field of a batch, legal or not.
+/// The fields of a batch, which may have invalid values.
 #[derive(Clone, Debug)]
 pub struct Batch {
     pub base_offset: i64,

@@ -30,7 +30,7 @@ pub enum CallOutcome {
     NoResponse,
     /// The broker closed the connection.
     Closed,
-    /// Bytes that aren't a response of this version.
+    /// The response cannot be decoded in the request's version.
     Unreadable(String),
 }
 

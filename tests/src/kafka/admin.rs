@@ -37,7 +37,7 @@ pub fn placement(bootstrap: &str, topic: &str) -> Result<Placement> {
     Ok(found.partitions.clone())
 }
 
-/// Waits until `wanted` holds for every partition; `what` names it in the failure.
+/// Waits until `wanted` holds for every partition. `what` describes the condition in the error.
 pub fn wait_placement(
     bootstrap: &str,
     topic: &str,

@@ -50,7 +50,7 @@ pub struct BurstStyle {
 /// Random codecs, with some committed and some aborted transactions.
 pub const MIXED: BurstStyle = BurstStyle { codec: None, transactional_share: 0.2, aborted_share: 0.3 };
 
-/// A running load; dropping it stops it.
+/// A running load, which stops when it is dropped.
 #[derive(Debug)]
 pub struct KeyedLoad {
     stop: Arc<AtomicBool>,
@@ -255,7 +255,7 @@ pub fn wait_compacted(
 /// The result of comparing a compacted topic with its mirror.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct CompactedComparison {
-    /// Offsets with a record at both ends.
+    /// The offsets at which both logs have a record.
     pub at_both: u64,
     pub only_at_source: u64,
     pub only_at_mirror: u64,

@@ -38,12 +38,12 @@ use crate::poll_until;
 /// This limit outlasts a broker restart. A record that is not acknowledged in time fails the load.
 const DELIVERY_LIMIT: Duration = Duration::from_secs(60);
 const ADMIN_LIMIT: Duration = Duration::from_secs(30);
-/// Leaves the number of copies to the brokers' `default.replication.factor`.
+/// Leaves the replication factor to the brokers' `default.replication.factor`.
 const REPLICATION_DEFAULT: i32 = -1;
 const METADATA_POLL: Duration = Duration::from_millis(100);
 /// Pause when librdkafka's queue is full.
 const QUEUE_FULL_PAUSE: Duration = Duration::from_millis(10);
-/// Producers look at the stop flag this often.
+/// The interval at which producers check the stop flag.
 const STOP_POLL: Duration = Duration::from_millis(20);
 
 /// This size exceeds the largest batch of any test, so that only the brokers limit the size of a batch.
@@ -158,7 +158,7 @@ impl LoadReport {
     }
 }
 
-/// Running producers; dropping them stops them without a report.
+/// Running producers, which stop without a report when they are dropped.
 #[derive(Debug)]
 pub struct Load {
     stop: Arc<AtomicBool>,

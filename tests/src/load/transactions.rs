@@ -127,7 +127,7 @@ pub struct TransactionsConfig {
     pub seed: u64,
 }
 
-/// Running producers; dropping them stops them without a report.
+/// Running producers, which stop without a report when they are dropped.
 #[derive(Debug)]
 pub struct TransactionalLoad {
     stop: Arc<AtomicBool>,

@@ -36,7 +36,7 @@ pub struct CliOutput {
     pub stderr: String,
 }
 
-/// One node; dropping it kills it.
+/// A Lockstep node. Dropping it kills its process.
 #[derive(Debug)]
 pub struct Node {
     binary: PathBuf,

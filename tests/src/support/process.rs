@@ -26,7 +26,7 @@ const LOG_TAIL_BYTES: u64 = 64 * 1024;
 const KILL_WAIT: Duration = Duration::from_secs(10);
 const EXIT_POLL: Duration = Duration::from_millis(20);
 
-/// A started process; dropping it kills it.
+/// A child process, which is killed when this value is dropped.
 #[derive(Debug)]
 pub struct Process {
     name: String,

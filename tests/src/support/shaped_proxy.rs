@@ -26,7 +26,7 @@ pub struct Shape {
     pub forgets_after: Option<Duration>,
 }
 
-/// What the proxy has seen since its shape was set.
+/// The proxy's counters since its shape was set.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Traffic {
     /// The bytes that were carried in both directions.

@@ -28,7 +28,7 @@ const READ_COMMITTED: i8 = 1;
 
 pub(crate) struct ListOffsets;
 
-/// An offset with its timestamp and leader epoch; -1 where there is none.
+/// An offset with its timestamp and leader epoch. A missing value is -1.
 struct ListedOffset {
     timestamp: i64,
     offset: i64,

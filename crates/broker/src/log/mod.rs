@@ -109,7 +109,7 @@ impl Log {
         self.end
     }
 
-    /// All batches that are still stored, in order; the first may begin below the log start.
+    /// Returns the stored batches in order. The first may begin below the log start.
     pub fn batches(&self) -> impl DoubleEndedIterator<Item = &Batch> {
         self.batches.iter()
     }
@@ -138,7 +138,7 @@ impl Log {
         holder.map_or(self.start, |batch| batch.header.base_offset.min(self.start))
     }
 
-    /// Raises the log start; stored batches stay until the start is saved.
+    /// Raises the log start. Stored batches stay until the start is saved.
     pub fn raise_start(&mut self, offset: i64) {
         self.start = self.start.max(offset.min(self.end));
         self.forget_epochs_before_start();
@@ -264,7 +264,7 @@ impl Log {
         }
         let next = self.epochs.iter().position(|epoch| epoch.leader_epoch > leader_epoch)?;
         match next.checked_sub(1) {
-            // An epoch older than any that is known ended where the oldest begins.
+            // An epoch below all known epochs ends at the start of the oldest known epoch.
             None => Some((leader_epoch, self.epochs[next].offset)),
             Some(found) => Some((self.epochs[found].leader_epoch, self.epochs[next].offset)),
         }

@@ -27,7 +27,7 @@ pub enum RecordError {
 /// Reads all records of `batch`.
 ///
 /// # Errors
-/// [`RecordError`] when they aren't what the header says.
+/// Returns [`RecordError`] if the records do not match the header.
 pub fn read(header: &Header, batch: &[u8]) -> Result<Vec<Record>, RecordError> {
     let payload = decompressed(header, batch)?;
     let mut rest: &[u8] = &payload;
@@ -79,10 +79,10 @@ impl FullRecord {
     }
 }
 
-/// All records of `batch`.
+/// Reads all records of `batch` with their complete content.
 ///
 /// # Errors
-/// [`RecordError`] when they aren't what the header says.
+/// Returns [`RecordError`] if the records do not match the header.
 pub fn read_full(header: &Header, batch: &[u8]) -> Result<Vec<FullRecord>, RecordError> {
     let payload = decompressed(header, batch)?;
     let mut rest: &[u8] = &payload;

@@ -29,7 +29,7 @@ pub(crate) fn offsets_key(group: &str) -> Key {
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 const NO_EPOCH: i16 = -1;
-/// The last epoch a client gets; one above it is kept for fencing.
+/// The highest epoch that a client gets. The next epoch is reserved for fencing.
 const EPOCH_MAX: i16 = i16::MAX - 1;
 const NO_START: i64 = -1;
 

@@ -389,7 +389,7 @@ fn probe(address: SocketAddr, expected: &[u16]) -> Result<()> {
 fn random_cluster_id() -> String {
     const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
     let mut rng = rand::rng();
-    // A leading dash would look like a flag; only two bits are left for the last character.
+    // A leading dash would look like a flag. The last character encodes only two bits.
     let mut id = String::from("L");
     id.extend((0..20).map(|_| char::from(ALPHABET[rng.random_range(0..64)])));
     id.push(char::from(ALPHABET[rng.random_range(0..4) * 16]));

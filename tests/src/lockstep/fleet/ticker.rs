@@ -16,7 +16,7 @@ const PROFILE: Profile = Profile { codec: "none", idempotent: true, linger_ms: 0
 /// would otherwise get a backlog that outlasts the final flush.
 const BACKLOG_TICKS_MAX: i32 = 10;
 
-/// A running producer; dropping it stops it without a report.
+/// A running producer, which stops without a report when it is dropped.
 #[derive(Debug)]
 pub struct Ticker {
     stop: Arc<AtomicBool>,

@@ -24,7 +24,7 @@ pub(super) struct Mask {
     pub port: i32,
 }
 
-/// What the proxy does with a request.
+/// The proxy's action for a request.
 pub(super) enum Route {
     Forward { key: ApiKey, version: i16, frame: Bytes },
     Respond(Bytes),

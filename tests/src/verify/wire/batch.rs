@@ -9,7 +9,7 @@ use super::cursor::Cursor;
 
 /// The size of all fields before the records.
 pub const BATCH_HEADER_BYTES: usize = 61;
-/// Base offset and batch length, which the batch length doesn't count.
+/// The size of the base offset and length fields. A batch's length excludes them.
 const LENGTH_PREFIX_BYTES: usize = 12;
 /// The CRC covers everything from the attributes on.
 const CRC_STARTS_AT: usize = 21;
@@ -38,7 +38,7 @@ pub struct RawBatch {
     pub payload: Vec<u8>,
 }
 
-/// How a transaction ended.
+/// The outcome of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Marker {
     Abort,

@@ -29,7 +29,7 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Connects; `limit` holds for connecting and for each later read and write.
+    /// Opens a connection. `limit` is the timeout for connecting, and for each later read and write.
     pub fn open(address: SocketAddr, limit: Duration) -> Result<Connection> {
         let stream =
             TcpStream::connect_timeout(&address, limit).with_context(|| format!("connect to {address}"))?;

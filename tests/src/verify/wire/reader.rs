@@ -36,7 +36,7 @@ const LATEST: i64 = -1;
 
 /// UNKNOWN_TOPIC_OR_PARTITION, LEADER_NOT_AVAILABLE, NOT_LEADER_OR_FOLLOWER,
 /// REPLICA_NOT_AVAILABLE, KAFKA_STORAGE_ERROR, FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH,
-/// OFFSET_NOT_AVAILABLE: new metadata and another try may cure them.
+/// OFFSET_NOT_AVAILABLE: a retry with new metadata may succeed.
 const RETRIABLE_ERRORS: [i16; 8] = [3, 5, 6, 9, 56, 74, 75, 78];
 
 /// The error of a failed call.

@@ -74,7 +74,7 @@ fn compare(version: &str) {
             config = config.property(key, value);
         }
         if version.starts_with("3.") {
-            // Kafka 4's default; Kafka 3 has no limit.
+            // This is the default of Kafka 4. Kafka 3 has no limit by default.
             config = config.property("log.message.timestamp.after.max.ms", "3600000");
         }
         let cluster = KafkaCluster::start(config)?;

@@ -24,7 +24,7 @@ const RECORDS_PER_SECOND: u32 = 1_500;
 const KILLS: u32 = 20;
 /// The earliest kills hit a node that is still starting, and the latest hit a node that has caught up.
 const KILL_AFTER_MS: std::ops::RangeInclusive<u64> = 200..=3_000;
-/// A mirror of this load is seconds behind at most; the rest is for retries with back-off.
+/// A mirror of this load is at most seconds behind. The limit also allows for retries with a backoff.
 const CATCH_UP_LIMIT: Duration = Duration::from_secs(120);
 
 #[test]

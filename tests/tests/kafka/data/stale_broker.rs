@@ -152,7 +152,7 @@ impl Fixture {
         Ok(())
     }
 
-    /// A restarted node remembers no leader epoch. With brokers 2 and 3 frozen it hears only broker 1.
+    /// A restarted node remembers no leader epoch. With brokers 2 and 3 frozen it reaches only broker 1.
     fn a_promotion_waits(&mut self) -> Result<()> {
         self.node.sigterm()?;
         write_records(&self.current, PROMOTED, 0, AFTER, Batching::Large)?;

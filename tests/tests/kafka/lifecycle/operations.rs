@@ -249,7 +249,7 @@ fn wait_for_progress(after: &str, node: &Node, reader: &mut RawReader) -> Result
     Ok(())
 }
 
-/// Waits until the link, and its mirror if there is one, shows this state; returns the link.
+/// Waits until the link, and its mirror if there is one, shows this state. Returns the link.
 fn wait_states(node: &Node, link_state: &str, mirror_status: Option<&str>) -> Result<Value> {
     let mut last = String::new();
     let since = Instant::now();

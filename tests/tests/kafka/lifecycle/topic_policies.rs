@@ -107,7 +107,7 @@ fn capped_retention_needs_a_choice(fixture: &Fixture) -> Result<()> {
     fixture.check_refused(&format!("{create} --config retention.ms=604800001"), &["Choose another value"])?;
     fixture.cli(&format!("{create} {choice}"))?;
     fixture.wait_config(TOPIC, "retention.ms", WEEK)?;
-    // The sync restores the person's value, and not the source's value.
+    // The sync restores the operator's value, and not the source's value.
     set_topic_config(&fixture.west, TOPIC, "retention.ms", "1000")?;
     set_topic_config(&fixture.east, TOPIC, "retention.bytes", "9000000")?;
     fixture.wait_config(TOPIC, "retention.bytes", "9000000")?;

@@ -108,7 +108,7 @@ impl AppendLoop {
         Ok(())
     }
 
-    /// Sends the oldest chunk of every partition that has one; false when none has.
+    /// Sends the oldest chunk of every partition that has one. Returns false if no chunk is waiting.
     fn send(&mut self) -> Result<bool> {
         let chunks: Vec<Chunk> = self.queues.iter_mut().filter_map(VecDeque::pop_front).collect();
         if chunks.is_empty() {

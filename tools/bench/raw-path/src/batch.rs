@@ -6,7 +6,7 @@ use std::ops::Range;
 use crate::wire::{Producer, i16_at, i32_at, i64_at};
 
 pub const HEADER_BYTES: usize = 61;
-/// Base offset and batch length, which the batch length doesn't count.
+/// The size of the base offset and length fields. A batch's length excludes them.
 const LENGTH_PREFIX_BYTES: usize = 12;
 const LENGTH: usize = 8;
 const LEADER_EPOCH: usize = 12;
@@ -42,7 +42,7 @@ pub struct BatchLocation {
     pub next_offset: i64,
 }
 
-/// The whole batches in `range` that don't begin before `from`.
+/// Finds the complete batches in `range` that begin at or after `from`.
 pub fn find(bytes: &[u8], range: Range<usize>, partition: usize, from: i64) -> Vec<BatchLocation> {
     let mut found = Vec::new();
     let mut at = range.start;
@@ -235,7 +235,7 @@ fn take_varint(bytes: &[u8], at: &mut usize) -> i64 {
     }
 }
 
-/// Writes a zigzag variable-length integer; returns its length.
+/// Writes a zigzag variable-length integer, and returns its length.
 fn write_varint(out: &mut [u8], value: i64) -> usize {
     let mut rest = ((value << 1) ^ (value >> 63)).cast_unsigned();
     let mut length = 0;

@@ -63,7 +63,7 @@ impl MirrorTask<'_> {
     }
 }
 
-/// A running system; dropping it kills its own process, if it has one.
+/// A running mirror system. Dropping it kills its own process, if it has one.
 pub enum RunningMirror {
     Lockstep(Box<Node>),
     /// The floor or MirrorMaker.

@@ -4,7 +4,7 @@ use serde::Serialize;
 
 use super::plan::{BenchPart, NetworkPath, Shape, System};
 
-/// One run; a line of JSON in the report.
+/// The result of one run, which the report holds as a line of JSON.
 #[derive(Clone, Debug, Serialize)]
 pub struct BenchRun {
     #[serde(flatten)]
@@ -121,7 +121,7 @@ impl BenchRun {
         }
     }
 
-    /// One line for the terminal.
+    /// Formats the result as one line for the terminal.
     pub fn line(&self) -> String {
         let RunKey { part, shape, partitions, system, road } = self.key;
         let what = format!("{part:?}").to_lowercase();

@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 /// The kernel's USER_HZ, which is 100 on every architecture Lockstep is built for.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// CPU time of all threads, those that ended included.
+/// The CPU time of all threads, including those that have exited.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Cpu {
     pub user_seconds: f64,
@@ -43,7 +43,7 @@ pub fn cpu(pid: u32) -> Result<Cpu> {
     parse_cpu(&text).with_context(|| format!("{path} says {text:?}"))
 }
 
-/// CPU time by thread name, threads of one name added up.
+/// Returns the total CPU time for each thread name.
 pub fn threads(pid: u32) -> Result<BTreeMap<String, Cpu>> {
     let mut threads: BTreeMap<String, Cpu> = BTreeMap::new();
     let tasks = fs::read_dir(format!("/proc/{pid}/task")).context("list the threads")?;
@@ -59,7 +59,7 @@ pub fn threads(pid: u32) -> Result<BTreeMap<String, Cpu>> {
     Ok(threads)
 }
 
-/// The most memory the process ever had resident.
+/// Returns the peak resident memory of the process.
 pub fn memory_peak_bytes(pid: u32) -> Result<u64> {
     status_bytes(pid, "VmHWM:")
 }
@@ -93,7 +93,7 @@ fn parse_reclaimed(vmstat: &str) -> Option<u64> {
     Some(pages("pgsteal_anon ")? + pages("pgsteal_file ")?)
 }
 
-/// Fields 14 and 15 of a `stat` file; a name may contain spaces and parentheses.
+/// Parses fields 14 and 15 of a `stat` file. The process name may contain spaces and parentheses.
 fn parse_cpu(stat: &str) -> Option<Cpu> {
     let (_, rest) = stat.rsplit_once(") ")?;
     let mut fields = rest.split(' ').skip(11).map(|ticks| ticks.parse::<f64>().ok());

@@ -41,7 +41,7 @@ impl Profiler {
         Profiler { pid, event, data, perf }
     }
 
-    /// Ends sampling and sums up; the process must still run.
+    /// Stops sampling and returns the profile. The process must still be running.
     pub fn finish(self) -> Result<Profile> {
         let threads = proc::threads(self.pid)?
             .into_iter()

@@ -149,7 +149,7 @@ mod tests {
         stream.read_exact(&mut received).unwrap();
         sender.join().unwrap().unwrap();
         assert!(received == sent, "bytes were changed");
-        // One chunk a round trip would take over six seconds.
+        // Sending only one chunk in each round trip would take over six seconds.
         assert!(started.elapsed() < Duration::from_secs(3), "{:?}", started.elapsed());
     }
 }

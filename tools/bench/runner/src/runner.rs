@@ -268,7 +268,7 @@ impl BenchRunner {
         mirror.configure(task, &self.clusters)?;
         let mut destination = self.clusters.destination.client()?;
         let mut source = self.clusters.source.client()?;
-        // Earlier contenders' probes are in the source as well.
+        // The source also holds the probe records of the systems that ran earlier.
         let wanted = source.end_offset_sum(task.topic, task.partitions)?.max(loaded.records);
         let deadline = Instant::now() + IDLE_LIMIT;
         while destination.end_offset_sum(&task.mirror_topic(), task.partitions)? < wanted {

@@ -136,7 +136,7 @@ pub fn topic_name(of: &str) -> TopicName {
     TopicName(text(of))
 }
 
-/// One batch: as many records as there are values, all with the same timestamp.
+/// A batch with one record for each value. All records have the same timestamp.
 #[derive(Clone)]
 pub struct TestBatch<'a> {
     pub values: &'a [&'a str],

@@ -24,7 +24,7 @@ pub struct Fixture {
     pub password: PathBuf,
 }
 
-/// How a `kafka-acls` command is carried out.
+/// The method of executing a `kafka-acls` command.
 #[derive(Clone, Copy, PartialEq)]
 pub enum By {
     KafkaAcls,

@@ -15,7 +15,7 @@ use super::case::{Case, RECORDS, WEST, check_refusal};
 const REQUIRED: [&str; 3] = ["describe_configs", "create_topics", "idempotent_writes"];
 /// Without one of these, a stop waits instead of fencing. Lockstep names the first that is missing.
 const GUARDS: [&str; 3] = ["transactions", "producer_state", "log_end_offsets"];
-/// Each of these that is missing is one more weaker guarantee.
+/// Each missing capability of this list adds one weaker guarantee.
 const WEAKENING: [&str; 5] =
     ["markers", "any_first_sequence", "delete_records", "alter_configs", "topic_ids"];
 

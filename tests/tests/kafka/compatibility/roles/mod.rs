@@ -1,4 +1,4 @@
-//! What a cluster must pass as a `source` and as a `destination`, whichever broker it runs. Each `case` has its own
+//! Tests a cluster as a `source` and as a `destination`, whichever broker it runs. Each `case` has its own
 //! node, because a fleet stores capabilities by cluster id.
 
 pub(super) mod case;

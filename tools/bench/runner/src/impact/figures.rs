@@ -96,7 +96,7 @@ pub struct Measured {
 #[serde(tag = "outcome", rename_all = "kebab-case")]
 pub enum ImpactOutcome {
     Measured(Box<Measured>),
-    /// The mirror had nothing to do for a part of the time.
+    /// The mirror was idle for a part of the time.
     Void,
     Failed {
         reason: String,

@@ -40,7 +40,7 @@ impl MemoryReserve {
 
     pub fn release_during<T>(&mut self, run: impl FnOnce() -> Result<T>) -> Result<T> {
         self.touched.reserve_exact(self.bytes_max - self.touched.len());
-        // `resize` goes byte by byte where it isn't fully optimised.
+        // Without full optimisation, `resize` would write one byte at a time.
         while self.touched.len() < self.bytes_max {
             self.touched.extend_from_slice(&PAGE[..PAGE.len().min(self.bytes_max - self.touched.len())]);
         }

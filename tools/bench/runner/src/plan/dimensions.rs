@@ -24,7 +24,7 @@ pub enum Shape {
 #[serde(rename_all = "lowercase")]
 pub enum System {
     Floor,
-    /// The floor, joining small batches.
+    /// The floor that coalesces small batches.
     FloorJoining,
     /// The baseline for gaps, which writes records and markers without reading a source.
     GapProbe,
@@ -37,7 +37,7 @@ pub enum System {
     MirrorMaker,
 }
 
-/// How the clusters are reached.
+/// The network setup between the mirror and the clusters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum NetworkPath {
