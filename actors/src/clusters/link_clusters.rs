@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use kafka::api::metadata::Metadata;
+use kafka::client::metadata::Metadata;
 use kafka::{Client, Error};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};

@@ -30,7 +30,7 @@ pub const FORMER_OWNER_WRITE_WINDOW: Duration = LEASE.saturating_add(QUORUM_ACK_
 pub const AMBIGUITY_WAIT: Duration = Duration::from_secs(20);
 
 // The kernel must give up on unacknowledged data before the ambiguity wait ends.
-const _: () = assert!(kafka::net::dial::UNACKNOWLEDGED_MAX.as_millis() < AMBIGUITY_WAIT.as_millis());
+const _: () = assert!(kafka::net::tcp::UNACKNOWLEDGED_MAX.as_millis() < AMBIGUITY_WAIT.as_millis());
 
 /// The ambiguity wait after a takeover from another node that was not seen to stop. That node may keep
 /// sending until its lease ends.

@@ -1,12 +1,16 @@
 //! A Kafka wire client for mirroring. It fetches and produces record batches as raw bytes.
 //!
-//! - `client` represents one cluster. It tracks the brokers, polls metadata and shares control connections.
+//! A module imports only from the modules below it in this list.
+//!
 //! - `api` has the typed requests, such as Fetch, Produce and the admin requests.
+//! - `client` represents one cluster. It finds leaders and coordinators, and opens and shares connections.
+//! - `auth` logs in with SASL, and fetches tokens and cloud credentials.
+//! - `net` runs connections over TCP and TLS, pipelines requests and checks responses before they are decoded.
 //! - `record` reads, splits, re-encodes and coalesces record batches, and builds filler batches.
-//! - `net` opens connections with TLS and SASL, pipelines requests and checks responses before they are
-//!   decoded.
-//! - `config` parses Kafka client configs and resolves references to secrets.
 //! - `error` has the error type and Kafka's error codes.
+//! - `config` parses Kafka client configs and resolves references to secrets.
+//! - `keystore` decodes certificates and private keys from PEM, DER, PKCS12 and JKS.
+//! - `text` decodes text files in the encodings that editors use.
 //!
 //! This crate does not depend on links, mirror topics or Raft.
 
@@ -14,17 +18,21 @@
 #![warn(clippy::disallowed_methods)]
 
 pub mod api;
+pub mod auth;
 pub mod client;
 pub mod config;
 pub mod error;
+mod keystore;
 pub mod net;
 pub mod record;
+pub mod text;
 
-pub use api::metadata::{Metadata, PartitionMetadata, TopicMetadata};
+pub use auth::login_context::LoginContext;
+pub use auth::sasl::{BearerToken, bearer_token};
 pub use client::Client;
+pub use client::metadata::{Metadata, PartitionMetadata, TopicMetadata};
+pub use client::tls_export::{TlsPem, tls_as_pem};
+pub use config::material::decrypt_private_key;
 pub use config::{ClientConfig, ConfigError};
 pub use error::{Error, ErrorCode};
 pub use net::connection::Connection;
-pub use net::login_context::LoginContext;
-pub use net::sasl::{BearerToken, bearer_token};
-pub use net::tls::{TlsPem, decrypt_private_key, tls_as_pem};

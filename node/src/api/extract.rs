@@ -33,7 +33,7 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for ApiJson<T> {
         }
         let bytes = Bytes::from_request(request, state).await.map_err(body_error)?;
         // The body is often a file that an editor has saved.
-        read_json(&kafka::config::text::to_utf8(&bytes)).map(Self)
+        read_json(&kafka::text::to_utf8(&bytes)).map(Self)
     }
 }
 

@@ -8,7 +8,7 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::Path;
 
-use kafka::config::text::decode;
+use kafka::text::decode;
 use toml::de::{DeTable, DeValue};
 
 use super::values::{Raw, Reader};

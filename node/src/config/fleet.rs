@@ -6,7 +6,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 
-use kafka::config::text::{decode, to_utf8};
+use kafka::text::{decode, to_utf8};
 use peers::Token;
 use peers::token::TokenError;
 

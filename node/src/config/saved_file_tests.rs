@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use kafka::config::text::saved_forms;
+use kafka::text::saved_forms;
 use peers::Token;
 
 use super::fleet::join_token;

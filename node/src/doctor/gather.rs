@@ -10,7 +10,8 @@ use catalog::relays::relay_of;
 use futures_util::future::{join_all, try_join_all};
 use kafka::api::acls::{self, Operation, ResourceType};
 use kafka::api::topics::{self, TopicAdminError};
-use kafka::api::{authorized, coordinator, create_topics, groups};
+use kafka::api::{authorized, create_topics, groups};
+use kafka::client::coordinator;
 use kafka::{Client, Connection, Error, ErrorCode};
 use tokio::time::{Instant, timeout_at};
 

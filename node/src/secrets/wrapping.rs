@@ -7,7 +7,7 @@ use std::io::Read as _;
 use std::path::Path;
 
 use anyhow::Context as _;
-use kafka::config::text::{decode, to_utf8};
+use kafka::text::{decode, to_utf8};
 use ring::hmac;
 
 use super::cipher::{self, Material};
@@ -106,7 +106,7 @@ fn derive(line: &str) -> Material {
 
 #[cfg(test)]
 mod tests {
-    use kafka::config::text::saved_forms;
+    use kafka::text::saved_forms;
 
     use super::*;
 

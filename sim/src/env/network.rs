@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
+use kafka::auth::dial::NONCE_BYTES;
 use kafka::client::{Dial, DialFuture};
-use kafka::net::dial::NONCE_BYTES;
 
 use crate::env::rng::SharedRng;
 

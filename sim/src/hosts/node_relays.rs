@@ -6,8 +6,8 @@ use std::net::Ipv4Addr;
 use std::sync::Arc;
 
 use consensus::Consensus;
+use kafka::auth::dial::NONCE_BYTES;
 use kafka::client::{Dial, DialFuture};
-use kafka::net::dial::NONCE_BYTES;
 use peers::dial::{AcceptFuture, Accepted, Listen};
 use peers::join::Channel;
 use peers::tls::anonymous::Acceptor;

@@ -7,7 +7,8 @@ use std::sync::Arc;
 use catalog::{Link, MirrorTopic, TopicId};
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{self, GroupOffsets, OffsetQuery};
-use kafka::api::{coordinator, offsets};
+use kafka::api::offsets;
+use kafka::client::coordinator;
 use kafka::{Client, Error, ErrorCode, Metadata};
 
 use super::coordinators::{self, Listing};

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use catalog::positions::PositionUpdate;
 use catalog::{Catalog, Feature, Link, MirrorStatus, MirrorTopic};
-use kafka::api::coordinator;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::groups::{self, GroupOffset, GroupOffsets, OffsetQuery};
+use kafka::client::coordinator;
 use kafka::client::{Client, Dial};
 use kafka::{Connection, Error, ErrorCode};
 

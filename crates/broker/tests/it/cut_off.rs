@@ -8,8 +8,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use broker::{Caller, Fault, Settings, Stop, TcpCluster, TopicConfigs, system_clock};
-use kafka::api::{coordinator, offsets, topics};
+use kafka::api::{offsets, topics};
 use kafka::client::confirm::{self, ConfirmTimeouts};
+use kafka::client::coordinator;
 use kafka::client::{Client, TcpDial};
 use kafka::{ClientConfig, TopicMetadata};
 use kafka_protocol::messages::MetadataRequest;

@@ -9,9 +9,9 @@ use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
 use kafka_protocol::protocol::StrBytes;
 
-use crate::api::versions::api;
 use crate::error::{Error, ErrorCode};
 use crate::net::bounds_check::Field::{Array, I8, I16, I32, Str, Tags};
+use crate::net::connection::versions::api;
 use crate::net::connection::{Api, Connection, Gate};
 
 pub(crate) static DESCRIBE_ACLS: Api = api!(

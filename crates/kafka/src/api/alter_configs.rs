@@ -11,10 +11,10 @@ use kafka_protocol::messages::{AlterConfigsRequest, IncrementalAlterConfigsReque
 use kafka_protocol::protocol::StrBytes;
 
 use super::topics::{TOPIC_RESOURCE, TopicAdminError, check_admin_result, describe_resource};
-use crate::api::versions::api;
 use crate::client::Client;
 use crate::error::{Error, ErrorCode};
 use crate::net::bounds_check::Field::{self, Array, I8, I16, I32, Str, Tags};
+use crate::net::connection::versions::api;
 use crate::net::connection::{Api, Connection, Gate};
 
 const RESPONSE: &[Field] = &[I32, Array(&[I16, Str, I8, Str, Tags]), Tags];

@@ -11,11 +11,12 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
-use crate::api::topics::{self, CREATE_DEADLINE, CREATE_TIMEOUT, TopicAdminError, check_admin_result};
-use crate::api::versions::api;
+use crate::api::topics::{self, TopicAdminError, check_admin_result};
+use crate::client::dedicated::{CREATE_DEADLINE, CREATE_TIMEOUT};
 use crate::client::{Client, topic_name};
 use crate::error::{Error, ErrorCode};
 use crate::net::bounds_check::Field::{self, Array, Bool, I8, I16, I32, KnownTags, Since, Str, Tags};
+use crate::net::connection::versions::api;
 use crate::net::connection::{Api, Connection};
 
 pub(crate) static CREATE_TOPICS: Api = api!(

@@ -16,10 +16,10 @@ use kafka_protocol::messages::{BrokerId, FetchRequest, FetchResponse};
 use kafka_protocol::protocol::{Encodable, StrBytes};
 use uuid::Uuid;
 
-use crate::api::versions::api;
 use crate::client::topic_name;
 use crate::error::{Error, ErrorCode};
 use crate::net::bounds_check::Field::{self, Array, I16, I32, I64, KnownTags, Since, Str, Tags, Until};
+use crate::net::connection::versions::api;
 use crate::net::connection::{Api, Connection, PendingResponse};
 use crate::record::split::AbortedTxn;
 

@@ -12,10 +12,10 @@ use kafka_protocol::messages::{GroupId, ListGroupsRequest, OffsetCommitRequest, 
 use kafka_protocol::protocol::StrBytes;
 
 use crate::api::fetch::TopicPartition;
-use crate::api::versions::api;
 use crate::client::topic_name;
 use crate::error::{Error, ErrorCode};
 use crate::net::bounds_check::Field::{self, Array, I16, I32, I64, Since, Str, Tags, Until};
+use crate::net::connection::versions::api;
 use crate::net::connection::{Api, Connection, Gate};
 
 pub(crate) static LIST_GROUPS: Api = api!(

@@ -7,10 +7,10 @@ use kafka_protocol::messages::DescribeLogDirsRequest;
 use kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
 
 use crate::api::fetch::TopicPartition;
-use crate::api::versions::api;
 use crate::client::topic_name;
 use crate::error::{Error, ErrorCode};
 use crate::net::bounds_check::Field::{self, Array, Bool, I16, I32, I64, Since, Str, Tags};
+use crate::net::connection::versions::api;
 use crate::net::connection::{Api, Connection};
 
 /// From version 3 on (Kafka 3.2 and later), an authorization failure has an error code. In earlier versions

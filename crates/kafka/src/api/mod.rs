@@ -4,12 +4,10 @@
 pub mod acls;
 mod alter_configs;
 pub mod authorized;
-pub mod coordinator;
 pub mod create_topics;
 pub mod fetch;
 pub mod groups;
 pub mod log_dirs;
-pub mod metadata;
 pub mod offsets;
 pub mod produce;
 pub mod producers;

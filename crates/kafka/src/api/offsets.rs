@@ -15,10 +15,10 @@ use kafka_protocol::messages::{
 };
 
 use crate::api::fetch::TopicPartition;
-use crate::api::versions::api;
 use crate::client::topic_name;
 use crate::error::{Error, ErrorCode};
 use crate::net::bounds_check::Field::{Array, I16, I32, I64, Since, Str, Tags};
+use crate::net::connection::versions::api;
 use crate::net::connection::{Api, Connection, Gate};
 
 /// Version 2 is the first with an isolation level. The broker checks the leader epoch from version 4 on.

@@ -4,11 +4,11 @@
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::ProduceResponse;
 
-use crate::api::versions::api;
 use crate::error::{Error, ErrorCode};
-use crate::net::bounds_check::Field::{self, Array, I16, I32, I64, Since, Str, Tags};
-use crate::net::bounds_check::{self, Version};
+use crate::net::bounds_check::Field::{Array, I32, Tags};
+use crate::net::connection::versions::api;
 use crate::net::connection::{Api, CONTROL_FRAME_BYTES_MAX, Connection, Gate, PendingResponse};
+use crate::net::produce_schema::TOPIC;
 use crate::record::batch::OutgoingBatch;
 use std::time::Duration;
 
@@ -20,9 +20,6 @@ pub(crate) static PRODUCE: Api = api!(
     flexible_from: 9,
     response: &[Array(TOPIC), I32, Tags]
 );
-const TOPIC: &[Field] = &[Str, Array(PARTITION), Tags];
-const PARTITION: &[Field] =
-    &[I32, I16, I64, I64, Since(5, &[I64]), Since(8, &[Array(&[I32, Str, Tags]), Str]), Tags];
 
 const ACKS_ALL: i16 = -1;
 
@@ -96,12 +93,6 @@ pub fn decode_response(
         }
     }
     Ok((responses, throttle))
-}
-
-/// Returns the throttle time field of a version 9 response. `body` begins with the tagged fields of the header.
-pub(crate) fn flexible_throttle_field(body: &[u8]) -> Option<&[u8; 4]> {
-    let version = Version { number: 9, is_flexible: true };
-    body.get(bounds_check::prefix_bytes(body, &[Tags, Array(TOPIC)], version).ok()?..)?.first_chunk()
 }
 
 /// Encodes the request body as a list of segments. The request's fields and the batch headers are copied, and

@@ -6,11 +6,11 @@ use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::{DescribeProducersRequest, InitProducerIdRequest, TransactionalId};
 use kafka_protocol::protocol::StrBytes;
 
-use crate::api::coordinator;
-use crate::api::versions::api;
+use crate::client::coordinator;
 use crate::client::{Client, topic_name};
 use crate::error::{Error, ErrorCode};
 use crate::net::bounds_check::Field::{Array, I16, I32, I64, Str, Tags};
+use crate::net::connection::versions::api;
 use crate::net::connection::{Api, Connection, Gate, METADATA_FRAME_BYTES_MAX};
 
 pub(crate) static INIT_PRODUCER_ID: Api = api!(

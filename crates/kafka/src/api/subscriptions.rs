@@ -13,9 +13,9 @@ use kafka_protocol::protocol::StrBytes;
 use crate::api::acls::Operation;
 use crate::api::authorized;
 use crate::api::groups::LIST_GROUPS;
-use crate::api::versions::api;
 use crate::error::{Error, ErrorCode};
 use crate::net::bounds_check::Field::{self, Array, Bytes, I8, I16, I32, Since, Str, Tags, Uuid};
+use crate::net::connection::versions::api;
 use crate::net::connection::{Api, Connection};
 
 pub(crate) static DESCRIBE_GROUPS: Api = api!(

@@ -1,7 +1,6 @@
 //! Adds partitions to topics, deletes topics, and reads and alters configs.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use kafka_protocol::messages::create_partitions_request::CreatePartitionsTopic;
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
@@ -17,10 +16,11 @@ use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
 pub use super::alter_configs::{alter_topic_configs, validate_topic_configs};
-use crate::api::versions::api;
+use crate::client::dedicated::{CREATE_DEADLINE, CREATE_TIMEOUT};
 use crate::client::{Client, topic_name};
 use crate::error::{Error, ErrorCode};
 use crate::net::bounds_check::Field::{self, Array, Bool, I8, I16, I32, Since, Str, Tags};
+use crate::net::connection::versions::api;
 use crate::net::connection::{Api, Connection, Gate};
 
 pub(crate) static DESCRIBE_CONFIGS: Api = api!(
@@ -31,12 +31,6 @@ pub(crate) static DESCRIBE_CONFIGS: Api = api!(
 );
 const CONFIG: &[Field] =
     &[Str, Str, Bool, I8, Bool, Array(&[Str, Str, I8, Tags]), Since(3, &[I8, Str]), Tags];
-
-/// The timeout in a request to the controller. The broker responds when the controller has finished, or after
-/// this time.
-pub(crate) const CREATE_TIMEOUT: Duration = Duration::from_secs(20);
-/// The client's deadline, which adds a margin for the broker's overhead to [`CREATE_TIMEOUT`].
-pub(crate) const CREATE_DEADLINE: Duration = Duration::from_secs(25);
 
 pub(super) const TOPIC_RESOURCE: i8 = 2;
 const BROKER_RESOURCE: i8 = 4;

@@ -15,12 +15,12 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 
-use crate::api::coordinator;
 use crate::api::fetch::TopicPartition;
-use crate::api::versions::api;
+use crate::client::coordinator;
 use crate::client::{Client, topic_name};
 use crate::error::{Error, ErrorCode};
 use crate::net::bounds_check::Field::{Array, I16, I32, I64, Str, Tags};
+use crate::net::connection::versions::api;
 use crate::net::connection::{Api, Connection, Gate};
 
 pub(crate) static ADD_PARTITIONS_TO_TXN: Api = api!(

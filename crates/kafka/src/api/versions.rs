@@ -6,14 +6,14 @@
 pub use kafka_protocol::messages::ApiKey;
 
 use super::{
-    acls, alter_configs, coordinator, create_topics, fetch, groups, log_dirs, metadata, offsets, produce,
-    producers, subscriptions, topics, transactions,
+    acls, alter_configs, create_topics, fetch, groups, log_dirs, offsets, produce, producers, subscriptions,
+    topics, transactions,
 };
+use crate::auth::sasl;
+use crate::client::{coordinator, metadata};
 use crate::net::connection::versions::API_VERSIONS;
 pub use crate::net::connection::versions::Offered;
-pub(crate) use crate::net::connection::versions::api;
 use crate::net::connection::{Api, Connection};
-use crate::net::sasl;
 
 static SPOKEN: &[&Api] = &[
     &produce::PRODUCE,

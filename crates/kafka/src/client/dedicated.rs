@@ -11,9 +11,14 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::{Client, ConnectionSlot};
-use crate::api::topics::CREATE_DEADLINE;
 use crate::error::{Error, ErrorCode};
 use crate::net::connection::Connection;
+
+/// The timeout in a request to the controller. The broker responds when the controller has finished, or after
+/// this time.
+pub(crate) const CREATE_TIMEOUT: Duration = Duration::from_secs(20);
+/// The client's deadline, which adds a margin for the broker's overhead to [`CREATE_TIMEOUT`].
+pub(crate) const CREATE_DEADLINE: Duration = Duration::from_secs(25);
 
 /// The longest time that a mutation waits for its quota. Its caller reports a longer wait and retries.
 const QUOTA_WAIT_MAX: Duration = Duration::from_secs(5);

@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout_at};
 use super::dedicated::Purpose;
 use super::poll_set::{PollSet, PolledBroker};
 use super::{Client, metadata_request};
-use crate::api::metadata::{Metadata, newest};
+use crate::client::metadata::{Metadata, newest};
 use crate::error::Error;
 
 /// The time that a call waits for a second response after the first. If a broker misses a wait, later calls

@@ -5,10 +5,14 @@
 //! request.
 
 pub mod confirm;
-mod dedicated;
+pub mod coordinator;
+pub(crate) mod dedicated;
+mod dialer;
+pub mod metadata;
 mod metadata_poll;
 mod poll_set;
 mod session;
+pub(crate) mod tls_export;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,17 +27,17 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use crate::api::create_topics::CreateTopicsQueue;
-use crate::api::metadata::{HighestEpochs, METADATA, Metadata};
 use crate::api::offsets::OFFSET_FOR_LEADER_EPOCH;
+use crate::client::dialer::Dialer;
+use crate::client::metadata::{HighestEpochs, METADATA, Metadata};
 use crate::config::ClientConfig;
 use crate::config::limits::ClusterLimits;
 use crate::error::Error;
 use crate::net::connection::{Connection, ConnectionOptions};
-use crate::net::dial::Dialer;
 use crate::net::frame::FramePool;
 use poll_set::PollSet;
 
-pub use crate::net::dial::{Dial, DialFuture, NodeDial, TcpDial};
+pub use crate::auth::dial::{Dial, DialFuture, NodeDial, TcpDial};
 
 /// After a failed dial, the client does not dial the same address for this long.
 const DIAL_BACKOFF: Duration = Duration::from_secs(1);

@@ -96,7 +96,7 @@ impl PollSet {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::metadata::fixture::response;
+    use crate::client::metadata::fixture::response;
 
     fn update(poll_set: &mut PollSet, brokers: &[i32], now: Instant) -> Vec<i32> {
         poll_set.update(&response(brokers, None).brokers, now);

@@ -7,11 +7,11 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::{METADATA, metadata_request};
-use crate::api::metadata::Metadata;
+use crate::auth::sasl::Session;
+use crate::client::dialer::{Dialer, Opened};
+use crate::client::metadata::Metadata;
 use crate::error::Error;
 use crate::net::connection::{Changeover, Connection, METADATA_FRAME_BYTES_MAX};
-use crate::net::dial::{Dialer, Opened};
-use crate::net::sasl::Session;
 
 /// A session is replaced after this share of its lifetime, plus up to [`JITTER`]. The random spread keeps
 /// connections that were opened together from dialling together.

@@ -16,11 +16,12 @@ pub(crate) mod aws;
 pub(crate) mod google;
 pub(crate) mod jaas;
 pub mod limits;
+pub(crate) mod material;
 pub mod properties;
 mod relay;
 pub mod secret;
 mod security;
-pub mod text;
+pub(crate) mod url;
 
 pub use relay::{RELAY_KEY, RELAY_TOKEN_ENDPOINT_KEY, RelayRoute};
 pub use security::CloudSettings;
@@ -28,7 +29,7 @@ pub use security::oauth;
 pub use security::{
     ClientIdentity, Credentials, Mechanism, SaslSettings, Security, TlsSettings, TlsVersions,
 };
-pub(crate) use security::{Keys, Provider};
+pub(crate) use security::{Keys, Password, Provider};
 
 /// The default of `request.timeout.ms`, which is the same as in the Java client.
 pub const REQUEST_TIMEOUT_DEFAULT_MS: u64 = 30_000;

@@ -6,7 +6,7 @@ use std::fmt;
 use std::iter::Peekable;
 use std::str::Chars;
 
-use super::text::decode;
+use crate::text::decode;
 
 /// The characters that Java treats as whitespace in a properties file.
 const BLANK: [char; 3] = [' ', '\t', '\u{c}'];

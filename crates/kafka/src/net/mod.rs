@@ -1,18 +1,11 @@
-//! Opens and runs connections to brokers: TCP, TLS, SASL, request pipelining, response buffers and the bounds
-//! check of responses. The client and the request modules send everything through these connections.
+//! Runs connections to brokers: TCP, TLS, request pipelining, response buffers and the bounds check of
+//! responses. The client and the request modules send everything through these connections.
 
-pub(crate) mod aws;
-pub(crate) mod blocking;
 pub mod bounds_check;
 pub mod connection;
-pub mod dial;
 pub mod frame;
 mod frame_pool;
-pub(crate) mod google;
-pub mod http;
-pub(crate) mod login_context;
-pub(crate) mod machine;
-pub mod oauth;
+pub(crate) mod produce_schema;
 pub mod race;
-pub(crate) mod sasl;
+pub mod tcp;
 pub(crate) mod tls;

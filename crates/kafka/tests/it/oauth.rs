@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use kafka::auth::oauth::jwt;
 use kafka::config::access::{Restrictions, SecretAccess};
-use kafka::net::oauth::jwt;
 use kafka::{Error, LoginContext};
 use ring::signature::{RSA_PKCS1_2048_8192_SHA256, RsaKeyPair, UnparsedPublicKey};
 use serde_json::{Value, json};
@@ -18,7 +18,7 @@ use tokio::time::Instant;
 use crate::sasl_peers::{ENDPOINT, Peers, http_response};
 use crate::security::acceptor;
 
-const RSA_KEY: &str = include_str!("../../src/net/google/dummy-key.pem");
+const RSA_KEY: &str = include_str!("../../src/auth/google/dummy-key.pem");
 const URL_KEY: &str = "sasl.oauthbearer.token.endpoint.url";
 
 /// Logs in with a new client. Later pairs override earlier ones.

@@ -46,6 +46,6 @@ impl Network for TcpNetwork {
 /// Connects with TCP keepalive, so that a connection that a firewall has forgotten does not hold its permit.
 async fn connect(addresses: Vec<SocketAddr>) -> io::Result<BoxedStream> {
     let stream = kafka::net::race::connect(addresses).await?;
-    kafka::net::dial::set_socket_options(&stream)?;
+    kafka::net::tcp::set_socket_options(&stream)?;
     Ok(Box::new(stream))
 }

@@ -6,7 +6,8 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
 use kafka::LoginContext;
-use kafka::net::dial::{CONNECT_TIMEOUT, Dial, DialFuture, NONCE_BYTES};
+use kafka::auth::dial::{Dial, DialFuture, NONCE_BYTES};
+use kafka::net::tcp::CONNECT_TIMEOUT;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::session::Session;

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use catalog::NodeId;
 use catalog::relays::{Relay, Relays};
+use kafka::auth::dial::TcpDial;
 use kafka::net::connection::BoxedStream;
-use kafka::net::dial::TcpDial;
 use parking_lot::Mutex;
 use peers::dial::{AcceptFuture, Accepted, DialFuture, Listen};
 use peers::join::Channel;

@@ -9,7 +9,7 @@ use std::path::Path;
 use actors::config::cluster_keys::SASL_PASSWORD;
 use actors::config::link_keys::{ACL_FILTERS, AUTO_CREATE_FILTERS, OFFSET_GROUP_FILTERS};
 use kafka::config::properties::{self, Entry, is_continued};
-use kafka::config::text::decode;
+use kafka::text::decode;
 use serde_json::{Map, Value, json};
 
 use super::{Place, Setting};

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use actors::config::key::Key;
 use kafka::config::properties;
 use kafka::config::secret::is_reference;
-use kafka::config::text::decode;
+use kafka::text::decode;
 
 use super::{Place, Setting, file};
 use crate::api::keys::providers::{ProviderKind, Providers, Reference, takes_references};

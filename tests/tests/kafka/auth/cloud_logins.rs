@@ -114,7 +114,7 @@ fn check_expired_aws_key(logins: &Logins<'_>) -> Result<()> {
 
 /// Writes the key file of a Google service account, and returns its path.
 fn write_account(secrets: &Path, email: &str, url: &str) -> Result<PathBuf> {
-    let key = fs::read_to_string(tests::workspace_root().join("crates/kafka/src/net/google/dummy-key.pem"))?;
+    let key = fs::read_to_string(tests::workspace_root().join("crates/kafka/src/auth/google/dummy-key.pem"))?;
     let file = serde_json::json!({
         "type": "service_account",
         "client_email": email,

@@ -24,7 +24,7 @@ const TOPIC: &str = "ledger";
 const LINK: &str = "east-west";
 const PARTITIONS: i32 = 4;
 const SECRET: &str = "dummy-client-secret";
-const RSA_KEY: &str = include_str!("../../../../crates/kafka/src/net/google/dummy-key.pem");
+const RSA_KEY: &str = include_str!("../../../../crates/kafka/src/auth/google/dummy-key.pem");
 const PACKAGE: &str = "org.apache.kafka.common.security.oauthbearer";
 
 const SESSION: Duration = Duration::from_secs(5);

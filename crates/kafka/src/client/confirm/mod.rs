@@ -13,9 +13,9 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::api::coordinator;
-use crate::api::metadata::TopicMetadata;
 use crate::client::Client;
+use crate::client::coordinator;
+use crate::client::metadata::TopicMetadata;
 use tally::{Confirmation, Tally};
 
 /// The number of brokers without a replica that are asked from the start. They detect a partition that was

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::api::metadata::{Metadata, PartitionMetadata, TopicMetadata};
+use crate::client::metadata::{Metadata, PartitionMetadata, TopicMetadata};
 use crate::error::ErrorCode;
 
 /// At most this many brokers are named in a message.
@@ -122,7 +122,7 @@ pub(super) fn format_brokers<'a>(ids: impl Iterator<Item = &'a i32>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::metadata::fixture::{TOPIC, response, topic};
+    use crate::client::metadata::fixture::{TOPIC, response, topic};
 
     /// The caller read from broker 1 at epoch 4.
     fn same() -> Option<TopicMetadata> {

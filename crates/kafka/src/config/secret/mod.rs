@@ -25,7 +25,7 @@ use template::{Part, Template};
 
 use crate::config::ConfigError;
 use crate::config::access::SecretAccess;
-use crate::config::text::to_utf8;
+use crate::text::to_utf8;
 
 /// Bytes that are hidden in Debug output.
 #[derive(Clone, PartialEq, Eq)]

@@ -10,11 +10,13 @@ use crate::config::secret::SecretValue;
 
 mod cloud;
 pub mod oauth;
+mod password;
 mod sasl;
 mod tls;
 
 pub use cloud::CloudSettings;
 pub(crate) use cloud::Provider;
+pub(crate) use password::Password;
 pub use sasl::{Credentials, Mechanism, SaslSettings};
 pub use tls::{ClientIdentity, TlsSettings, TlsVersions};
 

@@ -3,9 +3,9 @@
 use super::Keys;
 use super::cloud::CloudSettings;
 use super::oauth::{self, OAuthSettings};
+use crate::auth::sasl;
 use crate::config::ConfigError;
 use crate::config::secret::SecretValue;
-use crate::net::sasl;
 
 pub(super) const SASL_KEYS: [&str; 6] =
     ["sasl.mechanism", "sasl.jaas.config", "sasl.username", "sasl.password", oauth::ENDPOINT, oauth::HANDLER];
@@ -79,6 +79,16 @@ impl SaslSettings {
         let settings = Self { mechanism, credentials };
         sasl::check_literals(&settings)?;
         Ok(settings)
+    }
+
+    /// Returns true if a credential is a reference, so that resolving it may access the file system.
+    pub(crate) fn reads_files(&self) -> bool {
+        match &self.credentials {
+            Credentials::Jaas(value) => !value.is_literal(),
+            Credentials::Pair { username, password } => !username.is_literal() || !password.is_literal(),
+            Credentials::OAuth(settings) => settings.reads_files(),
+            Credentials::Cloud(_) => true,
+        }
     }
 }
 

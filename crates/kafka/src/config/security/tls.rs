@@ -1,9 +1,9 @@
 //! Parses the TLS keys of a client config: the trusted CAs, the client's certificate and the TLS versions.
 
 use super::Keys;
-use crate::config::ConfigError;
 use crate::config::secret::SecretValue;
-use crate::net::tls;
+use crate::config::{ConfigError, material};
+use crate::keystore;
 
 /// The keys that make a config look encrypted, and are therefore an error without TLS. Store types, passwords
 /// and versions protect nothing on their own, and templates often contain them.
@@ -71,7 +71,7 @@ impl TlsSettings {
         let identity = ClientIdentity::from_keys(keys)?;
         let versions = TlsVersions::from_keys(keys)?;
         let settings = Self { trust, trust_password, identity, verify_host_name, versions };
-        tls::check_literals(&settings)?;
+        material::check_literals(&settings)?;
         Ok(settings)
     }
 }
@@ -152,7 +152,7 @@ fn text_or_location(
 fn check_store_type(keys: &Keys<'_>, key: &'static str) -> Result<(), ConfigError> {
     let message = match keys.keyword(key)?.map(str::to_ascii_uppercase).as_deref() {
         None | Some("PEM" | "PKCS12" | "JKS") => return Ok(()),
-        Some(name @ ("JCEKS" | "BKS" | "BCFKS" | "UBER")) => tls::unsupported_store(name),
+        Some(name @ ("JCEKS" | "BKS" | "BCFKS" | "UBER")) => keystore::unsupported_store(name),
         Some("PKCS11") => "PKCS11 tokens are not supported; use a file in PEM, PKCS12 or JKS".to_owned(),
         Some(_) => "must be PEM, PKCS12 or JKS".to_owned(),
     };

@@ -10,7 +10,7 @@ use std::time::Duration;
 use kafka_protocol::messages::ApiKey;
 use tokio::time::Instant;
 
-use crate::net::bounds_check;
+use crate::net::{bounds_check, produce_schema};
 
 /// A write is sent only if at most this many requests that count against the request quota are in flight.
 /// Each of them can mute the connection for `quota.window.size.seconds`, which is one second by default
@@ -93,7 +93,7 @@ impl RequestKind {
     pub(super) fn throttle_time(self, body: &[u8], is_flexible: bool) -> Option<Duration> {
         let field = match self.quota {
             Quota::None => return None,
-            _ if self.is_produce && is_flexible => crate::api::produce::flexible_throttle_field(body)?,
+            _ if self.is_produce && is_flexible => produce_schema::flexible_throttle_field(body)?,
             _ if self.is_produce => body.last_chunk()?,
             _ if is_flexible => body.get(bounds_check::tags_bytes(body).ok()?..)?.first_chunk()?,
             _ => body.first_chunk()?,

@@ -8,36 +8,27 @@
 //! An untrusted chain is never accepted, regardless of `ssl.endpoint.identification.algorithm`. Revocation
 //! lists are not checked, which is also the Java client's default.
 
-pub(crate) mod der;
+pub(crate) mod chooser;
 mod diagnostics;
-mod directory;
-mod export;
-mod identity;
-mod material;
-mod store;
 mod verifier;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::version::{TLS12, TLS13};
 use rustls::{ConfigBuilder, RootCertStore, WantsVerifier};
 
-use self::identity::CertificateChooser;
-use self::material::{Material, TrustMaterial};
+use self::chooser::CertificateChooser;
 use crate::config::access::SecretAccess;
+use crate::config::material::{Material, TrustMaterial};
 use crate::config::{ConfigError, TlsSettings, TlsVersions};
 use crate::error::Error;
+use crate::keystore::provider;
 use crate::net::connection::BoxedStream;
 
 pub(crate) use diagnostics::{describe_stream_error, detect_other_protocol};
-pub use export::{TlsPem, tls_as_pem};
-pub(crate) use material::check_literals;
-pub use store::decrypt_private_key;
-pub(crate) use store::unsupported_store;
 
 /// A handshake needs only two round trips and a few signatures, but a broker that starts under load can be
 /// slow.
@@ -135,12 +126,6 @@ pub(crate) fn https_config(trust: Option<&TlsSettings>, access: &SecretAccess) -
     Ok(Arc::new(builder.with_no_client_auth()))
 }
 
-/// Returns the cryptography provider. It is never installed as the process default, so that no other code
-/// depends on the order of initialization.
-fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
-}
-
 fn builder(versions: TlsVersions) -> Result<ConfigBuilder<rustls::ClientConfig, WantsVerifier>, ConfigError> {
     let enabled = match versions {
         TlsVersions::Both => vec![&TLS13, &TLS12],
@@ -152,7 +137,7 @@ fn builder(versions: TlsVersions) -> Result<ConfigBuilder<rustls::ClientConfig, 
         .map_err(|e| ConfigError::new("ssl.enabled.protocols", e.to_string()))
 }
 
-fn client_config(
+pub(crate) fn client_config(
     settings: &TlsSettings,
     trust: Option<&[CertificateDer<'static>]>,
     chooser: Arc<CertificateChooser>,

@@ -1,4 +1,4 @@
-//! Tests the store formats on the files in `fixtures`, which `fixtures/generate.sh` made with keytool and
+//! Tests the store formats on the files in `keystore/fixtures`, which `generate.sh` made with keytool and
 //! OpenSSL.
 
 use std::collections::BTreeMap;
@@ -7,10 +7,10 @@ use proptest::prelude::*;
 use rustls::SignatureScheme;
 use rustls::client::ResolvesClientCert;
 
-use super::material::Decoded;
-use super::store::{EncodedKey, Passwords, StoreError};
 use super::*;
+use crate::config::material::{Decoded, Identity, decrypt_private_key};
 use crate::config::secret::Secret;
+use crate::keystore::{self, EncodedKey, Passwords, StoreError, der};
 
 const STORE: &str = "store-secret";
 const KEY: &str = "key-secret";
@@ -18,7 +18,7 @@ const UNICODE: &str = "geh\u{e9}im-\u{20ac}";
 const WRONG: &str = "wrong-secret";
 
 fn path(name: &str) -> String {
-    format!("{}/src/net/tls/fixtures/{name}", env!("CARGO_MANIFEST_DIR"))
+    format!("{}/src/keystore/fixtures/{name}", env!("CARGO_MANIFEST_DIR"))
 }
 
 fn bytes(name: &str) -> Vec<u8> {
@@ -26,7 +26,7 @@ fn bytes(name: &str) -> Vec<u8> {
 }
 
 fn certificate(name: &str) -> CertificateDer<'static> {
-    store::certificates(&bytes(name), None).unwrap().remove(0)
+    keystore::certificates(&bytes(name), None).unwrap().remove(0)
 }
 
 fn settings(pairs: &[(&str, &str)]) -> Result<TlsSettings, String> {
@@ -215,7 +215,7 @@ fn a_store_is_reported_as_truncated_at_every_length() {
     for name in ["client.p12", "client.jks"] {
         let whole = bytes(name);
         for length in 4..whole.len() {
-            let error = store::key_entries(&whole[..length], passwords).err();
+            let error = keystore::key_entries(&whole[..length], passwords).err();
             let is_truncated =
                 matches!(&error, Some(StoreError::Content(text)) if text.contains("truncated"));
             assert!(is_truncated, "{name} at {length}: {error:?}");
@@ -227,7 +227,7 @@ fn a_store_is_reported_as_truncated_at_every_length() {
 fn lengths_and_costs_in_a_file_are_bounded() {
     // The entry is a key without bytes whose chain claims four billion certificates.
     let parts: [&[u8]; 4] = [b"\xfe\xed\xfe\xed\0\0\0\x02\0\0\0\x01", b"\0\0\0\x01", &[0; 14], &[0xff; 4]];
-    assert!(matches!(store::certificates(&parts.concat(), None), Err(StoreError::Content(_))));
+    assert!(matches!(keystore::certificates(&parts.concat(), None), Err(StoreError::Content(_))));
 
     let Ok(EncodedKey::Encrypted(key)) = EncodedKey::parse(&bytes("key-scrypt.pem")) else {
         panic!("the key is encrypted")
@@ -322,10 +322,10 @@ proptest! {
             content.truncate(index.index(content.len()));
         }
         let passwords = Passwords { store: has_store_password.then_some(STORE), key: Some(KEY) };
-        let _ = store::certificates(&content, passwords.store);
+        let _ = keystore::certificates(&content, passwords.store);
         let _ = decrypt_private_key(&content, Some(&Secret::from(KEY)));
-        for entry in store::key_entries(&content, passwords).unwrap_or_default() {
-            let _ = identity::Identity::new(entry, "key", "chain");
+        for entry in keystore::key_entries(&content, passwords).unwrap_or_default() {
+            let _ = Identity::new(entry, "key", "chain");
         }
     }
 }
@@ -337,7 +337,7 @@ fn pem_is_read_in_every_saved_form_from_a_file_and_a_directory() {
     let file = directory.path().join("both.pem");
     // The directory's first file has another encoding than the one that is tested.
     std::fs::write(directory.path().join("about.pem"), "# Trusted authorities\n").unwrap();
-    for bytes in crate::config::text::saved_forms(&(made.cert.pem() + &made.signing_key.serialize_pem())) {
+    for bytes in crate::text::saved_forms(&(made.cert.pem() + &made.signing_key.serialize_pem())) {
         std::fs::write(&file, &bytes).unwrap();
         let (file, folder) = (file.to_str().unwrap(), directory.path().to_str().unwrap());
         for trusted in [file, folder] {

@@ -183,7 +183,7 @@ pub fn read(path: &Path) -> io::Result<String> {
     if bytes.len() > FILE_BYTES_MAX {
         return Err(io::Error::other(format!("it is larger than {FILE_BYTES_MAX} bytes")));
     }
-    Ok(kafka::config::text::decode(&bytes))
+    Ok(kafka::text::decode(&bytes))
 }
 
 /// Splits a line at white space. Some editors put a byte order mark before the first line.

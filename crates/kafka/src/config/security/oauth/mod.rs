@@ -12,7 +12,6 @@ use std::time::Duration;
 use super::{Keys, TlsSettings};
 use crate::config::ConfigError;
 use crate::config::secret::{Secret, SecretValue};
-use crate::net::http;
 
 pub use assertion::Algorithm;
 pub(crate) use assertion::Assertion;
@@ -34,6 +33,8 @@ const TIMEOUTS: [&str; 2] = ["sasl.login.connect.timeout.ms", "sasl.login.read.t
 
 /// The longest time for a token request. No other request for that token starts in the meantime.
 const TIMEOUT_MAX: Duration = Duration::from_secs(120);
+/// The default for the time that one HTTP request may take, from the name lookup to the end of the response.
+pub(crate) const TIMEOUT_DEFAULT: Duration = Duration::from_secs(5);
 
 const JWT_BEARER: &str = "urn:ietf:params:oauth:grant-type:jwt-bearer";
 
@@ -253,7 +254,7 @@ fn request_timeout(keys: &Keys<'_>) -> Result<Duration, ConfigError> {
             Some(Err(_)) => return Err(ConfigError::new(key, "must be a number of milliseconds")),
         };
     }
-    Ok(total.clamp(http::TIMEOUT_DEFAULT, TIMEOUT_MAX))
+    Ok(total.clamp(TIMEOUT_DEFAULT, TIMEOUT_MAX))
 }
 
 fn flag(keys: &Keys<'_>, key: &'static str) -> Result<bool, ConfigError> {

@@ -16,7 +16,7 @@ use crate::config::ConfigError;
 use crate::config::access::SecretAccess;
 use crate::config::jaas::Jaas;
 use crate::config::secret::Secret;
-use crate::net::http::Endpoint;
+use crate::config::url::Endpoint;
 
 const CLIENT_ASSERTION_TYPE: &str = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer";
 
