@@ -2,17 +2,17 @@
 //! next request. A controller creates 100 topics almost as fast as one, and a broker handles the requests of
 //! a connection one at a time.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use kafka_protocol::protocol::StrBytes;
-use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use uuid::Uuid;
 
 use crate::api::topics::{self, TopicAdminError, check_admin_result};
 use crate::client::dedicated::{CREATE_DEADLINE, CREATE_TIMEOUT};
+use crate::client::topic_queue::{PendingTopic, take_next_batch};
 use crate::client::{Client, topic_name};
 use crate::error::{Error, ErrorCode};
 use crate::net::bounds_check::Field::{self, Array, Bool, I8, I16, I32, KnownTags, Since, Str, Tags};
@@ -41,30 +41,6 @@ const BROKER_DEFAULT: i16 = -1;
 const BROKER_DEFAULT_VERSION: i16 = 4;
 /// The replication factor on brokers that neither apply nor report their default, if there are enough brokers.
 const USUAL_REPLICATION_FACTOR: usize = 3;
-
-/// The limit for the metadata records of one request, which counts topics, partitions and configs. A
-/// controller accepts 10,000 records and rejects all topics of a larger request (`MAX_RECORDS_PER_USER_OP`).
-const RECORDS_MAX: usize = 5_000;
-
-/// The topics that a client's callers have requested and that have not been sent yet.
-#[derive(Default)]
-pub(crate) struct CreateTopicsQueue {
-    pending: Mutex<Vec<PendingTopic>>,
-    /// The lock is held while a request is in flight.
-    in_flight: tokio::sync::Mutex<()>,
-}
-
-struct PendingTopic {
-    topic: CreatableTopic,
-    validate_only: bool,
-    result_sender: oneshot::Sender<Result<CreatedTopic, TopicAdminError>>,
-}
-
-impl PendingTopic {
-    fn is_awaited(&self) -> bool {
-        !self.result_sender.is_closed()
-    }
-}
 
 /// A topic that was created, or that would be created without `validate_only`.
 #[derive(Clone, Debug)]
@@ -146,10 +122,17 @@ async fn submit(
         // A task that panics may leave the topic in the queue, where it would never get a result.
         Err(_) = task => None,
     };
-    result.unwrap_or_else(|| {
+    let topic_result = result.unwrap_or_else(|| {
         let reason = "the CreateTopics request was aborted".to_owned();
-        Err(Error::Closed { address: client.bootstrap(), reason }.into())
-    })
+        Err(Error::Closed { address: client.bootstrap(), reason })
+    })?;
+    let code = effective_code(topic_result.error_code, validate_only);
+    check_admin_result(code, topic_result.error_message.as_ref())?;
+    let configs = topic_result.configs.iter().flatten();
+    let configs =
+        configs.filter_map(|config| Some((config.name.to_string(), config.value.as_ref()?.to_string())));
+    let replication_factor = Some(topic_result.replication_factor).filter(|factor| *factor > 0);
+    Ok(CreatedTopic { topic_id: topic_result.topic_id, configs: configs.collect(), replication_factor })
 }
 
 /// Waits until no request is in flight, and then sends one request for the topics that are queued.
@@ -189,22 +172,11 @@ async fn send_queued(client: Client) {
         Err(error) => Err(error),
     };
     for PendingTopic { topic, result_sender: reply, .. } in pending {
-        let outcome = response.as_ref().map_err(|error| error.clone().into()).and_then(|response| {
+        let outcome = response.as_ref().map_err(Error::clone).and_then(|response| {
             let topic_result = response.topics.iter().find(|topic_result| topic_result.name == topic.name);
-            let topic_result = topic_result.ok_or_else(|| Error::Protocol {
+            topic_result.cloned().ok_or_else(|| Error::Protocol {
                 address: client.bootstrap(),
                 reason: format!("CreateTopics response without topic '{}'", topic.name.as_str()),
-            })?;
-            let code = effective_code(topic_result.error_code, validate_only);
-            check_admin_result(code, topic_result.error_message.as_ref())?;
-            let configs = topic_result.configs.iter().flatten();
-            let configs = configs
-                .filter_map(|config| Some((config.name.to_string(), config.value.as_ref()?.to_string())));
-            let replication_factor = Some(topic_result.replication_factor).filter(|factor| *factor > 0);
-            Ok(CreatedTopic {
-                topic_id: topic_result.topic_id,
-                configs: configs.collect(),
-                replication_factor,
             })
         });
         let _ = reply.send(outcome);
@@ -240,62 +212,5 @@ pub async fn described_default_factor(client: &Client) -> Result<Option<i16>, Er
         Ok(configs) => Ok(configs.get(KEY).and_then(|config| config.value.parse().ok())),
         Err(Error::Broker { .. } | Error::Unsupported { .. }) => Ok(None),
         Err(error) => Err(error),
-    }
-}
-
-/// Removes and returns the topics for the next request, which always include the first one. Topics whose
-/// callers have cancelled are dropped. A duplicate name stays in the queue, because the broker would reject
-/// it.
-fn take_next_batch(pending: &mut Vec<PendingTopic>) -> Vec<PendingTopic> {
-    pending.retain(PendingTopic::is_awaited);
-    let validate_only = pending.first().is_some_and(|first| first.validate_only);
-    let (mut names, mut records) = (BTreeSet::new(), 0);
-    let (now, later) = std::mem::take(pending).into_iter().partition(
-        |PendingTopic { topic, validate_only: only, .. }| {
-            let more = 1 + topic.num_partitions.max(0) as usize + topic.configs.len();
-            let fits = *only == validate_only
-                && (names.is_empty() || records + more <= RECORDS_MAX)
-                && names.insert(topic.name.clone());
-            records += if fits { more } else { 0 };
-            fits
-        },
-    );
-    *pending = later;
-    now
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    type ResultReceiver = oneshot::Receiver<Result<CreatedTopic, TopicAdminError>>;
-
-    fn pending_topic(name: &str, partitions: i32, validate_only: bool) -> (PendingTopic, ResultReceiver) {
-        let (result_sender, receiver) = oneshot::channel();
-        let topic = CreatableTopic::default().with_name(topic_name(name)).with_num_partitions(partitions);
-        (PendingTopic { topic, validate_only, result_sender }, receiver)
-    }
-
-    #[test]
-    fn a_batch_omits_duplicate_and_cancelled_topics_and_respects_the_record_limit() {
-        let (mut pending, mut waiting): (Vec<PendingTopic>, Vec<ResultReceiver>) = [
-            pending_topic("given-up", 1, false),
-            pending_topic("huge", 9_000, false),
-            pending_topic("a", 1, false),
-            pending_topic("a", 1, false),
-            pending_topic("could-be", 1, true),
-            pending_topic("large", 4_990, false),
-            pending_topic("b", 1, false),
-        ]
-        .into_iter()
-        .unzip();
-        waiting.remove(0);
-        let mut requests = Vec::new();
-        while !pending.is_empty() {
-            let request = take_next_batch(&mut pending);
-            requests
-                .push(request.iter().map(|entry| entry.topic.name.to_string()).collect::<Vec<_>>().join(" "));
-        }
-        assert_eq!(requests, ["huge", "a large b", "a", "could-be"]);
     }
 }

@@ -13,23 +13,23 @@ mod metadata_poll;
 mod poll_set;
 mod session;
 pub(crate) mod tls_export;
+pub(crate) mod topic_queue;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kafka_protocol::messages::{MetadataRequest, TopicName};
+use kafka_protocol::messages::{ApiKey, MetadataRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use crate::api::create_topics::CreateTopicsQueue;
-use crate::api::offsets::OFFSET_FOR_LEADER_EPOCH;
 use crate::client::dialer::Dialer;
 use crate::client::metadata::{HighestEpochs, METADATA, Metadata};
+use crate::client::topic_queue::CreateTopicsQueue;
 use crate::config::ClientConfig;
 use crate::config::limits::ClusterLimits;
 use crate::error::Error;
@@ -225,8 +225,9 @@ impl Client {
         request: &MetadataRequest,
     ) -> Result<Metadata, Error> {
         let response = connection.call_for_list(&METADATA, request).await?;
-        let lacks_elections =
-            connection.offered().is_some_and(|offered| !offered.contains_key(&OFFSET_FOR_LEADER_EPOCH.key));
+        let lacks_elections = connection
+            .offered()
+            .is_some_and(|offered| !offered.contains_key(&(ApiKey::OffsetForLeaderEpoch as i16)));
         let metadata = Metadata { lacks_elections, ..Metadata::from(response) };
         match (&self.inner.cluster_id, &metadata.cluster_id) {
             (Some(expected), Some(found)) if **expected != **found => {

@@ -71,8 +71,7 @@ impl Login {
         let mechanism = settings.mechanism;
         match &settings.credentials {
             Credentials::Pair { username, password } => {
-                let pair = (username.resolve_text(secrets)?, password.resolve_text(secrets)?);
-                Password::new(mechanism, pair, username.key()).map(Self::Password)
+                Password::from_pair(mechanism, username, password, secrets).map(Self::Password)
             }
             Credentials::Jaas(line) => Password::from_jaas(mechanism, line, secrets).map(Self::Password),
             Credentials::OAuth(settings) => settings.resolve(secrets).map(Self::OAuth),
@@ -129,14 +128,6 @@ impl SaslSettings {
             _ => Ok(None),
         }
     }
-}
-
-/// Validates the credentials if that is possible without reading a file or an environment variable.
-///
-/// # Errors
-/// Returns a [`ConfigError`] that names the key.
-pub(crate) fn check_literals(settings: &SaslSettings) -> Result<(), ConfigError> {
-    if settings.reads_files() { Ok(()) } else { Login::read(settings, &SecretAccess::default()).map(drop) }
 }
 
 /// A token for another client library's OAUTHBEARER login.

@@ -28,7 +28,7 @@ use crate::net::connection::{Api, Connection};
 
 use login::Proof;
 pub use login::{BearerToken, bearer_token};
-pub(crate) use login::{Login, LoginScope, check_literals};
+pub(crate) use login::{Login, LoginScope};
 use scram::{Hash, Scram};
 
 /// The number of random bytes in a SCRAM nonce, which gives 144 bits or 24 characters.

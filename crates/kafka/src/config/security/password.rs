@@ -15,11 +15,7 @@ pub(crate) struct Password {
 }
 
 impl Password {
-    pub fn new(
-        mechanism: Mechanism,
-        (username, password): (Secret, Secret),
-        key: &str,
-    ) -> Result<Self, ConfigError> {
+    fn new(mechanism: Mechanism, username: Secret, password: Secret, key: &str) -> Result<Self, ConfigError> {
         if username.reveal().is_empty() || password.reveal().is_empty() {
             return Err(ConfigError::new(key, "user name and password must not be empty"));
         }
@@ -28,6 +24,15 @@ impl Password {
             return Err(ConfigError::new(key, "user name and password must not contain a NUL character"));
         }
         Ok(Self { mechanism, username, password, is_delegation_token: false })
+    }
+
+    pub fn from_pair(
+        mechanism: Mechanism,
+        username: &SecretValue,
+        password: &SecretValue,
+        secrets: &SecretAccess,
+    ) -> Result<Self, ConfigError> {
+        Self::new(mechanism, username.resolve_text(secrets)?, password.resolve_text(secrets)?, username.key())
     }
 
     pub fn from_jaas(
@@ -51,7 +56,7 @@ impl Password {
         let option = |name: &str| {
             jaas.get(name).map(Secret::from).ok_or_else(|| error(format!("{name}=\"…\" is missing")))
         };
-        let login = Self::new(mechanism, (option("username")?, option("password")?), line.key())?;
+        let login = Self::new(mechanism, option("username")?, option("password")?, line.key())?;
         let is_token = jaas.get("tokenauth").is_some_and(|value| value.eq_ignore_ascii_case("true"));
         Ok(Self { is_delegation_token: is_scram && is_token, ..login })
     }

@@ -1,10 +1,10 @@
 //! Parses the SASL keys of a client config: the mechanism and its credentials.
 
-use super::Keys;
 use super::cloud::CloudSettings;
 use super::oauth::{self, OAuthSettings};
-use crate::auth::sasl;
+use super::{Keys, Password};
 use crate::config::ConfigError;
+use crate::config::access::SecretAccess;
 use crate::config::secret::SecretValue;
 
 pub(super) const SASL_KEYS: [&str; 6] =
@@ -77,8 +77,24 @@ impl SaslSettings {
             _ => password_credentials(keys, mechanism)?,
         };
         let settings = Self { mechanism, credentials };
-        sasl::check_literals(&settings)?;
+        settings.check_literals()?;
         Ok(settings)
+    }
+
+    /// Validates the credentials if that is possible without reading a file or an environment variable.
+    fn check_literals(&self) -> Result<(), ConfigError> {
+        if self.reads_files() {
+            return Ok(());
+        }
+        let secrets = &SecretAccess::default();
+        match &self.credentials {
+            Credentials::Pair { username, password } => {
+                Password::from_pair(self.mechanism, username, password, secrets).map(drop)
+            }
+            Credentials::Jaas(line) => Password::from_jaas(self.mechanism, line, secrets).map(drop),
+            Credentials::OAuth(settings) => settings.resolve(secrets).map(drop),
+            Credentials::Cloud(_) => Ok(()),
+        }
     }
 
     /// Returns true if a credential is a reference, so that resolving it may access the file system.
