@@ -197,7 +197,13 @@ mod tests {
         tokio::io::AsyncWriteExt::write_all(&mut near, &[1; 1000]).await.expect("write");
         drop(near);
         let mut far = far;
-        let error = pool.read(&mut far, 2_000_000_000).await.expect_err("cut short");
+        let length = 2_000_000_000;
+        let mut frame = pool.take(length);
+        assert_eq!(frame.buffer.capacity(), 0);
+        fill(&mut frame.buffer, &mut far, length, frame.retained_bytes).await.expect_err("cut short");
+        assert_eq!((frame.buffer.len(), frame.buffer.capacity()), (1000, GROW_BYTES));
+
+        let error = pool.read(&mut &[1u8; 1000][..], length).await.expect_err("cut short");
         assert_eq!(error.kind(), std::io::ErrorKind::UnexpectedEof);
     }
 }
