@@ -13,8 +13,8 @@ use catalog::{Action, NodeId, Outcome};
 use openraft::error::{InitializeError, RaftError};
 use openraft::{BasicNode, RaftMetrics, ServerState};
 use parking_lot::Mutex;
-use peers::critical::CriticalTasks;
 use redb::{Database, StorageBackend};
+use runtime::critical::CriticalTasks;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 

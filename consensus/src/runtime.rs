@@ -8,8 +8,8 @@ use std::future::Future;
 use std::time::Duration;
 
 use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
-use peers::critical::CriticalTasks;
 use rand_core::RngCore;
+use runtime::critical::CriticalTasks;
 use tokio::task_local;
 
 use crate::options::Entropy;

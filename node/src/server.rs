@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use actors::pipeline::credit::CreditLimits;
 use actors::supervisor::engine::Engine;
-use actors::support::clock::{Clocks, WallClock};
+use actors::support::clock::Clocks;
 use anyhow::Context as _;
 use catalog::command::NodeDescription;
 use consensus::{Consensus, Options};
@@ -21,6 +21,8 @@ use kafka::LoginContext;
 use kafka::client::{Dial, NodeDial};
 use metrics_exporter_prometheus::PrometheusHandle;
 use peers::{Call, Security, Tls, Transport};
+use runtime::clock::WallClock;
+use runtime::entropy::Entropy;
 use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::signal::unix::{SignalKind, signal};
@@ -29,7 +31,6 @@ use tokio::task::JoinHandle;
 
 use crate::api::audit::AuditLog;
 use crate::api::auth::{AccessControl, Caller};
-use crate::api::entropy::Entropy;
 use crate::api::preflight::LivePreflight;
 use crate::api::{self, Api};
 use crate::config::{Settings, host_name};

@@ -7,9 +7,9 @@ use std::time::Duration;
 use actors::supervisor::engine::{self, Engine};
 use catalog::command::NodeDescription;
 use consensus::Consensus;
-use peers::critical::CriticalTasks;
 use peers::dial::Listen;
 use peers::{DeferredTransport, HandshakeError, Transport, transport};
+use runtime::critical::CriticalTasks;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 

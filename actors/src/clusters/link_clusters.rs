@@ -7,6 +7,7 @@ use std::time::Duration;
 use kafka::client::metadata::Metadata;
 use kafka::{Client, Error};
 use parking_lot::Mutex;
+use runtime::clock::WallClock;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -16,7 +17,6 @@ use crate::clusters::source_reads::SourceReads;
 use crate::config::link::{FetchSettings, GapFill, LinkSettings};
 use crate::fleet::lease::NodeLease;
 use crate::status::link_metrics::LinkMetrics;
-use crate::support::clock::WallClock;
 
 /// The minimum interval between metadata requests, however many partitions ask for a refresh.
 const REFRESH_INTERVAL_MIN: Duration = Duration::from_millis(100);

@@ -3,8 +3,8 @@
 use std::panic::AssertUnwindSafe;
 
 use futures_util::FutureExt;
-use peers::critical::panic_message;
 use ractor::ActorRef;
+use runtime::critical::panic_message;
 use tokio::task::AbortHandle;
 
 use crate::partition::actor::PartitionMessage;

@@ -112,7 +112,7 @@ impl TaskError {
 
 /// The registry of the status of this node's links, tasks and partitions.
 pub struct StatusRegistry {
-    clock: crate::support::clock::WallClock,
+    clock: runtime::clock::WallClock,
     lease: Arc<dyn LeaseStatus>,
     pub(super) inner: Mutex<Inner>,
     outages: Mutex<outages::OutageLog>,
@@ -134,7 +134,7 @@ pub(super) struct Inner {
 }
 
 impl StatusRegistry {
-    pub fn new(clock: crate::support::clock::WallClock, lease: Arc<dyn LeaseStatus>) -> Self {
+    pub fn new(clock: runtime::clock::WallClock, lease: Arc<dyn LeaseStatus>) -> Self {
         Self { clock, lease, inner: Mutex::default(), outages: Mutex::default() }
     }
 
@@ -388,7 +388,8 @@ impl StatusRegistry {
 mod tests {
     use super::*;
     use crate::fleet::lease::NodeLease;
-    use crate::support::clock::{Uptime, WallClock};
+    use crate::support::clock::Uptime;
+    use runtime::clock::WallClock;
 
     #[test]
     fn removing_a_mirror_removes_its_wait_reason() {

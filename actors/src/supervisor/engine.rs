@@ -12,8 +12,8 @@ use catalog::{Action, Catalog, NodeId, NodeState, placement};
 use consensus::{Consensus, SubmitError};
 use kafka::client::Dial;
 use peers::Call;
-use peers::critical::CriticalTasks;
 use ractor::{Actor, ActorRef};
+use runtime::critical::CriticalTasks;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout, timeout_at};
 

@@ -4,31 +4,10 @@
 //! a clock that cannot be set and that keeps running while the machine is suspended.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
+use runtime::clock::WallClock;
 use rustix::time::{ClockId, clock_gettime};
-
-/// A clock that returns milliseconds since the Unix epoch.
-#[derive(Clone)]
-pub struct WallClock(Arc<dyn Fn() -> i64 + Send + Sync>);
-
-impl WallClock {
-    pub fn new(now_ms: impl Fn() -> i64 + Send + Sync + 'static) -> Self {
-        Self(Arc::new(now_ms))
-    }
-
-    #[expect(clippy::disallowed_methods, reason = "production's clock")]
-    pub fn system() -> Self {
-        Self::new(|| {
-            let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-            i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
-        })
-    }
-
-    pub fn now_ms(&self) -> i64 {
-        (self.0)()
-    }
-}
 
 /// A monotonic clock with an arbitrary origin. It cannot be set, and it keeps running while the process or
 /// the whole machine is suspended.

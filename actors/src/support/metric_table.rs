@@ -2,7 +2,7 @@
 //!
 //! The label `cluster` is the link's destination cluster.
 
-use peers::declare_metrics;
+use runtime::declare_metrics;
 
 declare_metrics! {
     MIRROR_BYTES: Counter("lockstep_mirror_bytes_total", Bytes, [link, cluster, topic])

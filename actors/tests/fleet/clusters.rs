@@ -6,15 +6,16 @@ use std::io::ErrorKind;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use actors::support::clock::{Clocks, Uptime, WallClock};
+use actors::support::clock::{Clocks, Uptime};
 use broker::{Cluster, Endpoint, Marker, Settings, TopicConfigs};
 use bytes::{Bytes, BytesMut};
 use catalog::command::{NewLink, NewMirror};
 use catalog::{Action, LinkId, MirrorKey, TopicId};
 use kafka::client::{Dial, DialFuture};
-use kafka::net::connection::BoxedStream;
 use kafka::record::batch;
 use kafka::record::records::{self, Records};
+use runtime::clock::WallClock;
+use runtime::stream::BoxedStream;
 use test_client::batch::{BatchIdentity, Record};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf, duplex, split};
 use tokio::sync::mpsc;

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actors::supervisor::engine::Engine;
-use actors::support::clock::{Clocks, WallClock};
+use actors::support::clock::Clocks;
 use catalog::command::{Move, NodeDescription};
 use catalog::fleet::LEVEL;
 use catalog::{Action, Assignment, NodeId};
+use runtime::clock::WallClock;
 
 use crate::clusters::{Clusters, POLL_INTERVAL, mirror};
 use crate::fake_consensus::{FakeCatalogPort, FakeConsensus, FakePeerCalls};

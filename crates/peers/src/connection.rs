@@ -11,12 +11,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use catalog::NodeId;
 use parking_lot::Mutex;
+use runtime::stream::BoxedStream;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout_at};
 
 use crate::call::{CallError, Service};
-use crate::dial::BoxedStream;
 use crate::frame::{self, CALL_BYTES_MAX, Frame, FrameError, FrameKind};
 use crate::last_seen::LastSeen;
 use crate::metrics::{self, Direction};

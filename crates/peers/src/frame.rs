@@ -11,9 +11,8 @@ use std::io;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use runtime::stream::BoxedStream;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-
-use crate::dial::BoxedStream;
 
 /// The maximum size of a request or response. It fits a snapshot chunk, or a command that assigns tens of
 /// thousands of partitions.

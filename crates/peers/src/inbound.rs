@@ -10,13 +10,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use catalog::NodeId;
 use parking_lot::{Mutex, MutexGuard};
+use runtime::stream::BoxedStream;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::time::Instant;
 
 use crate::call::{CALL_TIMEOUT_MAX, Serve, Service};
 use crate::connection::{NotServedReason, describe_frame_error};
-use crate::dial::BoxedStream;
 use crate::frame::{self, CALL_BYTES_MAX, Frame, FrameError, FrameKind};
 use crate::metrics::{self, Direction};
 use crate::shared::TransportState;

@@ -6,9 +6,6 @@
 //!   the `address_book` and records contact with them in `last_seen`.
 //! - [`join`]: admits a new node that presents a [`token`].
 //! - `pki`: signs and stores node certificates.
-//! - [`critical`]: tasks that a node cannot run without, in this crate and in the crates that depend on it.
-//! - [`backoff`]: retry delays, for this crate and the crates that depend on it.
-//! - [`declared_metric`]: declares the metrics of this crate and of the crates that depend on it.
 //!
 //! This crate does not interpret payloads. It never retries a call, because only the caller knows whether a
 //! retry is safe.
@@ -17,11 +14,8 @@
 #![warn(clippy::disallowed_methods)]
 
 pub mod address_book;
-pub mod backoff;
 pub mod call;
 mod connection;
-pub mod critical;
-pub mod declared_metric;
 mod deferred;
 pub mod dial;
 mod frame;

@@ -7,13 +7,14 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use runtime::stream::BoxedStream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::Semaphore;
 use tokio::task::AbortHandle;
 
 use crate::call::Serve;
 use crate::connection::describe_frame_error;
-use crate::dial::{Accepted, BoxedStream, Listen};
+use crate::dial::{Accepted, Listen};
 use crate::frame::{Frame, FrameError, FrameKind, HandshakeStream};
 use crate::handshake_error::HandshakeError;
 use crate::hello::{Hello, Welcome, malformed_error, validate_hello};

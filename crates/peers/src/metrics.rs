@@ -1,9 +1,9 @@
 //! Metrics of the connections between nodes.
 
 use metrics::Gauge;
+use runtime::declare_metrics;
 
 use crate::call::Service;
-use crate::declare_metrics;
 
 declare_metrics! {
     PEER_CALLS: Counter("lockstep_peer_calls_total", Count, [service, outcome])

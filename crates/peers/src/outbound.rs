@@ -9,13 +9,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use catalog::NodeId;
+use runtime::backoff::ExponentialBackoff;
+use runtime::critical::catch_panic;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-use crate::backoff::ExponentialBackoff;
 use crate::call::CallError;
 use crate::connection::{self, Connection};
-use crate::critical::catch_panic;
 use crate::frame::{Frame, FrameKind, HandshakeStream};
 use crate::handshake_error::HandshakeError;
 use crate::hello::{Hello, VERSIONS, Welcome};

@@ -5,11 +5,11 @@ use std::sync::{Arc, OnceLock};
 
 use catalog::{FleetId, NodeId};
 use parking_lot::Mutex;
+use runtime::critical::CriticalTasks;
 use tokio::sync::watch;
 
 use crate::address_book::{AddressBook, AdvertisedAddresses};
 use crate::call::{CallError, Serve};
-use crate::critical::CriticalTasks;
 use crate::dial::Dial;
 use crate::handshake_error::HandshakeError;
 use crate::inbound::InboundConnections;

@@ -18,12 +18,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use catalog::{FleetId, NodeId};
 use parking_lot::Mutex;
+use runtime::critical::CriticalTasks;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::address_book::{AddressBook, AdvertisedAddresses};
 use crate::call::{CALL_TIMEOUT_MAX, Call, CallError, CallFuture, Serve, Service};
-use crate::critical::CriticalTasks;
 use crate::dial::{Dial, Listen};
 pub use crate::frame::CALL_BYTES_MAX;
 use crate::frame::{Frame, FrameKind};

@@ -9,7 +9,6 @@
 //! - `types` defines the request and response bodies, which the CLI shares. `error` defines error responses.
 //! - `extract`, `names`, `keys`, `alter` and `paging` parse and validate requests.
 //! - `views` builds response rows from the catalog and the observed state. `secrets` encrypts and hides secrets.
-//! - [`entropy`] provides random bytes.
 
 // The simulation runs this module, so randomness and time must come from injected dependencies.
 #![warn(clippy::disallowed_methods)]
@@ -18,7 +17,6 @@ pub(crate) mod alter;
 pub mod audit;
 pub mod auth;
 mod confluent;
-pub mod entropy;
 pub(crate) mod error;
 pub(crate) mod extract;
 pub(crate) mod keys;
@@ -38,7 +36,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actors::status::registry::StatusRegistry;
-use actors::support::clock::WallClock;
 use axum::Router;
 use axum::extract::{DefaultBodyLimit, Request};
 use axum::http::{Method, StatusCode, Uri};
@@ -49,13 +46,14 @@ use catalog::audit::Change;
 use catalog::{Action, Catalog, Cluster, Command, Link, Outcome};
 use consensus::{Consensus, SubmitError};
 use metrics_exporter_prometheus::PrometheusHandle;
+use runtime::clock::WallClock;
+use runtime::entropy::Entropy;
 use tokio::sync::watch;
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
 
 use audit::AuditLog;
 use auth::{AccessControl, Caller};
-use entropy::Entropy;
 use error::{ApiError, ApiResult};
 use preflight::Preflight;
 

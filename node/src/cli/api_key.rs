@@ -6,13 +6,13 @@ use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use runtime::entropy::Entropy;
 use serde_json::{Value, json};
 
 use super::failure::Failure;
 use super::output::{self, Format};
 use crate::api::auth::Role;
 use crate::api::auth::key_file::{self, ApiKey, FILE_BYTES_MAX, KeySet};
-use crate::api::entropy::Entropy;
 
 const EXAMPLE: &str = "\
 Examples:

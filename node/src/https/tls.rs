@@ -6,10 +6,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use actors::support::clock::WallClock;
 use anyhow::ensure;
 use parking_lot::Mutex;
 use peers::pki::validity::Validity;
+use runtime::clock::WallClock;
 use rustls::ServerConfig;
 use rustls::crypto::ring::default_provider;
 use rustls::server::WebPkiClientVerifier;

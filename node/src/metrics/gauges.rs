@@ -13,8 +13,8 @@ use actors::status::flow::{Budget, ClientActivity, PacerStatus, ThrottleReason};
 use actors::status::registry::StatusRegistry;
 use catalog::{Catalog, Link, MirrorStatus};
 use consensus::Status;
-use peers::declared_metric::{Declared, Gauge, Metric};
 use relay::hub::HubStatus;
+use runtime::declared_metric::{Declared, Gauge, Metric};
 
 use crate::api::types::{LagRow, MirrorRow, Protection};
 use crate::api::views;

@@ -9,7 +9,7 @@ pub(crate) mod telemetry;
 #[cfg(test)]
 pub(crate) mod tests;
 
-pub use peers::declared_metric::Metric;
+pub use runtime::declared_metric::Metric;
 
 /// Returns every metric that `/metrics` can show, sorted by name.
 pub fn all() -> Vec<Metric> {

@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use peers::declared_metric::Metric;
+use runtime::declared_metric::Metric;
 
 use crate::metrics::table;
 

@@ -2,7 +2,7 @@
 //!
 //! The label `cluster` is the link's destination cluster.
 
-use peers::declare_metrics;
+use runtime::declare_metrics;
 
 declare_metrics! {
     LINK_COUNT: Gauge("lockstep_link_count", Count, [state])

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use actors::status::link_metrics::LinkMetrics;
-use peers::declared_metric::Kind;
 use regex::Regex;
+use runtime::declared_metric::Kind;
 
 use super::{all, telemetry};
 
@@ -102,7 +102,7 @@ fn the_code_records_metrics_only_through_declarations() {
     sources.retain(|(_, text)| direct.is_match(text));
     let paths: Vec<_> = sources.iter().map(|(path, _)| path).collect();
     assert!(
-        matches!(paths[..], [only] if only.ends_with("peers/src/declared_metric.rs")),
+        matches!(paths[..], [only] if only.ends_with("runtime/src/declared_metric.rs")),
         "add the metric to the crate's declare_metrics! table and record it through its constant: {paths:?}"
     );
 }

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use peers::dial::{BoxedStream, Dial, DialFuture};
+use peers::dial::{Dial, DialFuture};
+use runtime::stream::BoxedStream;
 
 /// Races all addresses of a node's name, so that an address that drops packets does not hide the others.
 pub struct RacingDial;

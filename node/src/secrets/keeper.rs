@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use peers::backoff::ExponentialBackoff;
+use runtime::backoff::ExponentialBackoff;
 
 use super::FleetKeys;
 use super::fleet_keys::keys_in_use;

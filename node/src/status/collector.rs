@@ -6,10 +6,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use actors::status::registry::StatusRegistry;
-use actors::support::clock::WallClock;
 use bytes::Bytes;
 use catalog::{Catalog, Link, LinkId, MirrorKey, MirrorStatus, MirrorTopic, NodeId};
 use peers::{Call, Service, Tls};
+use runtime::clock::WallClock;
 use tokio::task::JoinSet;
 
 use super::history::History;

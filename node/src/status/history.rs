@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use actors::support::clock::WallClock;
 use catalog::{Catalog, Link, LinkId, NodeId};
 use consensus::Consensus;
 use parking_lot::Mutex;
+use runtime::clock::WallClock;
 
 use super::StatusCollector;
 use super::measures::{self, FleetMeasures};

@@ -27,7 +27,7 @@ impl Dial for SimDial {
             match found {
                 Ok(stream) => {
                     tracing::info!("dial: {address} is connected");
-                    Ok(Box::new(stream) as kafka::net::connection::BoxedStream)
+                    Ok(Box::new(stream) as runtime::stream::BoxedStream)
                 }
                 Err(error) => {
                     tracing::info!("dial: {address}: {}", error.kind());

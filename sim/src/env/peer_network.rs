@@ -11,9 +11,10 @@ use catalog::{FleetId, NodeId, fleet};
 use consensus::Consensus;
 use lockstep::peering::join_handler::JoinHandler;
 use peers::Token;
-use peers::dial::{AcceptFuture, Accepted, BoxedStream, Dial, DialFuture, Listen};
+use peers::dial::{AcceptFuture, Accepted, Dial, DialFuture, Listen};
 use peers::join::{Admitted, Channel, Joiner};
 use peers::token::SHARED;
+use runtime::stream::BoxedStream;
 use turmoil::net::{TcpListener, TcpStream};
 
 use crate::env::rng::SharedRng;

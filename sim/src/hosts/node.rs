@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use actors::pipeline::credit::CreditLimits;
 use actors::supervisor::engine::Engine;
-use actors::support::clock::{Clocks, Uptime, WallClock};
+use actors::support::clock::{Clocks, Uptime};
 use catalog::command::NodeDescription;
 use catalog::{Action, CommandError, NodeId, fleet};
 use consensus::{Consensus, DiskDelay, SubmitError};
@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use peers::address_book::Addresses;
 use peers::{Call, DeferredTransport, Security, Transport};
 use relay::Hub;
+use runtime::clock::WallClock;
 use tokio::sync::watch;
 
 use crate::checks::checker::{Checker, ProcessObserver};

@@ -5,16 +5,16 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use actors::support::clock::WallClock;
 use axum::serve::Listener;
 use consensus::Consensus;
 use kafka::client::Dial;
 use lockstep::api::Api;
 use lockstep::api::auth::{AccessControl, Caller};
-use lockstep::api::entropy::Entropy;
 use lockstep::api::preflight::LivePreflight;
 use lockstep::status::StatusCollector;
 use metrics_exporter_prometheus::PrometheusBuilder;
+use runtime::clock::WallClock;
+use runtime::entropy::Entropy;
 use turmoil::net::{TcpListener, TcpStream};
 
 use crate::env::rng::SharedRng;

@@ -99,7 +99,7 @@ impl Dial for ObservedDial {
                     tokens: &tokens,
                 });
             });
-            Ok(Box::new(stream) as kafka::net::connection::BoxedStream)
+            Ok(Box::new(stream) as runtime::stream::BoxedStream)
         })
     }
 

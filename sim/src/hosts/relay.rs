@@ -7,9 +7,10 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use peers::dial::{BoxedStream, DialFuture};
+use peers::dial::DialFuture;
 use peers::join::Channel;
 use relay::agent::{self, AllowList, Network, ResolveFuture, Settings};
+use runtime::stream::BoxedStream;
 use turmoil::Sim;
 use turmoil::net::TcpStream;
 

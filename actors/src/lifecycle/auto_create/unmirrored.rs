@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
-use peers::backoff::ExponentialBackoff;
+use runtime::backoff::ExponentialBackoff;
 use tokio::time::Instant;
 use uuid::Uuid;
 

@@ -18,7 +18,7 @@ use kafka::api::offsets::LogEnds;
 use kafka::api::producers;
 use kafka::api::topics::TopicAdminError;
 use kafka::{Client, Error, ErrorCode, TopicMetadata};
-use peers::backoff::ExponentialBackoff;
+use runtime::backoff::ExponentialBackoff;
 use tokio::time::Instant;
 
 use self::adoption_check::AdoptionCheck;

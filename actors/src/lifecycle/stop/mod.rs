@@ -38,7 +38,7 @@ use catalog::writers::FenceDecision;
 use catalog::{Action, MirrorKey, MirrorStatus, MirrorTopic, NodeId, ProducerIdentity};
 use kafka::api::acls::Acl;
 use kafka::net::connection::Gate;
-use peers::backoff::ExponentialBackoff;
+use runtime::backoff::ExponentialBackoff;
 use tokio::time::Instant;
 
 use crate::clusters::link_clusters::LinkClusters;

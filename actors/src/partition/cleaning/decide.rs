@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use catalog::Fillers;
 use kafka::record::cleaner_filler::ROLLED_SEGMENT_MS_MAX;
-use peers::backoff::ExponentialBackoff;
+use runtime::backoff::ExponentialBackoff;
 
 use crate::partition::gaps::{self, MirrorTopicConfigs};
 

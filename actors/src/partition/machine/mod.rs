@@ -9,7 +9,7 @@ mod events;
 use std::time::Duration;
 
 use catalog::MirrorError;
-use peers::backoff::ExponentialBackoff;
+use runtime::backoff::ExponentialBackoff;
 use tokio::time::Instant;
 
 use crate::partition::error_policy::{self, ErrorAction};

@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use kafka::api::produce::{self, PartitionBatch, PartitionResponse};
 use kafka::{Connection, Error};
+use runtime::clock::WallClock;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -31,7 +32,6 @@ use crate::pipeline::credit::BrokerCredit;
 use crate::status::link_metrics::LinkMetrics;
 use crate::status::metrics::AppendMetrics;
 use crate::status::registry::PartitionStats;
-use crate::support::clock::WallClock;
 use crate::throttle::pacer::Pacer;
 
 pub use commands::{AppenderCommand, OpenQueue, QueueKey, QueueOwner};

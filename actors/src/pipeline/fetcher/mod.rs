@@ -27,6 +27,7 @@ use kafka::api::fetch::{FetchPosition, FetchSession, FetchedPartition, TopicPart
 use kafka::record::split::{Gap, Piece};
 use kafka::{Connection, Error};
 use parking_lot::Mutex;
+use runtime::clock::WallClock;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
@@ -36,7 +37,6 @@ use crate::pipeline::appender::QueueKey;
 use crate::pipeline::credit::{BrokerCredit, FetcherRegistration, FrameCredit};
 use crate::pipeline::fetch_group::FetchGroup;
 use crate::status::link_metrics::LinkMetrics;
-use crate::support::clock::WallClock;
 pub use assignment::{FetchAssignment, FetchOwner, FetchStopReason, FetcherCommand};
 pub use continuity::Continuity;
 use empty_reads::EmptyReads;

@@ -22,6 +22,7 @@ use catalog::{Link, MirrorStatus, NodeId};
 use kafka::ClientConfig;
 use kafka::client::{Client, Dial};
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
+use runtime::clock::WallClock;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -43,7 +44,6 @@ use crate::supervisor::plan::{
     self, AssignedPartition, LeavingPartitions, LinkPartitionKey, RunningEpochs, TopicJob,
 };
 use crate::support::catalog_port::CatalogPort;
-use crate::support::clock::WallClock;
 use crate::support::supervision::{Backoff, Tasks, named};
 use crate::sync::locks::SyncLocks;
 use crate::throttle::governor::Governors;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use peers::backoff::ExponentialBackoff;
+use runtime::backoff::ExponentialBackoff;
 use tokio::time::Instant;
 
 const WAIT: ExponentialBackoff =

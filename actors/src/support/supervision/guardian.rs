@@ -1,7 +1,7 @@
 //! The supervisor of a node's root actor.
 
-use peers::critical::CriticalTasks;
 use ractor::{Actor, ActorProcessingErr, ActorRef, SupervisionEvent};
+use runtime::critical::CriticalTasks;
 
 /// Records a panic of the root actor, so that the node exits. The root actor is not restarted, because only its
 /// state says which produce requests of this process may still reach a broker.

@@ -12,7 +12,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use peers::critical::{catch_panic, panic_message};
+use runtime::critical::{catch_panic, panic_message};
 
 pub(crate) use backoff::Backoff;
 pub(crate) use guardian::Guardian;

@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use bytes::{Bytes, BytesMut};
 use kafka::api::acls::{Acl, AclQuery, Operation, PatternType, Permission, ResourceType};
 use kafka::client::{Client, Dial, DialFuture};
-use kafka::net::connection::BoxedStream;
 use kafka_protocol::messages::{self as m, ApiKey, RequestHeader, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
+use runtime::stream::BoxedStream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
 const PORT: i32 = 9_090;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::{Link, MirrorStatus, MirrorTopic, NodeId};
-use peers::backoff::ExponentialBackoff;
+use runtime::backoff::ExponentialBackoff;
 use tokio::time::Instant;
 
 use super::OffsetSyncContext;

@@ -6,9 +6,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use runtime::stream::BoxedStream;
+
 use crate::auth::login_context::LoginContext;
 pub use crate::auth::sasl::NONCE_BYTES;
-use crate::net::connection::BoxedStream;
 use crate::net::race;
 use crate::net::tcp::{Unresolved, set_socket_options};
 

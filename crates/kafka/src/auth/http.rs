@@ -13,6 +13,7 @@ pub use hyper::Method;
 use hyper::Request;
 use hyper::header::{HOST, HeaderValue, RETRY_AFTER, USER_AGENT};
 use hyper_util::rt::TokioIo;
+use runtime::stream::BoxedStream;
 
 use crate::auth::blocking;
 use crate::auth::dial::Dial;
@@ -21,7 +22,6 @@ use crate::config::oauth::TIMEOUT_DEFAULT;
 use crate::config::secret::Secret;
 use crate::config::url::Endpoint;
 use crate::error::Error;
-use crate::net::connection::BoxedStream;
 use crate::net::tls;
 
 /// The longest `Retry-After` that is obeyed, so that one wrong header cannot keep a link down for hours.

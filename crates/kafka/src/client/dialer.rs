@@ -7,12 +7,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use runtime::stream::BoxedStream;
+
 use crate::auth::blocking;
 use crate::auth::dial::Dial;
 use crate::auth::sasl::{self, Login, LoginScope, Session};
 use crate::config::{ClientConfig, ConfigError, SaslSettings};
 use crate::error::Error;
-use crate::net::connection::{BoxedStream, Connection, ConnectionOptions, ReplaceableStream};
+use crate::net::connection::{Connection, ConnectionOptions, ReplaceableStream};
 use crate::net::frame::FramePool;
 use crate::net::tcp::{CONNECT_TIMEOUT, Unresolved};
 use crate::net::tls::{self, Tls};

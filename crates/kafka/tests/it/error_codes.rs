@@ -12,12 +12,12 @@ use kafka::api::topics::{self, TopicAdminError};
 use kafka::api::transactions::{self, TransactionalIdentity};
 use kafka::api::{create_topics, offsets, producers};
 use kafka::client::{Client, Dial, DialFuture};
-use kafka::net::connection::BoxedStream;
 use kafka::record::filler::filler_batch;
 use kafka::record::split;
 use kafka::{ClientConfig, Error, ErrorCode};
 use kafka_protocol::messages::{self as m, ApiKey, BrokerId, TopicName};
 use kafka_protocol::protocol::{Encodable, StrBytes};
+use runtime::stream::BoxedStream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
 const TOPIC: &str = "orders";

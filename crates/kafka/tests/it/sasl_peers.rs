@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use kafka::client::{Dial, DialFuture};
-use kafka::net::connection::BoxedStream;
 use kafka::{Client, ClientConfig, LoginContext};
 use parking_lot::{Mutex, MutexGuard};
+use runtime::stream::BoxedStream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;

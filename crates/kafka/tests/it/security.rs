@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use kafka::client::TcpDial;
-use kafka::net::connection::BoxedStream;
 use kafka::{Client, ClientConfig, Error};
+use runtime::stream::BoxedStream;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tests::kafka::secured::{Authority, IssuedCertificate};

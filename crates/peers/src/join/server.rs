@@ -224,7 +224,7 @@ mod tests {
         assert!(signed_request(&BINDING).proves_key_possession(&BINDING));
         for invalid in [other_session, other_key, unsigned, no_key] {
             let (mut near, far) = tokio::io::duplex(100_000);
-            let mut far: crate::dial::BoxedStream = Box::new(far);
+            let mut far: runtime::stream::BoxedStream = Box::new(far);
             let sent = Frame::new(FrameKind::JoinRequest, codec::encode(&invalid));
             crate::frame::write(&mut near, &sent).await.expect("sent");
             let proof = proof::make(SECRET, Role::Joiner, &BINDING);

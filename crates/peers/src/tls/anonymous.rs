@@ -5,13 +5,13 @@
 use std::io;
 use std::sync::Arc;
 
+use runtime::stream::BoxedStream;
 use rustls::ServerConfig;
 use rustls::server::NoServerSessionStorage;
 use rustls::version::TLS13;
 use tokio_rustls::TlsAcceptor;
 
 use super::{handshake, trust};
-use crate::dial::BoxedStream;
 use crate::join::Channel;
 pub use crate::join::proof::ChannelBinding;
 use crate::join::proof::EXPORTER_LABEL;

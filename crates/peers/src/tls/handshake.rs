@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use runtime::stream::BoxedStream;
 use rustls::ClientConfig;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::version::TLS13;
@@ -12,7 +13,6 @@ use tokio::time::Instant;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::{Security, TlsConfigs, trust};
-use crate::dial::BoxedStream;
 use crate::join::Channel;
 use crate::join::proof::{ChannelBinding, EXPORTER_LABEL};
 use crate::pki::validity::Validity;
@@ -45,7 +45,7 @@ impl SecuredStream {
 
     fn new<S, D>(stream: S, chain: Option<&[CertificateDer<'_>]>, binding: ChannelBinding, configs: D) -> Self
     where
-        S: crate::dial::Stream + 'static,
+        S: runtime::stream::ByteStream + 'static,
         D: Into<Option<Arc<TlsConfigs>>>,
     {
         let (chain, configs) = (chain.unwrap_or_default(), configs.into());

@@ -6,12 +6,13 @@ use std::sync::{Arc, Mutex};
 use catalog::NodeId;
 use catalog::command::NodeDescription;
 use catalog::fleet::Authority;
-use peers::dial::{BoxedStream, Dial, DialFuture, TcpDial, TcpListen};
+use peers::dial::{Dial, DialFuture, TcpDial, TcpListen};
 use peers::join::{AdmitFuture, Admitted, Channel, JoinError, JoinGate, JoinRequest, Joiner, join};
 use peers::pki::authority;
 use peers::pki::identity::{Identity, NodeKey};
 use peers::tls::TlsMaterial;
 use peers::{Call, CallError, HandshakeError, Security, Service, Tls, Token, Transport, transport};
+use runtime::stream::BoxedStream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::support::tls::{AcceptAnyServer, der, identity, new_authority, now_ms, secured, tls};

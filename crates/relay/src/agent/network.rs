@@ -5,7 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::sync::Arc;
 
-use peers::dial::{BoxedStream, DialFuture};
+use peers::dial::DialFuture;
+use runtime::stream::BoxedStream;
 
 pub type ResolveFuture = Pin<Box<dyn Future<Output = io::Result<Vec<IpAddr>>> + Send>>;
 

@@ -5,8 +5,8 @@ use std::{fmt, io};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use peers::dial::BoxedStream;
 use percent_encoding::percent_decode_str;
+use runtime::stream::BoxedStream;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::{Network, split_address};

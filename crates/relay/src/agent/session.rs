@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use peers::backoff::ExponentialBackoff;
-use peers::dial::BoxedStream;
 use peers::tls::anonymous;
+use runtime::backoff::ExponentialBackoff;
+use runtime::stream::BoxedStream;
 use tokio::io::AsyncRead;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;

@@ -3,7 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use peers::dial::BoxedStream;
+use runtime::stream::BoxedStream;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};

@@ -9,8 +9,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use peers::dial::{Accepted, BoxedStream, Listen};
+use peers::dial::{Accepted, Listen};
 use peers::tls::anonymous::{Acceptor, ChannelBinding};
+use runtime::stream::BoxedStream;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 use tokio::time::{sleep, timeout};

@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use actors::fleet::lease::NodeLease;
 use actors::status::registry::StatusRegistry;
-use actors::support::clock::{Uptime, WallClock};
+use actors::support::clock::Uptime;
 use axum::body::Body;
 use axum::http::Request;
 use consensus::SubmitError;
+use runtime::clock::WallClock;
 use serde_json::{Value, json};
 
 use super::{CLUSTERS, LINKS, MIRRORS, TestNode};

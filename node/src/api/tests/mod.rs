@@ -25,7 +25,6 @@ use actors::lifecycle::preflight::divergent::{ExportedRecord, ExportedRecordPage
 use actors::lifecycle::preflight::fail_back::{FailbackOptions, FailbackPlan, FailbackRoute, Overlap};
 use actors::lifecycle::preflight::{MirrorPlan, MirrorRequest, PreflightError, ProbedCluster};
 use actors::lifecycle::start_offset::SourceLog;
-use actors::support::clock::WallClock;
 use actors::sync::group_offsets::report::{OffsetReport, OffsetState, OutOfSyncOffset};
 use axum::Router;
 use axum::body::{Body, to_bytes};
@@ -37,12 +36,13 @@ use consensus::{Consensus, Options};
 use kafka::api::fetch::TopicPartition;
 use kafka::net::connection::Gate;
 use metrics_exporter_prometheus::PrometheusBuilder;
+use runtime::clock::WallClock;
+use runtime::entropy::Entropy;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tower::ServiceExt;
 
 use super::auth::{AccessControl, Caller};
-use super::entropy::Entropy;
 use super::preflight::{AclPreviewFuture, PlansFuture, Preflight, PreflightFuture};
 use super::{Api, router};
 use crate::status::StatusCollector;

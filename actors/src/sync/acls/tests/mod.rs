@@ -9,6 +9,7 @@ use catalog::{Catalog, Link, MirrorKey, MirrorStatus};
 use consensus::Applied;
 use kafka::net::connection::Gate;
 use kafka_protocol::messages::ApiKey;
+use runtime::clock::WallClock;
 use tokio::sync::watch;
 
 use super::at_stop::{StopAclWriter, final_source_read};
@@ -21,7 +22,7 @@ use crate::config::link::LinkSettings;
 use crate::config::link_keys;
 use crate::fleet::lease::NodeLease;
 use crate::status::link_metrics::LinkMetrics;
-use crate::support::clock::{Uptime, WallClock};
+use crate::support::clock::Uptime;
 use crate::support::fixture;
 use crate::support::fixture::{FakeCatalog, HERE};
 

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
+use runtime::stream::BoxedStream;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::Machine;
 use crate::auth::dial::{Dial, DialFuture};
 use crate::auth::login_context::LoginContext;
-use crate::net::connection::BoxedStream;
 
 /// The value of a variable or file that the allow-list denies.
 pub(crate) const DENIED: &str = "<denied>";

@@ -15,10 +15,11 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use runtime::stream::BoxedStream;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::time::Instant;
 
-use super::{BoxedStream, CONTROL_FRAME_BYTES_MAX, Connection, Shared, panic_guard};
+use super::{CONTROL_FRAME_BYTES_MAX, Connection, Shared, panic_guard};
 use crate::error::Error;
 
 /// The time that a closing connection gives its writer task to reject the requests that wait.

@@ -28,7 +28,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes, BytesMut};
 use kafka_protocol::protocol::{Decodable, Request};
 use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncWrite};
+use runtime::stream::BoxedStream;
 use tokio::sync::{Notify, Semaphore, mpsc};
 use tokio::time::Instant;
 
@@ -51,12 +51,6 @@ const IN_FLIGHT_MAX: usize = 64;
 pub const CONTROL_FRAME_BYTES_MAX: usize = 1024 * 1024;
 /// The size limit of a list of brokers or of one partition's producers.
 pub(crate) const METADATA_FRAME_BYTES_MAX: usize = 8 * 1024 * 1024;
-
-/// Any byte stream that a connection can run over, such as TCP, TLS or a simulated network.
-pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
-impl<S: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for S {}
-
-pub type BoxedStream = Box<dyn ByteStream>;
 
 /// A check that returns true ("open") while a request may be sent. The connection calls it before each write
 /// of the request's bytes.

@@ -8,14 +8,13 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, Waker};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use runtime::stream::BoxedStream;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, BufReader, ReadHalf, WriteHalf};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 use super::transfer::Measured;
-use super::{
-    BoxedStream, Gate, OutgoingRequest, RequestKind, SentRequest, Shared, WriteTiming, WriterCommand,
-};
+use super::{Gate, OutgoingRequest, RequestKind, SentRequest, Shared, WriteTiming, WriterCommand};
 use crate::error::Error;
 use crate::net::frame::FramePool;
 use crate::net::tls;

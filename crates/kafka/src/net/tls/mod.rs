@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use runtime::stream::BoxedStream;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::version::{TLS12, TLS13};
 use rustls::{ConfigBuilder, RootCertStore, WantsVerifier};
@@ -26,7 +27,6 @@ use crate::config::material::{Material, TrustMaterial};
 use crate::config::{ConfigError, TlsSettings, TlsVersions};
 use crate::error::Error;
 use crate::keystore::provider;
-use crate::net::connection::BoxedStream;
 
 pub(crate) use diagnostics::{describe_stream_error, detect_other_protocol};
 

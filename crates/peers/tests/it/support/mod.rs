@@ -11,10 +11,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use catalog::{FleetId, NodeId};
-use peers::dial::{AcceptFuture, Accepted, BoxedStream, Dial, DialFuture, Listen};
+use peers::dial::{AcceptFuture, Accepted, Dial, DialFuture, Listen};
 use peers::{
     AddressBook, Call, CallError, JoinGate, Security, Serve, ServeFuture, Service, Transport, transport,
 };
+use runtime::stream::BoxedStream;
 use tokio::io::DuplexStream;
 use tokio::sync::{mpsc, watch};
 

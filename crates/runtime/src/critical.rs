@@ -1,6 +1,4 @@
 //! Tasks that a node cannot run without. A panic in such a task is recorded, and the node exits.
-//!
-//! This module is in `peers` because every crate that has such tasks depends on `peers`.
 
 use std::any::Any;
 use std::future::poll_fn;

@@ -2,7 +2,7 @@
 //!
 //! Each crate that has metrics lists them in one [`declare_metrics!`](crate::declare_metrics) table, and
 //! records them only through the constants of that table. The compiler then checks the kind and the number of
-//! labels at each use. This module is in `peers` because the other crates with metrics depend on `peers`.
+//! labels at each use.
 
 use std::marker::PhantomData;
 

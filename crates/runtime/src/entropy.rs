@@ -1,4 +1,4 @@
-//! The API's source of random bytes.
+//! The source of random bytes and numbers.
 //!
 //! The simulation injects a seeded source. The production source is cryptographically secure.
 

@@ -1,0 +1,17 @@
+//! The small parts that a node's crates share. This crate depends on no other crate of the workspace.
+//!
+//! - [`clock`], [`entropy`] and [`stream`] have the types through which the simulation injects time, randomness
+//!   and its network.
+//! - [`critical`] runs the tasks that a node cannot run without.
+//! - [`backoff`] computes retry delays.
+//! - [`declared_metric`] declares metrics.
+
+// The simulation runs this crate, so randomness and time must come from injected dependencies.
+#![warn(clippy::disallowed_methods)]
+
+pub mod backoff;
+pub mod clock;
+pub mod critical;
+pub mod declared_metric;
+pub mod entropy;
+pub mod stream;
