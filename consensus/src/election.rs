@@ -169,7 +169,7 @@ impl Inner {
 
     /// Returns a random delay of up to one heartbeat interval.
     fn random_jitter(&self) -> Duration {
-        let fraction = (self.entropy)() >> 32;
+        let fraction = self.entropy.number() >> 32;
         self.heartbeat.mul_f64(fraction as f64 / f64::from(u32::MAX))
     }
 

@@ -77,7 +77,7 @@ impl Inner {
         if let Err(rejection) = allowed.and_then(|()| self.check_removal_keeps_quorum(&action)) {
             return SubmitOutcome::Refused(rejection);
         }
-        let command = Command { at_ms: (self.clock)(), action };
+        let command = Command { at_ms: self.clock.now_ms(), action };
         if let Err(refusal) = check_size(codec::encode(&command).len(), COMMAND_BYTES_MAX) {
             return SubmitOutcome::Refused(refusal);
         }

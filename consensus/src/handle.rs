@@ -14,7 +14,9 @@ use openraft::error::{InitializeError, RaftError};
 use openraft::{BasicNode, RaftMetrics, ServerState};
 use parking_lot::Mutex;
 use redb::{Database, StorageBackend};
+use runtime::clock::WallClock;
 use runtime::critical::CriticalTasks;
+use runtime::entropy::Entropy;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
@@ -22,7 +24,7 @@ use crate::data_dir::DataDir;
 use crate::election;
 use crate::error::{OpenError, SubmitError};
 use crate::network::{AppendAssembler, RaftClientFactory, Rpc};
-use crate::options::{Clock, Entropy, Options};
+use crate::options::Options;
 use crate::raft::{Membership, Raft};
 use crate::runtime::with_entropy;
 use crate::status::LeaderState;
@@ -60,7 +62,7 @@ pub(crate) struct Inner {
     pub(crate) failure: StoreFailure,
     /// Consensus counts as stopped when one of these tasks has panicked.
     pub(crate) critical: CriticalTasks,
-    pub(crate) clock: Clock,
+    pub(crate) clock: WallClock,
     pub(crate) entropy: Entropy,
     pub(crate) submit_timeout: Duration,
     pub(crate) append_timeout: Duration,
@@ -331,7 +333,7 @@ impl Inner {
 
 fn fresh_identity(options: &Options) -> StoreIdentity {
     // The id 0 is reserved to mean "unset".
-    let node_id = (options.entropy)().max(1);
+    let node_id = options.entropy.number().max(1);
     StoreIdentity { node_id, node_name: options.node_name.clone() }
 }
 

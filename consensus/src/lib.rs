@@ -44,7 +44,7 @@ mod store;
 pub use address_book::watch_address_book;
 pub use error::{MemberError, OpenError, RecoverError, SubmitError};
 pub use handle::Consensus;
-pub use options::{Clock, DiskDelay, Entropy, Options};
+pub use options::{DiskDelay, Options};
 pub use recover::{Recovered, RecoveryPreview, preview_recovery, recover, recover_on};
 pub use status::Status;
 pub use store::Applied;

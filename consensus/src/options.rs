@@ -6,9 +6,11 @@ use std::future::Future;
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use peers::Call;
+use runtime::clock::WallClock;
+use runtime::entropy::Entropy;
 
 use crate::network::NoTransport;
 
@@ -44,13 +46,6 @@ const SNAPSHOT_CHUNK_BYTES: u64 = 256 * 1024;
 /// The timeout of a snapshot chunk. The receiver responds to the last chunk only when the whole snapshot is
 /// on its disk.
 const SNAPSHOT_CHUNK_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// A wall clock that returns milliseconds since the Unix epoch. It timestamps commands and is never used for
-/// timeouts.
-pub type Clock = Arc<dyn Fn() -> i64 + Send + Sync>;
-
-/// A source of randomness for new node ids and election timeouts.
-pub type Entropy = Arc<dyn Fn() -> u64 + Send + Sync>;
 
 /// A delay before each durable commit, with which the simulation models a slow disk. The default is no delay.
 #[derive(Clone, Default)]
@@ -96,7 +91,9 @@ pub struct Options {
     pub submit_timeout: Duration,
     pub snapshot_after_entries: u64,
     pub log_kept_entries: u64,
-    pub clock: Clock,
+    /// The clock that timestamps commands. It is never used for timeouts.
+    pub clock: WallClock,
+    /// The source of new node ids and election timeouts.
     pub entropy: Entropy,
     pub disk_delay: DiskDelay,
     /// The transport to the other members. The default reaches no other node.
@@ -115,8 +112,8 @@ impl Options {
             submit_timeout: SUBMIT_TIMEOUT,
             snapshot_after_entries: SNAPSHOT_AFTER_ENTRIES,
             log_kept_entries: LOG_KEPT_ENTRIES,
-            clock: Arc::new(wall_clock_ms),
-            entropy: system_entropy(),
+            clock: WallClock::system(),
+            entropy: Entropy::system(),
             disk_delay: DiskDelay::default(),
             peers: Arc::new(NoTransport),
         }
@@ -159,16 +156,4 @@ impl fmt::Debug for Options {
             .field("node_name", &self.node_name)
             .finish_non_exhaustive()
     }
-}
-
-#[expect(clippy::disallowed_methods, reason = "the production source of randomness")]
-pub(crate) fn system_entropy() -> Entropy {
-    Arc::new(rand::random::<u64>)
-}
-
-#[expect(clippy::disallowed_methods, reason = "the production clock")]
-fn wall_clock_ms() -> i64 {
-    // A time before 1970 means that the machine has no working clock, and is reported as 0.
-    let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since_1970.as_millis()).unwrap_or(i64::MAX)
 }

@@ -127,7 +127,7 @@ fn plan_recovery(
         .filter(|(id, _)| **id != me)
         .map(|(id, node)| (*id, node.name.to_string()))
         .collect();
-    let entries = recovery_entries(&stored, me, last, &others, (options.clock)());
+    let entries = recovery_entries(&stored, me, last, &others, options.clock.now_ms());
     let recovered = Recovered {
         node_id: me,
         node_name: identity.node_name,

@@ -10,9 +10,8 @@ use std::time::Duration;
 use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
 use rand_core::RngCore;
 use runtime::critical::CriticalTasks;
+use runtime::entropy::Entropy;
 use tokio::task_local;
-
-use crate::options::Entropy;
 
 task_local! {
     static SOURCE: (Entropy, CriticalTasks);
@@ -41,7 +40,7 @@ impl RngCore for EntropyRng {
     }
 
     fn next_u64(&mut self) -> u64 {
-        (self.0)()
+        self.0.number()
     }
 
     fn fill_bytes(&mut self, dest: &mut [u8]) {
@@ -106,11 +105,7 @@ impl AsyncRuntime for Runtime {
     }
 
     fn thread_rng() -> EntropyRng {
-        EntropyRng(
-            SOURCE
-                .try_with(|(source, _)| source.clone())
-                .unwrap_or_else(|_| crate::options::system_entropy()),
-        )
+        EntropyRng(SOURCE.try_with(|(source, _)| source.clone()).unwrap_or_else(|_| Entropy::system()))
     }
 
     fn oneshot<T>() -> (Self::OneshotSender<T>, Self::OneshotReceiver<T>)
@@ -123,7 +118,6 @@ impl AsyncRuntime for Runtime {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
 
     use super::*;
 
@@ -132,7 +126,7 @@ mod tests {
         let random = || Runtime::thread_rng().next_u64();
         let nested =
             async move { Runtime::spawn(async move { Runtime::spawn(async move { random() }).await }).await };
-        let source: Entropy = Arc::new(|| 7);
+        let source = Entropy::from_numbers(|| 7);
         let found = with_entropy(source, CriticalTasks::default(), nested)
             .await
             .expect("not cancelled")
@@ -146,8 +140,9 @@ mod tests {
         let critical = CriticalTasks::default();
         let nested =
             async { Runtime::spawn(async { Runtime::spawn(async { panic!("injected") }).await }).await };
-        let ended: Result<(), _> =
-            with_entropy(Arc::new(|| 7), critical.clone(), nested).await.expect("the outer task returns");
+        let ended: Result<(), _> = with_entropy(Entropy::from_numbers(|| 7), critical.clone(), nested)
+            .await
+            .expect("the outer task returns");
         assert!(ended.is_err_and(|error| Runtime::is_panic(&error)));
         assert!(critical.failure().is_some_and(|failure| failure.contains("Raft panicked: injected")));
     }

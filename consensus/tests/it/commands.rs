@@ -6,6 +6,8 @@ use std::time::Instant;
 
 use catalog::{Action, CommandError, Outcome};
 use consensus::{Consensus, Options, SubmitError};
+use runtime::clock::WallClock;
+use runtime::entropy::Entropy;
 use tempfile::TempDir;
 
 use crate::support::disk::Disk;
@@ -91,7 +93,7 @@ async fn commands_are_stamped_by_the_injected_clock() {
     let now = Arc::new(AtomicI64::new(0));
     let clock = {
         let now = now.clone();
-        Arc::new(move || now.fetch_add(1, Ordering::Relaxed))
+        WallClock::new(move || now.fetch_add(1, Ordering::Relaxed))
     };
     let consensus = Consensus::bootstrap(Options { clock, ..options(dir.path()) }).await.expect("bootstrap");
     submit_range(&consensus, 0..3).await;
@@ -102,7 +104,7 @@ async fn commands_are_stamped_by_the_injected_clock() {
 async fn the_node_id_comes_from_the_injected_entropy_and_is_never_zero() {
     for (drawn, expected) in [(0, 1), (0xabc, 0xabc)] {
         let dir = TempDir::new().expect("a directory");
-        let entropy = Arc::new(move || drawn);
+        let entropy = Entropy::from_numbers(move || drawn);
         let consensus =
             Consensus::bootstrap(Options { entropy, ..options(dir.path()) }).await.expect("bootstrap");
         assert_eq!(consensus.node_id().0, expected);

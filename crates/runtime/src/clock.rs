@@ -12,15 +12,19 @@ impl WallClock {
         Self(Arc::new(now_ms))
     }
 
-    #[expect(clippy::disallowed_methods, reason = "production's clock")]
     pub fn system() -> Self {
-        Self::new(|| {
-            let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-            i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
-        })
+        Self::new(system_now_ms)
     }
 
     pub fn now_ms(&self) -> i64 {
         (self.0)()
     }
+}
+
+/// Returns the system's time in milliseconds since the Unix epoch. The simulation cannot control this time.
+#[expect(clippy::disallowed_methods, reason = "the production clock")]
+pub fn system_now_ms() -> i64 {
+    // A time before 1970 means that the machine has no working clock, and is reported as 0.
+    let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    i64::try_from(since_1970.as_millis()).unwrap_or(i64::MAX)
 }

@@ -9,8 +9,7 @@ use peers::join::{AdmitFuture, Admitted, JoinRequest};
 use peers::pki::authority;
 use peers::token::SHARED;
 use peers::{HandshakeError, JoinGate, Token};
-
-use super::now_ms;
+use runtime::clock::system_now_ms;
 
 pub struct JoinHandler {
     pub consensus: Consensus,
@@ -73,7 +72,7 @@ fn admitted(
         )));
     }
     let certificate = public_key
-        .map(|key| authority::sign(authorities, &fleet, joiner, key, now_ms()))
+        .map(|key| authority::sign(authorities, &fleet, joiner, key, system_now_ms()))
         .transpose()
         .map_err(|error| HandshakeError::Other(error.to_string()))?;
     let others = catalog.nodes.iter().filter(|(id, _)| **id != joiner);
@@ -110,7 +109,7 @@ mod tests {
     fn no_certificate_is_issued_for_a_member_that_has_started() {
         let mut catalog = Catalog::default();
         let fleet = FleetId("fleet".into());
-        let authority = authority::create(&fleet, now_ms()).expect("an authority");
+        let authority = authority::create(&fleet, system_now_ms()).expect("an authority");
         apply(&mut catalog, Action::RecordStart { node: FOUNDER, description: description("one") });
         apply(&mut catalog, Action::CreateFleet { fleet, authority });
         let admit = Action::AdmitNode { node: JOINER, description: description("two"), token: None };

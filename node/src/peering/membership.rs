@@ -17,9 +17,10 @@ use peers::join::{Admitted, Channel, Joiner, join};
 use peers::pki::authority;
 use peers::pki::identity::{Identity, NodeKey};
 use peers::tls::TlsMaterial;
+use runtime::clock::system_now_ms;
 use rustls::pki_types::CertificateDer;
 
-use super::{OwnCertificates, PeeringConfig, now_ms};
+use super::{OwnCertificates, PeeringConfig};
 use crate::config::join_token;
 
 /// The pause between two rounds of join attempts. The other nodes may still be starting.
@@ -75,7 +76,7 @@ impl Membership {
     /// Fails if consensus rejects the command or a file cannot be written.
     pub async fn create_fleet(setup: &PeeringConfig, consensus: &Consensus) -> anyhow::Result<Self> {
         let id = FleetId(URL_SAFE_NO_PAD.encode(rand::random::<[u8; 16]>()).into());
-        let authority = authority::create(&id, now_ms())?;
+        let authority = authority::create(&id, system_now_ms())?;
         match consensus.submit(Action::CreateFleet { fleet: id, authority }).await {
             // `Exists` means that an earlier attempt succeeded and its response was lost.
             Ok(_) | Err(SubmitError::Refused(CommandError::Exists { .. })) => {}
@@ -178,7 +179,7 @@ pub fn sign_own(
 ) -> anyhow::Result<Identity> {
     let id = fleet.id.as_ref().context("the fleet has no id")?;
     let key = NodeKey::open_or_create(data_dir)?;
-    let certificate = authority::sign(signing, id, node, key.public(), now_ms())?;
+    let certificate = authority::sign(signing, id, node, key.public(), system_now_ms())?;
     let authorities: Vec<Arc<[u8]>> = fleet.authorities.iter().map(|a| a.certificate.clone()).collect();
     let identity = identity(data_dir, &certificate, &authorities)?;
     identity.save(data_dir)?;

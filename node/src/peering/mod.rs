@@ -14,7 +14,6 @@ pub(crate) mod trust;
 
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use catalog::command::NodeDescription;
 use catalog::fleet::LEVEL;
@@ -53,10 +52,4 @@ impl PeeringConfig {
             version: env!("CARGO_PKG_VERSION").into(),
         }
     }
-}
-
-/// Returns the milliseconds since the Unix epoch.
-pub(crate) fn now_ms() -> i64 {
-    let since_1970 = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    i64::try_from(since_1970.as_millis()).unwrap_or(i64::MAX)
 }

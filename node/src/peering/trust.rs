@@ -13,11 +13,12 @@ use peers::pki::identity::Identity;
 use peers::pki::validity::Validity;
 use peers::tls::{TlsMaterial, Trust};
 use peers::{AddressBook, Tls};
+use runtime::clock::system_now_ms;
 use rustls::pki_types::CertificateDer;
 use tokio::sync::watch;
 
+use super::OwnCertificates;
 use super::membership::{material, sign_own};
-use super::{OwnCertificates, now_ms};
 use crate::status::{self, FleetSnapshot};
 
 /// The interval between certificate checks. A minute is enough, because a certificate is renewed a month
@@ -75,7 +76,7 @@ pub async fn maintain_certificates(
                 "loaded the certificate authorities from the catalog"
             );
         }
-        tls.update_expiry_metric(now_ms());
+        tls.update_expiry_metric(system_now_ms());
         let changes = applied.wait_for(|now| known.as_ref() != Some(&now.catalog.fleet.authorities));
         let interval = if is_pending() { ROTATION_CHECK_INTERVAL } else { CHECK_INTERVAL };
         // Another task handles the case that consensus has stopped.
@@ -128,7 +129,7 @@ pub fn refresh_certificate(
     let keeps_old_authority = !all_trust && held.as_ref().is_some_and(|held| !is_of_last(held));
     let signs = if keeps_old_authority { first } else { last };
     let signing = std::slice::from_ref(signs);
-    let is_good = |held: &Identity| !authority::renewal_is_due(&held.certificate, signing, now_ms());
+    let is_good = |held: &Identity| !authority::renewal_is_due(&held.certificate, signing, system_now_ms());
     let identity = match held.filter(is_good) {
         Some(held) if held.authorities == trusted => held,
         Some(held) => {
@@ -153,7 +154,7 @@ pub fn refresh_certificate(
 /// therefore contains the newest stored authority.
 fn is_ahead(held: &Identity, trusted: &[CertificateDer<'static>]) -> bool {
     let ends_ms = Validity::of(&held.certificate).map(|validity| validity.not_after_ms);
-    ends_ms.is_some_and(|ends_ms| now_ms() < ends_ms)
+    ends_ms.is_some_and(|ends_ms| system_now_ms() < ends_ms)
         && held.authorities.last().is_some_and(|newest| !trusted.contains(newest))
 }
 
@@ -168,7 +169,7 @@ mod tests {
     const ME: NodeId = NodeId(1);
 
     fn authority() -> Authority {
-        authority::create(&FleetId("aB_-xyzXYZ0123456789ab".into()), now_ms()).expect("an authority")
+        authority::create(&FleetId("aB_-xyzXYZ0123456789ab".into()), system_now_ms()).expect("an authority")
     }
 
     fn fleet(authorities: &[&Authority]) -> Fleet {
@@ -214,7 +215,7 @@ mod tests {
             refresh();
             let (id, key) = (fleet.id.as_ref().expect("an id"), held().key);
             let signing = std::slice::from_ref(&authority);
-            let aged = authority::sign(signing, id, ME, key.public(), now_ms() - age).expect("signed");
+            let aged = authority::sign(signing, id, ME, key.public(), system_now_ms() - age).expect("signed");
             Identity { certificate: aged.to_vec().into(), ..held() }.save(dir.path()).expect("saved");
             let before = ends_ms();
             refresh();

@@ -19,6 +19,7 @@ use peers::address_book::Addresses;
 use peers::{Call, DeferredTransport, Security, Transport};
 use relay::Hub;
 use runtime::clock::WallClock;
+use runtime::entropy::Entropy;
 use tokio::sync::watch;
 
 use crate::checks::checker::{Checker, ProcessObserver};
@@ -299,8 +300,8 @@ impl NodeHost {
     fn options(&self, peers: &DeferredTransport) -> consensus::Options {
         let (clock, rng, disk) = (self.clock.clone(), self.rng.clone(), self.disk.clone());
         consensus::Options {
-            clock: Arc::new(move || clock.wall_ms()),
-            entropy: Arc::new(move || rng.with(|chance| chance.next())),
+            clock: WallClock::new(move || clock.wall_ms()),
+            entropy: Entropy::from_numbers(move || rng.with(|chance| chance.next())),
             disk_delay: DiskDelay::new(move || disk.clone().wait_before_commit()),
             peers: Arc::new(peers.clone()),
             snapshot_after_entries: self.snapshot_policy.0,

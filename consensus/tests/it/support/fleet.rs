@@ -8,6 +8,7 @@ use std::time::Duration;
 use catalog::command::NodeDescription;
 use catalog::{Action, NodeId, Outcome};
 use consensus::{Consensus, Options, Status};
+use runtime::entropy::Entropy;
 use tokio::time::{Instant, sleep};
 
 use super::disk::Disk;
@@ -115,7 +116,7 @@ impl Fleet {
         let rng = Mutex::new(SeededRng::new(self.seed.wrapping_mul(31).wrapping_add(number as u64)));
         Options {
             clock: fixed_clock(),
-            entropy: Arc::new(move || rng.lock().expect("no panic while held").next_u64()),
+            entropy: Entropy::from_numbers(move || rng.lock().expect("no panic while held").next_u64()),
             snapshot_after_entries: self.snapshot_after,
             log_kept_entries: self.log_kept,
             ..Options::new(Path::new("memory"), format!("node-{number}"))

@@ -7,11 +7,11 @@ pub mod rng;
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use catalog::{Action, Catalog, Command, NodeId, Outcome};
 use consensus::{Consensus, Options};
+use runtime::clock::WallClock;
 
 /// A node that the commands start again and again: a command applied twice shows as one start
 /// too many.
@@ -63,8 +63,8 @@ pub async fn submit_range(consensus: &Consensus, range: std::ops::Range<u64>) {
 }
 
 /// A fixed clock, for catalogs that must come out equal.
-pub fn fixed_clock() -> consensus::Clock {
-    Arc::new(|| 0)
+pub fn fixed_clock() -> WallClock {
+    WallClock::new(|| 0)
 }
 
 pub const SECOND: Duration = Duration::from_secs(1);

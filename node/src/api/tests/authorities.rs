@@ -6,11 +6,12 @@ use catalog::{Action, Catalog, Command, FleetId, NodeId};
 use peers::pki::authority::{create, fingerprint};
 use peers::pki::identity::{Identity, NodeKey};
 use peers::tls::{Tls, TlsMaterial};
+use runtime::clock::system_now_ms;
 use serde_json::{Value, json};
 
 use super::TestNode;
 use crate::operations::authorities::{authority_rows, check_removable};
-use crate::peering::{now_ms, trust};
+use crate::peering::trust;
 use crate::status::FleetSnapshot;
 use crate::status::snapshot::ObservedTrust;
 
@@ -23,7 +24,7 @@ fn fleet() -> FleetId {
 }
 
 fn authority() -> Authority {
-    create(&fleet(), now_ms()).expect("an authority")
+    create(&fleet(), system_now_ms()).expect("an authority")
 }
 
 /// Returns the catalog of a fleet with the nodes `one` and `two` and these authorities.
@@ -127,8 +128,8 @@ async fn rotation_is_rejected_with_an_external_authority() {
     let key = NodeKey::open_or_create(directory.path()).expect("a key");
     let held = authority();
     let signing = std::slice::from_ref(&held);
-    let certificate =
-        peers::pki::authority::sign(signing, &fleet(), ONE, key.public(), now_ms()).expect("a certificate");
+    let certificate = peers::pki::authority::sign(signing, &fleet(), ONE, key.public(), system_now_ms())
+        .expect("a certificate");
     let identity = Identity::new(key, certificate.to_vec().into(), vec![held.certificate.to_vec().into()]);
     let material = TlsMaterial { fleet: None, ..TlsMaterial::from_identity(&identity.expect("an identity")) };
     assert!(node.api.fleet.tls.set(Tls::new(material).expect("usable")).is_ok());

@@ -11,6 +11,7 @@ use catalog::{Action, FleetId, NodeId};
 use parking_lot::Mutex;
 use peers::pki::authority::{create, fingerprint};
 use peers::tls::Tls;
+use runtime::clock::system_now_ms;
 use serde_json::{Value, json};
 use tracing::Dispatch;
 use tracing::dispatcher::DefaultGuard;
@@ -18,7 +19,7 @@ use tracing::subscriber::NoSubscriber;
 
 use super::super::{CLUSTERS, LINKS, MIRRORS, TestNode};
 use super::{KeyedNode, entries, from_host, request, with_wrong_key};
-use crate::peering::{now_ms, trust};
+use crate::peering::trust;
 
 const PASSWORD: &str = "dummy-password";
 
@@ -193,7 +194,7 @@ impl AuditedNode {
     async fn change_fleet(&mut self) -> String {
         let api = self.keyed.node.api.clone();
         let fleet = FleetId("aB_-xyzXYZ0123456789ab".into());
-        let authority = create(&fleet, now_ms()).unwrap();
+        let authority = create(&fleet, system_now_ms()).unwrap();
         let old = fingerprint(&authority.certificate);
         api.consensus.submit(Action::CreateFleet { fleet, authority }).await.unwrap();
         self.change("POST /lockstep/v1/authorities", Value::Null, &["AUTHORITY_ADDED"]).await;
