@@ -1,18 +1,24 @@
 //! Reads stores in Java's JKS format.
 //!
-//! The `jks` crate checks the digest and decrypts keys. This module splits the file itself, because the
-//! crate's reader allocates by unchecked lengths, requires a password, and rejects some aliases.
+//! The format uses SHA-1 both for the digest of the file and for the protection of its keys.
 
-use jks::common::{PRIVATE_KEY_TAG, TRUSTED_CERT_TAG, VERSION_01, VERSION_02, WHITENER_MESSAGE};
+use ring::digest::{Context, Digest, SHA1_FOR_LEGACY_USE_ONLY};
 use rustls::pki_types::CertificateDer;
 
 use super::{KeyEntry, Passwords, StoreError, encrypted_key, plain_key};
 
 pub const NAME: &str = "JKS";
 
+const VERSION_01: u32 = 1;
+const VERSION_02: u32 = 2;
+const PRIVATE_KEY_TAG: u32 = 1;
+const TRUSTED_CERT_TAG: u32 = 2;
+
 const MAGIC_BYTES: usize = 4;
 const TIMESTAMP_BYTES: usize = 8;
 const DIGEST_BYTES: usize = 20;
+/// The fixed text that the digest of a file covers between the password and the content.
+const DIGEST_SALT: &[u8] = b"Mighty Aphrodite";
 /// The encoded object identifier 1.3.6.1.4.1.42.2.17.1.1, which is the only key protection in JKS.
 const KEY_PROTECTION: &[u8] = b"\x06\x0a\x2b\x06\x01\x04\x01\x2a\x02\x11\x01\x01";
 const NULL: &[u8] = b"\x05\x00";
@@ -35,15 +41,8 @@ pub fn key_entries(bytes: &[u8], passwords: Passwords<'_>) -> Result<Vec<KeyEntr
     for entry in open(bytes, passwords.store)? {
         let Some(protected) = entry.key else { continue };
         let password = passwords.for_key().ok_or(StoreError::StorePassword(NAME))?;
-        // The crate indexes the envelope without bounds checks, so it gets only the exact form.
-        let is_exact = encrypted_key::split(protected).is_some_and(|(algorithm, _)| {
-            algorithm.content.strip_prefix(KEY_PROTECTION).is_some_and(|rest| rest.is_empty() || rest == NULL)
-        });
-        if !is_exact {
-            return Err(StoreError::damaged(NAME));
-        }
-        let plain = jks::keyprotector::decrypt(protected, &utf16(password), <[u8]>::to_vec)
-            .map_err(|_| StoreError::KeyPassword)?;
+        let sealed = sealed_key(protected).ok_or_else(|| StoreError::damaged(NAME))?;
+        let plain = decrypt(sealed, &utf16(password)).ok_or(StoreError::KeyPassword)?;
         found.push(KeyEntry {
             key: plain_key(&plain).ok_or_else(|| StoreError::damaged(NAME))?,
             chain: entry.chain.iter().map(|der| der.to_vec().into()).collect(),
@@ -56,18 +55,44 @@ fn open<'a>(bytes: &'a [u8], password: Option<&str>) -> Result<Vec<Entry<'a>>, S
     let mut reader = Reader(bytes);
     let entries = reader.entries().ok_or_else(|| StoreError::damaged(NAME))?;
     let body = &bytes[..bytes.len() - reader.0.len()];
-    let mut digest = reader.take(DIGEST_BYTES).ok_or_else(|| StoreError::damaged(NAME))?;
-    if let Some(password) = password {
-        let mut decoder = jks::decoder::Decoder::new(&mut digest);
-        decoder.update_digest(&utf16(password));
-        decoder.update_digest(WHITENER_MESSAGE);
-        decoder.update_digest(body);
-        decoder.verify_digest().map_err(|_| StoreError::StorePassword(NAME))?;
+    let digest = reader.take(DIGEST_BYTES).ok_or_else(|| StoreError::damaged(NAME))?;
+    if password.is_some_and(|password| sha1(&[&utf16(password), DIGEST_SALT, body]).as_ref() != digest) {
+        return Err(StoreError::StorePassword(NAME));
     }
     Ok(entries)
 }
 
-/// Encodes a password as Java does. The crate's own encoding is correct only for ASCII.
+/// Returns the content of an `EncryptedPrivateKeyInfo` if it uses the key protection of JKS.
+fn sealed_key(protected: &[u8]) -> Option<&[u8]> {
+    let (algorithm, sealed) = encrypted_key::split(protected)?;
+    let parameters = algorithm.content.strip_prefix(KEY_PROTECTION)?;
+    (parameters.is_empty() || parameters == NULL).then_some(sealed)
+}
+
+/// Decrypts a key that is stored as a salt, the ciphertext and a checksum. Returns `None` if the checksum differs.
+///
+/// Each block of the key stream is the hash of the password and the previous block, beginning with the salt.
+fn decrypt(sealed: &[u8], password: &[u8]) -> Option<Vec<u8>> {
+    let (salt, rest) = sealed.split_first_chunk::<DIGEST_BYTES>()?;
+    let (ciphertext, checksum) = rest.split_last_chunk::<DIGEST_BYTES>()?;
+    let mut block = sha1(&[password, salt]);
+    let mut plain = Vec::with_capacity(ciphertext.len());
+    for chunk in ciphertext.chunks(DIGEST_BYTES) {
+        plain.extend(chunk.iter().zip(block.as_ref()).map(|(byte, mask)| byte ^ mask));
+        block = sha1(&[password, block.as_ref()]);
+    }
+    (sha1(&[password, &plain]).as_ref() == checksum).then_some(plain)
+}
+
+fn sha1(parts: &[&[u8]]) -> Digest {
+    let mut context = Context::new(&SHA1_FOR_LEGACY_USE_ONLY);
+    for part in parts {
+        context.update(part);
+    }
+    context.finish()
+}
+
+/// Encodes a password as Java does.
 fn utf16(password: &str) -> Vec<u8> {
     password.encode_utf16().flat_map(u16::to_be_bytes).collect()
 }
