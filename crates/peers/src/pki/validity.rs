@@ -1,14 +1,14 @@
 //! Reads the validity period of a certificate (RFC 5280 section 4.1), which rustls does not expose.
 //!
-//! Only the validity period is decoded. Decoding a whole `x509_cert::Certificate` would reject certificates
+//! Only the validity period is decoded. A strict decoder of the whole certificate would reject certificates
 //! that rustls accepts, such as those with a long serial number.
 
+use der::asn1::{AnyRef, GeneralizedTime};
+use der::{Decode as _, SliceReader, Tag, TagNumber, Tagged as _};
 use rustls::pki_types::CertificateDer;
-use x509_cert::der::asn1::{AnyRef, GeneralizedTime};
-use x509_cert::der::{Decode as _, SliceReader, Tag, TagNumber, Tagged as _};
 
 /// The tag of the version field, which only an X.509 version 1 certificate omits.
-const VERSION: Tag = Tag::ContextSpecific { constructed: true, number: TagNumber::N0 };
+const VERSION: Tag = Tag::ContextSpecific { constructed: true, number: TagNumber(0) };
 
 /// The Gregorian calendar repeats every 400 years, which have 146,097 days.
 const CYCLE_YEARS: u16 = 400;
@@ -46,7 +46,7 @@ fn sequence<'a>(reader: &mut SliceReader<'a>) -> Option<SliceReader<'a>> {
 
 /// Reads a time, in milliseconds since the Unix epoch.
 ///
-/// `x509_cert` cannot represent a time before 1970, but an operator's root certificate may start earlier. Such
+/// `der` cannot represent a time before 1970, but an operator's root certificate may start earlier. Such
 /// a time is decoded whole calendar cycles later, and then moved back.
 fn time_ms(reader: &mut SliceReader<'_>) -> Option<i64> {
     let time = AnyRef::decode(reader).ok()?;
@@ -119,7 +119,6 @@ mod tests {
         params.serial_number = Some(vec![0x7f; 32].into());
         params.not_after = rcgen::date_time_ymd(1970, 1, 1) + std::time::Duration::from_secs(1_900_000_123);
         let signed = params.self_signed(&rcgen::KeyPair::generate().expect("a key")).expect("a certificate");
-        assert!(x509_cert::Certificate::from_der(signed.der()).is_err(), "the full decoder rejects it");
         assert_eq!(Validity::of(signed.der()).map(|read| read.not_after_ms), Some(1_900_000_123_000));
     }
 
