@@ -25,8 +25,8 @@
 //!
 //! # Folders
 //!
-//! A folder imports only from the folders below it. The test in `layers.rs` reads this table and enforces the
-//! order. Test modules are exempt.
+//! A folder imports only from the folders below it. The test in `tests/tests/layers/` reads this table and
+//! enforces the order. Test modules are exempt.
 //!
 //! | Folder | Job |
 //! |---|---|
@@ -48,8 +48,6 @@
 pub mod clusters;
 pub mod config;
 pub mod fleet;
-#[cfg(test)]
-mod layers;
 pub mod lifecycle;
 mod partition;
 pub mod pipeline;

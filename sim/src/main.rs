@@ -3,7 +3,7 @@
 //! real time and never opens a socket or a file.
 //!
 //! The modules are listed from the top layer down. A module imports only from the modules below it, and
-//! the test in `layers.rs` enforces that.
+//! the test in `tests/tests/layers/` enforces that.
 //!
 //! - `runner` builds a seed's world and runs one or many seeds.
 //! - `operator` sends commands to the HTTP API.
@@ -27,8 +27,6 @@ mod checks;
 mod env;
 mod faults;
 mod hosts;
-#[cfg(test)]
-mod layers;
 mod model;
 mod operator;
 mod runner;

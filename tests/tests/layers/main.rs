@@ -1,0 +1,114 @@
+//! Checks the direction of imports between modules, and of dependencies between crates. It reads the sources
+//! and links none of them.
+
+mod imports;
+mod manifests;
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use imports::{Import, Tests};
+
+fn in_workspace(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).with_file_name(path)
+}
+
+fn read(path: &Path) -> String {
+    fs::read_to_string(path).unwrap_or_else(|error| panic!("cannot read {}: {error}", path.display()))
+}
+
+fn assert_none(imports: &[&Import], problem: &str) {
+    let lines: BTreeSet<_> =
+        imports.iter().map(|import| format!("\n{} imports {}", import.place, import.to)).collect();
+    assert!(lines.is_empty(), "these imports {problem}:{}", String::from_iter(lines));
+}
+
+/// Asserts that the opening comment of a crate's root file lists every module, and that each module imports only
+/// from those below it. An import of one of the root's own items counts as upward.
+fn assert_imports_point_down(src: &str, root_file: &str, tests: Tests) {
+    let src = in_workspace(src);
+    let root = read(&src.join(root_file));
+    let rows = root.lines().filter_map(|line| line.strip_prefix("//! | `").or(line.strip_prefix("//! - `")));
+    let layers: Vec<_> = rows.filter_map(|row| row.split(['`', '/']).next()).collect();
+    let listed: BTreeSet<_> = layers.iter().map(ToString::to_string).collect();
+    assert_eq!(imports::modules(&src), listed, "{root_file} must list every module");
+
+    let rank = |module: &str| layers.iter().position(|layer| *layer == module);
+    let all = imports::between_children(&src, &[], tests);
+    let upward: Vec<_> = all.iter().filter(|import| rank(&import.to) < rank(&import.from)).collect();
+    assert_none(&upward, &format!("point up the list in {root_file}"));
+}
+
+fn assert_no_cycle(src: &str, parent: &[&str]) {
+    let all = imports::between_children(&in_workspace(src), parent, Tests::Exempt);
+    assert_none(&in_cycles(&all), "are part of a cycle");
+}
+
+fn in_cycles(all: &[Import]) -> Vec<&Import> {
+    let imported_by = |module: &str| {
+        all.iter().filter(|import| import.from == module).map(|import| import.to.clone()).collect()
+    };
+    all.iter().filter(|import| reachable(&import.to, imported_by).contains(&import.from)).collect()
+}
+
+/// Returns everything that one or more steps lead to from `start`.
+fn reachable(start: &str, step: impl Fn(&str) -> Vec<String>) -> BTreeSet<String> {
+    let (mut found, mut pending) = (BTreeSet::new(), step(start));
+    while let Some(next) = pending.pop() {
+        if found.insert(next.clone()) {
+            pending.extend(step(&next));
+        }
+    }
+    found
+}
+
+#[test]
+fn imports_point_down_in_actors() {
+    assert_imports_point_down("actors/src", "lib.rs", Tests::Exempt);
+}
+
+#[test]
+fn imports_point_down_in_kafka() {
+    assert_imports_point_down("crates/kafka/src", "lib.rs", Tests::Exempt);
+}
+
+#[test]
+fn imports_point_down_in_the_simulation() {
+    assert_imports_point_down("sim/src", "main.rs", Tests::Checked);
+}
+
+#[test]
+fn the_modules_of_a_partition_have_no_cycle() {
+    assert_no_cycle("actors/src", &["partition"]);
+}
+
+#[test]
+fn the_cli_and_the_api_model_depend_on_neither_the_engine_nor_the_server() {
+    for folder in ["crates/api-model", "crates/cli"] {
+        let found = reachable(folder, manifests::dependencies);
+        for forbidden in ["actors", "consensus", "node"] {
+            assert!(!found.contains(forbidden), "{folder} depends on {forbidden}, among {found:?}");
+        }
+    }
+}
+
+#[test]
+fn indirect_dependencies_are_found() {
+    assert!(!manifests::dependencies("sim").contains(&"crates/librdkafka-token".to_owned()));
+    let found = reachable("sim", manifests::dependencies);
+    for folder in ["actors", "consensus", "node", "crates/librdkafka-token"] {
+        assert!(found.contains(folder), "{folder} is not among {found:?}");
+    }
+}
+
+#[test]
+fn only_the_imports_of_a_cycle_are_reported() {
+    let all = [("a", "b"), ("b", "c"), ("c", "d"), ("d", "b"), ("d", "e")].map(|(from, to)| Import {
+        from: from.into(),
+        to: to.into(),
+        place: String::new(),
+    });
+    let found: Vec<_> = in_cycles(&all).iter().map(|import| import.to.as_str()).collect();
+    assert_eq!(found, ["c", "d", "b"]);
+}
