@@ -3,7 +3,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use catalog::{Action, Failure, MirrorKey};
 use kafka::record::filler_timestamp::GapTimestamps;
@@ -14,25 +13,23 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 use tokio_util::task::AbortOnDrop;
 
-use crate::clusters::link_clusters::LinkClusters;
 use crate::config::timeouts::AMBIGUITY_WAIT;
 use crate::fleet::lease::LeaseGeneration;
-use crate::partition::error_policy;
+use crate::partition::arguments::PartitionArguments;
 use crate::partition::machine::{PartitionEffect, PartitionEvent, PartitionStateMachine, ReportedPhase};
-use crate::partition::resume::context::ResumeContext;
-use crate::partition::resume::point::{Feed, ResumePoint};
-use crate::partition::resume::task::{self, Feeder, ResumeTask, Resumed};
-use crate::partition::{cleaning, leader, logging, prefix_trim, readers, tasks};
+use crate::partition::messages::{Feeder, PartitionMessage, Resumed};
+use crate::partition::prefix::Feed;
+use crate::partition::resume::task::{self, ResumeTask};
+use crate::partition::resume_point::ResumePoint;
+use crate::partition::{cleaning, error_policy, leader, logging, prefix_trim, readers, tasks};
+use crate::pipeline::RunObserver;
 use crate::pipeline::append_queue::{AppendQueue, LateWrites, QueueEnd, QueueStopReason};
 use crate::pipeline::appender::{Appender, AppenderCommand, OpenQueue, QueueKey, QueueOwner};
 use crate::pipeline::fetcher::{FetchAssignment, FetchOwner, FetchStopReason, FetcherCommand};
 use crate::pipeline::filler::{self, PrefixFill};
-use crate::pipeline::{Pipeline, RunObserver};
-use crate::status::metrics::{AppendMetrics, MirrorMetrics};
-use crate::status::registry::{FillerKind, PartitionState, PartitionStats};
-use crate::support::catalog_port::CatalogPort;
+use crate::status::metrics::AppendMetrics;
+use crate::status::registry::{FillerKind, PartitionState};
 use crate::support::supervision::named;
-use crate::sync::locks::SyncLocks;
 
 /// The handle through which append queues and fetchers report to their partition.
 struct PartitionHandle(ActorRef<PartitionMessage>);
@@ -47,44 +44,6 @@ impl RunObserver for PartitionHandle {
         let action = error_policy::on_fetch_stop(stop);
         let _ = self.0.cast(PartitionMessage::Event(PartitionEvent::FetchStopped { run, action }));
     }
-}
-
-#[derive(Debug)]
-pub enum PartitionMessage {
-    Event(PartitionEvent),
-    /// The resume point was found, and both brokers are connected.
-    Resumed {
-        run: u64,
-        resumed: Box<Resumed>,
-        in_flight_expires_at: Option<Instant>,
-    },
-    /// The supervisor has new metadata.
-    MetadataChanged,
-    /// A helper task has panicked, with this message.
-    TaskPanicked(String),
-    /// Requests a graceful stop. The reply is sent once the actor waits for nothing more. It is true if an
-    /// earlier request may still arrive.
-    Stop(oneshot::Sender<bool>),
-}
-
-pub struct PartitionArguments {
-    pub mirror: MirrorKey,
-    pub partition: u32,
-    pub assignment_epoch: u64,
-    /// A number that is unique among the actors that this link's supervisor has started.
-    pub instance: u32,
-    /// True if the previous owner may have requests in flight.
-    pub unclean: bool,
-    /// How long earlier requests may still arrive after the partition leader has responded.
-    pub wait: Duration,
-    /// The input of each resume check. `in_flight_expiry` and `has_lease` are set again for every check.
-    pub context: ResumeContext,
-    pub clusters: Arc<LinkClusters>,
-    pub pipeline: Arc<Pipeline>,
-    pub locks: Arc<SyncLocks>,
-    pub stats: Arc<PartitionStats>,
-    pub metrics: MirrorMetrics,
-    pub catalog: Arc<dyn CatalogPort>,
 }
 
 struct CurrentRun {

@@ -17,11 +17,10 @@ use crate::clusters::log::bisect::Bisection;
 use crate::clusters::log::invisible_tail::has_records;
 use crate::clusters::log::leader_epochs::LeaderEpochs;
 use crate::clusters::log::tail_check::{read_some, truncated};
+use crate::partition::context::ResumeContext;
 use crate::partition::error_policy::ErrorAction;
 use crate::partition::leader::ConnectedLeader;
-use crate::partition::machine::ResumeError;
-use crate::partition::resume::context::ResumeContext;
-use crate::partition::resume::point::{fail, on_error, retry};
+use crate::partition::resume_error::{ResumeError, fail, on_error, retry};
 
 /// The time limit for a search. The best result so far is then reported, because the divergence is already
 /// certain and the resume check has its own timeout.
@@ -255,8 +254,8 @@ mod tests {
 
     use super::*;
     use crate::clusters::log::topic_partition;
-    use crate::partition::resume::context::MirroredPosition;
-    use crate::partition::resume::context::tests::test_context;
+    use crate::partition::context::MirroredPosition;
+    use crate::partition::context::tests::test_context;
 
     const ENDS: LogEnds = LogEnds { start_offset: 0, high_watermark: 100, end_offset: 100 };
 

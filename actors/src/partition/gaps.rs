@@ -5,41 +5,19 @@ use catalog::writers::{FenceDecision, FenceReason};
 use catalog::{
     Action, Capability, Catalog, Feature, Fill, FillIdentity, MirrorError, MirrorKey, MirrorTopic,
 };
-use kafka::api::fetch::TopicPartition;
+use kafka::api::producers;
 use kafka::api::versions::{self, ApiKey};
-use kafka::api::{producers, topics};
 
-use crate::clusters::link_clusters::LinkClusters;
 use crate::config::link::GapFill;
-use crate::partition::cleaning;
+use crate::partition::arguments::OwnedPartition;
+use crate::partition::context::{MESSAGE_BYTES_MAX_DEFAULT, ResumeContext};
 use crate::partition::error_policy::ErrorAction;
-use crate::partition::machine::ResumeError;
-use crate::partition::resume::context::{MESSAGE_BYTES_MAX_DEFAULT, ResumeContext};
-use crate::partition::resume::point::{ResumePoint, on_error, retry};
+use crate::partition::resume_error::{ResumeError, on_error, retry};
+use crate::partition::resume_point::ResumePoint;
+use crate::partition::{cleaning, mirror_configs};
 use crate::pipeline::Pipeline;
 use crate::pipeline::append_queue::{EarlyFill, GapFillMethod};
 use crate::support::catalog_port::CatalogPort;
-
-/// The `cleanup.policy` of a mirror topic.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct CleanupPolicy {
-    /// True if the policy includes `compact`. The topic then rejects fillers without a key.
-    pub is_compacted: bool,
-    /// True if the policy includes `delete`. Only then can DeleteRecords advance the log start.
-    pub deletes: bool,
-}
-
-impl CleanupPolicy {
-    /// Kafka's default.
-    pub const DELETE: Self = Self { is_compacted: false, deletes: true };
-}
-
-/// A mirror partition and the assignment epoch under which this node owns it.
-pub struct OwnedPartition<'a> {
-    pub mirror: &'a MirrorKey,
-    pub partition: u32,
-    pub assignment_epoch: u64,
-}
 
 /// Returns the fill method for the next run. No request is sent until the partition has met a gap.
 pub async fn acquire_fill_method(
@@ -54,10 +32,10 @@ pub async fn acquire_fill_method(
         _ if !context.needs_fill_method => return Ok(GapFillMethod::NotAcquired),
         GapFill::Control => {}
         GapFill::Record | GapFill::Cleaner => {
-            let configs = configs(pipeline.clusters(), &context.mirror).await?;
+            let configs = mirror_configs::configs(pipeline.clusters(), &context.mirror).await?;
             let batch_bytes_max = configs.get("max.message.bytes").and_then(|value| value.parse().ok());
             let (batch_bytes_max, is_compacted) =
-                (batch_bytes_max.unwrap_or(MESSAGE_BYTES_MAX_DEFAULT), compacts(&configs));
+                (batch_bytes_max.unwrap_or(MESSAGE_BYTES_MAX_DEFAULT), mirror_configs::compacts(&configs));
             if context.gap_fill == GapFill::Record {
                 return Ok(GapFillMethod::Record { batch_bytes_max, is_compacted });
             }
@@ -165,42 +143,6 @@ async fn take_identity(
     let FillIdentity { producer_id, producer_epoch } = identity;
     tracing::info!(topic = %mirror.topic, partition, producer_id, producer_epoch, "acquired a producer id for filling gaps with markers");
     Ok(identity)
-}
-
-/// Reads the mirror topic's cleanup policy from the destination.
-pub async fn policy(clusters: &LinkClusters, mirror: &TopicPartition) -> Result<CleanupPolicy, ResumeError> {
-    let configs = configs(clusters, mirror).await?;
-    let deletes = configs.get("cleanup.policy").is_none_or(|policy| policy.contains("delete"));
-    Ok(CleanupPolicy { is_compacted: compacts(&configs), deletes })
-}
-
-/// Returns true if the mirror topic may delete records that its source keeps.
-pub async fn deletes_more_than_source(
-    clusters: &LinkClusters,
-    context: &ResumeContext,
-    mirror: CleanupPolicy,
-) -> Result<bool, ResumeError> {
-    if !mirror.deletes {
-        return Ok(false);
-    }
-    let source = topics::topic_configs(clusters.source(), &context.source.topic).await;
-    let source = source.map_err(|e| on_error(&e, "source"))?;
-    Ok(source.get("cleanup.policy").is_some_and(|policy| !policy.value.contains("delete")))
-}
-
-pub(super) type MirrorTopicConfigs = std::collections::BTreeMap<String, String>;
-
-pub(super) async fn configs(
-    clusters: &LinkClusters,
-    mirror: &TopicPartition,
-) -> Result<MirrorTopicConfigs, ResumeError> {
-    let found = topics::topic_configs(clusters.destination(), &mirror.topic).await;
-    let found = found.map_err(|e| on_error(&e, "destination"))?;
-    Ok(found.into_iter().map(|(key, found)| (key, found.value)).collect())
-}
-
-pub(super) fn compacts(configs: &MirrorTopicConfigs) -> bool {
-    configs.get("cleanup.policy").is_some_and(|policy| policy.contains("compact"))
 }
 
 #[cfg(test)]

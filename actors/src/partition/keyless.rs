@@ -13,7 +13,7 @@ use kafka::api::topics;
 use kafka::record::batch::RawBatch;
 use kafka::record::keyless;
 use kafka::record::split::{self, Piece};
-use kafka::{Connection, Error, ErrorCode};
+use kafka::{Connection, Error};
 use tokio::time::Instant;
 use uuid::Uuid;
 
@@ -22,45 +22,18 @@ use crate::clusters::log::error::TailError;
 use crate::clusters::log::invisible_tail::has_records;
 use crate::clusters::log::tail_check::{self, READ_BYTES};
 use crate::config::link::GapFill;
+use crate::partition::arguments::OwnedPartition;
+use crate::partition::context::ResumeContext;
 use crate::partition::error_policy::ErrorAction;
-use crate::partition::gaps::{self, OwnedPartition};
-use crate::partition::machine::ResumeError;
-use crate::partition::resume::context::ResumeContext;
-use crate::partition::resume::point::{Feed, ResumePoint, on_error, retry};
-use crate::pipeline::append_queue::QueueStopReason;
+use crate::partition::mirror_configs;
+use crate::partition::prefix::Feed;
+use crate::partition::resume_error::{ResumeError, on_error, retry};
+use crate::partition::resume_point::ResumePoint;
 use crate::support::catalog_port::CatalogPort;
 
 /// One scan ends after this many fetches or this much time. The next refused batch starts another scan.
 const SCAN_FETCHES_MAX: usize = 32;
 const SCAN_TIME_MAX: Duration = Duration::from_secs(5);
-
-/// The state of a partition's handling of records without a key.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct KeylessState {
-    /// The catalog has counted all records without a key below this offset.
-    pub counted_to: i64,
-    /// The offset of the last batch that the destination refused with `INVALID_RECORD`.
-    refused_at: Option<i64>,
-}
-
-impl KeylessState {
-    /// Records a rejection. The first rejection at an offset is turned into a request for a scan. A repeated
-    /// rejection is left unchanged, because the scan did not help.
-    pub fn on_queue_stop(&mut self, stop: &mut QueueStopReason) {
-        let (QueueStopReason::Rejected { offset, code: ErrorCode::INVALID_RECORD, .. }
-        | QueueStopReason::RebuiltBatchRejected { offset, code: ErrorCode::INVALID_RECORD, .. }) = *stop
-        else {
-            return;
-        };
-        if self.refused_at.replace(offset) != Some(offset) {
-            *stop = QueueStopReason::MayLackKeys { offset };
-        }
-    }
-
-    fn wants_scan(&self, position: i64) -> bool {
-        self.refused_at == Some(position)
-    }
-}
 
 /// Returns the offset below which the catalog has counted the partition's records without a key.
 pub fn counted_to(catalog: &dyn CatalogPort, mirror: &catalog::MirrorKey, partition: u32) -> i64 {
@@ -89,7 +62,7 @@ pub(super) async fn skip_below(
     let is_counted = position < known.counted_to;
     if resume_point.feed != Feed::Source
         || !(is_counted || known.wants_scan(position))
-        || !gaps::policy(clusters, &context.mirror).await?.is_compacted
+        || !mirror_configs::policy(clusters, &context.mirror).await?.is_compacted
     {
         return Ok(0);
     }
@@ -220,28 +193,6 @@ mod tests {
 
     use super::*;
     use crate::clusters::log::batch_compare::tests::batch_with;
-
-    #[test]
-    fn only_the_first_refusal_at_an_offset_asks_for_a_scan() {
-        let refused = |offset, code| QueueStopReason::Rejected { offset, code, message: String::new() };
-        let joined = |offset| QueueStopReason::RebuiltBatchRejected {
-            offset,
-            bytes: 9,
-            code: ErrorCode::INVALID_RECORD,
-        };
-        let mut keyless = KeylessState::default();
-        let mut after = |mut stop| {
-            keyless.on_queue_stop(&mut stop);
-            stop
-        };
-        let (invalid, other) = (ErrorCode::INVALID_RECORD, ErrorCode::INVALID_TIMESTAMP);
-        assert_eq!(after(refused(5, other)), refused(5, other));
-        assert_eq!(after(joined(5)), QueueStopReason::MayLackKeys { offset: 5 });
-        assert_eq!(after(joined(5)), joined(5));
-        assert_eq!(after(refused(5, invalid)), refused(5, invalid));
-        assert_eq!(after(refused(8, invalid)), QueueStopReason::MayLackKeys { offset: 8 });
-        assert_eq!([5, 8, 9].map(|position| keyless.wants_scan(position)), [false, true, false]);
-    }
 
     #[test]
     fn records_are_left_out_only_if_the_source_will_drop_them_too_and_they_can_be_counted() {

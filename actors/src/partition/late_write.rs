@@ -10,12 +10,11 @@ use kafka::record::split::{self, Piece};
 
 use crate::clusters::log::{invisible_tail, tail_check};
 use crate::clusters::sequences;
+use crate::partition::context::ResumeContext;
 use crate::partition::divergence::LogPair;
 use crate::partition::error_policy::ErrorAction;
 use crate::partition::leader::ConnectedLeader;
-use crate::partition::machine::ResumeError;
-use crate::partition::resume::context::ResumeContext;
-use crate::partition::resume::point::{fail, on_error, retry};
+use crate::partition::resume_error::{ResumeError, fail, on_error, retry};
 
 /// The search goes back this many batches from the log end. Only batches that were in flight can follow a late copy.
 const BATCHES_BACK_MAX: usize = 2 * sequences::IN_FLIGHT_MAX + 2;
@@ -195,7 +194,7 @@ async fn read(destination: &ConnectedLeader, context: &ResumeContext, offset: i6
 mod tests {
     use super::*;
     use crate::clusters::log::batch_compare::tests::batch_bytes;
-    use crate::partition::resume::context::tests::test_context;
+    use crate::partition::context::tests::test_context;
 
     /// Returns the header of a batch of ten records.
     fn header(producer_id: i64, base_offset: i64, base_sequence: i32) -> BatchHeader {

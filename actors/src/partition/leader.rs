@@ -7,12 +7,12 @@ use kafka::client::confirm::{self, ConfirmTimeouts};
 use kafka::{Connection, Error, ErrorCode, Metadata, TopicMetadata};
 use uuid::Uuid;
 
-use super::machine::ResumeError;
-use super::resume::context::ResumeContext;
-use super::resume::point::{ResumePoint, fail, on_error, retry};
 use crate::clusters::link_clusters::{LinkClusters, LinkMetadata};
 use crate::clusters::topic_id;
+use crate::partition::context::ResumeContext;
 use crate::partition::error_policy::ErrorAction;
+use crate::partition::resume_error::{ResumeError, fail, on_error, retry};
+use crate::partition::resume_point::ResumePoint;
 
 /// A partition's leader in one cluster, with a control connection to it.
 pub(super) struct ConnectedLeader {

@@ -3,7 +3,8 @@
 use tokio::time::Instant;
 
 use crate::partition::error_policy::ErrorAction;
-use crate::partition::machine::{PartitionEvent, ResumeError};
+use crate::partition::machine::PartitionEvent;
+use crate::partition::resume_error::ResumeError;
 use crate::pipeline::append_queue::{QueueEnd, QueueStopReason};
 
 /// Logs one line for each event that ends a run or prevents one from starting.

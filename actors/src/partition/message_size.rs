@@ -13,10 +13,10 @@ use kafka::net::connection::Gate;
 
 use crate::clusters::link_clusters::LinkClusters;
 use crate::config::topic::left_out::NON_RETRIABLE;
+use crate::partition::arguments::OwnedPartition;
 use crate::partition::error_policy::ErrorAction;
-use crate::partition::gaps::{self, OwnedPartition};
-use crate::partition::machine::ResumeError;
-use crate::partition::resume::point::retry;
+use crate::partition::mirror_configs;
+use crate::partition::resume_error::{ResumeError, retry};
 use crate::support::catalog_port::CatalogPort;
 use crate::sync::locks::SyncLocks;
 
@@ -34,7 +34,8 @@ pub async fn raise_limit(
     owned: &OwnedPartition<'_>,
     bytes: usize,
 ) -> Result<(), ResumeError> {
-    let limit = gaps::configs(clusters, mirror).await?.get(LIMIT).and_then(|limit| limit.parse().ok());
+    let limit =
+        mirror_configs::configs(clusters, mirror).await?.get(LIMIT).and_then(|limit| limit.parse().ok());
     // The limit may have just been raised. Brokers learn about config changes with a delay.
     if limit.is_some_and(|limit: usize| limit >= bytes) {
         return Ok(());

@@ -5,7 +5,9 @@
 //! checks when it sets up or stops a mirror.
 
 mod actor;
+mod arguments;
 mod cleaning;
+mod context;
 pub(crate) mod divergence;
 pub mod error_policy;
 mod gaps;
@@ -15,13 +17,19 @@ mod leader;
 mod logging;
 pub mod machine;
 mod message_size;
+mod messages;
+mod mirror_configs;
 mod prefix;
 mod prefix_trim;
 pub(crate) mod readers;
 pub(crate) mod resume;
+mod resume_error;
+mod resume_point;
 mod tasks;
 
-pub use actor::{PartitionArguments, PartitionMessage, PartitionMirror};
+pub use actor::PartitionMirror;
+pub use arguments::PartitionArguments;
+pub use context::{MESSAGE_BYTES_MAX_DEFAULT, ResumeContext};
 pub use machine::{InFlightExpiry, PartitionEvent};
+pub use messages::PartitionMessage;
 pub use prefix_trim::TRIM_SETTLES_AFTER;
-pub use resume::context::{MESSAGE_BYTES_MAX_DEFAULT, ResumeContext};

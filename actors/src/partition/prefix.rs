@@ -14,9 +14,37 @@ use kafka::{Error, ErrorCode};
 use crate::clusters::log::tail_check::truncated;
 use crate::config::link::GapFill;
 use crate::partition::error_policy::ErrorAction;
-use crate::partition::gaps::CleanupPolicy;
-use crate::partition::machine::ResumeError;
-use crate::partition::resume::point::{Feed, fail};
+use crate::partition::resume_error::{ResumeError, fail};
+
+/// The origin of a run's batches.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Feed {
+    Source,
+    /// Fillers up to this offset, exclusive.
+    Filler {
+        to: i64,
+    },
+    /// Markers up to this offset, exclusive. They replace the fillers while the topic has readers.
+    Markers {
+        to: i64,
+    },
+    /// No batches. The run waits until a compact-only topic has its own cleanup policy back.
+    Nothing,
+}
+
+/// The `cleanup.policy` of a mirror topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CleanupPolicy {
+    /// True if the policy includes `compact`. The topic then rejects fillers without a key.
+    pub is_compacted: bool,
+    /// True if the policy includes `delete`. Only then can DeleteRecords advance the log start.
+    pub deletes: bool,
+}
+
+impl CleanupPolicy {
+    /// Kafka's default.
+    pub const DELETE: Self = Self { is_compacted: false, deletes: true };
+}
 
 /// Returns true if the mirror holds no source record yet.
 pub fn has_only_prefix(position: i64, prefix: Option<Prefix>) -> bool {

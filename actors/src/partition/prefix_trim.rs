@@ -11,12 +11,12 @@ use tokio::time::Instant;
 
 use crate::clusters::link_clusters::LinkClusters;
 use crate::clusters::temporary_cleanup_policy;
-use crate::partition::actor::PartitionArguments;
-use crate::partition::gaps;
-use crate::partition::prefix::trim_offset;
+use crate::partition::arguments::PartitionArguments;
+use crate::partition::context::ResumeContext;
+use crate::partition::mirror_configs;
+use crate::partition::prefix::{Feed, trim_offset};
 use crate::partition::readers::risks::ReaderRisks;
-use crate::partition::resume::context::ResumeContext;
-use crate::partition::resume::point::{Feed, ResumePoint};
+use crate::partition::resume_point::ResumePoint;
 use crate::pipeline::fetcher::{FetchOwner, FetchStopReason};
 use crate::support::catalog_port::CatalogPort;
 use crate::sync::locks::SyncLocks;
@@ -100,8 +100,8 @@ async fn wait_for_restored_policy(
             .is_some_and(|mirror| !temporary_cleanup_policy::needs_delete(mirror));
         if is_due {
             let may_lose = async {
-                let policy = gaps::policy(clusters, &context.mirror).await?;
-                gaps::deletes_more_than_source(clusters, context, policy).await
+                let policy = mirror_configs::policy(clusters, &context.mirror).await?;
+                mirror_configs::deletes_more_than_source(clusters, context, policy).await
             };
             if !matches!(may_lose.await, Ok(true)) {
                 return FetchStopReason::Filled;

@@ -7,7 +7,7 @@ use ractor::ActorRef;
 use runtime::critical::panic_message;
 use tokio::task::AbortHandle;
 
-use crate::partition::actor::PartitionMessage;
+use crate::partition::messages::PartitionMessage;
 use crate::support::supervision::named;
 
 /// Spawns a helper task. If the task panics, the actor fails, and the link's supervisor restarts the partition.

@@ -7,7 +7,7 @@ use catalog::Fillers;
 use kafka::record::cleaner_filler::ROLLED_SEGMENT_MS_MAX;
 use runtime::backoff::ExponentialBackoff;
 
-use crate::partition::gaps::{self, MirrorTopicConfigs};
+use crate::partition::mirror_configs::{self, MirrorTopicConfigs};
 
 /// The longest time between two rolls while the leader holds fillers. After each roll, the cleaner rewrites the whole
 /// partition, so rolls must be rare on a topic that gets fillers all the time.
@@ -68,7 +68,7 @@ pub fn prevents_roll(configs: &MirrorTopicConfigs) -> bool {
 
 /// Returns the config of the mirror topic that keeps the cleaner from removing fillers, with the next step.
 pub fn config_obstacle(configs: &MirrorTopicConfigs) -> Option<String> {
-    if !gaps::compacts(configs) {
+    if !mirror_configs::compacts(configs) {
         return Some(
             "the mirror topic's cleanup.policy no longer includes compact, so no cleaner removes the fillers; make \
              the source topic compacted again, or delete the mirror with its topic and create it again".to_owned(),

@@ -15,15 +15,15 @@ use tokio_util::task::AbortOnDrop;
 use uuid::Uuid;
 
 use super::decide::{self, ROLL_INTERVAL, WritingRun};
+use super::ledger::{RecordedFillers, record, recorded};
 use super::replica::Replica;
-use super::{RecordedFillers, record, recorded};
 use crate::config::link::GapFill;
-use crate::partition::actor::{PartitionArguments, PartitionMessage};
+use crate::partition::arguments::{OwnedPartition, PartitionArguments};
 use crate::partition::error_policy::ErrorAction;
-use crate::partition::gaps::{self, OwnedPartition};
 use crate::partition::machine::PartitionEvent;
-use crate::partition::resume::point::ResumePoint;
-use crate::partition::tasks;
+use crate::partition::messages::PartitionMessage;
+use crate::partition::resume_point::ResumePoint;
+use crate::partition::{mirror_configs, tasks};
 use crate::pipeline::Pipeline;
 use crate::pipeline::append_queue::{GapFillMethod, QueueStart};
 use crate::status::registry::{FillerKind, PartitionStats};
@@ -124,7 +124,8 @@ impl CleaningWatch {
             if read_at.elapsed()
                 >= (duration / READ_INTERVAL_DIVISOR).clamp(READ_INTERVAL_ACTIVE, READ_INTERVAL_MAX)
             {
-                let policy = Box::pin(gaps::policy(self.pipeline.clusters(), &self.partition)).await;
+                let policy =
+                    Box::pin(mirror_configs::policy(self.pipeline.clusters(), &self.partition)).await;
                 if policy.is_ok_and(|policy| !policy.is_compacted) {
                     break;
                 }
@@ -231,7 +232,7 @@ impl CleaningWatch {
         if !found.is_on_leader() {
             return Ok(Some(Fillers { obstacle: None, ..found }));
         }
-        let configs = gaps::configs(clusters, &self.partition).await;
+        let configs = mirror_configs::configs(clusters, &self.partition).await;
         match &configs {
             // The roll stays due until the topic config sync has limited `segment.ms`.
             Ok(configs) if decide::prevents_roll(configs) => self.is_roll_in_doubt = true,

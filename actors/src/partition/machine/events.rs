@@ -6,6 +6,7 @@ use catalog::MirrorError;
 use tokio::time::Instant;
 
 use crate::partition::error_policy::ErrorAction;
+use crate::partition::resume_error::ResumeError;
 use crate::pipeline::append_queue::QueueEnd;
 
 /// An input to the state machine.
@@ -47,17 +48,6 @@ pub enum PartitionEvent {
         token: u64,
     },
     Stop,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ResumeError {
-    /// The partition is unguarded, and an earlier request may still arrive. Check again at `until`.
-    AmbiguityWait {
-        until: Instant,
-    },
-    /// The partition is unguarded, and this node holds no lease.
-    NoLease,
-    Action(ErrorAction),
 }
 
 /// The time after which no request of an earlier run or owner can still reach the destination.

@@ -13,9 +13,10 @@ use runtime::backoff::ExponentialBackoff;
 use tokio::time::Instant;
 
 use crate::partition::error_policy::{self, ErrorAction};
+use crate::partition::resume_error::ResumeError;
 use crate::pipeline::append_queue::QueueEnd;
 
-pub use events::{InFlightExpiry, PartitionEffect, PartitionEvent, ResumeError};
+pub use events::{InFlightExpiry, PartitionEffect, PartitionEvent};
 
 const BACKOFF: ExponentialBackoff =
     ExponentialBackoff { first: Duration::from_millis(100), max: Duration::from_secs(30) };

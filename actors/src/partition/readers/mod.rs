@@ -18,13 +18,15 @@ use self::decide::{Choice, ReadPrefix, accepts_fillers};
 use self::risks::ReaderRisks;
 use crate::clusters::link_clusters::LinkClusters;
 use crate::clusters::readers::GroupSurvey;
-use crate::partition::actor::{PartitionArguments, PartitionMessage};
+use crate::partition::arguments::PartitionArguments;
+use crate::partition::context::ResumeContext;
 use crate::partition::error_policy::ErrorAction;
-use crate::partition::machine::{PartitionEvent, ResumeError};
-use crate::partition::resume::context::ResumeContext;
-use crate::partition::resume::point::{Feed, ResumePoint, retry};
-use crate::partition::{prefix, tasks};
-use crate::pipeline::append_queue::QueueStopReason;
+use crate::partition::machine::PartitionEvent;
+use crate::partition::messages::PartitionMessage;
+use crate::partition::prefix::{self, Feed};
+use crate::partition::resume_error::{ResumeError, retry};
+use crate::partition::resume_point::ResumePoint;
+use crate::partition::tasks;
 
 /// The interval between two searches for readers. A broker takes about two filler batches in this time.
 const POLL: Duration = Duration::from_millis(100);
@@ -36,42 +38,6 @@ const DOUBT_WAIT_MAX: Duration = Duration::from_secs(10);
 const INTERRUPTIONS_MAX: u32 = 3;
 /// The time after which denied markers are tried again, because the permission may have been granted.
 const MARKERS_RETRY_WAIT: Duration = Duration::from_secs(30);
-
-/// The facts that a partition keeps from its earlier prefix fills.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct ReaderHistory {
-    fills_with_markers: bool,
-    /// The offset from which the last run wrote fillers. A resume check may trim them and fail before it names readers.
-    fillers_from: Option<i64>,
-    markers_denied_at: Option<Instant>,
-    interruptions: u32,
-}
-
-impl ReaderHistory {
-    pub(super) fn on_resumed(&mut self, point: &ResumePoint) {
-        self.fillers_from = matches!(point.feed, Feed::Filler { .. }).then_some(point.queue_start.position);
-        self.fills_with_markers = matches!(point.feed, Feed::Markers { .. });
-    }
-
-    /// Notes an event. Denied markers of a prefix lead straight to the next resume check, which names the readers.
-    pub(super) fn on_event(&mut self, event: &mut PartitionEvent) {
-        match event {
-            PartitionEvent::ReaderSuspected { .. } => self.interruptions += 1,
-            PartitionEvent::ResumeFailed {
-                error: ResumeError::Action(ErrorAction::Park { error: MirrorError::HeldForReaders, .. }),
-                ..
-            } => self.fillers_from = None,
-            PartitionEvent::QueueEnded { end, .. }
-                if self.fills_with_markers
-                    && matches!(end.reason, QueueStopReason::GapFillRefused { .. }) =>
-            {
-                self.markers_denied_at = Some(Instant::now());
-                end.reason = QueueStopReason::NeedsFillMethod;
-            }
-            _ => {}
-        }
-    }
-}
 
 /// Returns the feed that the run may use, given the topic's readers.
 ///

@@ -4,8 +4,7 @@ use catalog::MirrorKey;
 use catalog::risks::{ObservedRisk, RiskChange, RiskKind};
 
 use super::decide::{accepts_fillers, name_groups};
-use crate::partition::machine::ResumeError;
-use crate::partition::resume::point::retry;
+use crate::partition::resume_error::{ResumeError, retry};
 use crate::support::catalog_port::CatalogPort;
 
 pub struct ReaderRisks<'a> {

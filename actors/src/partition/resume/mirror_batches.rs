@@ -5,12 +5,11 @@ use kafka::api::producers::ProducerState;
 use kafka::record::batch::{self, RawBatch};
 
 use crate::clusters::log::{invisible_tail, tail_check};
+use crate::partition::context::ResumeContext;
 use crate::partition::late_write;
 use crate::partition::leader::ConnectedLeader;
-use crate::partition::machine::ResumeError;
-use crate::partition::resume::context::ResumeContext;
-use crate::partition::resume::point::on_error;
 use crate::partition::resume::producer_state;
+use crate::partition::resume_error::{ResumeError, on_error};
 
 /// Returns the mirror's last batch. Fails if Lockstep did not write it, or if it is at the wrong offset.
 pub(super) async fn own_tail(

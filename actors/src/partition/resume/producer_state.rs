@@ -8,10 +8,9 @@ use tokio::time::Instant;
 
 use crate::clusters::broker_limits::BrokerLimits;
 use crate::clusters::sequences;
+use crate::partition::context::ResumeContext;
 use crate::partition::leader::ConnectedLeader;
-use crate::partition::machine::ResumeError;
-use crate::partition::resume::context::ResumeContext;
-use crate::partition::resume::point::{fail, on_error, retry};
+use crate::partition::resume_error::{ResumeError, fail, on_error, retry};
 use crate::pipeline::append_queue::{
     self, BatchSizeLimits, EarlyFill, GapFillMethod, LateMarkers, LateWrites, QueueStart,
 };
@@ -147,9 +146,9 @@ mod tests {
     use catalog::{Fill, ProducerIdentity};
 
     use super::*;
+    use crate::partition::context::tests::test_context;
     use crate::partition::error_policy::ErrorAction;
-    use crate::partition::machine::ResumeError;
-    use crate::partition::resume::context::tests::test_context;
+    use crate::partition::resume_error::ResumeError;
 
     const PRODUCER: ProducerIdentity = ProducerIdentity { producer_id: 7, producer_epoch: 1 };
 

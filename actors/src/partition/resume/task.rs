@@ -6,49 +6,29 @@ use std::time::Duration;
 use catalog::{Action, Prefix};
 use ractor::ActorRef;
 use tokio::task::AbortHandle;
-use tokio_util::task::AbortOnDrop;
 
 use crate::clusters::temporary_cleanup_policy;
 use crate::fleet::lease::LeaseGeneration;
-use crate::partition::actor::{PartitionArguments, PartitionMessage};
+use crate::partition::arguments::{OwnedPartition, PartitionArguments};
+use crate::partition::context::ResumeContext;
 use crate::partition::error_policy::ErrorAction;
-use crate::partition::gaps::{self, OwnedPartition};
-use crate::partition::machine::{InFlightExpiry, PartitionEvent, ResumeError};
+use crate::partition::machine::{InFlightExpiry, PartitionEvent};
+use crate::partition::messages::{Feeder, PartitionMessage, Resumed};
+use crate::partition::prefix::Feed;
 use crate::partition::readers::risks::ReaderRisks;
-use crate::partition::resume::context::ResumeContext;
-use crate::partition::resume::point::{self, Feed, ResumeFindings, ResumePoint};
-use crate::partition::{cleaning, keyless, message_size, readers, tasks};
+use crate::partition::resume::check::{self, ResumeFindings};
+use crate::partition::resume_error::ResumeError;
+use crate::partition::resume_point::ResumePoint;
+use crate::partition::{cleaning, gaps, keyless, message_size, readers, tasks};
 use crate::pipeline::Pipeline;
-use crate::pipeline::appender::Appender;
 use crate::pipeline::fetch_group::FetchGroup;
-use crate::pipeline::fetcher::{self, Fetcher};
+use crate::pipeline::fetcher;
 use crate::support::catalog_port::CatalogPort;
 use crate::sync::locks::SyncLocks;
 
 /// The time limit of a resume check, which is about six requests. After a timeout, the check restarts with
 /// newer metadata. All of its steps are safe to repeat.
 const RESUME_CHECK_TIMEOUT: Duration = Duration::from_secs(60);
-
-pub struct Resumed {
-    pub resume_point: ResumePoint,
-    pub(crate) feeder: Feeder,
-    pub appender: Appender,
-    /// The lease generation that the node held when the resume check began.
-    pub lease_generation: Option<LeaseGeneration>,
-}
-
-/// The task that feeds the current run's append queue.
-pub(crate) enum Feeder {
-    Fetcher(Fetcher),
-    /// The handle is set when the run begins.
-    Filler(Option<AbortOnDrop>),
-}
-
-impl std::fmt::Debug for Resumed {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.resume_point.fmt(f)
-    }
-}
 
 /// The resume check in progress, with its run number.
 #[derive(Default)]
@@ -187,7 +167,7 @@ async fn resume_and_connect(
 ) -> Result<Resumed, ResumeError> {
     let clusters = pipeline.clusters();
     let resume_point =
-        point::find_resume_point(clusters, locks, context, findings, async |prefix: Prefix| {
+        check::find_resume_point(clusters, locks, context, findings, async |prefix: Prefix| {
             catalog.submit_with_retry(set_prefix(prefix.log_start)).await.map_err(|e| e.to_string())
         })
         .await?;

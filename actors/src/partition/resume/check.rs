@@ -3,165 +3,32 @@
 //!
 //! The destination's log end is the only checkpoint. No position is stored anywhere else.
 
-use std::ops::Range;
-
-use catalog::{MirrorError, Prefix};
+use catalog::Prefix;
 use kafka::api::fetch::TopicPartition;
 use kafka::api::offsets;
 use kafka::record::batch::RawBatch;
 use kafka::record::filler_timestamp::{self, NO_TIMESTAMP};
-use kafka::record::split::SplitOptions;
-use kafka::{Error, ErrorCode};
 use tokio::time::Instant;
-use uuid::Uuid;
 
 use crate::clusters::link_clusters::LinkClusters;
 use crate::clusters::log::error::TailError;
 use crate::clusters::log::{invisible_tail, tail_check};
+use crate::partition::context::ResumeContext;
 use crate::partition::divergence::LogPair;
 use crate::partition::error_policy::ErrorAction;
-use crate::partition::gaps::CleanupPolicy;
 use crate::partition::leader::{self, ConnectedLeader};
-use crate::partition::machine::ResumeError;
-use crate::partition::prefix::PrefixFillOptions;
-use crate::partition::resume::context::ResumeContext;
+use crate::partition::prefix::{self, CleanupPolicy, Feed, PrefixFillOptions};
 use crate::partition::resume::mirror_batches::{begins_with_records, own_tail, records_below};
 use crate::partition::resume::producer_state;
-use crate::partition::{gaps, keyless, late_write, prefix};
-use crate::pipeline::append_queue::{AppendQueue, GapFillMethod, LateWrites, QueueStart};
+use crate::partition::resume_error::{ResumeError, on_error, retry};
+use crate::partition::resume_point::ResumePoint;
+use crate::partition::{keyless, late_write, mirror_configs};
+use crate::pipeline::append_queue::{AppendQueue, LateWrites, QueueStart};
 use crate::pipeline::fetcher::Continuity;
 use crate::sync::locks::SyncLocks;
 
 /// The bytes of the source's first batches that decide the timestamp of prefix fillers.
 const FIRST_BATCHES_BYTES: i32 = 64 * 1024;
-
-/// The origin of a run's batches.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Feed {
-    Source,
-    /// Fillers up to this offset, exclusive.
-    Filler {
-        to: i64,
-    },
-    /// Markers up to this offset, exclusive. They replace the fillers while the topic has readers.
-    Markers {
-        to: i64,
-    },
-    /// No batches. The run waits until a compact-only topic has its own cleanup policy back.
-    Nothing,
-}
-
-/// Everything a run needs to begin.
-#[derive(Clone, Debug)]
-pub struct ResumePoint {
-    pub feed: Feed,
-    /// The prefix that the catalog must have before the run begins.
-    pub prefix: Option<Prefix>,
-    pub source_log_start: i64,
-    /// The earliest offset to mirror.
-    pub first_offset: i64,
-    /// True if the mirror is trimmed at `first_offset`, so that consumers see nothing below it.
-    pub is_trimmed_at_first_offset: bool,
-    /// True if the mirror topic is compacted. The policy is read only if this run depends on it, and this is
-    /// false otherwise.
-    pub is_compacted: bool,
-    /// The timestamp of the fillers that this run writes below the first record.
-    pub filler_timestamp_ms: i64,
-    /// This run leaves out the records without a key below this offset.
-    pub keyless_below: i64,
-    pub queue_start: QueueStart,
-    /// The highest epoch of the partition's gap markers that the destination knows.
-    pub marker_epoch: Option<i32>,
-    pub source: TopicPartition,
-    pub source_topic_id: Uuid,
-    pub continuity: Option<Continuity>,
-    pub source_leader: i32,
-    pub source_leader_epoch: i32,
-    pub destination_leader: i32,
-    pub destination_leader_epoch: i32,
-    pub source_high_watermark: i64,
-    /// The newest timestamp of the last source records in the mirror, in milliseconds since the Unix epoch.
-    pub newest_ms: Option<i64>,
-    /// True if the mirror has ever held source records, even if retention has deleted them since.
-    pub has_mirrored: bool,
-    /// True if the log ended in prefix fillers, which the resume check has trimmed.
-    pub had_readable_fillers: bool,
-}
-
-impl ResumePoint {
-    /// Returns the offsets between the mirror's log end and the source's log start, if retention deleted them
-    /// before they were mirrored.
-    pub fn lost_to_retention(&self) -> Option<Range<i64>> {
-        let lost = self.queue_start.position..self.source_log_start;
-        // A prefix was never meant to be mirrored, and the batch that contains the source's log start is
-        // fetched whole.
-        let is_prefix = prefix::has_only_prefix(lost.start, self.prefix);
-        // Offsets that are missing before the mirror's first record are not a loss either.
-        let is_loss = self.feed == Feed::Source && self.has_mirrored && !is_prefix;
-        (is_loss && !lost.is_empty()).then_some(lost)
-    }
-
-    pub fn split_options(&self) -> SplitOptions {
-        let limits = self.queue_start.batch_bytes;
-        let padded_bytes_max = match self.queue_start.fill_method {
-            // The limit for coalesced batches also follows the request size limit, and shrinks after a rejection.
-            GapFillMethod::Cleaner { batch_bytes_max } if limits.coalesced_max > 0 => {
-                Some(batch_bytes_max.min(limits.coalesced_max))
-            }
-            GapFillMethod::Cleaner { batch_bytes_max } => Some(batch_bytes_max.min(limits.max)),
-            _ => None,
-        };
-        SplitOptions {
-            keyless_below: self.keyless_below,
-            padded_bytes_max,
-            gaps_max: None,
-            stops_at_prefix_fillers: true,
-        }
-    }
-
-    /// Returns the first offset at which the mirror may hold a record.
-    ///
-    /// The range to mirror may begin inside a batch, for example after DeleteRecords at the source. That
-    /// batch is mirrored whole only if the mirror is trimmed at the same offset.
-    pub fn visible_from(&self) -> i64 {
-        if self.is_trimmed_at_first_offset { 0 } else { self.first_offset }
-    }
-}
-
-impl From<TailError> for ResumeError {
-    fn from(error: TailError) -> Self {
-        match error {
-            TailError::Retriable(message) => retry(message),
-            TailError::Mismatch { error, offset, message } => fail(error, offset, message),
-        }
-    }
-}
-
-pub(crate) fn fail(error: MirrorError, offset: i64, message: String) -> ResumeError {
-    ResumeError::Action(ErrorAction::Fail { error, offset, message })
-}
-
-pub(crate) fn retry(message: impl Into<String>) -> ResumeError {
-    ResumeError::Action(ErrorAction::Retry { message: message.into() })
-}
-
-/// Maps a Kafka error to the next action. An authorization error parks the partition and names the missing
-/// ACLs. A request that the broker lacks parks it too. Any other error is retried.
-pub(crate) fn on_error(error: &Error, side: &str) -> ResumeError {
-    match error.code() {
-        Some(ErrorCode::TOPIC_AUTHORIZATION_FAILED | ErrorCode::CLUSTER_AUTHORIZATION_FAILED) => {
-            let message = format!("{side}: {error}; grant READ and DESCRIBE on the topic there");
-            ResumeError::Action(ErrorAction::Park { error: MirrorError::AuthorizationError, message })
-        }
-        _ if matches!(error, Error::Unsupported { .. }) => {
-            let message = format!(
-                "{side}: {error}; run 'lockstep doctor --cluster NAME --trial' to update its capabilities"
-            );
-            ResumeError::Action(ErrorAction::Park { error: MirrorError::MissingCapability, message })
-        }
-        _ => retry(format!("{side}: {error}")),
-    }
-}
 
 /// The facts that a resume check collects, whether or not it succeeds.
 #[derive(Clone, Copy, Debug, Default)]
@@ -279,7 +146,8 @@ pub async fn find_resume_point(
         trim_prefix(&destination, &context.mirror, log_start, trim_to.is_some()).await?;
     }
     let has_own_policy = !must_keep_all
-        || !context.awaits_trim && !gaps::deletes_more_than_source(clusters, context, policy).await?;
+        || !context.awaits_trim
+            && !mirror_configs::deletes_more_than_source(clusters, context, policy).await?;
     let is_filled = !is_unsettled || feed == Feed::Source;
     let feed = if is_filled && !has_own_policy { Feed::Nothing } else { feed };
 
@@ -344,7 +212,7 @@ async fn checked_policy(
     locks: &SyncLocks,
     context: &ResumeContext,
 ) -> Result<CleanupPolicy, ResumeError> {
-    let policy = gaps::policy(clusters, &context.mirror).await?;
+    let policy = mirror_configs::policy(clusters, &context.mirror).await?;
     if context.prefix.is_some_and(|prefix| !prefix.settled) && !policy.deletes {
         locks.config_sync_requests().notify_one();
         return Err(retry(
@@ -387,7 +255,7 @@ async fn compare(
                 // previous leader had already removed.
                 Err(failure)
                     if tail_check::lacks_a_record(batch, &failure)
-                        && gaps::policy(clusters, &context.mirror).await?.is_compacted => {}
+                        && mirror_configs::policy(clusters, &context.mirror).await?.is_compacted => {}
                 Err(why) if is_keyless_gap(clusters, logs, batch, &why).await? => {}
                 checked => checked?,
             }
@@ -411,7 +279,8 @@ async fn is_keyless_gap(
 ) -> Result<bool, ResumeError> {
     let last = tail.header.last_offset();
     let may_be_left_out = last < context.keyless.counted_to
-        || (last < context.adopted_end && gaps::policy(clusters, &context.mirror).await?.is_compacted);
+        || (last < context.adopted_end
+            && mirror_configs::policy(clusters, &context.mirror).await?.is_compacted);
     if !may_be_left_out {
         return Ok(false);
     }
@@ -469,29 +338,5 @@ mod tests {
         assert!(!has_mirrored(ends(0), Some(&batch(CONTROL))), "the mirror has only markers");
         assert!(has_mirrored(ends(20), None), "emptied by its own retention");
         assert!(!has_mirrored(offsets::LogEnds { start_offset: 0, high_watermark: 0, end_offset: 0 }, None));
-    }
-
-    /// No error from the ListOffsets, DescribeProducers, Metadata or Fetch requests of a resume check may
-    /// fail a partition.
-    #[test]
-    fn every_error_code_of_a_resume_check_retries_or_parks() {
-        for code in ErrorCode::every() {
-            let error = Error::Broker { what: "ListOffsets of orders[0]".into(), code };
-            let ResumeError::Action(action) = on_error(&error, "source") else { panic!("{code}") };
-            let message = match action {
-                ErrorAction::Park { error: MirrorError::AuthorizationError, message } => {
-                    assert!([29, 31].contains(&code.0), "{code} parks");
-                    assert!(message.contains("grant READ and DESCRIBE"), "{message}");
-                    message
-                }
-                ErrorAction::Retry { message } => {
-                    assert!(![29, 31].contains(&code.0), "{code} is retried");
-                    message
-                }
-                other => panic!("{code}: {other:?}"),
-            };
-            assert!(message.starts_with("source: ListOffsets of orders[0]: "), "{message}");
-            assert!(message.contains(&code.to_string()), "{code} is not named: {message}");
-        }
     }
 }

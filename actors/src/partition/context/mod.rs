@@ -1,5 +1,8 @@
 //! The input of a partition's resume check, including what the partition has learned from earlier runs.
 
+mod keyless_state;
+mod reader_history;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,10 +15,10 @@ use tokio::time::Instant;
 use crate::clusters::log::invisible_tail;
 use crate::clusters::log::tail_check::WriterIdentity;
 use crate::config::link::GapFill;
-use crate::partition::keyless::KeylessState;
+use crate::partition::context::keyless_state::KeylessState;
+use crate::partition::context::reader_history::ReaderHistory;
 use crate::partition::machine::InFlightExpiry;
-use crate::partition::readers::ReaderHistory;
-use crate::partition::resume::point::ResumePoint;
+use crate::partition::resume_point::ResumePoint;
 use crate::pipeline::append_queue::{BatchSizeLimits, GapFillMethod, LateWrites, QueueEnd, QueueStopReason};
 
 /// Kafka's default of `max.message.bytes`.
