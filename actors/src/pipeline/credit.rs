@@ -13,6 +13,8 @@
 //!
 //! All these limits shrink with the link's share of the node's [memory](super::memory).
 
+mod invariants;
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -274,11 +276,13 @@ impl BrokerCredit {
     pub fn try_reserve(&self, bytes: usize) -> Option<Arc<FrameCredit>> {
         let units = u32::try_from(bytes.div_ceil(UNIT_BYTES)).ok()?;
         let take = |pool: &CreditPool| pool.free.clone().try_acquire_many_owned(units).ok();
-        Some(Arc::new(FrameCredit {
+        let frame = FrameCredit {
             broker: take(&self.broker)?,
             link: take(&self.link)?,
             node: self.memory.try_acquire_for_copy(bytes)?,
-        }))
+        };
+        self.assert_invariants(&frame);
+        Some(Arc::new(frame))
     }
 
     /// Waits for the credit for a response with `bytes` of records, or for the whole pool if the pool is
@@ -290,7 +294,9 @@ impl BrokerCredit {
         let broker = self.broker.acquire_in_share(kept_bytes, &self.memory).await;
         let link = self.link.acquire_in_share(kept_bytes, &self.memory).await;
         let node = self.memory.acquire(kept_bytes).await;
-        CreditReservation { credit: self.clone(), frame: FrameCredit { broker, link, node } }
+        let frame = FrameCredit { broker, link, node };
+        self.assert_invariants(&frame);
+        CreditReservation { credit: self.clone(), frame }
     }
 }
 
@@ -319,6 +325,7 @@ impl CreditReservation {
         self.credit.broker.fit(&mut self.frame.broker, bytes);
         self.credit.link.fit(&mut self.frame.link, bytes);
         self.frame.node.fit(bytes);
+        self.credit.assert_invariants(&self.frame);
         Arc::new(self.frame)
     }
 }
@@ -357,7 +364,9 @@ impl ChunkCredit {
     ) -> Self {
         outstanding_bytes.fetch_add(bytes, Ordering::Relaxed);
         let outstanding_bytes = outstanding_bytes.clone();
-        Self { _frame: frame.clone(), outstanding_bytes, bytes, slow }
+        let chunk = Self { _frame: frame.clone(), outstanding_bytes, bytes, slow };
+        chunk.assert_invariants();
+        chunk
     }
 }
 

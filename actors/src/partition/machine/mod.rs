@@ -64,7 +64,7 @@ pub struct PartitionStateMachine {
     run: u64,
     /// The number of consecutive runs that ended early and without progress.
     attempts: u32,
-    /// The start time of the current or last run.
+    /// The start time of the current run.
     resumed_at: Option<Instant>,
     in_flight_expiry: InFlightExpiry,
     /// How long an earlier request may still arrive after the partition leader has responded.
@@ -109,6 +109,7 @@ impl PartitionStateMachine {
             missing_max,
         };
         let effects = machine.start_resume_check();
+        machine.assert_invariants();
         (machine, effects)
     }
 
@@ -155,7 +156,7 @@ impl PartitionStateMachine {
         if progressed {
             self.attempts = 0;
         }
-        match event {
+        let effects = match event {
             PartitionEvent::Resumed { run, in_flight_expires_at }
                 if run == self.run && self.phase == PartitionPhase::FindingResumePoint =>
             {
@@ -201,6 +202,27 @@ impl PartitionStateMachine {
             }
             PartitionEvent::Stop => self.stop(now),
             _ => Vec::new(),
+        };
+        self.assert_invariants();
+        effects
+    }
+
+    /// Panics if the state is inconsistent. The effects are then not performed, and the link's supervisor restarts
+    /// only this partition.
+    fn assert_invariants(&self) {
+        use PartitionPhase::{Ending, Running, Stopped, Stopping};
+        let has_run = matches!(self.phase, Running | Ending { .. });
+        assert_eq!(self.resumed_at.is_some(), has_run, "a start time must exist only during a run: {self:?}");
+        assert!(!has_run || self.missing_since.is_none(), "a run must have found its topics: {self:?}");
+        match self.phase {
+            Ending { action: Some(_) } => {}
+            Ending { action: None } | Stopping { .. } | Stopped => {
+                assert!(self.stopping, "a partition must stop only on request: {self:?}");
+            }
+            _ => assert!(!self.stopping, "a stopping partition must not continue: {self:?}"),
+        }
+        if let Stopping { until } = self.phase {
+            assert_eq!(self.unread_until, Some(until), "a stop must wait until the mute ends");
         }
     }
 

@@ -34,6 +34,15 @@ fn running(now: Instant) -> PartitionStateMachine {
 }
 
 #[test]
+#[should_panic(expected = "a stopping partition must not continue")]
+fn a_run_that_begins_after_a_stop_request_panics() {
+    let now = Instant::now();
+    let (mut machine, _) = PartitionStateMachine::start(now, false, (AMBIGUITY_WAIT, MISSING_MAX), 0);
+    machine.stopping = true;
+    machine.on(resumed(1), now, false);
+}
+
+#[test]
 fn after_an_unclean_takeover_an_unguarded_partition_waits_for_earlier_requests() {
     let now = Instant::now();
     let (mut machine, effects) = PartitionStateMachine::start(now, true, (AMBIGUITY_WAIT, MISSING_MAX), 0);

@@ -157,6 +157,7 @@ impl AppendQueue {
                 self.start.position = gap.to;
                 self.pending.shorten_gap(gap.to);
                 self.end_if_finished();
+                self.assert_invariants();
                 return Some(gap);
             }
             // The broker checks authorization before it writes any marker.

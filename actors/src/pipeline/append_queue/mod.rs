@@ -32,6 +32,7 @@
 mod end;
 mod exchange;
 pub(crate) mod gap;
+mod invariants;
 mod late_writes;
 mod mute;
 mod others;
@@ -131,6 +132,7 @@ impl AppendQueue {
         if self.stopped.is_none() {
             pieces.into_iter().for_each(|piece| self.pending.push(piece, credit));
         }
+        self.assert_invariants();
     }
 
     /// Returns the batch or gap that may be sent now, if any, and marks it as in flight.
@@ -145,10 +147,12 @@ impl AppendQueue {
             }
             return None;
         }
-        match self.pending.front()? {
+        let next = match self.pending.front()? {
             PendingItem::Batches(_) => self.next_batch(now, now_ms, permit).map(NextItem::Batch),
             PendingItem::Gap(gap, _) => self.next_gap(*gap, now, now_ms, permit),
-        }
+        };
+        self.assert_invariants();
+        next
     }
 
     fn next_batch(&mut self, now: Instant, now_ms: i64, permit: SendPermit) -> Option<NextBatch> {
@@ -290,6 +294,7 @@ impl AppendQueue {
                 self.start.guard_confirmed_at = self.start.guard_confirmed_at.max(sent_at);
                 self.start.position = sent.next_offset;
                 self.end_if_finished();
+                self.assert_invariants();
                 return Some(AppendedBatch {
                     end_offset: sent.next_offset,
                     records: sent.records,
@@ -330,6 +335,7 @@ impl AppendQueue {
                 self.stop(QueueStopReason::Rejected { offset, code, message }, in_doubt);
             }
         }
+        self.assert_invariants();
         None
     }
 
@@ -387,6 +393,7 @@ impl AppendQueue {
             }
             Some(end) => end.in_doubt |= in_doubt,
         }
+        self.assert_invariants();
     }
 
     /// Returns the queue's end once it has stopped and nothing is in flight.

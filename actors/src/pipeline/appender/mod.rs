@@ -182,6 +182,15 @@ struct AppenderTask {
     fills: Fills,
 }
 
+impl Drop for AppenderTask {
+    /// After a panic, the partitions must still learn how long a mute keeps their batches in doubt.
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.stop_queues("the appender ended");
+        }
+    }
+}
+
 impl AppenderTask {
     async fn run(mut self, mut inbox: mpsc::Receiver<AppenderCommand>, credit: BrokerCredit) {
         let mut reclaim = std::pin::pin!(credit.wait_for_reclaim());
@@ -226,10 +235,14 @@ impl AppenderTask {
         // Close the channel before reporting the ends, so that no further data is accepted.
         inbox.close();
         self.withdraw_fills(|_| true);
-        let (reason, unread_until) = (error.to_string(), self.connection.unread_until());
+        self.stop_queues(&error.to_string());
+    }
+
+    fn stop_queues(&mut self, reason: &str) {
+        let unread_until = self.connection.unread_until();
         for entry in self.queues.values_mut() {
             entry.stats.throttle.set_mute(self.broker.id, 0);
-            entry.queue.lost_while_muted(reason.clone(), unread_until);
+            entry.queue.lost_while_muted(reason.to_owned(), unread_until);
         }
     }
 

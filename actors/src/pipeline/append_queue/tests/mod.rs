@@ -1,4 +1,5 @@
 mod gaps;
+mod invariants;
 mod joining;
 mod late_writes;
 
