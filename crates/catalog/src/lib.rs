@@ -42,6 +42,7 @@ mod feature;
 pub mod fill;
 pub mod fillers;
 pub mod fleet;
+mod invariants;
 pub mod model;
 pub mod placement;
 pub mod positions;

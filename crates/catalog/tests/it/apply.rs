@@ -373,6 +373,29 @@ fn check_fleet(catalog: &Catalog) -> Result<(), TestCaseError> {
     Ok(())
 }
 
+#[test]
+fn each_kind_of_corruption_violates_an_invariant() {
+    let violation = |corrupt: &dyn Fn(&mut Catalog)| {
+        let mut catalog = running();
+        assert_eq!(catalog.check_invariants(), Ok(()));
+        corrupt(&mut catalog);
+        catalog.check_invariants().expect_err("the catalog is corrupt")
+    };
+    let copy_link = |catalog: &mut Catalog, suffix: &str| {
+        let mut link = Link::clone(catalog.links.values().next().expect("a link"));
+        link.name = format!("{}{suffix}", link.name).into();
+        catalog.links.insert(LinkId("copy".into()), Arc::new(link));
+    };
+    let hand_to_stranger = |catalog: &mut Catalog| {
+        let (key, _) = epochs(catalog).pop_first().expect("a partition");
+        catalog.fleet.hand_overs.insert(key, NodeId(99));
+    };
+    assert!(violation(&|catalog| catalog.clusters.clear()).contains("unregistered cluster"));
+    assert!(violation(&|catalog| copy_link(catalog, "")).contains("two links named"));
+    assert!(violation(&|catalog| copy_link(catalog, "-2")).contains("two links mirror into"));
+    assert!(violation(&hand_to_stranger).contains("not another member"));
+}
+
 proptest! {
     #[test]
     fn any_commands_never_panic_refusals_change_nothing_and_epochs_only_rise(
@@ -405,6 +428,7 @@ proptest! {
                 prop_assert!(epoch >= least.get(key).copied().unwrap_or_default(), "{:?}", key);
             }
             check_fleet(&catalog)?;
+            prop_assert_eq!(catalog.check_invariants(), Ok(()));
             let bytes = codec::encode_catalog(&catalog);
             prop_assert_eq!(&codec::decode_catalog(&bytes).expect("own bytes"), &catalog);
         }

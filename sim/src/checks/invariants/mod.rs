@@ -3,6 +3,7 @@
 //! Each invariant keeps its own record of what it observed and shares no code with the code that it checks.
 //! To add one, add a file, an entry in [`all`] and, if it needs new input, an `Observation` variant.
 
+mod ct10_catalog_is_consistent;
 mod ct1_catalogs_agree;
 mod ct2_epochs_rise;
 mod ct3_no_writes_after_stop;
@@ -70,6 +71,7 @@ pub fn all() -> Vec<Box<dyn Invariant>> {
         Box::<ct7_no_wrong_deletions::KeepsTopics>::default(),
         Box::<ct8_fillers_are_known::FillersAreKnown>::default(),
         Box::<ct9_stated_loss_is_true::StatedLossIsTrue>::default(),
+        Box::<ct10_catalog_is_consistent::CatalogIsConsistent>::default(),
         Box::<follows_state_table::FollowsStateTable>::default(),
         Box::<PerPartition<dp1_in_order_copy::InOrderCopy>>::default(),
         Box::<dp1_in_order_copy::NoRecordsTrimmed>::default(),
