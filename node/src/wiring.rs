@@ -193,6 +193,7 @@ impl Wiring {
             );
         }
         if let Ok(Some(to)) = tokio::time::timeout(YIELD_MAX, self.consensus.yield_leadership()).await {
+            tracing::trace!(mark = "raft-leadership-transferred");
             tracing::info!(%to, "transferred the Raft leadership");
         }
         stop.send_replace(true);

@@ -89,6 +89,9 @@ enum Command {
         /// The number of parallel processes (default: the number of processors)
         #[arg(long)]
         at_once: Option<usize>,
+        /// Fail if no seed reaches one of the required coverage marks
+        #[arg(long)]
+        require_marks: bool,
     },
     /// Run one mirror state transition in this process and print its trace and steps
     Transition {
@@ -167,10 +170,12 @@ fn main() -> ExitCode {
         }
         Command::Seeds { seed, count, at_once } => {
             runner::swarm::run_seeds(seed, SeedLimit::Count(count), at_once.unwrap_or_else(processors))
+                .map(drop)
         }
-        Command::Swarm { seed, minutes, at_once } => {
+        Command::Swarm { seed, minutes, at_once, require_marks } => {
             let until = SeedLimit::Elapsed(Duration::from_secs(minutes * 60));
             runner::swarm::run_seeds(seed, until, at_once.unwrap_or_else(processors))
+                .and_then(|coverage| if require_marks { coverage.check_required() } else { Ok(()) })
         }
         Command::Scene { scene, seed } => runner::seed::run(scene.to_options(seed)),
         Command::Scenes { seed } => runner::scene::run_all(seed),

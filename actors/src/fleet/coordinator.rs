@@ -362,6 +362,7 @@ fn displaced_owners(catalog: &Catalog, plan: &PlacementPlan) -> BTreeSet<NodeId>
 fn log_liveness_change(name: &str, before: Option<&NodeLiveness>, now: &NodeLiveness) {
     match (before, now) {
         (_, NodeLiveness::Lost { .. }) if !matches!(before, Some(NodeLiveness::Lost { .. })) => {
+            tracing::trace!(mark = "node-lost");
             tracing::warn!(node = name, "a node is lost: its heartbeats have timed out");
         }
         (Some(NodeLiveness::Lost { .. }), NodeLiveness::Live { .. }) => {

@@ -116,6 +116,7 @@ pub async fn add_partitions(
         node_status.set_add_partition_error(&mirror, to_task_error(partitions, &error));
         return;
     }
+    tracing::trace!(mark = "partitions-added");
     tracing::info!(topic, partitions, "added partitions to the mirror topic to match its source");
     if let Err(refusal) = catalog.submit_with_retry(Action::AddPartitions { mirror, partitions }).await {
         tracing::info!(%refusal, "the catalog rejected the added partitions");

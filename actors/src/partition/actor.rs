@@ -418,6 +418,7 @@ impl PartitionActorState {
 
     fn fail(&mut self, error: catalog::MirrorError, offset: i64, message: String) {
         let PartitionArguments { mirror, partition, clusters, .. } = &self.arguments;
+        tracing::trace!(mark = "partition-failed", error = error.name());
         tracing::error!(topic = %mirror.topic, partition, offset, error = error.name(), "{message}");
         let failure = Failure { error, offset, message: message.clone(), at_ms: clusters.now_ms() };
         if error == catalog::MirrorError::ForeignWrite {

@@ -9,6 +9,7 @@ use crate::pipeline::append_queue::{QueueEnd, QueueStopReason};
 
 /// Logs one line for each event that ends a run or prevents one from starting.
 pub fn log_event(topic: &str, partition: u32, event: &PartitionEvent) {
+    mark_event(event);
     match event {
         PartitionEvent::QueueEnded { end: QueueEnd { reason: QueueStopReason::Closed, .. }, .. } => {
             tracing::debug!(%topic, partition, "append queue closed");
@@ -50,6 +51,25 @@ pub fn log_event(topic: &str, partition: u32, event: &PartitionEvent) {
         PartitionEvent::LogEndMoved => {
             tracing::warn!(%topic, partition, "the mirror's log end changed unexpectedly, checking the log");
         }
+        _ => {}
+    }
+}
+
+/// Emits the coverage marks that the simulation counts.
+fn mark_event(event: &PartitionEvent) {
+    match event {
+        PartitionEvent::QueueEnded { end, .. } if end.reason == QueueStopReason::AmbiguityWaitEnded => {
+            tracing::trace!(mark = "ambiguity-wait-in-run")
+        }
+        PartitionEvent::QueueEnded {
+            end: QueueEnd { reason: QueueStopReason::GapInDoubt { .. }, .. },
+            ..
+        } => tracing::trace!(mark = "markers-in-doubt"),
+        PartitionEvent::QueueEnded { end, .. } if end.in_doubt => tracing::trace!(mark = "batches-in-doubt"),
+        PartitionEvent::ResumeFailed { error: ResumeError::AmbiguityWait { .. }, .. } => {
+            tracing::trace!(mark = "ambiguity-wait-before-run")
+        }
+        PartitionEvent::LeaderMoved => tracing::trace!(mark = "partition-leader-moved"),
         _ => {}
     }
 }

@@ -32,9 +32,11 @@ impl OutageLog {
         for (cluster, change) in self.changes(id, outages) {
             match change {
                 Change::Began(Outage { error, is_another_cluster: true }) => {
+                    tracing::trace!(mark = "link-failed");
                     tracing::warn!(%link, %cluster, %error, "a cluster of the link has an unexpected cluster id");
                 }
                 Change::Began(Outage { error, .. }) => {
+                    tracing::trace!(mark = "link-unavailable");
                     tracing::warn!(%link, %cluster, %error, "a cluster of the link is unavailable");
                 }
                 Change::Ended => tracing::info!(%link, %cluster, "a cluster of the link is available again"),

@@ -132,6 +132,7 @@ impl Disk {
         let takes = self.state().commit_delay;
         // A healthy disk does not yield, so it leaves the order of tasks unchanged.
         if !takes.is_zero() {
+            tracing::trace!(mark = "commit-waits-for-disk");
             tracing::info!("disk: a commit waits for {takes:?}");
             tokio::time::sleep(takes).await;
         }
@@ -206,6 +207,7 @@ impl DiskState {
         }
         self.synced.clone_from(&image);
         self.current = image;
+        tracing::trace!(mark = "power-cut");
         tracing::info!("disk: power is cut, {lost} sectors are lost");
     }
 }
@@ -236,6 +238,7 @@ impl DiskHandle {
         match state.scheduled_crash.take() {
             Some((crash, 0)) => {
                 state.crash(crash);
+                tracing::trace!(mark = "crash-during-commit");
                 tracing::info!("disk: ends in the middle of a commit");
                 state.crash_fired = true;
                 Err(io::ErrorKind::NotConnected.into())

@@ -39,7 +39,7 @@ fn take_last_epoch(catalog: &Catalog, node: NodeId) -> Option<Action> {
 /// Logs when a new producer id has replaced an exhausted one.
 pub fn trace_id_changes(before: Option<&Applied>, now: &Applied) {
     if before.is_some_and(|before| changed_id_count(&before.catalog) < changed_id_count(&now.catalog)) {
-        tracing::info!("walked: gaps are filled under another producer id");
+        tracing::trace!(mark = "marker-producer-id-replaced");
     }
 }
 

@@ -257,6 +257,11 @@ impl FaultInjector {
         self.endings = lasting;
         let over: Vec<(Duration, FaultEnd)> = over;
         for (_, ending) in over {
+            match ending {
+                FaultEnd::BrokerBack { .. } => tracing::trace!(mark = "broker-restarted"),
+                FaultEnd::Cut { .. } => tracing::trace!(mark = "network-healed"),
+                _ => {}
+            }
             tracing::info!("over: {ending:?}");
             match ending {
                 FaultEnd::BrokerBack { side, broker } => {
@@ -360,6 +365,7 @@ impl FaultInjector {
             partition.lead_unclean(heir, end);
             // The log start may lie inside a batch, which the truncation then removes entirely.
             let end = partition.log.end();
+            tracing::trace!(mark = "unclean-election", ?side);
             tracing::info!("cluster {side}: {topic}[{index}] is led by broker {heir} and ends at {end}");
             Some(end)
         });

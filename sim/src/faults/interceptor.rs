@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use broker::{Caller, Change, Cluster, Fault, Late};
+use kafka::config::CLIENT_ID_DEFAULT;
 use kafka_protocol::messages::{
     AddPartitionsToTxnRequest, ApiKey, CreateAclsRequest, CreatePartitionsRequest, CreateTopicsRequest,
     DeleteAclsRequest, DeleteRecordsRequest, DeleteTopicsRequest, DescribeAclsRequest, DescribeAclsResponse,
@@ -82,6 +83,32 @@ pub const ERRORS_AFTER_APPEND: [i16; 4] = [6, 7, 20, 56];
 pub const ERRORS_BEFORE_APPEND: [i16; 2] = [6, 19];
 
 impl RequestFault {
+    /// Emits the coverage marks for a request that this fault hits.
+    fn mark(self, caller: &Caller) {
+        let (fault, code) = match self {
+            Self::Delay(_) => ("delay", None),
+            Self::DelayAfterDisconnect(_) | Self::TooLate(_) => ("delay-after-disconnect", None),
+            Self::HoldUntilRead => ("hold-until-read", None),
+            Self::HoldRest(_) => ("hold-rest", None),
+            Self::Drop => ("drop", None),
+            Self::LoseResponse => ("lose-response", None),
+            Self::ErrorAfterEffect(code) => ("error-after-effect", Some(code)),
+            Self::Reject(code) => ("reject", Some(code)),
+            Self::Throttle(_) => ("throttle", None),
+        };
+        tracing::trace!(mark = "request-fault", api = ?caller.api, fault, code);
+        let from_node = caller.client_id.starts_with(CLIENT_ID_DEFAULT);
+        match caller.api {
+            ApiKey::AddPartitionsToTxn | ApiKey::EndTxn => {
+                tracing::trace!(mark = "transaction-request-fault", from_node)
+            }
+            ApiKey::DescribeAcls | ApiKey::CreateAcls | ApiKey::DeleteAcls => {
+                tracing::trace!(mark = "acl-request-fault")
+            }
+            _ => {}
+        }
+    }
+
     pub fn name(self) -> &'static str {
         match self {
             Self::Reject(_) => "requests refused",
@@ -294,6 +321,7 @@ impl RequestInterceptor {
             } else {
                 request_fault
             };
+            trick.mark(caller);
             tracing::info!("mischief: {api:?} requests {trick}: this one");
             return Some(trick);
         }
@@ -301,6 +329,7 @@ impl RequestInterceptor {
         let trick = own.find_map(|(_, _, trick, percent)| {
             state.rng.with(|rng| rng.percent(*percent)).then_some(*trick)
         })?;
+        trick.mark(caller);
         tracing::info!("mischief: {api:?} requests {trick}");
         let within = |up_to: Duration| {
             let up_to_ms = u64::try_from(up_to.as_millis()).unwrap_or(u64::MAX);
@@ -337,10 +366,10 @@ impl InterceptorState {
 
     fn record_marked(&mut self, keys: BTreeSet<TopicPartition>, has_fault: bool) {
         if keys.len() > 1 && !std::mem::replace(&mut self.has_seen_shared_markers, true) {
-            tracing::info!("walked: partitions share a marker request");
+            tracing::trace!(mark = "marker-request-shared");
         }
         if keys.len() > 1 && has_fault {
-            tracing::info!("walked: a fault hits a shared marker request for {keys:?}");
+            tracing::trace!(mark = "fault-in-shared-marker-request", ?keys);
         }
         self.marked.extend(keys);
     }
@@ -374,6 +403,7 @@ fn partial_acls(rng: SharedRng) -> Change<DescribeAclsResponse> {
     Box::new(move |mut response| {
         let has = response.resources.len();
         response.resources.retain(|_| rng.with(|chance| chance.percent(50)));
+        tracing::trace!(mark = "acl-list-incomplete");
         tracing::info!("mischief: ACLs of {} resources of {has} are told", response.resources.len());
         response
     })

@@ -257,6 +257,23 @@ impl FaultKind {
         }
     }
 
+    /// Emits the coverage mark of this fault, if it has one.
+    pub fn mark(&self) {
+        match self {
+            Self::Network { .. } => tracing::trace!(mark = "network-to-broker-cut"),
+            Self::CutOff(_) => tracing::trace!(mark = "broker-loses-controller"),
+            Self::Fleet(FleetFault::DiskFull { .. }) => tracing::trace!(mark = "disk-full"),
+            Self::Machine(MachineFault::DamagedDisk { .. }) => tracing::trace!(mark = "disk-damaged"),
+            Self::Machine(MachineFault::ClockSet { ahead_ms: 1.., .. }) => {
+                tracing::trace!(mark = "clock-set-ahead")
+            }
+            Self::Machine(MachineFault::ClockSet { ahead_ms: ..=-1, .. }) => {
+                tracing::trace!(mark = "clock-set-back")
+            }
+            _ => {}
+        }
+    }
+
     /// Sets the target node, if the fault has one.
     pub fn set_target_node(&mut self, at: u64) {
         if let Self::Node { which, .. } | Self::Network { which, .. } = self {

@@ -127,6 +127,7 @@ impl NodeHost {
         match self.run_process(&disk_handle).await {
             // The process failed because of its disk. A crash or a disk replacement follows.
             Err(error) if disk_handle.has_crashed() || self.disk.is_full() || self.disk.is_damaged() => {
+                tracing::trace!(mark = "start-fails-on-disk", is_damaged = self.disk.is_damaged());
                 tracing::info!("node: {error}");
             }
             outcome => outcome?,
@@ -194,9 +195,18 @@ impl NodeHost {
         let why = match &running {
             Some((transport, _)) => tokio::select! {
                 biased;
-                _ = stopping.wait_for(|stops| *stops) => "is told to stop".to_owned(),
-                why = wiring.removed(transport) => format!("was removed: {why}"),
-                why = wiring.stopped() => format!("stops: {why}"),
+                _ = stopping.wait_for(|stops| *stops) => {
+                    tracing::trace!(mark = "node-shuts-down");
+                    "is told to stop".to_owned()
+                }
+                why = wiring.removed(transport) => {
+                    tracing::trace!(mark = "removed-node-exits");
+                    format!("was removed: {why}")
+                }
+                why = wiring.stopped() => {
+                    tracing::trace!(mark = "node-stops-itself", is_damaged = self.disk.is_damaged());
+                    format!("stops: {why}")
+                }
             },
             None => "is told to stop".to_owned(),
         };
@@ -257,6 +267,7 @@ impl NodeHost {
             let others: Vec<_> = self.hosts.iter().copied().filter(|host| *host != self.name).collect();
             let admitted = peer_network::join(&peer_dial, &others, node, description.clone()).await?;
             members = admitted.members.into_iter().collect();
+            tracing::trace!(mark = "node-joined");
             tracing::info!("node: was let in");
         } else if !is_member {
             wiring.record_start(&description).await?;

@@ -48,6 +48,9 @@ pub async fn publish_raft_status(consensus: Consensus, raft_status: Arc<Mutex<Ra
         let status = consensus.status();
         let now = RaftStatus { is_leader: status.is_leader, voters: status.voters };
         let before = std::mem::replace(&mut *raft_status.lock(), now.clone());
+        if now.is_leader && !before.is_leader && now.voters.len() > 1 {
+            tracing::trace!(mark = "raft-leader-elected-by-peers");
+        }
         if before != now {
             tracing::info!(
                 "node: {}, voters {:?}",

@@ -41,6 +41,28 @@ impl ApiRequest {
         Self { method, target, body: None, intents: Vec::new(), may_fail_for_other_reasons: false }
     }
 
+    /// Emits the coverage marks for a request that the API has accepted.
+    pub fn mark_accepted(&self) {
+        match &self.intents[..] {
+            [Intent::PauseMirror(_)] => tracing::trace!(mark = "mirror-paused"),
+            [Intent::ResumeMirror(_)] => tracing::trace!(mark = "mirror-resumed"),
+            [Intent::CancelPromotion(_), ..] => tracing::trace!(mark = "promotion-cancelled"),
+            [Intent::PromoteMirror(_), _, ..] => tracing::trace!(mark = "several-mirrors-promoted"),
+            [Intent::FailOverMirror(_), _, ..] => tracing::trace!(mark = "several-mirrors-failed-over"),
+            [Intent::FailBack { way, is_paused, .. }] => {
+                tracing::trace!(mark = "failback", mode = ?way, is_paused)
+            }
+            [Intent::AlterLink { key, value, .. }] if key == "cluster.link.paused" && value == "true" => {
+                tracing::trace!(mark = "link-paused")
+            }
+            [] if self.target.ends_with(":drain") => tracing::trace!(mark = "node-drained"),
+            [] if self.method == "DELETE" && self.target.starts_with(NODES) => {
+                tracing::trace!(mark = "node-removed")
+            }
+            _ => {}
+        }
+    }
+
     pub fn get(target: impl Into<String>) -> Self {
         Self::new("GET", target.into())
     }

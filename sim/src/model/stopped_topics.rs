@@ -47,7 +47,7 @@ impl StoppedTopics {
                 None => state.promoting.remove(&name),
             };
             if was_promoting && mirror.status == MirrorStatus::Failed {
-                tracing::info!("walked: {name} is FAILED, and was being promoted");
+                tracing::trace!(mark = "mirror-fails-during-promotion", topic = %name);
             }
             if !mirror.is_fenced() {
                 if mirror.stop.is_some() && !was_promoting {

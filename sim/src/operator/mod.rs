@@ -135,6 +135,7 @@ impl Operator {
                 NextNode::HereAfterRead => {}
                 NextNode::Elsewhere => {
                     place = (place + 1) % node_hosts.len();
+                    tracing::trace!(mark = "operator-changes-node");
                     tracing::info!("operator: goes to {}", node_hosts[place].name);
                 }
             }
@@ -220,9 +221,11 @@ impl ApiSession<'_> {
         match &response {
             Ok(answer) => trace_response(request, answer),
             Err(HttpError::NoConnection(error)) => {
+                tracing::trace!(mark = "api-unreachable");
                 tracing::info!("operator: no connection to {name}: {}", error.kind())
             }
             Err(HttpError::NoResponse(error)) => {
+                tracing::trace!(mark = "api-response-lost");
                 tracing::info!("operator: no answer of {name}: {}", error.kind())
             }
         }
@@ -349,17 +352,31 @@ fn rows(response: &HttpResponse) -> BTreeMap<&str, Option<(u64, String)>> {
 fn trace_response(request: &ApiRequest, response: &HttpResponse) {
     let (status, ApiRequest { method, target, .. }) = (response.status, request);
     match outcome_of(response) {
-        RequestOutcome::Rejected(code, why) => tracing::info!("operator: refused: {status} ({code}) {why}"),
-        RequestOutcome::Done => tracing::info!("operator: {status} to {method} {target}"),
+        RequestOutcome::Rejected(code, why) => {
+            tracing::trace!(mark = "command-rejected");
+            tracing::info!("operator: refused: {status} ({code}) {why}");
+        }
+        RequestOutcome::Done => {
+            request.mark_accepted();
+            tracing::info!("operator: {status} to {method} {target}");
+        }
         _ => {
             let (code, why) = response.error();
+            match code {
+                IN_DOUBT => tracing::trace!(mark = "api-outcome-unknown"),
+                503 if why.contains("no Raft leader") => tracing::trace!(mark = "api-lacks-raft-leader"),
+                503 if why.contains("cannot be used") => tracing::trace!(mark = "api-cannot-reach-broker"),
+                _ => {}
+            }
             tracing::info!("operator: {status} ({code}) to {method} {target}: {why}");
         }
     }
     let body = &response.body;
     if body["topic_deleted"] == true {
+        tracing::trace!(mark = "topic-deleted-with-mirror");
         tracing::info!("operator: topic {} is deleted", body["mirror_topic_name"]);
     } else if let Some(why) = body["error_message"].as_str() {
+        tracing::trace!(mark = "topic-deletion-failed");
         tracing::info!("operator: {why}");
     }
 }

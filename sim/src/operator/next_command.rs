@@ -226,7 +226,7 @@ impl CommandGenerator {
         }
         let id = ends.get_or_insert(link_with_data(catalog)?.id.clone());
         let Some(link) = catalog.links.get(id) else {
-            tracing::info!("walked: the link with data is gone, and its mirrors have stopped");
+            tracing::trace!(mark = "link-deleted-with-mirrors");
             self.link_ends = None;
             return None;
         };

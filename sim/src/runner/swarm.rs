@@ -20,7 +20,7 @@ const REQUIRED_TRACE_TEXTS: [&str; 19] = [
     "cut: node-",
     "an idempotent producer of ",
     "a plain producer of ",
-    "trimming the fillers",
+    "prefix-trimmed",
     "disk: sync",
     "disk: a commit waits for",
     "fault: clock set: ",
@@ -96,11 +96,11 @@ pub enum SeedLimit {
     Elapsed(Duration),
 }
 
-/// Runs seeds from `first` on, a few at a time. A single one shows its trace.
+/// Runs seeds from `first` on, a few at a time, and returns their coverage. A single seed prints its trace.
 ///
 /// # Errors
 /// When a seed fails.
-pub fn run_seeds(first: u64, until: SeedLimit, at_once: usize) -> Result<()> {
+pub fn run_seeds(first: u64, until: SeedLimit, at_once: usize) -> Result<Coverage> {
     let begun = Instant::now();
     let next = AtomicU64::new(0);
     let total = Mutex::new(SwarmTotals::default());
@@ -161,7 +161,7 @@ pub fn run_seeds(first: u64, until: SeedLimit, at_once: usize) -> Result<()> {
         simulated.as_secs_f64() / wall
     );
     ensure!(failed.is_empty(), "failed: seeds {failed:?}");
-    Ok(())
+    Ok(coverage)
 }
 
 /// Runs the `chosen` seeds, or all regression seeds if `chosen` is empty.

@@ -238,6 +238,7 @@ impl TimeLimitScenario {
                 interceptors.add(move |_: &Caller, request: &InitProducerIdRequest| {
                     let id = request.transactional_id.as_ref();
                     if id.is_some_and(|id| cluster.with(|state| state.expire_transactional_id(id))) {
+                        tracing::trace!(mark = "transactional-id-expired");
                         tracing::info!("late: a transactional id has expired");
                     }
                     Answer::Pass
@@ -249,6 +250,7 @@ impl TimeLimitScenario {
 
 impl Mute {
     fn inject(self) -> Answer<ProduceResponse> {
+        tracing::trace!(mark = "long-mute");
         tracing::info!("late: a connection is muted for {:?} ({:?})", self.lasts, self.end);
         let throttle_ms = self.lasts.as_millis() as i32;
         let announce = Box::new(move |response: ProduceResponse| response.with_throttle_time_ms(throttle_ms));

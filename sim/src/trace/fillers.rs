@@ -16,9 +16,17 @@ pub fn detect(before: Option<&Applied>, now: &Applied) -> Vec<TopicPartition> {
             for (index, (was, is)) in (0..).zip(earlier.partitions.iter().zip(&mirror.partitions)) {
                 let (was, is) = (was.fillers.as_ref(), is.fillers.as_ref());
                 if was != is {
+                    match is {
+                        None => tracing::trace!(mark = "fillers-cleaned", status = mirror.status.name()),
+                        Some(fillers) if fillers.to.is_some() => {
+                            tracing::trace!(mark = "filler-range-closed")
+                        }
+                        _ => {}
+                    }
                     tracing::info!("fillers: {name}[{index}] is {} and has {is:?}", mirror.status.name());
                 }
                 if is.is_some() && earlier.status != mirror.status {
+                    tracing::trace!(mark = "status-changes-with-fillers", status = mirror.status.name());
                     tracing::info!("fillers: {name}[{index}] becomes {} with fillers", mirror.status.name());
                 }
                 if is.is_some_and(|is| was.is_none_or(|was| was.to != is.to)) {

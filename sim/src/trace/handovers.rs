@@ -13,6 +13,7 @@ pub fn detect(before: Option<&Applied>, now: &Applied) -> bool {
     for key in before.fleet.hand_overs.keys().filter(|key| !now.fleet.hand_overs.contains_key(key)) {
         let (was, is) = (assignment(before, key), assignment(now, key));
         if let Some(is) = is.filter(|is| is.unclean && was.is_some_and(|was| was.node != is.node)) {
+            tracing::trace!(mark = "hand-over-in-doubt");
             tracing::info!("walked: {}[{}] goes to {:?} in doubt", key.mirror.topic, key.partition, is.node);
         }
     }
@@ -21,6 +22,7 @@ pub fn detect(before: Option<&Applied>, now: &Applied) -> bool {
     };
     let new = now.fleet.hand_overs.keys().find(is_new);
     if let Some(PartitionKey { mirror, partition }) = new {
+        tracing::trace!(mark = "hand-over");
         tracing::info!("walked: {}[{partition}] is to change hands", mirror.topic);
     }
     let mirrors =

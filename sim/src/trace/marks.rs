@@ -1,6 +1,6 @@
-//! Writes trace lines for code paths that no other log line shows, so that the coverage table can count them.
+//! Emits the coverage marks that only the brokers' logs or a node's status can show.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use catalog::{MirrorStatus, NodeId};
 use consensus::Applied;
@@ -15,8 +15,6 @@ const SMALLEST_RESPONSE_BYTES: usize = 66 << 10;
 
 #[derive(Default)]
 pub struct CoverageMarks {
-    /// The lines already written, so that each appears once.
-    emitted: BTreeSet<String>,
     /// A partition was running at the last observation.
     has_running_partition: bool,
     has_bytes_in_flight: bool,
@@ -41,16 +39,16 @@ impl CoverageMarks {
         self.has_running_partition = reported.rows.iter().any(|row| row.view.state == "RUNNING");
         self.has_bytes_in_flight = carried.iter().any(|bytes| *bytes > 0);
         for (row, _) in reported.rows.iter().zip(carried).filter(|(_, b)| *b >= credit.partition_bytes_max) {
-            self.emit_once(format!("{}[{}] has its fill", row.key.0, row.key.1));
+            tracing::trace!(mark = "partition-credit-used-up", topic = %row.key.0, partition = row.key.1);
         }
         for (link, in_use) in reported.credit_in_use {
             if in_use + SMALLEST_RESPONSE_BYTES > credit.link_bytes_max {
-                self.emit_once(format!("link {link} has no room for another fetch"));
+                tracing::trace!(mark = "link-credit-used-up", %link);
             }
         }
         for (link, bytes) in in_flight_by_link(reported) {
             if bytes >= credit.link_bytes_max / 2 {
-                self.emit_once(format!("half of what link {link} may hold is in flight"));
+                tracing::trace!(mark = "half-of-link-credit-in-flight", %link);
             }
         }
     }
@@ -65,13 +63,13 @@ impl CoverageMarks {
     /// Traces what the node was doing when it went down.
     pub fn on_node_exit(&mut self) {
         if self.has_running_partition {
-            tracing::info!("walked: the node ends while a partition runs");
+            tracing::trace!(mark = "node-exits-during-run");
         }
         if self.has_bytes_in_flight {
-            tracing::info!("walked: the node ends with bytes in flight");
+            tracing::trace!(mark = "node-exits-with-bytes-in-flight");
         }
         if std::mem::take(&mut self.is_stopping_mirror) {
-            tracing::info!("walked: the node ends while it stops a mirror");
+            tracing::trace!(mark = "node-exits-during-stop");
         }
     }
 
@@ -82,7 +80,7 @@ impl CoverageMarks {
             match self.starts.get_mut(&mirror_log.key) {
                 Some(before) if start < *before => {
                     let (topic, partition) = &mirror_log.key;
-                    tracing::info!("walked: {topic}[{partition}] shows again what was cut");
+                    tracing::trace!(mark = "trim-undone", topic, partition);
                     *before = start;
                 }
                 Some(before) => *before = start,
@@ -104,15 +102,13 @@ impl CoverageMarks {
             let Some((stored, _)) = StoredBatch::read(&batch.bytes) else { continue };
             match BatchContent::classify(&stored) {
                 BatchContent::Marker => {
-                    self.emit_once(format!("{topic}[{partition}] has a marker in a gap"));
+                    tracing::trace!(mark = "marker-in-gap", topic, partition);
                     let broker::Header { base_offset, producer_id, producer_epoch, .. } = batch.header;
                     match gaps.marker.replace((base_offset, producer_id, producer_epoch)) {
                         Some((before, id, epoch)) if before + 1 == base_offset => {
-                            self.emit_once(format!("{topic}[{partition}] has several markers in a gap"));
+                            tracing::trace!(mark = "several-markers-in-gap", topic, partition);
                             if (id, epoch) != (producer_id, producer_epoch) {
-                                self.emit_once(format!(
-                                    "{topic}[{partition}] has a gap that two identities filled"
-                                ));
+                                tracing::trace!(mark = "gap-filled-by-two-identities", topic, partition);
                             }
                         }
                         _ => {}
@@ -120,24 +116,22 @@ impl CoverageMarks {
                 }
                 BatchContent::Fillers if stored.has_expired_tombstones() => {
                     let length = if stored.is_compressed() { "long" } else { "short" };
-                    self.emit_once(format!(
-                        "{topic}[{partition}] has a {length} hole under the reserved key"
-                    ));
+                    tracing::trace!(mark = "hole-under-reserved-key", length, topic, partition);
                 }
                 BatchContent::Records if stored.is_padded() => {
-                    self.emit_once(format!("{topic}[{partition}] has a padded batch"));
+                    tracing::trace!(mark = "padded-batch", topic, partition);
                 }
                 BatchContent::Fillers if !mirror_log.may_be_prefix(&stored) => {
-                    self.emit_once(format!("{topic}[{partition}] has a record in a gap"));
+                    tracing::trace!(mark = "filler-record-in-gap", topic, partition);
                 }
                 BatchContent::Records if has_append_time(mirror_log, &stored) => {
-                    self.emit_once(format!("{topic}[{partition}] has records with the time of their append"));
+                    tracing::trace!(mark = "append-time-mirrored", topic, partition);
                 }
                 BatchContent::Records if is_partial_batch(mirror_log, &stored) => {
-                    self.emit_once(format!("{topic}[{partition}] has a part of a batch"));
+                    tracing::trace!(mark = "partial-batch-mirrored", topic, partition);
                 }
                 BatchContent::Records if is_coalesced(mirror_log, &stored) => {
-                    self.emit_once(format!("{topic}[{partition}] has several batches in one"));
+                    tracing::trace!(mark = "coalesced-batch", topic, partition);
                 }
                 BatchContent::Fillers | BatchContent::Records => {}
             }
@@ -149,14 +143,7 @@ impl CoverageMarks {
             .first_aborted(mirror_log.end)
             .is_some_and(|offset| offset >= mirror_log.partition.log.start())
         {
-            self.emit_once(format!("{topic}[{partition}] has passed what was aborted"));
-        }
-    }
-
-    fn emit_once(&mut self, what: String) {
-        if !self.emitted.contains(&what) {
-            tracing::info!("walked: {what}");
-            self.emitted.insert(what);
+            tracing::trace!(mark = "aborted-transaction-skipped", topic, partition);
         }
     }
 }

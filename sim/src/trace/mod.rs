@@ -4,11 +4,13 @@
 //! may contain an actor id, a memory address or the real time.
 
 pub(crate) mod coverage;
+mod declared_marks;
 pub(crate) mod fillers;
 pub(crate) mod handovers;
 pub(crate) mod marks;
 pub(crate) mod status_changes;
 
+use std::collections::BTreeSet;
 use std::fmt::{self, Write as _};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -34,23 +36,30 @@ struct Inner {
     time: SimTime,
     /// Lines that weren't taken yet.
     text: Mutex<String>,
+    /// The coverage marks in the trace, with their fields. Each is written only once.
+    marks: Mutex<BTreeSet<String>>,
     hosts: Mutex<Vec<String>>,
     /// The current host's index in `hosts` plus one, or 0 outside any host.
     host: AtomicU64,
 }
 
 impl Trace {
+    fn new(time: SimTime) -> Self {
+        Self(Arc::new(Inner {
+            time,
+            text: Mutex::default(),
+            marks: Mutex::default(),
+            hosts: Mutex::default(),
+            host: AtomicU64::new(0),
+        }))
+    }
+
     /// Sends all further logs of this process to the trace.
     ///
     /// # Errors
     /// Returns an error if a global subscriber is already set.
     pub fn install(time: SimTime) -> anyhow::Result<Self> {
-        let trace = Self(Arc::new(Inner {
-            time,
-            text: Mutex::default(),
-            hosts: Mutex::default(),
-            host: AtomicU64::new(0),
-        }));
+        let trace = Self::new(time);
         tracing::subscriber::set_global_default(trace.clone())?;
         Ok(trace)
     }
@@ -73,7 +82,8 @@ impl Subscriber for Trace {
             return metadata.name() == HOST_SPAN && metadata.target().starts_with("turmoil");
         }
         let origin = metadata.target().split("::").next().unwrap_or_default();
-        TRACED_CRATES.contains(&origin) && *metadata.level() <= Level::DEBUG
+        let is_mark = metadata.fields().field("mark").is_some();
+        TRACED_CRATES.contains(&origin) && (is_mark || *metadata.level() <= Level::DEBUG)
     }
 
     fn new_span(&self, attributes: &Attributes<'_>) -> Id {
@@ -94,12 +104,18 @@ impl Subscriber for Trace {
     fn event(&self, event: &Event<'_>) {
         let mut fields = Fields::default();
         event.record(&mut fields);
+        if let Some(mark) = &fields.mark {
+            if !self.0.marks.lock().insert(format!("{mark}{}", fields.others)) {
+                return;
+            }
+            fields.message = format!("{}{mark}", coverage::MARK_PREFIX);
+        }
         let (metadata, at) = (event.metadata(), self.0.time.elapsed());
         let level =
             if *metadata.level() <= Level::WARN { format!("{} ", metadata.level()) } else { String::new() };
         let target = metadata.target().split("::").next().unwrap_or_default();
         let host = self.host();
-        let Fields { message, others } = fields;
+        let Fields { message, others, .. } = fields;
         let line = format!("{:>12.6} {host:<8} {target}: {level}{message}{others}\n", at.as_secs_f64());
         self.0.text.lock().push_str(&line);
     }
@@ -117,6 +133,7 @@ impl Subscriber for Trace {
 struct Fields {
     /// The message of an event, or the name of a host's span.
     message: String,
+    mark: Option<String>,
     others: String,
 }
 
@@ -129,7 +146,29 @@ impl Visit for Fields {
         // Writing to a String never fails.
         let _ = match field.name() {
             "message" | "name" => write!(self.message, "{value:?}"),
+            "mark" => write!(self.mark.get_or_insert_default(), "{value:?}"),
             name => write!(self.others, " {name}={value:?}"),
         };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mark_is_traced_once_and_counted() {
+        let trace = Trace::new(SimTime::default());
+        tracing::subscriber::with_default(trace.clone(), || {
+            for _ in 0..2 {
+                tracing::trace!(mark = "acl-changed", verb = "created");
+                tracing::trace!("other events at this level are left out");
+            }
+        });
+        let text = trace.take();
+        assert_eq!(text.lines().count(), 1, "{text}");
+        let mut coverage = coverage::Coverage::default();
+        coverage.add(&text);
+        assert!(coverage.to_string().contains(" 100  acl-changed verb=created\n"), "{coverage}");
     }
 }

@@ -34,6 +34,9 @@ fn states(applied: &Applied, registry: &StatusRegistry) -> BTreeMap<String, Stri
         for topic in link.mirrors.keys() {
             for row in registry.partitions(&link.key(topic)) {
                 let end = row.mirror_end_offset.map(|end| format!(" at {end}")).unwrap_or_default();
+                if row.guarded == Some(false) && row.state == "RUNNING" {
+                    tracing::trace!(mark = "partition-runs-unguarded");
+                }
                 let unguarded = if row.guarded == Some(false) { ", unguarded" } else { "" };
                 states.insert(
                     format!("{}/{topic}[{}]", link.name, row.partition),

@@ -114,6 +114,7 @@ impl Group {
                 self.reset(&topic).await;
             }
             let Some(mut member) = self.join(side, &topic).await else { continue };
+            tracing::trace!(mark = "group-has-member", ?side);
             tracing::info!("{} has a member at {side}, on {topic}", self.name);
             let commits = self.rng.between(0..=COMMITS_MAX);
             for _ in 0..commits {
@@ -223,6 +224,7 @@ impl Group {
             return;
         };
         let done = connection.call(COMMIT_VERSION, &request).await.is_ok();
+        tracing::trace!(mark = "group-reset");
         tracing::info!("{} is reset on {topic}{}", self.name, if done { "" } else { ", or not" });
     }
 

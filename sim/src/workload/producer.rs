@@ -224,6 +224,7 @@ impl Producer {
                             Side::Source => "producer of",
                             Side::Destination => "client of what has stopped,",
                         };
+                        tracing::trace!(mark = "client-writes", side = ?self.side, is_idempotent = self.topic.is_idempotent);
                         tracing::info!("{kind} {what} {}[{}] has written", self.topic.name, self.partition);
                     }
                     self.acknowledge(position, &batch);

@@ -168,12 +168,14 @@ impl TransactionalProducer {
         let Some(sent) = sent else {
             // Like a real client that cannot continue, the producer asks the coordinator to abort.
             let confirmed = self.end(false).await;
+            tracing::trace!(mark = "transaction-ends", confirmed);
             tracing::info!("transaction of {}: broke off ({})", self.id(), outcome_label(confirmed));
             self.identity = None;
             return;
         };
         if self.rng.percent(LONG_PERCENT) {
             let long = Duration::from_millis(self.rng.between(LONG_MS));
+            tracing::trace!(mark = "transaction-stays-open");
             tracing::info!("transaction of {}: stays open for {long:?}", self.id());
             tokio::time::sleep(long).await;
         }
@@ -183,6 +185,7 @@ impl TransactionalProducer {
         let commits = end == TransactionEnd::Commits;
         let told = self.end(commits).await;
         let what = if commits { "commit" } else { "abort" };
+        tracing::trace!(mark = "transaction-ends", commits, confirmed = told);
         tracing::info!("transaction of {}: {what} of {keys:?} ({})", self.id(), outcome_label(told));
         if !told {
             self.identity = None;
@@ -243,6 +246,7 @@ impl TransactionalProducer {
     /// Simulates a crash. The transaction stays open until the producer returns or the coordinator times it out.
     async fn crash(&mut self) {
         let comes_back = self.rng.percent(SAME_ID_PERCENT);
+        tracing::trace!(mark = "transaction-abandoned");
         tracing::info!("transaction of {}: is left open", self.id());
         (self.identity, self.coordinator) = (None, None);
         self.incarnation += u64::from(!comes_back);

@@ -353,6 +353,7 @@ impl AutoCreateClients {
         }
         match catalog.submit(Action::AutoCreateMirror(plan.into_new_mirror(link))).await {
             Ok(_) => {
+                tracing::trace!(mark = "mirror-auto-created");
                 tracing::info!(link = %link.name, topic, partitions, "{TASK}: created a mirror for a new topic");
                 Ok(())
             }

@@ -220,6 +220,7 @@ async fn prepare(
     let destination = clusters.destination();
     if let Some(adopted) = &mirror.adopted {
         adoption_check.run(catalog, adopted).await?;
+        tracing::trace!(mark = "topic-adopted");
         tracing::info!(topic = %key.topic, "the topic to adopt has the same records as its source");
     }
     let gate = take_over::gate(clusters, catalog, key, mirror);

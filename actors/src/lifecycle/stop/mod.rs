@@ -139,6 +139,7 @@ impl StopJob {
             match (progress, mirror.producer, &mirror.stop) {
                 (CatchUpProgress::Done, Some(producer), Some(stop)) => {
                     let reverses = stop.reversal.is_some();
+                    tracing::trace!(mark = "promotion-caught-up", reverses);
                     tracing::info!(topic = %self.key.topic, reverses, "promotion: the mirror has caught up with a quiet source");
                     let asked_at_ms = stop.requested_at_ms;
                     let action = Action::FenceMirror {
@@ -198,15 +199,20 @@ impl StopJob {
                         StopKind::Promote => "promoted",
                         StopKind::FailOver => "failed over",
                     };
+                    tracing::trace!(mark = "mirror-stopped", kind = ?stop.kind);
                     let (topic, fence) = (&self.key.topic, &mirror.writers.fence);
                     match fence {
                         FenceDecision::Needed(reason) if retry_state.waits() => {
                             tracing::info!(%topic, %reason, "mirror topic {kind} after a wait for former owners");
                         }
                         FenceDecision::Needed(reason) => {
+                            tracing::trace!(mark = "stop-with-fence");
                             tracing::info!(%topic, %reason, "mirror topic {kind} with a fence");
                         }
-                        _ => tracing::info!(%topic, "mirror topic {kind} without a fence"),
+                        _ => {
+                            tracing::trace!(mark = "stop-without-fence");
+                            tracing::info!(%topic, "mirror topic {kind} without a fence");
+                        }
                     }
                     // A reversal replaces the stopped mirror at once, and only its remarks stay visible.
                     let notice = fence.notice(&ends).filter(|_| stop.reversal.is_some());
@@ -221,6 +227,7 @@ impl StopJob {
                     break;
                 }
                 Err(waits_for) => {
+                    tracing::trace!(mark = "stop-retried");
                     tracing::info!(topic = %self.key.topic, "the mirror has not stopped yet: {waits_for}");
                     self.set_waiting(waits_for);
                     tokio::time::sleep(back_off).await;

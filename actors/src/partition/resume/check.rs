@@ -65,6 +65,7 @@ pub async fn find_resume_point(
         offsets::log_ends(&source.connection, source_topic, *source_partition, source.epoch).await;
     let source_ends = source_ends.map_err(|e| on_error(&e, "source"))?;
     let position = mirror_ends.known_end().ok_or_else(|| {
+        tracing::trace!(mark = "log-end-not-replicated");
         let (end, high_watermark) = (mirror_ends.end_offset, mirror_ends.high_watermark);
         retry(format!("the mirror's log end {end} is not replicated yet (high watermark {high_watermark})"))
     })?;
@@ -297,6 +298,7 @@ async fn trim_prefix(
 ) -> Result<(), ResumeError> {
     let TopicPartition { topic, partition } = mirror;
     if should_log {
+        tracing::trace!(mark = "prefix-trimmed");
         tracing::info!(%topic, partition, log_start, "trimming the fillers below the mirror's log start");
     }
     let result = offsets::delete_records(&destination.connection, topic, *partition, log_start).await;

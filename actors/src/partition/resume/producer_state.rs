@@ -55,6 +55,7 @@ async fn read_at_unchanged_end(
     if after.end_offset == before.end_offset {
         return Ok(states);
     }
+    tracing::trace!(mark = "requests-arrive-during-resume-check");
     let (old_end, new_end) = (before.end_offset, after.end_offset);
     Err(retry(format!(
         "the mirror's log end moved from {old_end} to {new_end}: earlier requests are still arriving"
@@ -105,6 +106,7 @@ pub(in crate::partition) fn build_queue_start(
     if let Some(p) = current_state.filter(|p| p.last_sequence >= 0)
         && sequences::sequence_after(p.last_sequence, 1) != next_sequence
     {
+        tracing::trace!(mark = "requests-arrive-during-resume-check");
         return Err(retry(format!(
             "the destination's last sequence {} for this producer does not match the mirror's log end \
              {position}: earlier requests are still arriving",

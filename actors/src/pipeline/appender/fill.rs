@@ -130,6 +130,7 @@ impl AppenderTask {
         let Some(entry) = self.queues.get_mut(key).filter(|entry| entry.owner.run == *run) else { return };
         if let Some(gap) = entry.queue.on_gap_filled(outcome) {
             let (topic, partition) = (&key.topic, key.partition);
+            tracing::trace!(mark = "gap-filled-with-markers");
             tracing::debug!(%topic, partition, from = gap.from, to = gap.to, "gap filled with markers");
             entry.stats.appended_to(gap.to, self.clock.now_ms());
             entry.metrics.markers.increment(gap.offsets() as u64);

@@ -155,6 +155,7 @@ fn log_outcomes(outcomes: &AclResults, write: AclWrite) -> Vec<(Acl, AclError)> 
     for (acl, outcome) in outcomes {
         match outcome {
             Ok(()) => {
+                tracing::trace!(mark = "acl-changed", verb);
                 tracing::info!("{TASK}: {verb} {acl}");
                 ACL_CHANGES.series([]).increment(1);
             }

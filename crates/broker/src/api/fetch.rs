@@ -140,6 +140,7 @@ impl PendingFetch {
         }
         if chunk.is_cut {
             let client = &self.caller.client_id;
+            tracing::trace!(mark = "fetch-ends-inside-batch", client);
             tracing::debug!(client, bytes = chunk.records.len(), "an answer is cut inside a batch");
         }
         let aborted = chunk.aborted.iter().map(|aborted| {

@@ -216,10 +216,12 @@ fn append(
     let appended = partition.log.append_as(&state.profile, batch, &rules, partition.leader_epoch, now_ms);
     match &appended {
         Ok(appended) if appended.end <= end => {
+            tracing::trace!(mark = "duplicate-batch", client = caller.client_id);
             tracing::debug!(topic, partition = data.index, offset = appended.base_offset, "a duplicate");
         }
         Ok(_) => {}
         Err(Refusal { code, .. }) => {
+            tracing::trace!(mark = "batch-rejected", client = caller.client_id);
             tracing::debug!(topic, partition = data.index, error = code.code(), "a batch is refused");
         }
     }

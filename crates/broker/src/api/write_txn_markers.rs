@@ -134,6 +134,7 @@ fn append(state: &mut State, broker: i32, requested: &WritableTxnMarker, key: &K
     };
     partition.log.append_marker(marker, &rules, leader_epoch, now_ms, high_watermark).inspect_err(
         |code| {
+            tracing::trace!(mark = "marker-rejected", error = ?code);
             tracing::debug!(topic, partition = index, error = code.code(), "a marker is refused");
         },
     )?;

@@ -90,6 +90,7 @@ impl SyncedOffsetsAreSafe {
                 if self.synced.insert(place.clone(), committed.offset) == Some(committed.offset) {
                     continue;
                 }
+                tracing::trace!(mark = "group-offset-synced");
                 tracing::info!("groups: {group} was put to {} of {topic}[{partition}]", committed.offset);
                 if committed.leader_epoch != NO_LEADER_EPOCH {
                     return Err(format!("{group} was given a leader epoch in {topic}[{partition}]"));

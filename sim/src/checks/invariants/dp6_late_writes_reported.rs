@@ -53,6 +53,7 @@ impl LateWritesAreNamed {
             if !self.wrong.contains_key(&mirror_log.key)
                 && let Err(why) = walk.advance(&mirror_log)
             {
+                tracing::trace!(mark = "late-write-corrupts-log");
                 tracing::info!("late: {}[{}] has become wrong: {why}", mirror_log.key.0, mirror_log.key.1);
                 self.wrong.insert(mirror_log.key.clone(), (logs.at, from..mirror_log.end));
             }

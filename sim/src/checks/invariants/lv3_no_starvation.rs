@@ -65,6 +65,7 @@ impl NoStarvation {
 fn check_client_latency(mut latencies: Vec<Duration>) -> Result<(), String> {
     let (count, place) = (latencies.len(), (latencies.len() - 1) * SERVED_PERCENT / 100);
     let most = *latencies.select_nth_unstable(place).1;
+    tracing::trace!(mark = "clients-compete-with-backlog");
     tracing::info!(
         "crowd: {SERVED_PERCENT} % of {count} requests beside a backlog were answered within {most:?}"
     );

@@ -308,6 +308,7 @@ impl World<'_> {
     }
 
     fn inject(&mut self, fault: &ScheduledFault, now: Duration) {
+        fault.kind.mark();
         tracing::info!("fault: {}: {fault}", fault.kind.name());
         // The fault may remove records, so the logs are observed first.
         self.observe_logs();
@@ -399,6 +400,7 @@ impl World<'_> {
         mirrors.remembered_commits = positions.remembered();
         destination.cluster.with(|state| mirrors.find_fences(state));
         for given_up in destination.interceptor.take_fatal_errors() {
+            tracing::trace!(mark = "error-needs-operator");
             tracing::info!("cluster south: {given_up:?} is told to be for a person to see to");
             expected_failures.record_fatal_error(given_up);
         }
@@ -419,6 +421,7 @@ impl World<'_> {
             self.compacts_at = now + every;
         }
         for key in undeleted {
+            tracing::trace!(mark = "source-deletion-undone");
             tracing::info!("cluster north: {}[{}] shows deleted records again", key.0, key.1);
             expected_failures.record_undeleted(key);
         }

@@ -57,6 +57,7 @@ impl World<'_> {
             return;
         }
         let Some(trigger) = fills.pop().filter(|ambush| now + ambush.after < last) else { return };
+        tracing::trace!(mark = "fault-during-prefix-fill");
         tracing::info!("ambush: {trigger}");
         *from = now + TRIGGER_INTERVAL;
         self.insert(ScheduledFault { at: now + trigger.after, kind: trigger.kind });
@@ -71,6 +72,7 @@ impl World<'_> {
         }
         let Some(trigger) = hand_overs.pop().filter(|of| now + of.after < last) else { return };
         *from = now + TRIGGER_INTERVAL;
+        tracing::trace!(mark = "fault-during-hand-over");
         tracing::info!("ambush of a hand-over: {:?} later {}", trigger.after, trigger.kind);
         self.insert(ScheduledFault { at: now + trigger.after, kind: trigger.kind });
     }
@@ -101,12 +103,13 @@ impl World<'_> {
     pub(super) fn trigger_on_stop(&mut self, topic: &str, owner: Option<NodeId>) {
         let (now, last) = (self.sim.elapsed(), self.options.busy);
         if self.injector.is_disturbed() || self.fleet.is_any_down() {
-            tracing::info!("walked: {topic} is to stop while faults last");
+            tracing::trace!(mark = "stop-begins-during-fault", topic);
         }
         let Some(mut trigger) = self.triggers.stops.pop().filter(|of| now + of.after < last) else { return };
         if let Some(place) = owner.and_then(|owner| self.fleet.slot_of(owner)) {
             trigger.kind.set_target_node(place);
         }
+        tracing::trace!(mark = "fault-during-stop");
         tracing::info!("ambush of a stop: {:?} later {}", trigger.after, trigger.kind);
         self.insert(ScheduledFault { at: now + trigger.after, kind: trigger.kind });
     }
@@ -116,6 +119,7 @@ impl World<'_> {
         let (now, last) = (self.sim.elapsed(), self.options.busy);
         let all = self.options.failback.iter().flat_map(|trip| trip.triggers.clone());
         for TriggeredFault { after, kind } in all.filter(|of| now + of.after < last).collect::<Vec<_>>() {
+            tracing::trace!(mark = "fault-during-failback");
             tracing::info!("ambush of a way back: {after:?} later {kind}");
             self.insert(ScheduledFault { at: now + after, kind });
         }
@@ -136,6 +140,7 @@ impl World<'_> {
         if let Some(place) = self.injector.selector_of(Side::Destination, key) {
             trigger.kind.set_target_partition(place);
         }
+        tracing::trace!(mark = "fault-during-gap-fill");
         tracing::info!("ambush of a gap: {:?} later {}", trigger.after, trigger.kind);
         self.insert(ScheduledFault { at: now + trigger.after, kind: trigger.kind });
     }

@@ -203,6 +203,7 @@ impl Stage {
     }
 
     pub(super) fn finish(&self, outcome: Result<(), String>) {
+        tracing::trace!(mark = "scripted-scene-ended", passed = outcome.is_ok());
         tracing::info!("script: {}", outcome.as_ref().err().map_or("the scene is complete", String::as_str));
         self.state.lock().outcome = Some(outcome);
     }
