@@ -47,7 +47,7 @@ use crate::scenarios::transitions::steps::{FaultTarget, StepFault};
 use crate::scenarios::transitions::{Transition, TransitionScenario};
 
 #[derive(Debug, Parser)]
-#[command(name = "sim", about = "Lockstep in a world that a seed decides")]
+#[command(name = "sim", about = "A deterministic simulation of Lockstep")]
 struct Arguments {
     #[command(subcommand)]
     command: Command,

@@ -78,7 +78,7 @@ impl FailbackModel {
         };
         invariants.iter_mut().try_for_each(|invariant| {
             let seen = invariant.observe(Observation::Logs(&logs));
-            seen.map_err(|why| format!("{} is violated on the way back: {why}", invariant.id()))
+            seen.map_err(|why| format!("{} is violated during the failback: {why}", invariant.id()))
         })
     }
 
@@ -90,12 +90,12 @@ impl FailbackModel {
         reported: &ReportedStatus<'_>,
     ) -> Result<(), String> {
         for (mirror, (home, away)) in pairs(reported.applied) {
-            let name = format!("{}[{}], which comes back,", home.0, home.1);
+            let name = format!("{}[{}], the mirror of the failback,", home.0, home.1);
             if mirror.status != MirrorStatus::Active {
                 return Err(format!("{name} is {}", mirror.status.name()));
             }
             let row = reported.rows.iter().find(|row| row.is_owned && row.key == home);
-            let view = &row.ok_or_else(|| format!("{name} isn't shown"))?.view;
+            let view = &row.ok_or_else(|| format!("{name} has no reported status"))?.view;
             if view.state != "RUNNING" || view.lag != Some(0) {
                 return Err(format!("{name} is {} with lag {:?} ({:?})", view.state, view.lag, view.error));
             }

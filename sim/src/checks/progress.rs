@@ -69,12 +69,12 @@ mod tests {
     fn deadline_extends_only_while_all_lagging_partitions_progress() {
         let mut catching_up = ProgressTracker::default();
         catching_up.update(s(100), || ends(&[(0, 5), (1, 5)]));
-        assert_eq!(catching_up.until(), s(0), "seen once");
-        catching_up.update(s(105), || panic!("not so often"));
+        assert_eq!(catching_up.until(), s(0), "one observation shows no progress");
+        catching_up.update(s(105), || panic!("the next check is not due yet"));
         catching_up.update(s(110), || ends(&[(1, 6)]));
         assert_eq!(catching_up.until(), s(130));
         catching_up.update(s(120), || ends(&[(1, 6)]));
         catching_up.update(s(130), || ends(&[]));
-        assert_eq!(catching_up.until(), s(130), "it stood still, and then something else was wrong");
+        assert_eq!(catching_up.until(), s(130), "progress stalled, and then another check failed");
     }
 }

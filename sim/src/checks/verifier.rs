@@ -137,16 +137,16 @@ impl Verifier {
         (history, expected_failures): (&SourceHistory, &ExpectedFailures),
     ) -> Result<usize, String> {
         let state = self.state();
-        let (sources, destinations) = state.read.as_ref().ok_or("the verifier hasn't read yet")?.as_ref()?;
+        let (sources, destinations) =
+            state.read.as_ref().ok_or("the verifier has not read the clusters yet")?.as_ref()?;
         let mut compared = 0;
         for key in wanted {
             let (topic, partition) = key;
             let known = mirrors.get(topic).ok_or("no such mirror")?;
             let source_topic = &known.source_topic;
             let source_key = (source_topic.to_string(), *partition);
-            let source = sources.get(&source_key).ok_or_else(|| format!("{source_key:?} can't be read"))?;
-            let mirror =
-                destinations.get(key).ok_or_else(|| format!("{topic}[{partition}] can't be read"))?;
+            let source = sources.get(&source_key).ok_or_else(|| format!("cannot read {source_key:?}"))?;
+            let mirror = destinations.get(key).ok_or_else(|| format!("cannot read {topic}[{partition}]"))?;
             let leeway = AllowedDifferences {
                 starts_above: expected_failures.has_regained(source_topic, *partition),
                 ends_above: expected_failures.is_unclean_source(source_topic, *partition),
@@ -205,7 +205,8 @@ impl Verifier {
         stopped: &StoppedTopics,
     ) -> Result<usize, String> {
         let state = self.state();
-        let (sources, destinations) = state.read.as_ref().ok_or("the verifier hasn't read yet")?.as_ref()?;
+        let (sources, destinations) =
+            state.read.as_ref().ok_or("the verifier has not read the clusters yet")?.as_ref()?;
         let mut compared = 0;
         for StoppedMirrorPartition { key, source, start_offset: begins, end } in ended {
             let (topic, partition) = key;
@@ -221,7 +222,7 @@ impl Verifier {
             {
                 let (lost_to, gone) =
                     (lost_to(source, key, history, expected_failures), gone(source, history));
-                let source = sources.get(source).ok_or_else(|| format!("{source:?} can't be read"))?;
+                let source = sources.get(source).ok_or_else(|| format!("cannot read {source:?}"))?;
                 let source = &source.without(mirrors.cleaned(topic, *partition).removed());
                 let from = source.start.max(mirror.start).max(*begins);
                 let equal = check_equal_within(source, &mirror.without(gone), from..end.records_end, lost_to);
@@ -250,12 +251,13 @@ impl Verifier {
         before: Option<&Oracle>,
     ) -> Result<usize, String> {
         let state = self.state();
-        let (sources, destinations) = state.read.as_ref().ok_or("the verifier hasn't read yet")?.as_ref()?;
+        let (sources, destinations) =
+            state.read.as_ref().ok_or("the verifier has not read the clusters yet")?.as_ref()?;
         let mut compared = 0;
         for (home, away) in pairs {
             let in_words = |why| format!("{}[{}]: {why}", home.0, home.1);
             let (Some(mirror), Some(source)) = (sources.get(home), destinations.get(away)) else {
-                return Err(in_words("it can't be read".to_owned()));
+                return Err(in_words("cannot read the partition".to_owned()));
             };
             compared += check_equal((source, source.start), mirror, AllowedDifferences::default())
                 .map_err(in_words)?;
@@ -295,7 +297,7 @@ fn check_no_duplicates(mirror: &PartitionContents, is_of_these: impl Fn(u64) -> 
     let mut met = BTreeSet::new();
     match mirror.records.iter().find(|(_, record)| is_of_these(**record) && !met.insert(**record)) {
         None => Ok(()),
-        Some((offset, record)) => Err(format!("record {record:x} stands there again at offset {offset}")),
+        Some((offset, record)) => Err(format!("record {record:x} is repeated at offset {offset}")),
     }
 }
 
@@ -317,7 +319,7 @@ fn check_equal(
     leeway: AllowedDifferences,
 ) -> Result<usize, String> {
     if mirror.start > first && !leeway.starts_above {
-        return Err(format!("it is to start at offset {first}, and starts at {}", mirror.start));
+        return Err(format!("the mirror must start at offset {first}, but starts at {}", mirror.start));
     }
     if source.end > mirror.end || (source.end < mirror.end && !leeway.ends_above) {
         return Err(format!("the source ends at offset {}, the mirror at {}", source.end, mirror.end));
@@ -357,7 +359,7 @@ fn check_has_acknowledged(
     };
     match acknowledged.range(mirror.start..).find(is_missing) {
         None => Ok(()),
-        Some((offset, _)) => Err(format!("what was acknowledged at offset {offset} isn't there")),
+        Some((offset, _)) => Err(format!("the acknowledged record at offset {offset} is missing")),
     }
 }
 
@@ -366,7 +368,7 @@ fn check_has_no_aborted(mirror: &PartitionContents, aborted: &BTreeMap<i64, u64>
     let there = |(offset, record): &(&i64, &u64)| mirror.records.get(offset) == Some(record);
     match aborted.iter().find(there) {
         None => Ok(()),
-        Some((offset, _)) => Err(format!("what was aborted at offset {offset} is shown")),
+        Some((offset, _)) => Err(format!("the aborted record at offset {offset} is visible")),
     }
 }
 

@@ -87,8 +87,8 @@ impl fmt::Display for UnreachableMode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Refuses => "refuses connections",
-            Self::HangsUp => "hangs up at once",
-            Self::Silent => "never answers",
+            Self::HangsUp => "closes connections at once",
+            Self::Silent => "never responds",
         })
     }
 }

@@ -239,12 +239,12 @@ impl DiskHandle {
             Some((crash, 0)) => {
                 state.crash(crash);
                 tracing::trace!(mark = "crash-during-commit");
-                tracing::info!("disk: ends in the middle of a commit");
+                tracing::info!("disk: crashes during a commit");
                 state.crash_fired = true;
                 Err(io::ErrorKind::NotConnected.into())
             }
-            doom => {
-                state.scheduled_crash = doom.map(|(crash, changes)| (crash, changes - 1));
+            scheduled => {
+                state.scheduled_crash = scheduled.map(|(crash, changes)| (crash, changes - 1));
                 Ok(state)
             }
         }

@@ -112,7 +112,7 @@ pub async fn join(
             }
         }
         if refusals == others.len() {
-            anyhow::bail!("each of them refuses it");
+            anyhow::bail!("every member rejected the join request");
         }
         tokio::time::sleep(JOIN_RETRY_DELAY).await;
     }

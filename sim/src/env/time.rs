@@ -78,7 +78,7 @@ impl ClockRate {
 
 impl fmt::Display for ClockRate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "shows {:?} at the beginning and runs {} ppm fast", self.begins_at, self.fast_ppm)
+        write!(f, "starts at {:?} and runs {} ppm fast", self.begins_at, self.fast_ppm)
     }
 }
 

@@ -30,20 +30,20 @@ pub fn random_faults(rng: &mut SeededRng, busy: Duration) -> Vec<ScheduledFault>
     }
     let last_ms = u64::try_from(busy.as_millis()).unwrap_or(u64::MAX);
     let codes: Vec<i16> = ErrorCode::every().map(|code| code.0).collect();
-    let fault = |chance: &mut SeededRng| {
-        let at = Duration::from_millis(chance.between(1..=last_ms));
-        let request_fault = if chance.percent(30) {
-            RequestFault::Throttle(Duration::from_millis(chance.between(THROTTLED_MS)))
+    let fault = |rng: &mut SeededRng| {
+        let at = Duration::from_millis(rng.between(1..=last_ms));
+        let request_fault = if rng.percent(30) {
+            RequestFault::Throttle(Duration::from_millis(rng.between(THROTTLED_MS)))
         } else {
-            let lasts = chance.percent(NON_RETRIABLE_PERCENT);
-            RequestFault::Reject(*chance.pick(if lasts { &NON_RETRIABLE } else { &codes }))
+            let lasts = rng.percent(NON_RETRIABLE_PERCENT);
+            RequestFault::Reject(*rng.pick(if lasts { &NON_RETRIABLE } else { &codes }))
         };
         let kind = FaultKind::Requests {
-            side: if chance.percent(60) { Side::Destination } else { Side::Source },
-            api: if chance.percent(30) { ApiKey::Produce } else { *chance.pick(&APIS) },
-            trick: request_fault,
-            percent: *chance.pick(&[5, 20, 50, 100]),
-            lasts: Duration::from_millis(chance.between(LASTS_MS)),
+            side: if rng.percent(60) { Side::Destination } else { Side::Source },
+            api: if rng.percent(30) { ApiKey::Produce } else { *rng.pick(&APIS) },
+            request_fault,
+            percent: *rng.pick(&[5, 20, 50, 100]),
+            lasts: Duration::from_millis(rng.between(LASTS_MS)),
         };
         ScheduledFault { at, kind }
     };
@@ -57,21 +57,21 @@ pub fn random_task_faults(rng: &mut SeededRng, busy: Duration) -> Vec<ScheduledF
     }
     let last_ms = u64::try_from(busy.as_millis()).unwrap_or(u64::MAX);
     let codes: Vec<i16> = ErrorCode::every().map(|code| code.0).collect();
-    let fault = |chance: &mut SeededRng| {
-        let at = Duration::from_millis(chance.between(1..=last_ms));
-        let late = Duration::from_millis(chance.between(LASTS_MS));
-        let request_fault = match chance.between(0..=9) {
+    let fault = |rng: &mut SeededRng| {
+        let at = Duration::from_millis(rng.between(1..=last_ms));
+        let late = Duration::from_millis(rng.between(LASTS_MS));
+        let request_fault = match rng.between(0..=9) {
             0 => RequestFault::Drop,
             1 => RequestFault::LoseResponse,
             2 => RequestFault::DelayAfterDisconnect(late),
-            _ => RequestFault::Reject(*chance.pick(&codes)),
+            _ => RequestFault::Reject(*rng.pick(&codes)),
         };
         let kind = FaultKind::Requests {
-            side: if chance.percent(60) { Side::Destination } else { Side::Source },
-            api: *chance.pick(&TASK_APIS),
-            trick: request_fault,
-            percent: *chance.pick(&[20, 50, 100]),
-            lasts: Duration::from_millis(chance.between(LASTS_MS)),
+            side: if rng.percent(60) { Side::Destination } else { Side::Source },
+            api: *rng.pick(&TASK_APIS),
+            request_fault,
+            percent: *rng.pick(&[20, 50, 100]),
+            lasts: Duration::from_millis(rng.between(LASTS_MS)),
         };
         ScheduledFault { at, kind }
     };
@@ -98,15 +98,17 @@ mod tests {
         let faults = (0..2_000).flat_map(|_| random_faults(&mut rng, Duration::from_secs(30)));
         let (mut codes, mut apis, mut throttled) = ([0; 138], [0; APIS.len()], 0);
         for fault in faults {
-            let FaultKind::Requests { api, trick: request_fault, .. } = fault.kind else { panic!("{fault}") };
-            apis[APIS.iter().position(|of| *of == api).expect("one of them")] += 1;
+            let FaultKind::Requests { api, request_fault, .. } = fault.kind else { panic!("{fault}") };
+            apis[APIS.iter().position(|of| *of == api).expect("the request type is listed")] += 1;
             match request_fault {
-                RequestFault::Reject(code) => codes[usize::try_from(code + 1).expect("-1 or more")] += 1,
+                RequestFault::Reject(code) => {
+                    codes[usize::try_from(code + 1).expect("no error code is below -1")] += 1
+                }
                 _ => throttled += 1,
             }
         }
         assert!(apis.iter().all(|count| *count > 0) && throttled > 0, "{apis:?}, {throttled}");
         let missing: Vec<usize> = (0..138).filter(|at| codes[*at] == 0).collect();
-        assert_eq!(missing, [1], "every one but 0, which isn't an error");
+        assert_eq!(missing, [1], "every code except 0 must be injected");
     }
 }

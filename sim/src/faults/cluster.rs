@@ -94,12 +94,12 @@ impl SimCluster {
                     ("max.message.bytes", &topic.batch_bytes_max.to_string()),
                     ("message.timestamp.type", time),
                 ] {
-                    configs.set(key, value).expect("a config of Kafka's");
+                    configs.set(key, value).expect("the broker knows the config");
                 }
                 if let Some(CompactionPlan { deletes, .. }) = topic.compacted {
                     let policy = if deletes { "compact,delete" } else { "compact" };
                     for (key, value) in COMPACTED.into_iter().chain([("cleanup.policy", policy)]) {
-                        configs.set(key, value).expect("a config of Kafka's");
+                        configs.set(key, value).expect("the broker knows the config");
                     }
                 }
                 state.create_topic(&topic.name, topic.partitions, topic.replication, configs);

@@ -92,9 +92,9 @@ fn milliseconds(rng: &mut SeededRng, range: std::ops::RangeInclusive<u64>) -> Du
 impl FleetFault {
     pub fn name(&self) -> &'static str {
         match self {
-            Self::Nodes { .. } => "nodes end",
+            Self::Nodes { .. } => "nodes crash",
             Self::Cut { direction: CutDirection::Held, from: CutTarget::Everyone, .. } => "node paused",
-            Self::Cut { direction: CutDirection::Held, .. } => "network holds",
+            Self::Cut { direction: CutDirection::Held, .. } => "network stalls",
             Self::Cut { direction: CutDirection::Both, .. } => "network split",
             Self::Cut { .. } => "network split one-way",
             Self::Leave { .. } => "node leaves",
@@ -226,10 +226,10 @@ impl fmt::Display for FleetFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Nodes { count, crash, down_for, .. } => {
-                write!(f, "{count} nodes end ({crash:?}), back {down_for:?} later")
+                write!(f, "{count} nodes crash ({crash:?}), back {down_for:?} later")
             }
             Self::Cut { from, direction: CutDirection::Held, lasts, .. } => {
-                write!(f, "what is sent between a node and {from} waits for {lasts:?}")
+                write!(f, "traffic between a node and {from} is held for {lasts:?}")
             }
             Self::Cut { from, direction, lasts, .. } => {
                 let way = match direction {
@@ -244,7 +244,7 @@ impl fmt::Display for FleetFault {
             Self::DiskLost { down_for, .. } => {
                 write!(f, "a node's disk is lost, and another node joins {down_for:?} later")
             }
-            Self::Removed { .. } => f.write_str("a node is drained and removed, and joins as another"),
+            Self::Removed { .. } => f.write_str("a node is drained and removed, and joins as a new node"),
         }
     }
 }

@@ -135,10 +135,10 @@ impl FaultInjector {
                 let Some(key) = self.pick(side, which) else { return };
                 let further = i64::try_from(further).unwrap_or_default();
                 self.with_partition(side, &key, |partition| partition.hold_followers_after(further));
-                tracing::info!("cluster {side}: followers of {}[{}] stand still", key.0, key.1);
+                tracing::info!("cluster {side}: followers of {}[{}] stall", key.0, key.1);
                 self.endings.push((until(held_for), FaultEnd::ResumeFollowers { side, key }));
             }
-            FaultKind::Requests { side, api, trick: request_fault, percent, lasts } => {
+            FaultKind::Requests { side, api, request_fault, percent, lasts } => {
                 let number = self.side(side).interceptor.begin(api, request_fault, percent);
                 self.endings.push((until(lasts), FaultEnd::Requests { side, number }));
             }
@@ -262,7 +262,7 @@ impl FaultInjector {
                 FaultEnd::Cut { .. } => tracing::trace!(mark = "network-healed"),
                 _ => {}
             }
-            tracing::info!("over: {ending:?}");
+            tracing::info!("fault ended: {ending:?}");
             match ending {
                 FaultEnd::BrokerBack { side, broker } => {
                     let host = side.host(broker);
@@ -339,9 +339,9 @@ impl FaultInjector {
             let live = state.live();
             let Some(partition) = state.partition_mut(&topic, index) else { return };
             let others = partition.in_sync.iter().filter(|id| live.contains(id));
-            let Some(heir) = others.copied().find(|id| Some(*id) != partition.leader) else { return };
-            partition.lead(heir);
-            tracing::info!("cluster {side}: {topic}[{index}] is led by broker {heir}");
+            let Some(new_leader) = others.copied().find(|id| Some(*id) != partition.leader) else { return };
+            partition.lead(new_leader);
+            tracing::info!("cluster {side}: {topic}[{index}] is led by broker {new_leader}");
         });
     }
 
@@ -351,7 +351,7 @@ impl FaultInjector {
         let end = self.side(side).cluster.with(|state| {
             let live = state.live();
             let partition = state.partition_mut(topic, *index)?;
-            let heir = partition
+            let new_leader = partition
                 .replicas
                 .iter()
                 .copied()
@@ -362,11 +362,13 @@ impl FaultInjector {
             let mut kept = partition.log.batches().map(|batch| batch.header.last_offset() + 1);
             let end = kept.rfind(|end| *end <= wanted).unwrap_or(start).max(start);
             drop(kept);
-            partition.lead_unclean(heir, end);
+            partition.lead_unclean(new_leader, end);
             // The log start may lie inside a batch, which the truncation then removes entirely.
             let end = partition.log.end();
             tracing::trace!(mark = "unclean-election", ?side);
-            tracing::info!("cluster {side}: {topic}[{index}] is led by broker {heir} and ends at {end}");
+            tracing::info!(
+                "cluster {side}: {topic}[{index}] is led by broker {new_leader} and ends at {end}"
+            );
             Some(end)
         });
         let Some(end) = end else { return };

@@ -121,19 +121,19 @@ impl RequestFault {
 impl fmt::Display for RequestFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Delay(up_to) => write!(f, "come up to {up_to:?} late"),
+            Self::Delay(up_to) => write!(f, "arrive up to {up_to:?} late"),
             Self::DelayAfterDisconnect(up_to) => {
-                write!(f, "lose their connection and come up to {up_to:?} after it")
+                write!(f, "lose their connection and arrive up to {up_to:?} later")
             }
             Self::HoldUntilRead => {
-                f.write_str("lose their connection and come behind the next look at their log")
+                f.write_str("lose their connection and arrive after the next read of their log")
             }
             Self::HoldRest(percent) => write!(f, "lose their connection and stall after {percent}%"),
             Self::TooLate(by) => write!(f, "lose their connection and are executed more than {by:?} later"),
             Self::Drop => f.write_str("are dropped"),
-            Self::LoseResponse => f.write_str("take effect without an answer"),
-            Self::ErrorAfterEffect(code) => write!(f, "take effect and are answered with error {code}"),
-            Self::Reject(code) => write!(f, "are answered with error {code}"),
+            Self::LoseResponse => f.write_str("take effect without a response"),
+            Self::ErrorAfterEffect(code) => write!(f, "take effect and return error {code}"),
+            Self::Reject(code) => write!(f, "are rejected with error {code}"),
             Self::Throttle(up_to) => write!(f, "are throttled for up to {up_to:?}"),
         }
     }
@@ -187,19 +187,19 @@ impl RequestInterceptor {
             markers.state().record_marked(request.writes_to(), request_fault.is_some());
             match request_fault {
                 Some(RequestFault::ErrorAfterEffect(code)) => {
-                    Fault::ApplyThenAnswer(Box::new(move |answer| with_marker_error(answer, code)))
+                    Fault::ApplyThenAnswer(Box::new(move |response| with_marker_error(response, code)))
                 }
                 Some(RequestFault::HoldRest(percent)) => {
                     let resume = markers.state().hold(request.writes_to());
                     partial_markers::execute(&brokers, caller.broker, request, percent, resume);
                     Fault::Drop
                 }
-                trick => markers.apply(trick, request),
+                request_fault => markers.apply(request_fault, request),
             }
         });
-        let looks = interceptor.clone();
+        let reads = interceptor.clone();
         cluster.interceptors().add(move |_: &Caller, request: &DescribeProducersRequest| {
-            looks.state().release_held(request);
+            reads.state().release_held(request);
             Fault::Pass
         });
         let lists = interceptor.clone();
@@ -258,8 +258,8 @@ impl RequestInterceptor {
                 self.state().too_late.extend(keys.clone());
                 Fault::DropThenApply(Box::pin(async move {
                     tokio::time::sleep(by).await;
-                    let lurks = interceptor.state().hold(keys);
-                    lurks.await;
+                    let held = interceptor.state().hold(keys);
+                    held.await;
                 }))
             }
             Some(RequestFault::Drop) => Fault::Drop,
@@ -316,26 +316,26 @@ impl RequestInterceptor {
         let (state, api) = (self.state(), caller.api);
         if let Some(request_fault) = state.override_hook.as_ref().and_then(|hook| hook(caller)) {
             // A request that is due to be rejected must have no effect, whatever happens to its response.
-            let trick = if state.active.iter().any(|(_, of, ..)| *of == api) {
+            let request_fault = if state.active.iter().any(|(_, of, ..)| *of == api) {
                 RequestFault::Drop
             } else {
                 request_fault
             };
-            trick.mark(caller);
-            tracing::info!("mischief: {api:?} requests {trick}: this one");
-            return Some(trick);
+            request_fault.mark(caller);
+            tracing::info!("interceptor: {api:?} requests {request_fault} (chosen by the scenario)");
+            return Some(request_fault);
         }
         let mut own = state.active.iter().filter(|(_, of, ..)| *of == api);
-        let trick = own.find_map(|(_, _, trick, percent)| {
-            state.rng.with(|rng| rng.percent(*percent)).then_some(*trick)
+        let request_fault = own.find_map(|(_, _, request_fault, percent)| {
+            state.rng.with(|rng| rng.percent(*percent)).then_some(*request_fault)
         })?;
-        trick.mark(caller);
-        tracing::info!("mischief: {api:?} requests {trick}");
+        request_fault.mark(caller);
+        tracing::info!("interceptor: {api:?} requests {request_fault}");
         let within = |up_to: Duration| {
             let up_to_ms = u64::try_from(up_to.as_millis()).unwrap_or(u64::MAX);
-            Duration::from_millis(state.rng.with(|chance| chance.between(1..=up_to_ms)))
+            Duration::from_millis(state.rng.with(|rng| rng.between(1..=up_to_ms)))
         };
-        Some(match trick {
+        Some(match request_fault {
             RequestFault::Delay(up_to) => RequestFault::Delay(within(up_to)),
             RequestFault::DelayAfterDisconnect(up_to) => RequestFault::DelayAfterDisconnect(within(up_to)),
             RequestFault::Throttle(up_to) => RequestFault::Throttle(within(up_to)),
@@ -375,25 +375,25 @@ impl InterceptorState {
     }
 
     fn hold(&mut self, keys: BTreeSet<TopicPartition>) -> Late {
-        let (look, looked) = oneshot::channel();
-        self.held.push((keys, look));
+        let (release, released) = oneshot::channel();
+        self.held.push((keys, release));
         let after = Duration::from_millis(self.rng.with(|rng| {
             let range = rng.pick(&RELEASE_DELAY_MS).clone();
             rng.between(range)
         }));
-        let comes = async move {
-            let _ = looked.await;
+        let arrival = async move {
+            let _ = released.await;
             tokio::time::sleep(after).await;
         };
-        Box::pin(async move { drop(tokio::time::timeout(HOLD_MAX, comes).await) })
+        Box::pin(async move { drop(tokio::time::timeout(HOLD_MAX, arrival).await) })
     }
 
     /// Releases the requests held for these partitions. Only a node that is about to write reads producer state.
     fn release_held(&mut self, request: &DescribeProducersRequest) {
-        let looked_at: BTreeSet<TopicPartition> = error_responses::described_partitions(request).collect();
-        for (_, look) in self.held.extract_if(.., |(keys, _)| !keys.is_disjoint(&looked_at)) {
+        let described: BTreeSet<TopicPartition> = error_responses::described_partitions(request).collect();
+        for (_, release) in self.held.extract_if(.., |(keys, _)| !keys.is_disjoint(&described)) {
             // Its broker may have stopped meanwhile.
-            let _ = look.send(());
+            let _ = release.send(());
         }
     }
 }
@@ -402,9 +402,9 @@ impl InterceptorState {
 fn partial_acls(rng: SharedRng) -> Change<DescribeAclsResponse> {
     Box::new(move |mut response| {
         let has = response.resources.len();
-        response.resources.retain(|_| rng.with(|chance| chance.percent(50)));
+        response.resources.retain(|_| rng.with(|rng| rng.percent(50)));
         tracing::trace!(mark = "acl-list-incomplete");
-        tracing::info!("mischief: ACLs of {} resources of {has} are told", response.resources.len());
+        tracing::info!("interceptor: lists the ACLs of only {} of {has} resources", response.resources.len());
         response
     })
 }
@@ -445,10 +445,10 @@ mod tests {
         let (first, second) = (tokio::spawn(state.hold(key(0))), tokio::spawn(state.hold(key(1))));
         tokio::time::sleep(Duration::from_secs(2)).await;
         state.release_held(&describe_producers(0));
-        let looked = Instant::now();
-        first.await.expect("it comes");
-        assert!(looked.elapsed() <= Duration::from_millis(*RELEASE_DELAY_MS[1].end()));
-        second.await.expect("it comes");
-        assert_eq!(looked.elapsed(), HOLD_MAX - Duration::from_secs(2));
+        let released = Instant::now();
+        first.await.expect("the held request is released");
+        assert!(released.elapsed() <= Duration::from_millis(*RELEASE_DELAY_MS[1].end()));
+        second.await.expect("the held request is released");
+        assert_eq!(released.elapsed(), HOLD_MAX - Duration::from_secs(2));
     }
 }

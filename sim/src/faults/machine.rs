@@ -99,15 +99,15 @@ pub fn random_clocks_and_faults(
     if !rng.percent(PERCENT) {
         return ((0..nodes).map(|_| ClockRate::default()).collect(), Vec::new());
     }
-    let rate = |chance: &mut SeededRng| {
-        let begins_at = Duration::from_secs(chance.between(0..=UPTIME_MAX_S));
-        ClockRate::new(begins_at, chance.between(0..=2 * FAST_PPM_MAX) as i64 - FAST_PPM_MAX as i64)
+    let rate = |rng: &mut SeededRng| {
+        let begins_at = Duration::from_secs(rng.between(0..=UPTIME_MAX_S));
+        ClockRate::new(begins_at, rng.between(0..=2 * FAST_PPM_MAX) as i64 - FAST_PPM_MAX as i64)
     };
     let rates = (0..nodes).map(|_| rate(rng)).collect();
     let last_ms = u64::try_from(busy.as_millis()).unwrap_or(u64::MAX);
-    let fault = |chance: &mut SeededRng| ScheduledFault {
-        at: Duration::from_millis(chance.between(1..=last_ms)),
-        kind: FaultKind::Machine(MachineFault::random(chance)),
+    let fault = |rng: &mut SeededRng| ScheduledFault {
+        at: Duration::from_millis(rng.between(1..=last_ms)),
+        kind: FaultKind::Machine(MachineFault::random(rng)),
     };
     let mut faults: Vec<ScheduledFault> = (0..rng.between(1..=FAULTS_MAX)).map(|_| fault(rng)).collect();
     if nodes > 1 {
@@ -162,8 +162,8 @@ impl fmt::Display for MachineFault {
                 write!(f, "a node's wall clock is set to {far:?} {how}")
             }
             Self::DamagedDisk { damage, restarts, lasts, .. } => {
-                let then = if *restarts { " at once and starts again" } else { "" };
-                write!(f, "a node's disk is damaged{then}: {damage:?}; it is another {lasts:?} later")
+                let then = if *restarts { " and the node restarts" } else { "" };
+                write!(f, "a node's disk is damaged{then}: {damage:?}; the disk is replaced {lasts:?} later")
             }
             Self::SlowDisk { commit_takes, lasts, .. } => {
                 write!(f, "a node's disk takes {commit_takes:?} for each commit, for {lasts:?}")

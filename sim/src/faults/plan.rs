@@ -60,7 +60,7 @@ pub enum FaultKind {
     /// A partition's followers stall after replicating `further` more offsets.
     StallFollowers { side: Side, which: u64, further: u64, held_for: Duration },
     /// A fault hits a percentage of the requests of one type.
-    Requests { side: Side, api: ApiKey, trick: RequestFault, percent: u64, lasts: Duration },
+    Requests { side: Side, api: ApiKey, request_fault: RequestFault, percent: u64, lasts: Duration },
     /// Nothing passes between a node and a broker; what is sent meanwhile arrives later or never.
     Network { which: u64, side: Side, broker: i32, arrives_later: bool, lasts: Duration },
     /// The source's log start advances over `percent` of the log. It passes unmirrored records only with
@@ -156,7 +156,7 @@ impl FaultKind {
         Self::Requests {
             side: Side::Destination,
             api,
-            trick: RequestFault::HoldUntilRead,
+            request_fault: RequestFault::HoldUntilRead,
             percent: 100,
             lasts,
         }
@@ -174,7 +174,7 @@ impl FaultKind {
             _ => RequestFault::Reject(*rng.pick(&ERRORS_BEFORE_APPEND)),
         };
         let percent = *rng.pick(&[5, 20, 50, 100]);
-        Self::Requests { side, api, trick: request_fault, percent, lasts: milliseconds(rng, LASTS_MS) }
+        Self::Requests { side, api, request_fault, percent, lasts: milliseconds(rng, LASTS_MS) }
     }
 }
 
@@ -238,20 +238,20 @@ pub fn random_faults(rng: &mut SeededRng, busy: Duration, unclean: UncleanElecti
 impl FaultKind {
     pub fn name(&self) -> &'static str {
         match self {
-            Self::Node { .. } => "node ends",
+            Self::Node { .. } => "node crashes",
             Self::Fleet(fault) => fault.name(),
             Self::Machine(fault) => fault.name(),
             Self::Relay(fault) => fault.name(),
-            Self::Broker { .. } => "broker ends",
+            Self::Broker { .. } => "broker stops",
             Self::CutOff(_) => "broker loses its controller",
             Self::MoveLeader { .. } => "partition leader moves",
             Self::UncleanElection { .. } => "unclean election",
-            Self::StallFollowers { .. } => "followers stand still",
-            Self::Requests { trick: request_fault, .. } => request_fault.name(),
+            Self::StallFollowers { .. } => "followers stall",
+            Self::Requests { request_fault, .. } => request_fault.name(),
             Self::Network { .. } => "network to a broker",
             Self::DeleteRecords { .. } => "records deleted",
-            Self::AclsBehind { .. } => "ACLs told in part",
-            Self::WrongClusterId { .. } => "another cluster",
+            Self::AclsBehind { .. } => "ACL list incomplete",
+            Self::WrongClusterId { .. } => "wrong cluster id",
             Self::DeleteTopic { .. } => "topic deleted",
             Self::AddPartitions { .. } => "topic grows",
         }
@@ -303,7 +303,7 @@ impl fmt::Display for ScheduledFault {
 
 impl fmt::Display for TriggeredFault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?} after a fill is decided {}", self.after, self.kind)
+        write!(f, "{:?} after a prefix fill begins, {}", self.after, self.kind)
     }
 }
 
@@ -335,29 +335,30 @@ impl fmt::Display for FaultKind {
                 write!(f, "a leader at {side} moves to a replica that lacks up to {lost} offsets")
             }
             Self::StallFollowers { side, further, held_for, .. } => {
-                let from = if *further > 0 { format!(", {further} offsets on,") } else { String::new() };
-                write!(f, "a partition's followers at {side} stand still{from} for {held_for:?}")
+                let from =
+                    if *further > 0 { format!(" after {further} more offsets") } else { String::new() };
+                write!(f, "a partition's followers at {side} stall{from} for {held_for:?}")
             }
-            Self::Requests { side, api, trick: request_fault, percent, lasts } => {
-                write!(f, "{percent} of 100 {api:?} requests to {side} {request_fault} for {lasts:?}")
+            Self::Requests { side, api, request_fault, percent, lasts } => {
+                write!(f, "{percent}% of {api:?} requests to {side} {request_fault} for {lasts:?}")
             }
             Self::Network { side, broker, arrives_later, lasts, .. } => {
                 let how = if *arrives_later { "waits" } else { "is lost" };
-                write!(f, "what is sent between a node and {} {how} for {lasts:?}", side.host(*broker))
+                write!(f, "traffic between a node and {} {how} for {lasts:?}", side.host(*broker))
             }
             Self::DeleteRecords { percent, may_overtake, is_undone, .. } => {
                 let how = if *may_overtake { ", mirrored or not" } else { "" };
                 let then = if *is_undone { ", and a sole replica crashes" } else { "" };
-                write!(f, "{percent} of 100 records of a source partition are deleted{how}{then}")
+                write!(f, "{percent}% of a source partition's records are deleted{how}{then}")
             }
             Self::AclsBehind { side, broker, lasts } => {
-                write!(f, "{} tells a part of the ACLs for {lasts:?}", side.host(*broker))
+                write!(f, "{} lists only some ACLs for {lasts:?}", side.host(*broker))
             }
             Self::WrongClusterId { side, lasts } => {
-                write!(f, "{side} says it is another cluster for {lasts:?}")
+                write!(f, "{side} reports another cluster id for {lasts:?}")
             }
             Self::DeleteTopic { successor: Some(logs), .. } => {
-                write!(f, "a source topic is made anew: {logs:?}")
+                write!(f, "a source topic is recreated: {logs:?}")
             }
             Self::DeleteTopic { .. } => f.write_str("a source topic is deleted"),
             Self::AddPartitions { .. } => f.write_str("a source topic gets another partition"),

@@ -24,7 +24,7 @@ pub const GROUP: &str = "of-the-successor";
 pub fn create(state: &mut State, name: &str, deleted: &Topic, successor: RecreatedLogs) -> TopicId {
     let mut configs = deleted.configs.clone();
     for (key, value) in CONFIGS {
-        configs.set(key, value).expect("a config that brokers know");
+        configs.set(key, value).expect("the broker knows the config");
     }
     let (rules, now_ms) = (configs.rules(), state.now_ms());
     let replicas = deleted.partitions.iter().map(|partition| partition.replicas.clone()).collect();
@@ -33,7 +33,7 @@ pub fn create(state: &mut State, name: &str, deleted: &Topic, successor: Recreat
     let record = Record { timestamp_ms: now_ms, key, value, headers: Vec::new() };
     let batch = batch::write(&vec![record; BATCH_RECORDS], BatchIdentity::NONE);
     for (index, before) in (0..).zip(&deleted.partitions) {
-        let log = &mut state.partition_mut(name, index).expect("just made").log;
+        let log = &mut state.partition_mut(name, index).expect("the topic was just created").log;
         while successor != RecreatedLogs::Empty && log.end() <= before.log.end() {
             log.append(&batch, &rules, 0, now_ms).expect("a small batch");
         }
@@ -48,7 +48,7 @@ pub fn create(state: &mut State, name: &str, deleted: &Topic, successor: Recreat
             expires_ms: None,
         };
         let nobody = Committer { generation: -1, member_id: "", instance_id: None };
-        let group = state.groups.committing(GROUP, nobody, now_ms).expect("it has no members");
+        let group = state.groups.committing(GROUP, nobody, now_ms).expect("the group has no members");
         group.commit((name.to_owned(), index), position);
     }
     TopicId(*id.as_bytes())

@@ -248,7 +248,7 @@ impl SimFleet {
         let is_full = self.applied.as_ref()?.catalog.nodes.len() >= self.slots.len();
         let found = self.slot_mut(which).node_host.id();
         if !(is_complete && is_full) {
-            tracing::info!("node: not now: the fleet isn't complete");
+            tracing::info!("node: the fault is skipped, because the fleet is incomplete");
             return None;
         }
         found
@@ -287,9 +287,9 @@ impl SimFleet {
     /// Handles the nodes that exited or crashed during the step.
     pub fn after_step(&mut self, sim: &mut Sim<'_>, now: Duration) {
         for slot in &mut self.slots {
-            let (has_left, has_fallen) =
+            let (has_left, has_crashed) =
                 (slot.node_host.take_exited(), slot.node_host.disk.take_crash_fired());
-            if !has_left && !has_fallen {
+            if !has_left && !has_crashed {
                 continue;
             }
             let removed = self.applied.as_ref().map(|applied| &applied.catalog.fleet.removed);
@@ -298,7 +298,7 @@ impl SimFleet {
             let down_for = std::mem::replace(&mut slot.down_for_after_crash, RESTART_DELAY);
             slot.crash(sim, Crash::Kill, now, down_for);
             if has_left && is_removed {
-                tracing::info!("node: {} begins anew", slot.node_host.name);
+                tracing::info!("node: {} starts as a new node", slot.node_host.name);
                 slot.node_host.replace(true);
             }
         }
@@ -315,9 +315,9 @@ impl SimFleet {
         let mut events = CatalogEvents::default();
         for index in 0..self.slots.len() {
             let Some(view) = self.slots[index].node_host.view() else { continue };
-            let standing = view.raft_status();
-            if standing.is_leader && standing.voters != self.voters.0 {
-                self.voters = (standing.voters, now);
+            let raft_status = view.raft_status();
+            if raft_status.is_leader && raft_status.voters != self.voters.0 {
+                self.voters = (raft_status.voters, now);
             }
             let applied = view.applied.borrow().clone();
             if applied.index == self.slots[index].index {
@@ -388,12 +388,12 @@ impl SimFleet {
         let (mut facts, mut leaders) = (NodeSnapshot::default(), 0);
         for slot in &self.slots {
             let name = slot.node_host.name;
-            let view = slot.node_host.view().ok_or_else(|| format!("{name} doesn't run"))?;
+            let view = slot.node_host.view().ok_or_else(|| format!("{name} is not running"))?;
             if view.registry.is_none() {
-                return Err(format!("the data plane of {name} doesn't run"));
+                return Err(format!("the data plane of {name} is not running"));
             }
             if !applied.catalog.nodes.contains_key(&view.node) {
-                return Err(format!("{name} is no member"));
+                return Err(format!("{name} is not a member"));
             }
             let index = view.applied.borrow().index;
             if index != applied.index {

@@ -144,15 +144,15 @@ impl NodeHost {
         *self.id.lock() = Some(node);
         self.founded.store(true, Ordering::Relaxed);
         tracing::info!("node: {node} is open");
-        let standing = Arc::<Mutex<RaftStatus>>::default();
-        tokio::spawn(node_handle::publish_raft_status(consensus.clone(), standing.clone()));
-        let witness = ProcessObserver { checker: self.checker.clone(), disk_handle: disk_handle.clone() };
+        let raft_status = Arc::<Mutex<RaftStatus>>::default();
+        tokio::spawn(node_handle::publish_raft_status(consensus.clone(), raft_status.clone()));
+        let observer = ProcessObserver { checker: self.checker.clone(), disk_handle: disk_handle.clone() };
         let view = NodeHandle {
             node,
             process: self.processes.fetch_add(1, Ordering::Relaxed),
             applied: consensus.watch(),
-            reads: node_handle::spawn_checked_reads(consensus.clone(), witness),
-            raft_status: standing,
+            reads: node_handle::spawn_checked_reads(consensus.clone(), observer),
+            raft_status,
             registry: None,
         };
         self.set_view(Some(view.clone()));
@@ -185,7 +185,7 @@ impl NodeHost {
                 Ok(running) => Some(running),
                 // The binary also exits on this error.
                 Err(error) => {
-                    tracing::info!("node: can't start: {error}");
+                    tracing::info!("node: cannot start: {error}");
                     self.exited.store(true, Ordering::Relaxed);
                     return Ok(());
                 }
@@ -197,7 +197,7 @@ impl NodeHost {
                 biased;
                 _ = stopping.wait_for(|stops| *stops) => {
                     tracing::trace!(mark = "node-shuts-down");
-                    "is told to stop".to_owned()
+                    "received a shutdown request".to_owned()
                 }
                 why = wiring.removed(transport) => {
                     tracing::trace!(mark = "removed-node-exits");
@@ -208,7 +208,7 @@ impl NodeHost {
                     format!("stops: {why}")
                 }
             },
-            None => "is told to stop".to_owned(),
+            None => "received a shutdown request".to_owned(),
         };
         tracing::info!("node: {why}");
         wiring.shut_down(&stop, vec![server]).await;
@@ -268,7 +268,7 @@ impl NodeHost {
             let admitted = peer_network::join(&peer_dial, &others, node, description.clone()).await?;
             members = admitted.members.into_iter().collect();
             tracing::trace!(mark = "node-joined");
-            tracing::info!("node: was let in");
+            tracing::info!("node: joined the fleet");
         } else if !is_member {
             wiring.record_start(&description).await?;
             found_fleet(consensus).await?;
@@ -288,8 +288,8 @@ impl NodeHost {
                 kept.lock().replace(addresses.clone());
             }),
         };
-        let door = peer_network::join_handler(consensus, address);
-        let transport = wiring.connect(options, Box::new(listener), door);
+        let join_handler = peer_network::join_handler(consensus, address);
+        let transport = wiring.connect(options, Box::new(listener), join_handler);
         if !recorded {
             wiring.record_restart(&transport, &description).await?;
         }
@@ -312,7 +312,7 @@ impl NodeHost {
         let (clock, rng, disk) = (self.clock.clone(), self.rng.clone(), self.disk.clone());
         consensus::Options {
             clock: WallClock::new(move || clock.wall_ms()),
-            entropy: Entropy::from_numbers(move || rng.with(|chance| chance.next())),
+            entropy: Entropy::from_numbers(move || rng.with(|rng| rng.next())),
             disk_delay: DiskDelay::new(move || disk.clone().wait_before_commit()),
             peers: Arc::new(peers.clone()),
             snapshot_after_entries: self.snapshot_policy.0,

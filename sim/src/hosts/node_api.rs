@@ -62,7 +62,7 @@ pub fn api_state(
     clock: &MachineClock,
     rng: &SharedRng,
 ) -> Api {
-    let (clock, chance) = (clock.clone(), rng.clone());
+    let (clock, rng) = (clock.clone(), rng.clone());
     Api {
         consensus: consensus.clone(),
         preflight: Arc::new(LivePreflight(dial)),
@@ -70,7 +70,7 @@ pub fn api_state(
         partition_metrics: true,
         fleet: fleet.clone(),
         clock: WallClock::new(move || clock.wall_ms()),
-        entropy: Entropy::new(move |bytes| chance.with(|chance| bytes.fill_with(|| chance.next() as u8))),
+        entropy: Entropy::new(move |bytes| rng.with(|rng| bytes.fill_with(|| rng.next() as u8))),
         access: AccessControl::open(),
         caller: Caller::unrestricted(),
         secrets: Default::default(),

@@ -78,7 +78,7 @@ pub fn spawn_checked_reads(
                     let _ = done.send(());
                 }
                 Ok(_) => {}
-                Err(error) => tracing::info!("operator: can't read yet: {error}"),
+                Err(error) => tracing::info!("operator: cannot read the catalog yet: {error}"),
             }
         }
     });

@@ -114,7 +114,7 @@ async fn run(
         channel: Channel::UnprotectedForSimulation,
     };
     agent::run(settings, Arc::new(SimNetwork { token: token_id, model, checker, rng })).await;
-    Err("the relay has ended by itself".into())
+    Err("the relay exited unexpectedly".into())
 }
 
 /// The network of one process. It reports every dial and every forwarded request.

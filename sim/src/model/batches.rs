@@ -234,7 +234,7 @@ pub mod tests {
         };
         let mut bytes = BytesMut::from(&write(&values.iter().map(record).collect::<Vec<_>>(), identity)[..]);
         bytes[..8].copy_from_slice(&offset.to_be_bytes());
-        StoredBatch::read(&bytes.freeze()).expect("whole").0
+        StoredBatch::read(&bytes.freeze()).expect("the input is complete").0
     }
 
     #[test]
@@ -242,11 +242,11 @@ pub mod tests {
         let batch = batch_at(7, &["a", "b", "a"], BatchIdentity::NONE);
         assert!(batch.is_intact);
         assert_eq!((batch.base_offset, batch.last_offset, batch.header_fields.4), (7, 9, 3));
-        let records = batch.records().expect("plain");
+        let records = batch.records().expect("the batch is readable");
         assert_eq!(records[0], records[2]);
         assert_ne!(records[0], records[1]);
         let other = BatchIdentity { producer_id: 5, producer_epoch: 0, base_sequence: 9 };
-        assert_eq!(batch_at(0, &["b"], other).records().expect("plain"), [records[1]]);
+        assert_eq!(batch_at(0, &["b"], other).records().expect("the batch is readable"), [records[1]]);
     }
 
     /// Builds a transaction marker.
@@ -264,7 +264,7 @@ pub mod tests {
 
     #[test]
     fn marker_shows_commit_or_abort() {
-        let read = |bytes: &Bytes| StoredBatch::read(bytes).expect("whole").0;
+        let read = |bytes: &Bytes| StoredBatch::read(bytes).expect("the input is complete").0;
         assert_eq!(read(&marker(7, true)).is_commit_marker(), Some(true));
         assert_eq!(read(&marker(7, false)).is_commit_marker(), Some(false));
         let key = |key: &[u8]| Record {
@@ -300,15 +300,16 @@ pub mod tests {
 
     #[test]
     fn compacted_batch_keeps_remaining_offsets() {
-        let whole = batch_at(7, &["a", "b", "c"], BatchIdentity::NONE).records().expect("plain");
+        let whole =
+            batch_at(7, &["a", "b", "c"], BatchIdentity::NONE).records().expect("the batch is readable");
         let batch = compacted_batch(&[0, 2], &["a", "b", "c"]);
-        let read = batch.read_records().expect("records");
+        let read = batch.read_records().expect("the batch is readable");
         assert_eq!(
             read.iter().map(|r| (r.offset, r.content_hash)).collect::<Vec<_>>(),
             [(7, whole[0]), (9, whole[2])]
         );
         assert_eq!((batch.records(), batch.last_offset), (None, 9));
-        assert!(compacted_batch(&[], &["a"]).read_records().expect("none").is_empty());
+        assert!(compacted_batch(&[], &["a"]).read_records().expect("the batch is readable").is_empty());
     }
 
     #[test]
@@ -320,8 +321,9 @@ pub mod tests {
             headers: headers.iter().map(|name| ((*name).to_owned(), vec![1])).collect(),
         };
         let is_filler = |of: Record| {
-            let stored = StoredBatch::read(&write(&[of], BatchIdentity::NONE)).expect("whole").0;
-            stored.read_records().expect("plain")[0].is_filler
+            let stored =
+                StoredBatch::read(&write(&[of], BatchIdentity::NONE)).expect("the input is complete").0;
+            stored.read_records().expect("the batch is readable")[0].is_filler
         };
         assert!(is_filler(record(None, &["other", "__lockstep.filler"])));
         assert!(is_filler(record(Some(b"__lockstep.filler"), &[])));

@@ -67,15 +67,15 @@ struct MonitorState {
 impl OffsetMonitor {
     pub fn install(cluster: &Cluster) -> Self {
         let positions = Self::default();
-        let told = positions.clone();
+        let monitor = positions.clone();
         cluster.interceptors().add(move |caller: &Caller, request: &OffsetFetchRequest| {
             // A request for all of a group's offsets does not lead to a commit.
             if request.groups.iter().all(|group| group.topics.is_none()) {
                 return Fault::Pass;
             }
-            let (told, connection) = (told.clone(), caller.connection);
+            let (monitor, connection) = (monitor.clone(), caller.connection);
             Fault::ApplyThenAnswer(Box::new(move |response: OffsetFetchResponse| {
-                response.groups.iter().for_each(|group| told.state().on_offset_fetch(connection, group));
+                response.groups.iter().for_each(|group| monitor.state().on_offset_fetch(connection, group));
                 response
             }))
         });
@@ -110,9 +110,9 @@ impl OffsetMonitor {
 
 impl MonitorState {
     fn on_offset_fetch(&mut self, connection: u64, group: &OffsetFetchResponseGroup) {
-        let told = self.seen_by_connection.entry(connection).or_default();
+        let seen = self.seen_by_connection.entry(connection).or_default();
         if group.error_code != 0 {
-            told.retain(|(of, _), _| **of != *group.group_id.0);
+            seen.retain(|(of, _), _| **of != *group.group_id.0);
         }
         for topic in &group.topics {
             for row in &topic.partitions {
@@ -125,15 +125,15 @@ impl MonitorState {
                         .insert(place.clone(), (connection, (row.committed_offset, metadata.to_owned())));
                 }
                 match row.committed_offset >= 0 && is_own {
-                    true => told.insert(place, row.committed_offset),
-                    false => told.remove(&place),
+                    true => seen.insert(place, row.committed_offset),
+                    false => seen.remove(&place),
                 };
             }
         }
     }
 
     fn on_offset_commit(&mut self, connection: u64, request: &OffsetCommitRequest) {
-        let Some(told) = self.seen_by_connection.get(&connection) else { return };
+        let Some(seen) = self.seen_by_connection.get(&connection) else { return };
         if request.retention_time_ms == DEFAULT_RETENTION {
             return;
         }
@@ -142,7 +142,7 @@ impl MonitorState {
                 let (group, key) =
                     (request.group_id.to_string(), (topic.name.to_string(), row.partition_index));
                 let place = (group.clone(), key.clone());
-                let (to, from) = (row.committed_offset, told.get(&place));
+                let (to, from) = (row.committed_offset, seen.get(&place));
                 let metadata = row.committed_metadata.as_deref().unwrap_or_default();
                 let commit = (connection, (to, metadata.to_owned()));
                 // A renewal of the position that was just read does not make it the product's.
@@ -205,12 +205,12 @@ mod tests {
         state.on_offset_commit(1, &commit_request(20, MONTH_MS));
         state.on_offset_commit(2, &commit_request(20, DEFAULT_RETENTION));
         state.on_offset_commit(2, &commit_request(50, MONTH_MS));
-        assert_eq!(state.rewinds, [], "of ours, by consumers themselves, not back");
+        assert_eq!(state.rewinds, [], "none of these commits rewinds a consumer's own offset");
         state.on_offset_commit(2, &commit_request(49, MONTH_MS));
         assert_eq!(state.rewinds.len(), 1);
         state.on_offset_fetch(2, &fetch_response(49, ""));
         state.on_offset_commit(2, &commit_request(20, MONTH_MS));
-        assert_eq!(state.rewinds.len(), 1, "it's ours by now");
+        assert_eq!(state.rewinds.len(), 1, "the offset now belongs to Lockstep");
     }
 
     #[test]

@@ -130,11 +130,11 @@ pub fn auto_create(model: &mut Catalog, name: &MirrorName) {
     }
 }
 
-/// Finishes each promotion whose reversal creates a mirror selected by `is_meant`, and applies the reversal.
-pub fn reverse(model: &mut Catalog, is_meant: impl Fn(&MirrorKey) -> bool) {
+/// Finishes each promotion whose reversal creates a mirror selected by `is_selected`, and applies the reversal.
+pub fn reverse(model: &mut Catalog, is_selected: impl Fn(&MirrorKey) -> bool) {
     let mirrors = model.links.values().flat_map(|link| link.mirrors.values());
     let reversals = mirrors.filter_map(|mirror| mirror.stop.as_ref()?.reversal.as_deref().cloned());
-    for intent in reversals.filter(|asked| is_meant(&asked.mirror.mirror)).collect::<Vec<_>>() {
+    for intent in reversals.filter(|asked| is_selected(&asked.mirror.mirror)).collect::<Vec<_>>() {
         apply_step(model, &intent.stopped, AutomaticStep::Stopped);
         // The catalog rejects the command if the mirror already exists.
         let _ = model.apply(Command { at_ms: 0, action: Action::FailBack(intent) });
@@ -203,9 +203,9 @@ pub mod tests {
     /// Fences the mirror, as happens when its promotion has caught up.
     pub fn fence(catalog: &mut Catalog) {
         let mirror = key(catalog);
-        let producer = name().find(catalog).and_then(|mirror| mirror.producer).expect("set up");
+        let producer = name().find(catalog).and_then(|mirror| mirror.producer).expect("the mirror is set up");
         let action = Action::FenceMirror { mirror, producer, requested_at_ms: 0 };
-        catalog.apply(Command { at_ms: 1, action }).expect("taken");
+        catalog.apply(Command { at_ms: 1, action }).expect("the input is valid");
     }
 
     #[test]
@@ -221,7 +221,7 @@ pub mod tests {
         let failed_over = after(&[promote.clone(), Intent::FailOverMirror(name())]);
         assert_eq!(phase_of(&failed_over), Some(LifecyclePhase::Stopping));
         let gone = after(&[promote, Intent::DeleteMirror { mirror: name(), with_topic: false }]);
-        assert_eq!(phase_of(&gone), None, "it may have stopped before it was deleted");
+        assert_eq!(phase_of(&gone), None, "the mirror may have stopped before it was deleted");
     }
 
     #[test]
@@ -229,18 +229,18 @@ pub mod tests {
         let mut model = after(&[]);
         let automatic_step = MirrorName { topic: "o".into(), ..name() };
         auto_create(&mut model, &automatic_step);
-        assert!(automatic_step.find(&model).is_none(), "it isn't told to");
+        assert!(automatic_step.find(&model).is_none(), "auto-creation is off");
         for (key, value) in [(Link::AUTO_CREATE_FILTERS_KEY, "all"), (Link::AUTO_CREATE_KEY, "true")] {
             let over: Vec<_> = model.links.values().map(|link| link.configs.clone()).collect();
             let intent = Intent::AlterLink { link: name().link, key: key.into(), value: value.into() };
             assert!(intent.apply(&mut model, &over));
         }
         let delete = Intent::DeleteMirror { mirror: automatic_step.clone(), with_topic: false };
-        assert!(delete.apply(&mut model, &[]), "it may have been made meanwhile");
+        assert!(delete.apply(&mut model, &[]), "the mirror may have been auto-created meanwhile");
         auto_create(&mut model, &automatic_step);
         assert!(
             automatic_step.find(&model).is_none() && !delete.apply(&mut model, &[]),
-            "and isn't made again"
+            "a deleted mirror is not created again"
         );
         let by_hand = MirrorName { topic: format!("p{MANUAL_MIRROR_INFIX}1"), ..name() };
         auto_create(&mut model, &by_hand);
@@ -254,7 +254,7 @@ pub mod tests {
         assert_eq!(phase_of(&model), Some(LifecyclePhase::CatchingUp));
         let mut failed = after(&[]);
         let key = key(&failed);
-        mirror_mut(&mut failed, &key).expect("there").status = MirrorStatus::Failed;
+        mirror_mut(&mut failed, &key).expect("the mirror exists").status = MirrorStatus::Failed;
         apply_automatic_steps(&mut model, &failed);
         assert_eq!(phase_of(&model), Some(LifecyclePhase::Running));
     }
@@ -273,7 +273,7 @@ pub mod tests {
             way: catalog::fail_back::FailbackMode::Restore,
             is_paused: false,
         };
-        assert!(!bring.apply(&mut catalog, &[]), "no link leads there");
+        assert!(!bring.apply(&mut catalog, &[]), "there is no reverse link");
         assert!(link.apply(&mut catalog, &[]) && bring.apply(&mut catalog, &[]));
         catalog
     }
@@ -283,9 +283,9 @@ pub mod tests {
         let mut model = pending_failback();
         let mut found = model.clone();
         apply_automatic_steps(&mut model, &found);
-        assert_eq!(phase_of(&model), Some(LifecyclePhase::Stopping), "it isn't set up");
+        assert_eq!(phase_of(&model), Some(LifecyclePhase::Stopping), "the mirror is not set up");
         let home = found.links.values().find_map(|link| Some(link.key(&link.mirrors.get("o")?.name)));
-        let home = home.expect("it comes back");
+        let home = home.expect("the failback creates a mirror");
         intent::set_up(&mut found, home.clone());
         apply_automatic_steps(&mut model, &found);
         assert_eq!(phase_of(&model), None);

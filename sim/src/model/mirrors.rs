@@ -80,7 +80,7 @@ impl MirrorModels {
 
     #[cfg(test)]
     pub fn with_start_offset(mut self, topic: &str, offset: i64) -> Self {
-        let mirror = self.all.get_mut(topic).expect("there");
+        let mirror = self.all.get_mut(topic).expect("the mirror exists");
         mirror.has_custom_start = true;
         mirror.fill_to.insert(0, offset);
         self

@@ -307,24 +307,24 @@ mod tests {
             headers: vec![],
         };
         let batch = batch::write(&[record], BatchIdentity::NONE);
-        log.append(&batch, &configs.rules(), 0, 1_000).expect("taken");
+        log.append(&batch, &configs.rules(), 0, 1_000).expect("the input is valid");
     }
 
     #[test]
     fn record_that_replaces_a_compacted_one_is_not_gone() {
         let mut configs = TopicConfigs::default();
-        configs.set("cleanup.policy", "compact").expect("known");
-        configs.set("segment.bytes", "100").expect("known");
+        configs.set("cleanup.policy", "compact").expect("the broker knows the config");
+        configs.set("segment.bytes", "100").expect("the broker knows the config");
         let endpoints = vec![Endpoint { id: 1, host: "broker".to_owned(), port: 9092 }];
         let cluster = Cluster::new(Settings::new("id", endpoints, 1), Arc::new(|| 1_000));
         cluster.with(|state| state.create_topic(TOPIC, 1, 1, configs.clone()));
         let mut history = SourceHistory::default();
         let mut after = |act: &dyn Fn(&mut Log)| {
             cluster.with(|state| {
-                act(&mut state.partition_mut(TOPIC, 0).expect("created").log);
+                act(&mut state.partition_mut(TOPIC, 0).expect("the topic exists").log);
                 history.update(state, |_| true);
             });
-            let partition_history = history.partition(TOPIC, 0).expect("taken");
+            let partition_history = history.partition(TOPIC, 0).expect("the input is valid");
             let (gone, bytes) = (partition_history.gone().clone(), partition_history.bytes_within(0..4));
             history.truncate(&(TOPIC.to_owned(), 0), 1);
             (gone, bytes)
@@ -333,7 +333,7 @@ mod tests {
             after(&|log| ["a", "b", "b", "c"].iter().for_each(|key| put(log, &configs, key)));
         assert_eq!(shown, BTreeSet::new());
         let (compacted, left_bytes) = after(&|log| {
-            let how = configs.compaction().expect("it is compacted");
+            let how = configs.compaction().expect("the topic is compacted");
             assert!(log.compact(how, 1_000, log.end()));
         });
         assert_eq!((compacted, left_bytes * 4), (BTreeSet::from([1]), whole_bytes * 3));

@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_is_read() {
+    fn the_documented_state_table_is_parsed() {
         assert_eq!(documented_result("ACTIVE", "cancel"), Some(REFUSED));
         assert_eq!(documented_result("PENDING_STOPPED", "cancel"), Some("ACTIVE"));
         assert_eq!(documented_result(FENCED, "cancel"), Some(REFUSED));

@@ -46,7 +46,7 @@ pub async fn send(host: &str, request: &ApiRequest) -> Result<HttpResponse, Http
         stream.write_all(&encode_request(host, request)).await?;
         let mut bytes = Vec::new();
         (&mut stream).take(RESPONSE_BYTES_MAX).read_to_end(&mut bytes).await?;
-        read(&bytes).ok_or_else(|| io::Error::new(io::ErrorKind::UnexpectedEof, "no whole answer"))
+        read(&bytes).ok_or_else(|| io::Error::new(io::ErrorKind::UnexpectedEof, "the response is incomplete"))
     };
     answered.await.map_err(HttpError::NoResponse)
 }

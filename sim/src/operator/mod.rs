@@ -93,8 +93,8 @@ impl Operator {
         stage: Option<Stage>,
         relay: Option<RelayModel>,
     ) -> Self {
-        let wishes = CommandGenerator::new(options, time, driver, stage, relay);
-        Self(Arc::new(Mutex::new(OperatorState { generator: wishes, is_done: false, is_stopped: false })))
+        let generator = CommandGenerator::new(options, time, driver, stage, relay);
+        Self(Arc::new(Mutex::new(OperatorState { generator, is_done: false, is_stopped: false })))
     }
 
     /// Returns true if every request was answered and the catalog is as the operator intended.
@@ -136,7 +136,7 @@ impl Operator {
                 NextNode::Elsewhere => {
                     place = (place + 1) % node_hosts.len();
                     tracing::trace!(mark = "operator-changes-node");
-                    tracing::info!("operator: goes to {}", node_hosts[place].name);
+                    tracing::info!("operator: switches to {}", node_hosts[place].name);
                 }
             }
         }
@@ -146,22 +146,22 @@ impl Operator {
         let pause = self.state().generator.next_delay(&session.catalog().catalog);
         tokio::time::sleep(pause).await;
         let found = session.catalog();
-        let wish = {
+        let command = {
             let mut state = self.state();
-            let wish = if state.is_stopped { None } else { state.generator.next(&found.catalog) };
-            state.is_done = wish.is_none() && !state.generator.waits(&found.catalog);
-            wish
+            let command = if state.is_stopped { None } else { state.generator.next(&found.catalog) };
+            state.is_done = command.is_none() && !state.generator.waits(&found.catalog);
+            command
         };
-        let Some(wish) = wish else {
+        let Some(command) = command else {
             return Ok(if session.has_process_ended() { NextNode::HereAfterRead } else { NextNode::Here });
         };
-        let next = session.send(&wish).await?;
+        let next = session.send(&command).await?;
         if next != NextNode::Here {
             return Ok(next);
         }
-        let look = self.state().generator.random_query(&session.catalog().catalog);
-        match look {
-            Some(look) => session.send(&look).await,
+        let query = self.state().generator.random_query(&session.catalog().catalog);
+        match query {
+            Some(query) => session.send(&query).await,
             None => Ok(next),
         }
     }
@@ -175,9 +175,11 @@ impl Operator {
 async fn linearizable_read(node_host: &NodeHost) -> Option<NodeHandle> {
     for _ in 0..READS_MAX {
         if let Some(view) = node_host.view() {
-            let (done, told) = oneshot::channel();
+            let (done, finished) = oneshot::channel();
             let is_asked = view.reads.try_send(done).is_ok();
-            if is_asked && tokio::time::timeout(READ_TIMEOUT, told).await.is_ok_and(|told| told.is_ok()) {
+            if is_asked
+                && tokio::time::timeout(READ_TIMEOUT, finished).await.is_ok_and(|finished| finished.is_ok())
+            {
                 return Some(view);
             }
         }
@@ -208,7 +210,7 @@ impl ApiSession<'_> {
 
     async fn send(&self, request: &ApiRequest) -> turmoil::Result<NextNode> {
         let name = self.node_host.name;
-        tracing::info!("operator: asks {name}: {request}");
+        tracing::info!("operator: sends to {name}: {request}");
         if !request.intents.is_empty() {
             self.checker.observe(Observation::PreparingCommand);
         }
@@ -219,19 +221,19 @@ impl ApiSession<'_> {
         let response =
             tokio::time::timeout(REQUEST_TIMEOUT, http::send(name, request)).await.unwrap_or_else(late);
         match &response {
-            Ok(answer) => trace_response(request, answer),
+            Ok(response) => trace_response(request, response),
             Err(HttpError::NoConnection(error)) => {
                 tracing::trace!(mark = "api-unreachable");
                 tracing::info!("operator: no connection to {name}: {}", error.kind())
             }
             Err(HttpError::NoResponse(error)) => {
                 tracing::trace!(mark = "api-response-lost");
-                tracing::info!("operator: no answer of {name}: {}", error.kind())
+                tracing::info!("operator: no response from {name}: {}", error.kind())
             }
         }
         let outcome = outcome(&response);
         if outcome == RequestOutcome::InvalidResponse {
-            return Err(format!("the API of {name} answers {response:?} to {request}").into());
+            return Err(format!("the API of {name} returned {response:?} for {request}").into());
         }
         if let Ok(response) = &response {
             self.share_response(request, response)?;
@@ -240,8 +242,8 @@ impl ApiSession<'_> {
             self.report_each_outcome(request, &response, &outcome);
         } else if !request.intents.is_empty() {
             self.report_outcome(request, &outcome);
-        } else if let Some(answer) = response.as_ref().ok().filter(|answer| answer.status == 200) {
-            self.report_list(request, answer);
+        } else if let Some(response) = response.as_ref().ok().filter(|response| response.status == 200) {
+            self.report_list(request, response);
         }
         Ok(match outcome {
             RequestOutcome::Done | RequestOutcome::Rejected(..) if self.has_process_ended() => {
@@ -249,7 +251,8 @@ impl ApiSession<'_> {
             }
             RequestOutcome::Done | RequestOutcome::Rejected(..) => NextNode::Here,
             RequestOutcome::NotDone | RequestOutcome::Unknown | RequestOutcome::InvalidResponse => {
-                let seconds = response.ok().and_then(|answer| answer.retry_after_seconds).unwrap_or_default();
+                let seconds =
+                    response.ok().and_then(|response| response.retry_after_seconds).unwrap_or_default();
                 tokio::time::sleep(Duration::from_secs(seconds).min(RETRY_AFTER_MAX)).await;
                 NextNode::Elsewhere
             }
@@ -383,7 +386,7 @@ fn trace_response(request: &ApiRequest, response: &HttpResponse) {
 
 fn outcome(response: &Result<HttpResponse, HttpError>) -> RequestOutcome {
     match response {
-        Ok(answer) => outcome_of(answer),
+        Ok(response) => outcome_of(response),
         Err(HttpError::NoConnection(_)) => RequestOutcome::NotDone,
         Err(HttpError::NoResponse(_)) => RequestOutcome::Unknown,
     }

@@ -15,7 +15,7 @@ use crate::runner::world::World;
 use crate::scenarios::options::SimOptions;
 use crate::trace::Trace;
 
-/// Lines are printed this often, so that a run that hangs has said how far it came.
+/// Lines are printed this often, so that a run that hangs shows its progress.
 const PRINT_EVERY_STEPS: u64 = 1_000;
 
 /// The CPU time limit. A seed needs a few seconds, or up to a minute with a long quiet period.
@@ -25,7 +25,7 @@ const WALL_LIMIT: Duration = Duration::from_secs(3_600);
 const WATCHDOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// # Errors
-/// When the seed fails.
+/// Returns an error if the seed fails.
 pub fn run(options: SimOptions) -> Result<()> {
     let (seed, time) = (options.seed, SimTime::default());
     let trace = Trace::install(time.clone())?;
@@ -69,7 +69,7 @@ fn start_watchdog(seed: u64, trace: Trace) {
         }
         // The run holds the lock on stdout.
         eprint!("{}", trace.take());
-        eprintln!("error: seed {seed}: hangs: it isn't over within {CPU_LIMIT:?} of a processor");
+        eprintln!("error: seed {seed}: hangs: the run did not end within {CPU_LIMIT:?} of CPU time");
         std::process::exit(1);
     });
 }

@@ -14,9 +14,9 @@ use crate::trace::coverage::Coverage;
 /// The number of trace lines shown for a failed seed.
 const LINES_SHOWN: usize = 60;
 
-/// Each of these must be in the traces that `meta` compares: equal traces of nothing prove nothing.
+/// The traces that `meta` compares must contain these texts, because empty traces would be equal too.
 const REQUIRED_TRACE_TEXTS: [&str; 19] = [
-    "node: was let in",
+    "node: joined the fleet",
     "cut: node-",
     "an idempotent producer of ",
     "a plain producer of ",
@@ -28,12 +28,12 @@ const REQUIRED_TRACE_TEXTS: [&str; 19] = [
     "operator: 201 to ",
     "fault: ",
     "dial: ",
-    "shown: link ",
+    "status: link ",
     "CHECKING",
     "placement: ",
     " RUNNING at ",
-    "mischief: ",
-    "over: ",
+    "interceptor: ",
+    "fault ended: ",
     "verifier: compares",
 ];
 
@@ -99,7 +99,7 @@ pub enum SeedLimit {
 /// Runs seeds from `first` on, a few at a time, and returns their coverage. A single seed prints its trace.
 ///
 /// # Errors
-/// When a seed fails.
+/// Returns an error if a seed fails.
 pub fn run_seeds(first: u64, until: SeedLimit, at_once: usize) -> Result<Coverage> {
     let begun = Instant::now();
     let next = AtomicU64::new(0);
@@ -119,7 +119,7 @@ pub fn run_seeds(first: u64, until: SeedLimit, at_once: usize) -> Result<Coverag
             let output = run_seed(seed)?;
             let text = String::from_utf8_lossy(&output.stdout);
             let last = text.lines().last().unwrap_or_default();
-            let mut total = total.lock().expect("no panic while held");
+            let mut total = total.lock().expect("no worker panics while it holds the lock");
             total.count += 1;
             if is_single {
                 print!("{text}");
@@ -146,7 +146,7 @@ pub fn run_seeds(first: u64, until: SeedLimit, at_once: usize) -> Result<Coverag
     };
     self::run_workers(at_once, worker)?;
     let SwarmTotals { count, simulated, failed, coverage, faults } =
-        total.into_inner().expect("no panic while held");
+        total.into_inner().expect("no worker panics while it holds the lock");
     let wall = begun.elapsed().as_secs_f64();
     if !is_single {
         print!("{coverage}");
@@ -173,10 +173,10 @@ pub fn replay(chosen: &[u64]) -> Result<()> {
     let all: Vec<u64> = if chosen.is_empty() { known.keys().copied().collect() } else { chosen.to_vec() };
     let mut failed = Vec::new();
     for seed in all {
-        let what = known.get(&seed).map(|what| format!(" (once: {what})")).unwrap_or_default();
+        let what = known.get(&seed).map(|what| format!(" (former failure: {what})")).unwrap_or_default();
         let output = run_seed(seed)?;
         if output.status.success() {
-            println!("seed {seed} is right{what}");
+            println!("seed {seed} passed{what}");
         } else {
             println!("seed {seed} FAILS{what}");
             eprintln!("{}{}", String::from_utf8_lossy(&output.stderr), replay_command(seed));
@@ -191,7 +191,8 @@ pub fn replay(chosen: &[u64]) -> Result<()> {
 fn regression_seeds() -> Result<BTreeMap<u64, &'static str>> {
     let lines = REGRESSIONS.lines().filter(|line| !line.starts_with('#'));
     let pairs = lines.map(|line| {
-        let (seed, what) = line.split_once(' ').context("a line of regressions.txt is `seed what`")?;
+        let (seed, what) =
+            line.split_once(' ').context("a line of regressions.txt must have a seed and a description")?;
         Ok((seed.parse().context("a seed in regressions.txt")?, what))
     });
     pairs.collect()
@@ -212,7 +213,7 @@ fn simulated_time(line: &str) -> Option<Duration> {
 /// Runs each of `count` seeds twice and compares what the two processes print, byte by byte.
 ///
 /// # Errors
-/// The first difference; a seed that fails; traces in which nothing happened.
+/// Returns an error if two runs differ, a seed fails, or the traces lack a kind of event.
 pub fn check_determinism(first: u64, count: u64) -> Result<()> {
     let mut all = String::new();
     for seed in (0..count).map(|place| first.wrapping_add(place)) {
@@ -220,12 +221,12 @@ pub fn check_determinism(first: u64, count: u64) -> Result<()> {
         check_repeats(seed, &a)?;
         let text = String::from_utf8_lossy(&a.stdout);
         ensure!(a.status.success(), "{}{}", String::from_utf8_lossy(&a.stderr), replay_command(seed));
-        ensure!(!all.contains(&*text), "seed {seed} is like the one before");
-        println!("twice the same: {}", text.lines().last().unwrap_or_default());
+        ensure!(!all.contains(&*text), "seed {seed} has the same trace as an earlier seed");
+        println!("repeatable: {}", text.lines().last().unwrap_or_default());
         all.push_str(&text);
     }
     let missing: Vec<&str> = REQUIRED_TRACE_TEXTS.into_iter().filter(|what| !all.contains(what)).collect();
-    ensure!(missing.is_empty(), "in none of {count} seeds from {first} on was there {missing:?}");
+    ensure!(missing.is_empty(), "none of {count} seeds from {first} on traced {missing:?}");
     Ok(())
 }
 
@@ -238,7 +239,7 @@ pub fn check_repeats(seed: u64, first: &Output) -> Result<()> {
     let (text, again) = (String::from_utf8_lossy(&first.stdout), String::from_utf8_lossy(&second.stdout));
     if let Some((number, left, right)) = first_difference(&text, &again) {
         bail!(
-            "seed {seed} isn't repeatable: line {number} was\n  {left}\nand then\n  {right}\n{}",
+            "seed {seed} is not repeatable: line {number} was\n  {left}\nand then\n  {right}\n{}",
             replay_command(seed)
         );
     }
@@ -272,12 +273,12 @@ mod tests {
 
     #[test]
     fn each_regression_line_has_a_seed_and_a_description() {
-        let known = regression_seeds().expect("readable");
+        let known = regression_seeds().expect("regressions.txt is well formed");
         assert!(!known.is_empty() && known.values().all(|what| what.contains(' ')), "{known:?}");
     }
 
     #[test]
-    fn a_faults_kind_is_read_from_its_line() {
+    fn the_kind_of_a_fault_is_parsed_from_its_line() {
         let line = "    2.128000 -        sim: fault: node leaves: at 2.128s a node leaves, back 3s later";
         assert_eq!(fault_kind(line), Some("node leaves"));
         assert_eq!(fault_kind("  at 2.128s a node leaves, back 3s later"), None);

@@ -13,7 +13,7 @@ use crate::scenarios::transitions::steps::{FaultTarget, OPEN_TO, STEP, StepFault
 use crate::scenarios::transitions::{Transition, TransitionScenario};
 
 /// The text that precedes the outcome in the trace.
-pub const OUTCOME: &str = "transition: in the end ";
+pub const OUTCOME: &str = "transition: outcome: ";
 
 /// The steps and outcome parsed from a run's trace.
 struct RunReport {
@@ -31,38 +31,36 @@ pub fn run(seed: u64, transitions: &[Transition], sample: Option<usize>, at_once
     let plain: Vec<TransitionScenario> =
         transitions.iter().map(|&transition| TransitionScenario { transition, target: None }).collect();
     let report = map_parallel(&plain, at_once, |scenario| run_one(seed, *scenario, None))?;
-    let told: Vec<RunReport> =
+    let baselines: Vec<RunReport> =
         report.into_iter().collect::<Option<_>>().context("failed without any fault")?;
-    let mut expected_failures = Vec::new();
-    for (&transition, told) in transitions.iter().zip(&told) {
-        for &(step, ref faults) in &told.steps {
+    let mut fault_runs = Vec::new();
+    for (&transition, baseline) in transitions.iter().zip(&baselines) {
+        for &(step, ref faults) in &baseline.steps {
             let scene = |&fault| TransitionScenario { transition, target: Some(FaultTarget { step, fault }) };
-            expected_failures.extend(faults.iter().map(scene).map(|scene| (scene, told.outcome.as_str())));
+            fault_runs.extend(faults.iter().map(scene).map(|scene| (scene, baseline.outcome.as_str())));
         }
     }
-    let (possible, mut rng) = (expected_failures.len(), SeededRng::new(seed, "a sample of faults at steps"));
-    while sample.is_some_and(|sample| expected_failures.len() > sample) {
-        expected_failures.remove(rng.between(0..=expected_failures.len() as u64 - 1) as usize);
+    let (possible, mut rng) = (fault_runs.len(), SeededRng::new(seed, "a sample of faults at steps"));
+    while sample.is_some_and(|sample| fault_runs.len() > sample) {
+        fault_runs.remove(rng.between(0..=fault_runs.len() as u64 - 1) as usize);
     }
-    let passed = map_parallel(&expected_failures, at_once, |(scene, outcome)| {
+    let passed = map_parallel(&fault_runs, at_once, |(scene, outcome)| {
         Ok(run_one(seed, *scene, Some(outcome))?.is_some())
     })?;
     println!("{:<28} steps faults failed  ends as", "transition");
-    for (transition, RunReport { steps, outcome }) in transitions.iter().zip(&told) {
-        let own = || {
-            expected_failures.iter().zip(&passed).filter(|((scene, _), _)| scene.transition == *transition)
-        };
+    for (transition, RunReport { steps, outcome }) in transitions.iter().zip(&baselines) {
+        let own = || fault_runs.iter().zip(&passed).filter(|((scene, _), _)| scene.transition == *transition);
         let (faults, failed) = (own().count(), own().filter(|(_, passed)| !**passed).count());
         println!("{transition:<28} {:>5} {faults:>6} {failed:>6}  {outcome}", steps.len());
     }
     let (steps, failed) =
-        (told.iter().flat_map(|told| &told.steps), passed.iter().filter(|passed| !**passed));
+        (baselines.iter().flat_map(|baseline| &baseline.steps), passed.iter().filter(|passed| !**passed));
     let (steps, failed, seconds) = (steps.count(), failed.count(), begun.elapsed().as_secs());
     println!(
         "seed {seed}: {} transitions, {steps} steps, {} of {possible} faults, {failed} failed, in \
          {seconds} s",
         transitions.len(),
-        expected_failures.len()
+        fault_runs.len()
     );
     ensure!(failed == 0, "{failed} faults failed their transitions");
     Ok(())
@@ -74,10 +72,10 @@ fn run_one(seed: u64, scenario: TransitionScenario, outcome: Option<&str>) -> Re
     let output = swarm::run_self(arguments.split(' '))?;
     let report = parse_report(&String::from_utf8_lossy(&output.stdout)).filter(|_| output.status.success());
     let why = match (report, outcome) {
-        (Some(told), Some(wanted)) if told.outcome != wanted => {
-            format!("in the end {}; without the fault {wanted}\n", told.outcome)
+        (Some(report), Some(wanted)) if report.outcome != wanted => {
+            format!("the outcome is {}, but without the fault it is {wanted}\n", report.outcome)
         }
-        (Some(told), _) => return Ok(Some(told)),
+        (Some(report), _) => return Ok(Some(report)),
         (None, _) => String::from_utf8_lossy(&output.stderr).into_owned(),
     };
     println!("{why}to repeat: cargo xtask sim {arguments}");
@@ -105,13 +103,13 @@ pub fn map_parallel<T: Sync, R: Send>(
     let (next, done) = (AtomicUsize::new(0), Mutex::new(Vec::new()));
     swarm::run_workers(at_once, || {
         loop {
-            let place = next.fetch_add(1, Ordering::Relaxed);
-            let Some(one) = all.get(place) else { return Ok(()) };
-            let given = run(one)?;
-            done.lock().expect("no panic while held").push((place, given));
+            let index = next.fetch_add(1, Ordering::Relaxed);
+            let Some(one) = all.get(index) else { return Ok(()) };
+            let result = run(one)?;
+            done.lock().expect("no worker panics while it holds the lock").push((index, result));
         }
     })?;
-    let mut done = done.into_inner().expect("no panic while held");
-    done.sort_by_key(|(place, _)| *place);
-    Ok(done.into_iter().map(|(_, given)| given).collect())
+    let mut done = done.into_inner().expect("no worker panics while it holds the lock");
+    done.sort_by_key(|(index, _)| *index);
+    Ok(done.into_iter().map(|(_, result)| result).collect())
 }

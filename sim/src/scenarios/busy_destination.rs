@@ -97,8 +97,8 @@ impl BusyDestination {
             let (now, free_from) = (time.elapsed(), free_from.entry(caller.broker).or_default());
             *free_from =
                 now.max(*free_from) + Duration::from_secs_f64(bytes as f64 / BYTES_PER_SECOND as f64);
-            let is_ours = caller.client_id.starts_with(CLIENT_ID_DEFAULT);
-            match is_ours && quota.as_ref().is_some_and(|quota| quota.contains(&now)) {
+            let is_from_lockstep = caller.client_id.starts_with(CLIENT_ID_DEFAULT);
+            match is_from_lockstep && quota.as_ref().is_some_and(|quota| quota.contains(&now)) {
                 true => throttled(),
                 false => Fault::Delay(*free_from - now),
             }
@@ -120,8 +120,9 @@ impl BusyDestination {
 }
 
 fn throttled() -> Fault<ProduceResponse> {
-    let tell = |response: ProduceResponse| response.with_throttle_time_ms(THROTTLE_TIME_MS.into());
-    Fault::Throttle(Duration::from_millis(THROTTLE_TIME_MS.into()), Box::new(tell))
+    let add_throttle_time =
+        |response: ProduceResponse| response.with_throttle_time_ms(THROTTLE_TIME_MS.into());
+    Fault::Throttle(Duration::from_millis(THROTTLE_TIME_MS.into()), Box::new(add_throttle_time))
 }
 
 async fn write(all: Producers, topic: SourceTopic, partition: i32, on_latency: impl Fn(Duration)) {

@@ -25,7 +25,7 @@ const TRIGGERED_LASTS_MS: RangeInclusive<u64> = 16_000..=24_000;
 const EXTRA_BUSY_TIME: Duration = Duration::from_secs(20);
 
 pub fn apply_scenario(options: &mut SimOptions, rng: &mut SeededRng) {
-    let milliseconds = |chance: &mut SeededRng, range| Duration::from_millis(chance.between(range));
+    let milliseconds = |rng: &mut SeededRng, range| Duration::from_millis(rng.between(range));
     if rng.percent(RANDOM_PERCENT) {
         let side = if rng.percent(70) { Side::Source } else { Side::Destination };
         let at = milliseconds(rng, 1..=options.busy.as_millis() as u64);

@@ -159,12 +159,12 @@ impl fmt::Display for FailbackScenario {
         let stops = if self.fails_over { "failed over" } else { "promoted" };
         writeln!(
             f,
-            "  {TOPIC} isn't written to from {quiet_from:?} on, is {stops} from {stops_from:?} on, and comes back \
-             ({way:?}{paused}, asked {asks:?}); {configs:?}"
+            "  {TOPIC} gets no writes from {quiet_from:?} on, is {stops} from {stops_from:?} on, \
+             and fails back ({way:?}{paused}, requested {asks:?}); {configs:?}"
         )?;
         let mut triggers = self.triggers.iter();
         triggers.try_for_each(|TriggeredFault { after, kind }| {
-            writeln!(f, "    {after:?} after it is taken back {kind}")
+            writeln!(f, "    {after:?} after the failback begins, {kind}")
         })
     }
 }
@@ -187,9 +187,9 @@ impl FailbackDriver {
         if self.requested_at.is_some_and(|at| now < at + REQUEST_INTERVAL) {
             return None;
         }
-        let wish = self.choose_request(catalog, now)?;
+        let command = self.choose_request(catalog, now)?;
         self.requested_at = Some(now);
-        Some(wish)
+        Some(command)
     }
 
     /// Returns true if the original topic is an active mirror.

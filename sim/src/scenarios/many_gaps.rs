@@ -119,19 +119,26 @@ fn use_cleaner(options: &mut SimOptions, rng: &mut SeededRng) {
 
 fn add_late_writes(options: &mut SimOptions, apis: &[ApiKey], rng: &mut SeededRng) {
     // Gaps are filled in bursts, which a short fault seldom hits.
-    for trick in [RequestFault::HoldUntilRead, RequestFault::HoldRest(50), RequestFault::LoseResponse] {
+    for request_fault in [RequestFault::HoldUntilRead, RequestFault::HoldRest(50), RequestFault::LoseResponse]
+    {
         let (percent, lasts) = (*rng.pick(&[2, 5, 10]), options.busy);
-        let kind = FaultKind::Requests { side: Side::Destination, api: apis[0], trick, percent, lasts };
+        let kind =
+            FaultKind::Requests { side: Side::Destination, api: apis[0], request_fault, percent, lasts };
         options.faults.push(ScheduledFault { at: Duration::ZERO, kind });
     }
     for _ in 0..rng.between(1..=3) {
         let at = options.busy * rng.between(10..=85) as u32 / 100;
         let lasts = Duration::from_millis(rng.between(200..=2_000));
         let partial = RequestFault::HoldRest(rng.between(10..=99));
-        let trick =
+        let request_fault =
             *rng.pick(&[partial, RequestFault::HoldUntilRead, RequestFault::DelayAfterDisconnect(LATE_MAX)]);
-        let kind =
-            FaultKind::Requests { side: Side::Destination, api: *rng.pick(apis), trick, percent: 100, lasts };
+        let kind = FaultKind::Requests {
+            side: Side::Destination,
+            api: *rng.pick(apis),
+            request_fault,
+            percent: 100,
+            lasts,
+        };
         options.faults.push(ScheduledFault { at, kind });
         if rng.percent(50) {
             let down_for = Duration::from_millis(*rng.pick(&[1, 500, 8_000]));

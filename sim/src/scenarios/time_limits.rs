@@ -110,7 +110,7 @@ fn build(options: SimOptions, scene: TimeLimitScene, at: Duration, rng: &mut See
         let lasts = Duration::from_secs(3);
         ScheduledFault {
             at,
-            kind: FaultKind::Requests { side: Side::Destination, api, trick: request_fault, percent, lasts },
+            kind: FaultKind::Requests { side: Side::Destination, api, request_fault, percent, lasts },
         }
     };
     let scenario = match scene {
@@ -154,10 +154,15 @@ fn build(options: SimOptions, scene: TimeLimitScene, at: Duration, rng: &mut See
             options.commands = commands;
             options.stops = StopPlan { commands_percent: 60, has_clients: true, ..StopPlan::default() };
             // A stop fences only while a request is in doubt.
-            let (side, trick) =
+            let (side, request_fault) =
                 (Side::Destination, RequestFault::DelayAfterDisconnect(Duration::from_secs(12)));
-            let kind =
-                FaultKind::Requests { side, api: ApiKey::Produce, trick, percent: 20, lasts: options.busy };
+            let kind = FaultKind::Requests {
+                side,
+                api: ApiKey::Produce,
+                request_fault,
+                percent: 20,
+                lasts: options.busy,
+            };
             options.faults.push(ScheduledFault { at: Duration::ZERO, kind });
             TimeLimitScenario::TransactionalIdsExpire
         }

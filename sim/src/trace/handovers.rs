@@ -14,7 +14,12 @@ pub fn detect(before: Option<&Applied>, now: &Applied) -> bool {
         let (was, is) = (assignment(before, key), assignment(now, key));
         if let Some(is) = is.filter(|is| is.unclean && was.is_some_and(|was| was.node != is.node)) {
             tracing::trace!(mark = "hand-over-in-doubt");
-            tracing::info!("walked: {}[{}] goes to {:?} in doubt", key.mirror.topic, key.partition, is.node);
+            tracing::info!(
+                "hand-over: {}[{}] moves to {:?} with requests in doubt",
+                key.mirror.topic,
+                key.partition,
+                is.node
+            );
         }
     }
     let is_new = |key: &&PartitionKey| {
@@ -23,7 +28,7 @@ pub fn detect(before: Option<&Applied>, now: &Applied) -> bool {
     let new = now.fleet.hand_overs.keys().find(is_new);
     if let Some(PartitionKey { mirror, partition }) = new {
         tracing::trace!(mark = "hand-over");
-        tracing::info!("walked: {}[{partition}] is to change hands", mirror.topic);
+        tracing::info!("hand-over: {}[{partition}] is about to change its owner", mirror.topic);
     }
     let mirrors =
         |catalog: &Catalog, id| catalog.nodes.get(id).is_some_and(|node| node.state == NodeState::Active);

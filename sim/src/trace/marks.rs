@@ -155,12 +155,12 @@ fn has_append_time(mirror_log: &MirrorLog<'_>, stored: &StoredBatch) -> bool {
 /// Returns true if the batch is part of a source batch that was originally longer.
 fn is_partial_batch(mirror_log: &MirrorLog<'_>, stored: &StoredBatch) -> bool {
     let length = |of: &StoredBatch| of.next_offset() - of.base_offset;
-    let mut theirs = mirror_log.source.batches_around(stored.base_offset).peekable();
-    theirs.peek().is_some() && theirs.all(|theirs| length(theirs) > length(stored))
+    let mut originals = mirror_log.source.batches_around(stored.base_offset).peekable();
+    originals.peek().is_some() && originals.all(|originals| length(originals) > length(stored))
 }
 
 /// Returns true if the batch is longer than every source batch with the same base offset.
 fn is_coalesced(mirror_log: &MirrorLog<'_>, stored: &StoredBatch) -> bool {
-    let theirs = mirror_log.source.batches_at(stored.base_offset);
-    !theirs.is_empty() && theirs.iter().all(|theirs| theirs.last_offset < stored.last_offset)
+    let originals = mirror_log.source.batches_at(stored.base_offset);
+    !originals.is_empty() && originals.iter().all(|originals| originals.last_offset < stored.last_offset)
 }

@@ -34,7 +34,7 @@ pub struct Trace(Arc<Inner>);
 
 struct Inner {
     time: SimTime,
-    /// Lines that weren't taken yet.
+    /// The lines that have not been printed yet.
     text: Mutex<String>,
     /// The coverage marks in the trace, with their fields. Each is written only once.
     marks: Mutex<BTreeSet<String>>,
@@ -64,7 +64,7 @@ impl Trace {
         Ok(trace)
     }
 
-    /// The lines since the last call.
+    /// Returns the lines since the last call.
     pub fn take(&self) -> String {
         std::mem::take(&mut self.0.text.lock())
     }

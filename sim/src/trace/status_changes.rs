@@ -15,11 +15,11 @@ impl StatusChangeLog {
         let now = registry.map(|node_status| states(applied, node_status)).unwrap_or_default();
         for (what, state) in &now {
             if self.0.get(what) != Some(state) {
-                tracing::info!("shown: {what} {state} ({node})");
+                tracing::info!("status: {what} {state} ({node})");
             }
         }
         for what in self.0.keys().filter(|what| !now.contains_key(*what)) {
-            tracing::info!("shown: {what} is gone ({node})");
+            tracing::info!("status: {what} is gone ({node})");
         }
         self.0 = now;
     }

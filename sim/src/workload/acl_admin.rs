@@ -112,7 +112,7 @@ fn random_faults(rng: &mut SeededRng, busy: Duration) -> Vec<ScheduledFault> {
         let kind = FaultKind::Requests {
             side: *rng.pick(&Side::BOTH),
             api: *rng.pick(&APIS),
-            trick: request_fault,
+            request_fault,
             percent: *rng.pick(&[20, 50, 100]),
             lasts: milliseconds(rng, LASTS_MS),
         };

@@ -37,7 +37,7 @@ impl ConfigAdmin {
             let name = self.rng.pick(&names);
             state
                 .configure_topic(name, KEY, value)
-                .expect("a topic that is there, a config that brokers know");
+                .expect("the topic exists, and the broker knows the config");
             tracing::info!("cluster north: {name} has segments of {value} bytes");
         });
     }

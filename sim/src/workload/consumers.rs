@@ -155,9 +155,9 @@ impl Group {
         let (from, to) = self.shared.side(side).cluster.with(|state| {
             let found = state.partition(topic, partition)?;
             let group = state.groups.get(&self.name);
-            let stands = group.and_then(|group| group.offsets.get(topic, partition)).map(|at| at.offset);
+            let committed = group.and_then(|group| group.offsets.get(topic, partition)).map(|at| at.offset);
             let start = found.log.start();
-            let from = if may_go_back { start } else { stands.unwrap_or(start).max(start) };
+            let from = if may_go_back { start } else { committed.unwrap_or(start).max(start) };
             Some((from, found.high_watermark()))
         })?;
         (from <= to).then(|| self.rng.between(from as u64..=to as u64) as i64)
@@ -225,7 +225,7 @@ impl Group {
         };
         let done = connection.call(COMMIT_VERSION, &request).await.is_ok();
         tracing::trace!(mark = "group-reset");
-        tracing::info!("{} is reset on {topic}{}", self.name, if done { "" } else { ", or not" });
+        tracing::info!("{} is reset on {topic}{}", self.name, if done { "" } else { " (unconfirmed)" });
     }
 
     fn commit(

@@ -79,7 +79,7 @@ impl Producer {
         let (key, now_ms) = (self.key(), self.time.wall_ms());
         let producer_id = PRELOADED_PRODUCER_ID + self.written as i64;
         let mut identity = BatchIdentity { producer_id, producer_epoch: 0, base_sequence: 0 };
-        let mut told = Vec::new();
+        let mut acknowledged = Vec::new();
         for _ in 0..rng.between(1..=PRELOADED_BATCHES_MAX) {
             let mut records = self.records();
             // Often enough a transaction is one record, and its marker follows at once.
@@ -91,7 +91,7 @@ impl Producer {
                 let log = &mut state.partition_mut(&key.0, key.1)?.log;
                 log.append(&batch, &rules, 0, now_ms).ok()
             });
-            told.extend(appended.map(|appended| (append_position(&appended), batch)));
+            acknowledged.extend(appended.map(|appended| (append_position(&appended), batch)));
         }
         source.cluster.with(|state| {
             let rules = state.topic(&key.0)?.configs.rules();
@@ -100,7 +100,7 @@ impl Producer {
                 (Marker { producer_id, producer_epoch: 0, commit: commits, coordinator_epoch: 0 }, log.end());
             log.append_marker(marker, &rules, 0, now_ms, end).ok()
         });
-        told.iter().for_each(|(place, batch)| self.record_in_oracle(*place, batch, commits));
+        acknowledged.iter().for_each(|(place, batch)| self.record_in_oracle(*place, batch, commits));
     }
 
     /// Appends a batch that covers many offsets in few bytes.

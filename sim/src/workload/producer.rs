@@ -222,7 +222,7 @@ impl Producer {
                         let kind = if self.topic.is_idempotent { "an idempotent" } else { "a plain" };
                         let what = match self.side {
                             Side::Source => "producer of",
-                            Side::Destination => "client of what has stopped,",
+                            Side::Destination => "client of the stopped mirror",
                         };
                         tracing::trace!(mark = "client-writes", side = ?self.side, is_idempotent = self.topic.is_idempotent);
                         tracing::info!("{kind} {what} {}[{}] has written", self.topic.name, self.partition);

@@ -68,7 +68,7 @@ impl StopPlan {
         if !rng.percent(PERCENT) {
             return Self::default();
         }
-        let wishes_percent = *rng.pick(&COMMANDS_PERCENT);
+        let commands_percent = *rng.pick(&COMMANDS_PERCENT);
         let has_clients = rng.percent(CLIENTS_PERCENT);
         let mut quiet_from = BTreeMap::new();
         for topic in topics {
@@ -80,13 +80,13 @@ impl StopPlan {
         let count = rng.between(1..=TRIGGERS_MAX);
         let triggers = (0..count).map(|_| random_trigger(&mut rng, Side::Destination, &APIS)).collect();
         let markers = Some(MarkerPlan::random(&mut SeededRng::new(seed, "stops' markers")));
-        let mut chance = SeededRng::new(seed, "losses during promotions");
-        let loss = chance.percent(LOSS_PERCENT).then(|| TriggeredFault {
-            after: milliseconds(&mut chance, TRIGGER_DELAY_MS),
-            kind: FaultKind::random_unclean_election(&mut chance, Side::Source),
+        let mut loss_rng = SeededRng::new(seed, "losses during promotions");
+        let loss = loss_rng.percent(LOSS_PERCENT).then(|| TriggeredFault {
+            after: milliseconds(&mut loss_rng, TRIGGER_DELAY_MS),
+            kind: FaultKind::random_unclean_election(&mut loss_rng, Side::Source),
         });
         Self {
-            commands_percent: wishes_percent,
+            commands_percent,
             quiet_from,
             has_clients,
             markers,
@@ -136,13 +136,13 @@ fn random_request_fault(rng: &mut SeededRng, side: Side, apis: &[ApiKey]) -> Fau
     };
     // A late config change could arrive after STOPPED (ADR 8).
     let is_late = matches!(request_fault, RequestFault::Delay(_) | RequestFault::DelayAfterDisconnect(_));
-    let trick = if is_late && api == ApiKey::IncrementalAlterConfigs {
+    let request_fault = if is_late && api == ApiKey::IncrementalAlterConfigs {
         RequestFault::LoseResponse
     } else {
         request_fault
     };
     let percent = *rng.pick(&[20, 50, 100]);
-    FaultKind::Requests { side, api, trick, percent, lasts: milliseconds(rng, LASTS_MS) }
+    FaultKind::Requests { side, api, request_fault, percent, lasts: milliseconds(rng, LASTS_MS) }
 }
 
 impl fmt::Display for StopPlan {
@@ -153,17 +153,17 @@ impl fmt::Display for StopPlan {
         let clients = if self.has_clients { "" } else { "no " };
         writeln!(
             f,
-            "  mirrors are to stop: {} of 100 wishes, {clients}clients afterwards, no records of {:?}",
+            "  {}% of commands stop mirrors, {clients}clients afterwards, no records of {:?}",
             self.commands_percent, self.quiet_from
         )?;
         if let Some(MarkerPlan { delay_ms, copies }) = self.markers {
-            writeln!(f, "    a fence is {copies} markers, {delay_ms} ms after the answer")?;
+            writeln!(f, "    a fence is {copies} markers, {delay_ms} ms after the response")?;
         }
         for TriggeredFault { after, kind } in self.loss.iter().chain(&self.cut_offs) {
-            writeln!(f, "  {after:?} after a mirror is promoted {kind}")?;
+            writeln!(f, "  {after:?} after a promotion begins, {kind}")?;
         }
         self.triggers.iter().try_for_each(|TriggeredFault { after, kind }| {
-            writeln!(f, "  {after:?} after a mirror is to stop {kind}")
+            writeln!(f, "  {after:?} after a stop begins, {kind}")
         })
     }
 }

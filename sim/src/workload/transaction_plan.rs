@@ -224,9 +224,10 @@ fn random_request_fault(rng: &mut SeededRng, side: Side, api: ApiKey, codes: &[i
         _ => RequestFault::Reject(code),
     };
     // A broker returns an authorization error only for a request that had no effect.
-    let trick = if code == CLUSTER_AUTHORIZATION_FAILED { RequestFault::Reject(code) } else { request_fault };
+    let request_fault =
+        if code == CLUSTER_AUTHORIZATION_FAILED { RequestFault::Reject(code) } else { request_fault };
     let percent = *rng.pick(&[20, 50, 100]);
-    FaultKind::Requests { side, api, trick, percent, lasts: milliseconds(rng, LASTS_MS) }
+    FaultKind::Requests { side, api, request_fault, percent, lasts: milliseconds(rng, LASTS_MS) }
 }
 
 fn random_triggers(rng: &mut SeededRng, later: &mut SeededRng) -> Vec<TriggeredFault> {
@@ -245,7 +246,7 @@ fn random_triggers(rng: &mut SeededRng, later: &mut SeededRng) -> Vec<TriggeredF
         let (side, api, lasts) =
             (Side::Destination, ApiKey::WriteTxnMarkers, milliseconds(later, IN_DOUBT_MS));
         let place = later.between(0..=triggers.len() as u64) as usize;
-        let kind = FaultKind::Requests { side, api, trick: request_fault, percent: 100, lasts };
+        let kind = FaultKind::Requests { side, api, request_fault, percent: 100, lasts };
         triggers.insert(place, TriggeredFault { after: Duration::ZERO, kind });
     }
     triggers
@@ -287,8 +288,8 @@ impl fmt::Display for TransactionPlan {
         let MarkerPlan { delay_ms, copies } = self.markers.unwrap_or_default();
         writeln!(
             f,
-            "  transactions in {:?}; {copies} markers each, {delay_ms} ms after the answer; gaps are \
-             filled by {:?}",
+            "  transactions in {:?}; {copies} markers each, {delay_ms} ms after the response; \
+             gaps are filled by {:?}",
             self.topics, self.gap_fill
         )?;
         if self.uses_up_fill_ids {
@@ -301,7 +302,7 @@ impl fmt::Display for TransactionPlan {
             )?;
         }
         self.triggers.iter().try_for_each(|TriggeredFault { after, kind }| {
-            writeln!(f, "  {after:?} after a gap is being filled {kind}")
+            writeln!(f, "  {after:?} after a gap fill begins, {kind}")
         })
     }
 }
@@ -338,7 +339,7 @@ mod tests {
         let faults = (1..=400).flat_map(|seed| plan_for(seed).faults);
         let mut count = 0;
         for fault in faults {
-            let FaultKind::Requests { trick: request_fault, .. } = fault.kind else { continue };
+            let FaultKind::Requests { request_fault, .. } = fault.kind else { continue };
             assert!(
                 !matches!(request_fault, RequestFault::ErrorAfterEffect(code) if !ERRORS_AFTER_APPEND.contains(&code))
             );

@@ -169,7 +169,11 @@ impl TransactionalProducer {
             // Like a real client that cannot continue, the producer asks the coordinator to abort.
             let confirmed = self.end(false).await;
             tracing::trace!(mark = "transaction-ends", confirmed);
-            tracing::info!("transaction of {}: broke off ({})", self.id(), outcome_label(confirmed));
+            tracing::info!(
+                "transaction of {}: aborts after a failed request ({})",
+                self.id(),
+                outcome_label(confirmed)
+            );
             self.identity = None;
             return;
         };
@@ -183,11 +187,11 @@ impl TransactionalProducer {
             return self.crash().await;
         }
         let commits = end == TransactionEnd::Commits;
-        let told = self.end(commits).await;
+        let confirmed = self.end(commits).await;
         let what = if commits { "commit" } else { "abort" };
-        tracing::trace!(mark = "transaction-ends", commits, confirmed = told);
-        tracing::info!("transaction of {}: {what} of {keys:?} ({})", self.id(), outcome_label(told));
-        if !told {
+        tracing::trace!(mark = "transaction-ends", commits, confirmed);
+        tracing::info!("transaction of {}: {what} of {keys:?} ({})", self.id(), outcome_label(confirmed));
+        if !confirmed {
             self.identity = None;
             return;
         }
@@ -355,5 +359,5 @@ impl TransactionalProducer {
 }
 
 fn outcome_label(confirmed: bool) -> &'static str {
-    if confirmed { "told" } else { "unknown" }
+    if confirmed { "confirmed" } else { "unknown" }
 }

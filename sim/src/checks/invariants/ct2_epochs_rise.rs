@@ -104,7 +104,7 @@ mod tests {
             start(2),
             Action::Assign { moves },
         ] {
-            catalog.apply(Command { at_ms: 0, action }).expect("taken");
+            catalog.apply(Command { at_ms: 0, action }).expect("the input is valid");
         }
         catalog
     }
@@ -112,7 +112,8 @@ mod tests {
     fn reassigned(catalog: &Catalog, epoch: u64, node: u64) -> Catalog {
         let mut catalog = catalog.clone();
         for mirror in catalog.links.values_mut().flat_map(|link| Arc::make_mut(link).mirrors.values_mut()) {
-            let assignment = Arc::make_mut(mirror).partitions[0].assignment.as_mut().expect("assigned");
+            let assignment =
+                Arc::make_mut(mirror).partitions[0].assignment.as_mut().expect("the partition has an owner");
             (assignment.epoch, assignment.node) = (epoch, NodeId(node));
         }
         catalog

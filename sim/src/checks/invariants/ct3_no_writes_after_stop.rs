@@ -178,9 +178,9 @@ impl FencedTopic {
                 continue;
             }
             let scan = self.scans.get(&index).copied().unwrap_or_default();
-            let walked = if partition.log.end() < scan.to { FenceScan::default() } else { scan };
-            let walked = self.scan_log(walked, &(topic.to_owned(), index), logs);
-            self.scans.insert(index, walked.map_err(|why| format!("{topic}[{index}]: {why}"))?);
+            let scanned = if partition.log.end() < scan.to { FenceScan::default() } else { scan };
+            let scanned = self.scan_log(scanned, &(topic.to_owned(), index), logs);
+            self.scans.insert(index, scanned.map_err(|why| format!("{topic}[{index}]: {why}"))?);
         }
         if self.ends.is_none() {
             return Ok(());
@@ -219,17 +219,17 @@ impl FencedTopic {
         let new = partition.log.batches().rev().take_while(|batch| batch.header.last_offset() >= scan.to);
         let new: Vec<_> = new.collect();
         for batch in new.into_iter().rev() {
-            let stored = StoredBatch::read(&batch.bytes).ok_or("half a batch")?.0;
-            let (offset, is_ours) = (stored.base_offset, stored.producer_id == self.producer_id);
+            let stored = StoredBatch::read(&batch.bytes).ok_or("a batch is incomplete")?.0;
+            let (offset, is_from_lockstep) = (stored.base_offset, stored.producer_id == self.producer_id);
             let excuse = Excuse::BatchAfterStop { key: key.clone(), payload: stored.payload.clone() };
             if logs.expected_failures.excuses().contains(&excuse) {
                 continue;
             }
             let (end, failed) = self.end(key.1);
-            if is_ours && stored.is_control() {
+            if is_from_lockstep && stored.is_control() {
                 if offset >= end.log_end {
                     return Err(format!(
-                        "a marker of ours at offset {offset}, where {} was the end",
+                        "Lockstep wrote a marker at offset {offset}, after the recorded log end {}",
                         end.log_end
                     ));
                 }
@@ -237,16 +237,18 @@ impl FencedTopic {
             } else if stored.is_control() && self.fills_gaps(key.1, stored.producer_id) {
                 if offset >= end.log_end {
                     let at = end.log_end;
-                    return Err(format!("a gap's marker at offset {offset}, where {at} was the end"));
+                    return Err(format!("a gap marker is at offset {offset}, after the log end {at}"));
                 }
-            } else if is_ours && scan.has_marker {
-                return Err(format!("a batch of ours at offset {offset}, behind the fence"));
-            } else if is_ours && offset >= if failed { end.log_end } else { end.records_end } {
-                return Err(format!("a batch of ours at offset {offset}, where {end:?} was the end"));
+            } else if is_from_lockstep && scan.has_marker {
+                return Err(format!("Lockstep wrote a batch at offset {offset}, after the fence"));
+            } else if is_from_lockstep && offset >= if failed { end.log_end } else { end.records_end } {
+                return Err(format!(
+                    "Lockstep wrote a batch at offset {offset}, after the recorded log end {end:?}"
+                ));
             } else if scan.has_marker || offset >= end.log_end {
                 let unknown = |record: &u64| !logs.stopped.was_sent(key, *record);
                 if stored.records().is_none_or(|records| records.iter().any(unknown)) {
-                    return Err(format!("what stands at offset {offset} was sent by no client"));
+                    return Err(format!("no client sent the record at offset {offset}"));
                 }
             }
         }
@@ -323,13 +325,13 @@ mod tests {
     ) -> T {
         let (mirrors, history, expected_failures) =
             (MirrorModels::single(TOPIC, TOPIC), SourceHistory::default(), ExpectedFailures::default());
-        let (mirrors, history, struck) = (&mirrors, &history, &expected_failures);
+        let (mirrors, history, expected_failures) = (&mirrors, &history, &expected_failures);
         checker(&ClusterLogs {
             source: state,
             destination: state,
             mirrors,
             history,
-            expected_failures: struck,
+            expected_failures,
             stopped,
             at,
         })
@@ -353,8 +355,8 @@ mod tests {
             stopped.record_sent(&(TOPIC.to_owned(), 0), &records);
         }
         cluster().with(|state| {
-            let log = &mut state.partition_mut(TOPIC, 0).expect("created").log;
-            log.append(&batch, &TopicConfigs::default().rules(), 0, 1_000).expect("taken");
+            let log = &mut state.partition_mut(TOPIC, 0).expect("the topic exists").log;
+            log.append(&batch, &TopicConfigs::default().rules(), 0, 1_000).expect("the input is valid");
             let scan = FenceScan { to: 0, has_marker };
             with_logs(state, &stopped, Duration::ZERO, |logs| {
                 fenced(ends_at).scan_log(scan, &(TOPIC.to_owned(), 0), logs).map(|_| ())
@@ -365,10 +367,10 @@ mod tests {
     /// Checks a synced commit that arrives `after_s` seconds after STOPPED.
     fn committed(after_s: u64) -> Result<(), String> {
         let (cluster, mut fenced) = (cluster(), fenced(Some(0)));
-        let mut look = |at_s: u64, committed_ms: i64| {
+        let mut observe_at = |at_s: u64, committed_ms: i64| {
             cluster.with(|state| {
                 let committer = broker::Committer { member_id: "", instance_id: None, generation: -1 };
-                let offsets = state.groups.committing("app", committer, 1_000).expect("taken");
+                let offsets = state.groups.committing("app", committer, 1_000).expect("the input is valid");
                 let (leader_epoch, expires_ms) = (-1, Some(i64::MAX));
                 let metadata = kafka_protocol::protocol::StrBytes::default();
                 let committed =
@@ -378,9 +380,9 @@ mod tests {
                 with_logs(state, &StoppedTopics::default(), at, |logs| fenced.check(TOPIC, logs))
             })
         };
-        look(0, 1)?;
-        look(after_s - 1, 1)?;
-        look(after_s, 2)
+        observe_at(0, 1)?;
+        observe_at(after_s - 1, 1)?;
+        observe_at(after_s, 2)
     }
 
     #[test]
@@ -400,11 +402,12 @@ mod tests {
     /// Checks `count` markers of `producer_id` after the fence, in a log that had one marker at STOPPED.
     fn check_markers(producer_id: i64, count: usize) -> Result<(), String> {
         cluster().with(|state| {
-            let log = &mut state.partition_mut(TOPIC, 0).expect("created").log;
+            let log = &mut state.partition_mut(TOPIC, 0).expect("the topic exists").log;
             let marker =
                 broker::Marker { producer_id, producer_epoch: 0, commit: true, coordinator_epoch: 0 };
             for _ in 0..count {
-                log.append_marker(marker, &TopicConfigs::default().rules(), 0, 1_000, 0).expect("taken");
+                log.append_marker(marker, &TopicConfigs::default().rules(), 0, 1_000, 0)
+                    .expect("the input is valid");
             }
             let scan = FenceScan { to: 0, has_marker: true };
             with_logs(state, &StoppedTopics::default(), Duration::ZERO, |logs| {
@@ -415,8 +418,12 @@ mod tests {
 
     #[test]
     fn detects_a_gap_marker_after_the_end() {
-        assert_eq!(check_markers(GAP_PRODUCER, 1), Ok(()), "what fences the gaps' producer, before STOPPED");
-        assert!(check_markers(GAP_PRODUCER, 2).is_err(), "a late one");
+        assert_eq!(
+            check_markers(GAP_PRODUCER, 1),
+            Ok(()),
+            "a marker may fence the gap producer before STOPPED"
+        );
+        assert!(check_markers(GAP_PRODUCER, 2).is_err(), "the marker is late");
         assert!(check_markers(GAP_PRODUCER + 1, 1).is_err(), "somebody's");
     }
 

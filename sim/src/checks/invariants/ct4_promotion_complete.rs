@@ -120,7 +120,7 @@ impl Promoted {
             let moments = self.ends_at_quiet_moments(now, ends, logs.expected_failures);
             if moments.is_empty() {
                 let asked_at = self.requested_at;
-                return Err(format!("its source wasn't quiet at any time from {asked_at:?} to {now:?}"));
+                return Err(format!("its source was never quiet between {asked_at:?} and {now:?}"));
             }
             self.quiet_ends = Some(moments);
         }
@@ -198,14 +198,17 @@ mod tests {
     #[test]
     fn promotion_needs_a_full_quiet_time_after_its_request() {
         assert_eq!(moments(s(5), s(20), &[(0, 7)]), [7]);
-        assert!(moments(s(12), s(20), &[(0, 7)]).is_empty(), "asked for eight seconds ago");
-        assert!(moments(s(5), s(20), &[(0, 7), (9, 8), (13, 9)]).is_empty(), "never quiet");
+        assert!(
+            moments(s(12), s(20), &[(0, 7)]).is_empty(),
+            "the promotion was requested only eight seconds ago"
+        );
+        assert!(moments(s(5), s(20), &[(0, 7), (9, 8), (13, 9)]).is_empty(), "the source was never quiet");
     }
 
     #[test]
     fn records_after_a_quiet_moment_may_be_missing() {
         assert_eq!(moments(s(5), s(20), &[(0, 7), (18, 8)]), [7]);
         assert_eq!(moments(s(5), s(40), &[(0, 7), (18, 8)]), [7, 8]);
-        assert_eq!(moments(s(5), s(90), &[(0, 7), (18, 8)]), [8], "the quiet time before was long ago");
+        assert_eq!(moments(s(5), s(90), &[(0, 7), (18, 8)]), [8], "the last quiet period was too long ago");
     }
 }

@@ -51,8 +51,8 @@ impl Invariant for SyncedOffsetsAreSafe {
             Observation::Logs(logs) => self.check(logs),
             Observation::OffsetRewound(OffsetRewind { group, key: (topic, partition), from, to }) => {
                 Err(format!(
-                    "{group} is at {from} of {topic}[{partition}] by itself, and who was told so puts it \
-                     back to {to}"
+                    "{group} committed offset {from} of {topic}[{partition}], and a node that read it \
+                     rewound it to {to}"
                 ))
             }
             _ => Ok(()),
@@ -91,7 +91,10 @@ impl SyncedOffsetsAreSafe {
                     continue;
                 }
                 tracing::trace!(mark = "group-offset-synced");
-                tracing::info!("groups: {group} was put to {} of {topic}[{partition}]", committed.offset);
+                tracing::info!(
+                    "groups: {group} was synced to offset {} of {topic}[{partition}]",
+                    committed.offset
+                );
                 if committed.leader_epoch != NO_LEADER_EPOCH {
                     return Err(format!("{group} was given a leader epoch in {topic}[{partition}]"));
                 }
@@ -99,7 +102,7 @@ impl SyncedOffsetsAreSafe {
                 if committed.offset > end && !logs.expected_failures.is_unclean_mirror(topic, *partition) {
                     let offset = committed.offset;
                     return Err(format!(
-                        "{group} was put to {offset} of {topic}[{partition}], which ends at {end}"
+                        "{group} was synced to offset {offset} of {topic}[{partition}], which ends at {end}"
                     ));
                 }
                 let Some(own) = self.consumer_commits.remove(&place) else { continue };
@@ -114,7 +117,9 @@ impl SyncedOffsetsAreSafe {
                 }
                 if committed.offset < own.offset && committed.committed_ms - own.at_ms > LATE_MS {
                     let (to, from) = (committed.offset, own.offset);
-                    return Err(format!("{group} was put back from {from} to {to} of {topic}[{partition}]"));
+                    return Err(format!(
+                        "{group} was rewound from offset {from} to {to} of {topic}[{partition}]"
+                    ));
                 }
             }
         }

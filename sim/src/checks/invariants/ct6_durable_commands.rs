@@ -158,7 +158,9 @@ impl CommandsAreDurable {
         });
         let Some((model, doubts)) = matching else {
             let expected = user_defined_state(&self.model);
-            return Err(format!("acknowledged was {expected:?}, then {then:?}; found {wanted:?}"));
+            return Err(format!(
+                "the acknowledged state is {expected:?}, followed by {then:?}, but the catalog has {wanted:?}"
+            ));
         };
         (self.model, self.in_doubt) = (model, doubts);
         let place = |link: &Link| format!("{}/{}", link.destination, link.name);
@@ -195,17 +197,17 @@ impl Invariant for CommandsAreDurable {
             }
             Observation::NotProposed => self.pending = None,
             Observation::Rejected(code, refusal) => {
-                let refused = self.pending.take().ok_or("an answer to nothing")?;
+                let refused = self.pending.take().ok_or("a response arrived without a pending command")?;
                 // An automatic state change of the mirror may justify the rejection. `FollowsStateTable`
                 // checks that case.
                 let may_be = (refused.intent.mirror().is_some() && code != NOT_FOUND)
                     || self.possible_catalogs(None).any(|(mut catalog, _)| !refused.apply(&mut catalog));
                 if !may_be {
-                    return Err(format!("{:?} was refused, and could be taken: {refusal}", refused.intent));
+                    return Err(format!("{:?} was rejected although it is valid: {refusal}", refused.intent));
                 }
             }
             Observation::Acknowledged(applied) => {
-                let taken = self.pending.take().ok_or("an answer to nothing")?;
+                let taken = self.pending.take().ok_or("a response arrived without a pending command")?;
                 match applied {
                     Some(applied) => self.reconcile(Some(&taken), &applied.catalog)?,
                     None => self.acknowledged_unseen = Some(taken),
@@ -224,7 +226,9 @@ impl Invariant for CommandsAreDurable {
                 };
                 if !self.possible_catalogs(None).any(fits) {
                     let expected = mirrors(&self.model);
-                    return Err(format!("acknowledged was {expected:?}; the API lists {listed:?}"));
+                    return Err(format!(
+                        "the acknowledged state is {expected:?}, but the API lists {listed:?}"
+                    ));
                 }
             }
             Observation::PreparingCommand
@@ -259,7 +263,7 @@ mod tests {
         for name in names {
             let (cluster_id, name) = ((*name).into(), (*name).into());
             let action = Action::CreateCluster { name, cluster_id, configs: BTreeMap::new() };
-            catalog.apply(Command { at_ms: 5, action }).expect("taken");
+            catalog.apply(Command { at_ms: 5, action }).expect("the input is valid");
         }
         Applied { index: 1, catalog }
     }
@@ -317,7 +321,7 @@ mod tests {
             source_cluster_id: "a".into(),
             configs: BTreeMap::from([("age".to_owned(), age_ms.to_owned())]),
         });
-        applied.catalog.apply(Command { at_ms: 5, action }).expect("taken");
+        applied.catalog.apply(Command { at_ms: 5, action }).expect("the input is valid");
         applied
     }
 
@@ -357,7 +361,7 @@ mod tests {
         let mut deleted = with_link();
         assert_eq!(deleted.observe(Observation::Submitting(&Intent::DeleteLink(name()))), Ok(()));
         assert_eq!(deleted.observe(Observation::Acknowledged(Some(&holding(&["a", "b"])))), Ok(()));
-        assert!(deleted.ids.is_empty(), "the next of that name has another");
+        assert!(deleted.ids.is_empty(), "a new link with the same name gets another id");
     }
 
     /// Mirrors that a link auto-creates are allowed even while the creation of that link is in doubt.
@@ -432,7 +436,7 @@ mod tests {
         assert_eq!(found(promoted.clone()), Ok(()));
         lifecycle::tests::fence(&mut promoted);
         assert_eq!(found(promoted), Ok(()));
-        assert!(found(lifecycle::tests::after(&[])).is_err(), "nobody cancelled it");
+        assert!(found(lifecycle::tests::after(&[])).is_err(), "the promotion was not cancelled");
     }
 
     #[test]
@@ -444,7 +448,7 @@ mod tests {
             let left = all.iter().enumerate().filter(|(at, _)| *at != place);
             may_list(&catalog, &left.map(|(_, name)| name.clone()).collect())
         };
-        let stopped = all.iter().position(|name| name.contains("orders of o")).expect("there");
+        let stopped = all.iter().position(|name| name.contains("orders of o")).expect("the mirror exists");
         assert!(may_list(&catalog, &all) && without(stopped) && !without(1 - stopped));
     }
 }

@@ -131,7 +131,7 @@ impl KeepsTopics {
     fn check(&self, destination: &State) -> Result<(), String> {
         let mut kept = self.topics.difference(&self.deleted);
         if let Some(topic) = kept.find(|topic| destination.topic(topic).is_none()) {
-            return Err(format!("{topic} was deleted, and nobody had asked for it"));
+            return Err(format!("{topic} was deleted without a request"));
         }
         for (group, keys) in &self.committed_offsets {
             let offsets = destination.groups.get(group).map(|found| &found.offsets);
@@ -139,7 +139,7 @@ impl KeepsTopics {
                 offsets.and_then(|all| all.get(topic, *partition)).is_none() && !self.deleted.contains(topic)
             };
             if let Some((topic, partition)) = keys.iter().find(is_gone) {
-                return Err(format!("{group} has lost its position in {topic}[{partition}]"));
+                return Err(format!("{group} has lost its committed offset in {topic}[{partition}]"));
             }
         }
         Ok(())
@@ -169,7 +169,7 @@ pub fn check_converged(logs: &ClusterLogs<'_>) -> Result<(), String> {
         return Ok(());
     };
     match source.difference(destination).find(|acl| is_group_acl(acl)) {
-        Some(acl) => Err(format!("{acl:?} isn't at the destination")),
+        Some(acl) => Err(format!("{acl:?} is missing at the destination")),
         None => Ok(()),
     }
 }
@@ -192,32 +192,36 @@ mod tests {
     }
 
     fn check_acls(
-        rights: &mut KeepsAcls,
+        invariant: &mut KeepsAcls,
         at_s: u64,
         source: &[&Acl],
         destination: &[&Acl],
     ) -> Result<(), String> {
         let set = |acls: &[&Acl]| acls.iter().map(|acl| (*acl).clone()).collect();
-        rights.check(&set(source), &set(destination), Duration::from_secs(at_s))
+        invariant.check(&set(source), &set(destination), Duration::from_secs(at_s))
     }
 
     #[test]
     fn acl_that_the_source_always_had_must_stay() {
-        let (mut rights, kept, revoked) = (KeepsAcls::default(), acl("a", 3), acl("b", 3));
-        assert_eq!(check_acls(&mut rights, 0, &[&kept, &revoked], &[&kept, &revoked]), Ok(()));
-        assert_eq!(check_acls(&mut rights, 1, &[&kept], &[&kept, &revoked]), Ok(()));
-        assert_eq!(check_acls(&mut rights, 2, &[&kept, &revoked], &[&kept]), Ok(()), "late");
-        assert!(check_acls(&mut rights, 3, &[&kept, &revoked], &[]).is_err());
+        let (mut invariant, kept, revoked) = (KeepsAcls::default(), acl("a", 3), acl("b", 3));
+        assert_eq!(check_acls(&mut invariant, 0, &[&kept, &revoked], &[&kept, &revoked]), Ok(()));
+        assert_eq!(check_acls(&mut invariant, 1, &[&kept], &[&kept, &revoked]), Ok(()));
+        assert_eq!(check_acls(&mut invariant, 2, &[&kept, &revoked], &[&kept]), Ok(()), "late");
+        assert!(check_acls(&mut invariant, 3, &[&kept, &revoked], &[]).is_err());
     }
 
     #[test]
     fn no_acl_may_allow_writes_to_a_mirror() {
-        let (mut rights, opens) = (KeepsAcls::default(), acl("*", 4));
-        rights.mirrors.insert("m".to_owned());
-        rights.mirrored.insert("m".to_owned(), None);
-        assert_eq!(check_acls(&mut rights, 0, &[&opens], &[]), Ok(()));
-        assert_eq!(check_acls(&mut rights, 5, &[&opens], &[&opens]), Ok(()), "it was on its way");
-        assert_eq!(check_acls(&mut rights, 6, &[&opens], &[]), Ok(()), "taken back");
-        assert!(check_acls(&mut rights, 40, &[&opens], &[&opens]).is_err());
+        let (mut invariant, opens) = (KeepsAcls::default(), acl("*", 4));
+        invariant.mirrors.insert("m".to_owned());
+        invariant.mirrored.insert("m".to_owned(), None);
+        assert_eq!(check_acls(&mut invariant, 0, &[&opens], &[]), Ok(()));
+        assert_eq!(
+            check_acls(&mut invariant, 5, &[&opens], &[&opens]),
+            Ok(()),
+            "the request was already in flight"
+        );
+        assert_eq!(check_acls(&mut invariant, 6, &[&opens], &[]), Ok(()), "the ACL was deleted again");
+        assert!(check_acls(&mut invariant, 40, &[&opens], &[&opens]).is_err());
     }
 }

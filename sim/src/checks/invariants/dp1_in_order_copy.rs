@@ -84,7 +84,7 @@ impl InOrderCopy {
             let found = mirror_log.source.records_at(offset);
             if !found.contains(&record) {
                 return Err(format!(
-                    "at offset {offset} stands record {record:x}, the source had {found:x?} there"
+                    "offset {offset} holds record {record:x}, but the source had {found:x?}"
                 ));
             }
         }
@@ -130,8 +130,8 @@ impl Invariant for NoRecordsTrimmed {
             if !mirror_log.are_gaps(allowed..log.start()) {
                 let ((topic, partition), start) = (&mirror_log.key, log.start());
                 return Err(format!(
-                    "{topic}[{partition}]: the log starts at offset {start}, its first record came when the source's \
-                     started at {allowed}"
+                    "{topic}[{partition}]: the log starts at offset {start}, but the source started at \
+                     {allowed} when the first record was mirrored"
                 ));
             }
         }
@@ -164,25 +164,26 @@ impl Invariant for LogStartRespectsGroups {
             // A prefix never held records, so it is trimmed regardless of committed offsets.
             let prefix = logs.mirrors.get(topic).map_or(0, |mirror| mirror.fill_to(*partition));
             let is_passed = |((_, key), (offset, since)): &(&(String, TopicPartition), &(i64, Duration))| {
-                let has_stood = logs.at.saturating_sub(*since) > TRIM_DURATION_MAX;
-                *key == mirror_log.key && (before.max(prefix)..start).contains(offset) && has_stood
+                let is_old_enough = logs.at.saturating_sub(*since) > TRIM_DURATION_MAX;
+                *key == mirror_log.key && (before.max(prefix)..start).contains(offset) && is_old_enough
             };
             if let Some(((group, _), (offset, _))) = self.committed_offsets.iter().find(is_passed) {
                 return Err(format!(
-                    "{topic}[{partition}]: the log is cut at offset {start}, and {group} stands at {offset}"
+                    "{topic}[{partition}]: the log is trimmed at offset {start}, but {group} has \
+                     committed {offset}"
                 ));
             }
         }
-        let mut stands = BTreeMap::new();
+        let mut current = BTreeMap::new();
         for (group, found) in logs.destination.groups.iter() {
             for (key, committed) in found.offsets.iter() {
                 let place = (group.to_owned(), key.clone());
                 let known =
                     self.committed_offsets.get(&place).filter(|(offset, _)| *offset == committed.offset);
-                stands.insert(place, known.copied().unwrap_or((committed.offset, logs.at)));
+                current.insert(place, known.copied().unwrap_or((committed.offset, logs.at)));
             }
         }
-        self.committed_offsets = stands;
+        self.committed_offsets = current;
         Ok(())
     }
 }

@@ -77,7 +77,8 @@ fn check_matches_source(
     }
     let shapes: Vec<_> = candidates.iter().map(StoredBatch::mirrored_header_fields).collect();
     Err(format!(
-        "the batch at offset {offset} of shape {:?} is none of the source's, {shapes:?}, nor several in one",
+        "the batch at offset {offset} has the shape {:?}, which matches neither one nor \
+         several of the source batches {shapes:?}",
         stored.header_fields
     ))
 }
@@ -156,13 +157,13 @@ fn part_length(
             || (may_begin_inside && from == mirror_log.start_offset)
     };
     // A re-encoded batch may be split if a broker rejects it as too large.
-    let is_made_anew = part.has_append_time();
-    if from != part.base_offset && !is_compacted(from - 1) && !began_there() && !is_made_anew {
+    let is_rebuilt = part.has_append_time();
+    if from != part.base_offset && !is_compacted(from - 1) && !began_there() && !is_rebuilt {
         return None;
     }
     let theirs = part.records()?;
     let theirs = theirs.get((from - part.base_offset) as usize..)?;
     let length = theirs.iter().zip(records).take_while(|(theirs, ours)| theirs == ours).count();
     let end = from + length as i64;
-    (length > 0 && (end == part.next_offset() || is_compacted(end) || is_made_anew)).then_some(length)
+    (length > 0 && (end == part.next_offset() || is_compacted(end) || is_rebuilt)).then_some(length)
 }

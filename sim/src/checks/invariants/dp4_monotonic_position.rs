@@ -18,9 +18,9 @@ impl Invariant for PositionIsMonotonic {
 
     fn observe(&mut self, observation: Observation<'_>) -> Result<(), String> {
         let (Observation::Status(shown) | Observation::End(_, shown)) = observation else { return Ok(()) };
-        let is_judged =
+        let is_checked =
             |row: &&PartitionRow| !shown.expected_failures.is_unclean_mirror(&row.key.0, row.key.1);
-        shown.rows.iter().filter(is_judged).try_for_each(|row| self.check_row(row))
+        shown.rows.iter().filter(is_checked).try_for_each(|row| self.check_row(row))
     }
 }
 

@@ -50,7 +50,7 @@ fn check_partition(row: &PartitionRow, reported: &ReportedStatus<'_>) -> Result<
         return Ok(());
     }
     let (topic, partition) = &row.key;
-    Err(format!("{topic}[{partition}] has {found} bytes in flight, where {limit} are the most it may have"))
+    Err(format!("{topic}[{partition}] has {found} bytes in flight, and its limit is {limit}"))
 }
 
 /// Returns a lower bound for each link, because mirrors of one source partition may share fetched data.

@@ -54,7 +54,7 @@ impl LateWritesAreNamed {
                 && let Err(why) = walk.advance(&mirror_log)
             {
                 tracing::trace!(mark = "late-write-corrupts-log");
-                tracing::info!("late: {}[{}] has become wrong: {why}", mirror_log.key.0, mirror_log.key.1);
+                tracing::info!("late: {}[{}] is corrupt: {why}", mirror_log.key.0, mirror_log.key.1);
                 self.wrong.insert(mirror_log.key.clone(), (logs.at, from..mirror_log.end));
             }
         }
@@ -66,7 +66,7 @@ impl LateWritesAreNamed {
                 self.wrong.get(&row.key).filter(|(at, _)| self.now > *at + NOTICED_WITHIN)
             {
                 return Err(format!(
-                    "{}[{}] has been wrong since {since:?} and shows RUNNING",
+                    "{}[{}] has been corrupt since {since:?} and shows RUNNING",
                     row.key.0, row.key.1
                 ));
             }
@@ -91,7 +91,7 @@ impl LateWritesAreNamed {
             };
             if !is_right {
                 return Err(format!(
-                    "{topic}[{index}] is wrong at offsets {wrong:?}, and its failure is {failure:?}"
+                    "{topic}[{index}] is corrupt at offsets {wrong:?}, and its failure is {failure:?}"
                 ));
             }
         }

@@ -62,7 +62,7 @@ mod tests {
 
     fn passes(attributes: i16, records: &[Record]) -> bool {
         let bytes = batch::write_with(attributes, records, BatchIdentity::NONE);
-        check_batch(&StoredBatch::read(&bytes).expect("whole").0).is_ok()
+        check_batch(&StoredBatch::read(&bytes).expect("the input is complete").0).is_ok()
     }
 
     #[test]

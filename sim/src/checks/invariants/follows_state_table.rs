@@ -38,9 +38,9 @@ impl Invariant for FollowsStateTable {
             Observation::Submitting(intent) => self.intent = Some(intent.clone()),
             Observation::Rejected(code, why) if code != NOT_FOUND => {
                 if let Some(asked) = self.intent.take()
-                    && self.allowed_outcomes(&asked).is_some_and(|verdicts| !verdicts.contains(&true))
+                    && self.allowed_outcomes(&asked).is_some_and(|outcomes| !outcomes.contains(&true))
                 {
-                    return Err(format!("{asked:?} was refused, and could be taken: {why}"));
+                    return Err(format!("{asked:?} was rejected, but the table allows it: {why}"));
                 }
             }
             Observation::Acknowledged(_) => {
@@ -50,7 +50,7 @@ impl Invariant for FollowsStateTable {
                 };
                 let wrong = |asked: &&Intent| self.allowed_outcomes(asked) == Some(BTreeSet::from([true]));
                 if let Some(asked) = all.iter().find(wrong) {
-                    return Err(format!("{asked:?} was taken, and must be refused"));
+                    return Err(format!("{asked:?} was accepted, but the table forbids it"));
                 }
             }
             _ => {}

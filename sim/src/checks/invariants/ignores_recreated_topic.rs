@@ -20,12 +20,12 @@ impl Invariant for IgnoresRecreatedTopic {
         for (name, _) in orphans {
             let Some(topic) = logs.destination.topic(name) else { continue };
             if let Some((key, _)) = CONFIGS.iter().find(|(key, value)| topic.configs.get(key) == *value) {
-                return Err(format!("{name} has the {key} of its source's successor"));
+                return Err(format!("{name} has the {key} of the recreated source topic"));
             }
             let mut positions =
                 logs.destination.groups.get(GROUP).into_iter().flat_map(|group| group.offsets.iter());
             if positions.any(|((topic, _), _)| **topic == **name) {
-                return Err(format!("{name} has a position of its source's successor"));
+                return Err(format!("{name} has a committed offset from the recreated source topic"));
             }
         }
         Ok(())

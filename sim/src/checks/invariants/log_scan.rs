@@ -51,8 +51,8 @@ impl<J: LogCheck> Invariant for PerPartition<J> {
         };
         for mirror_log in logs.checked_mirror_logs() {
             let (topic, partition) = &mirror_log.key;
-            let walked = self.0.entry(mirror_log.key.clone()).or_default();
-            walked.advance(&mirror_log).map_err(|why| format!("{topic}[{partition}]: {why}"))?;
+            let scanned = self.0.entry(mirror_log.key.clone()).or_default();
+            scanned.advance(&mirror_log).map_err(|why| format!("{topic}[{partition}]: {why}"))?;
         }
         Ok(())
     }
@@ -66,7 +66,7 @@ impl<J: LogCheck> LogScan<J> {
         let from = self.to;
         let mut batches = Vec::new();
         for batch in mirror_log.written().rev().take_while(|batch| batch.header.last_offset() >= from) {
-            batches.push(StoredBatch::read(&batch.bytes).ok_or("half a batch")?.0);
+            batches.push(StoredBatch::read(&batch.bytes).ok_or("a batch is incomplete")?.0);
         }
         batches.reverse();
         self.to = mirror_log.end;

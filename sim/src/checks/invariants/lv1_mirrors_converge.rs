@@ -88,7 +88,7 @@ fn check_mirror_runs(
             continue;
         }
         if source.is_none() {
-            return Err(format!("{name}[{index}] hasn't stopped, and its source is gone"));
+            return Err(format!("{name}[{index}] has not stopped, although its source was deleted"));
         }
         let mirror_log = logs.destination.topic(name).map_or(0, |topic| topic.partitions.len());
         if mirror_log != has {
@@ -151,19 +151,20 @@ fn check_partition_runs(
     logs: &ClusterLogs<'_>,
     reported: &ReportedStatus<'_>,
 ) -> Result<(), String> {
-    let row = reported.rows.iter().find(|row| row.is_owned && row.key == *key).ok_or("isn't shown")?;
+    let row =
+        reported.rows.iter().find(|row| row.is_owned && row.key == *key).ok_or("has no reported status")?;
     let view = &row.view;
     let (topic, index) = key;
     let source = logs.source.partition(&source_key.0, *index).ok_or("has no source")?;
-    let mirror = logs.destination.partition(topic, *index).ok_or("isn't there")?;
+    let mirror = logs.destination.partition(topic, *index).ok_or("does not exist")?;
     let is_unclean = reported.expected_failures.is_unclean_source(&source_key.0, *index);
     let wanted = expected_end(source, mirror, is_unclean);
     // The mirror ends with aborted offsets whose marker the election removed. Lockstep cannot compare the logs until an
     // operator ends that transaction.
-    let awaits_a_person = is_unclean
+    let needs_operator = is_unclean
         && mirror.log.end() > source.last_stable_offset()
         && view.error.as_ref().is_some_and(|(_, message)| message.contains("a hanging transaction"));
-    if (view.state != "RUNNING" && !awaits_a_person) || view.lag != Some(source.high_watermark() - wanted) {
+    if (view.state != "RUNNING" && !needs_operator) || view.lag != Some(source.high_watermark() - wanted) {
         let (stable_to, end) = (source.last_stable_offset(), source.high_watermark());
         return Err(format!(
             "is {} with lag {:?} ({:?}), its source stable up to {stable_to} of {end}",
@@ -195,7 +196,7 @@ fn check_partition_runs(
     let cut_at = reported.mirrors.get(topic).map_or(0, |mirror| mirror.trim_offset(*index));
     let start = mirror.log.start();
     if start < cut_at.min(end) {
-        return Err(format!("starts at offset {start}, and what stands below {cut_at} is no record"));
+        return Err(format!("starts at offset {start}, but the offsets below {cut_at} hold no records"));
     }
     Ok(())
 }

@@ -42,7 +42,7 @@ fn check_finished(applied: &Applied, logs: &ClusterLogs<'_>) -> Result<(), Strin
         return Ok(());
     };
     let stop = mirror.stop.as_ref().map(|stop| (stop.kind, stop.fenced_at_ms));
-    Err(format!("{} of link {} is still to stop: {stop:?}", mirror.name, link.name))
+    Err(format!("{} of link {} has not finished its stop: {stop:?}", mirror.name, link.name))
 }
 
 #[cfg(test)]
@@ -91,19 +91,19 @@ mod tests {
             let record = Record { timestamp_ms: 1, key: None, value: None, headers: Vec::new() };
             let identity = BatchIdentity { producer_id: PRODUCER, producer_epoch: 0, base_sequence: 0 };
             let batch = batch::write_with(batch::TRANSACTIONAL, &[record], identity);
-            let log = &mut state.partition_mut(&key.0, key.1).expect("created").log;
-            log.append(&batch, &TopicConfigs::default().rules(), 0, 1).expect("taken");
+            let log = &mut state.partition_mut(&key.0, key.1).expect("the topic exists").log;
+            log.append(&batch, &TopicConfigs::default().rules(), 0, 1).expect("the input is valid");
         });
         let mut unclean = ExpectedFailures::default();
         unclean.record_unclean_source(key.clone());
-        assert!(through(&ExpectedFailures::default()).is_err(), "it will end");
+        assert!(through(&ExpectedFailures::default()).is_err(), "the transaction will end");
         assert_eq!(through(&unclean), Ok(()));
         cluster.with(|state| {
-            let log = &mut state.partition_mut(&key.0, key.1).expect("created").log;
+            let log = &mut state.partition_mut(&key.0, key.1).expect("the topic exists").log;
             let marker =
                 Marker { producer_id: PRODUCER, producer_epoch: 0, commit: true, coordinator_epoch: 0 };
-            log.append_marker(marker, &TopicConfigs::default().rules(), 0, 1, 1).expect("taken");
+            log.append_marker(marker, &TopicConfigs::default().rules(), 0, 1, 1).expect("the input is valid");
         });
-        assert!(through(&unclean).is_err(), "it has ended");
+        assert!(through(&unclean).is_err(), "the transaction has ended");
     }
 }

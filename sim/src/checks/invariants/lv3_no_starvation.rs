@@ -66,23 +66,22 @@ fn check_client_latency(mut latencies: Vec<Duration>) -> Result<(), String> {
     let (count, place) = (latencies.len(), (latencies.len() - 1) * SERVED_PERCENT / 100);
     let most = *latencies.select_nth_unstable(place).1;
     tracing::trace!(mark = "clients-compete-with-backlog");
-    tracing::info!(
-        "crowd: {SERVED_PERCENT} % of {count} requests beside a backlog were answered within {most:?}"
-    );
+    tracing::info!("busy destination: {SERVED_PERCENT}% of {count} client requests took at most {most:?}");
     let fair = ROUND_TRIP_MAX + Duration::from_secs(YIELDING_REQUEST_BYTES) / BYTES_PER_SECOND as u32;
     if most <= fair {
         return Ok(());
     }
-    Err(format!(
-        "{SERVED_PERCENT} % of clients' requests were answered within {most:?}, and {fair:?} is fair"
-    ))
+    Err(format!("{SERVED_PERCENT}% of client requests took up to {most:?}, and the limit is {fair:?}"))
 }
 
 fn check_mirrored_bytes(bytes: u64) -> Result<(), String> {
     let floor = FLOOR_BYTES_PER_SECOND * (SPAN - IN_FLIGHT_MARGIN).as_secs();
-    tracing::info!("crowd: {bytes} bytes were mirrored beside clients within {SPAN:?}");
+    tracing::info!("busy destination: {bytes} bytes were mirrored within {SPAN:?}");
     if bytes >= floor {
         return Ok(());
     }
-    Err(format!("{bytes} bytes were mirrored beside clients within {SPAN:?}, and {floor} are the least"))
+    Err(format!(
+        "{bytes} bytes were mirrored to a busy destination within {SPAN:?}, and the minimum \
+     is {floor}"
+    ))
 }

@@ -45,7 +45,7 @@ fn check_no_forced_takeover(
                 if was.node != is.node && !is_handed_over && healthy.contains(&was.node) {
                     let (topic, from, to) = (&mirror.name, was.node, is.node);
                     return Err(format!(
-                        "{topic}[{partition}] was taken from {from}, which is well, by {to}"
+                        "{topic}[{partition}] was reassigned from the healthy node {from} to {to}"
                     ));
                 }
             }

@@ -32,7 +32,9 @@ impl Invariant for OutageIsNamed {
                 // A link that has found another cluster stays FAILED until it reaches that cluster again.
                 let is_named = link.state == "FAILED" || (!link.source_available && names_relay);
                 if silence > SILENCE_MAX && !is_named {
-                    return Err(format!("{node} has heard no relay for {silence:?}, and shows {link:?}"));
+                    return Err(format!(
+                        "{node} has received nothing from a relay for {silence:?}, and shows {link:?}"
+                    ));
                 }
             }
             _ => {}

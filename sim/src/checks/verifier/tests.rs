@@ -44,8 +44,12 @@ fn aborted_records_markers_and_fillers_are_skipped() {
         (batches::tests::marker(SOURCE_PRODUCER, false), batches::tests::marker(SOURCE_PRODUCER, true));
     let all = [part("a"), plain, abort, part("c"), commit, filler];
     assert_eq!(read(&all, &[(0, SOURCE_PRODUCER)]), [1, 3]);
-    assert_eq!(read(&all, &[]), [0, 1, 3], "nobody says that it was aborted");
-    assert_eq!(read(&all, &[(0, SOURCE_PRODUCER + 1)]), [0, 1, 3], "another's was");
+    assert_eq!(read(&all, &[]), [0, 1, 3], "no transaction is listed as aborted");
+    assert_eq!(
+        read(&all, &[(0, SOURCE_PRODUCER + 1)]),
+        [0, 1, 3],
+        "another producer's transaction was aborted"
+    );
 }
 
 #[test]
@@ -64,10 +68,10 @@ fn empty_offset_equals_only_an_empty_offset() {
         )
     };
     assert_eq!(compare(&[(0, 7), (2, 8)], 0), Ok(2));
-    assert!(compare(&[(0, 7)], 2).is_err(), "it lacks one");
-    assert_eq!(compare(&[(0, 7)], 3), Ok(1), "it was gone when the mirror came to it");
-    assert!(compare(&[(0, 7), (2, 9)], 3).is_err(), "it has another");
-    assert!(compare(&[(0, 7), (1, 9), (2, 8)], 0).is_err(), "it shows what isn't there");
+    assert!(compare(&[(0, 7)], 2).is_err(), "the mirror lacks a record");
+    assert_eq!(compare(&[(0, 7)], 3), Ok(1), "the record was deleted before it could be mirrored");
+    assert!(compare(&[(0, 7), (2, 9)], 3).is_err(), "the mirror has a different record");
+    assert!(compare(&[(0, 7), (1, 9), (2, 8)], 0).is_err(), "the mirror has a record that the source lacks");
     let acknowledged = BTreeMap::from([(1, 9)]);
     assert!(check_has_acknowledged(&source, &acknowledged, 1).is_err());
     assert_eq!(check_has_acknowledged(&source, &acknowledged, 2), Ok(()));
@@ -83,5 +87,5 @@ fn mirror_ends_at_the_source_end_or_above_a_hanging_transaction() {
     let compare = |end, leeway| check_equal((&source, 0), &of(0, end), leeway);
     assert_eq!([compare(115, AllowedDifferences::default()), compare(165, open)], [Ok(0), Ok(0)]);
     assert!(compare(165, AllowedDifferences::default()).is_err());
-    assert!(compare(114, open).is_err(), "it lacks something");
+    assert!(compare(114, open).is_err(), "the mirror ends too early");
 }

@@ -30,10 +30,13 @@ fn power_cut_keeps_synced_data_and_some_unsynced_sectors() {
         disk.crash(Crash::PowerCut);
         let found = sectors(&disk);
         assert!(found[..2].iter().all(|byte| *byte > 0), "synced: {found:?}");
-        assert!(disk_handle.has_crashed() && disk_handle.write(0, &[3]).is_err(), "its process is dead");
+        assert!(
+            disk_handle.has_crashed() && disk_handle.write(0, &[3]).is_err(),
+            "the handle's process has crashed"
+        );
         seen.insert(found);
     }
-    assert!(seen.len() > 30, "{} pictures", seen.len());
+    assert!(seen.len() > 30, "only {} different disk images", seen.len());
 }
 
 #[test]

@@ -112,8 +112,8 @@ impl World<'_> {
                 sim.host(*host, move || embedded.clone().serve(broker));
             }
         }
-        let mood = options.unreachable_mode;
-        sim.host(UNREACHABLE.hosts[0], move || clusters::serve_unreachable(mood));
+        let mode = options.unreachable_mode;
+        sim.host(UNREACHABLE.hosts[0], move || clusters::serve_unreachable(mode));
         let workload = Arc::new(options.workload());
         let producers = Producers {
             options: workload.clone(),
@@ -153,13 +153,15 @@ impl World<'_> {
         let reader = verifier.clone();
         sim.host(verifier::HOST, move || reader.clone().run());
         let checker = Checker::with_all_invariants();
-        if let Some(crowd) = options.busy_destination.clone() {
-            crowd.limit_brokers(&injector.destination, &time);
+        if let Some(scenario) = options.busy_destination.clone() {
+            scenario.limit_brokers(&injector.destination, &time);
             let checker = checker.clone();
             let on_latency = move |latency| {
                 checker.observe(Observation::ClientLatency(latency));
             };
-            sim.host(busy_destination::HOST, move || crowd.clone().run(clients.clone(), on_latency.clone()));
+            sim.host(busy_destination::HOST, move || {
+                scenario.clone().run(clients.clone(), on_latency.clone())
+            });
         }
         options.time_limit.iter().for_each(|scenario| scenario.begin(&injector.destination, &time));
         let staged = options.transition.map(|scene| ActiveTransition::install(&injector, scene));
@@ -186,8 +188,8 @@ impl World<'_> {
             sim.host(node_host.name, move || node_host.clone().run());
         }
         let node_hosts: Vec<_> = fleet.slots.iter().map(|place| place.node_host.clone()).collect();
-        let (person, hearing) = (operator.clone(), checker.clone());
-        sim.host(OPERATOR_HOST, move || person.clone().run(node_hosts.clone(), hearing.clone()));
+        let (host_operator, host_checker) = (operator.clone(), checker.clone());
+        sim.host(OPERATOR_HOST, move || host_operator.clone().run(node_hosts.clone(), host_checker.clone()));
         let relays = relay
             .map(|model| RelayHosts::new(&mut sim, options.seed, (injector.relays, hosts), model, &checker));
         let faults = options.faults.iter().rev().cloned().collect();
@@ -282,8 +284,8 @@ impl World<'_> {
     fn track_progress(&mut self, now: Duration) {
         let mut catching_up = std::mem::take(&mut self.progress);
         catching_up.update(now, || {
-            let stands = self.fleet.check_converged();
-            stands
+            let converged = self.fleet.check_converged();
+            converged
                 .map(|(applied, snapshot)| {
                     progress::lagging_partitions(&self.reported_status(&snapshot, &applied))
                 })
@@ -394,15 +396,15 @@ impl World<'_> {
             stopped,
             ..
         } = &mut self.injector;
-        for taken_back in positions.take_rewinds() {
-            self.checker.observe(Observation::OffsetRewound(&taken_back));
+        for rewind in positions.take_rewinds() {
+            self.checker.observe(Observation::OffsetRewound(&rewind));
         }
         mirrors.remembered_commits = positions.remembered();
         destination.cluster.with(|state| mirrors.find_fences(state));
-        for given_up in destination.interceptor.take_fatal_errors() {
+        for fatal_error in destination.interceptor.take_fatal_errors() {
             tracing::trace!(mark = "error-needs-operator");
-            tracing::info!("cluster south: {given_up:?} is told to be for a person to see to");
-            expected_failures.record_fatal_error(given_up);
+            tracing::info!("cluster south: returned {fatal_error:?}, which needs an operator");
+            expected_failures.record_fatal_error(fatal_error);
         }
         expected_failures.record_late_writes(destination.interceptor.take_too_late());
         let is_source = |topic: &str| !self.failback.has(topic) && !expected_failures.is_deleted(topic);
@@ -441,7 +443,7 @@ impl World<'_> {
     /// Checks that everything has converged after the quiet time.
     fn check_end(&mut self) -> Result<()> {
         ensure!(self.stage.iter().all(Stage::is_complete), "the script has not ended");
-        ensure!(self.operator.is_done(), "the operator still waits for answers");
+        ensure!(self.operator.is_done(), "the operator still waits for responses");
         let (applied, snapshot) =
             self.fleet.check_converged().map_err(|why| anyhow!("LV-1 is violated: {why}"))?;
         self.observe_logs();
@@ -467,7 +469,7 @@ impl World<'_> {
         tracing::info!("verifier: compares {} mirror partitions", running.len());
         let compared = self.verifier.compare(&running, mirrors, oracle, (history, expected_failures));
         let compared = compared.map_err(|why| anyhow!("the verifier: {why}"))?;
-        tracing::info!("verifier: {compared} records are as at the source");
+        tracing::info!("verifier: {compared} records match the source");
         let ended = stopped_partitions(&applied);
         let compared_ended =
             self.verifier.compare_stopped(&ended, mirrors, (history, expected_failures), stopped);
@@ -475,15 +477,15 @@ impl World<'_> {
         if !ended.is_empty() {
             let count = ended.len();
             tracing::info!(
-                "verifier: of {count} partitions that have stopped, {compared_ended} records are, too"
+                "verifier: in {count} stopped partitions, {compared_ended} records match the source"
             );
         }
         let back: Vec<_> = failback::pairs(&applied).map(|(_, pair)| pair).collect();
         if !back.is_empty() {
             let all = self.options.failback_is_lossless().then_some(oracle);
             let compared = self.verifier.compare_failback(&back, stopped, all);
-            let compared = compared.map_err(|why| anyhow!("the verifier, on the way back: {why}"))?;
-            tracing::info!("verifier: {compared} records have come back");
+            let compared = compared.map_err(|why| anyhow!("the verifier, after the failback: {why}"))?;
+            tracing::info!("verifier: {compared} records match after the failback");
         }
         // There may be nothing to compare only if faults stopped every mirror, the mirrors start at the ends of their
         // sources, or the sources are empty.

@@ -48,7 +48,7 @@ impl ActiveTransition {
     pub fn end(&self, catalog: &Catalog) -> Result<()> {
         ensure!(
             self.scenario.target.is_some() == self.steps.has_injected(),
-            "{} has no such step, or none that is open to that fault",
+            "{} has no such step, or the fault does not apply to it",
             self.scenario.transition
         );
         tracing::info!("{OUTCOME}{}", driver::outcome(catalog));

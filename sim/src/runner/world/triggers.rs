@@ -56,9 +56,9 @@ impl World<'_> {
         if now < *from {
             return;
         }
-        let Some(trigger) = fills.pop().filter(|ambush| now + ambush.after < last) else { return };
+        let Some(trigger) = fills.pop().filter(|trigger| now + trigger.after < last) else { return };
         tracing::trace!(mark = "fault-during-prefix-fill");
-        tracing::info!("ambush: {trigger}");
+        tracing::info!("trigger: {trigger}");
         *from = now + TRIGGER_INTERVAL;
         self.insert(ScheduledFault { at: now + trigger.after, kind: trigger.kind });
     }
@@ -73,7 +73,7 @@ impl World<'_> {
         let Some(trigger) = hand_overs.pop().filter(|of| now + of.after < last) else { return };
         *from = now + TRIGGER_INTERVAL;
         tracing::trace!(mark = "fault-during-hand-over");
-        tracing::info!("ambush of a hand-over: {:?} later {}", trigger.after, trigger.kind);
+        tracing::info!("trigger: {:?} after a hand-over begins, {}", trigger.after, trigger.kind);
         self.insert(ScheduledFault { at: now + trigger.after, kind: trigger.kind });
     }
 
@@ -84,7 +84,7 @@ impl World<'_> {
         self.trigger_controller_loss(place);
         let Some(mut trigger) = self.triggers.promotion.take_if(|of| now + of.after < last) else { return };
         trigger.kind.set_target_partition(place);
-        tracing::info!("ambush of a promotion: {:?} later {}", trigger.after, trigger.kind);
+        tracing::info!("trigger: {:?} after a promotion begins, {}", trigger.after, trigger.kind);
         self.insert(ScheduledFault { at: now + trigger.after, kind: trigger.kind });
     }
 
@@ -95,7 +95,7 @@ impl World<'_> {
         let Some(mut trigger) = cut_offs.pop_if(|of| now >= *from && now + of.after < last) else { return };
         *from = now + CUT_OFFS_EVERY;
         trigger.kind.set_target_partition(place);
-        tracing::info!("ambush of a promotion: {:?} later {}", trigger.after, trigger.kind);
+        tracing::info!("trigger: {:?} after a promotion begins, {}", trigger.after, trigger.kind);
         self.insert(ScheduledFault { at: now + trigger.after, kind: trigger.kind });
     }
 
@@ -110,7 +110,7 @@ impl World<'_> {
             trigger.kind.set_target_node(place);
         }
         tracing::trace!(mark = "fault-during-stop");
-        tracing::info!("ambush of a stop: {:?} later {}", trigger.after, trigger.kind);
+        tracing::info!("trigger: {:?} after a stop begins, {}", trigger.after, trigger.kind);
         self.insert(ScheduledFault { at: now + trigger.after, kind: trigger.kind });
     }
 
@@ -120,7 +120,7 @@ impl World<'_> {
         let all = self.options.failback.iter().flat_map(|trip| trip.triggers.clone());
         for TriggeredFault { after, kind } in all.filter(|of| now + of.after < last).collect::<Vec<_>>() {
             tracing::trace!(mark = "fault-during-failback");
-            tracing::info!("ambush of a way back: {after:?} later {kind}");
+            tracing::info!("trigger: {after:?} after a failback begins, {kind}");
             self.insert(ScheduledFault { at: now + after, kind });
         }
     }
@@ -141,7 +141,7 @@ impl World<'_> {
             trigger.kind.set_target_partition(place);
         }
         tracing::trace!(mark = "fault-during-gap-fill");
-        tracing::info!("ambush of a gap: {:?} later {}", trigger.after, trigger.kind);
+        tracing::info!("trigger: {:?} after a gap fill begins, {}", trigger.after, trigger.kind);
         self.insert(ScheduledFault { at: now + trigger.after, kind: trigger.kind });
     }
 

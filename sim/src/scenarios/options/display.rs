@@ -27,8 +27,8 @@ impl fmt::Display for SimOptions {
         }
         writeln!(f, "  busy for {:?}, then quiet for up to {:?}", self.busy, self.quiet.end())?;
         writeln!(f, "  latency up to {:?}, {} commands", self.latency_max, self.commands)?;
-        writeln!(f, "  requests of the product wait {} ms", self.request_timeout_ms)?;
-        writeln!(f, "  producers that may be forgotten are every {} ms", self.producer_check_ms)?;
+        writeln!(f, "  Lockstep's requests time out after {} ms", self.request_timeout_ms)?;
+        writeln!(f, "  brokers expire producer state every {} ms", self.producer_check_ms)?;
         for topic in &self.topics {
             let SourceTopic { name, partitions, replication, in_sync_min, age, .. } = topic;
             let idempotent = if topic.is_idempotent { "idempotent" } else { "plain" };
@@ -49,10 +49,10 @@ impl fmt::Display for SimOptions {
                 )?;
             }
             if topic.has_append_time {
-                writeln!(f, "    whose records have the time of their append")?;
+                writeln!(f, "    with LogAppendTime")?;
             }
             if let Some(DeletedPrefix { batches, percent }) = topic.deleted_prefix {
-                writeln!(f, "    of which {percent} of 100 are gone, and {batches} large ones before them")?;
+                writeln!(f, "    of which {percent}% are deleted, after {batches} large batches")?;
             }
         }
         writeln!(f, "  cluster {} {}", UNREACHABLE.name, self.unreachable_mode)?;
@@ -72,7 +72,7 @@ impl fmt::Display for SimOptions {
             writeln!(f, "  {trigger}")?;
         }
         for TriggeredFault { after, kind } in &self.handover_triggers {
-            writeln!(f, "  {after:?} after a partition is to change hands {kind}")?;
+            writeln!(f, "  {after:?} after a hand-over begins, {kind}")?;
         }
         if let Some(every) = self.cleaning_every {
             writeln!(f, "  the destination's log cleaner runs every {every:?}")?;
@@ -80,7 +80,7 @@ impl fmt::Display for SimOptions {
         self.stops.fmt(f)?;
         self.failback.iter().try_for_each(|trip| trip.fmt(f))?;
         self.acls.iter().try_for_each(|acls| acls.fmt(f))?;
-        self.busy_destination.iter().try_for_each(|crowd| crowd.fmt(f))?;
+        self.busy_destination.iter().try_for_each(|scenario| scenario.fmt(f))?;
         self.time_limit.iter().try_for_each(|scenario| writeln!(f, "  time limits: {scenario:?}"))?;
         self.script.iter().try_for_each(|scene| writeln!(f, "  script: {scene:?}"))?;
         self.transition.iter().try_for_each(|scene| writeln!(f, "  transition {scene}"))?;

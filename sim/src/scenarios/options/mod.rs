@@ -247,9 +247,9 @@ impl SimOptions {
             machine::random_clocks_and_faults(&mut SeededRng::new(seed, "machine"), busy, nodes);
         options.clock_rates = rates;
         options.faults.extend(faults);
-        let mut lurking = SeededRng::new(seed, "lurks");
-        if lurking.percent(HELD_REQUESTS_PERCENT) {
-            options.faults.extend(plan::random_held_requests(&mut lurking, busy));
+        let mut held_rng = SeededRng::new(seed, "lurks");
+        if held_rng.percent(HELD_REQUESTS_PERCENT) {
+            options.faults.extend(plan::random_held_requests(&mut held_rng, busy));
         }
         options.faults.extend(broker::random_faults(&mut SeededRng::new(seed, "answers"), busy));
         options
@@ -420,8 +420,8 @@ fn memory(rng: &mut SeededRng) -> MemoryLimits {
 
 fn link_configs(memory: MemoryLimits, rng: &mut SeededRng) -> BTreeMap<String, String> {
     let set = |key: &str, value: String| (key.to_owned(), value);
-    let has_plenty = memory.credit == CreditLimits::default();
-    let waits = if has_plenty { &FETCH_WAIT_MAX_MS[..] } else { &FETCH_WAIT_MAX_MS[..1] };
+    let has_default_credit = memory.credit == CreditLimits::default();
+    let waits = if has_default_credit { &FETCH_WAIT_MAX_MS[..] } else { &FETCH_WAIT_MAX_MS[..1] };
     BTreeMap::from([
         set("replica.fetch.response.max.bytes", memory.response_bytes_max.to_string()),
         set("replica.fetch.max.bytes", rng.pick(&PARTITION_RESPONSE_BYTES_MAX).to_string()),

@@ -84,7 +84,7 @@ impl MirrorEvent {
             "reverse" => Self::Reverse,
             "restore" => Self::Restore,
             "abandon" => Self::Abandon,
-            other => panic!("nothing here makes the event '{other}' happen"),
+            other => panic!("no command causes the event '{other}'"),
         }
     }
 
@@ -127,7 +127,7 @@ impl Transition {
             // A failover leaves the source with records that the mirror lacks.
             ("STOPPED", Restore) => &[Ready, FailOver, Fenced],
             ("STOPPED", _) => &[Ready, Promote, CaughtUp, Fenced],
-            (other, _) => panic!("nothing here brings a mirror to {other}"),
+            (other, _) => panic!("no sequence of events brings a mirror to {other}"),
         };
         [before, &[self.event()]].concat()
     }

@@ -26,7 +26,7 @@ const BRIEFLY: Duration = Duration::from_secs(1);
 
 /// The texts that precede a step, and the list of its possible faults, in the trace.
 pub const STEP: &str = "sim: step ";
-pub const OPEN_TO: &str = "; open to ";
+pub const OPEN_TO: &str = "; possible faults: ";
 
 /// The write requests that nodes send whether or not a transition is in progress.
 const ROUTINE: [ApiKey; 4] = [ApiKey::Produce, ApiKey::OffsetCommit, ApiKey::CreateAcls, ApiKey::DeleteAcls];
@@ -207,8 +207,8 @@ impl CounterState {
             }
             _ => {
                 self.requested.clear();
-                if let (Some((number, look)), Step::Entry) = (self.last_read.take(), step) {
-                    look.trace(number);
+                if let (Some((number, read)), Step::Entry) = (self.last_read.take(), step) {
+                    read.trace(number);
                 }
                 step.trace(self.count);
             }

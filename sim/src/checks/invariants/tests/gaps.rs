@@ -30,7 +30,7 @@ fn record(value: &str, headers: &[&str]) -> Record {
 }
 
 fn log<T>(cluster: &Cluster, act: impl FnOnce(&mut Log) -> T) -> T {
-    cluster.with(|state| act(&mut state.partition_mut(TOPIC, 0).expect("created").log))
+    cluster.with(|state| act(&mut state.partition_mut(TOPIC, 0).expect("the topic exists").log))
 }
 
 fn add(cluster: &Cluster, piece: &LogEntry<'_>) {
@@ -39,7 +39,7 @@ fn add(cluster: &Cluster, piece: &LogEntry<'_>) {
     let marker = |log: &mut Log, producer_id, commit| {
         let marker = Marker { producer_id, producer_epoch: 0, commit, coordinator_epoch: 0 };
         let end = log.end();
-        log.append_marker(marker, &rules, 0, 1_000, end).expect("taken");
+        log.append_marker(marker, &rules, 0, 1_000, end).expect("the input is valid");
     };
     log(cluster, |log| {
         let batch = match piece {
@@ -56,7 +56,7 @@ fn add(cluster: &Cluster, piece: &LogEntry<'_>) {
                 batch::write_with(batch::TRANSACTIONAL, &records(values), identity)
             }
         };
-        log.append(&batch, &rules, 0, 1_000).expect("taken");
+        log.append(&batch, &rules, 0, 1_000).expect("the input is valid");
     });
 }
 
@@ -83,7 +83,7 @@ fn committed_record_is_copied_and_its_marker_is_a_gap() {
     let source = [Transactional(&["a", "b"]), Commit, Plain(&["c"])];
     let mirror = [Plain(&["a", "b"]), LogEntry::Marker, Plain(&["c"])];
     assert!(violated(CONTROL, &source, &mirror).is_empty());
-    assert!(violated(CONTROL, &source, &mirror[..2]).is_empty(), "so far");
+    assert!(violated(CONTROL, &source, &mirror[..2]).is_empty(), "the mirror may lag");
     assert_eq!(violated(CONTROL, &source, &[Plain(&["a", "b"]), Plain(&["c"])]), ["DP-1", "DP-3"]);
 }
 
@@ -99,7 +99,7 @@ fn aborted_record_is_a_gap() {
     let filled = [LogEntry::Marker, LogEntry::Marker, LogEntry::Marker, Plain(&["c"])];
     assert!(violated(CONTROL, &source, &filled).is_empty());
     let shown = violated(CONTROL, &source, &[Plain(&["a", "b"]), LogEntry::Marker]);
-    assert_eq!(shown, ["DP-1", "DP-2"], "its bytes are the source's");
+    assert_eq!(shown, ["DP-1", "DP-2"], "the batch keeps the source's bytes");
 }
 
 #[test]
@@ -140,13 +140,13 @@ fn mirror_may_not_pass_the_last_stable_offset() {
                 0,
                 1_000,
             )
-            .expect("taken");
+            .expect("the input is valid");
         }
     });
     let mirror = holding(&[Plain(&["a"])]);
     assert!(violations_in(CONTROL, &source, &mirror).is_empty());
     add(&source, &Commit);
-    assert_eq!(log(&source, |log| log.last_stable_offset(log.end())), 2, "the other one is open");
+    assert_eq!(log(&source, |log| log.last_stable_offset(log.end())), 2, "the other transaction is open");
     add(&mirror, &Plain(&["b"]));
     assert!(violations_in(CONTROL, &source, &mirror).is_empty());
     add(&mirror, &Plain(&["b"]));
@@ -181,7 +181,11 @@ fn rest_of_a_trimmed_batch_follows_the_gap() {
     assert_eq!(violations_in(CONTROL, &source, &mirror(&["c", "d"])), ["DP-1", "DP-3"]);
     cut(&source, 2);
     assert!(violations_in(CONTROL, &source, &mirror(&["c", "d"])).is_empty());
-    assert_eq!(violations_in(CONTROL, &source, &mirror(&["c"])), ["DP-3"], "a part of it");
+    assert_eq!(
+        violations_in(CONTROL, &source, &mirror(&["c"])),
+        ["DP-3"],
+        "the mirror has only part of the batch"
+    );
 }
 
 #[test]
@@ -197,5 +201,5 @@ fn truncated_marker_does_not_end_its_transaction() {
         check_logs_with(&mirrors, &mut log_invariants(), &mut history, &source, &holding(mirror))
     };
     assert!(checker(&[LogEntry::Marker, LogEntry::Marker]).is_empty());
-    assert!(checker(&[Plain(&["a"]), LogEntry::Marker]).is_empty(), "it was committed once");
+    assert!(checker(&[Plain(&["a"]), LogEntry::Marker]).is_empty(), "the record was once committed");
 }

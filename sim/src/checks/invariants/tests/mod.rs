@@ -51,8 +51,8 @@ fn put(state: &mut State, values: &[&str]) {
         headers: Vec::new(),
     };
     let batch = batch::write(&values.iter().map(record).collect::<Vec<_>>(), BatchIdentity::NONE);
-    let log = &mut state.partition_mut(TOPIC, 0).expect("created").log;
-    log.append(&batch, &TopicConfigs::default().rules(), 0, 1_000).expect("taken");
+    let log = &mut state.partition_mut(TOPIC, 0).expect("the topic exists").log;
+    log.append(&batch, &TopicConfigs::default().rules(), 0, 1_000).expect("the input is valid");
 }
 
 /// Appends `count` fillers to the log.
@@ -60,8 +60,8 @@ fn fill(cluster: &Cluster, offset: i64, count: i32) {
     let filler = kafka::record::filler::filler_batch(offset, count, false).rewrite_header(-1, -1, -1);
     let batch = [&filler.head[..], &filler.payload[..]].concat();
     cluster.with(|state| {
-        let log = &mut state.partition_mut(TOPIC, 0).expect("created").log;
-        log.append(&batch, &TopicConfigs::default().rules(), 0, 1_000).expect("taken");
+        let log = &mut state.partition_mut(TOPIC, 0).expect("the topic exists").log;
+        log.append(&batch, &TopicConfigs::default().rules(), 0, 1_000).expect("the input is valid");
     });
 }
 
@@ -70,7 +70,7 @@ fn append(cluster: &Cluster, values: &[&str]) {
 }
 
 fn cut(cluster: &Cluster, start: i64) {
-    cluster.with(|state| state.partition_mut(TOPIC, 0).expect("created").log.raise_start(start));
+    cluster.with(|state| state.partition_mut(TOPIC, 0).expect("the topic exists").log.raise_start(start));
 }
 
 /// Passes both logs to the invariants, and returns the ids of the violated ones.
@@ -141,7 +141,7 @@ fn fillers_are_allowed_only_below_the_source_start_and_before_records() {
     assert!(checker(&filled).is_empty());
     assert_eq!(checker(&filled_between), ["DP-1", "DP-3"]);
     cut(&source, 3);
-    assert_eq!(checker(&filled_between), ["DP-1"], "a record stands before them");
+    assert_eq!(checker(&filled_between), ["DP-1"], "a record precedes the fillers");
 }
 
 #[test]
@@ -149,8 +149,12 @@ fn batches_may_be_coalesced_but_not_split() {
     let source: &[&[&str]] = &[&["a", "b"], &["c"], &["d", "e", "f"]];
     assert!(violated(source, &[&["a", "b", "c"], &["d", "e", "f"]]).is_empty());
     assert!(violated(source, &[&["a", "b", "c", "d", "e", "f"]]).is_empty());
-    assert_eq!(violated(source, &[&["a"], &["b", "c"]]), ["DP-3"], "half a batch");
-    assert_eq!(violated(source, &[&["a", "b"], &["c", "d"]]), ["DP-3"], "and half of the next");
+    assert_eq!(violated(source, &[&["a"], &["b", "c"]]), ["DP-3"], "a batch is incomplete");
+    assert_eq!(
+        violated(source, &[&["a", "b"], &["c", "d"]]),
+        ["DP-3"],
+        "a batch includes half of the next source batch"
+    );
     assert_eq!(violated(source, &[&["a", "b", "x"]]), ["DP-1", "DP-2", "DP-3"]);
 }
 
@@ -162,7 +166,7 @@ fn detects_a_mirror_that_loses_records() {
     let mut checker = || check_logs(&mut invariants, &mut history, &source, &mirror);
     assert!(checker().is_empty());
     cut(&source, 2);
-    assert!(checker().is_empty(), "the source may lose what it likes");
+    assert!(checker().is_empty(), "the source may lose records");
     cut(&mirror, 2);
     assert_eq!(checker(), ["DP-1"]);
 }
@@ -173,10 +177,10 @@ fn truncated_and_regrown_log_is_checked_again() {
     let (mut invariants, mut history) = (log_invariants(), SourceHistory::default());
     let mut checker = |mirror: &Cluster| check_logs(&mut invariants, &mut history, &source, mirror);
     assert!(checker(&mirror).is_empty());
-    mirror.with(|state| state.partition_mut(TOPIC, 0).expect("created").log.truncate(1));
+    mirror.with(|state| state.partition_mut(TOPIC, 0).expect("the topic exists").log.truncate(1));
     assert!(checker(&mirror).is_empty());
     append(&mirror, &["b"]);
-    assert!(checker(&mirror).is_empty(), "b stands there once");
+    assert!(checker(&mirror).is_empty(), "the source has b only once");
     append(&mirror, &["b"]);
     assert_eq!(checker(&mirror), ["DP-1", "DP-2", "DP-3"]);
 }
@@ -285,7 +289,7 @@ fn detects_in_flight_bytes_that_credit_does_not_count() {
     let at = |fetched, end, counted| {
         check_rows(&mut dp5_within_credit::WithinCredit, &[row(1, fetched, end)], counted, CREDIT)
     };
-    assert_eq!(at(2, 3, 0), Ok(()), "all is acknowledged");
+    assert_eq!(at(2, 3, 0), Ok(()), "every batch is acknowledged");
     assert_eq!(at(2, 0, 4_096), Ok(()));
     assert!(at(2, 0, 100).is_err(), "two batches have more than 100 bytes");
 }

@@ -24,7 +24,7 @@ fn mirror_may_start_later_if_configured() {
     let begins = |offset| MirrorModels::single(TOPIC, TOPIC).with_start_offset(TOPIC, offset);
     assert!(violations_in(&begins(2), &mut log_invariants(), &mut SourceHistory::default(), both).is_empty());
     let found = violations_in(&begins(1), &mut log_invariants(), &mut SourceHistory::default(), both);
-    assert!(found.contains(&"DP-1"), "b is left out, and was to be there: {found:?}");
+    assert!(found.contains(&"DP-1"), "record b must not be left out: {found:?}");
 }
 
 #[test]
